@@ -82,12 +82,13 @@ impl Processes {
     /// Returns the tasks that are running and should keep running, with their process IDs. The list
     /// is empty once the agent has stopped.
     pub async fn list(&self) -> Vec<(Arc<Task>, i32)> {
-        let (answer, answered) = oneshot::channel();
-        if let Some(event_loop) = self.0.upgrade() {
-            let _ended = event_loop.send(Message::Processes(answer)).await;
-            return answered.await.unwrap_or_default();
-        }
-        Vec::new()
+        let Some(event_loop) = self.0.upgrade() else {
+            return Vec::new();
+        };
+
+        let (reply, processes) = oneshot::channel();
+        let _ended = event_loop.send(Message::Processes(reply)).await;
+        processes.await.unwrap_or_default()
     }
 }
 
@@ -109,18 +110,20 @@ impl Agent {
         config: Config,
         traffic: Option<Arc<dyn Traffic>>,
     ) -> Result<Self, StartError> {
-        let (worker, writer) = restore(config.database)?;
+        let (worker, writer) = restore_worker(config.database)?;
         let mut seed = [0; 8];
         getrandom::fill(&mut seed).map_err(StartError::Entropy)?;
-        let (sender, inbox) = mpsc::channel(EVENT_QUEUE_MAX);
+
+        let (inbox_sender, inbox) = mpsc::channel(EVENT_QUEUE_MAX);
         let (node_facts, known_facts) = watch::channel(None);
-        let (facts_out, facts) = watch::channel(None);
+        let (facts_sender, facts) = watch::channel(None);
         let waiting = AgentState::WaitingForExecutor { reason: None };
-        let (state_out, state) = watch::channel(waiting);
-        let (channel_out, channel) = watch::channel(None);
-        let (changed, tasks_changed) = watch::channel(());
+        let (state_sender, state) = watch::channel(waiting);
+        let (channel_sender, channel) = watch::channel(None);
+        let (tasks_changed_sender, tasks_changed) = watch::channel(());
         let stop = CancellationToken::new();
         let reconnect = Arc::new(Notify::new());
+
         let event_loop = EventLoop {
             worker,
             clock: Clock::start(),
@@ -134,14 +137,16 @@ impl Agent {
             },
             writer,
             inbox,
-            tasks_changed: changed,
+            tasks_changed: tasks_changed_sender,
             stop: stop.clone(),
         };
+
         let departure = Departure {
             connect: config.connect.clone(),
             facts: facts.clone(),
             begun: CancellationToken::new(),
         };
+
         let sessions = SessionLoop {
             node: config.node,
             executor: config.executor.clone(),
@@ -151,16 +156,17 @@ impl Agent {
             connect: config.connect,
             peers: Peers::new(config.managers),
             entropy: SeededEntropy::new(u64::from_ne_bytes(seed)),
-            event_loop: sender.clone(),
+            event_loop: inbox_sender.clone(),
             tasks_changed,
             node_facts,
-            facts: facts_out,
-            state: state_out,
-            channel: channel_out,
+            facts: facts_sender,
+            state: state_sender,
+            channel: channel_sender,
             reconnect: reconnect.clone(),
             stop: stop.clone(),
         };
-        let sessions = until_departure(sessions, departure.begun.clone());
+        let sessions = run_until_departure(sessions, departure.begun.clone());
+
         let tasks = vec![tokio::spawn(event_loop.run()), tokio::spawn(sessions)];
         Ok(Self {
             executor: config.executor,
@@ -169,7 +175,7 @@ impl Agent {
             channel,
             reconnect,
             departure,
-            event_loop: sender,
+            event_loop: inbox_sender,
             stop,
             tasks,
         })
@@ -209,18 +215,21 @@ impl Agent {
     /// Gracefully stops and removes all tasks, and then removes the networks, because the node has
     /// left its cluster. Returns the number of tasks that remain after `limit`.
     pub async fn remove_all_tasks(&self, limit: Duration) -> usize {
-        let (left, mut seen) = watch::channel(usize::MAX);
-        if self.event_loop.send(Message::RemoveAllTasks(left)).await.is_err() {
+        let (remaining, mut progress) = watch::channel(usize::MAX);
+        if self.event_loop.send(Message::RemoveAllTasks(remaining)).await.is_err() {
             return 0; // the agent has ended
         }
-        let empty = seen.wait_for(|left| *left == 0);
+
+        let all_removed = progress.wait_for(|remaining| *remaining == 0);
         // A timeout shows in the returned count.
-        drop(tokio::time::timeout(limit, empty).await);
+        drop(tokio::time::timeout(limit, all_removed).await);
+
         let torn_down = tokio::time::timeout(TEAR_DOWN_TIMEOUT, self.executor.tear_down()).await;
         if let Err(error) = torn_down.unwrap_or_else(|_| Err(ExecError::retry("timed out"))) {
             tracing::warn!(%error, "something of the cluster is left; `swarmd leave` removes it");
         }
-        *seen.borrow()
+
+        *progress.borrow()
     }
 
     /// Whether the agent has exited without being stopped. That is a bug, and the node should exit
@@ -247,10 +256,11 @@ impl Agent {
 }
 
 /// Returns a worker with the stored tasks, and the database writer.
-fn restore(db: Option<LocalDb>) -> Result<(Worker, Option<Writer>), DatabaseError> {
+fn restore_worker(db: Option<LocalDb>) -> Result<(Worker, Option<Writer>), DatabaseError> {
     let Some(db) = db else {
         return Ok((Worker::default(), None));
     };
+
     let database = Database::open(db)?;
     let worker = Worker::new(database.load()?);
     Ok((worker, Some(database.writer())))
@@ -258,7 +268,7 @@ fn restore(db: Option<LocalDb>) -> Result<(Worker, Option<Writer>), DatabaseErro
 
 /// Runs the session loop until a departure begins. The loop is then suspended and not dropped,
 /// because the node would treat its closed channels as a failure of the agent.
-async fn until_departure(sessions: SessionLoop, begun: CancellationToken) {
+async fn run_until_departure(sessions: SessionLoop, begun: CancellationToken) {
     let stop = sessions.stop.clone();
     let mut run = Box::pin(sessions.run());
     if begun.run_until_cancelled(&mut run).await.is_none() {

@@ -32,22 +32,24 @@ pub(crate) struct CommandSettings {
     /// Whether the load balancers of other nodes may send connections to the task.
     is_balanced: bool,
     /// Whether to report the exit without its code while the engine is unreachable.
-    ends_early: bool,
+    reports_exit_early: bool,
 }
 
 impl CommandSettings {
     pub(crate) fn of(task: &Task) -> Self {
-        let has_ports = task.endpoint.as_ref().is_some_and(|e| !e.ports.is_empty());
+        let has_ports = task.endpoint.as_ref().is_some_and(|endpoint| !endpoint.ports.is_empty());
         let drain = task.service_spec.options.drain();
         let gets_requests = has_ports || drain.is_some() || !task.networks.is_empty();
+
         // A task whose exit is reported early is replaced, so it must be safe to run again.
         let restart = task.spec().restart.as_ref().map(|policy| policy.condition);
         let runs_once = task.job_iteration.is_some() || restart == Some(RestartCondition::None);
+
         Self {
             grace: Some(task.spec().stop_grace_period()),
             drain,
             is_balanced: has_ports || !task.networks.is_empty(),
-            ends_early: gets_requests && !runs_once && !task.is_unmanaged(),
+            reports_exit_early: gets_requests && !runs_once && !task.is_unmanaged(),
         }
     }
 }
@@ -76,14 +78,14 @@ impl CommandRunner {
         command: Command,
         settings: CommandSettings,
     ) -> CommandOutcome {
-        let work = AssertUnwindSafe(self.call(task, command, settings)).catch_unwind();
+        let work = AssertUnwindSafe(self.call_executor(task, command, settings)).catch_unwind();
         work.await.unwrap_or_else(|_| {
             let text = format!("executor {} failed by a bug", self.executor.name());
             CommandOutcome::Failed(Failure::Retry(text))
         })
     }
 
-    async fn call(
+    async fn call_executor(
         &mut self,
         task: TaskId,
         command: Command,
@@ -93,12 +95,12 @@ impl CommandRunner {
         let result = match command {
             Command::Prepare(run) => Box::pin(self.prepare(run)).await,
             Command::Start(run) => Box::pin(self.start(run)).await,
-            Command::Wait if settings.ends_early => tokio::select! {
+            Command::Wait if settings.reports_exit_early => tokio::select! {
                 biased;
-                exit = self.executor.wait(task) => exit.map(ended),
-                exit = self.executor.vanished(task) => Ok(ended(exit)),
+                exit = self.executor.wait(task) => exit.map(exit_outcome),
+                exit = self.executor.vanished(task) => Ok(exit_outcome(exit)),
             },
-            Command::Wait => self.executor.wait(task).await.map(ended),
+            Command::Wait => self.executor.wait(task).await.map(exit_outcome),
             Command::Stop => Box::pin(self.stop(task, settings)).await,
             Command::Kill => self.executor.kill(task).await.map(|()| CommandOutcome::Stopped),
             Command::Remove if self.keeps_data => {
@@ -106,7 +108,7 @@ impl CommandRunner {
             }
             Command::Remove => self.executor.remove(task).await.map(|()| CommandOutcome::Removed),
         };
-        result.unwrap_or_else(failed)
+        result.unwrap_or_else(error_outcome)
     }
 
     async fn prepare(&mut self, run: Run) -> Result<CommandOutcome, ExecError> {
@@ -122,10 +124,13 @@ impl CommandRunner {
         let run = self.resolve(run).await?;
         let session = self.session.borrow().clone();
         start_check::check(&*self.executor, session, &run).await?;
+
         let started = self.executor.start(&run).await?;
         if let Some(traffic) = &self.traffic {
-            ingress::ready(&**traffic, &*self.executor, &run.task, &started.container).await?;
+            ingress::wait_until_ready(&**traffic, &*self.executor, &run.task, &started.container)
+                .await?;
         }
+
         Ok(CommandOutcome::Started(Started { container: started.container, ports: started.ports }))
     }
 
@@ -140,8 +145,8 @@ impl CommandRunner {
     }
 
     async fn drain_networks(&self, task: TaskId, settings: CommandSettings) {
-        let has_plane = self.networks.as_ref().is_some_and(|n| n.state().is_some());
-        if has_plane && settings.is_balanced {
+        let has_data_plane = self.networks.as_ref().is_some_and(|sink| sink.state().is_some());
+        if has_data_plane && settings.is_balanced {
             drain::wait(&self.session, task).await;
         }
     }
@@ -158,9 +163,13 @@ impl CommandRunner {
     /// Resolves the task's secrets and configs. Waits for the node description, which templates
     /// use.
     async fn resolve(&mut self, run: Run) -> Result<TaskRun, ExecError> {
-        let facts = self.facts.wait_for(Option::is_some).await;
-        let facts = facts.ok().and_then(|f| f.clone());
-        let facts = facts.ok_or_else(|| ExecError::retry("the agent is stopping"))?;
+        let facts = self
+            .facts
+            .wait_for(Option::is_some)
+            .await
+            .ok()
+            .and_then(|facts| facts.clone())
+            .ok_or_else(|| ExecError::retry("the agent is stopping"))?;
         TaskRun::resolve(run.task.clone(), facts, &Objects(&run))
     }
 }
@@ -170,19 +179,20 @@ struct Objects<'a>(&'a Run);
 
 impl TaskObjects for Objects<'_> {
     fn secret(&self, id: SecretId) -> Option<Arc<Secret>> {
-        self.0.secrets.iter().find(|s| s.id == id).cloned()
+        self.0.secrets.iter().find(|secret| secret.id == id).cloned()
     }
 
     fn config(&self, id: ConfigId) -> Option<Arc<Config>> {
-        self.0.configs.iter().find(|c| c.id == id).cloned()
+        self.0.configs.iter().find(|config| config.id == id).cloned()
     }
 }
 
-fn ended(exit: Exit) -> CommandOutcome {
+fn exit_outcome(exit: Exit) -> CommandOutcome {
     let reason = exit.to_string();
     let mut container = exit.container.clone();
     container.exit_code = exit.code;
     let ended = Ended { success: exit.is_success(), reason, container };
+
     match exit.cause {
         ExitCause::Ended => CommandOutcome::Ended(ended),
         ExitCause::OutOfMemory => CommandOutcome::Killed(TaskReason::OutOfMemory, ended),
@@ -193,9 +203,9 @@ fn ended(exit: Exit) -> CommandOutcome {
     }
 }
 
-fn failed(error: ExecError) -> CommandOutcome {
+fn error_outcome(error: ExecError) -> CommandOutcome {
     match error {
-        ExecError::Exited(exit) => ended(exit),
+        ExecError::Exited(exit) => exit_outcome(exit),
         ExecError::Rejected(text) => CommandOutcome::Failed(Failure::Fatal(text)),
         ExecError::Retry(text) => CommandOutcome::Failed(Failure::Retry(text)),
         ExecError::NotFound(_) => CommandOutcome::Failed(Failure::Missing(error.to_string())),
@@ -231,12 +241,12 @@ mod tests {
             }));
             task
         };
-        assert!(CommandSettings::of(&task(RestartCondition::Any)).ends_early);
-        assert!(CommandSettings::of(&task(RestartCondition::OnFailure)).ends_early);
-        assert!(!CommandSettings::of(&task(RestartCondition::None)).ends_early);
+        assert!(CommandSettings::of(&task(RestartCondition::Any)).reports_exit_early);
+        assert!(CommandSettings::of(&task(RestartCondition::OnFailure)).reports_exit_early);
+        assert!(!CommandSettings::of(&task(RestartCondition::None)).reports_exit_early);
         let mut job = task(RestartCondition::OnFailure);
         job.job_iteration = Some(1);
-        assert!(!CommandSettings::of(&job).ends_early);
-        assert!(!CommandSettings::of(&executor::testing::task("cron", |_| {})).ends_early);
+        assert!(!CommandSettings::of(&job).reports_exit_early);
+        assert!(!CommandSettings::of(&executor::testing::task("cron", |_| {})).reports_exit_early);
     }
 }

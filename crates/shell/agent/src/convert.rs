@@ -50,11 +50,13 @@ pub(crate) struct SpecCache {
 const SPECS_MAX: usize = 256;
 
 impl SpecCache {
-    fn share(&mut self, task: Task) -> Task {
+    /// Makes `task` point to the cached copy of its spec, or caches its spec.
+    fn share_spec(&mut self, task: Task) -> Task {
         let mut task = crate::ingress::with_routes(task);
         let (Some(service), Some(version)) = (task.service_id, task.spec_version) else {
             return task;
         };
+
         let key = (service, version);
         match self.specs.get(&key).and_then(Weak::upgrade) {
             Some(spec) if spec == task.service_spec => task.service_spec = spec,
@@ -72,16 +74,18 @@ impl SpecCache {
     ///
     /// # Errors
     /// If any part is invalid, because skipping it could stop a task.
-    pub(crate) fn assignments(
+    pub(crate) fn read_assignments(
         &mut self,
         message: api::AssignmentsMessage,
     ) -> Result<Assignments, MessageError> {
         let kind = Type::try_from(message.r#type)
             .map_err(|_| MessageError::Unknown { what: "kind", number: message.r#type })?;
+
         let mut changes = Vec::with_capacity(message.changes.len());
         for change in message.changes {
-            changes.extend(self.change(change)?);
+            changes.extend(self.read_change(change)?);
         }
+
         Ok(Assignments {
             complete: kind == Type::Complete,
             applies_to: message.applies_to,
@@ -90,27 +94,32 @@ impl SpecCache {
         })
     }
 
-    fn change(&mut self, change: api::AssignmentChange) -> Result<Option<Change>, MessageError> {
-        let action = AssignmentAction::try_from(change.action);
-        let action =
-            action.map_err(|_| MessageError::Unknown { what: "action", number: change.action })?;
-        let item = change.assignment.and_then(|a| a.item);
-        let item = item.ok_or(MessageError::Empty("an assignment"))?;
-        let removed = action == AssignmentAction::Remove;
+    fn read_change(
+        &mut self,
+        change: api::AssignmentChange,
+    ) -> Result<Option<Change>, MessageError> {
+        let action = AssignmentAction::try_from(change.action)
+            .map_err(|_| MessageError::Unknown { what: "action", number: change.action })?;
+        let item = change
+            .assignment
+            .and_then(|assignment| assignment.item)
+            .ok_or(MessageError::Empty("an assignment"))?;
+
+        let is_removal = action == AssignmentAction::Remove;
         Ok(match item {
-            Item::Task(t) if removed => parse_id(&t.id).map(Change::RemoveTask),
-            Item::Secret(s) if removed => parse_id(&s.id).map(Change::RemoveSecret),
-            Item::Config(c) if removed => parse_id(&c.id).map(Change::RemoveConfig),
-            Item::Task(t) => {
-                let task = Task::try_from(t).map_err(unreadable("a task"))?;
-                Some(Change::UpdateTask(Arc::new(self.share(task))))
+            Item::Task(task) if is_removal => parse_id(&task.id).map(Change::RemoveTask),
+            Item::Secret(secret) if is_removal => parse_id(&secret.id).map(Change::RemoveSecret),
+            Item::Config(config) if is_removal => parse_id(&config.id).map(Change::RemoveConfig),
+            Item::Task(task) => {
+                let task = Task::try_from(task).map_err(unreadable("a task"))?;
+                Some(Change::UpdateTask(Arc::new(self.share_spec(task))))
             }
-            Item::Secret(s) => {
-                let secret = s.try_into().map_err(unreadable("a secret"))?;
+            Item::Secret(secret) => {
+                let secret = secret.try_into().map_err(unreadable("a secret"))?;
                 Some(Change::UpdateSecret(Arc::new(secret)))
             }
-            Item::Config(c) => {
-                let config = c.try_into().map_err(unreadable("a config"))?;
+            Item::Config(config) => {
+                let config = config.try_into().map_err(unreadable("a config"))?;
                 Some(Change::UpdateConfig(Arc::new(config)))
             }
             // No executor supports cluster volumes. The executor rejects a task that mounts one.
@@ -125,10 +134,12 @@ fn parse_id<T: std::str::FromStr>(text: &str) -> Option<T> {
 }
 
 /// Converts statuses for a report.
-pub(crate) fn updates(statuses: &[(TaskId, TaskStatus)]) -> Vec<TaskStatusUpdate> {
-    let update = |(task, status): &(TaskId, TaskStatus)| TaskStatusUpdate {
-        task_id: task.to_string(),
-        status: Some(status.into()),
-    };
-    statuses.iter().map(update).collect()
+pub(crate) fn status_updates(statuses: &[(TaskId, TaskStatus)]) -> Vec<TaskStatusUpdate> {
+    statuses
+        .iter()
+        .map(|(task, status)| TaskStatusUpdate {
+            task_id: task.to_string(),
+            status: Some(status.into()),
+        })
+        .collect()
 }

@@ -1,7 +1,8 @@
 //! Stores the generations of the node's volumes, in one file beside the data of each volume.
 //!
 //! The file lives as long as the volume, and outlives the state directory and the node's identity.
-//! Containers, backups and moves never see it. The leader decides what it says.
+//! Containers, backups and moves never see it. The leader decides its content, and uses it to tell
+//! the current copy of a volume from superseded ones. See `design/volumes.md`.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -25,8 +26,9 @@ pub(crate) struct Homes(BTreeMap<String, PathBuf>);
 
 impl Homes {
     pub(crate) fn of(volumes: &[Volume]) -> Self {
-        let home = |one: &Volume| Some((one.name.clone(), one.storage.home()?.to_owned()));
-        Self(volumes.iter().filter_map(home).collect())
+        let name_and_home =
+            |volume: &Volume| Some((volume.name.clone(), volume.storage.home()?.to_owned()));
+        Self(volumes.iter().filter_map(name_and_home).collect())
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -36,8 +38,9 @@ impl Homes {
     /// Reads the records of each volume that has any.
     pub(crate) async fn read(&self) -> Vec<CopyRecords> {
         let homes = self.0.clone();
-        let all = move || homes.iter().filter_map(|(name, home)| read(name, home)).collect();
-        tokio::task::spawn_blocking(all).await.unwrap_or_default()
+        let read_all =
+            move || homes.iter().filter_map(|(name, home)| read_records(name, home)).collect();
+        tokio::task::spawn_blocking(read_all).await.unwrap_or_default()
     }
 
     /// Stores the leader's records durably, and returns whether any has changed.
@@ -46,48 +49,63 @@ impl Homes {
     /// If a file cannot be written. The others are written nevertheless.
     pub(crate) async fn store(&self, updates: CopyRecords) -> io::Result<bool> {
         let homes = self.0.clone();
-        let all = move || {
+        let store_all = move || {
             let _in_order = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
-            let one = |new: &CopyRecord| {
-                let home = homes.get(&new.volume)?;
-                Some(store(home, &updates.cluster_id, new))
-            };
-            let results: Vec<_> = updates.records.iter().filter_map(one).collect();
-            results.into_iter().try_fold(false, |any, one| Ok(any | one?))
+
+            let mut results = Vec::new();
+            for record in &updates.records {
+                if let Some(home) = homes.get(&record.volume) {
+                    results.push(store_record(home, &updates.cluster_id, record));
+                }
+            }
+
+            let mut has_changed = false;
+            for result in results {
+                has_changed |= result?;
+            }
+            Ok(has_changed)
         };
-        tokio::task::spawn_blocking(all).await?
+        tokio::task::spawn_blocking(store_all).await?
     }
 }
 
 /// Returns the records of a volume. A file that is missing or unreadable means no generation.
-fn read(volume: &str, home: &Path) -> Option<CopyRecords> {
-    let mut stored = CopyRecords::decode(&fs::read(home.join(FILE)).ok()?[..]).ok()?;
+fn read_records(volume: &str, home: &Path) -> Option<CopyRecords> {
+    let bytes = fs::read(home.join(FILE)).ok()?;
+    let mut stored = CopyRecords::decode(bytes.as_slice()).ok()?;
+
     // The directory may be a renamed copy of another volume's.
     stored.records.retain(|record| record.volume == volume);
     (!stored.records.is_empty()).then_some(stored)
 }
 
-fn store(home: &Path, cluster_id: &str, new: &CopyRecord) -> io::Result<bool> {
-    let stored = read(&new.volume, home).filter(|stored| stored.cluster_id == cluster_id);
+/// Stores `new` unless its slot has the same or a later record. Returns whether it was stored.
+fn store_record(home: &Path, cluster_id: &str, new: &CopyRecord) -> io::Result<bool> {
+    let stored = read_records(&new.volume, home).filter(|stored| stored.cluster_id == cluster_id);
     let mut records = stored.unwrap_or_default().records;
+
     // The answers to a report and to a start can arrive in either order.
     let is_known = |old: &CopyRecord| old == new || old.generation > new.generation;
     if records.iter().any(|old| old.slot == new.slot && is_known(old)) {
         return Ok(false);
     }
+
     records.retain(|old| old.slot != new.slot);
     records.push(new.clone());
     let cluster_id = cluster_id.to_owned();
     let bytes = CopyRecords { cluster_id, records }.encode_to_vec();
-    match replace(home, &bytes) {
+
+    match replace_atomically(home, &bytes) {
         // A volume is often moved because its disk is full. Its file has a block already.
-        Err(error) if error.kind() == io::ErrorKind::StorageFull => overwrite(home, &bytes)?,
+        Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+            overwrite_in_place(home, &bytes)?
+        }
         replaced => replaced?,
     }
     Ok(true)
 }
 
-fn replace(home: &Path, bytes: &[u8]) -> io::Result<()> {
+fn replace_atomically(home: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = File::create(home.join(NEW_FILE))?;
     file.write_all(bytes)?;
     file.sync_all()?;
@@ -95,7 +113,7 @@ fn replace(home: &Path, bytes: &[u8]) -> io::Result<()> {
     File::open(home)?.sync_all()
 }
 
-fn overwrite(home: &Path, bytes: &[u8]) -> io::Result<()> {
+fn overwrite_in_place(home: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = File::options().write(true).open(home.join(FILE))?;
     file.write_all(bytes)?;
     file.set_len(bytes.len() as u64)?;
@@ -152,8 +170,8 @@ mod tests {
     fn a_longer_file_is_overwritten_in_place() {
         let dir = tempfile::tempdir().unwrap();
         let (long, short) = (records("a", &[(1, 5), (2, 3)]), records("a", &[(1, 6)]));
-        replace(dir.path(), &long.encode_to_vec()).unwrap();
-        overwrite(dir.path(), &short.encode_to_vec()).unwrap();
-        assert_eq!(read("data", dir.path()), Some(short));
+        replace_atomically(dir.path(), &long.encode_to_vec()).unwrap();
+        overwrite_in_place(dir.path(), &short.encode_to_vec()).unwrap();
+        assert_eq!(read_records("data", dir.path()), Some(short));
     }
 }

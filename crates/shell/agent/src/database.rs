@@ -40,7 +40,10 @@ const COMPACT_DELAY_MAX: Duration = Duration::from_secs(300);
 const PAUSE_PER_RECORD: Duration = Duration::from_micros(100);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
+/// The flag of a task that is assigned to this node.
 const ASSIGNED: u8 = 1;
+
+/// The flag of a task whose registry credentials were omitted.
 const INCOMPLETE: u8 = 2;
 
 /// Why the database cannot be used.
@@ -70,8 +73,14 @@ pub(crate) struct Writer {
 /// The records that are waiting to be written. `None` deletes a record.
 #[derive(Debug, Default)]
 struct Pending {
-    tasks: BTreeMap<TaskId, Option<(Arc<Task>, bool)>>,
+    tasks: BTreeMap<TaskId, Option<TaskRecord>>,
     statuses: BTreeMap<TaskId, Option<Box<TaskStatus>>>,
+}
+
+#[derive(Debug)]
+struct TaskRecord {
+    task: Arc<Task>,
+    assigned: bool,
 }
 
 // === impl Pending ===
@@ -81,7 +90,7 @@ impl Pending {
         for write in writes {
             match write {
                 Write::Task { task, assigned } => {
-                    self.tasks.insert(task.id, Some((task, assigned)));
+                    self.tasks.insert(task.id, Some(TaskRecord { task, assigned }));
                 }
                 Write::Status { task, status } => {
                     self.statuses.insert(task, Some(Box::new(status)));
@@ -94,13 +103,13 @@ impl Pending {
         }
     }
 
-    fn forgets(&self) -> bool {
+    fn deletes_a_task(&self) -> bool {
         self.tasks.values().any(Option::is_none)
     }
 
+    /// Returns how long to pause after writing these records.
     fn pause(&self) -> Duration {
-        let records = self.tasks.len() + self.statuses.len();
-        let records = u32::try_from(records).unwrap_or(u32::MAX);
+        let records = u32::try_from(self.tasks.len() + self.statuses.len()).unwrap_or(u32::MAX);
         (PAUSE_PER_RECORD * records).min(PAUSE_MAX)
     }
 }
@@ -113,7 +122,8 @@ fn locked(pending: &Mutex<Pending>) -> MutexGuard<'_, Pending> {
 
 impl Database {
     pub(crate) fn open(db: LocalDb) -> Result<Self, DatabaseError> {
-        let (tasks, statuses) = (db.tree(TASKS)?, db.tree(STATUSES)?);
+        let tasks = db.tree(TASKS)?;
+        let statuses = db.tree(STATUSES)?;
         Ok(Self { db, tasks, statuses })
     }
 
@@ -134,10 +144,12 @@ impl Database {
 
     fn write(&self, writes: Pending) -> Result<(), LocalDbError> {
         // A status without its task is never read, so tasks are written first.
-        let tasks = batch(writes.tasks, |(task, assigned)| encode(task, *assigned));
+        let tasks = build_batch(writes.tasks, |record| encode(&record.task, record.assigned));
         self.tasks.apply(tasks)?;
-        let statuses = batch(writes.statuses, |s| wire::reason::encode_status(s));
+
+        let statuses = build_batch(writes.statuses, |status| wire::reason::encode_status(status));
         self.statuses.apply(statuses)?;
+
         self.db.sync()
     }
 
@@ -157,6 +169,7 @@ impl Database {
             tracing::warn!(%error, "tasks that are gone stay in the files of the node's database");
             return Some(self);
         }
+
         drop((self.tasks, self.statuses));
         let switched = self.db.switch_to_copy().map_err(DatabaseError);
         switched.and_then(Self::open).inspect_err(|error| log_database_lost(&error.0)).ok()
@@ -164,7 +177,10 @@ impl Database {
 
     /// Applies the writes. Returns `None` if the database had to be discarded.
     fn write_or_discard(self, writes: Pending) -> Option<Self> {
-        self.write(writes).inspect_err(|error| self.discard(error)).ok()?;
+        if let Err(error) = self.write(writes) {
+            self.discard(&error);
+            return None;
+        }
         Some(self)
     }
 
@@ -173,11 +189,13 @@ impl Database {
         let pending = Arc::<Mutex<Pending>>::default();
         let (wake, woken) = mpsc::channel(1);
         let finishing = CancellationToken::new();
-        let task = tokio::spawn(self.serve(pending.clone(), woken, finishing.clone()));
+        let task = tokio::spawn(self.run_writer(pending.clone(), woken, finishing.clone()));
         Writer { pending, wake, finishing, task }
     }
 
-    async fn serve(
+    /// Writes and compacts until the [`Writer`] is dropped or the database is lost. Each step
+    /// moves the database to a blocking thread, which hands it back if it is still usable.
+    async fn run_writer(
         mut self,
         pending: Arc<Mutex<Pending>>,
         mut woken: mpsc::Receiver<()>,
@@ -186,31 +204,36 @@ impl Database {
         // The previous process may have exited before a pending compaction.
         let mut compact_at = self.db.existed().then(|| Instant::now() + COMPACT_DELAY);
         let mut delay = COMPACT_DELAY;
+
         loop {
-            let due = sleep_until(compact_at.unwrap_or_else(Instant::now));
-            let after = tokio::select! {
+            let compaction_due = sleep_until(compact_at.unwrap_or_else(Instant::now));
+            let returned = tokio::select! {
                 biased;
-                () = due, if compact_at.is_some() => {
+                () = compaction_due, if compact_at.is_some() => {
                     let began = Instant::now();
                     let compacted = spawn_blocking(move || self.compact_files()).await;
-                    (compact_at, delay) = (None, compact_delay(began.elapsed()));
+                    compact_at = None;
+                    delay = compact_delay(began.elapsed());
                     compacted
                 }
                 wake = woken.recv() => {
                     if wake.is_none() {
                         return spawn_blocking(move || drop(self)).await;
                     }
+
                     let writes = std::mem::take(&mut *locked(&pending));
-                    if writes.forgets() {
+                    if writes.deletes_a_task() {
                         compact_at.get_or_insert_with(|| Instant::now() + delay);
                     }
+
                     let pause = writes.pause();
                     let written = spawn_blocking(move || self.write_or_discard(writes)).await;
                     finishing.run_until_cancelled(sleep(pause)).await;
                     written
                 }
             };
-            match after? {
+
+            match returned? {
                 Some(database) => self = database,
                 None => return Ok(()),
             }
@@ -219,7 +242,7 @@ impl Database {
 }
 
 /// Builds a batch that puts the `Some` records and removes the `None` records.
-fn batch<T>(records: BTreeMap<TaskId, Option<T>>, encode: impl Fn(&T) -> Vec<u8>) -> Batch {
+fn build_batch<T>(records: BTreeMap<TaskId, Option<T>>, encode: impl Fn(&T) -> Vec<u8>) -> Batch {
     let mut batch = Batch::default();
     for (id, record) in records {
         match record {
@@ -231,8 +254,8 @@ fn batch<T>(records: BTreeMap<TaskId, Option<T>>, encode: impl Fn(&T) -> Vec<u8>
 }
 
 /// Returns the delay of the next compaction, given the duration of the last one.
-fn compact_delay(last_copy: Duration) -> Duration {
-    (last_copy * COMPACT_DELAY_FACTOR).clamp(COMPACT_DELAY, COMPACT_DELAY_MAX)
+fn compact_delay(last_duration: Duration) -> Duration {
+    (last_duration * COMPACT_DELAY_FACTOR).clamp(COMPACT_DELAY, COMPACT_DELAY_MAX)
 }
 
 fn log_database_lost(error: &LocalDbError) {
@@ -271,11 +294,13 @@ fn encode(task: &Arc<Task>, assigned: bool) -> Vec<u8> {
     let mut message = api::Task::from(task.as_ref());
     let labels = &mut message.service_annotations.get_or_insert_default().labels;
     task.service_spec.options.put(labels);
+
     let mut flags = if assigned { ASSIGNED } else { 0 };
     if has_credentials(task) {
         flags |= INCOMPLETE;
         strip_credentials(&mut message);
     }
+
     let mut record = vec![flags];
     record.reserve(message.encoded_len());
     message.encode_raw(&mut record);
@@ -286,8 +311,7 @@ fn has_credentials(task: &Task) -> bool {
     let Runtime::Container(spec) = &task.spec().runtime else {
         return false;
     };
-    let options = spec.pull_options.as_ref();
-    options.is_some_and(|o| !o.registry_auth.is_empty())
+    spec.pull_options.as_ref().is_some_and(|options| !options.registry_auth.is_empty())
 }
 
 fn strip_credentials(message: &mut api::Task) {
@@ -300,9 +324,9 @@ fn strip_credentials(message: &mut api::Task) {
 fn decode(record: &[u8], status: Option<&[u8]>) -> Option<StoredTask> {
     let (flags, message) = record.split_first()?;
     let task = Task::try_from(api::Task::decode(message).ok()?).ok()?;
-    let task = crate::ingress::with_routes(task);
+
     Some(StoredTask {
-        task: Arc::new(task),
+        task: Arc::new(crate::ingress::with_routes(task)),
         status: status.and_then(wire::reason::decode_status),
         assigned: flags & ASSIGNED != 0,
         incomplete: flags & INCOMPLETE != 0,

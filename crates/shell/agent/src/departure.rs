@@ -42,14 +42,19 @@ impl Departure {
     /// false if no manager is known. The agent never opens a session again.
     pub async fn announce(&self, reason: &str) -> bool {
         self.begun.cancel();
-        let facts = self.facts.borrow().clone();
-        let managers = facts.iter().flat_map(|facts| &facts.managers);
-        let calls = managers.map(|(peer, _)| self.notify(peer, reason));
-        let mut calls: FuturesUnordered<_> = calls.collect();
+
+        let Some(facts) = self.facts.borrow().clone() else {
+            return false;
+        };
+        let mut calls: FuturesUnordered<_> = facts
+            .managers
+            .iter()
+            .map(|(peer, _)| self.notify_until_confirmed(peer, reason))
+            .collect();
         calls.next().await.is_some()
     }
 
-    async fn notify(&self, peer: &Peer, reason: &str) {
+    async fn notify_until_confirmed(&self, peer: &Peer, reason: &str) {
         loop {
             if let Ok(channel) = connect_with_timeout(self.connect.as_ref(), peer).await {
                 let description = amended(NodeDescription::default(), &|_| {});

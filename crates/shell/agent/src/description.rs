@@ -15,7 +15,7 @@ use crate::limits::{ADOPT_TIMEOUT, DESCRIBE_PERIOD, DESCRIBE_TIMEOUT, EXECUTOR_O
 pub(crate) struct DescriptionCache {
     pub(crate) description: watch::Sender<NodeDescription>,
     /// The time of the last successful refresh.
-    at: Instant,
+    refreshed_at: Instant,
     /// The time of the first failure since then.
     failing_since: Option<Instant>,
 }
@@ -24,21 +24,20 @@ impl DescriptionCache {
     pub(crate) fn new(description: NodeDescription) -> Self {
         Self {
             description: watch::Sender::new(description),
-            at: Instant::now(),
+            refreshed_at: Instant::now(),
             failing_since: None,
         }
     }
 
     /// Whether a refresh is due.
     pub(crate) fn is_due(&self) -> bool {
-        self.at.elapsed() > DESCRIBE_PERIOD
+        self.refreshed_at.elapsed() > DESCRIBE_PERIOD
     }
 
     /// Whether the executor has been failing for too long. A node that cannot run tasks must not be
     /// assigned any.
     pub(crate) fn is_stale(&self) -> bool {
-        let failing = self.failing_since.map(|since| since.elapsed());
-        failing.is_some_and(|time| time > EXECUTOR_OUTAGE_MAX)
+        self.failing_since.is_some_and(|since| since.elapsed() > EXECUTOR_OUTAGE_MAX)
     }
 
     /// Gets a new description from the executor.
@@ -53,7 +52,9 @@ impl DescriptionCache {
     ) -> Result<(), String> {
         match describe_node(executor, DESCRIBE_TIMEOUT).await {
             Ok(description) => {
-                (self.at, self.failing_since) = (Instant::now(), None);
+                self.refreshed_at = Instant::now();
+                self.failing_since = None;
+
                 let description = amended(description, amend);
                 self.description.send_if_modified(|last| {
                     let differs = *last != description;
@@ -63,10 +64,10 @@ impl DescriptionCache {
                 Ok(())
             }
             Err(reason) => {
-                self.failing_since.get_or_insert_with(|| {
+                if self.failing_since.is_none() {
                     tracing::warn!(reason, "the executor cannot describe the node");
-                    Instant::now()
-                });
+                    self.failing_since = Some(Instant::now());
+                }
                 Err(reason)
             }
         }

@@ -41,16 +41,19 @@ async fn await_drain(session: &watch::Receiver<Option<Channel>>, task: TaskId) -
     let Some(channel) = session.borrow().clone() else {
         return false;
     };
+
     let task_id = task.to_string();
     let mut client = NetworksClient::new(channel);
-    let answer = client.await_drain(AwaitDrainRequest { task_id }).await;
-    answer.map_or_else(|status| status.code() == Code::Unimplemented, |_| true)
+    match client.await_drain(AwaitDrainRequest { task_id }).await {
+        Ok(_) => true,
+        Err(status) => status.code() == Code::Unimplemented,
+    }
 }
 
 /// Whether both the leader and the forwarding manager support confirmations.
 pub(crate) async fn can_confirm(session: Channel) -> Result<bool, Status> {
-    let nothing = ConfirmNetworksRequest { version: 0 };
-    match NetworksClient::new(session).confirm(nothing).await {
+    let probe = ConfirmNetworksRequest { version: 0 };
+    match NetworksClient::new(session).confirm(probe).await {
         Err(status) if status.code() == Code::Unimplemented => Ok(false),
         answer => answer.map(|_| true),
     }
@@ -62,6 +65,8 @@ pub(crate) async fn confirm(session: Channel, mut applied: watch::Receiver<u64>)
     loop {
         let version = *applied.borrow_and_update();
         let answer = client.confirm(ConfirmNetworksRequest { version }).await;
+
+        // A failed confirmation is repeated. A successful one holds until the next version.
         sleep(CALL_INTERVAL).await;
         if answer.is_ok() && applied.changed().await.is_err() {
             return std::future::pending().await;

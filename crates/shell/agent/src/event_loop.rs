@@ -1,4 +1,13 @@
 //! The event loop, which owns the worker, feeds it all inputs and performs all of its effects.
+//!
+//! ```text
+//! session ── Message ──┐            ┌─> executor command, one at a time for each task
+//! finished commands ───┼─> Worker ──┼─> database write
+//! timer ───────────────┘            └─> session (Outgoing)
+//! ```
+//!
+//! The loop never waits for an effect: commands run in tokio tasks, and the rest is queued. See
+//! `design/agent.md`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -62,130 +71,165 @@ pub(crate) struct EventLoop {
 /// The state of the running event loop.
 struct Running {
     event_loop: EventLoop,
-    generation: Option<(u64, mpsc::Sender<Outgoing>)>,
-    commands: BTreeMap<TaskId, (Attempt, JoinHandle<()>)>,
-    outcomes: mpsc::Sender<(TaskId, Attempt, CommandOutcome)>,
+    session: Option<CurrentSession>,
+    commands: BTreeMap<TaskId, CommandInFlight>,
+    outcomes: mpsc::Sender<FinishedCommand>,
     /// Receives the number of remaining tasks once the node has left its cluster.
     leaving: Option<watch::Sender<usize>>,
     removals: Removals,
 }
 
+struct CurrentSession {
+    generation: u64,
+    outbox: mpsc::Sender<Outgoing>,
+}
+
+struct CommandInFlight {
+    attempt: Attempt,
+    handle: JoinHandle<()>,
+}
+
+struct FinishedCommand {
+    task: TaskId,
+    attempt: Attempt,
+    outcome: CommandOutcome,
+}
+
 impl EventLoop {
     /// Runs until the agent stops. Tasks keep running afterwards.
     pub(crate) async fn run(self) {
-        let (outcomes, mut done) = mpsc::channel(OUTCOME_QUEUE_MAX);
+        let (outcomes, mut finished_commands) = mpsc::channel(OUTCOME_QUEUE_MAX);
         let mut running = Running {
             event_loop: self,
-            generation: None,
+            session: None,
             commands: BTreeMap::new(),
             outcomes,
             leaving: None,
             removals: Removals::default(),
         };
-        running.input(Input::Tick);
+        running.handle_input(Input::Tick);
+
         loop {
-            let wake = running.event_loop.worker.wake_at();
-            let wake = wake.map(|at| running.event_loop.clock.instant(at));
+            let due = running.event_loop.worker.wake_at();
+            let wake_at = due.map(|time| running.event_loop.clock.instant(time));
             let alarm = async {
-                match wake {
-                    Some(at) => sleep_until(at).await,
+                match wake_at {
+                    Some(instant) => sleep_until(instant).await,
                     None => std::future::pending().await,
                 }
             };
+
             tokio::select! {
                 () = running.event_loop.stop.cancelled() => break,
                 message = running.event_loop.inbox.recv() => match message {
-                    Some(message) => running.message(message),
+                    Some(message) => running.handle_message(message),
                     None => break,
                 },
-                Some((task, attempt, outcome)) = done.recv() => {
-                    running.done(task, attempt, outcome);
-                }
-                () = alarm => running.input(Input::Tick),
+                Some(finished) = finished_commands.recv() => running.handle_outcome(finished),
+                () = alarm => running.handle_input(Input::Tick),
             }
         }
+
         running.finish().await;
     }
 }
 
 impl Running {
-    fn message(&mut self, message: Message) {
-        let is_current =
-            |generation: u64| self.generation.as_ref().is_some_and(|(id, _)| *id == generation);
+    fn handle_message(&mut self, message: Message) {
+        let current_generation = self.session.as_ref().map(|session| session.generation);
+        let is_current = |generation: u64| current_generation == Some(generation);
+
         match message {
-            Message::RemoveAllTasks(left) => {
-                self.generation = None;
-                self.leaving = Some(left);
+            Message::RemoveAllTasks(remaining) => {
+                self.session = None;
+                self.leaving = Some(remaining);
                 // Act as if a manager had sent an empty set of assignments.
                 let nothing = Assignments { complete: true, ..Assignments::default() };
-                self.input(Input::Assignments(nothing));
+                self.handle_input(Input::Assignments(nothing));
             }
             Message::Connected { .. } if self.leaving.is_some() => {}
             Message::Connected { generation, outbox } => {
-                self.generation = Some((generation, outbox));
-                self.input(Input::Connected);
+                self.session = Some(CurrentSession { generation, outbox });
+                self.handle_input(Input::Connected);
             }
             Message::Disconnected { generation } if is_current(generation) => {
-                self.generation = None;
-                self.input(Input::Disconnected);
+                self.session = None;
+                self.handle_input(Input::Disconnected);
             }
             Message::Assignments { generation, message } if is_current(generation) => {
                 self.removals.record(&message);
-                self.input(Input::Assignments(message));
+                self.handle_input(Input::Assignments(message));
                 self.event_loop.tasks_changed.send_replace(());
             }
             Message::Reported { generation, report, accepted } if is_current(generation) => {
-                self.input(Input::Reported { report, accepted })
+                self.handle_input(Input::Reported { report, accepted })
             }
-            Message::Found(found) => {
-                let runs =
-                    |f: &&executor::FoundTask| matches!(f.state, executor::FoundState::Running(_));
-                let running = found.iter().filter(runs).map(|f| f.task_id).collect();
-                self.input(Input::Adopted(running));
-                let all = found.iter().map(|f| f.task_id).collect();
-                self.input(Input::Found(all));
-            }
-            Message::Tasks(answer) => {
+            Message::Found(found) => self.adopt(&found),
+            Message::Tasks(reply) => {
                 let tasks = self.event_loop.worker.tasks();
-                let tasks = tasks.map(|(task, status)| (task.clone(), status.state));
+                let states = tasks.map(|(task, status)| (task.clone(), status.state)).collect();
                 // The requester may have been dropped.
-                let _gone = answer.send(tasks.collect());
+                let _gone = reply.send(states);
             }
-            Message::Processes(answer) => {
-                let process = |(task, status): (&Arc<Task>, &TaskStatus)| {
-                    let keeps_running = status.state == TaskState::Running && task.is_runnable();
-                    // A standalone container can be stopped while its task is running.
-                    let has_process = keeps_running && !task.is_unmanaged();
-                    let container = status.container.as_ref().filter(|_| has_process)?;
-                    Some((task.clone(), container.pid))
-                };
-                let _gone =
-                    answer.send(self.event_loop.worker.tasks().filter_map(process).collect());
+            Message::Processes(reply) => {
+                let _gone = reply.send(self.running_processes());
             }
+            // These come from an earlier session.
             Message::Disconnected { .. }
             | Message::Assignments { .. }
             | Message::Reported { .. } => {}
         }
     }
 
-    fn done(&mut self, task: TaskId, attempt: Attempt, outcome: CommandOutcome) {
-        if self.commands.get(&task).is_some_and(|(a, _)| *a == attempt) {
+    /// Tells the worker about the tasks that the executor found at startup.
+    fn adopt(&mut self, found: &[executor::FoundTask]) {
+        let running_ids = found
+            .iter()
+            .filter(|task| matches!(task.state, executor::FoundState::Running(_)))
+            .map(|task| task.task_id)
+            .collect();
+        self.handle_input(Input::Adopted(running_ids));
+
+        let found_ids = found.iter().map(|task| task.task_id).collect();
+        self.handle_input(Input::Found(found_ids));
+    }
+
+    fn running_processes(&self) -> Vec<(Arc<Task>, i32)> {
+        let mut processes = Vec::new();
+        for (task, status) in self.event_loop.worker.tasks() {
+            let keeps_running = status.state == TaskState::Running && task.is_runnable();
+            // A standalone container can be stopped while its task is running.
+            let has_process = keeps_running && !task.is_unmanaged();
+            if has_process && let Some(container) = &status.container {
+                processes.push((task.clone(), container.pid));
+            }
+        }
+        processes
+    }
+
+    fn handle_outcome(&mut self, finished: FinishedCommand) {
+        let FinishedCommand { task, attempt, outcome } = finished;
+        if self.commands.get(&task).is_some_and(|command| command.attempt == attempt) {
             self.commands.remove(&task);
         }
-        self.input(Input::Done { task, attempt, outcome });
+        self.handle_input(Input::Done { task, attempt, outcome });
     }
 
-    fn input(&mut self, input: Input) {
+    /// Gives the worker an input, preceded by the node's description if that has changed.
+    fn handle_input(&mut self, input: Input) {
         let facts = &mut self.event_loop.runner.facts;
-        let has_changed = facts.has_changed().unwrap_or_default();
-        let facts = has_changed.then(|| facts.borrow_and_update().clone());
-        if let Some(NodeFacts { hostname, platform, .. }) = facts.flatten() {
-            self.feed(Input::Described { hostname, platform });
+        if facts.has_changed().unwrap_or_default() {
+            let latest = facts.borrow_and_update().clone();
+            if let Some(NodeFacts { hostname, platform, .. }) = latest {
+                self.step_worker(Input::Described { hostname, platform });
+            }
         }
-        self.feed(input);
+
+        self.step_worker(input);
     }
 
-    fn feed(&mut self, input: Input) {
+    /// Gives the worker one input, and performs the resulting effects.
+    fn step_worker(&mut self, input: Input) {
         let now = self.event_loop.clock.now();
         let mut writes = Vec::new();
         for effect in self.event_loop.worker.handle(input, now) {
@@ -197,58 +241,66 @@ impl Running {
                     for (_, status) in &mut statuses {
                         status.timestamp = self.event_loop.clock.corrected(status.timestamp);
                     }
-                    self.send(Outgoing::Report { report, statuses });
+                    self.send_to_session(Outgoing::Report { report, statuses });
                 }
-                Effect::Resync => self.send(Outgoing::Resync),
+                Effect::Resync => self.send_to_session(Outgoing::Resync),
             }
         }
-        if let Some(writer) = self.event_loop.writer.as_ref().filter(|_| !writes.is_empty()) {
+
+        if !writes.is_empty()
+            && let Some(writer) = &self.event_loop.writer
+        {
             writer.write(writes);
         }
-        if let Some(left) = &self.leaving {
-            left.send_replace(self.event_loop.worker.len());
+
+        if let Some(remaining) = &self.leaving {
+            remaining.send_replace(self.event_loop.worker.len());
         }
     }
 
     /// Cancels the task's previous command, waits for that, and starts the new one.
     fn execute(&mut self, task: TaskId, attempt: Attempt, command: Command) {
-        let older = self.commands.remove(&task).map(|(_, handle)| handle);
-        if let Some(older) = &older {
-            older.abort();
+        let previous = self.commands.remove(&task).map(|command| command.handle);
+        if let Some(previous) = &previous {
+            previous.abort();
         }
+
         let mut runner = self.event_loop.runner.clone();
         runner.keeps_data = self.leaving.is_none() && !self.removals.is_ordered(task);
         let outcomes = self.outcomes.clone();
-        let order = self.event_loop.worker.assignment(task);
-        let settings = order.map(CommandSettings::of).unwrap_or_default();
+        let assignment = self.event_loop.worker.assignment(task);
+        let settings = assignment.map(CommandSettings::of).unwrap_or_default();
+
         let work = async move {
-            if let Some(older) = older {
-                let _abandoned = older.await;
+            if let Some(previous) = previous {
+                let _abandoned = previous.await;
             }
             let outcome = runner.execute(task, command, settings).await;
             // The event loop exits only when the agent stops.
-            let _gone = outcomes.send((task, attempt, outcome)).await;
+            let _gone = outcomes.send(FinishedCommand { task, attempt, outcome }).await;
         };
-        self.commands.insert(task, (attempt, tokio::spawn(work)));
+        self.commands.insert(task, CommandInFlight { attempt, handle: tokio::spawn(work) });
     }
 
     /// Sends a request to the session. If that fails, the session is about to end, and the worker
     /// reports again in the next one.
-    fn send(&mut self, outgoing: Outgoing) {
-        if let Some((_, outbox)) = &self.generation
-            && outbox.try_send(outgoing).is_err()
+    fn send_to_session(&mut self, outgoing: Outgoing) {
+        if let Some(session) = &self.session
+            && session.outbox.try_send(outgoing).is_err()
         {
             tracing::debug!("the session does not take messages any more");
         }
     }
 
+    /// Cancels all commands, and waits until the database is written.
     async fn finish(mut self) {
-        for (_, handle) in self.commands.values() {
-            handle.abort();
+        for command in self.commands.values() {
+            command.handle.abort();
         }
-        for (_, handle) in std::mem::take(&mut self.commands).into_values() {
-            let _abandoned = handle.await;
+        for command in std::mem::take(&mut self.commands).into_values() {
+            let _abandoned = command.handle.await;
         }
+
         if let Some(writer) = self.event_loop.writer.take() {
             writer.finish().await;
         }

@@ -1,6 +1,10 @@
 //! Serves the `exec` commands, Engine API requests and `doctor` checks that the managers forward to
 //! this node.
 //!
+//! Nodes do not listen for clients. The leader sends an *offer* on the `Listen` stream, and the
+//! node accepts it by opening a `Serve` stream, which carries the request, its input and its
+//! output. See "Exec" in `design/agent.md`.
+//!
 //! A command is terminated when its client's stream ends, so that nothing keeps running unattended.
 
 use std::sync::Arc;
@@ -51,6 +55,7 @@ impl ExecServer {
     async fn listen(&self) -> Result<(), Status> {
         let mut client = ExecClient::new(self.session.clone());
         let mut offers = client.listen(ListenExecRequest {}).await?.into_inner();
+
         // Dropping the set ends all commands of this session.
         let mut running = JoinSet::new();
         while let Some(offer) = offers.message().await? {
@@ -70,27 +75,29 @@ impl ExecServer {
     }
 
     async fn accept(&self, offer: ExecOffer) -> Result<(), Status> {
+        // The first reply tells the leader which offer this stream belongs to.
         let (replies, queue) = mpsc::channel(COMMAND_QUEUE_MAX);
-        let taken = output(Reply::OfferId(offer.id));
-        let _queue_is_empty = replies.try_send(taken);
+        let acceptance = to_message(Reply::OfferId(offer.id));
+        let _queue_is_empty = replies.try_send(acceptance);
         let mut client = ExecClient::new(self.streams.channel().await?);
-        let inputs = client.serve(ReceiverStream::new(queue)).await?;
-        let mut inputs = inputs.into_inner();
-        let begun = match inputs.message().await?.and_then(|m| m.input) {
+        let mut inputs = client.serve(ReceiverStream::new(queue)).await?.into_inner();
+
+        let started = match inputs.message().await?.and_then(|message| message.input) {
             Some(Input::Command(requested)) => self.start(requested).await,
             Some(Input::Request(requested)) => self.forward(requested).await,
             Some(Input::Attach(requested)) => self.attach(requested).await,
             Some(Input::Connect(requested)) => self.connect(requested).await,
             Some(Input::Examine(requested)) => {
-                return finish(self.examine(requested).await, replies, inputs).await;
+                return send_last_reply(self.examine(requested).await, replies, inputs).await;
             }
             _ => Err(ExecError::rejected("the first message names no command")),
         };
-        let last = match begun {
+
+        let last_reply = match started {
             Ok(running) => relay(running, &mut inputs, &replies).await?,
             Err(error) => Reply::Failure(error.to_string()),
         };
-        finish(last, replies, inputs).await
+        send_last_reply(last_reply, replies, inputs).await
     }
 
     async fn examine(&self, requested: pb::ExamineNode) -> Reply {
@@ -102,13 +109,13 @@ impl ExecServer {
     }
 
     async fn start(&self, requested: pb::ExecCommand) -> Result<RunningCommand, ExecError> {
-        let task = task_id(&requested.task_id)?;
+        let task = parse_task_id(&requested.task_id)?;
         let command = ExecCommand {
             args: requested.words,
             env: requested.env,
             user: requested.user,
             dir: requested.dir,
-            terminal: requested.terminal.map(size),
+            terminal: requested.terminal.map(terminal_size),
             takes_input: requested.takes_input,
             is_detached: requested.detach,
             is_privileged: requested.privileged,
@@ -117,50 +124,55 @@ impl ExecServer {
     }
 
     async fn attach(&self, requested: pb::AttachTask) -> Result<RunningCommand, ExecError> {
-        let (task, terminal) = (task_id(&requested.task_id)?, requested.terminal.map(size));
+        let task = parse_task_id(&requested.task_id)?;
+        let terminal = requested.terminal.map(terminal_size);
         self.executor.require_engine()?.attach(task, terminal).await
     }
 
     async fn connect(&self, requested: pb::ConnectTask) -> Result<RunningCommand, ExecError> {
         let invalid = |_| ExecError::Rejected(format!("{} is not a port", requested.port));
         let port = u16::try_from(requested.port).map_err(invalid)?;
-        let task = task_id(&requested.task_id)?;
+        let task = parse_task_id(&requested.task_id)?;
         self.executor.require_engine()?.dial(task, port).await
     }
 
     async fn forward(&self, requested: pb::EngineRequest) -> Result<RunningCommand, ExecError> {
-        let task = Some(&*requested.task_id).filter(|id| !id.is_empty());
-        let task = task.map(task_id).transpose()?;
+        let task = match requested.task_id.as_str() {
+            "" => None,
+            id => Some(parse_task_id(id)?),
+        };
+
         let headers = requested.headers.into_iter();
         let request = EngineRequest {
             method: requested.method,
             operation: requested.operation,
             query: requested.query,
-            headers: headers.map(|h| (h.name, h.value)).collect(),
+            headers: headers.map(|header| (header.name, header.value)).collect(),
             api_minor: requested.api_minor,
         };
         self.executor.request(task, request).await
     }
 }
 
-async fn finish(
+async fn send_last_reply(
     last: Reply,
     replies: mpsc::Sender<ExecOutput>,
     mut inputs: Streaming<ExecInput>,
 ) -> Result<(), Status> {
-    let _receiver_dropped = replies.send(output(last)).await;
+    let _receiver_dropped = replies.send(to_message(last)).await;
     drop(replies);
+
     // Wait for the peer to close the stream. Dropping it first would discard data in flight.
     while inputs.message().await?.is_some() {}
     Ok(())
 }
 
-fn task_id(text: &str) -> Result<TaskId, ExecError> {
+fn parse_task_id(text: &str) -> Result<TaskId, ExecError> {
     let refused = |_| ExecError::Rejected(format!("\"{text}\" is not the id of a task"));
     text.parse().map_err(refused)
 }
 
-fn answer(status: u16, headers: Vec<(String, String)>) -> Reply {
+fn engine_answer(status: u16, headers: Vec<(String, String)>) -> Reply {
     let header = |(name, value)| pb::Header { name, value };
     Reply::Answer(pb::EngineAnswer {
         status: status.into(),
@@ -174,48 +186,51 @@ async fn relay(
     inputs: &mut Streaming<ExecInput>,
     replies: &mpsc::Sender<ExecOutput>,
 ) -> Result<Reply, Status> {
-    let RunningCommand { input, output: mut written } = running;
-    let feed = async {
+    let RunningCommand { input, output: mut outputs } = running;
+
+    let relay_input = async {
         while let Some(message) = inputs.message().await? {
             let message = match message.input {
                 Some(Input::Data(data)) => CommandInput::Data(data),
                 Some(Input::End(_)) => CommandInput::End,
-                Some(Input::Size(to)) => CommandInput::Size(size(to)),
+                Some(Input::Size(size)) => CommandInput::Size(terminal_size(size)),
                 _ => continue,
             };
             if input.send(message).await.is_err() {
-                // The command has exited, and `read` returns its status.
+                // The command has exited, and `relay_output` returns its status.
                 return std::future::pending().await;
             }
         }
         Err(Status::cancelled("nobody wants the command any more"))
     };
-    let read = async {
-        while let Some(chunk) = written.recv().await {
-            let chunk = match chunk {
+
+    let relay_output = async {
+        while let Some(chunk) = outputs.recv().await {
+            let reply = match chunk {
                 Ok(CommandOutput::Data(Output::Stdout, data)) => Reply::Stdout(data),
                 Ok(CommandOutput::Data(Output::Stderr, data)) => Reply::Stderr(data),
-                Ok(CommandOutput::Response(status, headers)) => answer(status, headers),
+                Ok(CommandOutput::Response(status, headers)) => engine_answer(status, headers),
                 Ok(CommandOutput::InputAck) => Reply::Taken(true),
                 Ok(CommandOutput::Exit(code)) => return Ok(Reply::ExitCode(code)),
                 Err(error) => return Ok(Reply::Failure(error.to_string())),
             };
-            let sent = replies.send(output(chunk)).await;
+            let sent = replies.send(to_message(reply)).await;
             sent.map_err(|_| Status::cancelled("nobody reads the command any more"))?;
         }
         Ok(Reply::Failure("the command was lost".to_owned()))
     };
+
     tokio::select! {
-        last = read => last,
-        cut = feed => cut,
+        last_reply = relay_output => last_reply,
+        cancelled = relay_input => cancelled,
     }
 }
 
-fn output(replies: Reply) -> ExecOutput {
-    ExecOutput { output: Some(replies) }
+fn to_message(reply: Reply) -> ExecOutput {
+    ExecOutput { output: Some(reply) }
 }
 
-fn size(size: pb::TerminalSize) -> TerminalSize {
-    let fits = |n: u32| u16::try_from(n).unwrap_or(u16::MAX);
-    TerminalSize { rows: fits(size.rows), columns: fits(size.columns) }
+fn terminal_size(size: pb::TerminalSize) -> TerminalSize {
+    let saturate = |n: u32| u16::try_from(n).unwrap_or(u16::MAX);
+    TerminalSize { rows: saturate(size.rows), columns: saturate(size.columns) }
 }

@@ -30,9 +30,9 @@ impl Fleet {
     pub async fn connected(&self) {
         for agent in &self.agents {
             let mut state: watch::Receiver<AgentState> = agent.state();
-            let is_up = |s: &AgentState| matches!(s, AgentState::Connected { .. });
+            let is_connected = |state: &AgentState| matches!(state, AgentState::Connected { .. });
             // An agent that ended is not waited for.
-            let _ended = state.wait_for(is_up).await;
+            let _ended = state.wait_for(is_connected).await;
         }
     }
 

@@ -35,14 +35,16 @@ pub(crate) fn with_routes(mut task: Task) -> Task {
         let spec = Arc::make_mut(&mut task.service_spec);
         for (key, text) in spec.annotations.labels.extract_if(.., |key, _| is_route(key)) {
             let name = key[LABEL_PREFIX.len()..].to_owned();
-            spec.options.routes.extend(text.parse().ok().map(|route| (name, route)));
+            if let Ok(route) = text.parse() {
+                spec.options.routes.insert(name, route);
+            }
         }
     }
     task
 }
 
 /// Waits until a task that was started is ready for its routes, or has ended.
-pub(crate) async fn ready(
+pub(crate) async fn wait_until_ready(
     traffic: &dyn Traffic,
     executor: &dyn Executor,
     task: &Task,
@@ -51,16 +53,18 @@ pub(crate) async fn ready(
     if task.service_spec.options.routes.is_empty() {
         return Ok(());
     }
-    let since = Instant::now();
+
+    let started_at = Instant::now();
     let probes = async {
-        while let Err(why) = traffic.probe(task, container).await {
-            if since.elapsed() >= STATUS_DELAY {
-                return Err(ExecError::Retry(why));
+        while let Err(reason) = traffic.probe(task, container).await {
+            if started_at.elapsed() >= STATUS_DELAY {
+                return Err(ExecError::Retry(reason));
             }
             sleep(PROBE_PERIOD).await;
         }
         Ok(())
     };
+
     tokio::select! {
         probed = probes => probed,
         exit = executor.wait(task.id) => Err(ExecError::Exited(exit?)),

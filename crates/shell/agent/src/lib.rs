@@ -7,7 +7,7 @@
 //!
 //! The worker decides about tasks, the executor runs them, and [`Connect`] opens connections.
 //! Stopping the agent leaves tasks running. It has no global state, so one process can run many
-//! agents (see [`Fleet`]).
+//! agents (see [`Fleet`]). See `design/agent.md`.
 
 mod agent;
 mod clock;

@@ -1,4 +1,14 @@
 //! Publishes task logs to the managers' log broker.
+//!
+//! The broker sends a *subscription* for each client that wants logs from this node. Each
+//! subscription gets one [`Reader`] for every matching task, and one stream back to the broker:
+//!
+//! ```text
+//! Reader ─┐
+//! Reader ─┴─> queue of records ─> batches ─> PublishLogs
+//! ```
+//!
+//! The queue is bounded, so a slow client slows down its own readers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -46,10 +56,12 @@ impl LogPublisher {
         let mut client = LogBrokerClient::new(self.session.clone());
         let request = api::ListenSubscriptionsRequest {};
         let mut stream = client.listen_subscriptions(request).await?.into_inner();
+
         // Dropping the set ends all publishing of this stream.
-        let mut work = JoinSet::new();
-        let mut open: BTreeMap<String, CancellationToken> = BTreeMap::new();
+        let mut publishers = JoinSet::new();
+        let mut subscriptions: BTreeMap<String, CancellationToken> = BTreeMap::new();
         let permits = Arc::new(Semaphore::new(SUBSCRIPTIONS_MAX));
+
         // Keep reading while no permit is free, because a close message frees one.
         loop {
             let message = tokio::select! {
@@ -57,23 +69,25 @@ impl LogPublisher {
                     Some(message) => message,
                     None => return Ok(()),
                 },
-                Some(Ok(served)) = work.join_next() => {
+                Some(Ok(served)) = publishers.join_next() => {
                     // On an error, listen again: the manager then resends the unserved
                     // subscriptions.
                     served?;
                     continue;
                 }
             };
+
             if message.close {
-                if let Some(end) = open.remove(&message.id) {
-                    end.cancel();
+                if let Some(closed) = subscriptions.remove(&message.id) {
+                    closed.cancel();
                 }
                 continue;
             }
-            open.retain(|_, end| !end.is_cancelled());
-            let end = CancellationToken::new();
-            open.insert(message.id.clone(), end.clone());
-            work.spawn(self.clone().serve(message, end, permits.clone()));
+
+            subscriptions.retain(|_, closed| !closed.is_cancelled());
+            let closed = CancellationToken::new();
+            subscriptions.insert(message.id.clone(), closed.clone());
+            publishers.spawn(self.clone().serve(message, closed, permits.clone()));
         }
     }
 
@@ -82,7 +96,7 @@ impl LogPublisher {
     async fn serve(
         self,
         subscription: api::SubscriptionMessage,
-        end: CancellationToken,
+        closed: CancellationToken,
         permits: Arc<Semaphore>,
     ) -> Result<(), tonic::Status> {
         let id = subscription.id.clone();
@@ -91,10 +105,11 @@ impl LogPublisher {
             self.publish(subscription).await
         };
         let result = tokio::select! {
-            () = end.cancelled() => return Ok(()),
+            () = closed.cancelled() => return Ok(()),
             result = publish => result,
         };
-        end.cancel();
+        closed.cancel();
+
         match result {
             Err(status) if is_transport_error(&status) => Err(status),
             Err(status) => {
@@ -115,20 +130,25 @@ impl LogPublisher {
             messages,
             close,
         };
+
         // Finding the first line may be slow, so acknowledge the subscription with an empty
         // message.
-        let (begins, closing) = (message(Vec::new(), false), message(Vec::new(), true));
+        let opening = message(Vec::new(), false);
+        let closing = message(Vec::new(), true);
         let batches = ReceiverStream::new(batched(queue)).map(move |lines| message(lines, false));
-        let stream = tokio_stream::once(begins).chain(batches).chain(tokio_stream::once(closing));
+        let stream = tokio_stream::once(opening).chain(batches).chain(tokio_stream::once(closing));
+
         let mut client = LogBrokerClient::new(self.streams.channel().await?);
-        let (sent, ()) =
-            tokio::join!(client.publish_logs(stream), self.collect(subscription, records));
+        let (sent, ()) = tokio::join!(
+            client.publish_logs(stream),
+            self.read_matching_tasks(subscription, records)
+        );
         sent.map(drop)
     }
 
     /// Reads the logs of all matching tasks. With `follow`, this includes tasks that are assigned
     /// later.
-    async fn collect(
+    async fn read_matching_tasks(
         &self,
         subscription: api::SubscriptionMessage,
         records: mpsc::Sender<api::LogMessage>,
@@ -138,10 +158,11 @@ impl LogPublisher {
         let mut changes = self.tasks_changed.clone();
         let mut seen = BTreeSet::new();
         let mut readers = JoinSet::new();
+
         loop {
             changes.mark_unchanged();
-            for (task, _) in tasks(&self.event_loop).await {
-                if matches(&selector, &task, self.node) && seen.insert(task.id) {
+            for (task, _) in list_tasks(&self.event_loop).await {
+                if selects_task(&selector, &task, self.node) && seen.insert(task.id) {
                     let reader = Reader {
                         executor: self.executor.clone(),
                         node: self.node,
@@ -153,10 +174,12 @@ impl LogPublisher {
                     readers.spawn(reader.run());
                 }
             }
+
             if !options.follow {
                 while readers.join_next().await.is_some() {}
                 return;
             }
+
             tokio::select! {
                 () = records.closed() => return,
                 changed = changes.changed() => {
@@ -171,7 +194,7 @@ impl LogPublisher {
 }
 
 /// Returns the tasks of this node with their states.
-async fn tasks(event_loop: &mpsc::Sender<Message>) -> Vec<(Arc<Task>, TaskState)> {
+async fn list_tasks(event_loop: &mpsc::Sender<Message>) -> Vec<(Arc<Task>, TaskState)> {
     let (answer, tasks) = oneshot::channel();
     // If the event loop has exited, the agent is stopping and there is nothing to read.
     let _gone = event_loop.send(Message::Tasks(answer)).await;
@@ -198,7 +221,7 @@ impl Reader {
     /// Reads to the end. With `follow`, resumes at the same position after an engine outage.
     async fn run(mut self) {
         while let Err(error) = self.read().await {
-            if !self.options.follow || self.is_over(&error).await {
+            if !self.options.follow || self.is_final(&error).await {
                 return log_read_error(self.task.id, &error);
             }
             tokio::select! {
@@ -217,7 +240,8 @@ impl Reader {
             let next = chunk.timestamp.plus(Duration::from_nanos(1));
             self.options.since = self.options.since.max(next);
             self.options.tail = None;
-            if self.records.send(self.record(chunk)).await.is_err() {
+
+            if self.records.send(self.to_log_message(chunk)).await.is_err() {
                 return Ok(());
             }
         }
@@ -225,17 +249,18 @@ impl Reader {
     }
 
     /// Whether no more logs can be read after this error.
-    async fn is_over(&self, error: &ExecError) -> bool {
+    async fn is_final(&self, error: &ExecError) -> bool {
         if !matches!(error, ExecError::NotFound(_)) {
             return !error.is_temporary();
         }
+
         // The task is not prepared yet, or has been removed.
-        let tasks = tasks(&self.event_loop).await;
-        let own = tasks.iter().find(|(task, _)| task.id == self.task.id);
-        own.is_none_or(|(_, state)| state.is_terminal())
+        let tasks = list_tasks(&self.event_loop).await;
+        let listed = tasks.iter().find(|(task, _)| task.id == self.task.id);
+        listed.is_none_or(|(_, state)| state.is_terminal())
     }
 
-    fn record(&self, chunk: LogChunk) -> api::LogMessage {
+    fn to_log_message(&self, chunk: LogChunk) -> api::LogMessage {
         let stream = match chunk.output {
             Output::Stdout => api::LogStream::Stdout,
             Output::Stderr => api::LogStream::Stderr,
@@ -278,26 +303,28 @@ fn batched<T: Send + 'static>(mut queue: mpsc::Receiver<T>) -> mpsc::Receiver<Ve
 }
 
 /// Whether a selector matches a task by its ID, service or node.
-fn matches(selector: &api::LogSelector, task: &Task, node: NodeId) -> bool {
+fn selects_task(selector: &api::LogSelector, task: &Task, node: NodeId) -> bool {
     let service = task.service_id.map(|id| id.to_string());
-    let (id, node) = (task.id.to_string(), node.to_string());
-    selector.task_ids.contains(&id)
-        || service.is_some_and(|s| selector.service_ids.contains(&s))
-        || selector.node_ids.contains(&node)
+    selector.task_ids.contains(&task.id.to_string())
+        || service.is_some_and(|id| selector.service_ids.contains(&id))
+        || selector.node_ids.contains(&node.to_string())
 }
 
 fn log_options(requested: &api::LogSubscriptionOptions) -> LogOptions {
     let wants = |stream: api::LogStream| {
         requested.streams.is_empty() || requested.streams.contains(&i32::from(stream))
     };
+
     // Both `-1 - n` and a positive `n` request the last `n` records.
     let tail = match requested.tail {
         0 => None,
         n if n < 0 => Some(n.unsigned_abs() - 1),
         n => Some(n.unsigned_abs()),
     };
-    let since =
-        requested.since.map_or(Timestamp::ZERO, |t| Timestamp::from_parts(t.seconds, t.nanos));
+    let since = requested
+        .since
+        .map_or(Timestamp::ZERO, |time| Timestamp::from_parts(time.seconds, time.nanos));
+
     LogOptions {
         follow: requested.follow,
         tail,
@@ -481,11 +508,11 @@ mod tests {
         let task = executor::testing::task("web", |_| {});
         let node = executor::testing::node_id();
         let mut selector = api::LogSelector::default();
-        assert!(!matches(&selector, &task, node));
+        assert!(!selects_task(&selector, &task, node));
         selector.service_ids = vec![task.service_id.unwrap().to_string()];
-        assert!(matches(&selector, &task, node));
+        assert!(selects_task(&selector, &task, node));
         selector.service_ids.clear();
         selector.node_ids = vec![node.to_string()];
-        assert!(matches(&selector, &task, node));
+        assert!(selects_task(&selector, &task, node));
     }
 }

@@ -41,67 +41,76 @@ pub(crate) async fn follow(
     sink: Option<&dyn NetworkSink>,
 ) {
     if let Some(engine) = executor.engine() {
-        engine.set_attacher(Arc::new(Managers(NetworksClient::new(session.clone()))));
+        engine.set_attacher(Arc::new(ManagerAttacher(NetworksClient::new(session.clone()))));
     }
-    let Some((known, applied)) = sink.and_then(|sink| sink.state().zip(sink.applied())) else {
+
+    let Some((desired, applied)) = sink.and_then(|sink| sink.state().zip(sink.applied())) else {
         return std::future::pending().await;
     };
-    let listen = || listen(session.clone(), node, known, applied.clone());
+    let listen = || listen(session.clone(), node, desired, applied.clone());
     keep_open("news of networks", listen).await;
 }
 
 async fn listen(
     session: Channel,
     node: NodeId,
-    known: &watch::Sender<Option<NodeNetworks>>,
+    desired: &watch::Sender<Option<NodeNetworks>>,
     applied: watch::Receiver<u64>,
 ) -> Result<(), Status> {
     let confirms = drain::can_confirm(session.clone()).await?;
     let request = WatchNetworksRequest { knows_encryption: true, confirms };
-    let client = NetworksClient::new(session.clone());
-    let mut client = client.max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let mut client =
+        NetworksClient::new(session.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let mut stream = client.watch(request).await?.into_inner();
     let Some(first) = stream.message().await? else {
         return Ok(());
     };
+
     tokio::select! {
-        ended = apply_updates(first, stream, node, known) => ended,
+        ended = apply_updates(first, stream, node, desired) => ended,
         // Confirm only after the first message, because the leader ignores a version that it has
         // not sent.
         never = drain::confirm(session, applied), if confirms => match never {},
     }
 }
 
+/// Builds the network state from the stream. A version may span several messages, and is published
+/// only after the last one.
 async fn apply_updates(
     first: NetworkNews,
     mut stream: Streaming<NetworkNews>,
     node: NodeId,
-    known: &watch::Sender<Option<NodeNetworks>>,
+    desired: &watch::Sender<Option<NodeNetworks>>,
 ) -> Result<(), Status> {
-    let (mut attached, mut next) = (NodeNetworks::new(node), Some(first));
+    let mut networks = NodeNetworks::new(node);
+    let mut next = Some(first);
     while let Some(message) = next {
-        let (follows_more, version) = (message.more, message.version);
-        let news = network_news(message).map_err(|e| Status::internal(e.to_string()))?;
-        news.into_iter().for_each(|news| attached.apply(news));
-        if !follows_more {
-            attached.version = version;
-            known.send_replace(Some(attached.clone()));
+        let NetworkNews { more, version, .. } = message;
+        let update = network_news(message).map_err(|error| Status::internal(error.to_string()))?;
+        if let Some(update) = update {
+            networks.apply(update);
+        }
+
+        if !more {
+            networks.version = version;
+            desired.send_replace(Some(networks.clone()));
         }
         next = stream.message().await?;
     }
     Ok(())
 }
 
+/// Asks the managers to attach standalone containers to the cluster's networks.
 #[derive(Debug)]
-struct Managers(NetworksClient<Channel>);
+struct ManagerAttacher(NetworksClient<Channel>);
 
-impl Attacher for Managers {
+impl Attacher for ManagerAttacher {
     fn find<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Network>, ExecError>> {
         Box::pin(async move {
             let name = name.to_owned();
-            let found = self.0.clone().find(FindNetworkRequest { name }).await;
-            let found = found.map_err(refusal)?.into_inner().network;
-            found.map(Network::try_from).transpose().map_err(unreadable)
+            let response = self.0.clone().find(FindNetworkRequest { name }).await;
+            let network = response.map_err(to_exec_error)?.into_inner().network;
+            network.map(Network::try_from).transpose().map_err(unreadable)
         })
     }
 
@@ -110,11 +119,12 @@ impl Attacher for Managers {
         wanted: Attachment,
     ) -> BoxFuture<'_, Result<(TaskId, Vec<String>), ExecError>> {
         Box::pin(async move {
-            let given = self.0.clone().attach(tonic::Request::new(wanted.into())).await;
-            let given = given.map_err(refusal)?.into_inner();
-            let mut addresses = vec![given.addr, given.ipv6_addr];
+            let response = self.0.clone().attach(tonic::Request::new(wanted.into())).await;
+            let attached = response.map_err(to_exec_error)?.into_inner();
+
+            let mut addresses = vec![attached.addr, attached.ipv6_addr];
             addresses.retain(|address| !address.is_empty());
-            Ok((given.task_id.parse().map_err(unreadable)?, addresses))
+            Ok((attached.task_id.parse().map_err(unreadable)?, addresses))
         })
     }
 
@@ -122,12 +132,12 @@ impl Attacher for Managers {
         Box::pin(async move {
             let endpoint_id = endpoint.to_owned();
             let request = DetachContainerRequest { endpoint_id };
-            self.0.clone().detach(request).await.map(drop).map_err(refusal)
+            self.0.clone().detach(request).await.map(drop).map_err(to_exec_error)
         })
     }
 }
 
-fn refusal(status: Status) -> ExecError {
+fn to_exec_error(status: Status) -> ExecError {
     match status.code() {
         Code::Unimplemented => ExecError::rejected(
             "this node's engine has no such network, and those of the cluster take containers \
@@ -141,6 +151,6 @@ fn refusal(status: Status) -> ExecError {
     }
 }
 
-fn unreadable(why: impl std::fmt::Display) -> ExecError {
-    ExecError::rejected(format!("the managers' answer cannot be read: {why}"))
+fn unreadable(cause: impl std::fmt::Display) -> ExecError {
+    ExecError::rejected(format!("the managers' answer cannot be read: {cause}"))
 }

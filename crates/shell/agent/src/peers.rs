@@ -29,17 +29,36 @@ const BIAS: f64 = 0.001;
 /// Managers by address.
 #[derive(Debug, Default)]
 pub(crate) struct Peers {
-    known: BTreeMap<String, (Option<NodeId>, f64)>,
+    known: BTreeMap<String, KnownPeer>,
     /// The manager that failed last, which is not tried first. If all weights are low, a random
     /// choice could otherwise pick a dead manager repeatedly.
     failed: Option<String>,
 }
 
+#[derive(Debug)]
+struct KnownPeer {
+    node: Option<NodeId>,
+    weight: f64,
+}
+
+impl KnownPeer {
+    fn to_peer(&self, addr: &str) -> Peer {
+        Peer { node: self.node, addr: addr.to_owned() }
+    }
+
+    /// Returns the relative chance that this manager is chosen.
+    fn chance(&self) -> f64 {
+        self.weight.max(0.0) + BIAS
+    }
+}
+
 impl Peers {
     pub(crate) fn new(peers: impl IntoIterator<Item = Peer>) -> Self {
         // Prefer an address without a node ID: the user just gave it, while the others were stored.
-        let weight = |node: Option<NodeId>| node.map_or(WEIGHT_MAX, |_| OBSERVATION);
-        let known = peers.into_iter().map(|p| (p.addr, (p.node, weight(p.node))));
+        let known = peers.into_iter().map(|Peer { node, addr }| {
+            let weight = if node.is_none() { WEIGHT_MAX } else { OBSERVATION };
+            (addr, KnownPeer { node, weight })
+        });
         Self { known: known.collect(), failed: None }
     }
 
@@ -47,11 +66,12 @@ impl Peers {
     pub(crate) fn replace(&mut self, listed: &[(Peer, i64)]) {
         let mut known = BTreeMap::new();
         for (peer, weight) in listed {
-            let old = self.known.get(&peer.addr).map(|(_, weight)| weight.min(OBSERVATION));
+            let observed = self.known.get(&peer.addr).map(|old| old.weight.min(OBSERVATION));
             #[expect(clippy::cast_precision_loss, reason = "weights are small numbers")]
-            let weight = old.unwrap_or(*weight as f64);
-            known.insert(peer.addr.clone(), (peer.node, weight));
+            let weight = observed.unwrap_or(*weight as f64);
+            known.insert(peer.addr.clone(), KnownPeer { node: peer.node, weight });
         }
+
         if !known.is_empty() {
             self.known = known;
         }
@@ -61,19 +81,20 @@ impl Peers {
     /// one that failed last.
     pub(crate) fn in_order(&self, entropy: &mut dyn Entropy) -> Vec<Peer> {
         let first = self.choose(entropy);
-        let is_other = |addr: &String| first.as_ref().is_none_or(|first| first.addr != *addr);
-        let mut others: Vec<_> = self.known.iter().filter(|(a, _)| is_other(a)).collect();
-        others.sort_by(|(_, (_, a)), (_, (_, b))| b.total_cmp(a));
+        let first_addr = first.as_ref().map(|peer| &peer.addr);
+
+        let mut others: Vec<_> =
+            self.known.iter().filter(|(addr, _)| Some(*addr) != first_addr).collect();
+        others.sort_by(|(_, a), (_, b)| b.weight.total_cmp(&a.weight));
         others.sort_by_key(|(addr, _)| Some(*addr) == self.failed.as_ref());
-        let others =
-            others.into_iter().map(|(addr, (node, _))| Peer { node: *node, addr: addr.clone() });
-        first.clone().into_iter().chain(others).collect()
+
+        first.into_iter().chain(others.into_iter().map(|(addr, peer)| peer.to_peer(addr))).collect()
     }
 
     /// Records the result of a session.
     pub(crate) fn observe(&mut self, addr: &str, observation: f64) {
         self.failed = (observation < 0.0).then(|| addr.to_owned());
-        if let Some((_, weight)) = self.known.get_mut(addr) {
+        if let Some(KnownPeer { weight, .. }) = self.known.get_mut(addr) {
             let smoothed = SMOOTHING * observation + (1.0 - SMOOTHING) * *weight;
             *weight = smoothed.clamp(-WEIGHT_MAX, WEIGHT_MAX);
         }
@@ -81,25 +102,24 @@ impl Peers {
 
     /// Chooses a manager at random by weight. Those with a negative weight are a last resort.
     fn choose(&self, entropy: &mut dyn Entropy) -> Option<Peer> {
-        let share = |weight: f64| weight.max(0.0) + BIAS;
-        let only = self.known.len() < 2;
-        let candidates = || {
-            let failed = self.failed.as_ref().filter(|_| !only);
-            self.known.iter().filter(move |(addr, _)| Some(*addr) != failed)
-        };
-        let total: f64 = candidates().map(|(_, (_, w))| share(*w)).sum();
+        let excluded = if self.known.len() > 1 { self.failed.as_ref() } else { None };
+        let candidates = || self.known.iter().filter(move |(addr, _)| Some(*addr) != excluded);
+
+        // Lay the chances end to end, and pick a random point on that line.
+        let total: f64 = candidates().map(|(_, peer)| peer.chance()).sum();
         #[expect(clippy::cast_precision_loss, reason = "a random fraction needs no more bits")]
         let fraction = entropy.next_u64() as f64 / u64::MAX as f64;
         let mut point = fraction * total;
-        let mut last = None;
-        for (addr, (node, weight)) in candidates() {
-            last = Some((addr, node));
-            point -= share(*weight);
+
+        let mut chosen = None;
+        for (addr, peer) in candidates() {
+            chosen = Some((addr, peer));
+            point -= peer.chance();
             if point <= 0.0 {
                 break;
             }
         }
-        last.map(|(addr, node)| Peer { node: *node, addr: addr.clone() })
+        chosen.map(|(addr, peer)| peer.to_peer(addr))
     }
 }
 

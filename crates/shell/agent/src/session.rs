@@ -1,6 +1,8 @@
 //! One session with one manager: heartbeats, assignments, session messages and status reports.
 //!
-//! All loops of a session run in one tokio task. The session ends when any of them does.
+//! [`OpenSession::open`] registers the node, and [`Session::run`] then runs a loop for each kind of
+//! traffic. All loops run in one tokio task, and the session ends when any of them does. See
+//! "Sessions" in `design/agent.md`.
 
 use std::time::Duration;
 
@@ -14,7 +16,7 @@ use types::node::{EXECUTOR_PROBLEM_LABEL, NodeDescription};
 use wire::api;
 
 use crate::connect::{ConnectError, SessionFacts};
-use crate::convert::{MessageError, SpecCache, unreadable, updates};
+use crate::convert::{MessageError, SpecCache, status_updates, unreadable};
 use crate::description::DescriptionCache;
 use crate::event_loop::{Message, Outgoing};
 use crate::limits::{CALL_TIMEOUT, DESCRIBE_PERIOD, EXECUTOR_RETRY_DELAY, MESSAGE_BYTES_MAX};
@@ -113,8 +115,9 @@ pub(crate) async fn report_unavailable(
 ) -> SessionError {
     let labels = &mut description.engine.labels;
     labels.insert(EXECUTOR_PROBLEM_LABEL.to_owned(), outage.to_owned());
+
     let client = DispatcherClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    match open(client, &description, machine, String::new()).await {
+    match open_stream(client, &description, machine, String::new()).await {
         Ok(_) => SessionError::Asked,
         Err(error) => error,
     }
@@ -155,7 +158,7 @@ async fn call_manager<T>(
     }
 }
 
-async fn next<T>(call: &'static str, stream: &mut Streaming<T>) -> Result<T, SessionError> {
+async fn next_message<T>(call: &'static str, stream: &mut Streaming<T>) -> Result<T, SessionError> {
     let message = stream.message().await.map_err(refused(call))?;
     message.ok_or(SessionError::Ended(call))
 }
@@ -170,12 +173,13 @@ impl OpenSession {
         machine: Option<u64>,
     ) -> Result<Self, SessionError> {
         let client = DispatcherClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let (stream, first) = open(client.clone(), description, machine, String::new()).await?;
+        let (stream, first) =
+            open_stream(client.clone(), description, machine, String::new()).await?;
         Ok(Self { client, id: first.session_id.clone(), stream, first, machine })
     }
 }
 
-async fn open(
+async fn open_stream(
     mut client: Client,
     description: &NodeDescription,
     machine: Option<u64>,
@@ -189,12 +193,13 @@ async fn open(
     if let Some(machine) = machine {
         request.metadata_mut().insert(transport::MACHINE_KEY, machine.into());
     }
-    let both = async {
+
+    let handshake = async {
         let mut stream = client.session(request).await?.into_inner();
         let first = stream.message().await?;
         Ok((stream, first))
     };
-    let (stream, first) = call_manager(CALL, both).await?;
+    let (stream, first) = call_manager(CALL, handshake).await?;
     Ok((stream, first.ok_or(SessionError::Ended(CALL))?))
 }
 
@@ -210,18 +215,22 @@ impl Session<'_> {
         publish: impl FnMut(&SessionFacts) + Send,
     ) -> SessionError {
         let resync = Notify::new();
-        let description_changes = cache.description.subscribe();
-        let (client, id) = (opened.client.clone(), opened.id.clone());
+        let descriptions = cache.description.subscribe();
+        let client = opened.client.clone();
+        let id = opened.id.clone();
+
         tokio::select! {
-            Err(e) = heartbeats(client.clone(), &id) => e,
-            Err(e) = self.assignments(client.clone(), &id, &resync) => e,
-            Err(e) = self.reports(client, &id, outbox, &resync) => e,
-            Err(e) = self.session_messages(opened, description_changes, publish) => e,
-            e = self.describe(cache) => e,
+            Err(error) = send_heartbeats(client.clone(), &id) => error,
+            Err(error) = self.receive_assignments(client.clone(), &id, &resync) => error,
+            Err(error) = self.send_reports(client, &id, outbox, &resync) => error,
+            Err(error) = self.receive_session_messages(opened, descriptions, publish) => error,
+            error = self.refresh_description(cache) => error,
         }
     }
 
-    async fn assignments(
+    /// Forwards assignments to the event loop. On `resync`, reopens the stream, which then begins
+    /// with a complete set.
+    async fn receive_assignments(
         &self,
         mut client: Client,
         session: &str,
@@ -231,21 +240,21 @@ impl Session<'_> {
         let mut specs = SpecCache::default();
         loop {
             let request = api::AssignmentsRequest { session_id: session.to_owned() };
-            let stream = call_manager(CALL, client.assignments(request)).await?;
-            let mut stream = stream.into_inner();
+            let mut stream = call_manager(CALL, client.assignments(request)).await?.into_inner();
+
             loop {
                 let message = tokio::select! {
-                    message = next(CALL, &mut stream) => message?,
+                    message = next_message(CALL, &mut stream) => message?,
                     () = resync.notified() => break,
                 };
-                let message = specs.assignments(message)?;
+                let message = specs.read_assignments(message)?;
                 let generation = self.generation;
                 self.notify(Message::Assignments { generation, message }).await?;
             }
         }
     }
 
-    async fn reports(
+    async fn send_reports(
         &self,
         mut client: Client,
         session: &str,
@@ -261,17 +270,20 @@ impl Session<'_> {
                 }
                 Outgoing::Report { report, statuses } => (report, statuses),
             };
+
             let mut request = tonic::Request::new(api::UpdateTaskStatusRequest {
                 session_id: session.to_owned(),
-                updates: updates(&statuses),
+                updates: status_updates(&statuses),
             });
-            rpc::reason::attach(request.metadata_mut(), statuses.iter().map(|(_, s)| s));
+            rpc::reason::attach(request.metadata_mut(), statuses.iter().map(|(_, status)| status));
+
             let accepted = match call_manager(CALL, client.update_task_status(request)).await {
                 Ok(_) => true,
                 // The report could not be committed, but the session is still valid.
-                Err(e) if e.code() == Some(Code::Unavailable) => false,
-                Err(e) => return Err(e),
+                Err(error) if error.code() == Some(Code::Unavailable) => false,
+                Err(error) => return Err(error),
             };
+
             self.notify(Message::Reported { generation: self.generation, report, accepted })
                 .await?;
         }
@@ -279,29 +291,32 @@ impl Session<'_> {
     }
 
     /// Receives session messages, and reopens the stream when the node description changes.
-    async fn session_messages(
+    async fn receive_session_messages(
         &self,
         opened: OpenSession,
-        mut described: watch::Receiver<NodeDescription>,
+        mut descriptions: watch::Receiver<NodeDescription>,
         mut publish: impl FnMut(&SessionFacts) + Send,
     ) -> Result<(), SessionError> {
         const CALL: &str = "session messages";
         let OpenSession { client, id, mut stream, first, machine } = opened;
         let mut message = first;
+
         loop {
             if message.session_id != id {
                 return Err(SessionError::Replaced);
             }
-            let facts = facts(message)?;
+
+            let facts = read_facts(message)?;
             publish(&facts);
             self.facts.send_replace(Some(facts));
+
             message = tokio::select! {
-                message = next(CALL, &mut stream) => message?,
-                Ok(()) = described.changed() => {
-                    let description = described.borrow_and_update().clone();
-                    let reopened = open(client.clone(), &description, machine, id.clone());
-                    let (again, first) = reopened.await?;
-                    stream = again;
+                message = next_message(CALL, &mut stream) => message?,
+                Ok(()) = descriptions.changed() => {
+                    let description = descriptions.borrow_and_update().clone();
+                    let reopened = open_stream(client.clone(), &description, machine, id.clone());
+                    let (new_stream, first) = reopened.await?;
+                    stream = new_stream;
                     first
                 }
             };
@@ -310,7 +325,7 @@ impl Session<'_> {
 
     /// Refreshes the node description periodically. Returns when the executor has been failing for
     /// too long, so that the node gets no more tasks.
-    async fn describe(&self, cache: &mut DescriptionCache) -> SessionError {
+    async fn refresh_description(&self, cache: &mut DescriptionCache) -> SessionError {
         // Refresh immediately, because the cached description may be from an earlier session.
         let mut pause = Duration::ZERO;
         loop {
@@ -329,32 +344,33 @@ impl Session<'_> {
     }
 }
 
-async fn heartbeats(mut client: Client, session: &str) -> Result<(), SessionError> {
+async fn send_heartbeats(mut client: Client, session: &str) -> Result<(), SessionError> {
     const CALL: &str = "a heartbeat";
     loop {
         let request = api::HeartbeatRequest { session_id: session.to_owned() };
         let response = call_manager(CALL, client.heartbeat(request)).await?.into_inner();
-        sleep(period(&response)).await;
+        sleep(heartbeat_period(&response)).await;
     }
 }
 
 /// Returns the heartbeat period. A missing or zero period becomes the default, to avoid a busy
 /// loop.
-fn period(response: &api::HeartbeatResponse) -> Duration {
-    let requested = response.period.and_then(|p| Duration::try_from(p).ok());
-    requested.filter(|p| !p.is_zero()).unwrap_or(types::defaults::HEARTBEAT_PERIOD)
+fn heartbeat_period(response: &api::HeartbeatResponse) -> Duration {
+    let requested = response.period.and_then(|period| Duration::try_from(period).ok());
+    requested.filter(|period| !period.is_zero()).unwrap_or(types::defaults::HEARTBEAT_PERIOD)
 }
 
-fn facts(message: api::SessionMessage) -> Result<SessionFacts, MessageError> {
+fn read_facts(message: api::SessionMessage) -> Result<SessionFacts, MessageError> {
     const WHAT: &str = "a session message";
     let node = message.node.ok_or(MessageError::Empty("the node's record"))?;
-    let managers = message.managers.into_iter().filter_map(|m| {
-        let peer = m.peer?;
+    let managers = message.managers.into_iter().filter_map(|manager| {
+        let peer = manager.peer?;
         let node = peer.node_id.parse().ok();
         let addr = peer.addr;
-        Some((Peer { node, addr }, m.weight))
+        Some((Peer { node, addr }, manager.weight))
     });
     let keys = message.network_bootstrap_keys.into_iter();
+
     Ok(SessionFacts {
         node: node.try_into().map_err(unreadable(WHAT))?,
         managers: managers.collect(),

@@ -1,4 +1,13 @@
 //! The session loop: opens a session with any reachable manager, and reconnects when it ends.
+//!
+//! ```text
+//! WaitingForExecutor ──> Connected <──> Connecting
+//!         ^─────────────────────────────────┘ the executor has been failing for too long
+//! ```
+//!
+//! A node that cannot run tasks must not be assigned any, so a session needs a recent description
+//! from the executor. Beside each session run its auxiliary streams: logs, commands, networks and
+//! the volume inventory. See "Sessions" and "Executor outages" in `design/agent.md`.
 
 mod dial;
 mod keep_alive;
@@ -93,50 +102,55 @@ impl SessionLoop {
     }
 
     async fn maintain(&mut self) {
-        let mut cache = Some(Box::pin(self.start()).await);
+        let mut last_cache = Box::pin(self.start()).await;
         let mut backoff = reconnect_delay::BACKOFF;
         let mut generation = 0;
         let mut avoid_local = false;
+
         loop {
-            let mut present = match self.unless_stale(cache.take()).await {
-                Some(cache) => cache,
-                None => DescriptionCache::new(self.describe(DESCRIBE_TIMEOUT).await),
-            };
-            self.publish_node_facts(&present.description.borrow());
+            let mut cache = self.ensure_fresh(last_cache).await;
+            self.publish_node_facts(&cache.description.borrow());
+
             generation += 1;
-            let mut is_up = false;
-            let dialled = self.dial(avoid_local).await;
-            let (addr, error) = match dialled {
+            let mut was_opened = false;
+            let (addr, error) = match self.dial(avoid_local).await {
                 Err(error) => (None, error),
-                Ok(dialled) => {
-                    let addr = dialled.peer.as_ref().map(|peer| peer.addr.clone());
-                    let session = self.session(generation, dialled, &mut present, &mut is_up);
-                    let error = Box::pin(session).await;
-                    (addr, error)
+                Ok(connection) => {
+                    let addr = connection.peer.as_ref().map(|peer| peer.addr.clone());
+                    let session =
+                        self.run_session(generation, connection, &mut cache, &mut was_opened);
+                    (addr, Box::pin(session).await)
                 }
             };
+
             // Keep the cache, so that the executor's outage limit applies across sessions.
-            cache = Some(present);
-            if is_up {
+            last_cache = cache;
+            if was_opened {
                 backoff.reset();
             }
             // After the local manager has failed, try a remote one.
             avoid_local = addr.is_none() && !avoid_local;
-            // A requested reconnect does not count against the manager.
-            let requested = matches!(error, SessionError::Asked);
-            if let Some(addr) = addr.as_ref().filter(|_| !requested) {
-                self.peers.observe(addr, -OBSERVATION);
-            }
-            let unreached = matches!(error, SessionError::Connect { .. } | SessionError::NoManager);
-            tracing::info!(
-                manager = addr.as_deref().unwrap_or(if unreached { "none" } else { "local" }),
-                error = &error as &dyn std::error::Error,
-                "no session with a manager"
-            );
-            let last = Some(Arc::new(error));
-            self.state.send_replace(AgentState::Connecting { last });
+
+            self.record_session_end(addr.as_deref(), error);
             sleep(reconnect_delay::next(&mut backoff, &mut self.entropy)).await;
         }
+    }
+
+    /// Publishes why there is no session. `addr` is the remote manager that was reached, if any.
+    fn record_session_end(&mut self, addr: Option<&str>, error: SessionError) {
+        // A requested reconnect does not count against the manager.
+        let was_requested = matches!(error, SessionError::Asked);
+        if !was_requested && let Some(addr) = addr {
+            self.peers.observe(addr, -OBSERVATION);
+        }
+
+        let reached_none = matches!(error, SessionError::Connect { .. } | SessionError::NoManager);
+        tracing::info!(
+            manager = addr.unwrap_or(if reached_none { "none" } else { "local" }),
+            error = &error as &dyn std::error::Error,
+            "no session with a manager"
+        );
+        self.state.send_replace(AgentState::Connecting { last: Some(Arc::new(error)) });
     }
 
     /// Adopts the existing tasks and describes the node, while sending keep-alive heartbeats.
@@ -145,13 +159,14 @@ impl SessionLoop {
         // first session will try.
         let peers = self.peers.in_order(&mut self.entropy.clone());
         let keep_alive = keep_alive::keep_alive(self.connect.clone(), peers);
-        let answers = async {
+
+        let startup = async {
             self.adopt_tasks().await;
             DescriptionCache::new(self.describe(EXECUTOR_OUTAGE_MAX).await)
         };
         tokio::select! {
             biased;
-            cache = answers => cache,
+            cache = startup => cache,
             never = keep_alive => match never {},
         }
     }
@@ -171,15 +186,18 @@ impl SessionLoop {
         }
     }
 
-    /// Returns the cache, unless the executor has been failing for too long. Refreshes it first if
-    /// that is due, because nothing else does so without a session.
-    async fn unless_stale(&self, cache: Option<DescriptionCache>) -> Option<DescriptionCache> {
-        let mut cache = cache?;
+    /// Refreshes the cache if that is due, because nothing else does so without a session. If the
+    /// executor has been failing for too long, waits until it responds.
+    async fn ensure_fresh(&mut self, mut cache: DescriptionCache) -> DescriptionCache {
         if cache.is_due() {
             // If the outage lasts, `describe` gets and reports the reason.
             let _reported_later = cache.refresh(self.executor.as_ref(), self.amend.as_ref()).await;
         }
-        Some(cache).filter(|k| !k.is_stale())
+
+        if cache.is_stale() {
+            return DescriptionCache::new(self.describe(DESCRIBE_TIMEOUT).await);
+        }
+        cache
     }
 
     /// Describes the node, retrying until the executor responds within `limit`.
@@ -211,13 +229,14 @@ impl SessionLoop {
             tracing::warn!(reason, "this node waits for its executor and takes no tasks");
             outage.reason = Some(reason.clone());
         }
-        let shown = Some(reason.clone());
-        self.state.send_replace(AgentState::WaitingForExecutor { reason: shown });
-        let is_due = outage.reported_at.is_none_or(|at| at.elapsed() >= OUTAGE_REPORT_INTERVAL);
+        self.state.send_replace(AgentState::WaitingForExecutor { reason: Some(reason.clone()) });
+
+        let is_due = outage.reported_at.is_none_or(|time| time.elapsed() >= OUTAGE_REPORT_INTERVAL);
         if has_changed || is_due {
             outage.reported_at = Some(Instant::now());
             self.report_unavailable(&reason).await;
         }
+
         sleep(EXECUTOR_RETRY_DELAY).await;
     }
 
@@ -225,12 +244,14 @@ impl SessionLoop {
     async fn report_unavailable(&mut self, reason: &str) {
         let description = amended(NodeDescription::default(), self.amend.as_ref());
         let answer = match self.dial(false).await {
-            Ok(dialled) => {
-                report_unavailable(dialled.channel, description, self.connect.machine(), reason)
+            Ok(connection) => {
+                report_unavailable(connection.channel, description, self.connect.machine(), reason)
                     .await
             }
             Err(error) => error,
         };
+
+        // The supervisor must learn of these refusals even while the executor is unavailable.
         if answer.is_node_removed() || answer.duplicate_node_message().is_some() {
             let last = Some(Arc::new(answer));
             self.state.send_replace(AgentState::Connecting { last });
@@ -239,45 +260,50 @@ impl SessionLoop {
 
     async fn dial(&mut self, avoid_local: bool) -> Result<ManagerConnection, SessionError> {
         let peers = self.peers.in_order(&mut self.entropy);
-        let local = self.connect.local();
-        if let Some(channel) = local.filter(|_| !avoid_local || peers.is_empty()) {
-            let peer = None;
-            return Ok(ManagerConnection { channel, peer });
+        let may_use_local = !avoid_local || peers.is_empty();
+        if let Some(channel) = self.connect.local()
+            && may_use_local
+        {
+            return Ok(ManagerConnection { channel, peer: None });
         }
-        let failed = |addr: &str| self.peers.observe(addr, -OBSERVATION);
-        let (peer, channel) = dial::any(self.connect.as_ref(), peers, failed).await?;
-        let peer = Some(peer);
-        Ok(ManagerConnection { channel, peer })
+
+        let on_failure = |addr: &str| self.peers.observe(addr, -OBSERVATION);
+        let (peer, channel) = dial::any(self.connect.as_ref(), peers, on_failure).await?;
+        Ok(ManagerConnection { channel, peer: Some(peer) })
     }
 
-    async fn session(
+    /// Opens a session, and runs it until it ends. Sets `was_opened` once the manager accepts it.
+    async fn run_session(
         &mut self,
         generation: u64,
-        dialled: ManagerConnection,
+        connection: ManagerConnection,
         cache: &mut DescriptionCache,
-        is_up: &mut bool,
+        was_opened: &mut bool,
     ) -> SessionError {
-        let channel = dialled.channel.clone();
-        let present = cache.description.borrow().clone();
+        let channel = connection.channel.clone();
+        let description = cache.description.borrow().clone();
         let (opened, in_use) = tokio::join!(
-            OpenSession::open(dialled.channel, &present, self.connect.machine()),
+            OpenSession::open(connection.channel, &description, self.connect.machine()),
             Box::pin(volume_inventory::in_use(self.executor.as_ref())),
         );
         let opened = match opened {
             Ok(opened) => opened,
             Err(error) => return error,
         };
-        *is_up = true;
-        if let Some(peer) = &dialled.peer {
+
+        *was_opened = true;
+        if let Some(peer) = &connection.peer {
             self.peers.observe(&peer.addr, OBSERVATION);
         }
+
         let (outbox, outgoing) = mpsc::channel(SESSION_QUEUE_MAX);
         if self.event_loop.send(Message::Connected { generation, outbox }).await.is_err() {
             return SessionError::Stopping;
         }
-        let manager = dialled.peer.as_ref().map(|peer| peer.addr.clone());
+        let manager = connection.peer.as_ref().map(|peer| peer.addr.clone());
         self.state.send_replace(AgentState::Connected { manager });
         self.channel.send_replace(Some(channel.clone()));
+
         let session = Session {
             generation,
             executor: self.executor.as_ref(),
@@ -291,7 +317,7 @@ impl SessionLoop {
             event_loop: self.event_loop.clone(),
             tasks_changed: self.tasks_changed.clone(),
             session: channel,
-            streams: Arc::new(StreamPool::new(self.connect.clone(), dialled.peer)),
+            streams: Arc::new(StreamPool::new(self.connect.clone(), connection.peer)),
         };
         let commands = exec::ExecServer {
             executor: self.executor.clone(),
@@ -299,9 +325,11 @@ impl SessionLoop {
             session: logs.session.clone(),
             streams: logs.streams.clone(),
         };
-        let (executor, sink) = (self.executor.as_ref(), self.networks.as_deref());
+        let executor = self.executor.as_ref();
+        let sink = self.networks.as_deref();
         let networks = networks::follow(logs.session.clone(), self.node, executor, sink);
         let volumes = volume_inventory::report(logs.session.clone(), executor, in_use);
+
         let peers = &mut self.peers;
         let publish = |facts: &SessionFacts| peers.replace(&facts.managers);
         let error = tokio::select! {
@@ -312,6 +340,7 @@ impl SessionLoop {
             () = networks => SessionError::Stopping,
             () = volumes => SessionError::Stopping,
         };
+
         self.channel.send_replace(None);
         // The event loop exits only when the agent stops.
         let _gone = self.event_loop.send(Message::Disconnected { generation }).await;

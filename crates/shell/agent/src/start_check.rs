@@ -23,18 +23,23 @@ pub(crate) async fn check(
     run: &TaskRun,
 ) -> Result<(), ExecError> {
     let may_have_claims = run.task.service_id.is_some() && !run.task.service_spec.mode.is_global();
-    let Some(volumes) = executor.volumes().filter(|_| may_have_claims) else {
+    let Some(volumes) = executor.volumes() else {
         return Ok(());
     };
-    let homes = homes(volumes, run).await?;
+    if !may_have_claims {
+        return Ok(());
+    }
+
+    let homes = find_homes(volumes, run).await?;
     // If the listing of image volumes has failed, the leader still has their reported records.
     if homes.is_empty() && !image_volume::are_kept(&run.task.service_spec) {
         return Ok(());
     }
+
     let copies = homes.read().await;
     let has_generations = !copies.is_empty();
     let task_id = run.id().to_string();
-    let answer = match Box::pin(ask(session, CheckStartRequest { task_id, copies })).await {
+    let answer = match Box::pin(ask_leader(session, CheckStartRequest { task_id, copies })).await {
         Ok(answer) => answer,
         Err(status) if status.code() == Code::Unimplemented || !has_generations => return Ok(()),
         Err(status) => {
@@ -47,6 +52,7 @@ pub(crate) async fn check(
     if !answer.wait_reason.is_empty() {
         return Err(ExecError::retry(answer.wait_reason));
     }
+
     // The engine may be on another machine. Its copies then have no generation.
     if let Err(error) = homes.store(answer.copies.unwrap_or_default()).await {
         tracing::warn!(task = %run.id(), %error, "cannot store the generation of a volume");
@@ -54,14 +60,18 @@ pub(crate) async fn check(
     Ok(())
 }
 
-async fn homes(volumes: &dyn Volumes, run: &TaskRun) -> Result<Homes, ExecError> {
+/// Finds the directories that hold the records of the task's volumes.
+async fn find_homes(volumes: &dyn Volumes, run: &TaskRun) -> Result<Homes, ExecError> {
     let is_named = |mount: &&Mount| mount.kind == MountKind::Volume && !mount.source.is_empty();
-    let (spec, mut found) = (executor::expand(run)?, Vec::new());
+    let spec = executor::expand(run)?;
+
+    let mut found = Vec::new();
     for mount in spec.mounts.iter().filter(is_named) {
         // An engine that fails here must not fail the task.
         let inspected = volumes.inspect(&mount.source).await;
         found.extend(inspected.map_err(|error| ExecError::retry(error.to_string()))?);
     }
+
     found.extend(image_volumes(volumes, run).await);
     Ok(Homes::of(&found))
 }
@@ -72,20 +82,23 @@ async fn image_volumes(volumes: &dyn Volumes, run: &TaskRun) -> Vec<Volume> {
     if !image_volume::are_kept(&run.task.service_spec) {
         return Vec::new();
     }
+
     let prefix = image_volume::slot_prefix(&run.task.service_annotations().name, run.task.slot);
-    let listed = timeout(CALL_TIMEOUT, volumes.list()).await;
-    let mut all = listed.ok().and_then(Result::ok).unwrap_or_default();
-    all.retain(|volume| volume.name.starts_with(&prefix));
-    all
+    let Ok(Ok(mut listed)) = timeout(CALL_TIMEOUT, volumes.list()).await else {
+        return Vec::new();
+    };
+    listed.retain(|volume| volume.name.starts_with(&prefix));
+    listed
 }
 
-async fn ask(
+async fn ask_leader(
     session: Option<Channel>,
     request: CheckStartRequest,
 ) -> Result<CheckStartResponse, Status> {
     let session = session.ok_or_else(|| Status::unavailable("the node is not connected"))?;
     let mut client = VolumesClient::new(session);
-    let answer = timeout(CALL_TIMEOUT, client.check_start(request)).await;
-    let answer = answer.map_err(|_| Status::unavailable("it did not answer"))?;
-    answer.map(tonic::Response::into_inner)
+    match timeout(CALL_TIMEOUT, client.check_start(request)).await {
+        Ok(answer) => answer.map(tonic::Response::into_inner),
+        Err(_) => Err(Status::unavailable("it did not answer")),
+    }
 }

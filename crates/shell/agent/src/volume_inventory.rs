@@ -31,19 +31,30 @@ const IN_USE_TIMEOUT: Duration = Duration::from_secs(2);
 /// before the session's assignments arrive: a restored leader stops the tasks that it lacks.
 pub(crate) async fn in_use(executor: &dyn Executor) -> Vec<String> {
     let find = async {
-        let (volumes, mut found) = (executor.volumes()?, Vec::new());
-        for stored in Homes::of(&volumes.list().await.ok()?).read().await {
+        let volumes = executor.volumes()?;
+        let homes = Homes::of(&volumes.list().await.ok()?);
+
+        let mut found = Vec::new();
+        for stored in homes.read().await {
             let Some(record) = stored.records.into_iter().find(|record| record.current) else {
                 continue;
             };
             let users = volumes.users(&record.volume).await.ok()?;
-            let is_used = users.iter().any(|user| user.task.is_some());
-            found.extend(is_used.then_some(record.volume));
+            if users.iter().any(|user| user.task.is_some()) {
+                found.push(record.volume);
+            }
         }
         Some(found)
     };
+
     let found = timeout(IN_USE_TIMEOUT, find).await;
     found.ok().flatten().unwrap_or_default()
+}
+
+/// The last report that the leader accepted.
+struct SentReport {
+    inventory: ReportVolumesRequest,
+    sent_at: Instant,
 }
 
 /// Reports the node's volumes to the manager of a session. Never returns, so that a failure does
@@ -53,7 +64,8 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Ve
         return std::future::pending().await;
     };
     let mut client = VolumesClient::new(session);
-    let mut sent: Option<(ReportVolumesRequest, Instant)> = None;
+    let mut last_report: Option<SentReport> = None;
+
     loop {
         let Ok(Ok(list)) = timeout(LIST_TIMEOUT, volumes.list()).await else {
             sleep(POLL_PERIOD).await;
@@ -64,18 +76,20 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Ve
             disk_full: executor.is_disk_full(),
             copies: homes.read().await,
             in_use: in_use.clone(),
-            ..inventory(list)
+            ..build_inventory(list)
         };
-        let is_known = |new: &ReportVolumesRequest| {
-            (sent.as_ref()).is_some_and(|(old, at)| old == new && at.elapsed() < REFRESH_PERIOD)
-        };
+
+        let is_known = last_report.as_ref().is_some_and(|last| {
+            last.inventory == inventory && last.sent_at.elapsed() < REFRESH_PERIOD
+        });
         // A node with local volumes always reports, because the answer has their generations.
-        if !homes.is_empty() || !is_known(&inventory) {
+        if !homes.is_empty() || !is_known {
             match client.report(inventory.clone()).await {
                 Ok(answer) => {
-                    sent = Some((inventory, Instant::now()));
+                    last_report = Some(SentReport { inventory, sent_at: Instant::now() });
                     let updates = answer.into_inner().copies.unwrap_or_default();
                     match homes.store(updates).await {
+                        // A generation has changed, so report again immediately.
                         Ok(true) => continue,
                         Ok(false) => {}
                         Err(error) => tracing::debug!(%error, "cannot store generations"),
@@ -88,22 +102,29 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Ve
                 Err(status) => tracing::debug!(error = status.message(), "cannot report volumes"),
             }
         }
+
         let _due_anyway = timeout(POLL_PERIOD, volumes.changed()).await;
     }
 }
 
 /// Builds a sorted report that stays within the managers' limits.
-fn inventory(mut volumes: Vec<Volume>) -> ReportVolumesRequest {
+fn build_inventory(mut volumes: Vec<Volume>) -> ReportVolumesRequest {
     volumes.retain(|volume| volume.name.len() <= VOLUME_NAME_BYTES_MAX);
     volumes.sort_by(|a, b| a.name.cmp(&b.name));
+
     let mut report = ReportVolumesRequest::default();
     for volume in volumes {
         let room = INVENTORY_NAMES_MAX - report.local.len() - report.shared.len();
+        if room == 0 {
+            break;
+        }
+
         match volume.storage {
-            _ if room == 0 => break,
             // The managers keep deployers away from everything in `shared`, so that comes first.
             VolumeStorage::HostPath { .. } | VolumeStorage::Memory => {
-                report.local.extend((room > 1).then(|| volume.name.clone()));
+                if room > 1 {
+                    report.local.push(volume.name.clone());
+                }
                 report.shared.push(volume.name);
             }
             VolumeStorage::Local(_) => report.local.push(volume.name),
@@ -123,7 +144,7 @@ mod tests {
             |name: &str| Volume { name: name.into(), storage: VolumeStorage::Local(name.into()) };
         let external = |name: &str| Volume { name: name.into(), storage: VolumeStorage::External };
         let too_long = local(&"x".repeat(VOLUME_NAME_BYTES_MAX + 1));
-        let report = inventory(vec![
+        let report = build_inventory(vec![
             local("pg"),
             local("cache"),
             external("media"),
@@ -133,6 +154,6 @@ mod tests {
         ]);
         assert_eq!(report.local, ["cache", "pg", "sock"]);
         assert_eq!(report.shared, ["block", "media", "sock"]);
-        assert_eq!(inventory(Vec::new()), ReportVolumesRequest::default());
+        assert_eq!(build_inventory(Vec::new()), ReportVolumesRequest::default());
     }
 }

@@ -16,7 +16,7 @@ use crate::session::SessionError;
 /// sooner, so each node opens only one connection in a healthy cluster.
 const HEAD_START: Duration = Duration::from_millis(500);
 
-/// Returns the first of `peers` that accepts a connection, and calls `failed` for each that fails.
+/// Returns the first of `peers` that accepts a connection. Calls `on_failure` for each that fails.
 ///
 /// # Errors
 /// If all fail. A root CA mismatch is the most informative error; otherwise the last one is
@@ -24,22 +24,26 @@ const HEAD_START: Duration = Duration::from_millis(500);
 pub(super) async fn any(
     connect: &dyn Connect,
     peers: Vec<Peer>,
-    mut failed: impl FnMut(&str),
+    mut on_failure: impl FnMut(&str),
 ) -> Result<(Peer, Channel), SessionError> {
     let attempt = |peer: Peer| async move { (connect_with_timeout(connect, &peer).await, peer) };
-    let (mut waiting, mut attempts) = (peers.into_iter(), FuturesUnordered::new());
+    let mut untried = peers.into_iter();
+    let mut attempts = FuturesUnordered::new();
     let mut error = SessionError::NoManager;
+
     loop {
-        attempts.extend(waiting.next().map(attempt));
+        // Each pass dials one more manager, after a failure or after the head start.
+        attempts.extend(untried.next().map(attempt));
         let ended = tokio::select! {
             ended = attempts.next() => ended,
-            () = sleep(HEAD_START), if waiting.len() > 0 => continue,
+            () = sleep(HEAD_START), if untried.len() > 0 => continue,
         };
+
         match ended {
             None => return Err(error),
             Some((Ok(channel), peer)) => return Ok((peer, channel)),
             Some((Err(source), Peer { addr, .. })) => {
-                failed(&addr);
+                on_failure(&addr);
                 if error.root_ca_mismatch().is_none() {
                     error = SessionError::Connect { addr, source };
                 }

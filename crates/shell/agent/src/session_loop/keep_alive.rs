@@ -31,6 +31,7 @@ pub(super) async fn keep_alive(connect: Arc<dyn Connect>, peers: Vec<Peer>) -> I
                 Err(_) => continue,
             },
         };
+
         while reaches_leader(channel.clone()).await {
             sleep(HEARTBEAT_PERIOD_MIN).await;
         }
