@@ -1,4 +1,8 @@
 //! Determines a node's listen and advertise addresses.
+//!
+//! The advertise address is either *configured*, by a flag of this or an earlier start, or
+//! *detected* from the routing table. A configured address may name a network interface. Detected
+//! addresses and interfaces are resolved again at each start.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
@@ -39,6 +43,7 @@ impl Addresses {
     /// If a given address is invalid, or the machine's address cannot be detected.
     pub fn resolve(config: &NodeConfig, saved: &SavedState) -> Result<Self, NodeError> {
         let resolved = Self::find(config, saved)?;
+
         let port = resolved.advertise.rsplit(':').next();
         // Only a new cluster rejects port 0: a joining node may remain a worker, which is never
         // dialed.
@@ -52,36 +57,13 @@ impl Addresses {
 
     fn find(config: &NodeConfig, saved: &SavedState) -> Result<Self, NodeError> {
         let default = SocketAddr::from(([0, 0, 0, 0], types::defaults::LISTEN_PORT));
-        let remembered = saved.listen_addr.parse().ok();
-        let listen = config.listen_addr.or(remembered).unwrap_or(default);
-        let given = saved.advertise_addr.as_str();
-        let given = Some(given).filter(|addr| !addr.is_empty() && !saved.advertise_guessed);
-        let given = saved.advertise_interface.as_deref().or(given);
-        if let Some(addr) = config.advertise_addr.as_deref().or(given) {
-            let named = with_port(addr, listen.port())?;
-            let was_interface = saved.advertise_interface.as_deref() == Some(addr);
-            // Fall back to the saved address, because an interface may get its address after this
-            // node has started.
-            let before = was_interface.then(|| saved.advertise_addr.clone());
-            let of_interface = of_interface(&named).or(before);
-            let interface = of_interface.is_some().then(|| addr.to_owned());
-            let advertise = of_interface.unwrap_or(named);
-            // Only a new node checks that the name resolves, because a node may restart before DNS
-            // is available.
-            let is_new = !matches!(config.start, Start::Run { .. });
-            if is_new && advertise.to_socket_addrs().is_err() {
-                let why = "it is not an IP address, a network interface that has one, or a known \
-                           host name";
-                return Err(bad_address(addr, why));
-            }
-            let reached = || listen_addr_for(listen, &advertise);
-            return Ok(Self {
-                listen: config.listen_addr.unwrap_or_else(reached),
-                advertise,
-                is_detected: false,
-                interface,
-            });
+        let saved_listen = saved.listen_addr.parse().ok();
+        let listen = config.listen_addr.or(saved_listen).unwrap_or(default);
+
+        if let Some(addr) = configured_advertise_addr(config, saved) {
+            return Self::from_configured(addr, listen, config, saved);
         }
+
         let advertise = detect_address(listen, config.given_managers().next(), saved)?;
         Ok(Self {
             listen: listen_addr_for(listen, &advertise),
@@ -91,9 +73,44 @@ impl Addresses {
         })
     }
 
+    /// Resolves the configured advertise address `addr`: an IP address, host name or interface.
+    fn from_configured(
+        addr: &str,
+        listen: SocketAddr,
+        config: &NodeConfig,
+        saved: &SavedState,
+    ) -> Result<Self, NodeError> {
+        let name_and_port = with_port(addr, listen.port())?;
+
+        // Fall back to the saved address, because an interface may get its address after this node
+        // has started.
+        let was_interface = saved.advertise_interface.as_deref() == Some(addr);
+        let (advertise, interface) = match resolve_interface(&name_and_port) {
+            Some(current) => (current, Some(addr.to_owned())),
+            None if was_interface => (saved.advertise_addr.clone(), Some(addr.to_owned())),
+            None => (name_and_port, None),
+        };
+
+        // Only a new node checks that the name resolves, because a node may restart before DNS is
+        // available.
+        let is_new = !matches!(config.start, Start::Run { .. });
+        if is_new && advertise.to_socket_addrs().is_err() {
+            let why = "it is not an IP address, a network interface that has one, or a known \
+                host name";
+            return Err(bad_address(addr, why));
+        }
+
+        Ok(Self {
+            listen: config.listen_addr.unwrap_or_else(|| listen_addr_for(listen, &advertise)),
+            advertise,
+            is_detected: false,
+            interface,
+        })
+    }
+
     /// Resolves `INTERFACE:PORT` to the interface's current address.
     pub fn of_interface(named: &str) -> Option<SocketAddr> {
-        of_interface(named)?.parse().ok()
+        resolve_interface(named)?.parse().ok()
     }
 
     /// Records the addresses for the next start.
@@ -110,7 +127,8 @@ impl Addresses {
             return false;
         };
         addr.set_port(0);
-        UdpSocket::bind(addr).is_err_and(|e| e.kind() == std::io::ErrorKind::AddrNotAvailable)
+        UdpSocket::bind(addr)
+            .is_err_and(|error| error.kind() == std::io::ErrorKind::AddrNotAvailable)
     }
 
     /// Returns whether the advertise address follows changes of the machine's address.
@@ -132,14 +150,25 @@ impl Addresses {
             socket.bind(self.listen)?;
             socket.listen(BACKLOG)?.into_std()
         });
-        Ok(bound.map_err(|e| transport::BindError::new(self.listen.to_string(), e))?)
+        Ok(bound.map_err(|error| transport::BindError::new(self.listen.to_string(), error))?)
     }
+}
+
+/// Returns the advertise address that the operator gave with this start or an earlier one.
+fn configured_advertise_addr<'a>(config: &'a NodeConfig, saved: &'a SavedState) -> Option<&'a str> {
+    if let Some(addr) = config.advertise_addr.as_ref().or(saved.advertise_interface.as_ref()) {
+        return Some(addr);
+    }
+    if saved.advertise_addr.is_empty() || saved.advertise_guessed {
+        return None;
+    }
+    Some(&saved.advertise_addr)
 }
 
 /// Widens a wildcard listen address to `[::]`, which includes IPv4, if the advertise address is
 /// IPv6.
-fn listen_addr_for(listen: SocketAddr, own: &str) -> SocketAddr {
-    let is_v6 = own.parse().is_ok_and(|own: SocketAddr| own.is_ipv6());
+fn listen_addr_for(listen: SocketAddr, advertise: &str) -> SocketAddr {
+    let is_v6 = advertise.parse().is_ok_and(|addr: SocketAddr| addr.is_ipv6());
     if listen.ip().is_unspecified() && is_v6 {
         SocketAddr::from((Ipv6Addr::UNSPECIFIED, listen.port()))
     } else {
@@ -152,20 +181,24 @@ fn bad_address(addr: &str, why: &str) -> NodeError {
 }
 
 /// Resolves `NAME:PORT` to the first address of that interface, preferring IPv4.
-fn of_interface(named: &str) -> Option<String> {
+fn resolve_interface(named: &str) -> Option<String> {
     let (name, port) = named.rsplit_once(':')?;
-    let all = fixed_addresses().into_iter();
-    let own = all.filter(|interface| interface.name == name && !interface.is_link_local());
-    let ip = own.map(|interface| interface.ip()).min_by_key(IpAddr::is_ipv6)?;
+    let ip = fixed_addresses()
+        .into_iter()
+        .filter(|interface| interface.name == name && !interface.is_link_local())
+        .map(|interface| interface.ip())
+        .min_by_key(IpAddr::is_ipv6)?;
     Some(SocketAddr::new(ip, port.parse().ok()?).to_string())
 }
 
 /// Validates an advertise address, and appends `port` if it has none.
 fn with_port(addr: &str, port: u16) -> Result<String, NodeError> {
     let bad = |why: &str| bad_address(addr, why);
+
     if addr.contains('/') {
         return Err(bad("expected HOST or HOST:PORT, without a prefix length or a scheme"));
     }
+
     let ip = addr.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, port));
     if let Ok(numeric) = ip.or_else(|_| addr.parse::<SocketAddr>()) {
         return if numeric.ip().is_unspecified() {
@@ -174,6 +207,7 @@ fn with_port(addr: &str, port: u16) -> Result<String, NodeError> {
             Ok(numeric.to_string())
         };
     }
+
     match addr.rsplit_once(':') {
         Some((host, digits)) if !host.is_empty() && digits.parse::<u16>().is_ok() => {
             Ok(addr.to_owned())
@@ -188,18 +222,20 @@ fn with_port(addr: &str, port: u16) -> Result<String, NodeError> {
 /// previous address or to the machine's only address.
 fn detect_address(
     listen: SocketAddr,
-    given: Option<&str>,
+    given_manager: Option<&str>,
     saved: &SavedState,
 ) -> Result<String, NodeError> {
     if !listen.ip().is_unspecified() {
         return Ok(listen.to_string());
     }
+
     // Skip host names, because DNS may not be available yet.
     let is_other =
         |addr: &&String| **addr != saved.advertise_addr && addr.parse::<SocketAddr>().is_ok();
-    let mut other = saved.managers.values().filter(is_other);
-    let towards = given.or(other.next().map(String::as_str)).unwrap_or(EXTERNAL_ADDR);
-    let local = match source_address(towards) {
+    let saved_manager = saved.managers.values().find(is_other).map(String::as_str);
+    let destination = given_manager.or(saved_manager).unwrap_or(EXTERNAL_ADDR);
+
+    let local = match source_address(destination) {
         None if !saved.advertise_addr.is_empty() => return Ok(saved.advertise_addr.clone()),
         None => source_address(EXTERNAL_ADDR).map_or_else(only_address, Ok)?,
         Some(local) => local,
@@ -227,6 +263,7 @@ fn only_address() -> Result<IpAddr, NodeError> {
         .filter_map(|neighbour| source_address((neighbour, 9)))
         .filter(|addr| !addr.is_loopback())
         .collect();
+
     match found.first() {
         Some(only) if found.len() == 1 => Ok(*only),
         _ => Err(NodeError::NoAddress { found: found.iter().map(IpAddr::to_string).collect() }),
@@ -238,12 +275,15 @@ fn only_address() -> Result<IpAddr, NodeError> {
 fn neighbours(routes: &str) -> impl Iterator<Item = Ipv4Addr> {
     routes.lines().skip(1).filter_map(|line| {
         let fields: Vec<_> = line.split_ascii_whitespace().collect();
+
         // The kernel prints the address in network byte order, as a native integer.
         let octets = |field: usize| {
             let number = u32::from_str_radix(fields.get(field)?, 16).ok()?;
             Some(number.to_ne_bytes())
         };
-        let ([a, b, c, d], gateway) = (octets(1)?, octets(2)?);
+        let [a, b, c, d] = octets(1)?;
+        let gateway = octets(2)?;
+
         let is_direct = gateway == [0; 4] && !fields.first()?.starts_with("docker");
         // Avoid the network address.
         is_direct.then(|| Ipv4Addr::new(a, b, c, d | 1))

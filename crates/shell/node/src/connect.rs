@@ -15,7 +15,7 @@ use types::NodeRole;
 pub(crate) struct MemberConnect {
     dialer: Dialer,
     credentials: Arc<Credentials>,
-    own: SocketAddr,
+    local_manager: SocketAddr,
     machine: Option<u64>,
 }
 
@@ -30,7 +30,7 @@ impl MemberConnect {
         Self {
             dialer: Dialer::member(credentials.clone()),
             credentials,
-            own: reachable(listen),
+            local_manager: reachable(listen),
             machine,
         }
     }
@@ -39,8 +39,8 @@ impl MemberConnect {
 /// Returns a fingerprint that survives a daemon restart. It differs on a cloned machine, which has
 /// its own boot ID, and for a copied directory, which has its own inode.
 pub(crate) fn machine(state_dir: &Path) -> Option<u64> {
-    let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-    let boot = u64::from_str_radix(boot.replace('-', "").get(..16)?, 16).ok()?;
+    let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    let boot = u64::from_str_radix(boot_id.replace('-', "").get(..16)?, 16).ok()?;
     let dir = std::fs::metadata(state_dir).ok()?;
     Some(boot ^ dir.dev().rotate_left(32) ^ dir.ino())
 }
@@ -70,8 +70,9 @@ impl Connect for MemberConnect {
         if identity.role != NodeRole::Manager {
             return None;
         }
-        let own = self.own.to_string();
-        self.dialer.connect_lazily(&own, Some(identity.node_id)).ok()
+
+        let local_manager = self.local_manager.to_string();
+        self.dialer.connect_lazily(&local_manager, Some(identity.node_id)).ok()
     }
 }
 

@@ -1,4 +1,7 @@
 //! Determines the data path address, and reports it to the managers with the node's WireGuard key.
+//!
+//! The *data path* carries the traffic between the tasks of different nodes. Its address defaults
+//! to the configured advertise address. See `design/networks.md`.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -35,53 +38,77 @@ const START_PERIOD: Duration = Duration::from_millis(200);
 
 /// Resolves an IP address or interface name to a local address, preferring IPv4.
 fn local_address(given: &str) -> Option<IpAddr> {
-    let all = fixed_addresses().into_iter();
-    let usable = all.filter(|it| it.ip().is_ipv4() || !it.is_link_local());
-    let found = usable.filter(|it| it.name == given || given.parse() == Ok(it.ip()));
-    found.map(|interface| interface.ip()).min_by_key(IpAddr::is_ipv6)
+    fixed_addresses()
+        .into_iter()
+        .filter(|interface| interface.ip().is_ipv4() || !interface.is_link_local())
+        .filter(|interface| interface.name == given || given.parse() == Ok(interface.ip()))
+        .map(|interface| interface.ip())
+        .min_by_key(IpAddr::is_ipv6)
 }
 
 /// The machine's own interfaces that have an address, and those addresses.
 fn links() -> Links {
-    let mut own = fixed_addresses();
-    own.retain(|it| dataplane::is_own_interface(&it.name) && !it.is_link_local());
-    let names: BTreeSet<_> = own.iter().map(|it| it.name.clone()).collect();
-    let addresses = own.iter().filter(|it| !it.is_loopback());
-    let addresses: BTreeSet<_> = addresses.map(if_addrs::Interface::ip).collect();
+    let mut interfaces = fixed_addresses();
+    interfaces.retain(|interface| {
+        dataplane::is_own_interface(&interface.name) && !interface.is_link_local()
+    });
+
+    let names: BTreeSet<_> = interfaces.iter().map(|interface| interface.name.clone()).collect();
+    let addresses: BTreeSet<_> = interfaces
+        .iter()
+        .filter(|interface| !interface.is_loopback())
+        .map(if_addrs::Interface::ip)
+        .collect();
     Links { interfaces: names.into_iter().collect(), addresses: addresses.into_iter().collect() }
 }
 
 /// Returns the MTU of the link that carries the traffic of tasks. `addr` is the data path address
 /// or its interface, if the node has one.
 pub(crate) fn link_mtu(addr: Option<&str>, addresses: &Addresses) -> Option<u16> {
-    let advertised = addresses.advertise.parse().map(|at: SocketAddr| at.ip());
-    let ip = addr.map_or(advertised.ok(), local_address);
-    let mut all = if_addrs::get_if_addrs().ok()?.into_iter();
-    let own = all.find(|it| Some(it.ip()) == ip && !it.is_loopback());
-    // The name of an address may have a label, as in `eth0:1`.
-    let own = own.and_then(|it| dataplane::interface_mtu(it.name.split(':').next()?));
-    own.or_else(dataplane::outbound_mtu)
+    let ip = match addr {
+        Some(addr) => local_address(addr),
+        None => ip_of(&addresses.advertise),
+    };
+
+    if_addrs::get_if_addrs()
+        .ok()?
+        .into_iter()
+        .find(|interface| Some(interface.ip()) == ip && !interface.is_loopback())
+        // The name of an address may have a label, as in `eth0:1`.
+        .and_then(|interface| dataplane::interface_mtu(interface.name.split(':').next()?))
+        .or_else(dataplane::outbound_mtu)
+}
+
+/// Returns the IP address of `IP:PORT`, or `None` for a host name or an interface.
+fn ip_of(addr: &str) -> Option<IpAddr> {
+    addr.parse().ok().map(|addr: SocketAddr| addr.ip())
 }
 
 /// The advertised address, if the operator chose it and VXLAN can use it.
 pub(crate) fn advertised(addresses: &Addresses) -> Option<IpAddr> {
-    let chosen = Some(&addresses.advertise).filter(|_| !addresses.is_detected)?;
-    let ip = chosen.parse().ok().map(|addr: SocketAddr| addr.ip());
-    ip.filter(|ip| !ip.is_loopback())
+    if addresses.is_detected {
+        return None;
+    }
+    ip_of(&addresses.advertise).filter(|ip| !ip.is_loopback())
 }
 
 /// Returns the other addresses that the node could advertise, if its address was detected.
 pub(crate) fn alternatives(addresses: &Addresses) -> Vec<String> {
-    let is_free = addresses.is_detected && addresses.listen.ip().is_unspecified();
-    let chosen = addresses.advertise.parse().map(|addr: SocketAddr| addr.ip());
-    let is_other = |it: &if_addrs::Interface| {
-        let is_of_containers = ["docker", "br-"].iter().any(|of| it.name.starts_with(of));
-        let is_usable = it.ip().is_ipv4() && !it.is_loopback() && !it.is_link_local();
-        is_free && is_usable && !is_of_containers && Ok(it.ip()) != chosen
+    let had_choice = addresses.is_detected && addresses.listen.ip().is_unspecified();
+    let chosen = ip_of(&addresses.advertise);
+    let is_alternative = |interface: &if_addrs::Interface| {
+        let is_container_bridge =
+            ["docker", "br-"].iter().any(|prefix| interface.name.starts_with(prefix));
+        let is_usable =
+            interface.ip().is_ipv4() && !interface.is_loopback() && !interface.is_link_local();
+        had_choice && is_usable && !is_container_bridge && Some(interface.ip()) != chosen
     };
-    let all = fixed_addresses().into_iter();
-    let shown = |it: if_addrs::Interface| format!("{} ({})", it.ip(), it.name);
-    all.filter(is_other).map(shown).collect()
+
+    fixed_addresses()
+        .into_iter()
+        .filter(is_alternative)
+        .map(|interface| format!("{} ({})", interface.ip(), interface.name))
+        .collect()
 }
 
 /// Updates the saved data path address. An existing node keeps its address unless its flags change
@@ -117,14 +144,17 @@ pub(crate) fn resolve(
 
 /// Whether the data path address was the advertised one, and the node now advertises another.
 fn has_moved(addresses: &Addresses, saved: &SavedState) -> bool {
-    let before = [Some(&saved.advertise_addr), saved.advertise_interface.as_ref()];
-    let mut before = before.into_iter().flatten();
-    let is_saved = |addr: &String| {
-        let host = addr.parse().map(|addr: SocketAddr| addr.ip().to_string());
-        let host = host.as_deref().ok().or(addr.split(':').next());
-        host == saved.data_path_addr.as_deref()
+    if addresses.advertise == saved.advertise_addr {
+        return false;
+    }
+
+    let data_path = saved.data_path_addr.as_deref();
+    let is_data_path = |addr: &str| match ip_of(addr) {
+        Some(ip) => data_path == Some(ip.to_string().as_str()),
+        None => data_path == addr.split(':').next(),
     };
-    addresses.advertise != saved.advertise_addr && before.any(is_saved)
+    is_data_path(&saved.advertise_addr)
+        || saved.advertise_interface.as_deref().is_some_and(is_data_path)
 }
 
 /// Returns the default data path address: the configured advertise address or its interface, if the
@@ -134,12 +164,14 @@ fn default_address(addresses: &Addresses) -> Option<String> {
     if addresses.is_detected {
         return None;
     }
+
     let resolved = addresses.advertise.to_socket_addrs().ok()?;
-    let own = resolved.filter_map(|addr| local_address(&addr.ip().to_string()));
-    let ip = own.min_by_key(IpAddr::is_ipv6);
-    let ip = ip.filter(|ip| !ip.is_loopback())?;
-    let interface = addresses.interface.as_deref();
-    let interface = interface.and_then(|named| named.split(':').next());
+    let ip = resolved
+        .filter_map(|addr| local_address(&addr.ip().to_string()))
+        .min_by_key(IpAddr::is_ipv6)
+        .filter(|ip| !ip.is_loopback())?;
+
+    let interface = addresses.interface.as_deref().and_then(|named| named.split(':').next());
     Some(interface.map_or_else(|| ip.to_string(), str::to_owned))
 }
 
@@ -162,11 +194,14 @@ pub(crate) async fn report(
     addr: Option<String>,
     session: watch::Receiver<Option<Channel>>,
 ) -> Infallible {
-    let announce = |channel| announce(channel, &plane, addr.as_deref());
-    with_each_session(session, announce).await
+    with_each_session(session, |channel| send_reports(channel, &plane, addr.as_deref())).await
 }
 
-async fn announce(channel: Channel, plane: &LazyPlane, addr: Option<&str>) -> Result<(), Status> {
+async fn send_reports(
+    channel: Channel,
+    plane: &LazyPlane,
+    addr: Option<&str>,
+) -> Result<(), Status> {
     let Some(plane) = plane.get() else {
         return std::future::pending().await;
     };
@@ -176,6 +211,7 @@ async fn announce(channel: Channel, plane: &LazyPlane, addr: Option<&str>) -> Re
             None => sleep(START_PERIOD).await,
         }
     };
+
     let mut client = NetworksClient::new(channel);
     loop {
         let report = tunnel.borrow_and_update().clone();
@@ -185,6 +221,7 @@ async fn announce(channel: Channel, plane: &LazyPlane, addr: Option<&str>) -> Re
             tunnel: report.as_ref().map(Into::into),
             links: Some((&links()).into()),
         };
+
         match client.report_data_path(request).await {
             Ok(_) => {}
             Err(status) if status.code() == Code::FailedPrecondition => {
@@ -192,6 +229,7 @@ async fn announce(channel: Channel, plane: &LazyPlane, addr: Option<&str>) -> Re
             }
             Err(status) => return Err(status),
         }
+
         let is_pending = report.is_some_and(|report| report.is_pending);
         let period = if is_pending { PENDING_PERIOD } else { IDLE_PERIOD };
         if let Ok(Err(_ended)) = timeout(period, tunnel.changed()).await {

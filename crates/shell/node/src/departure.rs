@@ -33,18 +33,21 @@ pub enum AnnounceError {
 /// See [`crate::Node::announce_shutdown`].
 pub(crate) async fn announce_shutdown(
     departure: &agent::Departure,
-    own: NodeId,
+    node_id: NodeId,
     managers: &[(Option<NodeId>, String)],
     tasks: &[(Arc<Task>, i32)],
 ) -> Result<(), AnnounceError> {
-    let ends_quorum = managers.len() < 3 && managers.iter().any(|(node, _)| *node == Some(own));
+    let ends_quorum = managers.len() < 3 && managers.iter().any(|(node, _)| *node == Some(node_id));
     let containers = tasks.iter().filter_map(|(task, _)| task.spec().container());
     let mut mounts = containers.flat_map(|container| &container.mounts);
     if ends_quorum && mounts.any(|mount| mount.kind != MountKind::Tmpfs && !mount.readonly) {
         return Err(AnnounceError::KeepsData);
     }
-    let is_heard = departure.announce("the machine is shutting down").await;
-    is_heard.then_some(()).ok_or(AnnounceError::NoManager)
+
+    if !departure.announce("the machine is shutting down").await {
+        return Err(AnnounceError::NoManager);
+    }
+    Ok(())
 }
 
 /// Tells the managers that this node is leaving, so that it can be removed before its heartbeat
@@ -56,13 +59,16 @@ pub(crate) async fn announce_leave(
 ) {
     let mut calls = JoinSet::new();
     for addr in managers {
-        let (addr, dialer) = (addr.clone(), Dialer::member(credentials.clone()));
+        let addr = addr.clone();
+        let dialer = Dialer::member(credentials.clone());
         let session_id = format!("{ABSENCE_LEFT}{machine}");
         calls.spawn(async move {
             let mut client = DispatcherClient::new(dialer.connect(&addr).await.ok()?);
             client.heartbeat(HeartbeatRequest { session_id }).await.ok()
         });
     }
-    let heard = async { while let Some(Ok(None)) = calls.join_next().await {} };
-    let _unheard = timeout(LEAVE_TIMEOUT, heard).await;
+
+    // A failed call yields `None`. One success is enough.
+    let first_success = async { while let Some(Ok(None)) = calls.join_next().await {} };
+    let _timed_out = timeout(LEAVE_TIMEOUT, first_success).await;
 }

@@ -12,10 +12,16 @@ use types::NodeId;
 /// The interval between rounds. A normal election finishes within it.
 const PERIOD: Duration = Duration::from_secs(2);
 
+/// A manager that answered a probe.
+pub(crate) struct DiscoveredManager {
+    pub node_id: String,
+    pub addr: String,
+}
+
 /// Probes addresses in rounds. An unresponsive address delays neither the others nor the next
 /// round.
 pub(crate) struct Discovery {
-    probes: JoinSet<Option<(String, String)>>,
+    probes: JoinSet<Option<DiscoveredManager>>,
     next_round: Instant,
     other_root: watch::Sender<Option<String>>,
 }
@@ -35,13 +41,12 @@ impl Discovery {
         self.other_root.subscribe()
     }
 
-    /// Returns the node ID and address of the next discovered manager, or `None` when a round is
-    /// due.
-    pub(crate) async fn next(&mut self) -> Option<(String, String)> {
+    /// Returns the next discovered manager, or `None` when a round is due.
+    pub(crate) async fn next(&mut self) -> Option<DiscoveredManager> {
         loop {
             tokio::select! {
-                Some(asked) = self.probes.join_next() => {
-                    if let Ok(Some(found)) = asked {
+                Some(probed) = self.probes.join_next() => {
+                    if let Ok(Some(found)) = probed {
                         return Some(found);
                     }
                 }
@@ -54,15 +59,17 @@ impl Discovery {
     }
 
     /// Probes an address, and identifies the manager there by its certificate.
-    pub(crate) fn probe(&mut self, dialer: Dialer, own: NodeId, addr: String) {
+    pub(crate) fn probe(&mut self, dialer: Dialer, local_node: NodeId, addr: String) {
         let other_root = self.other_root.clone();
         self.probes.spawn(async move {
-            let answer = dialer.connect_to(&addr, own).await;
+            // Expect this node's own ID. Any other manager then causes an error that names it.
+            let answer = dialer.connect_to(&addr, local_node).await;
+
             let is_other_root = match &answer {
                 // The first handshake was aborted before the manager verified this node's
                 // certificate, so dial again to learn whether the manager trusts it.
                 Err(DialError::OtherNode { .. }) => {
-                    (dialer.connect(&addr).await).is_err_and(|error| error.is_other_root())
+                    dialer.connect(&addr).await.is_err_and(|error| error.is_other_root())
                 }
                 Err(error) => error.is_other_root(),
                 Ok(_) => false,
@@ -70,12 +77,15 @@ impl Discovery {
             other_root.send_modify(|noted| {
                 if is_other_root {
                     *noted = Some(addr.clone());
-                } else {
-                    drop(noted.take_if(|noted| *noted == addr))
+                } else if noted.as_ref() == Some(&addr) {
+                    *noted = None;
                 }
             });
+
             match answer {
-                Err(DialError::OtherNode { found, .. }) => Some((found.to_string(), addr)),
+                Err(DialError::OtherNode { found, .. }) => {
+                    Some(DiscoveredManager { node_id: found.to_string(), addr })
+                }
                 _ => None,
             }
         });

@@ -52,9 +52,10 @@ impl EncryptionReconciler {
     pub(crate) async fn run(mut self) {
         let (_, mut cursor) = self.store.subscribe();
         let mut backoff = RETRY_BACKOFF;
+
         loop {
-            let leads = *self.leader.borrow_and_update() == Leader::Here;
-            let pause = match self.reconcile(leads).await {
+            let is_leader = *self.leader.borrow_and_update() == Leader::Here;
+            let pause = match self.reconcile(is_leader).await {
                 Ok(is_done) => {
                     backoff.reset();
                     (!is_done).then(|| backoff.next_delay())
@@ -65,6 +66,7 @@ impl EncryptionReconciler {
                     Some(pause)
                 }
             };
+
             let is_running = tokio::select! {
                 state = cursor.next_where(|c| matches!(c, Change::Cluster(_))) => state.is_some(),
                 changed = self.leader.changed() => changed.is_ok(),
@@ -77,15 +79,19 @@ impl EncryptionReconciler {
     }
 
     /// Applies the settings and advances any key rotation. Returns whether nothing is left to do.
-    async fn reconcile(&self, leads: bool) -> io::Result<bool> {
-        let (key_store, state) = (self.key_store.clone(), self.store.state());
-        blocking(move || apply_settings(&key_store, &state, leads)).await?;
+    async fn reconcile(&self, is_leader: bool) -> io::Result<bool> {
+        let key_store = self.key_store.clone();
+        let state = self.store.state();
+        blocking(move || apply_settings(&key_store, &state, is_leader)).await?;
+
+        // During a rotation, re-encrypt the log and the snapshots before the old key is removed.
         let Some(key) = self.key_store.resealing() else {
             return Ok(true);
         };
         if !self.replica.reseal().await? {
             return Ok(false);
         }
+
         let key_store = self.key_store.clone();
         blocking(move || {
             // Delete retired logs only with autolock. Without it, anyone with the disk can read
@@ -101,6 +107,7 @@ impl EncryptionReconciler {
             key_store.resealed(&key)
         })
         .await?;
+
         tracing::info!("log and snapshots are encrypted with a new key");
         Ok(true)
     }
@@ -108,17 +115,21 @@ impl EncryptionReconciler {
 
 /// Raises the format version, adds the new key to the key store, and re-encrypts the node's private
 /// key.
-fn apply_settings(key_store: &KeyStore, state: &State, leads: bool) -> io::Result<()> {
+fn apply_settings(key_store: &KeyStore, state: &State, is_leader: bool) -> io::Result<()> {
     disk_storage::raise_format(key_store.root(), state.feature_level())
         .map_err(io::Error::other)?;
-    let before = key_store.unlock_key();
-    if let Some(wanted) = state.cluster().and_then(|c| KeyProtection::of(c)) {
-        key_store.reconcile(&wanted, leads)?;
+
+    let previous_key = key_store.unlock_key();
+    if let Some(wanted) = state.cluster().and_then(|cluster| KeyProtection::of(cluster)) {
+        key_store.reconcile(&wanted, is_leader)?;
     }
-    match key_store.unlock_key() {
-        now if now == before => {}
-        Some(_) => tracing::info!("this manager needs the new unlock key after a restart"),
-        None => tracing::info!("this manager needs no unlock key any more"),
+    let unlock_key = key_store.unlock_key();
+    if unlock_key != previous_key {
+        match unlock_key {
+            Some(_) => tracing::info!("this manager needs the new unlock key after a restart"),
+            None => tracing::info!("this manager needs no unlock key any more"),
+        }
     }
+
     key_files::reseal(key_store).map_err(io::Error::other)
 }

@@ -144,7 +144,7 @@ pub enum NodeError {
         source: std::io::Error,
     },
     /// The node's certificate cannot be used.
-    #[error("{0}; {advice}", advice = advice(.0))]
+    #[error("{0}; {advice}", advice = credentials_advice(.0))]
     Credentials(#[source] CredentialsError),
     /// The node's certificate has expired, and the cluster refuses to issue a new one.
     #[error(
@@ -228,7 +228,7 @@ pub enum NodeError {
     /// No advertise address was given, and none can be detected.
     #[error(
         "cannot tell at which address others reach this machine: it has no default route and {}; \
-         give --advertise-addr", choice(.found)
+         give --advertise-addr", describe_addresses(.found)
     )]
     NoAddress {
         /// The machine's addresses.
@@ -256,7 +256,7 @@ pub enum NodeError {
     /// The node was removed from its cluster.
     #[error(
         "this node was removed from its cluster{}; `swarmd leave` makes it forget it, after which \
-         it can join again (a former manager needs --force)", left_behind(.tasks_left)
+         it can join again (a former manager needs --force)", describe_tasks_left(.tasks_left)
     )]
     Removed {
         /// Tasks that could not be stopped and removed.
@@ -345,21 +345,21 @@ impl From<manager::Failure> for NodeError {
     }
 }
 
-fn choice(found: &[String]) -> String {
+fn describe_addresses(found: &[String]) -> String {
     match found {
         [] => "no address but loopback".to_owned(),
         several => format!("several addresses ({})", several.join(", ")),
     }
 }
 
-fn left_behind(tasks: &usize) -> String {
+fn describe_tasks_left(tasks: &usize) -> String {
     match tasks {
         0 => ", and its tasks were stopped".to_owned(),
         n => format!(", but {n} of its tasks could not be stopped"),
     }
 }
 
-fn advice(error: &CredentialsError) -> &'static str {
+fn credentials_advice(error: &CredentialsError) -> &'static str {
     match error {
         CredentialsError::Refused(pki::ChainError::Clock(_)) => "check the clock",
         _ => "restore the file, or leave with `swarmd leave` and join again",

@@ -207,11 +207,15 @@ impl Handle {
     /// Returns `None` if the node has stopped.
     pub async fn next_manager(&self) -> Option<(LocalManager, impl Future<Output = ()> + use<>)> {
         let mut running_manager = self.running_manager.clone();
+
+        // `has_changed` fails once the node has stopped.
         running_manager.has_changed().ok()?;
         let found = running_manager.wait_for(Option::is_some).await.ok()?;
         let manager = found.as_ref()?.local.clone();
         drop(found);
-        Some((manager, async move { drop(running_manager.changed().await) }))
+
+        let stopped = async move { drop(running_manager.changed().await) };
+        Some((manager, stopped))
     }
 
     /// Listens for web console requests from the ingress proxy.
@@ -230,16 +234,16 @@ impl Handle {
     /// Returns the cluster networks that the node's containers are attached to.
     pub fn networks(&self) -> Vec<Arc<Network>> {
         let attached = self.plane.upgrade().and_then(|plane| plane.attached());
-        let directories = attached.iter().flat_map(|a| a.networks.values());
-        directories.map(|found| found.network.clone()).collect()
+        let directories = attached.iter().flat_map(|attached| attached.networks.values());
+        directories.map(|directory| directory.network.clone()).collect()
     }
 
     /// Returns a future that completes when the current local manager stops.
     pub fn manager_stopped(&self) -> impl Future<Output = ()> + use<> {
         let mut running_manager = self.running_manager.clone();
-        let runs = running_manager.borrow_and_update().is_some();
+        let is_running = running_manager.borrow_and_update().is_some();
         async move {
-            if runs {
+            if is_running {
                 let _ended = running_manager.changed().await;
             }
         }

@@ -1,4 +1,15 @@
 //! Runs the node's ingress proxy: watches its routing table, and reports its status.
+//!
+//! The proxy is a separate process, which outlives the daemon. The loops of [`run`] are connected
+//! by watch channels:
+//!
+//! ```text
+//! leader ─> watch_config ─┬─> supervise (the proxy) ──────┬─> send_reports ─> leader
+//!                         ├─> floating::run (addresses) ──┘
+//!                         └─> Traffic::collect ─> Traffic::report ─> leader
+//! ```
+//!
+//! See `design/ingress.md`.
 
 mod access_log;
 pub(crate) mod floating;
@@ -50,7 +61,7 @@ pub(crate) fn dir(worker_dir: &Path) -> PathBuf {
 
 /// Returns the proxy's listen addresses. A node that listens only on loopback also binds its
 /// ingress to loopback.
-fn addresses(listen: SocketAddr) -> Addresses {
+fn proxy_addresses(listen: SocketAddr) -> Addresses {
     let local = Some(listen.ip()).filter(|ip| ip.is_loopback());
     Addresses {
         public: local.unwrap_or(Ipv6Addr::UNSPECIFIED.into()),
@@ -61,19 +72,20 @@ fn addresses(listen: SocketAddr) -> Addresses {
 /// Supervises the proxy until the future is dropped. The proxy process keeps running afterwards.
 pub(crate) async fn run(tasks: Arc<Tasks>, listen: SocketAddr, session: Session) -> Infallible {
     let (config_tx, config) = watch::channel(IngressState::Unknown);
-    let (report, reported) = watch::channel(None);
-    let (assign, assignments) = watch::channel(floating::Assignments::default());
-    let (report_addresses, addresses_reported) = watch::channel(None);
-    let watch = |channel| watch_config(channel, &config_tx, floating::Feed(&assign));
-    let send = |channel| send_reports(channel, reported.clone(), addresses_reported.clone());
+    let (report_tx, report) = watch::channel(None);
+    let (assignments_tx, assignments) = watch::channel(floating::Assignments::default());
+    let (floating_tx, floating_reports) = watch::channel(None);
+
+    let watch = |channel| watch_config(channel, &config_tx, floating::Feed(&assignments_tx));
+    let send = |channel| send_reports(channel, report.clone(), floating_reports.clone());
     let traffic = &tasks.traffic;
     tokio::select! {
         never = with_each_session(session.clone(), watch) => never,
         never = with_each_session(session.clone(), |channel| traffic.report(channel)) => never,
         never = traffic.collect(&tasks.dir, config.clone()) => never,
         never = with_each_session(session, send) => never,
-        never = floating::run((&tasks.dir, listen.ip()), assignments, &report_addresses) => never,
-        never = supervise(&tasks, addresses(listen), config, &report) => never,
+        never = floating::run(&tasks.dir, listen.ip(), assignments, &floating_tx) => never,
+        never = supervise(&tasks, proxy_addresses(listen), config, &report_tx) => never,
     }
 }
 
@@ -84,12 +96,15 @@ async fn watch_config(
 ) -> Result<(), Status> {
     let mut client = IngressClient::new(channel).max_decoding_message_size(TABLE_BYTES_MAX);
     let mut tables = client.watch(WatchProxyTableRequest {}).await?.into_inner();
+
     while let Some(message) = tables.message().await? {
         feed.send(message.addresses);
-        match serde_json::from_slice(&message.json) {
-            _ if message.json.is_empty() => drop(config_tx.send_replace(IngressState::Disabled)),
-            Ok(table) => drop(config_tx.send_replace(IngressState::Table(Arc::new(table)))),
-            Err(_) => tracing::error!("cannot read the routes; upgrade this node"),
+        if message.json.is_empty() {
+            config_tx.send_replace(IngressState::Disabled);
+        } else if let Ok(table) = serde_json::from_slice(&message.json) {
+            config_tx.send_replace(IngressState::Table(Arc::new(table)));
+        } else {
+            tracing::error!("cannot read the routes; upgrade this node");
         }
     }
     Ok(())
@@ -97,20 +112,21 @@ async fn watch_config(
 
 async fn send_reports(
     channel: Channel,
-    mut reported: watch::Receiver<Option<ProxyReport>>,
+    mut proxy_reports: watch::Receiver<Option<ProxyReport>>,
     mut addresses: watch::Receiver<Option<Vec<AddressReport>>>,
 ) -> Result<(), Status> {
     let mut client = IngressClient::new(channel);
     loop {
-        let report = reported.borrow_and_update().clone();
+        let report = proxy_reports.borrow_and_update().clone();
         let held = addresses.borrow_and_update().clone();
         // A report without the addresses would make the leader move them after each restart.
         if let Some((mut report, held)) = report.zip(held) {
             report.addresses = held.iter().map(Into::into).collect();
             client.report(report).await?;
         }
+
         let changed = tokio::select! {
-            changed = reported.changed() => changed,
+            changed = proxy_reports.changed() => changed,
             changed = addresses.changed() => changed,
         };
         if changed.is_err() {
@@ -119,6 +135,7 @@ async fn send_reports(
     }
 }
 
+/// Keeps the proxy process in line with the leader's configuration, and publishes its status.
 async fn supervise(
     tasks: &Tasks,
     addresses: Addresses,
@@ -136,30 +153,37 @@ async fn supervise(
             let _the_sender_outlives_this = config.changed().await;
             continue;
         };
+
         let wanted = ProxyConfig { table: table.clone(), addresses: tasks.addresses(table).await };
         let shared = supervisor.clone();
         let reconcile =
             move || shared.lock().unwrap_or_else(PoisonError::into_inner).reconcile(&wanted);
-        let outcome = tokio::task::spawn_blocking(reconcile).await;
-        let outcome = outcome.unwrap_or_else(|panic| Err(panic.into()));
+        let outcome =
+            tokio::task::spawn_blocking(reconcile).await.unwrap_or_else(|panic| Err(panic.into()));
         let has_failed = outcome.is_err();
-        let mut new = report.borrow().clone().unwrap_or_default();
-        new.address = addresses.hop.to_string();
+
+        let mut status = report.borrow().clone().unwrap_or_default();
+        status.address = addresses.hop.to_string();
         match outcome {
-            Ok(found) => (new.fingerprint, new.problems) = (found.fingerprint, found.problems),
-            Err(error) => new.problems = vec![format!("the proxy does not answer: {error}")],
+            Ok(found) => {
+                status.fingerprint = found.fingerprint;
+                status.problems = found.problems;
+            }
+            Err(error) => status.problems = vec![format!("the proxy does not answer: {error}")],
         }
-        let is_new = report.borrow().as_ref() != Some(&new);
-        if is_new {
-            for problem in &new.problems {
+
+        let has_changed = report.borrow().as_ref() != Some(&status);
+        if has_changed {
+            for problem in &status.problems {
                 tracing::warn!(problem, "the ingress proxy has a problem");
             }
         }
         // Resend an unchanged report if the routing table lacks this node, because the leader
         // forgets all proxies when the ingress is disabled, however briefly.
-        if is_new || !table.peers.contains_key(&table.node) {
-            report.send_replace(Some(new));
+        if has_changed || !table.peers.contains_key(&table.node) {
+            report.send_replace(Some(status));
         }
+
         if has_failed {
             sleep(FAILURE_PAUSE).await;
         }

@@ -1,5 +1,9 @@
 //! The keep-alive process, which sends heartbeats and serves DNS for a node's tasks while its
 //! daemon is stopped.
+//!
+//! A stopping daemon passes a [`Handover`] to the process, which starts a [`KeepAlive`]. It has no
+//! session, so its heartbeats carry a marker in place of the session ID. The leader's responses
+//! show when the next daemon has opened a session.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -81,15 +85,21 @@ impl Handover {
         if !executor.is_local() {
             return Err(KeepAliveNotNeeded::NotLocal);
         }
+
         let attached = plane.attached();
-        let directories = attached.iter().flat_map(|all| all.networks.values());
-        let news = directories.flat_map(|directory| NetworkUpdate::of(directory));
-        let networks: Vec<_> = news.map(|news| NetworkNews::from(&news).encode_to_vec()).collect();
-        let own = Some(credentials.identity().node_id);
-        let has_other_managers = managers.iter().any(|(node, _)| *node != own);
+        let networks: Vec<_> = attached
+            .iter()
+            .flat_map(|attached| attached.networks.values())
+            .flat_map(|directory| NetworkUpdate::of(directory))
+            .map(|update| NetworkNews::from(&update).encode_to_vec())
+            .collect();
+
+        let local_node = Some(credentials.identity().node_id);
+        let has_other_managers = managers.iter().any(|(node, _)| *node != local_node);
         if !has_other_managers && networks.is_empty() {
             return Err(KeepAliveNotNeeded::SoleManager);
         }
+
         let process = |(task, pid): &(Arc<Task>, i32)| TaskProcess {
             pid: *pid,
             is_job: task.job_iteration.is_some(),
@@ -138,7 +148,7 @@ struct Shared {
 pub struct KeepAlive {
     shared: Arc<Shared>,
     calls: JoinSet<()>,
-    _names: SnapshotResolver,
+    _resolver: SnapshotResolver,
 }
 
 impl KeepAlive {
@@ -147,21 +157,28 @@ impl KeepAlive {
     /// # Errors
     /// If the certificate has expired, or the handover cannot be read.
     pub async fn start(handover: Handover) -> Result<Self, Box<dyn Error + Send + Sync>> {
-        let (key, now) = (PrivateKeyPem::new(handover.key), manager::clock::now());
-        let own = NodeCredentials::check(&handover.roots, &handover.chain, key, now)?;
-        let mut attached = NodeNetworks::new(own.identity.node_id);
+        let key = PrivateKeyPem::new(handover.key);
+        let now = manager::clock::now();
+        let node = NodeCredentials::check(&handover.roots, &handover.chain, key, now)?;
+
+        let mut attached = NodeNetworks::new(node.identity.node_id);
         for bytes in &handover.networks {
-            let news = wire::convert::network_news(NetworkNews::decode(bytes.as_slice())?)?;
-            news.into_iter().for_each(|news| attached.apply(news));
+            let news = NetworkNews::decode(bytes.as_slice())?;
+            if let Some(update) = wire::convert::network_news(news)? {
+                attached.apply(update);
+            }
         }
-        let credentials = Credentials::new(own)?;
-        let (shared, mut calls) = (Arc::<Shared>::default(), JoinSet::new());
+
+        let credentials = Credentials::new(node)?;
+        let shared = Arc::<Shared>::default();
+        let mut calls = JoinSet::new();
         // Call all managers concurrently, so that a hanging one cannot use up the grace period.
         for addr in handover.managers {
             let dialer = Dialer::member(credentials.clone());
             calls.spawn(heartbeat_loop(dialer, addr, shared.clone()));
         }
-        Ok(Self { shared, calls, _names: SnapshotResolver::start(attached).await })
+
+        Ok(Self { shared, calls, _resolver: SnapshotResolver::start(attached).await })
     }
 
     /// Tells the managers to stop waiting for the node.
@@ -207,8 +224,10 @@ async fn send_heartbeat(
     let has_successor = shared.has_successor.load(Ordering::Relaxed);
     let session_id = marker.to_owned();
     let answer = timeout(CALL_TIMEOUT, client.heartbeat(HeartbeatRequest { session_id })).await;
+
     let has_session = match answer.map(|answer| answer.map_err(|status| status.code())) {
         Ok(Ok(_) | Err(Code::NotFound)) => false,
+        // The node has a session, whose ID differs from the marker.
         Ok(Err(Code::InvalidArgument)) => has_successor,
         Ok(Err(_)) | Err(_) => return false,
     };

@@ -49,35 +49,46 @@ pub async fn leave(
 ) -> Result<Left, NodeError> {
     files::must_exist(state_dir)?;
     let dir = StateDir::open(state_dir)?;
-    let shown = || dir.root().display().to_string();
-    let cluster = repair::cluster(&dir)?.ok_or_else(|| NodeError::NotMember { dir: shown() })?;
+    let Some(cluster) = repair::find_cluster_id(&dir)? else {
+        return Err(NodeError::NotMember { dir: dir.root().display().to_string() });
+    };
+
+    // Refuse before anything is changed.
     let identity = files::unverified_identity(&dir);
     let had_log = files::has_raft_state(&dir);
-    if identity.map_or(had_log, |i| i.role == NodeRole::Manager) && !force {
+    let is_manager = identity.map_or(had_log, |identity| identity.role == NodeRole::Manager);
+    if is_manager && !force {
         return Err(NodeError::LeavesManager { cluster });
     }
-    let copies = copies(&dir, &cluster, force)?;
-    let ended = match (repair::node(&dir), &executor) {
+    let copies = check_copies(&dir, &cluster, force)?;
+
+    let removal = match (repair::find_node_id(&dir), &executor) {
         (Some(node), Ok(executor)) => remove_tasks(executor, node).await,
         (_, Err(why)) => Err(why.clone()),
         (None, Ok(_)) => Err("the node's certificate cannot be read".to_owned()),
     };
-    let (tasks_removed, tasks_left) = match ended {
+    let (tasks_removed, tasks_left) = match removal {
         Ok(removed) => (removed, None),
         Err(why) if force => (0, Some(why)),
         Err(why) => return Err(NodeError::TasksLeft { cluster, why }),
     };
     let remains = Box::pin(tear_down(dir.root(), &cluster, executor.ok())).await;
+
+    // Tell the managers while the node still has its certificate.
     let saved = SavedState::load(&dir).unwrap_or_default();
-    let others = repair::node(&dir).map_or_else(Vec::new, |own| saved.others(own));
-    if let (Some(credentials), Some(machine)) = (credentials(&dir), connect::machine(dir.root())) {
+    let others = repair::find_node_id(&dir).map_or_else(Vec::new, |node| saved.others(node));
+    if let (Some(credentials), Some(machine)) =
+        (load_credentials(&dir), connect::machine(dir.root()))
+    {
         departure::announce_leave(credentials, &others, machine).await;
     }
+
     let proxy_dir = crate::ingress::dir(&dir.worker());
     crate::ingress::floating::remove_all(&proxy_dir);
     ingress_proxy::retire_all(&proxy_dir);
     files::remove_logs(&dir)?;
     remove_cluster_files(&dir, tasks_left.is_none())?;
+
     Ok(Left {
         cluster,
         had_others: !had_log || !others.is_empty(),
@@ -90,7 +101,11 @@ pub async fn leave(
 }
 
 /// Lists the node's copies of replicated volumes. Without `force`, it must not be their primary.
-fn copies(dir: &StateDir, cluster: &str, force: bool) -> Result<Vec<drbd::StoredCopy>, NodeError> {
+fn check_copies(
+    dir: &StateDir,
+    cluster: &str,
+    force: bool,
+) -> Result<Vec<drbd::StoredCopy>, NodeError> {
     let Ok(id) = cluster.parse() else {
         return Ok(Vec::new());
     };
@@ -98,9 +113,14 @@ fn copies(dir: &StateDir, cluster: &str, force: bool) -> Result<Vec<drbd::Stored
         file: dir.root().display().to_string(),
         source: std::io::Error::other(why),
     })?;
-    let node = repair::node(dir);
-    let own = (copies.iter()).filter(|copy| node.is_none() || copy.primary == node);
-    let volume = own.flat_map(|copy| &copy.volumes).next().cloned();
+
+    let node = repair::find_node_id(dir);
+    let volume = copies
+        .iter()
+        .filter(|copy| node.is_none() || copy.primary == node)
+        .flat_map(|copy| &copy.volumes)
+        .next()
+        .cloned();
     match volume {
         Some(volume) if !force => {
             Err(NodeError::LeavesPrimary { cluster: cluster.to_owned(), volume })
@@ -121,36 +141,38 @@ async fn tear_down(
         Err(_) => Ok(()),
     };
     let rest = match executor {
-        Some(executor) => executor.tear_down().await.map_err(|e| e.to_string()),
+        Some(executor) => executor.tear_down().await.map_err(|error| error.to_string()),
         None => Ok(()),
     };
     mirrors.and(rest).err()
 }
 
 /// Returns the node's credentials, unless they are lost, locked or expired.
-fn credentials(dir: &StateDir) -> Option<Arc<Credentials>> {
-    let own = files::load(dir).ok()?.check(manager::clock::now()).ok()?;
-    Credentials::new(own).ok()
+fn load_credentials(dir: &StateDir) -> Option<Arc<Credentials>> {
+    let node = files::load(dir).ok()?.check(manager::clock::now()).ok()?;
+    Credentials::new(node).ok()
 }
 
 /// Stops every task of the node, each with its grace period, and removes it.
 async fn remove_tasks(executor: &Arc<dyn Executor>, node: NodeId) -> Result<usize, String> {
-    let found = executor.adopt(node).await.map_err(|e| e.to_string())?;
+    let found = executor.adopt(node).await.map_err(|error| error.to_string())?;
     let count = found.len();
-    let mut ending = tokio::task::JoinSet::new();
+
+    let mut removals = tokio::task::JoinSet::new();
     for task in found.into_iter().map(|found| found.task_id) {
         let executor = executor.clone();
-        ending.spawn(async move { stop_and_remove(executor.as_ref(), task).await });
+        removals.spawn(async move { stop_and_remove(executor.as_ref(), task).await });
     }
-    while let Some(ended) = ending.join_next().await {
-        ended.map_err(|e| e.to_string())??;
+
+    while let Some(removal) = removals.join_next().await {
+        removal.map_err(|error| error.to_string())??;
     }
     Ok(count)
 }
 
 async fn stop_and_remove(executor: &dyn Executor, task: TaskId) -> Result<(), String> {
-    executor.stop(task).await.map_err(|e| e.to_string())?;
-    executor.remove(task).await.map_err(|e| e.to_string())
+    executor.stop(task).await.map_err(|error| error.to_string())?;
+    executor.remove(task).await.map_err(|error| error.to_string())
 }
 
 /// Removes the cluster's files. If tasks could not be stopped, their records are kept so that they
@@ -166,11 +188,13 @@ fn remove_cluster_files(dir: &StateDir, tasks_ended: bool) -> Result<(), NodeErr
         }
     }
     key_files::discard(dir.key_store())?;
+
     if tasks_ended {
         let path = dir.worker();
         std::fs::remove_dir_all(&path)
             .map_err(|source| NodeError::File { file: path.display().to_string(), source })?;
     }
+
     dir.remove_small("state.json")?;
     Ok(dir.unbind_cluster()?)
 }

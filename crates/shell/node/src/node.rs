@@ -1,4 +1,13 @@
 //! Starts, wires up and stops a node.
+//!
+//! [`Node::start`] proceeds in this order:
+//!
+//! 1. It opens the state directory, and checks the addresses.
+//! 2. It obtains the node's credentials by creating, joining, resuming or restoring a cluster.
+//! 3. The supervisor starts a manager, if the certificate has that role.
+//! 4. It starts the agent, and the background services that use the agent's session.
+//!
+//! The node then runs for as long as its supervisor does. See `design/architecture.md`.
 
 use std::convert::Infallible;
 use std::net::TcpListener;
@@ -108,7 +117,7 @@ struct Startup {
 }
 
 fn require_no_cluster(dir: &StateDir, action: &'static str) -> Result<(), NodeError> {
-    match repair::cluster(dir)? {
+    match repair::find_cluster_id(dir)? {
         // An interrupted `init` or `join` may have left its keys.
         None => key_files::discard(dir.key_store()),
         Some(cluster) => {
@@ -117,7 +126,7 @@ fn require_no_cluster(dir: &StateDir, action: &'static str) -> Result<(), NodeEr
     }
 }
 
-fn peer(addr: &str) -> Peer {
+fn peer_at(addr: &str) -> Peer {
     Peer { node: None, addr: addr.to_owned() }
 }
 
@@ -130,46 +139,8 @@ async fn prepare_startup(
     saved: &mut SavedState,
 ) -> Result<Startup, NodeError> {
     match &config.start {
-        Start::Init => {
-            require_no_cluster(dir, "init")?;
-            let port = Some(addresses.bind()?);
-            saved.store(dir)?;
-            let protection = KeyProtection { unlock_key: config.unlock_key.clone(), version: 0 };
-            let adopted = dir.key_store().adopt(&protection);
-            adopted.map_err(|e| key_files::failed(dir.key_store(), e))?;
-            let new_cluster = bootstrap::create_cluster(dir, config.availability)?;
-            let managers = vec![peer(&addresses.advertise)];
-            Ok(Startup {
-                credentials: new_cluster.node,
-                // The supervisor finds the seed on the disk, as after a crash.
-                origin: None,
-                managers,
-                port,
-                restored: None,
-            })
-        }
-        Start::Join { token, addr } => {
-            require_no_cluster(dir, "join")?;
-            // Check the port whatever the role, because a worker needs it as soon as it is
-            // promoted.
-            let port = addresses.bind()?;
-            let credentials = enroll::first(addr, token, config.availability, None).await?;
-            // An interrupted `init` may have left a root key, with which a manager that fails to
-            // join would create its own cluster.
-            bootstrap::finish(dir)?;
-            saved.store(dir)?;
-            files::store(dir, &credentials)?;
-            dir.bind_cluster(&credentials.identity.cluster_id.to_string())?;
-            let manager = credentials.identity.role == NodeRole::Manager;
-            let origin = manager.then(|| Origin::Join(vec![addr.clone()]));
-            Ok(Startup {
-                credentials,
-                origin,
-                managers: vec![peer(addr)],
-                port: manager.then_some(port),
-                restored: None,
-            })
-        }
+        Start::Init => init(dir, config, addresses, saved),
+        Start::Join { token, addr } => join(dir, config, addresses, saved, token, addr).await,
         // The supervisor saves the configuration later, so that a full disk does not prevent the
         // start.
         &Start::Run { force_new_cluster, allow_second_cluster } => {
@@ -180,9 +151,64 @@ async fn prepare_startup(
         }
         Start::Restore { file, options } => {
             let backup = StateBackup::read(file, config.unlock_key.as_ref())?;
-            restore(dir, config, addresses, saved, (&backup, *options)).await
+            restore(dir, config, addresses, saved, &backup, *options).await
         }
     }
+}
+
+fn init(
+    dir: &StateDir,
+    config: &NodeConfig,
+    addresses: &Addresses,
+    saved: &SavedState,
+) -> Result<Startup, NodeError> {
+    require_no_cluster(dir, "init")?;
+    let port = addresses.bind()?;
+
+    saved.store(dir)?;
+    let protection = KeyProtection { unlock_key: config.unlock_key.clone(), version: 0 };
+    let key_store = dir.key_store();
+    key_store.adopt(&protection).map_err(|error| key_files::failed(key_store, error))?;
+    let new_cluster = bootstrap::create_cluster(dir, config.availability)?;
+
+    Ok(Startup {
+        credentials: new_cluster.node,
+        // The supervisor finds the seed on the disk, as after a crash.
+        origin: None,
+        managers: vec![peer_at(&addresses.advertise)],
+        port: Some(port),
+        restored: None,
+    })
+}
+
+async fn join(
+    dir: &StateDir,
+    config: &NodeConfig,
+    addresses: &Addresses,
+    saved: &SavedState,
+    token: &str,
+    addr: &str,
+) -> Result<Startup, NodeError> {
+    require_no_cluster(dir, "join")?;
+    // Check the port whatever the role, because a worker needs it as soon as it is promoted.
+    let port = addresses.bind()?;
+    let credentials = enroll::first(addr, token, config.availability, None).await?;
+
+    // An interrupted `init` may have left a root key, with which a manager that fails to join would
+    // create its own cluster.
+    bootstrap::finish(dir)?;
+    saved.store(dir)?;
+    files::store(dir, &credentials)?;
+    dir.bind_cluster(&credentials.identity.cluster_id.to_string())?;
+
+    let is_manager = credentials.identity.role == NodeRole::Manager;
+    Ok(Startup {
+        credentials,
+        origin: is_manager.then(|| Origin::Join(vec![addr.to_owned()])),
+        managers: vec![peer_at(addr)],
+        port: is_manager.then_some(port),
+        restored: None,
+    })
 }
 
 async fn restore(
@@ -190,37 +216,39 @@ async fn restore(
     config: &NodeConfig,
     addresses: &Addresses,
     saved: &mut SavedState,
-    (backup, options): (&StateBackup, RestoreOptions),
+    backup: &StateBackup,
+    options: RestoreOptions,
 ) -> Result<Startup, NodeError> {
     let port = Some(addresses.bind()?);
     let (credentials, restored) = backup.restore(dir, config, saved, options).await?;
     Ok(Startup {
         credentials,
         origin: Some(Origin::Restored),
-        managers: vec![peer(&addresses.advertise)],
+        managers: vec![peer_at(&addresses.advertise)],
         port,
         restored: Some(restored),
     })
 }
 
 /// Returns the stored credentials, or new ones if those are lost or expired.
-async fn credentials(
+async fn load_or_replace_credentials(
     dir: &StateDir,
     config: &NodeConfig,
     saved: &SavedState,
     is_forced: bool,
 ) -> Result<NodeCredentials, NodeError> {
-    let own = match files::load(dir).and_then(files::StoredFiles::check_ignoring_expiry) {
-        Ok(own) if expired::has_expired(&own.identity) => own,
-        Ok(own) => return Ok(own),
-        Err(error) => return repair::credentials(dir, error).await,
+    let stored = match files::load(dir).and_then(files::StoredFiles::check_ignoring_expiry) {
+        Ok(stored) if expired::has_expired(&stored.identity) => stored,
+        Ok(stored) => return Ok(stored),
+        Err(error) => return repair::reissue_credentials(dir, error).await,
     };
+
     if is_forced {
-        return expired::from_log(dir, own).await;
+        return expired::from_log(dir, stored).await;
     }
-    let mut managers = saved.others(own.identity.node_id);
+    let mut managers = saved.others(stored.identity.node_id);
     managers.extend(config.managers.iter().cloned());
-    expired::at_start(dir, own, managers).await
+    expired::at_start(dir, stored, managers).await
 }
 
 async fn resume(
@@ -230,37 +258,41 @@ async fn resume(
     saved: &SavedState,
     mut force: Option<ForceOptions>,
 ) -> Result<Startup, NodeError> {
-    let credentials = credentials(dir, config, saved, force.is_some()).await?;
+    let credentials = load_or_replace_credentials(dir, config, saved, force.is_some()).await?;
     // This fails if the certificate files were copied from a node of a different cluster.
     dir.bind_cluster(&credentials.identity.cluster_id.to_string())?;
-    let own = credentials.identity.node_id;
+
+    let node_id = credentials.identity.node_id;
     if credentials.identity.role == NodeRole::Manager && force.is_none() {
-        clock_skew::check_manager(saved.others(own)).await?;
+        clock_skew::check_manager(saved.others(node_id)).await?;
     }
+
     let mut managers: Vec<_> = saved.peers().collect();
-    if let Some(known) = managers.iter_mut().find(|peer| peer.node == Some(own)) {
+    if let Some(known) = managers.iter_mut().find(|peer| peer.node == Some(node_id)) {
         known.addr.clone_from(&addresses.advertise);
     }
-    managers.extend(config.given_managers().map(peer));
+    managers.extend(config.given_managers().map(peer_at));
     if managers.is_empty() {
         if credentials.identity.role == NodeRole::Worker {
             return Err(NodeError::NoManager);
         }
-        managers.push(peer(&addresses.advertise));
+        managers.push(peer_at(&addresses.advertise));
     }
+
     if let Some(force) = &mut force {
-        force.managers.extend(saved.others(own));
+        force.managers.extend(saved.others(node_id));
         if credentials.identity.role == NodeRole::Worker {
             tracing::warn!("this node is a worker: --force-new-cluster has no effect");
         }
     }
+
     let origin = force.map(Origin::ForceNewCluster);
     Ok(Startup { credentials, origin, managers, port: None, restored: None })
 }
 
 /// Opens the agent's database. If that fails, most likely on a full disk, the agent runs without
 /// it. The database is then deleted, because its stale contents could restart old tasks.
-fn database(dir: &StateDir) -> Result<Option<LocalDb>, NodeError> {
+fn open_task_database(dir: &StateDir) -> Result<Option<LocalDb>, NodeError> {
     let path = dir.worker().join("tasks.db");
     let error = match LocalDb::open(&path) {
         Ok((db, outcome)) => {
@@ -277,6 +309,7 @@ fn database(dir: &StateDir) -> Result<Option<LocalDb>, NodeError> {
         }
         Err(error) => error,
     };
+
     tracing::error!(%error, "the node's tasks are kept in no database until it is started again");
     let removed =
         std::fs::remove_dir_all(&path).and_then(|()| disk_storage::sync_dir(&dir.worker()));
@@ -289,7 +322,7 @@ fn database(dir: &StateDir) -> Result<Option<LocalDb>, NodeError> {
 }
 
 /// Opens the state directory, and loads the saved state if the start mode uses it.
-fn open(config: &NodeConfig) -> Result<(StateDir, SavedState), NodeError> {
+fn open_state_dir(config: &NodeConfig) -> Result<(StateDir, SavedState), NodeError> {
     if !matches!(config.start, Start::Run { .. }) {
         let dir = StateDir::open(&config.state_dir)?;
         let saved = match config.start {
@@ -298,10 +331,11 @@ fn open(config: &NodeConfig) -> Result<(StateDir, SavedState), NodeError> {
         };
         return Ok((dir, saved));
     }
+
     files::must_exist(&config.state_dir)?;
     let dir = StateDir::open(&config.state_dir)?;
     locked::unlock(&dir, config.unlock_key.as_ref())?;
-    let saved = repair::saved(&dir)?;
+    let saved = repair::load_saved_state(&dir)?;
     Ok((dir, saved))
 }
 
@@ -329,23 +363,26 @@ fn forget_token(start: &mut Start) {
 }
 
 /// Adds what the executor cannot know to the node's description.
-fn amend(
+fn description_amender(
     config: &Arc<NodeConfig>,
-    (data_path, addresses): (&Option<String>, &Addresses),
+    data_path: Option<String>,
+    addresses: Addresses,
     stored_tls: watch::Receiver<Option<TlsInfo>>,
 ) -> Arc<dyn Fn(&mut NodeDescription) + Send + Sync> {
-    let (config, data_path, addresses) = (config.clone(), data_path.clone(), addresses.clone());
+    let config = config.clone();
     Arc::new(move |description| {
         if let Some(hostname) = &config.hostname {
             description.hostname.clone_from(hostname);
         }
+
         let labels = &mut description.engine.labels;
-        labels.extend(config.labels.iter().map(|(k, v)| (k.clone(), v.clone())));
+        labels.extend(config.labels.iter().map(|(key, value)| (key.clone(), value.clone())));
         if config.plane.get().is_some()
             && let Some(mtu) = data_path::link_mtu(data_path.as_deref(), &addresses)
         {
             labels.insert(types::network_status::LINK_MTU_LABEL.into(), mtu.to_string());
         }
+
         if config.executor.is_local() {
             description
                 .engine
@@ -359,13 +396,14 @@ fn amend(
 /// Starts the agent. On failure, stops everything that the supervisor has started.
 async fn start_agent(
     config: agent::Config,
-    routed: &Arc<ingress::Tasks>,
+    routed_tasks: &Arc<ingress::Tasks>,
     supervisor: &mut Supervisor,
 ) -> Result<Agent, NodeError> {
-    let error = match Agent::start_with(config, Some(routed.clone())) {
+    let error = match Agent::start_with(config, Some(routed_tasks.clone())) {
         Ok(agent) => return Ok(agent),
         Err(error) => error.to_string(),
     };
+
     supervisor.stop_manager().await;
     supervisor.stop_control().await;
     Err(NodeError::Agent(error))
@@ -378,8 +416,48 @@ fn serve_metrics(
 ) -> impl Future<Output = Infallible> + use<> {
     let identity = supervisor.credentials.identity();
     let subject = metrics::Subject { cluster: identity.cluster_id, node: identity.node_id };
-    let (store, manager) = (supervisor.store_watch(), supervisor.running_manager());
-    metrics::serve(listener, subject, store, manager, traffic)
+    metrics::serve(
+        listener,
+        subject,
+        supervisor.store_watch(),
+        supervisor.running_manager(),
+        traffic,
+    )
+}
+
+/// The parts of a node whose supervisor and agent have started.
+struct Parts {
+    supervisor: Supervisor,
+    agent: Agent,
+    connect: Arc<MemberConnect>,
+    routed_tasks: Arc<ingress::Tasks>,
+    metrics_listener: Option<tokio::net::TcpListener>,
+}
+
+impl Parts {
+    /// Spawns the supervisor, and the services that run for as long as it does.
+    fn spawn(self, stop: &CancellationToken) -> JoinHandle<Result<(), NodeError>> {
+        let Self { supervisor, agent, connect, routed_tasks, metrics_listener } = self;
+        let config = supervisor.config.clone();
+        let identity = supervisor.credentials.identity();
+        let listen = supervisor.addresses.listen;
+        let data_path_addr = supervisor.saved.data_path_addr.clone();
+
+        let metrics = serve_metrics(metrics_listener, &supervisor, routed_tasks.traffic.clone());
+        let volume_runner =
+            VolumeRunner::start(&config, &supervisor.dir.worker(), &agent, connect, stop);
+        let ingress = Box::pin(ingress::run(routed_tasks, listen, agent.channel()));
+        let usage = usage::run(config.clone(), agent.processes(), agent.channel());
+        let data_path = data_path::report(config.plane.clone(), data_path_addr, agent.channel());
+        let mirrors = mirrors::run(&config, identity.cluster_id, identity.node_id, &agent);
+
+        // When the supervisor returns, the services stop in the order in which they are added here.
+        let with_usage = Box::pin(with_background(supervisor.run(agent, stop.clone()), usage));
+        let with_volumes = volume_runner.during(Box::pin(with_background(with_usage, mirrors)));
+        let with_data_path = with_background(with_volumes, Box::pin(data_path));
+        let with_ingress = with_background(with_data_path, ingress);
+        tokio::spawn(with_background(with_ingress, metrics))
+    }
 }
 
 impl Node {
@@ -388,71 +466,69 @@ impl Node {
     /// # Errors
     /// If the configuration or the state directory is unusable, or joining the cluster fails.
     pub async fn start(mut config: NodeConfig) -> Result<Self, NodeError> {
-        let (dir, mut saved) = open(&config)?;
+        let (dir, mut saved) = open_state_dir(&config)?;
         let addresses = Addresses::resolve(&config, &saved)?;
-        let metrics = metrics::bind(config.metrics_addr).await?;
+        let metrics_listener = metrics::bind(config.metrics_addr).await?;
+        // Fail early if the control socket is unavailable.
         drop(LocalListener::bind(&config.control_socket).await?);
         data_path::resolve(&config, &addresses, &mut saved)?;
         merge_config(&mut saved, &config, &addresses);
         let data_path = saved.data_path_addr.clone();
+
         // Boxed to keep this future small.
         let startup = Box::pin(prepare_startup(&dir, &config, &addresses, &mut saved)).await?;
         let credentials = Credentials::new(startup.credentials)?;
         saved.node_id = credentials.identity().node_id.to_string();
         forget_token(&mut config.start);
         let config = Arc::new(config);
+
         let machine = connect::machine(dir.root());
-        let connect = MemberConnect::new(credentials.clone(), addresses.listen, machine);
-        let connect = Arc::new(connect);
-        let (database, key_store, worker) =
-            (database(&dir)?, dir.key_store().clone(), dir.worker());
-        let (shared, creds, addrs) = (config.clone(), credentials.clone(), addresses.clone());
-        let mut supervisor = Supervisor::new(dir, shared, creds, addrs, saved);
+        let connect = Arc::new(MemberConnect::new(credentials.clone(), addresses.listen, machine));
+        let database = open_task_database(&dir)?;
+        let key_store = dir.key_store().clone();
+        let worker_dir = dir.worker();
+
+        let mut supervisor =
+            Supervisor::new(dir, config.clone(), credentials.clone(), addresses.clone(), saved);
         Box::pin(supervisor.begin(startup.origin, startup.port)).await?;
+
         let identity = credentials.identity();
-        let routed = ingress::Tasks::new(&worker, &*config.executor);
-        let agent = agent::Config {
+        let routed_tasks = ingress::Tasks::new(&worker_dir, &*config.executor);
+        let agent_config = agent::Config {
             node: identity.node_id,
             executor: config.executor.clone(),
             database,
             connect: connect.clone(),
             managers: startup.managers,
-            amend: amend(&config, (&data_path, &addresses), supervisor.stored_tls()),
+            amend: description_amender(
+                &config,
+                data_path,
+                addresses.clone(),
+                supervisor.stored_tls(),
+            ),
             examiner: Some(Arc::new(supervisor.doctor())),
             networks: Some(Arc::new(data_path::PlaneSink(config.plane.clone()))),
         };
-        let agent = start_agent(agent, &routed, &mut supervisor).await?;
+        let agent = start_agent(agent_config, &routed_tasks, &mut supervisor).await?;
         let images = ManagerImageSource::new(identity.node_id, connect.clone(), agent.facts());
         config.executor.set_image_source(images);
-        let metrics = serve_metrics(metrics, &supervisor, routed.traffic.clone());
-        let (stop, departure) = (CancellationToken::new(), agent.departure());
-        let (state, running_manager) = (agent.state(), supervisor.running_manager());
-        let (store_watch, facts, processes) =
-            (supervisor.store_watch(), agent.facts(), agent.processes());
-        let volume_runner = VolumeRunner::start(&config, &worker, (&agent, connect), &stop);
-        let ingress = Box::pin(ingress::run(routed, addresses.listen, agent.channel()));
-        let usage = usage::run(config.clone(), processes.clone(), agent.channel());
-        let report = data_path::report(config.plane.clone(), data_path, agent.channel());
-        let mirrors = mirrors::run(&config, (identity.cluster_id, identity.node_id), &agent);
-        let supervised = with_background(supervisor.run(agent, stop.clone()), usage);
-        let supervised = Box::pin(with_background(Box::pin(supervised), mirrors));
-        let work = with_background(volume_runner.during(supervised), Box::pin(report));
-        let task = tokio::spawn(with_background(with_background(work, ingress), metrics));
+
+        let stop = CancellationToken::new();
         Ok(Self {
+            state: agent.state(),
+            facts: agent.facts(),
+            processes: agent.processes(),
+            departure: agent.departure(),
+            running_manager: supervisor.running_manager(),
+            store_watch: supervisor.store_watch(),
+            task: Parts { supervisor, agent, connect, routed_tasks, metrics_listener }.spawn(&stop),
             stop,
-            task,
-            state,
-            facts,
-            running_manager,
-            store_watch,
             credentials,
             addresses,
             key_store,
             executor: config.executor.clone(),
             plane: config.plane.clone(),
-            processes,
-            proxy_dir: ingress::dir(&worker),
-            departure,
+            proxy_dir: ingress::dir(&worker_dir),
             is_new_cluster: matches!(config.start, Start::Init),
             resumed: matches!(config.start, Start::Run { .. }),
             restored: startup.restored,
@@ -468,10 +544,11 @@ impl Node {
     /// # Errors
     /// If a new node times out, or the node exits first.
     pub async fn ready(&mut self, mut on_waiting: impl FnMut(&Status)) -> Result<Ready, NodeError> {
-        let (running_manager, state) = (self.running_manager.clone(), self.state.clone());
-        let until_ready = until_ready(running_manager, state, self.credentials.clone());
+        let until_ready =
+            until_ready(self.running_manager.clone(), self.state.clone(), self.credentials.clone());
         tokio::pin!(until_ready);
         let mut timer = ReadyTimer::new();
+
         loop {
             tokio::select! {
                 () = &mut until_ready => break,
@@ -485,11 +562,13 @@ impl Node {
                     tracing::warn!(waiting_for, "not ready yet");
                     on_waiting(&self.status());
                 }
-                ended = &mut self.task => return Err(flatten(ended).err().unwrap_or_else(|| {
-                    NodeError::ManagerFailed("it ended before it was ready".into())
-                })),
+                ended = &mut self.task => {
+                    supervisor_result(ended)?;
+                    return Err(NodeError::ManagerFailed("it ended before it was ready".into()));
+                }
             }
         }
+
         let identity = self.credentials.identity();
         Ok(Ready {
             cluster_id: identity.cluster_id,
@@ -498,14 +577,18 @@ impl Node {
             advertise_addr: self.addresses.advertise.clone(),
             other_addrs: data_path::alternatives(&self.addresses),
             join_tokens: self.join_tokens(),
-            unlock_key: self.key_store.unlock_key().filter(|_| self.is_new_cluster),
+            unlock_key: if self.is_new_cluster { self.key_store.unlock_key() } else { None },
             restored: self.restored.clone(),
         })
     }
 
     fn join_tokens(&self) -> Option<(String, String)> {
-        let store_watch = self.store_watch.borrow().clone().filter(|_| self.is_new_cluster)?;
-        let state = store_watch.state();
+        if !self.is_new_cluster {
+            return None;
+        }
+
+        let store = self.store_watch.borrow().clone()?;
+        let state = store.state();
         let tokens = &state.cluster()?.root_ca.join_tokens;
         Some((tokens.worker.clone(), tokens.manager.clone()))
     }
@@ -526,16 +609,18 @@ impl Node {
                  {MOVED_HINT}"
             ));
         }
+
         let running_manager = self.running_manager.borrow().clone();
         if let Some(RunningManager { leader, voter_progress, other_root, .. }) = &running_manager {
             if let Some(why) = voter_progress.waits_for(&self.addresses.advertise) {
                 return Some(why);
             }
             if *leader.borrow() == Leader::Unknown {
-                let is_locking = self.key_store.unlock_key().is_some();
-                return Some(no_leader(other_root.borrow().as_deref(), is_locking));
+                let has_autolock = self.key_store.unlock_key().is_some();
+                return Some(no_leader(other_root.borrow().as_deref(), has_autolock));
             }
         }
+
         let is_manager = self.credentials.identity().role == NodeRole::Manager;
         Some(match &*self.state.borrow() {
             AgentState::WaitingForExecutor { reason: Some(reason) } => reason.clone(),
@@ -576,7 +661,8 @@ impl Node {
     /// # Errors
     /// If no keep-alive process is needed.
     pub async fn handover(&self) -> Result<Handover, crate::KeepAliveNotNeeded> {
-        let (executor, managers) = (self.executor.as_ref(), self.handle().managers());
+        let executor = self.executor.as_ref();
+        let managers = self.handle().managers();
         let tasks = self.processes.list().await;
         Handover::of(&self.credentials, executor, &self.plane, managers, &tasks)
     }
@@ -587,9 +673,10 @@ impl Node {
     /// # Errors
     /// If no manager is known, or the tasks should restart here with their data.
     pub async fn announce_shutdown(&self) -> Result<(), crate::AnnounceError> {
-        let (own, tasks) = (self.credentials.identity().node_id, self.processes.list().await);
-        crate::departure::announce_shutdown(&self.departure, own, &self.handle().managers(), &tasks)
-            .await
+        let node_id = self.credentials.identity().node_id;
+        let tasks = self.processes.list().await;
+        let managers = self.handle().managers();
+        crate::departure::announce_shutdown(&self.departure, node_id, &managers, &tasks).await
     }
 
     /// Waits until the node exits on its own.
@@ -597,7 +684,7 @@ impl Node {
     /// # Errors
     /// Returns the error that stopped the node.
     pub async fn ended(&mut self) -> Result<(), NodeError> {
-        flatten((&mut self.task).await)
+        supervisor_result((&mut self.task).await)
     }
 
     /// Stops the node; its tasks keep running.
@@ -606,7 +693,7 @@ impl Node {
     /// If the node had already failed.
     pub async fn stop(self) -> Result<(), NodeError> {
         self.stop.cancel();
-        flatten(self.task.await)
+        supervisor_result(self.task.await)
     }
 }
 
@@ -634,9 +721,10 @@ async fn until_ready(
     loop {
         renewed.mark_unchanged();
         let manager = running_manager.borrow_and_update().clone();
-        let is_settled = manager.is_some() == (credentials.identity().role == NodeRole::Manager);
+        let matches_role = manager.is_some() == (credentials.identity().role == NodeRole::Manager);
+
         let changed = tokio::select! {
-            () = components_ready(manager, state.clone()), if is_settled => return,
+            () = components_ready(manager, state.clone()), if matches_role => return,
             changed = running_manager.changed() => changed,
             changed = renewed.changed() => changed,
         };
@@ -648,15 +736,16 @@ async fn until_ready(
 
 /// Completes when the agent and the manager, if any, are ready.
 async fn components_ready(manager: Option<RunningManager>, mut state: watch::Receiver<AgentState>) {
-    let mut known = true;
+    let mut knows_leader = true;
     if let Some(RunningManager { mut leader, mut voter_progress, .. }) = manager {
         voter_progress.wait_until_voter().await;
         // `wait_for` returns a lock guard, which must not be held across the next await.
-        known = leader.wait_for(|l| *l != Leader::Unknown).await.is_ok();
+        knows_leader = leader.wait_for(|leader| *leader != Leader::Unknown).await.is_ok();
     }
-    let connected = |s: &AgentState| matches!(s, AgentState::Connected { .. });
-    let session = state.wait_for(connected).await.is_ok();
-    if !known || !session {
+
+    let is_connected = |state: &AgentState| matches!(state, AgentState::Connected { .. });
+    let has_session = state.wait_for(is_connected).await.is_ok();
+    if !knows_leader || !has_session {
         std::future::pending::<()>().await;
     }
 }
@@ -689,8 +778,12 @@ impl ReadyTimer {
     }
 }
 
-fn flatten(ended: Result<Result<(), NodeError>, tokio::task::JoinError>) -> Result<(), NodeError> {
-    ended.unwrap_or_else(|e| Err(NodeError::ManagerFailed(format!("its supervisor failed: {e}"))))
+fn supervisor_result(
+    ended: Result<Result<(), NodeError>, tokio::task::JoinError>,
+) -> Result<(), NodeError> {
+    ended.unwrap_or_else(|error| {
+        Err(NodeError::ManagerFailed(format!("its supervisor failed: {error}")))
+    })
 }
 
 #[cfg(test)]
@@ -704,8 +797,8 @@ mod tests {
         // A directory in place of the file makes opening fail, as a full disk would.
         let path = dir.worker().join("tasks.db");
         std::fs::create_dir_all(path.join("db")).unwrap();
-        assert!(database(&dir).unwrap().is_none());
+        assert!(open_task_database(&dir).unwrap().is_none());
         assert!(!path.exists());
-        assert!(database(&dir).unwrap().is_some());
+        assert!(open_task_database(&dir).unwrap().is_some());
     }
 }

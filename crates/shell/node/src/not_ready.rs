@@ -8,7 +8,7 @@ pub(crate) const MOVED_HINT: &str =
 
 /// Explains that the manager at `addr` has a different root CA. The node only reports this and
 /// keeps its tasks running, because an unauthenticated peer must not be able to stop them.
-fn has_other_root(addr: &str) -> String {
+fn explain_other_root(addr: &str) -> String {
     format!(
         "the manager at {addr} uses a different root CA than this node: the root was rotated after \
          this node was removed, or that manager runs a drill, another cluster, or a backup from \
@@ -18,9 +18,9 @@ fn has_other_root(addr: &str) -> String {
 }
 
 /// Explains why a manager has no leader. `other_root` is a peer that has a different root CA.
-pub(crate) fn no_leader(other_root: Option<&str>, is_locking: bool) -> String {
-    let why = other_root.map(has_other_root).unwrap_or_else(|| {
-        let locked = if is_locking { ", and the others may be locked" } else { "" };
+pub(crate) fn no_leader(other_root: Option<&str>, has_autolock: bool) -> String {
+    let why = other_root.map(explain_other_root).unwrap_or_else(|| {
+        let locked = if has_autolock { ", and the others may be locked" } else { "" };
         format!("a majority of the managers must run and reach each other{locked}; {MOVED_HINT}")
     });
     format!("no leader is known: {why}")
@@ -29,7 +29,7 @@ pub(crate) fn no_leader(other_root: Option<&str>, is_locking: bool) -> String {
 /// Explains why an agent has no session.
 pub(crate) fn no_session(error: &SessionError) -> String {
     match (error.root_ca_mismatch(), error) {
-        (Some(addr), _) => has_other_root(addr),
+        (Some(addr), _) => explain_other_root(addr),
         (None, SessionError::Connect { source, .. }) => format!("{error} ({source}); {MOVED_HINT}"),
         (None, _) => error.to_string(),
     }

@@ -8,6 +8,11 @@ pub(crate) fn head(out: &mut String, name: &str, kind: &str, help: &str) {
     let _infallible = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}");
 }
 
+/// Appends a gauge that has one value and no labels.
+pub(crate) fn single_gauge(out: &mut String, name: &str, help: &str, value: usize) {
+    gauge(out, name, help, [(String::new(), value)]);
+}
+
 /// Appends a gauge. Each value comes with its labels, already formatted.
 pub(crate) fn gauge(
     out: &mut String,

@@ -79,8 +79,8 @@ impl Reader {
     /// As [`Self::state`].
     pub fn follow(self, wants_past: bool) -> Result<(Commits, Feed)> {
         let (state, cursor) = self.store.subscribe();
-        let past = wants_past.then(|| history(&self.store, cursor.seen()));
-        let past = self.visible(past.unwrap_or_default(), state)?;
+        let retained = if wants_past { history(&self.store, cursor.seen()) } else { Vec::new() };
+        let past = self.visible(retained, state)?;
         Ok((past, Feed { reader: self, cursor }))
     }
 
@@ -108,11 +108,16 @@ impl Feed {
 
 /// Returns all retained commits up to a version. The oldest is found by binary search.
 fn history(store: &ReplicatedStore, upto: u64) -> Vec<Arc<Commit>> {
-    let (mut low, mut high, mut kept) = (0, upto, Vec::new());
+    let mut low = 0;
+    let mut high = upto;
+    let mut kept = Vec::new();
     while low < high {
         let middle = low.midpoint(high);
         match store.history(middle, upto) {
-            Resume::Commits(commits) => (high, kept) = (middle, commits),
+            Resume::Commits(commits) => {
+                high = middle;
+                kept = commits;
+            }
             Resume::Compacted => low = middle + 1,
         }
     }

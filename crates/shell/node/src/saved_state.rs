@@ -81,14 +81,15 @@ impl SavedState {
             .managers
             .iter()
             .map(|(node, addr)| Peer { node: node.parse().ok(), addr: addr.clone() });
-        let first = Some(&self.joined_through).filter(|a| !a.is_empty());
-        let first = first.filter(|_| self.managers.is_empty());
-        known.chain(first.map(|addr| Peer { node: None, addr: addr.clone() }))
+
+        let knows_only_first = self.managers.is_empty() && !self.joined_through.is_empty();
+        known
+            .chain(knows_only_first.then(|| Peer { node: None, addr: self.joined_through.clone() }))
     }
 
-    /// Returns the addresses of the managers other than `own`.
-    pub fn others(&self, own: NodeId) -> Vec<String> {
-        let others = self.peers().filter(|peer| peer.node != Some(own));
+    /// Returns the addresses of the managers other than `local_node`.
+    pub fn others(&self, local_node: NodeId) -> Vec<String> {
+        let others = self.peers().filter(|peer| peer.node != Some(local_node));
         others.map(|peer| peer.addr).collect()
     }
 
@@ -97,11 +98,12 @@ impl SavedState {
     /// # Errors
     /// If the file cannot be written.
     pub fn store(&self, dir: &StateDir) -> Result<(), NodeError> {
-        if Self::load(dir).is_ok_and(|known| known == *self) {
+        if Self::load(dir).is_ok_and(|stored| stored == *self) {
             return Ok(());
         }
+
         let text = serde_json::to_vec_pretty(self)
-            .map_err(|e| NodeError::Identity(format!("cannot write {STATE_FILE}: {e}")))?;
+            .map_err(|error| NodeError::Identity(format!("cannot write {STATE_FILE}: {error}")))?;
         Ok(dir.write_small(STATE_FILE, &text)?)
     }
 }

@@ -53,6 +53,7 @@ impl ServerHandle {
         let stop = CancellationToken::new();
         let closer = incoming.closer();
         let signal = stop.clone().cancelled_owned();
+
         let server = server.layer(layer);
         let served = server.serve_with_incoming_shutdown(routes, incoming, signal);
         let task = tokio::spawn(async move {
@@ -107,9 +108,12 @@ pub(crate) async fn control(
     let listener = LocalListener::bind(path).await?;
     let authorization =
         (AuditLayer::default(), AuthorizationLayer::new(credentials, manager.view()));
-    let routes = manager.routes().with(ImagesServer::new(images));
-    let routes = routes.with(LockServer::new(LockApi::Running(key_store)));
-    let routes = routes.with(DoctorServer::new(doctor));
+    let routes = manager
+        .routes()
+        .with(ImagesServer::new(images))
+        .with(LockServer::new(LockApi::Running(key_store)))
+        .with(DoctorServer::new(doctor));
+
     Ok(ServerHandle::start(
         transport::local_server_builder(),
         listener.incoming(),
@@ -146,6 +150,7 @@ pub(crate) async fn worker_control(
         text: Arc::new(text),
         except: "/swarm.v1.Doctor/",
     };
+
     Ok(ServerHandle::start(transport::local_server_builder(), listener.incoming(), layer, routes))
 }
 
@@ -205,8 +210,9 @@ impl Service<Request<Body>> for Refuse {
         if request.uri().path().starts_with(self.refusal.except) {
             return Box::pin(self.routes.clone().oneshot(request));
         }
-        let status = Status::failed_precondition((self.refusal.text)());
-        let status = self.refusal.kind.mark(status);
+
+        let RefuseLayer { kind, text, .. } = &self.refusal;
+        let status = kind.mark(Status::failed_precondition(text()));
         Box::pin(std::future::ready(Ok(status.into_http())))
     }
 }

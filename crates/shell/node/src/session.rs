@@ -28,10 +28,11 @@ pub(crate) async fn with_each_session<F: Future<Output = Result<(), Status>>>(
                 return std::future::pending().await;
             };
             let code = Box::pin(work(channel)).await.err().map(|status| status.code());
-            let is_old =
+            let is_unsupported =
                 matches!(code, Some(tonic::Code::Unimplemented | tonic::Code::PermissionDenied));
-            sleep(if is_old { OLD_MANAGER_PAUSE } else { RETRY_PAUSE }).await;
+            sleep(if is_unsupported { OLD_MANAGER_PAUSE } else { RETRY_PAUSE }).await;
         };
+
         tokio::select! {
             Ok(()) = session.changed() => {}
             () = attempt => {}

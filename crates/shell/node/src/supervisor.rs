@@ -1,4 +1,15 @@
 //! The supervisor, which reconciles the node's role, certificate and saved state with the cluster.
+//!
+//! [`Supervisor::run`] waits for an [`Event`], and then compares the node with the latest session
+//! message. A role change takes effect through the certificate:
+//!
+//! ```text
+//! the node's record has a new role ─> renew the certificate ─> start or stop the manager
+//! ```
+//!
+//! A failed reconciliation is repeated, so each of its steps is idempotent. The node exits only if
+//! it was removed, is a duplicate, or its agent or manager has failed. See
+//! `design/architecture.md`.
 
 mod address_change;
 mod expiry;
@@ -24,10 +35,11 @@ use types::node::{IssuanceState, TlsInfo};
 use crate::addresses::Addresses;
 use crate::config::NodeConfig;
 use crate::connect;
-use crate::discovery::Discovery;
+use crate::discovery::{DiscoveredManager, Discovery};
 use crate::encryption_at_rest::EncryptionReconciler;
 use crate::error::NodeError;
 use crate::handle::{LocalManager, RunningManager};
+use crate::identity::clock_skew::ClockJump;
 use crate::identity::renewal::Renewal;
 use crate::identity::{bootstrap, clock_skew, enroll, files};
 use crate::images::copier::ImageCopier;
@@ -86,7 +98,7 @@ pub(crate) struct Supervisor {
 
 /// What woke the supervisor.
 enum Event {
-    Facts,
+    FactsChanged,
     RenewalDue,
     AgentEnded,
     Removed,
@@ -94,7 +106,8 @@ enum Event {
     ManagerEnded(ExitReason),
     Retry,
     CheckDue,
-    Discovery(Option<(String, String)>),
+    ManagerDiscovered(DiscoveredManager),
+    DiscoveryDue,
     Stop,
 }
 
@@ -138,9 +151,13 @@ impl Supervisor {
 
     /// Returns the service for `swarmctl doctor`, which every role provides.
     pub(crate) fn doctor(&self) -> Doctor {
+        let advertised = if self.saved.data_path_addr.is_none() {
+            crate::data_path::advertised(&self.addresses)
+        } else {
+            None
+        };
         Doctor {
-            advertised: crate::data_path::advertised(&self.addresses)
-                .filter(|_| self.saved.data_path_addr.is_none()),
+            advertised,
             config: self.config.clone(),
             credentials: self.credentials.clone(),
             store: self.store_watch(),
@@ -168,11 +185,13 @@ impl Supervisor {
         agent: Agent,
         stop: CancellationToken,
     ) -> Result<(), NodeError> {
-        let (mut facts, mut state) = (agent.facts(), agent.state());
+        let mut facts = agent.facts();
+        let mut state = agent.state();
+
         let result = loop {
-            match self.next(&mut facts, &mut state, &stop).await {
+            match self.next_event(&mut facts, &mut state, &stop).await {
                 Event::Stop => break Ok(()),
-                Event::Removed => break Err(self.vacate(&agent, &stop).await),
+                Event::Removed => break Err(self.stop_tasks_after_removal(&agent, &stop).await),
                 Event::Duplicate(message) => break Err(NodeError::Duplicate(message)),
                 Event::AgentEnded => {
                     break Err(NodeError::Agent("it ended by itself".to_owned()));
@@ -185,13 +204,14 @@ impl Supervisor {
                         break Err(error.into());
                     }
                 }
-                Event::Discovery(found) => {
-                    match (found, &self.managing) {
-                        (Some((node, addr)), Some(own)) => {
-                            own.manager.update_peer_addresses([(&node, &addr)].into_iter())
-                        }
-                        _ => self.discover_managers(),
+                Event::ManagerDiscovered(DiscoveredManager { node_id, addr }) => {
+                    if let Some(managing) = &self.managing {
+                        managing.manager.update_peer_addresses([(&node_id, &addr)].into_iter());
                     }
+                    continue;
+                }
+                Event::DiscoveryDue => {
+                    self.discover_managers();
                     continue;
                 }
                 Event::CheckDue => {
@@ -200,12 +220,14 @@ impl Supervisor {
                         self.save();
                     }
                     self.check_clock().await;
-                    if !self.update_address().await {
+                    let has_moved = self.update_address().await;
+                    if !has_moved {
                         continue;
                     }
                 }
-                Event::RenewalDue | Event::Facts | Event::Retry => {}
+                Event::RenewalDue | Event::FactsChanged | Event::Retry => {}
             }
+
             let newest = facts.borrow().clone();
             // Unresponsive managers must not delay the shutdown.
             let reconciled = tokio::select! {
@@ -218,6 +240,7 @@ impl Supervisor {
                 tracing::warn!(%error, "the node does not match what the cluster says yet");
             }
         };
+
         agent.stop().await;
         self.stop_manager().await;
         self.stop_control().await;
@@ -225,7 +248,7 @@ impl Supervisor {
     }
 
     /// Stops the tasks of a removed node, since the cluster now runs them elsewhere.
-    async fn vacate(&self, agent: &Agent, stop: &CancellationToken) -> NodeError {
+    async fn stop_tasks_after_removal(&self, agent: &Agent, stop: &CancellationToken) -> NodeError {
         tracing::warn!("this node was removed from its cluster; its tasks are stopped");
         let tasks_left = tokio::select! {
             left = agent.remove_all_tasks(TASK_STOP_TIMEOUT) => left,
@@ -237,11 +260,13 @@ impl Supervisor {
     /// Logs jumps of the wall clock and any resulting skew. Timers are unaffected, but the
     /// certificates that this manager signs use that clock.
     async fn check_clock(&mut self) {
-        let Some((expected, found)) = self.clock.detect() else {
+        let Some(ClockJump { expected, found }) = self.clock.detect() else {
             return;
         };
-        let (expected, found) = (clock_skew::format_time(expected), clock_skew::format_time(found));
+        let expected = clock_skew::format_time(expected);
+        let found = clock_skew::format_time(found);
         tracing::warn!("the clock of this machine was turned from {expected} to {found}");
+
         self.renewal.clock_jumped(&self.credentials.identity());
         if self.managing.is_some()
             && let Err(error) = clock_skew::check_manager(self.other_managers()).await
@@ -250,7 +275,7 @@ impl Supervisor {
         }
     }
 
-    async fn next(
+    async fn next_event(
         &mut self,
         facts: &mut watch::Receiver<Option<SessionFacts>>,
         state: &mut watch::Receiver<AgentState>,
@@ -262,20 +287,23 @@ impl Supervisor {
                 None => std::future::pending().await,
             }
         };
-        let wanted = self.wants_certificate(facts.borrow().as_ref());
-        // After a failed reconciliation, an overdue renewal must not cause a busy loop.
-        let (renew_at, needs_retry) = (self.renewal.at(wanted), self.needs_retry);
+        let renew_at = self.renewal.due_at(self.wants_certificate(facts.borrow().as_ref()));
+        let needs_retry = self.needs_retry;
         let has_role_mismatch =
             self.wants_manager(facts.borrow().as_ref()) != self.managing.is_some();
+
         tokio::select! {
             () = stop.cancelled() => Event::Stop,
             ended = ended => Event::ManagerEnded(ended),
             rejected = wait_for_rejection(state) => rejected,
-            found = self.discovery.next(), if self.managing.is_some() => Event::Discovery(found),
+            found = self.discovery.next(), if self.managing.is_some() => {
+                found.map_or(Event::DiscoveryDue, Event::ManagerDiscovered)
+            }
             changed = facts.changed() => match changed {
-                Ok(()) => Event::Facts,
+                Ok(()) => Event::FactsChanged,
                 Err(_) => Event::AgentEnded,
             },
+            // After a failed reconciliation, an overdue renewal must not cause a busy loop.
             () = sleep_until(renew_at), if !needs_retry => Event::RenewalDue,
             () = sleep_until(self.check_at) => Event::CheckDue,
             () = sleep_until(self.retry_at), if needs_retry || has_role_mismatch => Event::Retry,
@@ -289,7 +317,7 @@ impl Supervisor {
     /// Returns whether a manager should run: the certificate has that role, and the node is not
     /// demoted.
     fn wants_manager(&self, facts: Option<&SessionFacts>) -> bool {
-        let demoted = facts.is_some_and(|f| f.node.spec.desired_role == NodeRole::Worker);
+        let demoted = facts.is_some_and(|facts| facts.node.spec.desired_role == NodeRole::Worker);
         self.role() == NodeRole::Manager && !demoted
     }
 
@@ -308,35 +336,38 @@ impl Supervisor {
             }
             self.update_roots(facts, agent)?;
         }
+
         if self.renewal.is_due(self.wants_certificate(facts)) {
             self.renew(agent).await;
         }
+
         // Finish an interrupted demotion. The certificate alone is not enough to decide, because a
         // manager with an outdated certificate still needs its log.
-        let is_worker = facts.is_some_and(|f| f.node.role == NodeRole::Worker);
+        let is_worker = facts.is_some_and(|facts| facts.node.role == NodeRole::Worker);
         if is_worker && self.role() == NodeRole::Worker && self.managing.is_none() {
             files::remove_logs(&self.dir)?;
         }
-        match (self.role(), self.managing.is_some()) {
-            (NodeRole::Manager, false) if self.wants_manager(facts) => {
-                self.start_manager(None, None).await
-            }
-            (NodeRole::Worker, true) => {
+
+        if self.managing.is_some() {
+            if self.role() == NodeRole::Worker {
                 self.stop_manager().await;
                 files::remove_logs(&self.dir)?;
-                self.serve_worker_control().await
+                self.serve_worker_control().await?;
             }
-            (_, false) if self.control.is_none() => self.serve_worker_control().await,
-            _ => Ok(()),
+        } else if self.wants_manager(facts) {
+            self.start_manager(None, None).await?;
+        } else if self.control.is_none() {
+            self.serve_worker_control().await?;
         }
+        Ok(())
     }
 
     /// Returns whether the cluster requests a new certificate, or the current one is invalid.
     fn wants_certificate(&self, facts: Option<&SessionFacts>) -> bool {
-        let is_asked = |f: &SessionFacts| {
-            f.node.certificate.state == IssuanceState::Rotate || f.node.role != self.role()
+        let is_requested = |facts: &SessionFacts| {
+            facts.node.certificate.state == IssuanceState::Rotate || facts.node.role != self.role()
         };
-        facts.is_some_and(is_asked) || self.has_invalid_certificate()
+        facts.is_some_and(is_requested) || self.has_invalid_certificate()
     }
 
     /// Saves the credentials and the node's state if they have changed. A failure, such as a full
@@ -344,11 +375,12 @@ impl Supervisor {
     fn save(&mut self) {
         let current = self.credentials.current();
         let node = current.node();
-        let stored = manager::blocking(|| files::store(&self.dir, node));
-        if stored.is_ok() {
+        let credentials_stored = manager::blocking(|| files::store(&self.dir, node));
+        if credentials_stored.is_ok() {
             self.stored_tls.send_replace(node.chain.tls_info(&node.roots).ok());
         }
-        let stored = stored.and(manager::blocking(|| self.saved.store(&self.dir)));
+
+        let stored = credentials_stored.and(manager::blocking(|| self.saved.store(&self.dir)));
         let was_saved = std::mem::replace(&mut self.is_saved, stored.is_ok());
         if let Err(error) = stored
             && was_saved
@@ -358,9 +390,12 @@ impl Supervisor {
     }
 
     fn save_managers(&mut self, facts: &SessionFacts) {
-        let named = facts.managers.iter().filter_map(|(peer, _)| Some((peer.node?, peer)));
-        let managers: BTreeMap<_, _> =
-            named.map(|(node, peer)| (node.to_string(), peer.addr.clone())).collect();
+        let managers: BTreeMap<_, _> = facts
+            .managers
+            .iter()
+            .filter_map(|(peer, _)| Some((peer.node?.to_string(), peer.addr.clone())))
+            .collect();
+
         if managers != self.saved.managers && !managers.is_empty() {
             self.managers_tx.send_replace(managers.values().cloned().collect());
             self.saved.managers = managers;
@@ -378,6 +413,7 @@ impl Supervisor {
         if RootBundle::parse(&facts.root_ca).is_ok_and(is_stale) {
             return Ok(());
         }
+
         self.credentials.replace_roots(&facts.root_ca)?;
         self.save();
         tracing::info!("this node trusts the cluster's new root");
@@ -401,9 +437,9 @@ impl Supervisor {
     fn issuers(&self) -> Vec<String> {
         let mut issuers = self.other_managers();
         if let Some(managing) = &self.managing {
-            let led = *managing.manager.leader().borrow() != transport::Leader::Unknown;
-            let place = if led { 0 } else { issuers.len() };
-            issuers.insert(place, connect::reachable(self.addresses.listen).to_string());
+            let knows_leader = *managing.manager.leader().borrow() != transport::Leader::Unknown;
+            let index = if knows_leader { 0 } else { issuers.len() };
+            issuers.insert(index, connect::reachable(self.addresses.listen).to_string());
         }
         issuers
     }
@@ -429,6 +465,7 @@ impl Supervisor {
         } else {
             self.next_certificate().await?
         };
+
         if node.identity.role == NodeRole::Worker {
             files::remove_retired_logs(&self.dir)?;
         }
@@ -438,17 +475,18 @@ impl Supervisor {
     async fn next_certificate(&self) -> Result<NodeCredentials, NodeError> {
         let dialer = Dialer::member(self.credentials.clone());
         let roots = self.credentials.current().node().roots.clone();
-        let mut last = NodeError::NotRenewed {
+
+        let mut last_error = NodeError::NotRenewed {
             addr: "any manager".to_owned(),
             why: "none is known".to_owned(),
         };
         for manager in self.issuers() {
             match enroll::renew(&dialer, &manager, &roots).await {
                 Ok(node) => return Ok(node),
-                Err(error) => last = error,
+                Err(error) => last_error = error,
             }
         }
-        Err(last)
+        Err(last_error)
     }
 
     fn plan_renewal(&mut self) {
@@ -469,13 +507,15 @@ impl Supervisor {
             Some(port) => port,
             None => self.addresses.bind()?,
         };
+
         let identity = self.credentials.identity();
         let raft_dir = self.dir.raft();
-        repair::member(&self.dir, identity.node_id)?;
+        repair::rebuild_member_file(&self.dir, identity.node_id)?;
         let origin = match origin {
             Some(origin) => origin,
             None => self.origin()?,
         };
+
         let mut manager = Manager::start(ManagerConfig {
             node_id: identity.node_id,
             cluster_id: identity.cluster_id,
@@ -491,6 +531,7 @@ impl Supervisor {
         .await?;
         manager.spawn(EncryptionReconciler::new(self.dir.key_store().clone(), &manager).run());
         manager.spawn(ImageCopier::new(&manager, self.config.executor.clone()).run());
+
         let port = match serve::manager(&manager, self.credentials.clone(), port) {
             Ok(port) => port,
             Err(error) => {
@@ -498,12 +539,14 @@ impl Supervisor {
                 return Err(error);
             }
         };
+
         // Store the manager before the next await, so that a cancelled start can still stop it.
         self.managing = Some(ManagerAndServer { manager, port });
         if let Err(error) = self.serve_control().await {
             self.stop_manager().await;
             return Err(error);
         }
+
         tracing::info!(addr = %self.addresses.advertise, "this node is a manager");
         Ok(())
     }
@@ -514,11 +557,14 @@ impl Supervisor {
         let Some(ManagerAndServer { manager, .. }) = &self.managing else {
             return Ok(());
         };
+
         let path = &self.config.control_socket;
         let images = Images::new(&self.config.executor);
-        let (credentials, key_store) = (self.credentials.clone(), self.dir.key_store().clone());
+        let credentials = self.credentials.clone();
+        let key_store = self.dir.key_store().clone();
         let control = serve::control(manager, credentials, path, images, key_store, self.doctor());
         self.control = Some(control.await?);
+
         self.store_tx.send_replace(Some(manager.store().clone()));
         self.running_manager_tx.send_replace(Some(RunningManager {
             leader: manager.leader(),
@@ -539,17 +585,17 @@ impl Supervisor {
         let current = self.credentials.current();
         let saved = &self.saved;
         let seed =
-            bootstrap::unfinished(&self.dir, current.node(), self.config.availability, saved)?;
-        let known = manager::offline::member_of(&self.dir.raft()).is_some();
-        Ok(match seed {
-            None if !known => match self.other_managers() {
-                none if none.is_empty() => {
-                    return Err(NodeError::LostLog { dir: self.dir.raft().display().to_string() });
-                }
-                others => Origin::Join(others),
-            },
-            seed => Origin::Resume(seed),
-        })
+            bootstrap::unfinished_seed(&self.dir, current.node(), self.config.availability, saved)?;
+        let is_member = manager::offline::member_of(&self.dir.raft()).is_some();
+        if seed.is_some() || is_member {
+            return Ok(Origin::Resume(seed));
+        }
+
+        let others = self.other_managers();
+        if others.is_empty() {
+            return Err(NodeError::LostLog { dir: self.dir.raft().display().to_string() });
+        }
+        Ok(Origin::Join(others))
     }
 
     /// Starts the components for the certificate's role, before there is a session. If a manager
@@ -566,6 +612,7 @@ impl Supervisor {
         if self.role() == NodeRole::Worker {
             return self.serve_worker_control().await;
         }
+
         match self.start_manager(origin, port).await {
             // The node was demoted while it was down, or its peers are unavailable. The agent's
             // session will report the node's role, and the join is retried if needed.
@@ -588,7 +635,7 @@ impl Supervisor {
                 manager.stop(MANAGER_STOP_TIMEOUT).await;
                 port.stop().await;
             });
-            self.ended().await;
+            self.await_stopping().await;
             self.stop_control().await;
             tracing::info!("the manager of this node has stopped");
         }
@@ -598,11 +645,11 @@ impl Supervisor {
         if let Some(control) = self.control.take() {
             self.stopping.spawn(control.stop());
         }
-        self.ended().await;
+        self.await_stopping().await;
     }
 
     /// Waits until all stopping components have released their ports and locks.
-    async fn ended(&mut self) {
+    async fn await_stopping(&mut self) {
         while self.stopping.join_next().await.is_some() {}
     }
 

@@ -14,7 +14,7 @@ pub const LOCKED: &str = "this manager is locked; give it the unlock key with `s
 #[derive(Clone)]
 pub struct Unlocker {
     key_store: KeyStore,
-    given: watch::Sender<Option<Key>>,
+    accepted_key: watch::Sender<Option<Key>>,
 }
 
 /// Serves `swarm.v1.Lock`.
@@ -25,19 +25,19 @@ pub(crate) enum LockApi {
 
 impl Unlocker {
     pub(crate) fn new(key_store: KeyStore) -> Self {
-        let given = watch::Sender::new(None);
-        Self { key_store, given }
+        let accepted_key = watch::Sender::new(None);
+        Self { key_store, accepted_key }
     }
 
     /// Waits until the right key was given.
     pub(crate) async fn key(&self) -> Key {
-        let mut given = self.given.subscribe();
+        let mut accepted_key = self.accepted_key.subscribe();
         loop {
-            if let Some(key) = given.borrow_and_update().clone() {
+            if let Some(key) = accepted_key.borrow_and_update().clone() {
                 return key;
             }
             // This cannot fail, because `self` holds the sender.
-            let _lives = given.changed().await;
+            let _lives = accepted_key.changed().await;
         }
     }
 
@@ -49,13 +49,14 @@ impl Unlocker {
         let mut outcome = Ok(());
         // Serialize attempts and compare with the accepted key, because an unlocked key store
         // accepts any key.
-        self.given.send_if_modified(|given| {
-            outcome = match given {
-                Some(right) if *right != key => Err(WrongKey),
+        self.accepted_key.send_if_modified(|accepted_key| {
+            outcome = match accepted_key {
+                Some(accepted) if *accepted != key => Err(WrongKey),
                 _ => self.key_store.unlock(&key),
             };
-            outcome.is_ok() && given.replace(key).is_none()
+            outcome.is_ok() && accepted_key.replace(key).is_none()
         });
+
         match outcome {
             Ok(()) => tracing::info!("this manager was unlocked"),
             Err(_) => tracing::warn!("a wrong unlock key was refused"),
@@ -73,10 +74,10 @@ impl rpc::v1::lock_server::Lock for LockApi {
         let Self::Locked(unlocker) = self else {
             return Err(Status::failed_precondition("this manager is not locked"));
         };
-        let key = Key::from_slice(&request.get_ref().unlock_key);
-        let key = key.ok_or_else(|| Status::invalid_argument("unlock_key: expected 32 bytes"))?;
-        let unlocked = unlocker.unlock(key);
-        unlocked.map_err(|wrong| Status::permission_denied(wrong.to_string()))?;
+
+        let key = Key::from_slice(&request.get_ref().unlock_key)
+            .ok_or_else(|| Status::invalid_argument("unlock_key: expected 32 bytes"))?;
+        unlocker.unlock(key).map_err(|error| Status::permission_denied(error.to_string()))?;
         Ok(Response::new(pb::UnlockResponse {}))
     }
 
@@ -87,6 +88,7 @@ impl rpc::v1::lock_server::Lock for LockApi {
         let Self::Running(key_store) = self else {
             return Err(rpc::Refusal::Locked.mark(Status::failed_precondition(LOCKED)));
         };
+
         let key = key_store.unlock_key().map(|key| key.expose().to_vec());
         let unlock_key = key.unwrap_or_default().into();
         Ok(Response::new(pb::GetKeyResponse { unlock_key }))

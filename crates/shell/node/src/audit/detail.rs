@@ -11,10 +11,13 @@ struct Words(Vec<String>);
 
 impl Words {
     fn flag(&mut self, key: &str, is_set: bool) -> &mut Self {
-        self.0.extend(is_set.then(|| key.to_owned()));
+        if is_set {
+            self.0.push(key.to_owned());
+        }
         self
     }
 
+    /// Adds `KEY=VALUE` for each value that is not empty.
     fn each(&mut self, key: &str, values: impl IntoIterator<Item = impl ToString>) -> &mut Self {
         let values = values.into_iter().map(|value| value.to_string());
         let given = values.filter(|value| !value.is_empty());
@@ -69,13 +72,14 @@ impl Words {
         };
         let labels = spec.and_then(|spec| Some(&spec.annotations.as_ref()?.labels));
         let stopped = labels.and_then(|labels| labels.get(types::options::STOPPED_LABEL));
+
         self.each("image", image).each("replicas", replicas).each("stopped", stopped)
     }
 
     fn release(&mut self, request: &pb::StartReleaseRequest) -> &mut Self {
         self.value("revision", &request.revision);
         for spec in request.services.iter().flat_map(|service| &service.spec) {
-            self.each("service", spec.annotations.iter().map(|a| &a.name));
+            self.each("service", spec.annotations.iter().map(|annotations| &annotations.name));
             self.service(Some(spec));
         }
         self.each("remove", &request.remove)
@@ -114,7 +118,7 @@ impl Words {
 }
 
 /// Describes the first message of a call. `call` has the form `Service/Method`.
-pub(super) fn of(call: &str, bytes: &[u8]) -> Option<String> {
+pub(super) fn describe_request(call: &str, bytes: &[u8]) -> Option<String> {
     let mut words = Words::default();
     match call {
         "Backups/Start" => words.operation(&Message::decode(bytes).ok()?),
@@ -162,6 +166,7 @@ pub(super) fn of(call: &str, bytes: &[u8]) -> Option<String> {
         }
         _ => return None,
     };
+
     Some(words.0.join(" ")).filter(|detail| !detail.is_empty())
 }
 
@@ -184,7 +189,7 @@ mod tests {
                 snapshot: snapshot.into(),
                 ..<_>::default()
             };
-            let detail = of("Backups/Start", &request.encode_to_vec());
+            let detail = describe_request("Backups/Start", &request.encode_to_vec());
             assert_eq!(detail.as_deref(), Some(expected));
         }
     }

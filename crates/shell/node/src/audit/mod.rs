@@ -58,7 +58,8 @@ impl RefusalLog {
     /// Logs a refusal, unless there have been too many.
     pub fn write(&self, who: &str, from: &str, call: &str, reason: &str) {
         if let Some(omitted) = locked(&self.0).admit() {
-            let (call, outcome) = (truncate_text(call), "PermissionDenied");
+            let call = truncate_text(call);
+            let outcome = "PermissionDenied";
             tracing::warn!(
                 target: AUDIT_TARGET, who, from, call, outcome, reason, omitted, "refusal"
             );
@@ -66,10 +67,13 @@ impl RefusalLog {
     }
 }
 
+/// The rate limit of logged refusals.
 #[derive(Default)]
 struct Refusals {
-    since: Option<Instant>,
+    window_start: Option<Instant>,
+    /// The refusals that were logged in this window.
     logged: u32,
+    /// The refusals that were suppressed since the last logged one.
     omitted: u64,
 }
 
@@ -108,13 +112,14 @@ impl<S> Audit<S> {
         if is_manager && transport::is_forwarded(request.headers()) {
             return None;
         }
+
         let row = policy::row(request.uri().path())?;
         let is_logged =
             object::is_change(row) && tracing::enabled!(target: AUDIT_TARGET, tracing::Level::INFO);
         Some(Call {
             method: row.method,
             peer,
-            request: is_logged.then(|| tap(request.body_mut())),
+            request: is_logged.then(|| tap_first_message(request.body_mut())),
             answer: None,
             refusals: self.refusals.clone(),
         })
@@ -122,7 +127,7 @@ impl<S> Audit<S> {
 }
 
 /// Copies the first message of a body as it is read.
-fn tap(body: &mut Body) -> Arc<Mutex<FirstMessage>> {
+fn tap_first_message(body: &mut Body) -> Arc<Mutex<FirstMessage>> {
     let first = Arc::<Mutex<FirstMessage>>::default();
     let copy = first.clone();
     *body = Body::new(std::mem::take(body).map_frame(move |frame| {
@@ -150,6 +155,7 @@ where
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let call = self.track(&mut request);
         let answered = self.inner.call(request);
+
         Box::pin(async move {
             let answer = answered.await?;
             if let Some(mut call) = call {
@@ -167,19 +173,31 @@ impl Refusals {
     /// Applies the rate limit. Returns `None` if this refusal must not be logged, or else the
     /// number of refusals that were suppressed since the last logged one.
     fn admit(&mut self) -> Option<u64> {
-        if self.since.is_none_or(|since| since.elapsed() >= WINDOW) {
-            (self.since, self.logged) = (Some(Instant::now()), 0);
+        if self.window_start.is_none_or(|start| start.elapsed() >= WINDOW) {
+            self.window_start = Some(Instant::now());
+            self.logged = 0;
         }
+
         if self.logged == REFUSALS_MAX {
             self.omitted += 1;
             return None;
         }
+
         self.logged += 1;
         Some(std::mem::take(&mut self.omitted))
     }
 }
 
 impl Call {
+    /// Whether the caller is of a kind that can make changes.
+    fn may_change(&self) -> bool {
+        match &self.peer {
+            PeerInfo::Anonymous { .. } => false,
+            PeerInfo::Node { identity, .. } => identity.role == NodeRole::Manager,
+            PeerInfo::Local { .. } | PeerInfo::User { .. } => true,
+        }
+    }
+
     fn who(&self) -> String {
         match &self.peer {
             PeerInfo::Anonymous { .. } => "anonymous".to_owned(),
@@ -197,33 +215,34 @@ impl Call {
 impl Drop for Call {
     fn drop(&mut self) {
         let is_anonymous = matches!(self.peer, PeerInfo::Anonymous { .. });
-        let joins = is_anonymous && JOINS.contains(&self.method);
+        let is_join = is_anonymous && JOINS.contains(&self.method);
         let code = self.answer.as_ref().map_or(Code::Unknown, Status::code);
         let is_refused = matches!(code, Code::PermissionDenied | Code::Unauthenticated)
-            || (joins && code != Code::Ok);
-        let may_change = match &self.peer {
-            PeerInfo::Anonymous { .. } => false,
-            PeerInfo::Node { identity, .. } => identity.role == NodeRole::Manager,
-            PeerInfo::Local { .. } | PeerInfo::User { .. } => true,
-        };
-        let request = self.request.as_ref().filter(|_| may_change);
-        if !is_refused && !joins && request.is_none() {
+            || (is_join && code != Code::Ok);
+
+        // Only refusals, joins and changes are logged.
+        let request = if self.may_change() { self.request.as_ref() } else { None };
+        if !is_refused && !is_join && request.is_none() {
             return;
         }
+
         let from = self.peer.addr().map_or_else(|| "socket".to_owned(), |addr| addr.to_string());
-        let (who, call) = (self.who(), object::short_name(self.method));
+        let who = self.who();
+        let call = object::short_name(self.method);
         let outcome = format!("{code:?}");
-        let object = request.and_then(|first| locked(first).object(self.method));
-        let object = object.as_deref().map(truncate_text);
-        let detail = request.and_then(|first| locked(first).detail(self.method));
+        let full_object = request.and_then(|message| locked(message).object(self.method));
+        let full_detail = request.and_then(|message| locked(message).detail(self.method));
+        let object = full_object.as_deref().map(truncate_text);
         let detail =
-            (detail.as_deref()).map(|text| &text[..text.floor_char_boundary(DETAIL_BYTES_MAX)]);
+            full_detail.as_deref().map(|text| &text[..text.floor_char_boundary(DETAIL_BYTES_MAX)]);
+
         if !is_refused {
             tracing::info!(
                 target: AUDIT_TARGET, who, from, call, object, detail, outcome, "change"
             );
             return;
         }
+
         let Some(omitted) = locked(&self.refusals).admit() else {
             return;
         };
@@ -243,7 +262,7 @@ mod tests {
     fn rate_limits_refusals_and_counts_the_suppressed_ones() {
         let mut refusals = Refusals::default();
         assert_eq!((0..100).filter_map(|_| refusals.admit()).count(), 20);
-        refusals.since = Instant::now().checked_sub(WINDOW);
+        refusals.window_start = Instant::now().checked_sub(WINDOW);
         assert_eq!([refusals.admit(), refusals.admit()], [Some(80), Some(0)]);
     }
 }

@@ -20,6 +20,7 @@ pub(super) fn is_change(row: &Row) -> bool {
     ) {
         return true;
     }
+
     row.serve == Serve::Leader
         && !row.callers.contains(&CallerKind::Worker)
         && !matches!(short_name(row.method), "Logs/SubscribeLogs" | "ImageStore/Upload")
@@ -58,24 +59,25 @@ pub(super) struct FirstMessage(Vec<u8>);
 impl FirstMessage {
     /// Appends the next bytes of the request.
     pub(super) fn feed(&mut self, data: &[u8]) {
-        if self.whole().is_none() && self.0.len() < PREFIX_BYTES + MESSAGE_BYTES_MAX {
+        if self.complete_message().is_none() && self.0.len() < PREFIX_BYTES + MESSAGE_BYTES_MAX {
             self.0.extend_from_slice(data);
         }
     }
 
-    fn whole(&self) -> Option<&[u8]> {
+    /// Returns the message without its prefix, once all of it has arrived.
+    fn complete_message(&self) -> Option<&[u8]> {
         let ([_, length @ ..], rest) = self.0.split_first_chunk::<PREFIX_BYTES>()?;
         rest.get(..usize::try_from(u32::from_be_bytes(*length)).ok()?)
     }
 
     /// Returns what the request does to its object.
     pub(super) fn detail(&self, method: &str) -> Option<String> {
-        super::detail::of(short_name(method), self.whole()?)
+        super::detail::describe_request(short_name(method), self.complete_message()?)
     }
 
     /// Returns the name of a new object, or the ID of an existing one.
     pub(super) fn object(&self, method: &str) -> Option<String> {
-        let bytes = self.whole()?;
+        let bytes = self.complete_message()?;
         let object = match short_name(method) {
             "Control/CreateExtension" | "Control/CreateResource" => {
                 Named::decode(bytes).ok()?.annotations?.id
@@ -115,17 +117,18 @@ impl FirstMessage {
             "Cluster/Rebalance" => pb::RebalanceRequest::decode(bytes).ok()?.service_id,
             "Exec/Run" => match pb::ExecInput::decode(bytes).ok()?.input? {
                 pb::exec_input::Input::Command(command) => command.task_id,
-                pb::exec_input::Input::Attach(asked) => format!("{} attach", asked.task_id),
-                pb::exec_input::Input::Connect(asked) => format!("{} connect", asked.task_id),
-                pb::exec_input::Input::Examine(asked) => format!("{} examine", asked.node_id),
-                pb::exec_input::Input::Request(asked) => {
-                    let target = asked.task_id + &asked.node_id;
-                    format!("{target} {} {}", asked.method, asked.operation)
+                pb::exec_input::Input::Attach(request) => format!("{} attach", request.task_id),
+                pb::exec_input::Input::Connect(request) => format!("{} connect", request.task_id),
+                pb::exec_input::Input::Examine(request) => format!("{} examine", request.node_id),
+                pb::exec_input::Input::Request(request) => {
+                    let target = request.task_id + &request.node_id;
+                    format!("{target} {} {}", request.method, request.operation)
                 }
                 _ => return None,
             },
             _ => return None,
         };
+
         Some(object).filter(|object| !object.is_empty())
     }
 }

@@ -25,7 +25,7 @@ pub struct NewCluster {
     pub seed: Seed,
 }
 
-fn failed(error: impl std::fmt::Display) -> NodeError {
+fn identity_error(error: impl std::fmt::Display) -> NodeError {
     NodeError::Identity(error.to_string())
 }
 
@@ -44,11 +44,14 @@ pub fn create_cluster(dir: &StateDir, availability: Availability) -> Result<NewC
 /// Creates a new cluster's root CA and a manager certificate.
 pub(crate) fn generate(availability: Availability) -> Result<NewCluster, NodeError> {
     let now = clock::now();
-    let root = RootCa::generate(now, Serial::draw(&mut SystemEntropy)).map_err(failed)?;
+    let root = RootCa::generate(now, Serial::draw(&mut SystemEntropy)).map_err(identity_error)?;
+
     let cluster_id = ClusterId::random(&mut SystemEntropy);
     let node_id = NodeId::random(&mut SystemEntropy);
-    let (chain, key) = certificate(&root, cluster_id, node_id)?;
-    let node = NodeCredentials::check(root.certificate_pem(), &chain, key, now).map_err(failed)?;
+    let (chain, key) = issue_manager_certificate(&root, cluster_id, node_id)?;
+    let node =
+        NodeCredentials::check(root.certificate_pem(), &chain, key, now).map_err(identity_error)?;
+
     let root_key = root.key_pem().expose().as_bytes().to_vec();
     let seed = Seed {
         cluster_id,
@@ -69,13 +72,14 @@ pub(crate) fn generate(availability: Availability) -> Result<NewCluster, NodeErr
 ///
 /// # Errors
 /// If signing fails.
-pub(crate) fn certificate(
+pub(crate) fn issue_manager_certificate(
     root: &RootCa,
     cluster_id: ClusterId,
     node_id: NodeId,
 ) -> Result<(String, PrivateKeyPem), NodeError> {
-    let (csr, key) = Csr::generate().map_err(failed)?;
-    let csr = CheckedCsr::parse(csr.pem().as_bytes()).map_err(failed)?;
+    let (request, key) = Csr::generate().map_err(identity_error)?;
+    let csr = CheckedCsr::parse(request.pem().as_bytes()).map_err(identity_error)?;
+
     let order = CertificateOrder {
         csr: &csr,
         node_id,
@@ -85,7 +89,7 @@ pub(crate) fn certificate(
         validity: defaults::NODE_CERT_EXPIRY,
         serial: Serial::draw(&mut SystemEntropy),
     };
-    let chain = pki::issue(root, &order).map_err(failed)?;
+    let chain = pki::issue(root, &order).map_err(identity_error)?;
     Ok((chain, key))
 }
 
@@ -98,25 +102,27 @@ pub(crate) async fn self_issue(
     state: &cluster_state::State,
     node: NodeId,
 ) -> Result<NodeCredentials, NodeError> {
-    let cluster = state.cluster().ok_or_else(|| failed("the replicated log holds no cluster"))?;
-    let mut cluster = Cluster::clone(cluster);
+    let stored =
+        state.cluster().ok_or_else(|| identity_error("the replicated log holds no cluster"))?;
+    let mut cluster = Cluster::clone(stored);
     if !Signer::of(&cluster.root_ca).key.is_empty() {
         cluster.spec.ca.external_cas.clear();
     }
+
     let signing = Signing {
         cluster: &cluster,
         client_credentials: None,
         now: clock::now(),
         serial: Serial::draw(&mut SystemEntropy),
     };
-    Box::pin(signing.manager(node)).await.map_err(failed)
+    Box::pin(signing.manager(node)).await.map_err(identity_error)
 }
 
 /// Returns the seed of a cluster whose creation has not finished.
 ///
 /// # Errors
 /// If a file cannot be read.
-pub(crate) fn unfinished(
+pub(crate) fn unfinished_seed(
     dir: &StateDir,
     node: &NodeCredentials,
     availability: Availability,
@@ -126,6 +132,7 @@ pub(crate) fn unfinished(
     if !path.exists() {
         return Ok(None);
     }
+
     let pool = saved.address_pool.clone().unwrap_or_default();
     Ok(Some(Seed {
         data_path_port: saved.data_path_port,
@@ -148,11 +155,12 @@ pub(crate) fn unfinished(
 pub(crate) fn finish(dir: &StateDir) -> Result<(), NodeError> {
     let path = dir.certificates().join(ROOT_KEY_FILE);
     // Without the lock, a concurrent re-encryption could recreate the file.
-    let _turn = path.exists().then(|| dir.key_store().write_lock());
+    let _write_lock = path.exists().then(|| dir.key_store().write_lock());
     // On a read-only file system, even removing a missing file fails.
     if !path.exists() {
         return Ok(());
     }
+
     std::fs::remove_file(&path)
         .map_err(|source| NodeError::File { file: path.display().to_string(), source })
 }

@@ -36,8 +36,8 @@ pub(crate) struct Clocks {
 }
 
 /// Formats a time to the second.
-pub(crate) fn format_time(at: Timestamp) -> String {
-    let text = at.to_string();
+pub(crate) fn format_time(time: Timestamp) -> String {
+    let text = time.to_string();
     text.split('.').next().unwrap_or_default().replace('T', " ") + " UTC"
 }
 
@@ -49,8 +49,7 @@ impl Clocks {
     }
 
     fn error(&self, who: &'static str) -> ClockSkewError {
-        let (own, other) = (format_time(self.own), format_time(self.other));
-        ClockSkewError { own, other, who }
+        ClockSkewError { own: format_time(self.own), other: format_time(self.other), who }
     }
 
     fn is_ahead(&self) -> bool {
@@ -66,18 +65,20 @@ impl Clocks {
     /// # Errors
     /// If the clocks are too far apart.
     pub(crate) fn check(self) -> Result<(), ClockSkewError> {
-        let who = "the manager";
-        if self.is_ahead() || self.is_behind() { Err(self.error(who)) } else { Ok(()) }
+        if self.is_ahead() || self.is_behind() {
+            return Err(self.error("the manager"));
+        }
+        Ok(())
     }
 }
 
 /// Fails if the local clock is ahead of most responding managers, or behind most of them.
 fn check_majority(answers: &[Clocks]) -> Result<(), ClockSkewError> {
-    let who = "most other managers";
-    for off in [Clocks::is_ahead, Clocks::is_behind] {
-        let wrong: Vec<_> = answers.iter().filter(|clocks| off(clocks)).collect();
-        if let Some(first) = wrong.first().filter(|_| wrong.len() * 2 > answers.len()) {
-            return Err(first.error(who));
+    for is_skewed in [Clocks::is_ahead, Clocks::is_behind] {
+        let skewed: Vec<_> = answers.iter().filter(|clocks| is_skewed(clocks)).collect();
+        let is_majority = skewed.len() * 2 > answers.len();
+        if is_majority && let Some(first) = skewed.first() {
+            return Err(first.error("most other managers"));
         }
     }
     Ok(())
@@ -90,10 +91,10 @@ fn check_majority(answers: &[Clocks]) -> Result<(), ClockSkewError> {
 pub(crate) async fn check_manager(others: Vec<String>) -> Result<(), NodeError> {
     // Skip certificate verification, which needs a correct clock. Only the time is read.
     let dialer = Dialer::root_download()?;
-    let mut asked = JoinSet::new();
+    let mut requests = JoinSet::new();
     for addr in others {
         let dialer = dialer.clone();
-        asked.spawn(async move {
+        requests.spawn(async move {
             let channel = dialer.connect(&addr).await.ok()?;
             let mut client = CaClient::new(channel);
             let request = GetRootCaCertificateRequest {};
@@ -101,14 +102,16 @@ pub(crate) async fn check_manager(others: Vec<String>) -> Result<(), NodeError> 
             Clocks::of(reply.metadata())
         });
     }
+
     let mut answers = Vec::new();
-    let all = async {
-        while let Some(answer) = asked.join_next().await {
+    let collect_answers = async {
+        while let Some(answer) = requests.join_next().await {
             answers.extend(answer.ok().flatten());
         }
     };
     // Late responses are ignored.
-    drop(tokio::time::timeout(REQUEST_TIMEOUT, all).await);
+    drop(tokio::time::timeout(REQUEST_TIMEOUT, collect_answers).await);
+
     check_majority(&answers).map_err(NodeError::Clock)
 }
 
@@ -124,21 +127,30 @@ pub(crate) struct JumpDetector {
     expected: MonotonicClock,
 }
 
+/// A jump of the wall clock.
+#[derive(Debug)]
+pub(crate) struct ClockJump {
+    pub expected: Timestamp,
+    pub found: Timestamp,
+}
+
 impl JumpDetector {
     pub(crate) fn start() -> Self {
         let expected = MonotonicClock::at(clock::now());
         Self { expected }
     }
 
-    /// Returns the expected and the actual time if the clock has jumped since the last check.
-    pub(crate) fn detect(&mut self) -> Option<(Timestamp, Timestamp)> {
-        let (expected, found) = (self.expected.now(), clock::now());
+    /// Returns the clock's jump since the last check, if there was one.
+    pub(crate) fn detect(&mut self) -> Option<ClockJump> {
+        let expected = self.expected.now();
+        let found = clock::now();
         let step = expected.since(found).max(found.since(expected));
         if step < STEP_MIN {
             return None;
         }
+
         *self = Self::start();
-        Some((expected, found))
+        Some(ClockJump { expected, found })
     }
 }
 

@@ -1,4 +1,8 @@
 //! Requests certificates: the first with a join token, and renewals with the current certificate.
+//!
+//! A joining node trusts nothing yet. It downloads the root certificate without verifying the
+//! server, and checks it against the digest in the token. It then connects again, now verifying the
+//! manager, and sends the token with a signing request. See `design/security.md`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +45,7 @@ const CLOSED_PORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delays between attempts. The jitter spreads out machines that join at the same time.
 const JOIN_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(5));
 
-fn identity(error: impl std::fmt::Display) -> NodeError {
+fn identity_error(error: impl std::fmt::Display) -> NodeError {
     NodeError::Identity(error.to_string())
 }
 
@@ -81,12 +85,14 @@ async fn retry<T, F: Future<Output = Result<T, NodeError>>>(
     is_retryable: fn(&DialError) -> bool,
     attempt: impl Fn() -> F,
 ) -> Result<T, NodeError> {
-    let (deadline, mut backoff) = (Instant::now() + timeout, JOIN_BACKOFF);
+    let deadline = Instant::now() + timeout;
+    let mut backoff = JOIN_BACKOFF;
     let is_transient = |error: &NodeError| match error {
         NodeError::Refused { transient, .. } => *transient,
         NodeError::Dial { source, .. } => is_retryable(source),
         _ => false,
     };
+
     loop {
         match attempt().await {
             Err(error) if is_transient(&error) && Instant::now() < deadline => {
@@ -121,11 +127,12 @@ async fn download_root(
     let reply = with_timeout(addr, client.get_root_ca_certificate(request)).await?;
     let clocks = Clocks::of(reply.metadata());
     let root = reply.into_inner().certificate;
-    token.check_root(&root).map_err(|e| NodeError::Token(e.to_string()))?;
+
+    token.check_root(&root).map_err(|error| NodeError::Token(error.to_string()))?;
     if let Some(clocks) = clocks {
         clocks.check().map_err(NodeError::Clock)?;
     }
-    RootBundle::parse(&root).map_err(identity)
+    RootBundle::parse(&root).map_err(identity_error)
 }
 
 async fn dial(dialer: &Dialer, addr: &str) -> Result<Channel, NodeError> {
@@ -145,12 +152,15 @@ pub async fn first(
     network: Option<Arc<dyn Network>>,
 ) -> Result<NodeCredentials, NodeError> {
     let parsed: JoinToken =
-        token.parse().map_err(|e: pki::TokenError| NodeError::Token(e.to_string()))?;
+        token.parse().map_err(|error: pki::TokenError| NodeError::Token(error.to_string()))?;
+
+    // The first contact has two limits: one for a slow manager, and one for a closed port.
     let download = || download_root(addr, &parsed, network.clone());
     let is_slow = |error: &DialError| matches!(error, DialError::Slow { .. });
     let is_closed = |error: &DialError| matches!(error, DialError::Refused { .. });
     let contact = || retry(CONTACT_TIMEOUT, is_slow, download);
     let roots = Box::pin(retry(CLOSED_PORT_TIMEOUT, is_closed, contact)).await?;
+
     let dialer = Dialer::first_certificate(roots.clone())?.on(network);
     let availability = api::node_spec::Availability::from(availability).into();
     let request = |csr: Vec<u8>| api::IssueNodeCertificateRequest {
@@ -159,10 +169,13 @@ pub async fn first(
         availability,
         ..Default::default()
     };
+
     // All attempts use the same CSR, by which managers recognize a retry.
-    let keys = Csr::generate().map_err(identity)?;
-    let attempt =
-        || async { obtain(addr, dial(&dialer, addr).await?, &roots, &keys, request).await };
+    let (csr, key) = Csr::generate().map_err(identity_error)?;
+    let attempt = || async {
+        let channel = dial(&dialer, addr).await?;
+        request_certificate(addr, channel, &roots, &csr, &key, request).await
+    };
     retry(JOIN_TIMEOUT, is_temporarily_down, attempt).await
 }
 
@@ -175,10 +188,11 @@ pub(crate) async fn renew(
     addr: &str,
     roots: &RootBundle,
 ) -> Result<NodeCredentials, NodeError> {
-    let keys = Csr::generate().map_err(identity)?;
+    let (csr, key) = Csr::generate().map_err(identity_error)?;
     let request = |csr: Vec<u8>| api::IssueNodeCertificateRequest { csr, ..Default::default() };
+
     let renewed = match dialer.connect(addr).await {
-        Ok(channel) => obtain(addr, channel, roots, &keys, request).await,
+        Ok(channel) => request_certificate(addr, channel, roots, &csr, &key, request).await,
         Err(error) => return Err(not_renewed(addr, error.to_string())),
     };
     renewed.map_err(|error| match error {
@@ -191,27 +205,30 @@ fn not_renewed(addr: &str, why: String) -> NodeError {
     NodeError::NotRenewed { addr: addr.to_owned(), why }
 }
 
-async fn obtain(
+/// Submits `csr`, and polls until its certificate has been issued.
+async fn request_certificate(
     addr: &str,
     channel: Channel,
     roots: &RootBundle,
-    (csr, key): &(Csr, PrivateKeyPem),
-    request: impl FnOnce(Vec<u8>) -> api::IssueNodeCertificateRequest,
+    csr: &Csr,
+    key: &PrivateKeyPem,
+    build_request: impl FnOnce(Vec<u8>) -> api::IssueNodeCertificateRequest,
 ) -> Result<NodeCredentials, NodeError> {
     let csr = csr.pem().as_bytes().to_vec();
     let mut client = NodeCaClient::new(channel);
-    let mut asked = tonic::Request::new(request(csr.clone()));
+    let mut request = tonic::Request::new(build_request(csr.clone()));
     let version = MetadataValue::from_static(env!("CARGO_PKG_VERSION"));
-    asked.metadata_mut().insert(OWN_AGENT_LABEL, version);
-    let issued = with_timeout(addr, client.issue_node_certificate(asked)).await?;
-    let issued = issued.into_inner();
+    request.metadata_mut().insert(OWN_AGENT_LABEL, version);
+    let issued = with_timeout(addr, client.issue_node_certificate(request)).await?.into_inner();
+
     for _ in 0..STATUS_ROUNDS_MAX {
-        let asked = api::NodeCertificateStatusRequest { node_id: issued.node_id.clone() };
-        let reply = with_timeout(addr, client.node_certificate_status(asked)).await?;
+        let request = api::NodeCertificateStatusRequest { node_id: issued.node_id.clone() };
+        let reply = with_timeout(addr, client.node_certificate_status(request)).await?;
         if let Some(chain) = issued_chain(addr, reply.into_inner(), &csr)? {
             return verify_credentials(roots, &chain, key.clone());
         }
     }
+
     let text = "the certificate was not signed in time; try again".to_owned();
     Err(NodeError::Refused { addr: addr.to_owned(), text, transient: true })
 }
@@ -225,6 +242,7 @@ fn issued_chain(
     use api::issuance_status::State;
     let status = reply.status.unwrap_or_default();
     let certificate = reply.certificate.unwrap_or_default();
+
     match status.state() {
         State::Issued | State::Rotate if certificate.csr == csr => {
             Ok(Some(String::from_utf8_lossy(&certificate.certificate).into_owned()))

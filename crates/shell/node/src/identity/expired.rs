@@ -22,8 +22,8 @@ use crate::identity::{bootstrap, clock_skew};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Returns whether a certificate has expired according to the local clock.
-pub(crate) fn has_expired(own: &pki::Identity) -> bool {
-    clock::now() > own.not_after
+pub(crate) fn has_expired(identity: &pki::Identity) -> bool {
+    clock::now() > identity.not_after
 }
 
 /// Requests new credentials from the leader. Returns `None` if no leader is reachable.
@@ -31,43 +31,53 @@ pub(crate) fn has_expired(own: &pki::Identity) -> bool {
 /// # Errors
 /// If the cluster rejects this node, or the local clock disagrees with the managers'.
 pub(crate) async fn request_from_leader(
-    own: &NodeCredentials,
+    current: &NodeCredentials,
     managers: Vec<String>,
 ) -> Result<Option<NodeCredentials>, NodeError> {
-    let (end, now) =
-        (clock_skew::format_time(own.identity.not_after), clock_skew::format_time(clock::now()));
+    let end = clock_skew::format_time(current.identity.not_after);
+    let now = clock_skew::format_time(clock::now());
     if clock_skew::check_manager(managers.clone()).await.is_err() {
         return Err(NodeError::Expired { end, now });
     }
-    let csr =
-        pki::expired_renewal::request(&own.key).map_err(|e| NodeError::Identity(e.to_string()))?;
-    let request = ComeBackRequest { chain: own.chain.pem().to_owned(), csr: csr.pem().to_owned() };
-    let dialer = Dialer::first_certificate(own.roots.clone())?;
+
+    let csr = pki::expired_renewal::request(&current.key)
+        .map_err(|error| NodeError::Identity(error.to_string()))?;
+    let request =
+        ComeBackRequest { chain: current.chain.pem().to_owned(), csr: csr.pem().to_owned() };
+    let dialer = Dialer::first_certificate(current.roots.clone())?;
+
     // Ask all managers concurrently, since most may be down. Every issued certificate is for the
     // node's existing key, so any response can be used.
-    let mut asked = JoinSet::new();
+    let mut requests = JoinSet::new();
     for addr in managers {
-        let (dialer, request) = (dialer.clone(), request.clone());
-        asked.spawn(tokio::time::timeout(REQUEST_TIMEOUT, async move {
-            let channel = dialer.connect(&addr).await;
-            let channel = channel.map_err(|e| tonic::Status::unavailable(e.to_string()))?;
+        let dialer = dialer.clone();
+        let request = request.clone();
+        requests.spawn(tokio::time::timeout(REQUEST_TIMEOUT, async move {
+            let channel = dialer
+                .connect(&addr)
+                .await
+                .map_err(|error| tonic::Status::unavailable(error.to_string()))?;
             AuthorityClient::new(channel).come_back(request).await
         }));
     }
+
+    // A refusal counts only if no other manager returns a certificate.
     let mut outcome = Ok(None);
-    while let Some(answer) = asked.join_next().await {
+    while let Some(answer) = requests.join_next().await {
         let Ok(Ok(answer)) = answer else { continue };
         match answer {
             Ok(reply) => {
-                let (roots, chain) = (own.roots.pem(), reply.into_inner().chain);
-                let checked = NodeCredentials::check(roots, &chain, own.key.clone(), clock::now());
+                let roots = current.roots.pem();
+                let chain = reply.into_inner().chain;
+                let checked =
+                    NodeCredentials::check(roots, &chain, current.key.clone(), clock::now());
                 return checked.map(Some).map_err(NodeError::Credentials);
             }
             Err(status)
                 if [Code::PermissionDenied, Code::Unimplemented].contains(&status.code()) =>
             {
-                let (end, why) = (end.clone(), status.message().to_owned());
-                outcome = Err(NodeError::ReadmissionDenied { end, why });
+                let why = status.message().to_owned();
+                outcome = Err(NodeError::ReadmissionDenied { end: end.clone(), why });
             }
             Err(status) => tracing::info!(why = status.message(), "no new certificate yet"),
         }
@@ -82,16 +92,17 @@ pub(crate) async fn request_from_leader(
 /// As [`request_from_leader`], or if a manager cannot sign for itself.
 pub(crate) async fn at_start(
     dir: &StateDir,
-    own: NodeCredentials,
+    current: NodeCredentials,
     managers: Vec<String>,
 ) -> Result<NodeCredentials, NodeError> {
-    if let Some(renewed) = request_from_leader(&own, managers).await? {
+    if let Some(renewed) = request_from_leader(&current, managers).await? {
         tracing::warn!("the certificate had expired; the cluster has taken this node back");
         return Ok(renewed);
     }
-    match own.identity.role {
-        NodeRole::Manager => from_log(dir, own).await,
-        NodeRole::Worker => Ok(own),
+
+    match current.identity.role {
+        NodeRole::Manager => from_log(dir, current).await,
+        NodeRole::Worker => Ok(current),
     }
 }
 
@@ -102,12 +113,13 @@ pub(crate) async fn at_start(
 /// If the log cannot be read or signing fails.
 pub(crate) async fn from_log(
     dir: &StateDir,
-    own: NodeCredentials,
+    current: NodeCredentials,
 ) -> Result<NodeCredentials, NodeError> {
-    if !has_expired(&own.identity) || !dir.raft_log().exists() {
-        return Ok(own);
+    if !has_expired(&current.identity) || !dir.raft_log().exists() {
+        return Ok(current);
     }
+
     let log = ReplayedLog::read(dir)?;
     tracing::warn!("the certificate has expired; this manager renews its own");
-    bootstrap::self_issue(&log.state, own.identity.node_id).await
+    bootstrap::self_issue(&log.state, current.identity.node_id).await
 }

@@ -41,7 +41,9 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, NodeError> {
     let file = path.display().to_string();
     match fs::read(path) {
         Ok(bytes) => Ok(bytes),
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Err(NodeError::MissingFile { file }),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            Err(NodeError::MissingFile { file })
+        }
         Err(source) => Err(NodeError::File { file, source }),
     }
 }
@@ -52,16 +54,18 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, NodeError> {
 /// If the file cannot be written.
 pub(crate) fn write(path: &Path, mode: u32, content: &[u8]) -> Result<(), NodeError> {
     let failed = |source| NodeError::File { file: path.display().to_string(), source };
+
     // Each file has its own temporary name, so that it never inherits the mode of another's
     // leftover.
-    let mut temporary = path.as_os_str().to_owned();
-    temporary.push(".new");
-    let temporary = PathBuf::from(temporary);
+    let mut temporary = PathBuf::from(path);
+    temporary.as_mut_os_string().push(".new");
+
     let mut options = fs::OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(mode);
     let mut file = options.open(&temporary).map_err(failed)?;
     std::io::Write::write_all(&mut file, content).map_err(failed)?;
     file.sync_all().map_err(failed)?;
+
     rename(&temporary, path)
 }
 
@@ -80,21 +84,22 @@ fn rename(from: &Path, to: &Path) -> Result<(), NodeError> {
 /// If a file cannot be written.
 pub(crate) fn store(dir: &StateDir, node: &NodeCredentials) -> Result<(), NodeError> {
     finish_interrupted_store(dir)?;
-    if read_with(dir, CHAIN_FILE).is_ok_and(|files| files.matches(node)) {
+    if read_files(dir, CHAIN_FILE).is_ok_and(|files| files.matches(node)) {
         return Ok(());
     }
-    let at = |name: &str| dir.certificates().join(name);
+
+    let path_of = |name: &str| dir.certificates().join(name);
     let chain = node.chain.pem().as_bytes();
-    write(&at(ROOT_FILE), CERTIFICATE_MODE, node.roots.pem())?;
-    write(&at(STAGED_CHAIN_FILE), CERTIFICATE_MODE, chain)?;
+    write(&path_of(ROOT_FILE), CERTIFICATE_MODE, node.roots.pem())?;
+    write(&path_of(STAGED_CHAIN_FILE), CERTIFICATE_MODE, chain)?;
     key_files::write(dir.key_store(), KEY_FILE, node.key.expose().as_bytes())?;
-    rename(&at(STAGED_CHAIN_FILE), &at(CHAIN_FILE))
+    rename(&path_of(STAGED_CHAIN_FILE), &path_of(CHAIN_FILE))
 }
 
 /// Completes a [`store`] that was interrupted after it replaced the key.
 fn finish_interrupted_store(dir: &StateDir) -> Result<(), NodeError> {
     let staged = dir.certificates().join(STAGED_CHAIN_FILE);
-    match read_with(dir, STAGED_CHAIN_FILE) {
+    match read_files(dir, STAGED_CHAIN_FILE) {
         Ok(files) if files.is_pair() => rename(&staged, &dir.certificates().join(CHAIN_FILE)),
         Ok(_) | Err(NodeError::MissingFile { .. }) => Ok(()),
         Err(error) => Err(error),
@@ -103,7 +108,8 @@ fn finish_interrupted_store(dir: &StateDir) -> Result<(), NodeError> {
 
 /// Returns whether the directory has any raft state.
 pub(crate) fn has_raft_state(dir: &StateDir) -> bool {
-    let has_snapshots = fs::read_dir(dir.snapshots()).is_ok_and(|mut all| all.next().is_some());
+    let has_snapshots =
+        fs::read_dir(dir.snapshots()).is_ok_and(|mut entries| entries.next().is_some());
     has_snapshots || dir.raft_log().exists() || dir.raft().join(MEMBER_FILE).exists()
 }
 
@@ -117,11 +123,13 @@ pub(crate) fn remove_logs(dir: &StateDir) -> Result<(), NodeError> {
         dir.retire_raft()?;
     }
     remove_retired_logs(dir)?;
+
     let images = image_dir(dir);
     if images.exists() {
         let file = images.display().to_string();
         fs::remove_dir_all(images).map_err(|source| NodeError::File { file, source })?;
     }
+
     key_files::release(dir.key_store())?;
     Ok(dir.reset_format()?)
 }
@@ -139,8 +147,8 @@ pub(crate) fn image_dir(dir: &StateDir) -> std::path::PathBuf {
 pub(crate) fn remove_retired_logs(dir: &StateDir) -> Result<(), NodeError> {
     let failed = |path: &Path, source| NodeError::File { file: path.display().to_string(), source };
     let root = dir.root();
-    for path in disk_storage::retired_logs(root).map_err(|e| failed(root, e))? {
-        fs::remove_dir_all(&path).map_err(|e| failed(&path, e))?;
+    for path in disk_storage::retired_logs(root).map_err(|error| failed(root, error))? {
+        fs::remove_dir_all(&path).map_err(|error| failed(&path, error))?;
     }
     Ok(())
 }
@@ -161,7 +169,7 @@ pub(crate) struct StoredFiles {
 /// If one is missing or cannot be read.
 pub(crate) fn load(dir: &StateDir) -> Result<StoredFiles, NodeError> {
     finish_interrupted_store(dir)?;
-    read_with(dir, CHAIN_FILE)
+    read_files(dir, CHAIN_FILE)
 }
 
 /// Returns the unverified identity in the stored chain, even if the other files are lost.
@@ -172,12 +180,12 @@ pub(crate) fn unverified_identity(dir: &StateDir) -> Option<Identity> {
     })
 }
 
-fn read_with(dir: &StateDir, chain: &str) -> Result<StoredFiles, NodeError> {
-    let at = |name: &str| dir.certificates().join(name);
+fn read_files(dir: &StateDir, chain_file: &str) -> Result<StoredFiles, NodeError> {
+    let path_of = |name: &str| dir.certificates().join(name);
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
     Ok(StoredFiles {
-        roots: read(&at(ROOT_FILE))?,
-        chain: text(read(&at(chain))?),
+        roots: read(&path_of(ROOT_FILE))?,
+        chain: text(read(&path_of(chain_file))?),
         key: PrivateKeyPem::new(text(key_files::read(dir.key_store(), KEY_FILE)?)),
     })
 }
@@ -203,9 +211,9 @@ impl StoredFiles {
     /// # Errors
     /// If the files do not match, or the certificate is not valid yet.
     pub(crate) fn check_ignoring_expiry(self) -> Result<NodeCredentials, NodeError> {
-        let end = self.unverified_identity().map(|identity| identity.not_after);
+        let expiry = self.unverified_identity().map(|identity| identity.not_after);
         let now = manager::clock::now();
-        self.check(end.map_or(now, |end| end.min(now)))
+        self.check(expiry.map_or(now, |expiry| expiry.min(now)))
     }
 
     /// Returns whether the key matches the chain, ignoring the validity period.
@@ -213,9 +221,10 @@ impl StoredFiles {
         let Some(claimed) = self.unverified_identity() else {
             return false;
         };
+
         let now = manager::clock::now();
-        let valid = now.min(claimed.not_after).max(claimed.not_before);
-        NodeCredentials::check(&self.roots, &self.chain, self.key.clone(), valid).is_ok()
+        let valid_time = now.min(claimed.not_after).max(claimed.not_before);
+        NodeCredentials::check(&self.roots, &self.chain, self.key.clone(), valid_time).is_ok()
     }
 
     /// Returns whether the files contain these credentials.
@@ -256,7 +265,8 @@ mod tests {
         let (cluster, node) = (ClusterId::MIN, NodeId::MIN);
         let renewals = std::array::from_fn(|_| {
             let (chain, key) =
-                crate::identity::bootstrap::certificate(&root, cluster, node).unwrap();
+                crate::identity::bootstrap::issue_manager_certificate(&root, cluster, node)
+                    .unwrap();
             NodeCredentials::check(root.certificate_pem(), &chain, key, now).unwrap()
         });
         let temporary = tempfile::tempdir().unwrap();

@@ -22,14 +22,15 @@ fn sealing_key(key_store: &KeyStore) -> Option<Key> {
 
 /// Stores a key.
 pub(crate) fn write(key_store: &KeyStore, name: &str, pem: &[u8]) -> Result<(), NodeError> {
-    let _turn = key_store.write_lock();
-    put(&key_store.root().join(DIRECTORY).join(name), pem, sealing_key(key_store))
+    let _write_lock = key_store.write_lock();
+    write_with_key(&key_store.root().join(DIRECTORY).join(name), pem, sealing_key(key_store))
 }
 
-fn put(path: &Path, pem: &[u8], key: Option<Key>) -> Result<(), NodeError> {
+fn write_with_key(path: &Path, pem: &[u8], key: Option<Key>) -> Result<(), NodeError> {
     let Some(key) = key else {
         return files::write(path, KEY_MODE, pem);
     };
+
     let mut sealed = MAGIC.to_vec();
     Sealer::new(&key).seal(MAGIC, pem, &mut sealed);
     files::write(path, KEY_MODE, &sealed)
@@ -37,24 +38,25 @@ fn put(path: &Path, pem: &[u8], key: Option<Key>) -> Result<(), NodeError> {
 
 /// Reads a key. A damaged file is returned unchanged, and fails later when it is parsed.
 pub(crate) fn read(key_store: &KeyStore, name: &str) -> Result<Vec<u8>, NodeError> {
-    let _turn = key_store.write_lock();
+    let _write_lock = key_store.write_lock();
     let stored = files::read(&key_store.root().join(DIRECTORY).join(name))?;
-    match key_store.keys().all() {
-        none if none.is_empty() && stored.starts_with(MAGIC) => Err(NodeError::KeysLost {
-            file: key_store.root().join(KEYS_FILE).display().to_string(),
-        }),
-        keys => Ok(open(&stored, keys).unwrap_or(stored)),
+
+    let keys = key_store.keys().all();
+    if keys.is_empty() && stored.starts_with(MAGIC) {
+        let file = key_store.root().join(KEYS_FILE).display().to_string();
+        return Err(NodeError::KeysLost { file });
     }
+    Ok(decrypt(&stored, keys).unwrap_or(stored))
 }
 
-fn open(stored: &[u8], keys: Vec<Key>) -> Option<Vec<u8>> {
+fn decrypt(stored: &[u8], keys: Vec<Key>) -> Option<Vec<u8>> {
     Opener::new(keys).open(MAGIC, stored.strip_prefix(MAGIC)?).ok()
 }
 
 /// Encrypts or decrypts the key files to match the key store's autolock setting and current key.
 pub(crate) fn reseal(key_store: &KeyStore) -> Result<(), NodeError> {
-    let _turn = key_store.write_lock();
-    convert(key_store, sealing_key(key_store))
+    let _write_lock = key_store.write_lock();
+    rewrite_key_files(key_store, sealing_key(key_store))
 }
 
 /// Decrypts the key files and removes the key store after a demotion, since a worker starts without
@@ -63,9 +65,11 @@ pub(crate) fn release(key_store: &KeyStore) -> Result<(), NodeError> {
     if key_store.keys().current().is_none() {
         return Ok(());
     }
-    let turn = key_store.write_lock();
-    convert(key_store, None)?;
-    drop(turn);
+
+    let write_lock = key_store.write_lock();
+    rewrite_key_files(key_store, None)?;
+    drop(write_lock);
+
     discard(key_store)
 }
 
@@ -79,21 +83,24 @@ pub(crate) fn failed(key_store: &KeyStore, source: std::io::Error) -> NodeError 
     NodeError::File { file: key_store.root().join(KEYS_FILE).display().to_string(), source }
 }
 
-fn convert(key_store: &KeyStore, key: Option<Key>) -> Result<(), NodeError> {
+/// Makes each key file encrypted with `key`, or plain if that is `None`. A file that cannot be
+/// decrypted stays as it is.
+fn rewrite_key_files(key_store: &KeyStore, key: Option<Key>) -> Result<(), NodeError> {
     for name in [KEY_FILE, ROOT_KEY_FILE] {
         let path = key_store.root().join(DIRECTORY).join(name);
         let stored = match files::read(&path) {
             Err(NodeError::MissingFile { .. }) => continue,
             read => read?,
         };
+
         let is_sealed = stored.starts_with(MAGIC);
-        let is_as_asked = match &key {
-            Some(key) => open(&stored, vec![key.clone()]).is_some(),
+        let is_up_to_date = match &key {
+            Some(key) => decrypt(&stored, vec![key.clone()]).is_some(),
             None => !is_sealed,
         };
-        let pem = if is_sealed { open(&stored, key_store.keys().all()) } else { Some(stored) };
-        if let Some(pem) = pem.filter(|_| !is_as_asked) {
-            put(&path, &pem, key.clone())?;
+        let pem = if is_sealed { decrypt(&stored, key_store.keys().all()) } else { Some(stored) };
+        if !is_up_to_date && let Some(pem) = pem {
+            write_with_key(&path, &pem, key.clone())?;
         }
     }
     Ok(())

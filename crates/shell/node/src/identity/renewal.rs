@@ -10,14 +10,14 @@ use types::Entropy;
 
 /// Caps the backoff at 80 s if the cluster has requested the renewal. Some backoff remains, because
 /// each attempt may issue a certificate that this node cannot use.
-const FAILURES_IF_WANTED_MAX: u32 = 5;
+const FAILURES_IF_REQUESTED_MAX: u32 = 5;
 
 /// The schedule of the next renewal.
 #[derive(Debug)]
 pub(crate) struct Renewal {
-    at: Instant,
+    due_at: Instant,
     /// The earlier retry time that applies if the cluster has requested a renewal.
-    at_if_wanted: Instant,
+    due_at_if_requested: Instant,
     /// The number of consecutive failures.
     failures: u32,
 }
@@ -26,31 +26,35 @@ impl Renewal {
     /// Schedules the regular renewal of a valid certificate.
     pub(crate) fn plan(identity: &Identity) -> Self {
         let random = SystemEntropy.next_u64();
-        let at = pki::renew_at(identity.not_before, identity.not_after, random);
-        let at = Instant::now() + at.since(clock::now());
-        Self { at, at_if_wanted: at, failures: 0 }
+        let wall_time = pki::renew_at(identity.not_before, identity.not_after, random);
+        let due_at = Instant::now() + wall_time.since(clock::now());
+        Self { due_at, due_at_if_requested: due_at, failures: 0 }
     }
 
-    /// Returns the time of the next attempt. `wanted` means that the cluster has requested a
+    /// Returns the time of the next attempt. `is_requested` means that the cluster has requested a
     /// renewal, which caps the backoff.
-    pub(crate) fn at(&self, wanted: bool) -> Instant {
-        if wanted { self.at.min(self.at_if_wanted) } else { self.at }
+    pub(crate) fn due_at(&self, is_requested: bool) -> Instant {
+        if is_requested { self.due_at.min(self.due_at_if_requested) } else { self.due_at }
     }
 
     /// Returns whether to renew now. The first attempt of a requested renewal is due at once.
-    pub(crate) fn is_due(&self, wanted: bool) -> bool {
-        Instant::now() >= self.at(wanted) || (wanted && self.failures == 0)
+    pub(crate) fn is_due(&self, is_requested: bool) -> bool {
+        Instant::now() >= self.due_at(is_requested) || (is_requested && self.failures == 0)
     }
 
     /// Records a failure, and returns the delay until the next attempt.
     pub(crate) fn failed(&mut self, identity: &Identity) -> Duration {
         self.failures = self.failures.saturating_add(1);
-        let left = identity.not_after.since(clock::now());
-        let pause_after = |failures| pki::retry_delay(failures, left, SystemEntropy.next_u64());
+
+        let validity_left = identity.not_after.since(clock::now());
+        let pause_after =
+            |failures| pki::retry_delay(failures, validity_left, SystemEntropy.next_u64());
         let pause = pause_after(self.failures);
-        let shorter = pause_after(self.failures.min(FAILURES_IF_WANTED_MAX));
+        let capped_pause = pause_after(self.failures.min(FAILURES_IF_REQUESTED_MAX));
+
         let now = Instant::now();
-        (self.at, self.at_if_wanted) = (now + pause, now + shorter);
+        self.due_at = now + pause;
+        self.due_at_if_requested = now + capped_pause;
         pause
     }
 
@@ -59,7 +63,7 @@ impl Renewal {
     pub(crate) fn clock_jumped(&mut self, identity: &Identity) {
         *self = match self.failures {
             0 => Self::plan(identity),
-            _ => Self { at: Instant::now(), at_if_wanted: Instant::now(), failures: 0 },
+            _ => Self { due_at: Instant::now(), due_at_if_requested: Instant::now(), failures: 0 },
         };
     }
 }
@@ -102,8 +106,8 @@ mod tests {
         }
         assert!(!renewal.is_due(true), "there is a pause all the same");
         let soon = Instant::now() + Duration::from_secs(80);
-        assert!(renewal.at(true) <= soon);
-        assert!(renewal.at(false) > soon + Duration::from_secs(600));
+        assert!(renewal.due_at(true) <= soon);
+        assert!(renewal.due_at(false) > soon + Duration::from_secs(600));
     }
 
     #[test]

@@ -33,8 +33,8 @@ pub(crate) struct ImageCopier {
 }
 
 struct Failure {
-    why: String,
-    at: Instant,
+    reason: String,
+    failed_at: Instant,
     retries: u32,
 }
 
@@ -52,33 +52,40 @@ impl ImageCopier {
     pub(crate) async fn run(mut self) {
         let (_, mut cursor) = self.store.subscribe();
         loop {
-            let changed =
-                cursor.next_where(|c| matches!(c, Change::Service(_) | Change::Cluster(_)));
+            let changed = cursor
+                .next_where(|change| matches!(change, Change::Service(_) | Change::Cluster(_)));
             if let Ok(None) = tokio::time::timeout(CHECK_PERIOD, changed).await {
                 return;
             }
-            self.pass().await;
+            self.copy_due_images().await;
         }
     }
 
-    async fn pass(&mut self) {
+    async fn copy_due_images(&mut self) {
         let state = self.store.state();
         let due = control::image::copies_due(&state);
         self.failures.retain(|image, _| due.contains_key(image.as_str()));
+
         for (image, spec) in due {
             let last = self.failures.get(image);
-            let is_backing_off = |f: &Failure| f.at.elapsed() < RETRY_BACKOFF.delay(f.retries);
+            let is_backing_off = |failure: &Failure| {
+                failure.failed_at.elapsed() < RETRY_BACKOFF.delay(failure.retries)
+            };
             if self.store.leadership().is_none() || last.is_some_and(is_backing_off) {
                 continue;
             }
+
             let retries = last.map_or(0, |last| last.retries.saturating_add(1));
-            if let Err(why) = Box::pin(self.copy(spec)).await {
-                tracing::warn!(image, error = why, "cannot keep a copy of the image");
-                let at = Instant::now();
-                self.failures.insert(image.to_owned(), Failure { why, at, retries });
+            if let Err(reason) = Box::pin(self.copy(spec)).await {
+                tracing::warn!(image, error = reason, "cannot keep a copy of the image");
+                let failed_at = Instant::now();
+                self.failures.insert(image.to_owned(), Failure { reason, failed_at, retries });
             }
-            let errors = self.failures.iter();
-            let errors = errors.map(|(image, failure)| (image.clone(), failure.why.clone()));
+
+            let errors = self
+                .failures
+                .iter()
+                .map(|(image, failure)| (image.clone(), failure.reason.clone()));
             self.images.set_copy_errors(errors.collect());
         }
     }
@@ -87,7 +94,7 @@ impl ImageCopier {
         let (sink, chunks) = mpsc::channel(CHUNKS_MAX);
         let export = async {
             let exported = self.executor.export_image(spec, sink).await;
-            exported.map_err(|why| why.to_string())
+            exported.map_err(|reason| reason.to_string())
         };
         let import = async {
             let imported = transport::as_manager(self.images.import(&spec.image, chunks)).await;

@@ -30,11 +30,14 @@ impl rpc::v1::images_server::Images for Images {
     ) -> Result<Response<pb::ResolveImageResponse>, Status> {
         let pb::ResolveImageRequest { image, registry_auth } = request.into_inner();
         let login = PullOptions { registry_auth };
-        let executor = self.executor.upgrade();
-        let executor = executor.ok_or_else(|| Status::unavailable("this node is stopping"))?;
-        let resolved = executor.resolve(&image, &login).await;
-        let resolved = resolved.map_err(|why| Status::failed_precondition(why.to_string()))?;
-        let resolved = resolved.unwrap_or_default();
+        let executor =
+            self.executor.upgrade().ok_or_else(|| Status::unavailable("this node is stopping"))?;
+
+        let resolved = executor
+            .resolve(&image, &login)
+            .await
+            .map_err(|error| Status::failed_precondition(error.to_string()))?
+            .unwrap_or_default();
         Ok(Response::new(pb::ResolveImageResponse {
             image: resolved.image,
             platforms: resolved.platforms.iter().map(api::Platform::from).collect(),

@@ -25,7 +25,7 @@ pub(crate) struct ManagerImageSource {
     connect: Arc<dyn Connect>,
     facts: watch::Receiver<Option<SessionFacts>>,
     /// The manager that answered last, which is asked first.
-    last: watch::Sender<Option<String>>,
+    last_responder: watch::Sender<Option<String>>,
 }
 
 impl fmt::Debug for ManagerImageSource {
@@ -34,12 +34,12 @@ impl fmt::Debug for ManagerImageSource {
     }
 }
 
-async fn in_time<T>(work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+async fn with_stall_timeout<T>(work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     let done = tokio::time::timeout(STALL_TIMEOUT, Box::pin(work)).await;
     done.unwrap_or_else(|_| Err(Status::unavailable("no answer in time")))
 }
 
-fn retry(why: &str) -> ExecError {
+fn temporary_error(why: &str) -> ExecError {
     ExecError::retry(format!("cannot fetch from the managers; retrying: {why}"))
 }
 
@@ -49,67 +49,75 @@ impl ManagerImageSource {
         connect: Arc<dyn Connect>,
         facts: watch::Receiver<Option<SessionFacts>>,
     ) -> Arc<Self> {
-        Arc::new(Self { node, connect, facts, last: watch::Sender::new(None) })
+        Arc::new(Self { node, connect, facts, last_responder: watch::Sender::new(None) })
     }
 
     /// Orders the managers, the local one first. The rest are rotated by node ID to spread the
     /// load.
-    fn in_order(&self) -> Vec<Peer> {
+    fn managers_in_order(&self) -> Vec<Peer> {
         let facts = self.facts.borrow();
         let managers = facts.iter().flat_map(|facts| &facts.managers);
         let mut peers: Vec<_> = managers.map(|(peer, _)| peer.clone()).collect();
+
         let start = self.node.get().checked_rem(peers.len() as u128);
         peers.rotate_left(start.unwrap_or_default() as usize);
-        let last = self.last.borrow();
-        peers.sort_by_key(|p| (p.node != Some(self.node), last.as_ref() != Some(&p.addr)));
+
+        let last_responder = self.last_responder.borrow();
+        peers.sort_by_key(|peer| {
+            (peer.node != Some(self.node), last_responder.as_ref() != Some(&peer.addr))
+        });
         peers
     }
 
     async fn client(&self, peer: &Peer) -> Result<Client, Status> {
-        let own = self.connect.local().filter(|_| peer.node == Some(self.node));
-        let channel = match own {
-            Some(channel) => Ok(channel),
-            None => self.connect.connect(peer).await,
+        let channel = match self.connect.local() {
+            Some(channel) if peer.node == Some(self.node) => channel,
+            _ => self
+                .connect
+                .connect(peer)
+                .await
+                .map_err(|error| Status::unavailable(error.to_string()))?,
         };
-        let channel = channel.map_err(|why| Status::unavailable(why.to_string()))?;
         Ok(Client::new(channel))
     }
 
     /// Returns the first successful response.
-    async fn first<T, F>(&self, ask: impl Fn(Client) -> F) -> Result<T, ExecError>
+    async fn first_success<T, F>(&self, ask: impl Fn(Client) -> F) -> Result<T, ExecError>
     where
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
         let mut failures = Vec::new();
-        for peer in self.in_order() {
-            match in_time(async { ask(self.client(&peer).await?).await }).await {
+        for peer in self.managers_in_order() {
+            match with_stall_timeout(async { ask(self.client(&peer).await?).await }).await {
                 Ok(answer) => {
-                    self.last.send_replace(Some(peer.addr));
+                    self.last_responder.send_replace(Some(peer.addr));
                     return Ok(answer.into_inner());
                 }
                 Err(status) => failures.push(format!("{}: {}", peer.addr, status.message())),
             }
         }
+
         Err(if failures.is_empty() {
-            retry("no manager is known yet")
+            temporary_error("no manager is known yet")
         } else {
-            retry(&failures.join("; "))
+            temporary_error(&failures.join("; "))
         })
     }
 }
 
-async fn forward(
+async fn forward_chunks(
     mut chunks: Streaming<BlobChunk>,
     blob: Blob,
     sink: &ByteSink,
 ) -> Result<(), Status> {
     let mut received_bytes = 0;
-    while let Some(chunk) = in_time(chunks.message()).await? {
+    while let Some(chunk) = with_stall_timeout(chunks.message()).await? {
         received_bytes += chunk.data.len() as u64;
         if sink.send(chunk.data).await.is_err() {
             return Ok(());
         }
     }
+
     if received_bytes == blob.size_bytes {
         Ok(())
     } else {
@@ -124,16 +132,16 @@ impl ImageSource for ManagerImageSource {
                 let name = image.to_owned();
                 client.describe(FindImageRequest { name }).await
             };
-            let manifest = Manifest::try_from(self.first(ask).await?);
-            manifest.map_err(|why| retry(&why.to_string()))
+            let manifest = Manifest::try_from(self.first_success(ask).await?);
+            manifest.map_err(|why| temporary_error(&why.to_string()))
         })
     }
 
     fn read<'a>(&'a self, blob: Blob, sink: &'a ByteSink) -> BoxFuture<'a, Result<(), ExecError>> {
         Box::pin(async move {
             let ask = |mut client: Client| async move { client.read(ImageBlob::from(blob)).await };
-            let forwarded = forward(self.first(ask).await?, blob, sink).await;
-            forwarded.map_err(|status| retry(status.message()))
+            let forwarded = forward_chunks(self.first_success(ask).await?, blob, sink).await;
+            forwarded.map_err(|status| temporary_error(status.message()))
         })
     }
 }

@@ -15,6 +15,7 @@ pub(super) fn append(dir: &Path, lines: &str) -> io::Result<()> {
     if fs::metadata(&path).is_ok_and(|file| file.len() >= FILE_BYTES_MAX) {
         fs::rename(&path, dir.join("access.log.1"))?;
     }
+
     let mut options = OpenOptions::new();
     let mut file = options.append(true).create(true).mode(0o600).open(path)?;
     file.write_all(types::text::escape_log(lines).as_bytes())

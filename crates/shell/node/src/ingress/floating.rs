@@ -1,4 +1,8 @@
 //! Keeps the node's floating addresses as the leader assigns them, and reports on them.
+//!
+//! A floating address moves between nodes. The leader gives each node a *duty* for it, such as to
+//! hold it, or to verify that it can be reached on its holder. [`Machine`] configures the kernel,
+//! and [`Checks`] verifies. See `design/floating-addresses.md`.
 
 mod machine;
 
@@ -40,41 +44,47 @@ pub(super) struct Feed<'a>(pub(super) &'a watch::Sender<Assignments>);
 
 impl Feed<'_> {
     pub(super) fn send(&self, list: Vec<wire::swarm::v1::AddressAssignment>) {
-        let list = list.into_iter().filter_map(|one| one.try_into().ok());
+        let list = list.into_iter().filter_map(|assignment| assignment.try_into().ok());
         self.0.send_replace(Assignments { list: Some(list.collect()), is_current: true });
     }
 }
 
 impl Drop for Feed<'_> {
     fn drop(&mut self) {
-        self.0.send_modify(|known| known.is_current = false);
+        self.0.send_modify(|assignments| assignments.is_current = false);
     }
 }
 
 /// Follows the assignments until the future is dropped. The addresses stay configured afterwards.
 /// `reports` is `None` until the first assignments have been applied.
 pub(super) async fn run(
-    (dir, listen): (&Path, IpAddr),
+    dir: &Path,
+    listen: IpAddr,
     mut assignments: watch::Receiver<Assignments>,
     reports: &watch::Sender<Option<Vec<AddressReport>>>,
 ) -> Infallible {
-    let machine = Arc::new(Mutex::new(Machine::new(mark(dir), listen)));
+    let machine = Arc::new(Mutex::new(Machine::new(owner_mark(dir), listen)));
     let mut checks = Checks::default();
+
     loop {
-        let (known, shared) = (assignments.borrow_and_update().clone(), machine.clone());
-        checks.follow(known.list.as_deref().unwrap_or_default());
+        let latest = assignments.borrow_and_update().clone();
+        checks.follow(latest.list.as_deref().unwrap_or_default());
+
+        let shared = machine.clone();
         let step = move || {
             let mut machine = shared.lock().unwrap_or_else(PoisonError::into_inner);
-            (machine.step(&known), machine.is_idle())
+            (machine.step(&latest), machine.is_idle())
         };
-        let (mut new, is_idle) = spawn_blocking(step).await.unwrap_or_default();
-        for report in new.iter_mut().flatten() {
-            let result = checks.results.get(&(report.address, report.generation));
-            report.is_reachable = result.copied().flatten();
+        let (mut new_reports, is_idle) = spawn_blocking(step).await.unwrap_or_default();
+
+        for report in new_reports.iter_mut().flatten() {
+            let key = CheckKey { address: report.address, generation: report.generation };
+            report.is_reachable = checks.results.get(&key).copied().flatten();
         }
-        if new.is_some() && *reports.borrow() != new {
-            reports.send_replace(new);
+        if new_reports.is_some() && *reports.borrow() != new_reports {
+            reports.send_replace(new_reports);
         }
+
         tokio::select! {
             _ = assignments.changed() => {}
             () = sleep(STEP_PERIOD), if !is_idle => {}
@@ -82,14 +92,16 @@ pub(super) async fn run(
     }
 }
 
-/// The mark depends on the directory above that of the proxies, which may not exist yet.
-fn mark(proxy_dir: &Path) -> Mark {
+/// Returns the mark that identifies this node's addresses in the kernel. It is derived from the
+/// parent of the proxies' directory, because that directory itself may not exist yet.
+fn owner_mark(proxy_dir: &Path) -> Mark {
     Mark::of(proxy_dir.parent().unwrap_or(proxy_dir))
 }
 
 /// Removes the floating addresses of a node that leaves its cluster.
 pub(crate) fn remove_all(proxy_dir: &Path) {
-    let (mark, interfaces) = (mark(proxy_dir), read_if_any());
+    let mark = owner_mark(proxy_dir);
+    let interfaces = read_if_any();
     for address in interfaces.marked(mark) {
         if let Err(error) = interfaces.remove(address, mark) {
             tracing::warn!(%address, %error, "cannot remove a floating address");
@@ -103,8 +115,9 @@ fn read_if_any() -> Interfaces {
         if_addrs::IfAddr::V4(address) => address.prefixlen == 32,
         if_addrs::IfAddr::V6(address) => address.prefixlen == 128 && !address.is_loopback(),
     };
-    let all = if_addrs::get_if_addrs().unwrap_or_default();
-    if all.iter().any(is_host_prefix) {
+
+    let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
+    if interfaces.iter().any(is_host_prefix) {
         Interfaces::read().unwrap_or_default()
     } else {
         Interfaces::default()
@@ -113,33 +126,42 @@ fn read_if_any() -> Interfaces {
 
 /// Returns the machine's addresses without the floating ones, which may leave at any time.
 pub(crate) fn fixed_addresses() -> Vec<if_addrs::Interface> {
-    let mut all = if_addrs::get_if_addrs().unwrap_or_default();
+    let mut interfaces = if_addrs::get_if_addrs().unwrap_or_default();
     let floating = read_if_any().all_floating();
-    all.retain(|interface| !floating.contains(&interface.ip()));
-    all
+    interfaces.retain(|interface| !floating.contains(&interface.ip()));
+    interfaces
 }
 
 /// The connections that verify new addresses, by address and generation.
 #[derive(Default)]
 struct Checks {
     /// `None` while the check runs.
-    results: BTreeMap<(IpAddr, u64), Option<bool>>,
-    running: JoinSet<((IpAddr, u64), bool)>,
+    results: BTreeMap<CheckKey, Option<bool>>,
+    running: JoinSet<(CheckKey, bool)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct CheckKey {
+    address: IpAddr,
+    generation: u64,
 }
 
 impl Checks {
+    /// Collects finished checks, starts one for each new duty to verify, and forgets the others.
     fn follow(&mut self, assignments: &[AddressAssignment]) {
         while let Some(Ok((key, is_reachable))) = self.running.try_join_next() {
             self.results.insert(key, Some(is_reachable));
         }
-        let mut before = std::mem::take(&mut self.results);
+
+        let mut previous = std::mem::take(&mut self.results);
         for assignment in assignments {
             let Duty::Verify(holder) = assignment.duty else {
                 continue;
             };
-            let key = (assignment.address, assignment.generation);
-            let result = before.remove(&key).unwrap_or_else(|| {
-                let check = async move { (key, is_reachable(key.0, holder).await) };
+
+            let key = CheckKey { address: assignment.address, generation: assignment.generation };
+            let result = previous.remove(&key).unwrap_or_else(|| {
+                let check = async move { (key, is_reachable(key.address, holder).await) };
                 self.running.spawn(check);
                 None
             });
@@ -152,14 +174,14 @@ impl Checks {
 /// firewall that blocks both says nothing about the network.
 async fn is_reachable(floating: IpAddr, holder: SocketAddr) -> bool {
     for _ in 0..CONNECT_ATTEMPTS {
-        if answers(SocketAddr::new(floating, holder.port())).await {
+        if answers_connections(SocketAddr::new(floating, holder.port())).await {
             return true;
         }
     }
-    !answers(holder).await
+    !answers_connections(holder).await
 }
 
-async fn answers(address: SocketAddr) -> bool {
+async fn answers_connections(address: SocketAddr) -> bool {
     match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
         Ok(Ok(_)) => true,
         Ok(Err(error)) => error.kind() == ErrorKind::ConnectionRefused,

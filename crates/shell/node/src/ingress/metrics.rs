@@ -20,6 +20,7 @@ fn write(out: &mut String, totals: &[Total], log_dropped: u64) -> fmt::Result {
     // Neither routes nor names of services can hold a character that a label would have to escape.
     let labels = |total: &Total| format!("route=\"{}\",service=\"{}\"", total.route, total.service);
     let rows: Vec<_> = totals.iter().map(|total| (labels(total), total)).collect();
+
     let name = "swarm_route_requests_total";
     head(out, name, "counter", "Requests by the class of their status.");
     for (labels, total) in &rows {
@@ -27,25 +28,30 @@ fn write(out: &mut String, totals: &[Total], log_dropped: u64) -> fmt::Result {
             writeln!(out, "{name}{{{labels},code=\"{class}xx\"}} {count}")?;
         }
     }
+
     let name = "swarm_route_open_requests";
     head(out, name, "gauge", "Requests and WebSockets that are open.");
     for (labels, total) in &rows {
         writeln!(out, "{name}{{{labels}}} {}", total.open)?;
     }
+
     let name = "swarm_route_response_seconds";
     head(out, name, "histogram", "Time until a response begins.");
     for (labels, Total { counts, .. }) in &rows {
-        let mut within = 0u64;
+        let mut cumulative = 0u64;
         for (millis, count) in BUCKET_MILLIS.into_iter().zip(counts.buckets) {
-            within = within.saturating_add(count);
+            cumulative = cumulative.saturating_add(count);
             let bound = millis as f64 / 1e3;
-            writeln!(out, "{name}_bucket{{{labels},le=\"{bound}\"}} {within}")?;
+            writeln!(out, "{name}_bucket{{{labels},le=\"{bound}\"}} {cumulative}")?;
         }
-        let (count, sum) = (counts.responses(), counts.wait_micros as f64 / 1e6);
+
+        let count = counts.responses();
+        let sum = counts.wait_micros as f64 / 1e6;
         writeln!(out, "{name}_bucket{{{labels},le=\"+Inf\"}} {count}")?;
         writeln!(out, "{name}_sum{{{labels}}} {sum}")?;
         writeln!(out, "{name}_count{{{labels}}} {count}")?;
     }
+
     let name = "swarm_route_access_log_dropped_total";
     head(out, name, "counter", "Lines that the access log has lost.");
     writeln!(out, "{name} {log_dropped}")

@@ -24,6 +24,7 @@ pub(super) async fn probe(address: IpAddr, route: &Route) -> Result<(), String> 
     let Ok(Ok(stream)) = connected else {
         return Err(format!("waiting for port {port} to accept connections on all addresses"));
     };
+
     let Some(path) = &route.check else {
         return Ok(());
     };
@@ -46,8 +47,10 @@ async fn fetch(
     route: &Route,
     path: &str,
 ) -> Result<StatusCode, BoxError> {
-    let (io, host) = (TokioIo::new(stream), route.host.replace('*', "check"));
+    let io = TokioIo::new(stream);
+    let host = route.host.replace('*', "check");
     let request = Request::builder().header("x-forwarded-proto", "https");
+
     let response = if route.h2c {
         let (mut sender, connection) = http2::handshake(TokioExecutor::new(), io).await?;
         let _connection = AbortOnDropHandle::new(tokio::spawn(connection));

@@ -48,15 +48,19 @@ impl Tasks {
     }
 
     /// Returns whether `pid` still belongs to the container. PIDs and IP addresses may be reused.
-    fn runs(&self, container: &str, pid: i32) -> bool {
-        let has = |file| {
+    fn is_in_container(&self, container: &str, pid: i32) -> bool {
+        if !self.are_containers {
+            return true;
+        }
+
+        let names_container = |file| {
             let text = std::fs::read_to_string(format!("/proc/{pid}/{file}"));
             text.is_ok_and(|text| text.contains(container))
         };
-        !self.are_containers || (!container.is_empty() && (has("cgroup") || has("mountinfo")))
+        !container.is_empty() && (names_container("cgroup") || names_container("mountinfo"))
     }
 
-    async fn find(&self, pid: i32) -> Option<IpAddr> {
+    async fn find_address(&self, pid: i32) -> Option<IpAddr> {
         if self.are_containers {
             dataplane::address_of(pid).await.map(IpAddr::from)
         } else {
@@ -68,17 +72,23 @@ impl Tasks {
     pub(super) async fn addresses(&self, table: &Table) -> BTreeMap<String, IpAddr> {
         let mut found = BTreeMap::new();
         for (id, task) in &table.tasks {
-            let inner = self.inner().addresses.get(id).copied();
-            let address = match inner {
+            let cached = self.inner().addresses.get(id).copied();
+            let address = if ingress_routes::console::is_task(id) {
                 // The proxy reaches the web console through a Unix socket, so this address is only
                 // a placeholder.
-                _ if ingress_routes::console::is_task(id) => Some(Ipv4Addr::LOCALHOST.into()),
-                _ if !self.runs(&task.container, task.pid) => None,
-                Some(address) => Some(address),
-                None => self.find(task.pid).await,
+                Some(Ipv4Addr::LOCALHOST.into())
+            } else if !self.is_in_container(&task.container, task.pid) {
+                None
+            } else if cached.is_some() {
+                cached
+            } else {
+                self.find_address(task.pid).await
             };
-            found.extend(address.map(|address| (id.clone(), address)));
+            if let Some(address) = address {
+                found.insert(id.clone(), address);
+            }
         }
+
         let mut inner = self.inner();
         inner.draining.retain(|id| table.tasks.contains_key(id));
         found.retain(|id, _| !inner.draining.contains(id));
@@ -94,11 +104,14 @@ impl agent::Traffic for Tasks {
         container: &'a ContainerStatus,
     ) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
-            let routes = task.service_spec.options.routes.values();
-            let routes: Vec<_> = routes.filter(|route| route.has_tasks()).collect();
-            for route in routes {
-                let address = self.find(container.pid).await;
-                let address = address.ok_or("waiting for an address that its node can reach")?;
+            for route in task.service_spec.options.routes.values() {
+                if !route.has_tasks() {
+                    continue;
+                }
+                let address = self
+                    .find_address(container.pid)
+                    .await
+                    .ok_or("waiting for an address that its node can reach")?;
                 readiness::probe(address, route).await?;
             }
             Ok(())
@@ -110,9 +123,11 @@ impl agent::Traffic for Tasks {
             // Without this directory, the node has never run a proxy.
             while self.dir.exists() {
                 self.inner().draining.insert(task.to_string());
+
                 let dir = self.dir.clone();
-                let count = move || ingress_proxy::drain_task(&dir, &task.to_string());
-                if tokio::task::spawn_blocking(count).await.unwrap_or(0) == 0 {
+                let drain = move || ingress_proxy::drain_task(&dir, &task.to_string());
+                let open_requests = tokio::task::spawn_blocking(drain).await.unwrap_or(0);
+                if open_requests == 0 {
                     return;
                 }
                 sleep(DRAIN_POLL_PERIOD).await;

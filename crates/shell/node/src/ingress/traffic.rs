@@ -1,5 +1,8 @@
 //! Collects traffic statistics from the node's proxies, for the metrics, the access log and the
 //! leader.
+//!
+//! [`Traffic::collect`] takes a sample from the proxies, and adds it to two sums: the totals, which
+//! Prometheus reads, and the unsent statistics, which [`Traffic::report`] moves to the leader.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -30,8 +33,12 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// report.
 const UNSENT_MAX: usize = 20_000;
 
-/// A route's host and path, and the ID of its service.
-type Key = (String, String);
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct RouteKey {
+    /// The route's host and path.
+    route: String,
+    service_id: String,
+}
 
 /// The traffic of this node.
 #[derive(Default)]
@@ -54,7 +61,7 @@ pub(crate) struct Total {
 #[derive(Default)]
 struct Inner {
     /// The totals by route. Empty unless this is an entry node, which accepts client requests.
-    totals: BTreeMap<Key, Total>,
+    totals: BTreeMap<RouteKey, Total>,
     log_dropped: u64,
     unsent: Option<Unsent>,
 }
@@ -62,10 +69,16 @@ struct Inner {
 /// Statistics that have not been reported to the leader yet.
 #[derive(Default)]
 struct Unsent {
-    routes: BTreeMap<Key, UnsentRoute>,
+    routes: BTreeMap<RouteKey, UnsentRoute>,
     /// The number of samples.
     samples: u64,
-    tasks: BTreeMap<String, (u64, u64)>,
+    tasks: BTreeMap<String, UnsentTask>,
+}
+
+#[derive(Default)]
+struct UnsentTask {
+    responses: u64,
+    errors: u64,
 }
 
 #[derive(Default)]
@@ -79,57 +92,64 @@ struct UnsentRoute {
 impl Inner {
     /// Keeps a total for each route, and one for the requests that match none.
     fn sync_routes(&mut self, entry: &Entry) {
-        let routes = entry.routes.iter();
-        let routes = routes.map(|route| (route.address(), route.owner.clone()));
-        let mut before = std::mem::take(&mut self.totals);
-        for (route, owner) in routes.chain([<_>::default()]) {
-            let key = (route.clone(), owner.id);
-            let counts = before.remove(&key).unwrap_or_default().counts;
+        let routes = entry.routes.iter().map(|route| (route.address(), route.owner.clone()));
+        let unmatched = (String::new(), ingress_routes::Owner::default());
+
+        let mut previous = std::mem::take(&mut self.totals);
+        for (route, owner) in routes.chain([unmatched]) {
+            let key = RouteKey { route: route.clone(), service_id: owner.id };
+            let counts = previous.remove(&key).unwrap_or_default().counts;
             let total = Total { route, service: owner.name, counts, open: 0 };
             self.totals.insert(key, total);
         }
     }
 
-    fn add(&mut self, all: Vec<ProxyMetrics>) {
+    fn add(&mut self, proxies: Vec<ProxyMetrics>) {
         let unsent = self.unsent.get_or_insert_default();
         if unsent.tasks.len().max(unsent.routes.len()) > UNSENT_MAX {
             *unsent = Unsent::default();
         }
         unsent.samples += 1;
-        for figures in all {
-            self.log_dropped = self.log_dropped.saturating_add(figures.log_dropped);
-            for one in figures.routes {
-                let key = (one.route, one.service);
+
+        for metrics in proxies {
+            self.log_dropped = self.log_dropped.saturating_add(metrics.log_dropped);
+
+            for sample in metrics.routes {
+                let key = RouteKey { route: sample.route, service_id: sample.service };
                 let Some(total) = self.totals.get_mut(&key) else {
                     continue;
                 };
-                total.counts.add(&one.counts);
-                total.open = total.open.saturating_add(one.open);
-                let mean = one.counts.open_micros.saturating_mul(1_000) / one.span_micros.max(1);
+                total.counts.add(&sample.counts);
+                total.open = total.open.saturating_add(sample.open);
+
+                let mean_open_milli =
+                    sample.counts.open_micros.saturating_mul(1_000) / sample.span_micros.max(1);
                 let route = unsent.routes.entry(key).or_default();
-                route.counts.add(&one.counts);
-                route.open_milli = route.open_milli.saturating_add(mean);
-                if !one.cause.is_empty() {
-                    route.cause = one.cause;
+                route.counts.add(&sample.counts);
+                route.open_milli = route.open_milli.saturating_add(mean_open_milli);
+                if !sample.cause.is_empty() {
+                    route.cause = sample.cause;
                 }
             }
-            for (task, responses, errors) in figures.tasks {
+
+            for (task, responses, errors) in metrics.tasks {
                 let sum = unsent.tasks.entry(task).or_default();
-                *sum = (sum.0.saturating_add(responses), sum.1.saturating_add(errors));
+                sum.responses = sum.responses.saturating_add(responses);
+                sum.errors = sum.errors.saturating_add(errors);
             }
         }
     }
 
     fn has_requests(&self, route: &ingress_routes::Route) -> bool {
-        let key = (route.address(), route.owner.id.clone());
-        let unsent = self.unsent.as_ref().and_then(|all| all.routes.get(&key));
+        let key = RouteKey { route: route.address(), service_id: route.owner.id.clone() };
+        let unsent = self.unsent.as_ref().and_then(|unsent| unsent.routes.get(&key));
         unsent.is_some_and(|route| route.counts.begun > 0)
     }
 }
 
 impl From<Unsent> for pb::TrafficReport {
     fn from(unsent: Unsent) -> Self {
-        let route = |((route, service_id), sums): (Key, UnsentRoute)| {
+        let route = |(RouteKey { route, service_id }, sums): (RouteKey, UnsentRoute)| {
             let counts = sums.counts;
             pb::RouteTraffic {
                 route,
@@ -141,7 +161,12 @@ impl From<Unsent> for pb::TrafficReport {
                 errors: counts.errors(),
             }
         };
-        let task = |(task_id, (responses, errors))| pb::TaskTraffic { task_id, responses, errors };
+        let task = |(task_id, UnsentTask { responses, errors })| pb::TaskTraffic {
+            task_id,
+            responses,
+            errors,
+        };
+
         Self {
             routes: unsent.routes.into_iter().map(route).collect(),
             tasks: unsent.tasks.into_iter().map(task).collect(),
@@ -150,14 +175,14 @@ impl From<Unsent> for pb::TrafficReport {
 }
 
 /// Collects and resets the proxies' statistics, and writes their access log lines.
-fn take(dir: &Path) -> Vec<ProxyMetrics> {
-    let mut all = ingress_proxy::take_metrics(dir);
-    for figures in all.iter_mut().filter(|figures| !figures.log.is_empty()) {
-        if access_log::append(dir, &figures.log).is_err() {
-            figures.log_dropped += figures.log.lines().count() as u64;
+fn take_sample(dir: &Path) -> Vec<ProxyMetrics> {
+    let mut proxies = ingress_proxy::take_metrics(dir);
+    for metrics in proxies.iter_mut().filter(|metrics| !metrics.log.is_empty()) {
+        if access_log::append(dir, &metrics.log).is_err() {
+            metrics.log_dropped += metrics.log.lines().count() as u64;
         }
     }
-    all
+    proxies
 }
 
 impl Traffic {
@@ -187,18 +212,22 @@ impl Traffic {
                 let _the_sender_outlives_this = config.changed().await;
                 continue;
             };
+
             let dir = dir.to_owned();
-            let taken = tokio::task::spawn_blocking(move || take(&dir)).await;
+            let taken = tokio::task::spawn_blocking(move || take_sample(&dir)).await;
             self.record(entry, taken.unwrap_or_default());
-            let is_quick = entry.has_access_log || entry.routes.iter().any(|r| r.is_asleep());
-            sleep(if is_quick { FAST_SAMPLE_INTERVAL } else { SAMPLE_INTERVAL }).await;
+
+            let samples_fast =
+                entry.has_access_log || entry.routes.iter().any(|route| route.is_asleep());
+            sleep(if samples_fast { FAST_SAMPLE_INTERVAL } else { SAMPLE_INTERVAL }).await;
         }
     }
 
-    fn record(&self, entry: &Entry, figures: Vec<ProxyMetrics>) {
+    fn record(&self, entry: &Entry, metrics: Vec<ProxyMetrics>) {
         let mut inner = self.inner();
         inner.sync_routes(entry);
-        inner.add(figures);
+        inner.add(metrics);
+
         if entry.routes.iter().any(|route| route.is_asleep() && inner.has_requests(route)) {
             self.wake_requested.notify_one();
         }
@@ -212,9 +241,10 @@ impl Traffic {
             let _either_way = timeout(REPORT_PERIOD, self.wake_requested.notified()).await;
             let unsent = self.inner().unsent.take();
             if let Some(unsent) = unsent {
-                let sent = client.report_traffic(pb::TrafficReport::from(unsent));
-                let sent = timeout(REPORT_TIMEOUT, sent).await;
-                sent.map_err(|_| Status::deadline_exceeded("no leader answers"))??;
+                let call = client.report_traffic(pb::TrafficReport::from(unsent));
+                timeout(REPORT_TIMEOUT, call)
+                    .await
+                    .map_err(|_| Status::deadline_exceeded("no leader answers"))??;
             }
         }
     }

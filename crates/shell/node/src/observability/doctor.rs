@@ -57,10 +57,13 @@ impl Doctor {
     async fn measure(&self, mut request: pb::ExamineRequest) -> pb::Examination {
         request.manager_addrs.truncate(TARGETS_MAX);
         request.peer_ips.truncate(TARGETS_MAX);
-        let (executor, dir) = (self.config.executor.as_ref(), &self.config.state_dir);
+
+        let executor = self.config.executor.as_ref();
+        let dir = &self.config.state_dir;
         let cluster = self.credentials.identity().cluster_id;
         let mirrors = crate::volumes::mirrors::facts(&self.config, cluster);
-        let paths = async { tokio::join!(self.data_path(&request), self.encrypted_paths()) };
+        let paths =
+            async { tokio::join!(self.probe_data_path(&request), self.probe_encrypted_paths()) };
         let (described, engine, state_disk, sync, paths, managers, silent, mirrors) = tokio::join!(
             self.describe(),
             Box::pin(engine::facts(executor)),
@@ -72,18 +75,21 @@ impl Doctor {
             timeout(MEASUREMENT_TIME_MAX, Box::pin(mirrors)),
         );
         let ((kernel, peers), encrypted_peers) = paths;
+
         let executor_error = described.as_ref().err().cloned().unwrap_or_default();
-        let mut described = described.unwrap_or_default();
-        let (identity, current) = (self.credentials.identity(), self.credentials.current());
+        let mut description = described.unwrap_or_default();
+        let identity = self.credentials.identity();
+        let current = self.credentials.current();
         let root_expires = current.node().roots.not_after();
-        let network_problem = described.engine.labels.remove(PROBLEM_LABEL);
+        let network_problem = description.engine.labels.remove(PROBLEM_LABEL);
+
         pb::Examination {
-            hostname: self.config.hostname.clone().unwrap_or(described.hostname),
+            hostname: self.config.hostname.clone().unwrap_or(description.hostname),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             time_ns: clock::now().0,
             certificate_begins_ns: identity.not_before.0,
             certificate_expires_ns: identity.not_after.0,
-            root_expires_ns: root_expires.map_or(0, |at| at.0),
+            root_expires_ns: root_expires.map_or(0, |time| time.0),
             state_disk,
             sync_micros: sync.as_ref().map_or(0, |time| time.as_micros() as u64),
             sync_error: sync.err().unwrap_or_default(),
@@ -106,15 +112,18 @@ impl Doctor {
         described.map_err(too_slow)?.map_err(|why| why.to_string())
     }
 
-    async fn data_path(
+    async fn probe_data_path(
         &self,
         request: &pb::ExamineRequest,
     ) -> (Option<pb::KernelFacts>, Vec<pb::PeerProbe>) {
         if self.config.plane.get().is_none() {
             return (None, Vec::new());
         }
-        let port = u16::try_from(request.data_path_port).ok().filter(|p| *p != 0);
-        let port = port.unwrap_or(overlay::VXLAN_PORT_DEFAULT);
+
+        let port = match u16::try_from(request.data_path_port) {
+            Ok(0) | Err(_) => overlay::VXLAN_PORT_DEFAULT,
+            Ok(port) => port,
+        };
         let settings = dataplane::KernelSettings::read(port);
         let kernel = pb::KernelFacts {
             forwards_ipv4: settings.forwards_ipv4,
@@ -123,20 +132,24 @@ impl Doctor {
             conntrack_max: settings.conntrack_max,
             uses_data_path_port: settings.uses_port,
         };
+
         let peers = request.peer_ips.iter().filter_map(|ip| ip.parse().ok());
         let probes = dataplane::probe_paths(&peers.collect::<Vec<_>>(), port).await;
         (Some(kernel), probes.iter().map(peer_probe).collect())
     }
 
     /// Probes the WireGuard peers, if the node has any.
-    async fn encrypted_paths(&self) -> Vec<pb::PeerProbe> {
-        let own = self.credentials.identity().node_id;
-        let encryption = self.config.plane.attached().and_then(|it| it.encryption);
-        let peers: Vec<_> = (encryption.iter().flat_map(|it| &it.peers))
-            .filter(|(id, peer)| **id != own && peer.is_up)
+    async fn probe_encrypted_paths(&self) -> Vec<pb::PeerProbe> {
+        let local_node = self.credentials.identity().node_id;
+        let encryption = self.config.plane.attached().and_then(|networks| networks.encryption);
+        let peers: Vec<_> = encryption
+            .iter()
+            .flat_map(|encryption| &encryption.peers)
+            .filter(|(id, peer)| **id != local_node && peer.is_up)
             .filter_map(|(_, peer)| Some((peer.endpoint?, peer.address)))
             .take(TARGETS_MAX)
             .collect();
+
         let probes = dataplane::probe_encrypted_paths(&peers).await;
         probes.iter().map(peer_probe).collect()
     }
@@ -158,6 +171,7 @@ async fn silent_proxies(addrs: &[String]) -> Vec<String> {
         let connected = timeout(MEASUREMENT_TIME_MAX, tokio::net::TcpStream::connect(addr)).await;
         (!matches!(connected, Ok(Ok(_)))).then(|| addr.to_string())
     };
+
     let addrs = addrs.iter().filter_map(|addr| addr.parse().ok());
     let probes: tokio::task::JoinSet<_> = addrs.take(TARGETS_MAX).map(probe).collect();
     probes.join_all().await.into_iter().flatten().collect()

@@ -24,7 +24,7 @@ use types::{ClusterId, NodeId, NodeState};
 
 use crate::error::NodeError;
 use crate::ingress::Traffic;
-use crate::prometheus::gauge;
+use crate::prometheus::{gauge, single_gauge};
 
 /// The node that the metrics describe.
 #[derive(Clone, Copy)]
@@ -54,12 +54,12 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// If it cannot be listened on.
 pub(crate) async fn bind(addr: Option<SocketAddr>) -> Result<Option<TcpListener>, NodeError> {
     let Some(addr) = addr else { return Ok(None) };
-    let bad = |e: std::io::Error| NodeError::Address {
+    let address_error = |error: std::io::Error| NodeError::Address {
         flag: "--metrics-addr",
         value: addr.to_string(),
-        why: e.to_string(),
+        why: error.to_string(),
     };
-    TcpListener::bind(addr).await.map(Some).map_err(bad)
+    TcpListener::bind(addr).await.map(Some).map_err(address_error)
 }
 
 /// Serves `/metrics` until it is dropped, which frees the port: the next node of this process may
@@ -74,6 +74,7 @@ pub(crate) async fn serve(
     let Some(listener) = listener else {
         return std::future::pending().await;
     };
+
     let mut readers = VecDeque::<JoinHandle<()>>::new();
     loop {
         let stream = match listener.accept().await {
@@ -84,6 +85,7 @@ pub(crate) async fn serve(
                 continue;
             }
         };
+
         readers.retain(|reader| !reader.is_finished());
         if readers.len() >= CONNECTIONS_MAX
             && let Some(oldest) = readers.pop_front()
@@ -92,13 +94,19 @@ pub(crate) async fn serve(
             // Wait until its file descriptor is closed.
             let _cancelled = oldest.await;
         }
-        let reader =
-            answer(stream, subject, store_watch.clone(), running_manager.clone(), traffic.clone());
+
+        let reader = serve_connection(
+            stream,
+            subject,
+            store_watch.clone(),
+            running_manager.clone(),
+            traffic.clone(),
+        );
         readers.push_back(tokio::spawn(reader));
     }
 }
 
-async fn answer(
+async fn serve_connection(
     stream: TcpStream,
     subject: Subject,
     store_watch: StoreWatch,
@@ -128,7 +136,7 @@ fn respond<B>(
             let store = store_watch.borrow().clone();
             let mut text = render(subject, store.as_deref());
             if let (Some(store), Some(running_manager)) = (store, &*running_manager.borrow()) {
-                health(&mut text, &store, running_manager.voter_progress.problems());
+                render_health(&mut text, &store, running_manager.voter_progress.problems());
                 alerts::render(&mut text, &store.state(), &running_manager.local.alerts);
             }
             crate::ingress::metrics::render(&mut text, traffic);
@@ -136,6 +144,7 @@ fn respond<B>(
         }
         _ => (404, "metrics are at /metrics\n".to_owned()),
     };
+
     let mut response = Response::new(Full::new(Bytes::from(body)));
     *response.status_mut() = http::StatusCode::from_u16(status).unwrap_or_default();
     let kind = http::HeaderValue::from_static("text/plain; version=0.0.4");
@@ -154,48 +163,55 @@ fn render(subject: Subject, store: Option<&ReplicatedStore>) -> String {
         [(format!("{{swarm_id=\"{cluster}\",node_id=\"{node}\"}}"), 1)],
     );
     let is_manager = usize::from(store.is_some());
-    gauge(&mut out, "swarm_node_manager", "1 on managers.", [(String::new(), is_manager)]);
+    single_gauge(&mut out, "swarm_node_manager", "1 on managers.", is_manager);
+
     let Some(store) = store else { return out };
-    let leads = usize::from(store.leadership().is_some());
-    gauge(&mut out, "swarm_manager_leader", "1 on the leader.", [(String::new(), leads)]);
+    let is_leader = usize::from(store.leadership().is_some());
+    single_gauge(&mut out, "swarm_manager_leader", "1 on the leader.", is_leader);
+
     let state = store.state();
-    nodes_and_tasks(&mut out, &state);
-    objects(&mut out, &state);
+    render_nodes_and_tasks(&mut out, &state);
+    render_objects(&mut out, &state);
     crate::volumes::metrics::render(&mut out, &state);
+
     let version = usize::try_from(state.version()).unwrap_or(usize::MAX);
     let help = "Transactions applied to the cluster state.";
-    gauge(&mut out, "swarm_store_version", help, [(String::new(), version)]);
+    single_gauge(&mut out, "swarm_store_version", help, version);
     out
 }
 
-fn health(out: &mut String, store: &ReplicatedStore, mut problems: Vec<Problem>) {
+fn render_health(out: &mut String, store: &ReplicatedStore, mut problems: Vec<Problem>) {
     problems.extend(store.diverged_since().map(Problem::StateDiverged));
     let kinds = problems.iter().map(|problem| (format!("{{kind=\"{}\"}}", problem.kind()), 1));
     let help = "1 for each problem that this manager has; `swarmctl cluster status` explains it.";
     gauge(out, "swarm_manager_problem", help, kinds);
-    let level = [(String::new(), store.state().feature_level() as usize)];
-    gauge(out, "swarm_manager_feature_level", "Feature level of the cluster.", level);
+
+    let level = store.state().feature_level() as usize;
+    single_gauge(out, "swarm_manager_feature_level", "Feature level of the cluster.", level);
 }
 
-fn nodes_and_tasks(out: &mut String, state: &State) {
-    let of_state = |wanted: NodeState| {
+fn render_nodes_and_tasks(out: &mut String, state: &State) {
+    let count_nodes = |wanted: NodeState| {
         let nodes = state.nodes().iter();
-        let count = nodes.filter(|n| n.status.state == wanted).count();
+        let count = nodes.filter(|node| node.status.state == wanted).count();
         (format!("{{state=\"{}\"}}", wanted.name()), count)
     };
     let states = [NodeState::Unknown, NodeState::Down, NodeState::Ready, NodeState::Disconnected];
     let help = "Nodes by state.";
-    gauge(out, "swarm_manager_nodes", help, states.map(of_state));
-    let up = state.nodes().iter().filter(|n| n.status.state != NodeState::Down);
-    let unhealthy = up.filter_map(|n| types::network_status::problem(n)).count();
+    gauge(out, "swarm_manager_nodes", help, states.map(count_nodes));
+
+    let live_nodes = state.nodes().iter().filter(|node| node.status.state != NodeState::Down);
+    let unhealthy = live_nodes.filter_map(|node| types::network_status::problem(node)).count();
     let help = "Nodes that report a network problem; `swarmctl node ls` tells which.";
-    gauge(out, "swarm_manager_nodes_network_trouble", help, [(String::new(), unhealthy)]);
-    let tasks = ALL_STATES.map(|s| (format!("{{state=\"{s}\"}}"), state.tasks().count(s)));
+    single_gauge(out, "swarm_manager_nodes_network_trouble", help, unhealthy);
+
+    let tasks = ALL_STATES
+        .map(|observed| (format!("{{state=\"{observed}\"}}"), state.tasks().count(observed)));
     let help = "Tasks by observed state.";
     gauge(out, "swarm_manager_tasks_total", help, tasks);
 }
 
-fn objects(out: &mut String, state: &State) {
+fn render_objects(out: &mut String, state: &State) {
     for (kind, help, count) in [
         ("services", "Services.", state.services().len()),
         ("networks", "Networks.", state.networks().len()),
@@ -203,7 +219,7 @@ fn objects(out: &mut String, state: &State) {
         ("configs", "Configs.", state.configs().len()),
     ] {
         let name = format!("swarm_manager_{kind}_total");
-        gauge(out, &name, help, [(String::new(), count)]);
+        single_gauge(out, &name, help, count);
     }
 }
 

@@ -35,11 +35,15 @@ pub(crate) async fn run(
     if !executor.is_local() {
         return std::future::pending().await;
     }
+
     let mut sampler = Sampler { are_containers: executor.name() == "docker", ..Sampler::default() };
-    let (start, mut wants_history) = (Instant::now(), false);
+    let start = Instant::now();
+    let mut wants_history = false;
     let mut ticks = tokio::time::interval(PERIOD);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut disk, mut disk_due) = (None, start);
+    let mut disk = None;
+    let mut disk_due = start;
+
     loop {
         ticks.tick().await;
         if disk_due <= Instant::now() {
@@ -48,6 +52,7 @@ pub(crate) async fn run(
         }
         let tasks = processes.list().await;
         let mut report = manager::blocking(|| sampler.sample(start.elapsed(), &tasks));
+
         let Some(channel) = session.borrow().clone() else {
             continue;
         };
@@ -55,6 +60,7 @@ pub(crate) async fn run(
         if wants_history {
             report.history = sampler.history.export(start.elapsed());
         }
+
         let mut client = UsageClient::new(channel);
         match tokio::time::timeout(PERIOD, Box::pin(client.report(report))).await {
             Ok(Ok(answer)) => wants_history = answer.get_ref().wants_history,
@@ -64,10 +70,11 @@ pub(crate) async fn run(
     }
 }
 
+/// Holds the counters of the last sample, from which the next one computes rates.
 #[derive(Default)]
 struct Sampler {
     are_containers: bool,
-    at: Duration,
+    sampled_at: Duration,
     machine: Option<Counters>,
     tasks: BTreeMap<TaskId, Counters>,
     history: History,
@@ -75,15 +82,17 @@ struct Sampler {
 
 impl Sampler {
     fn sample(&mut self, now: Duration, tasks: &[(Arc<Task>, i32)]) -> UsageReport {
-        let elapsed = now.saturating_sub(std::mem::replace(&mut self.at, now));
+        let elapsed = now.saturating_sub(std::mem::replace(&mut self.sampled_at, now));
         let mut report = UsageReport::default();
+
         let machine = kernel::machine(Path::new("/"));
-        if let Some(reading) = rate(self.machine, machine, elapsed) {
+        if let Some(reading) = usage_between(self.machine, machine, elapsed) {
             self.history.add_machine(now, reading);
             report.machine = Some(reading.of(&""));
         }
         self.machine = machine;
-        let before = std::mem::take(&mut self.tasks);
+
+        let previous = std::mem::take(&mut self.tasks);
         let sessions = if self.are_containers || tasks.is_empty() {
             BTreeMap::new()
         } else {
@@ -95,19 +104,27 @@ impl Sampler {
             } else {
                 sessions.get(pid).copied()
             };
-            self.tasks.extend(counters.map(|new| (task.id, new)));
-            if let Some(reading) = rate(before.get(&task.id).copied(), counters, elapsed) {
+            if let Some(counters) = counters {
+                self.tasks.insert(task.id, counters);
+            }
+            if let Some(reading) = usage_between(previous.get(&task.id).copied(), counters, elapsed)
+            {
                 self.history.add_task(now, task.id, task.service_id, reading);
                 report.tasks.push(reading.of(&task.id));
             }
         }
+
         self.history.trim(now, SERIES_MAX);
         report
     }
 }
 
 /// Returns the usage between two samples, or `None` if one is missing or the counter decreased.
-fn rate(old: Option<Counters>, new: Option<Counters>, elapsed: Duration) -> Option<Reading> {
+fn usage_between(
+    old: Option<Counters>,
+    new: Option<Counters>,
+    elapsed: Duration,
+) -> Option<Reading> {
     let used = new?.cpu_ns.checked_sub(old?.cpu_ns)?;
     let nano_cpus = (u128::from(used) * 1_000_000_000).checked_div(elapsed.as_nanos())?;
     Some(Reading { nano_cpus: nano_cpus.try_into().ok()?, memory_bytes: new?.memory_bytes })

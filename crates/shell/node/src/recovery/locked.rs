@@ -23,13 +23,15 @@ pub struct Locked {
 fn needs_key(dir: &StateDir) -> bool {
     let is_unused =
         |cluster| matches!(cluster, Ok(None) | Err(NodeError::RestoreInterrupted { .. }));
-    dir.key_store().is_locked() && !is_unused(repair::cluster(dir))
+    dir.key_store().is_locked() && !is_unused(repair::find_cluster_id(dir))
 }
 
 /// Unlocks the directory's key store, if that is needed.
 pub(crate) fn unlock(dir: &StateDir, key: Option<&Key>) -> Result<(), NodeError> {
+    if !needs_key(dir) {
+        return Ok(());
+    }
     match key {
-        _ if !needs_key(dir) => Ok(()),
         Some(key) => Ok(dir.key_store().unlock(key)?),
         None => Err(NodeError::Locked { dir: dir.root().display().to_string() }),
     }
@@ -48,6 +50,7 @@ impl Locked {
         if !needs_key(&dir) {
             return Ok(None);
         }
+
         let unlocker = Unlocker::new(dir.key_store().clone());
         Ok(Some(Self {
             control: serve::locked(control_socket, unlocker.clone()).await?,

@@ -40,54 +40,64 @@ fn require_finished(dir: &StateDir) -> Result<(), NodeError> {
 ///
 /// # Errors
 /// If the directory has files of an unidentifiable cluster, or a restore did not finish.
-pub(crate) fn cluster(dir: &StateDir) -> Result<Option<String>, NodeError> {
+pub(crate) fn find_cluster_id(dir: &StateDir) -> Result<Option<String>, NodeError> {
     require_finished(dir)?;
-    let stated = match dir.cluster_id() {
+
+    let unreadable = match dir.cluster_id() {
         lost @ (Ok(None) | Err(StateDirError::Damaged { .. })) => lost,
         read => return Ok(read?),
     };
-    let of_log = || Some(replay(dir).ok()??.state.cluster()?.id);
-    if let Some(id) = files::unverified_identity(dir).map(|own| own.cluster_id).or_else(of_log) {
+
+    let id_in_log = || Some(replay(dir).ok()??.state.cluster()?.id);
+    if let Some(id) =
+        files::unverified_identity(dir).map(|identity| identity.cluster_id).or_else(id_in_log)
+    {
         dir.unbind_cluster()?;
         dir.bind_cluster(&id.to_string())?;
         tracing::warn!(cluster = %id, "the file `cluster` was missing or damaged and is rebuilt");
         return Ok(Some(id.to_string()));
     }
+
+    // Nothing names a cluster. The directory is unused only if it has no trace of one.
     let knows_managers = !SavedState::load(dir)?.managers.is_empty();
     if knows_managers || files::has_raft_state(dir) || dir.certificates().join(KEY_FILE).exists() {
         return Err(NodeError::UnidentifiedCluster { dir: dir.root().display().to_string() });
     }
-    Ok(stated?)
+    Ok(unreadable?)
 }
 
 /// Returns the directory's node ID, without reading the log.
-pub(crate) fn node(dir: &StateDir) -> Option<NodeId> {
+pub(crate) fn find_node_id(dir: &StateDir) -> Option<NodeId> {
     let remembered = || SavedState::load(dir).ok()?.node_id.parse().ok();
-    files::unverified_identity(dir).map(|own| own.node_id).or_else(remembered)
+    files::unverified_identity(dir).map(|identity| identity.node_id).or_else(remembered)
 }
 
 /// Loads the saved state of a resuming node, or rebuilds it from the log if it is lost.
 ///
 /// # Errors
 /// If the directory belongs to no cluster or cannot be read.
-pub(crate) fn saved(dir: &StateDir) -> Result<SavedState, NodeError> {
-    if cluster(dir)?.is_none() {
+pub(crate) fn load_saved_state(dir: &StateDir) -> Result<SavedState, NodeError> {
+    if find_cluster_id(dir)?.is_none() {
         return Err(NodeError::NotMember { dir: dir.root().display().to_string() });
     }
+
     let mut saved = SavedState::load(dir)?;
     if saved != SavedState::default() {
         return Ok(saved);
     }
+
     tracing::warn!(
         "{STATE_FILE} is missing or damaged: addresses and executor that were given to this node \
          before count only if they are given again"
     );
+
     // A log that cannot be read is reported when the manager starts.
     if let Ok(Some(log)) = replay(dir) {
         saved.managers = log.managers().collect();
     }
-    let own = node(dir).and_then(|own| saved.managers.get(&own.to_string()));
-    if let Some(port) = own.and_then(|addr| addr.rsplit_once(':')?.1.parse().ok()) {
+
+    let local_addr = find_node_id(dir).and_then(|node_id| saved.managers.get(&node_id.to_string()));
+    if let Some(port) = local_addr.and_then(|addr| addr.rsplit_once(':')?.1.parse().ok()) {
         saved.listen_addr = SocketAddr::from(([0, 0, 0, 0], port)).to_string();
     }
     Ok(saved)
@@ -97,7 +107,7 @@ pub(crate) fn saved(dir: &StateDir) -> Result<SavedState, NodeError> {
 ///
 /// # Errors
 /// Returns `error` unless a file is lost or damaged and this node is a member in its log.
-pub(crate) async fn credentials(
+pub(crate) async fn reissue_credentials(
     dir: &StateDir,
     error: NodeError,
 ) -> Result<NodeCredentials, NodeError> {
@@ -106,12 +116,14 @@ pub(crate) async fn credentials(
         NodeError::Credentials(why) => why.to_string(),
         _ => return Err(error),
     };
+
     let Ok(Some(log)) = replay(dir) else {
         return Err(error);
     };
-    let is_member = |own: &NodeId| log.managers().any(|(id, _)| id == own.to_string());
-    let own = log.node_of(&dir.raft()).or_else(|| node(dir).filter(is_member));
-    let credentials = bootstrap::self_issue(&log.state, own.ok_or(error)?).await?;
+    let is_member = |node_id: &NodeId| log.managers().any(|(id, _)| id == node_id.to_string());
+    let node_id = log.node_of(&dir.raft()).or_else(|| find_node_id(dir).filter(is_member));
+    let credentials = bootstrap::self_issue(&log.state, node_id.ok_or(error)?).await?;
+
     tracing::warn!("{lost}; this manager has made new certificate files from its log");
     Ok(credentials)
 }
@@ -121,15 +133,16 @@ pub(crate) async fn credentials(
 ///
 /// # Errors
 /// If the log cannot be read or the file cannot be written.
-pub(crate) fn member(dir: &StateDir, own: NodeId) -> Result<(), NodeError> {
+pub(crate) fn rebuild_member_file(dir: &StateDir, node_id: NodeId) -> Result<(), NodeError> {
     let raft = dir.raft();
     if member_of(&raft).is_some() {
         return Ok(());
     }
+
     let path = raft.join(MEMBER_FILE);
     let failed = |source| NodeError::File { file: path.display().to_string(), source };
     if let Some(log) = replay(dir)?
-        && log.write_member_file(&raft, own).map_err(failed)?
+        && log.write_member_file(&raft, node_id).map_err(failed)?
     {
         tracing::warn!("{} was missing or damaged and is rebuilt", path.display());
     } else if path.exists() {
@@ -144,11 +157,14 @@ pub(crate) fn with_remedy(error: NodeError, dir: &StateDir, has_peers: bool) -> 
         NodeError::Manager(source) if source.is_data_loss() || source.lacks_key() => source,
         other => return other,
     };
-    let (mut damage, mut remedy) = (source.to_string(), String::new());
+
+    let mut damage = source.to_string();
     if source.lacks_key() {
         let file = dir.root().join(disk_storage::KEYS_FILE);
         damage += &format!(": {} is lost, damaged or of another time", file.display());
     }
+
+    let mut remedy = String::new();
     if has_peers {
         let aside = disk_storage::unused_name(&dir.raft(), "retired");
         remedy = format!(
@@ -170,5 +186,6 @@ pub(crate) fn with_remedy(error: NodeError, dir: &StateDir, has_peers: bool) -> 
             format!("{give_up} ({LEAVE_WARNING})")
         }
     };
+
     NodeError::DamagedLog { damage, remedy }
 }

@@ -1,4 +1,8 @@
 //! Restores the cluster state from a backup, and inspects the state of a surviving manager.
+//!
+//! A restore runs all checks first. It then writes a marker, moves the old files aside, writes a
+//! new log with this node as its only manager, and removes the marker. A *drill* restores the
+//! objects into a cluster with a new identity. See `design/recovery.md`.
 
 mod directory;
 mod identity;
@@ -13,6 +17,7 @@ use manager::entropy::SystemEntropy;
 use manager::force_new_cluster;
 use manager::offline::{ReplayedLog, last_entry};
 use manager::peer_status;
+use manager::seed::Seed;
 use pki::files::NodeCredentials;
 use seal::{Key, KeyProtection};
 use transport::{Credentials, Dialer};
@@ -45,6 +50,33 @@ pub struct StateBackup {
     state: State,
 }
 
+/// The node that a restore makes the cluster's only manager.
+struct FirstManager {
+    credentials: NodeCredentials,
+    availability: Availability,
+    /// The machine's previous node ID, if it keeps that.
+    kept_node: Option<NodeId>,
+    /// The identity of the separate cluster, in a drill.
+    seed: Option<Seed>,
+    /// The addresses of the lost cluster's other managers.
+    former_managers: BTreeSet<String>,
+}
+
+impl FirstManager {
+    fn for_drill() -> Result<Self, NodeError> {
+        // Drain the node, because the restored tasks would contact production systems.
+        let availability = Availability::Drain;
+        let new_cluster = bootstrap::generate(availability)?;
+        Ok(Self {
+            credentials: new_cluster.node,
+            availability,
+            kept_node: None,
+            seed: Some(new_cluster.seed),
+            former_managers: BTreeSet::new(),
+        })
+    }
+}
+
 impl StateBackup {
     /// Reads and verifies a backup file.
     ///
@@ -62,7 +94,8 @@ impl StateBackup {
     /// Returns a human-readable summary.
     pub fn describe(&self) -> String {
         let Header { taken_at, version, managers, .. } = &self.header;
-        let (taken_at, managers) = (clock_skew::format_time(*taken_at), managers.join(", "));
+        let taken_at = clock_skew::format_time(*taken_at);
+        let managers = managers.join(", ");
         let state = describe(&self.state);
         format!("Taken:     {taken_at} by version {version}\n{state}\nManagers:  {managers}")
     }
@@ -76,65 +109,94 @@ impl StateBackup {
         saved: &mut SavedState,
         options: RestoreOptions,
     ) -> Result<(NodeCredentials, Restored), NodeError> {
-        let cluster = self.state.cluster().map(|cluster| cluster.id);
-        let cluster = cluster.filter(|_| !options.drill);
-        let before = Previous::inspect(dir, cluster, config.unlock_key.as_ref(), options.force)?;
-        let mut former = BTreeSet::new();
-        let (own, seed, availability, kept) = if options.drill {
-            // Drain the node, because the restored tasks would contact production systems.
-            let new_cluster = bootstrap::generate(Availability::Drain)?;
-            (new_cluster.node, Some(new_cluster.seed), Availability::Drain, None)
-        } else {
-            former.extend(self.header.managers.iter().cloned());
-            former.extend(saved.peers().map(|peer| peer.addr));
-            former.remove(&saved.advertise_addr);
-            if !options.allow_second_cluster {
-                self.require_lost(&former).await?;
-            }
-            let remembered = before.remembered.filter(|id| self.state.nodes().contains(*id));
-            let stated = before.node.or(remembered);
-            let kept = identity::of_machine(&self.state, stated, config).await?;
-            let id = kept.unwrap_or_else(|| NodeId::random(&mut SystemEntropy));
-            let own = bootstrap::self_issue(&self.state, id).await?;
-            (own, None, config.availability, kept)
-        };
-        let state =
-            manager::state_backup::restored_state(&self.state, seed.as_ref(), &own, availability);
-        let state = state.map_err(|why| NodeError::Identity(why.to_string()))?;
-        let replaced = directory::begin(dir, cluster.zip(kept))?;
-        (saved.managers, saved.joined_through) = Default::default();
-        if let Err(error) = self.write(dir, saved, &own, state, &former) {
-            directory::abandon(dir, before.is_empty)?;
+        let cluster =
+            if options.drill { None } else { self.state.cluster().map(|cluster| cluster.id) };
+        let previous = Previous::inspect(dir, cluster, config.unlock_key.as_ref(), options.force)?;
+
+        let FirstManager { credentials, availability, kept_node, seed, former_managers } =
+            if options.drill {
+                FirstManager::for_drill()?
+            } else {
+                self.choose_first_manager(&previous, config, saved, options).await?
+            };
+        let state = manager::state_backup::restored_state(
+            &self.state,
+            seed.as_ref(),
+            &credentials,
+            availability,
+        )
+        .map_err(|error| NodeError::Identity(error.to_string()))?;
+
+        // All checks have passed, so the directory may be changed.
+        let replaced = directory::begin(dir, cluster.zip(kept_node))?;
+        saved.managers.clear();
+        saved.joined_through.clear();
+        if let Err(error) = self.write(dir, saved, &credentials, state, &former_managers) {
+            directory::abandon(dir, previous.is_empty)?;
             return Err(error);
         }
         directory::finish(dir)?;
+
         let restored = Restored {
             taken_at: clock_skew::format_time(self.header.taken_at),
             is_drill: options.drill,
-            kept_node: kept,
+            kept_node,
             replaced,
         };
-        Ok((own, restored))
+        Ok((credentials, restored))
+    }
+
+    /// Checks that the backup's cluster is lost, and issues this node's credentials in it.
+    async fn choose_first_manager(
+        &self,
+        previous: &Previous,
+        config: &NodeConfig,
+        saved: &SavedState,
+        options: RestoreOptions,
+    ) -> Result<FirstManager, NodeError> {
+        let mut former_managers: BTreeSet<_> = self.header.managers.iter().cloned().collect();
+        former_managers.extend(saved.peers().map(|peer| peer.addr));
+        former_managers.remove(&saved.advertise_addr);
+        if !options.allow_second_cluster {
+            self.require_lost(&former_managers).await?;
+        }
+
+        let remembered = previous.remembered.filter(|id| self.state.nodes().contains(*id));
+        let stored_id = previous.node.or(remembered);
+        let kept_node = identity::of_machine(&self.state, stored_id, config).await?;
+        let node_id = kept_node.unwrap_or_else(|| NodeId::random(&mut SystemEntropy));
+
+        Ok(FirstManager {
+            credentials: bootstrap::self_issue(&self.state, node_id).await?,
+            availability: config.availability,
+            kept_node,
+            seed: None,
+            former_managers,
+        })
     }
 
     fn write(
         &self,
         dir: &StateDir,
         saved: &SavedState,
-        own: &NodeCredentials,
+        credentials: &NodeCredentials,
         state: State,
-        former: &BTreeSet<String>,
+        former_managers: &BTreeSet<String>,
     ) -> Result<(), NodeError> {
         saved.store(dir)?;
-        if let Some(protection) = state.cluster().and_then(|c| KeyProtection::of(c)) {
+        if let Some(protection) = state.cluster().and_then(|cluster| KeyProtection::of(cluster)) {
             let adopted = dir.key_store().adopt(&protection);
-            adopted.map_err(|e| key_files::failed(dir.key_store(), e))?;
+            adopted.map_err(|error| key_files::failed(dir.key_store(), error))?;
         }
-        let (id, addr) = (own.identity.node_id, saved.advertise_addr.clone());
+
+        let id = credentials.identity.node_id;
+        let addr = saved.advertise_addr.clone();
         manager::state_backup::write_log(dir, &self.header, state, id, addr)?;
-        manager::former_managers::save(&dir.raft(), former).map_err(manager::StartError::from)?;
-        files::store(dir, own)?;
-        Ok(dir.bind_cluster(&own.identity.cluster_id.to_string())?)
+        manager::former_managers::save(&dir.raft(), former_managers)
+            .map_err(manager::StartError::from)?;
+
+        files::store(dir, credentials)?;
+        Ok(dir.bind_cluster(&credentials.identity.cluster_id.to_string())?)
     }
 
     /// Checks that the backup's cluster is not still running at `addrs`. The check dials with the
@@ -145,6 +207,7 @@ impl StateBackup {
         let Some(former) = former.map(|node| node.id) else {
             return Ok(());
         };
+
         let dialer =
             Dialer::member(Credentials::new(bootstrap::self_issue(&self.state, former).await?)?);
         match force_new_cluster::objection(&dialer, addrs, former).await {
@@ -162,12 +225,15 @@ pub fn describe_survivor(state_dir: &Path, key: Option<&Key>) -> Result<String, 
     files::must_exist(state_dir)?;
     let dir = StateDir::open(state_dir)?;
     locked::unlock(&dir, key)?;
-    let (last, log) = (last_entry(&dir)?, ReplayedLog::read(&dir)?);
+
+    let last = last_entry(&dir)?;
+    let log = ReplayedLog::read(&dir)?;
     let named = |(id, addr): (String, String)| {
         let name = id.parse().map_or(id, |id| peer_status::name(&log.state, id));
         format!("{name} ({addr})").escape_debug().to_string()
     };
     let managers: Vec<_> = log.managers().map(named).collect();
+
     Ok(format!(
         "Log:       term {}, index {}, last change {}\n{}\nManagers:  {}",
         last.term,

@@ -10,14 +10,16 @@ use crate::addresses::Addresses;
 impl Supervisor {
     /// Begins a round of discovery, if this node's manager knows no leader.
     pub(super) fn discover_managers(&mut self) {
-        let leader = self.managing.as_ref().map(|m| m.manager.leader());
-        if leader.is_none_or(|leader| *leader.borrow() != Leader::Unknown) {
+        let Some(managing) = &self.managing else {
+            return;
+        };
+        if *managing.manager.leader().borrow() != Leader::Unknown {
             return;
         }
-        let own = self.credentials.identity().node_id;
+
+        let local_node = self.credentials.identity().node_id;
         // A manager that was stopped right after joining knows its peers only from its log.
-        let managing = self.managing.iter();
-        let members: Vec<_> = managing.flat_map(|m| m.manager.quorum().members()).collect();
+        let members = managing.manager.quorum().members();
         let addrs: BTreeSet<_> = self
             .config
             .managers
@@ -25,8 +27,13 @@ impl Supervisor {
             .chain(self.saved.managers.values())
             .chain(members.iter().map(|member| &member.addr))
             .collect();
+
         for addr in addrs {
-            self.discovery.probe(Dialer::member(self.credentials.clone()), own, addr.clone());
+            self.discovery.probe(
+                Dialer::member(self.credentials.clone()),
+                local_node,
+                addr.clone(),
+            );
         }
     }
 
@@ -37,6 +44,7 @@ impl Supervisor {
         if self.has_address {
             return false;
         }
+
         let old = &self.addresses.advertise;
         if !self.addresses.is_dynamic() {
             if had_address {
@@ -47,10 +55,12 @@ impl Supervisor {
             }
             return false;
         }
+
         let resolved = Addresses::resolve(&self.config, &self.saved).ok();
         let Some(new) = resolved.filter(|new| new.advertise != *old) else {
             return false;
         };
+
         tracing::warn!(old, new = new.advertise, "the address of this machine has changed");
         new.save_to(&mut self.saved);
         self.addresses = new;

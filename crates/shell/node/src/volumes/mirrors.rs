@@ -11,7 +11,8 @@ use crate::config::NodeConfig;
 /// Follows the leader's orders for mirrors until the future is dropped.
 pub(crate) fn run(
     config: &NodeConfig,
-    (cluster, node): (ClusterId, NodeId),
+    cluster: ClusterId,
+    node: NodeId,
     agent: &Agent,
 ) -> impl Future<Output = Infallible> + Send + use<> {
     Box::pin(drbd::run(drbd::Config {

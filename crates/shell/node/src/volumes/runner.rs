@@ -21,7 +21,8 @@ impl VolumeRunner {
     pub(crate) fn start(
         config: &NodeConfig,
         worker_dir: &Path,
-        (agent, connect): (&Agent, Arc<dyn Connect>),
+        agent: &Agent,
+        connect: Arc<dyn Connect>,
         stop: &CancellationToken,
     ) -> Self {
         let config = volume_runner::Config {
@@ -31,6 +32,7 @@ impl VolumeRunner {
             session: agent.channel(),
             dial: dial(agent, connect),
         };
+
         let stop = stop.child_token();
         Self {
             task: tokio::spawn(volume_runner::run(config, stop.clone())),
@@ -47,10 +49,12 @@ impl VolumeRunner {
     }
 }
 
+/// Returns a function that opens a new connection to the manager of the current session.
 fn dial(agent: &Agent, connect: Arc<dyn Connect>) -> Dial {
     let state = agent.state();
     Dial(Box::new(move || {
-        let (state, connect) = (state.borrow().clone(), connect.clone());
+        let state = state.borrow().clone();
+        let connect = connect.clone();
         Box::pin(async move {
             match state {
                 AgentState::Connected { manager: None } => connect.local(),

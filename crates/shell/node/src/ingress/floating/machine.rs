@@ -1,4 +1,8 @@
 //! Executes the decisions of each address's [`Keeper`] in the kernel. Everything here blocks.
+//!
+//! Each [`Machine::step`] shows a keeper where its address is configured, and which other machines
+//! claim it on the link. The keeper answers with effects: add, remove, probe or announce. See
+//! `design/floating-addresses.md`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -23,15 +27,15 @@ pub(super) struct Machine {
     interfaces: Interfaces,
     /// When `interfaces` was read; `None` if it must be read again.
     read_at: Option<Instant>,
-    addresses: BTreeMap<IpAddr, Slot>,
+    addresses: BTreeMap<IpAddr, AddressState>,
 }
 
-struct Slot {
+struct AddressState {
     keeper: Keeper,
     socket: Option<NeighborSocket>,
 }
 
-impl Slot {
+impl AddressState {
     fn new(address: IpAddr) -> Self {
         Self { keeper: Keeper::new(address), socket: None }
     }
@@ -41,17 +45,21 @@ impl Slot {
         &mut self,
         address: IpAddr,
         site: &Site<'_>,
-        own: &Interfaces,
+        interfaces: &Interfaces,
     ) -> std::io::Result<Vec<Claim>> {
-        let Some(link) = site.link.filter(|_| self.keeper.listens(observe(site))) else {
-            self.socket = None;
-            return Ok(Vec::new());
+        let link = match site.link {
+            Some(link) if self.keeper.listens(observe(site)) => link,
+            _ => {
+                self.socket = None;
+                return Ok(Vec::new());
+            }
         };
+
         let socket = match self.socket.take().filter(|socket| socket.is_on(link)) {
             Some(socket) => socket,
             None => NeighborSocket::open(address, link)?,
         };
-        let heard = self.socket.insert(socket).receive(own).into_iter();
+        let heard = self.socket.insert(socket).receive(interfaces).into_iter();
         let claims =
             heard.map(|heard| Claim { mac: heard.mac, is_announcement: heard.is_announcement });
         Ok(claims.collect())
@@ -89,48 +97,55 @@ impl Machine {
     }
 
     /// Does what is due. Returns the reports, or `None` if the leader has said nothing yet.
-    pub(super) fn step(&mut self, known: &Assignments) -> Option<Vec<AddressReport>> {
-        self.follow(known);
+    pub(super) fn step(&mut self, assignments: &Assignments) -> Option<Vec<AddressReport>> {
+        self.apply_assignments(assignments);
+
         let now = self.started.elapsed();
         let mut reports = Vec::new();
-        for (address, mut slot) in std::mem::take(&mut self.addresses) {
-            if let Err(error) = self.advance(address, &mut slot, now) {
-                slot.keeper.fail(error, now);
+        for (address, mut state) in std::mem::take(&mut self.addresses) {
+            if let Err(error) = self.advance(address, &mut state, now) {
+                state.keeper.fail(error, now);
             }
             let site = self.interfaces.site(address, self.mark);
-            reports.extend(slot.keeper.report(observe(&site)));
-            self.addresses.insert(address, slot);
+            reports.extend(state.keeper.report(observe(&site)));
+            self.addresses.insert(address, state);
         }
-        known.list.as_ref().map(|_| reports)
+
+        assignments.list.is_some().then_some(reports)
     }
 
     /// Gives each address its duty, adopts those of an earlier daemon, and removes all others.
-    fn follow(&mut self, known: &Assignments) {
-        let list = known.list.as_deref();
+    fn apply_assignments(&mut self, assignments: &Assignments) {
+        let list = assignments.list.as_deref();
         for assignment in list.unwrap_or_default() {
-            let slot = self.addresses.entry(assignment.address);
-            let keeper = &mut slot.or_insert_with(|| Slot::new(assignment.address)).keeper;
-            let before = keeper.duty();
-            keeper.assign(*assignment, known.is_current);
-            if keeper.duty() != before {
+            let address = assignment.address;
+            let AddressState { keeper, .. } =
+                self.addresses.entry(address).or_insert_with(|| AddressState::new(address));
+            let previous_duty = keeper.duty();
+            keeper.assign(*assignment, assignments.is_current);
+            if keeper.duty() != previous_duty {
                 self.read_at = None;
             }
         }
-        if self.read_at.is_none_or(|at| at.elapsed() >= READ_PERIOD) {
-            self.read();
+
+        if self.read_at.is_none_or(|time| time.elapsed() >= READ_PERIOD) {
+            self.read_interfaces();
         }
-        let is_wanted = |ip: IpAddr| list.is_none_or(|list| list.iter().any(|a| a.address == ip));
+
+        // Until the leader has sent a list, every address that the kernel has is kept.
+        let is_wanted = |ip: IpAddr| {
+            list.is_none_or(|list| list.iter().any(|assignment| assignment.address == ip))
+        };
         self.addresses.retain(|address, _| is_wanted(*address));
         for address in self.interfaces.marked(self.mark) {
             if !is_wanted(address) && self.remove(address).is_ok() {
                 continue;
             }
-            let slot = self.addresses.entry(address);
-            slot.or_insert_with(|| Slot::new(address));
+            self.addresses.entry(address).or_insert_with(|| AddressState::new(address));
         }
     }
 
-    fn read(&mut self) {
+    fn read_interfaces(&mut self) {
         self.read_at = Some(Instant::now());
         if self.is_loopback_only {
             self.obstacle = Some("its daemon listens only on a loopback address".to_owned());
@@ -138,7 +153,10 @@ impl Machine {
             self.interfaces = read_if_any();
         } else {
             match Interfaces::read() {
-                Ok(interfaces) => (self.interfaces, self.obstacle) = (interfaces, None),
+                Ok(interfaces) => {
+                    self.interfaces = interfaces;
+                    self.obstacle = None;
+                }
                 // One failed call must not move an address, so an earlier list stays in use.
                 Err(_) if self.interfaces != Interfaces::default() => {}
                 Err(error) => self.obstacle = Some(error.to_string()),
@@ -148,54 +166,70 @@ impl Machine {
 
     fn remove(&mut self, address: IpAddr) -> Result<(), String> {
         let removed = self.interfaces.remove(address, self.mark);
-        self.read();
+        self.read_interfaces();
         removed.map_err(|error| error.to_string())?;
         tracing::info!(%address, "removed a floating address");
         Ok(())
     }
 
+    /// Adds the address to its link, or to the loopback interface if `is_on_link` is not set.
     fn add(&mut self, address: IpAddr, is_on_link: bool) -> Result<(), String> {
         let link = self.interfaces.site(address, self.mark).link;
         if is_on_link && link.is_none() {
             return Ok(());
         }
-        let added = Interfaces::add(address, link.filter(|_| is_on_link), self.mark);
-        self.read();
+
+        let target = if is_on_link { link } else { None };
+        let added = Interfaces::add(address, target, self.mark);
+        self.read_interfaces();
         added.map_err(|error| error.to_string())?;
         tracing::info!(%address, "added a floating address");
         Ok(())
     }
 
-    fn listen(&self, address: IpAddr, slot: &mut Slot) -> Result<Vec<Claim>, String> {
+    fn listen(&self, address: IpAddr, state: &mut AddressState) -> Result<Vec<Claim>, String> {
         let site = self.interfaces.site(address, self.mark);
-        let claims = slot.listen(address, &site, &self.interfaces);
+        let claims = state.listen(address, &site, &self.interfaces);
         claims.map_err(|error| format!("cannot open a raw socket: {error}"))
     }
 
-    fn advance(&mut self, address: IpAddr, slot: &mut Slot, now: Duration) -> Result<(), String> {
+    fn advance(
+        &mut self,
+        address: IpAddr,
+        state: &mut AddressState,
+        now: Duration,
+    ) -> Result<(), String> {
         if let Some(obstacle) = &self.obstacle {
             return Err(obstacle.clone());
         }
+
         // An address must be removed in time even if the socket cannot be opened.
-        let claims = self.listen(address, slot).unwrap_or_else(|error| {
-            slot.keeper.fail(error, now);
+        let claims = self.listen(address, state).unwrap_or_else(|error| {
+            state.keeper.fail(error, now);
             Vec::new()
         });
+
         let seen = observe(&self.interfaces.site(address, self.mark));
-        for effect in slot.keeper.step(seen, &claims, now) {
-            // A packet that cannot be sent is like one that is lost: it is repeated.
-            let _repeated = match (effect, &slot.socket) {
-                (Effect::Announce, Some(socket)) => socket.announce(),
-                (Effect::Probe, Some(socket)) => socket.probe(),
-                (Effect::Announce | Effect::Probe, None) => continue,
-                (Effect::Remove, _) => Ok(self.remove(address)?),
-                (Effect::AddToLoopback, _) => Ok(self.add(address, false)?),
-                (Effect::AddToLink, _) => {
-                    self.add(address, true)?;
-                    self.listen(address, slot)?;
-                    continue;
+        for effect in state.keeper.step(seen, &claims, now) {
+            match effect {
+                // A packet that cannot be sent is like one that is lost: it is repeated.
+                Effect::Announce => {
+                    if let Some(socket) = &state.socket {
+                        let _repeated = socket.announce();
+                    }
                 }
-            };
+                Effect::Probe => {
+                    if let Some(socket) = &state.socket {
+                        let _repeated = socket.probe();
+                    }
+                }
+                Effect::Remove => self.remove(address)?,
+                Effect::AddToLoopback => self.add(address, false)?,
+                Effect::AddToLink => {
+                    self.add(address, true)?;
+                    self.listen(address, state)?;
+                }
+            }
         }
         Ok(())
     }

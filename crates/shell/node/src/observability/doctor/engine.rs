@@ -14,10 +14,13 @@ use super::{MEASUREMENT_TIME_MAX, machine};
 pub(super) async fn facts(executor: &dyn Executor) -> Option<EngineFacts> {
     let proxy = executor.engine()?.proxy()?;
     let ask = async {
-        let (version, info) = tokio::join!(get(&*proxy, "/version"), get(&*proxy, "/info"));
+        let (version, info) =
+            tokio::join!(get_json(&*proxy, "/version"), get_json(&*proxy, "/info"));
         let info = info?;
-        let mut facts = read(&version?, &info);
-        if let Some(dir) = info["DockerRootDir"].as_str().filter(|_| executor.is_local()) {
+        let mut facts = parse_facts(&version?, &info);
+        if let Some(dir) = info["DockerRootDir"].as_str()
+            && executor.is_local()
+        {
             facts.disk = machine::file_system(Path::new(dir)).await;
         }
         Some(facts)
@@ -25,15 +28,17 @@ pub(super) async fn facts(executor: &dyn Executor) -> Option<EngineFacts> {
     timeout(MEASUREMENT_TIME_MAX, ask).await.ok()?
 }
 
-async fn get(proxy: &dyn EngineProxy, path: &str) -> Option<Value> {
+async fn get_json(proxy: &dyn EngineProxy, path: &str) -> Option<Value> {
     let request = http::Request::get(path).body(HttpBody::default()).ok()?;
     let (head, body) = proxy.send(request).await.ok()?.into_parts();
     let body = body.collect().await.ok()?.to_bytes();
-    let answer = serde_json::from_slice(&body).ok();
-    answer.filter(|_| head.status.is_success())
+    if !head.status.is_success() {
+        return None;
+    }
+    serde_json::from_slice(&body).ok()
 }
 
-fn read(version: &Value, info: &Value) -> EngineFacts {
+fn parse_facts(version: &Value, info: &Value) -> EngineFacts {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let mut components = version["Components"].as_array().into_iter().flatten();
     let mut driver = info["DriverStatus"].as_array().into_iter().flatten();

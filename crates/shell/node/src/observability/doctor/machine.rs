@@ -19,9 +19,11 @@ const SYNCS_TIME: Duration = Duration::from_secs(2);
 async fn on_disk<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, String> {
-    let done = timeout(MEASUREMENT_TIME_MAX, spawn_blocking(work)).await;
-    let done = done.map_err(too_slow)?.map_err(|why| why.to_string())?;
-    done.map_err(|why| why.to_string())
+    match timeout(MEASUREMENT_TIME_MAX, spawn_blocking(work)).await {
+        Ok(Ok(result)) => result.map_err(|error| error.to_string()),
+        Ok(Err(panic)) => Err(panic.to_string()),
+        Err(elapsed) => Err(too_slow(elapsed)),
+    }
 }
 
 pub(super) async fn file_system(path: &Path) -> Option<FileSystemFacts> {
@@ -29,6 +31,7 @@ pub(super) async fn file_system(path: &Path) -> Option<FileSystemFacts> {
     fn wide(count: impl Into<u64>) -> u64 {
         count.into()
     }
+
     let path = path.to_owned();
     let read = move || {
         let found = statvfs(&path)?;
@@ -49,7 +52,9 @@ pub(super) async fn file_system(path: &Path) -> Option<FileSystemFacts> {
 pub(super) async fn sync_time(dir: &Path) -> Result<Duration, String> {
     let dir = dir.to_owned();
     let measure = move || {
-        let (mut file, begun) = (tempfile::tempfile_in(dir)?, Instant::now());
+        let mut file = tempfile::tempfile_in(dir)?;
+
+        let begun = Instant::now();
         let mut times = Vec::new();
         while times.is_empty() || (times.len() < SYNCS && begun.elapsed() < SYNCS_TIME) {
             let start = Instant::now();
@@ -57,6 +62,7 @@ pub(super) async fn sync_time(dir: &Path) -> Result<Duration, String> {
             file.sync_data()?;
             times.push(start.elapsed());
         }
+
         times.sort();
         Ok(times[times.len() / 2])
     };

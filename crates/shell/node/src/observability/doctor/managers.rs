@@ -14,14 +14,16 @@ use crate::identity::clock_skew::Clocks;
 
 pub(super) async fn probe(addrs: &[String]) -> Vec<ManagerProbe> {
     let probes = addrs.iter().cloned().map(|addr| async move {
-        let answer = timeout(MEASUREMENT_TIME_MAX, Box::pin(compare_clocks(&addr))).await;
-        let answer = answer.unwrap_or_else(|late| Err(too_slow(late)));
+        let answer = timeout(MEASUREMENT_TIME_MAX, Box::pin(compare_clocks(&addr)))
+            .await
+            .unwrap_or_else(|elapsed| Err(too_slow(elapsed)));
         ManagerProbe {
             addr,
             clock_ahead_ms: answer.as_ref().copied().unwrap_or_default(),
             error: answer.err().unwrap_or_default(),
         }
     });
+
     let mut probes = probes.collect::<JoinSet<_>>().join_all().await;
     probes.sort_by(|a, b| a.addr.cmp(&b.addr));
     probes
@@ -32,20 +34,24 @@ pub(super) async fn probe(addrs: &[String]) -> Vec<ManagerProbe> {
 async fn compare_clocks(addr: &str) -> Result<i64, String> {
     let dialer = Dialer::root_download().map_err(|why| why.to_string())?;
     let channel = dialer.connect(addr).await.map_err(|why| why.to_string())?;
-    let (mut client, asked) = (CaClient::new(channel), clock::now());
-    let reply = client.get_root_ca_certificate(GetRootCaCertificateRequest {});
-    let reply = reply.await.map_err(|status| status.message().to_owned())?;
-    Ok(Clocks::of(reply.metadata()).map_or(0, |clocks| ahead_ms(asked, clocks)))
+    let mut client = CaClient::new(channel);
+
+    let sent_at = clock::now();
+    let reply = client
+        .get_root_ca_certificate(GetRootCaCertificateRequest {})
+        .await
+        .map_err(|status| status.message().to_owned())?;
+    Ok(Clocks::of(reply.metadata()).map_or(0, |clocks| ahead_ms(sent_at, clocks)))
 }
 
 /// Returns how far the local clock is ahead, or a negative value if it is behind. The manager read
-/// its clock between the request (`asked`) and the response, so any time in that interval counts as
-/// zero skew.
-fn ahead_ms(asked: Timestamp, clocks: Clocks) -> i64 {
+/// its clock between the request (`sent_at`) and the response, so any time in that interval counts
+/// as zero skew.
+fn ahead_ms(sent_at: Timestamp, clocks: Clocks) -> i64 {
     let millis = |later: Timestamp, earlier| {
         i64::try_from(later.since(earlier).as_millis()).unwrap_or(i64::MAX)
     };
-    millis(asked, clocks.other) - millis(clocks.other, clocks.own)
+    millis(sent_at, clocks.other) - millis(clocks.other, clocks.own)
 }
 
 #[cfg(test)]
@@ -55,8 +61,8 @@ mod tests {
     #[test]
     fn the_duration_of_the_call_does_not_count_as_skew() {
         for (other, expected) in [(90, 10_000), (100, 0), (103, 0), (105, 0), (107, -2_000)] {
-            let [asked, own, other] = [100, 105, other].map(Timestamp::from_secs);
-            assert_eq!(ahead_ms(asked, Clocks { own, other }), expected);
+            let [sent_at, own, other] = [100, 105, other].map(Timestamp::from_secs);
+            assert_eq!(ahead_ms(sent_at, Clocks { own, other }), expected);
         }
     }
 }

@@ -13,24 +13,26 @@ use wire::swarm::v1 as pb;
 const TASKS_MAX: usize = 2_000;
 
 pub(super) fn of_manager(state: &State, with_tasks: bool) -> pb::SurveyResponse {
-    let is_for_tasks = overlay::TunnelUsers::of(state) == overlay::TunnelUsers::All;
-    let encryption = overlay::EncryptionSettings::of(state).filter(|_| is_for_tasks);
+    let tasks_use_tunnel = overlay::TunnelUsers::of(state) == overlay::TunnelUsers::All;
+    let encryption = if tasks_use_tunnel { overlay::EncryptionSettings::of(state) } else { None };
     let mode = encryption.map(|settings| settings.mode);
+
     let mut tasks = Vec::new();
     if with_tasks {
         tasks.extend(state.tasks().iter());
         tasks.sort_by_key(|task| Reverse(task.status.timestamp));
         tasks.truncate(TASKS_MAX);
     }
+
     pb::SurveyResponse {
         is_manager: true,
-        nodes: state.nodes().iter().map(|found| node(state, found)).collect(),
+        nodes: state.nodes().iter().map(|node| survey_node(state, node)).collect(),
         networks: control::network::survey(state),
         data_path_port: overlay::data_path_port(state).into(),
         encrypts_traffic: mode == Some(TrafficEncryption::On),
         prepares_encryption: mode == Some(TrafficEncryption::Preparing),
         wireguard_port: encryption.map_or(0, |settings| settings.port.into()),
-        tasks: tasks.into_iter().map(|found| task(state, found)).collect(),
+        tasks: tasks.into_iter().map(|task| survey_task(state, task)).collect(),
         ..pb::SurveyResponse::default()
     }
 }
@@ -45,12 +47,13 @@ fn proxy_addr(state: &State, node: &Node) -> Option<String> {
     Some(addr.to_string())
 }
 
-fn node(state: &State, node: &Node) -> pb::SurveyedNode {
-    let described = node.description.as_deref();
+fn survey_node(state: &State, node: &Node) -> pb::SurveyedNode {
+    let description = node.description.as_deref();
     let pem = String::from_utf8_lossy(&node.certificate.certificate);
     let chain = NodeChain::parse(&pem).ok();
     let identity = chain.and_then(|chain| chain.claimed_identity().ok());
-    let version = described.map(|d| d.engine.version.clone());
+    let version = description.map(|description| description.engine.version.clone());
+
     pb::SurveyedNode {
         id: node.id.to_string(),
         hostname: node.hostname().to_owned(),
@@ -67,7 +70,7 @@ fn node(state: &State, node: &Node) -> pb::SurveyedNode {
         may_send_cleartext: may_send_cleartext(state, node),
         is_disconnected: is_disconnected(node),
         proxy_addr: proxy_addr(state, node).unwrap_or_default(),
-        is_stock_engine: described.is_some_and(|d| !d.runs_swarmd()),
+        is_stock_engine: description.is_some_and(|description| !description.runs_swarmd()),
         answers_probes: network_status::answers_probes(node),
         engine_version: version.unwrap_or_default(),
         network_problem: network_status::problem(node).unwrap_or_default().to_owned(),
@@ -76,7 +79,7 @@ fn node(state: &State, node: &Node) -> pb::SurveyedNode {
     }
 }
 
-fn task(state: &State, task: &Task) -> pb::SurveyedTask {
+fn survey_task(state: &State, task: &Task) -> pb::SurveyedTask {
     let node = task.node_id.map(|id| state.node_name(id));
     pb::SurveyedTask {
         id: task.id.to_string(),
@@ -84,7 +87,7 @@ fn task(state: &State, task: &Task) -> pb::SurveyedTask {
         node: node.unwrap_or_default(),
         state: task.status.state.to_string(),
         desired_state: task.desired_state.to_string(),
-        exit_code: task.status.container.as_ref().map_or(0, |c| c.exit_code),
+        exit_code: task.status.container.as_ref().map_or(0, |container| container.exit_code),
         changed_ns: task.status.timestamp.0,
     }
 }

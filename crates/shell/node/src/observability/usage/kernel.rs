@@ -19,7 +19,9 @@ pub(super) struct Counters {
 fn field(text: &str, key: &str) -> Option<u64> {
     text.lines().find_map(|line| {
         let mut words = line.split_whitespace();
-        words.next().filter(|word| *word == key)?;
+        if words.next()? != key {
+            return None;
+        }
         words.next()?.parse().ok()
     })
 }
@@ -28,20 +30,26 @@ pub(super) fn machine(root: &Path) -> Option<Counters> {
     let stat = read_to_string(root.join("proc/stat")).ok()?;
     let times: Vec<_> = stat.lines().next()?.split_whitespace().collect();
     // User, nice, system, irq and softirq.
-    let busy = [1, 2, 3, 6, 7].map(|at| times.get(at)?.parse::<u64>().ok());
+    let busy = [1, 2, 3, 6, 7].map(|index| times.get(index)?.parse::<u64>().ok());
+
     let memory = read_to_string(root.join("proc/meminfo")).ok()?;
-    let used = field(&memory, "MemTotal:")?.saturating_sub(field(&memory, "MemAvailable:")?);
+    let used_kib = field(&memory, "MemTotal:")?.saturating_sub(field(&memory, "MemAvailable:")?);
+
     Some(Counters {
         cpu_ns: busy.into_iter().sum::<Option<u64>>()?.wrapping_mul(TICK_NS),
-        memory_bytes: used << 10,
+        memory_bytes: used_kib << 10,
     })
 }
 
 /// Sums the counters of all processes by Unix session ID. A task that runs as a host process leads
 /// its own session, so the sum includes its children.
 pub(super) fn sessions(root: &Path) -> BTreeMap<i32, Counters> {
-    let page = sysconf(SysconfVar::PAGE_SIZE).ok().flatten();
-    let page = page.and_then(|size| u64::try_from(size).ok());
+    let page_bytes = sysconf(SysconfVar::PAGE_SIZE)
+        .ok()
+        .flatten()
+        .and_then(|size| u64::try_from(size).ok())
+        .unwrap_or(4096);
+
     let mut sums = BTreeMap::<_, Counters>::new();
     let entries = std::fs::read_dir(root.join("proc")).into_iter().flatten();
     for entry in entries.flatten() {
@@ -49,23 +57,34 @@ pub(super) fn sessions(root: &Path) -> BTreeMap<i32, Counters> {
             continue;
         }
         let stat = std::fs::read(entry.path().join("stat")).unwrap_or_default();
-        if let Some((session, ticks, pages)) = process(&String::from_utf8_lossy(&stat)) {
-            let sum = sums.entry(session).or_default();
-            sum.cpu_ns += ticks * TICK_NS;
-            sum.memory_bytes += pages * page.unwrap_or(4096);
+        if let Some(process) = parse_process_stat(&String::from_utf8_lossy(&stat)) {
+            let sum = sums.entry(process.session).or_default();
+            sum.cpu_ns += process.cpu_ticks * TICK_NS;
+            sum.memory_bytes += process.resident_pages * page_bytes;
         }
     }
     sums
 }
 
-/// Parses `/proc/PID/stat`. Returns the session ID, the CPU ticks including those of exited
-/// children, and the resident pages.
-fn process(stat: &str) -> Option<(i32, u64, u64)> {
+#[derive(Debug, PartialEq, Eq)]
+struct ProcessStat {
+    session: i32,
+    /// Includes the time of children that have exited.
+    cpu_ticks: u64,
+    resident_pages: u64,
+}
+
+/// Parses `/proc/PID/stat`.
+fn parse_process_stat(stat: &str) -> Option<ProcessStat> {
     // The name in parentheses may contain anything.
     let fields: Vec<_> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-    let number = |at: usize| fields.get(at)?.parse::<u64>().ok();
-    let ticks = (11..=14).map(number).sum::<Option<u64>>()?;
-    Some((fields.get(3)?.parse().ok()?, ticks, number(21)?))
+    let number = |index: usize| fields.get(index)?.parse::<u64>().ok();
+
+    Some(ProcessStat {
+        session: fields.get(3)?.parse().ok()?,
+        cpu_ticks: (11..=14).map(number).sum::<Option<u64>>()?,
+        resident_pages: number(21)?,
+    })
 }
 
 /// The control group of a container.
@@ -77,14 +96,16 @@ pub(super) enum Cgroup {
 impl Cgroup {
     pub(super) fn of(root: &Path, pid: i32) -> Option<Self> {
         let text = read_to_string(root.join(format!("proc/{pid}/cgroup"))).ok()?;
+        // Each line is `ID:CONTROLLERS:/PATH`. With cgroup v2, the list of controllers is empty.
         let dir = |controller: &str| {
             text.lines().find_map(|line| {
                 let (names, path) = line.split_once(':')?.1.split_once(":/")?;
                 // Skip the root group (an empty path), which counts the whole machine.
-                let is_it = names.split(',').any(|name| name == controller) && !path.is_empty();
-                is_it.then(|| root.join("sys/fs/cgroup").join(controller).join(path))
+                let is_match = names.split(',').any(|name| name == controller) && !path.is_empty();
+                is_match.then(|| root.join("sys/fs/cgroup").join(controller).join(path))
             })
         };
+
         match (dir("cpuacct"), dir("memory")) {
             (Some(cpu), Some(memory)) => Some(Self::V1 { cpu, memory }),
             _ => dir("").map(Self::V2),
@@ -95,6 +116,7 @@ impl Cgroup {
     pub(super) fn read(&self) -> Option<Counters> {
         let text = |dir: &Path, file: &str| read_to_string(dir.join(file)).ok();
         let number = |dir: &Path, file: &str| text(dir, file)?.trim().parse::<u64>().ok();
+
         let (cpu_ns, total, cache) = match self {
             Self::V1 { cpu, memory } => (
                 number(cpu, "cpuacct.usage")?,
@@ -143,7 +165,8 @@ mod tests {
     #[test]
     fn the_name_of_a_process_cannot_shift_its_fields() {
         let stat = "9 (a) S 1 (b) S 1 9 8 0 -1 4 0 0 0 0 1 2 3 4 20 0 1 0 55 1000 77 0";
-        assert_eq!(process(stat), Some((8, 10, 77)));
-        assert_eq!(process("9 (a) S 1"), None);
+        let expected = ProcessStat { session: 8, cpu_ticks: 10, resident_pages: 77 };
+        assert_eq!(parse_process_stat(stat), Some(expected));
+        assert_eq!(parse_process_stat("9 (a) S 1"), None);
     }
 }

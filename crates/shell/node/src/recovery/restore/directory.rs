@@ -40,27 +40,29 @@ impl Previous {
     ) -> Result<Self, NodeError> {
         let cluster = cluster.map(|id| id.to_string());
         if let Some(marker) = dir.read_small(MARKER_FILE)? {
-            return Self::interrupted(dir, &String::from_utf8_lossy(&marker), cluster.as_deref());
+            return Self::from_marker(dir, &String::from_utf8_lossy(&marker), cluster.as_deref());
         }
-        match repair::cluster(dir) {
+
+        match repair::find_cluster_id(dir) {
             Ok(None) => Ok(Self { is_empty: true, ..Self::default() }),
             Ok(found) if found == cluster => {
                 if !force && may_have_intact_log(dir, key) {
                     return Err(NodeError::IntactLog { dir: display_path(dir) });
                 }
-                Ok(Self { node: repair::node(dir), ..Self::default() })
+                Ok(Self { node: repair::find_node_id(dir), ..Self::default() })
             }
             Ok(Some(cluster)) => {
                 Err(NodeError::AlreadyMember { action: "restore", dir: display_path(dir), cluster })
             }
             Err(NodeError::UnidentifiedCluster { .. }) if cluster.is_some() => {
-                Ok(Self { remembered: repair::node(dir), ..Self::default() })
+                Ok(Self { remembered: repair::find_node_id(dir), ..Self::default() })
             }
             Err(error) => Err(error),
         }
     }
 
-    fn interrupted(dir: &StateDir, marker: &str, cluster: Option<&str>) -> Result<Self, NodeError> {
+    /// Reads the marker of an interrupted restore: `CLUSTER NODE`, or nothing.
+    fn from_marker(dir: &StateDir, marker: &str, cluster: Option<&str>) -> Result<Self, NodeError> {
         match marker.split_once(' ') {
             None => Ok(Self::default()),
             Some((marked, node)) if Some(marked) == cluster => {
@@ -81,10 +83,12 @@ fn may_have_intact_log(dir: &StateDir, key: Option<&Key>) -> bool {
     if !dir.raft_log().exists() {
         return false;
     }
+
     let key_store = dir.key_store();
     if key_store.is_locked() && key.is_none_or(|key| key_store.unlock(key).is_err()) {
         return true;
     }
+
     match ReplayedLog::read(dir) {
         // An empty log does not count. It was left by a start that found no log.
         Ok(replayed) => replayed.state.cluster().is_some(),
@@ -110,6 +114,7 @@ pub(super) fn abandon(dir: &StateDir, was_empty: bool) -> Result<(), NodeError> 
         std::fs::remove_dir_all(&partial)
             .map_err(|source| NodeError::File { file: partial.display().to_string(), source })?;
     }
+
     if was_empty && files::unverified_identity(dir).is_none() {
         files::remove_logs(dir)?;
         finish(dir)?;

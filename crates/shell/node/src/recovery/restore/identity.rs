@@ -10,13 +10,13 @@ use types::{NodeId, NodeState};
 use crate::config::NodeConfig;
 use crate::error::NodeError;
 
-/// Returns the machine's former node ID, from its state directory (`stated`) or its containers.
+/// Returns the machine's former node ID, from its state directory (`stored_id`) or its containers.
 ///
 /// # Errors
 /// If the engine does not answer, or runs tasks of the backup's services that would stay unmanaged.
 pub(super) async fn of_machine(
     state: &State,
-    stated: Option<NodeId>,
+    stored_id: Option<NodeId>,
     config: &NodeConfig,
 ) -> Result<Option<NodeId>, NodeError> {
     let unknown = |error: executor::ExecError| NodeError::ContainersUnknown(error.to_string());
@@ -25,45 +25,56 @@ pub(super) async fn of_machine(
         Some(given) => given.clone(),
         None => config.executor.describe().await.map_err(unknown)?.hostname,
     };
-    choose(state, stated, &containers, &hostname).map_err(NodeError::UnmanagedContainers)
+    choose(state, stored_id, &containers, &hostname).map_err(NodeError::UnmanagedContainers)
 }
 
 /// Returns the node ID to reuse, or the names of the containers that prevent the restore.
 fn choose(
     state: &State,
-    stated: Option<NodeId>,
+    stored_id: Option<NodeId>,
     containers: &[TaskContainer],
     hostname: &str,
 ) -> Result<Option<NodeId>, Vec<String>> {
-    let row = |c: &TaskContainer| state.nodes().get(c.node);
-    let is_of_cluster = |c: &TaskContainer| {
-        row(c).is_some() || c.service.is_some_and(|id| state.services().contains(id))
+    let node_of = |container: &TaskContainer| state.nodes().get(container.node);
+    let is_of_cluster = |container: &TaskContainer| {
+        node_of(container).is_some()
+            || container.service.is_some_and(|id| state.services().contains(id))
     };
+
     // A stopped container identifies this machine only if the host name matches too, because it may
     // have been cloned from another node with a disk image.
-    let proves = |c: &&TaskContainer| {
-        if c.is_running {
-            is_of_cluster(c)
+    let identifies_machine = |container: &&TaskContainer| {
+        if container.is_running {
+            is_of_cluster(container)
         } else {
-            row(c).is_some_and(|node| node.hostname() == hostname)
+            node_of(container).is_some_and(|node| node.hostname() == hostname)
         }
     };
+
+    // Prefer a running container, and then one whose node was up when the backup was taken.
     let may_return = |id: &NodeId| !control::node::is_removed(state, *id);
-    let rank = |c: &&TaskContainer| {
-        let was_up = row(c).map(|node| node.status.state != NodeState::Down);
-        (c.is_running, was_up, c.node)
+    let rank = |container: &&TaskContainer| {
+        let was_up = node_of(container).map(|node| node.status.state != NodeState::Down);
+        (container.is_running, was_up, container.node)
     };
-    let proofs = containers.iter().filter(proves);
-    let found = proofs.filter(|c| may_return(&c.node)).max_by_key(rank);
-    let own = stated.filter(may_return).or(found.map(|c| c.node));
-    // Compare names too, because a recreated service has a new ID but uses the same volumes.
-    let has_same_name = |c: &TaskContainer| state.services().by_name(&c.service_name).count() > 0;
-    let conflicting = containers
+    let found = containers
         .iter()
-        .filter(|c| c.is_running && Some(c.node) != own && (is_of_cluster(c) || has_same_name(c)));
-    let mut names: Vec<_> = conflicting.map(|c| c.name.clone()).collect();
+        .filter(identifies_machine)
+        .filter(|container| may_return(&container.node))
+        .max_by_key(rank);
+    let chosen = stored_id.filter(may_return).or(found.map(|container| container.node));
+
+    // Compare names too, because a recreated service has a new ID but uses the same volumes.
+    let has_same_name =
+        |container: &TaskContainer| state.services().by_name(&container.service_name).count() > 0;
+    let mut names: Vec<_> = containers
+        .iter()
+        .filter(|container| container.is_running && Some(container.node) != chosen)
+        .filter(|container| is_of_cluster(container) || has_same_name(container))
+        .map(|container| container.name.clone())
+        .collect();
     names.sort();
-    if names.is_empty() { Ok(own) } else { Err(names) }
+    if names.is_empty() { Ok(chosen) } else { Err(names) }
 }
 
 #[cfg(test)]
@@ -125,8 +136,8 @@ mod tests {
 
     #[test]
     fn reuses_the_node_id_of_existing_containers() {
-        let chosen = |stated: Option<u128>, containers: &[_], hostname| {
-            choose(&state(), stated.map(id), containers, hostname).unwrap()
+        let chosen = |stored_id: Option<u128>, containers: &[_], hostname| {
+            choose(&state(), stored_id.map(id), containers, hostname).unwrap()
         };
         assert_eq!(chosen(None, &[], "host"), None);
         assert_eq!(chosen(Some(LATER), &[], "host"), Some(id(LATER)));
@@ -141,8 +152,8 @@ mod tests {
 
     #[test]
     fn lists_running_containers_that_would_be_unmanaged() {
-        let named = |stated: Option<u128>, containers: &[_]| {
-            choose(&state(), stated.map(id), containers, "host").unwrap_err()
+        let named = |stored_id: Option<u128>, containers: &[_]| {
+            choose(&state(), stored_id.map(id), containers, "host").unwrap_err()
         };
         assert_eq!(named(None, &[db(UP, true), db(DOWN, true)]), ["db.2"]);
         assert_eq!(named(Some(DOWN), &[db(UP, true)]), ["db.1"]);
