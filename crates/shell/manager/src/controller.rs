@@ -40,7 +40,7 @@ pub(crate) trait Controller: Send + 'static {
 #[derive(Clone, Copy)]
 pub(crate) struct Next {
     timer: Timer,
-    matters: Option<fn(&Change) -> bool>,
+    is_relevant: Option<fn(&Change) -> bool>,
     debounce: Duration,
 }
 
@@ -62,7 +62,7 @@ impl Next {
     pub(crate) const RETRY: Self = Self::with(Timer::Retry);
 
     const fn with(timer: Timer) -> Self {
-        Self { timer, matters: None, debounce: Duration::ZERO }
+        Self { timer, is_relevant: None, debounce: Duration::ZERO }
     }
 
     pub(crate) const fn after(pause: Duration) -> Self {
@@ -70,9 +70,8 @@ impl Next {
     }
 
     /// Also runs the next pass when a matching change commits, including one during this pass.
-    pub(crate) fn or_change(self, matters: fn(&Change) -> bool) -> Self {
-        let matters = Some(matters);
-        Self { matters, ..self }
+    pub(crate) fn or_change(self, is_relevant: fn(&Change) -> bool) -> Self {
+        Self { is_relevant: Some(is_relevant), ..self }
     }
 
     /// Delays the reaction to changes, so that a burst of them causes few passes.
@@ -88,11 +87,13 @@ pub(crate) async fn drive<C: Controller>(
 ) -> &'static str {
     sleep_for(Some(C::START_DELAY)).await;
     let mut backoff = RETRY_BACKOFF;
+
     loop {
         // The pass consumes the state, so that an idle controller does not retain an old one.
         let (state, cursor) = store.subscribe();
         let next = controller.reconcile(&store, state).await;
-        let pause = pause(next.timer, &mut backoff);
+
+        let pause = next_pause(next.timer, &mut backoff);
         tokio::select! {
             is_alive = wait_for_change(cursor, next) => if !is_alive { return C::NAME },
             () = controller.woken() => {}
@@ -103,7 +104,7 @@ pub(crate) async fn drive<C: Controller>(
 
 /// Returns the delay until the next pass. The backoff grows with each retry, and is reset
 /// otherwise.
-fn pause(timer: Timer, backoff: &mut Backoff) -> Option<Duration> {
+fn next_pause(timer: Timer, backoff: &mut Backoff) -> Option<Duration> {
     let pause = match timer {
         Timer::Retry => return Some(backoff.next_delay()),
         Timer::Never => None,
@@ -123,11 +124,12 @@ async fn sleep_for(pause: Option<Duration>) {
 
 /// Waits for a change that matters. Returns `false` if the manager is gone.
 async fn wait_for_change(mut cursor: Cursor, next: Next) -> bool {
-    let Some(matters) = next.matters else {
+    let Some(is_relevant) = next.is_relevant else {
         return pending().await;
     };
+
     sleep_for(Some(next.debounce)).await;
-    cursor.next_where(matters).await.is_some()
+    cursor.next_where(is_relevant).await.is_some()
 }
 
 #[cfg(test)]
@@ -137,7 +139,7 @@ mod tests {
     #[test]
     fn retries_back_off_to_a_limit_and_start_over_after_a_success() {
         let mut backoff = RETRY_BACKOFF;
-        let mut millis = |next: Next| pause(next.timer, &mut backoff).map(|p| p.as_millis());
+        let mut millis = |next: Next| next_pause(next.timer, &mut backoff).map(|p| p.as_millis());
         let failures = [Next::RETRY; 5].map(&mut millis);
         assert_eq!(failures, [250, 500, 1_000, 2_000, 2_000].map(Some));
         assert_eq!(millis(Next::IDLE), None);

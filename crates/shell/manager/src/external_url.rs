@@ -37,9 +37,11 @@ impl FromStr for Url {
         let expected =
             || "expected http://HOST/PATH or https://HOST/PATH, without a user".to_owned();
         let uri: Uri = text.parse().map_err(|_| expected())?;
-        let authority =
-            uri.authority().filter(|a| !a.as_str().contains('@') && !a.host().is_empty());
+        let authority = uri
+            .authority()
+            .filter(|authority| !authority.as_str().contains('@') && !authority.host().is_empty());
         let query = uri.query().map(|query| format!("?{query}"));
+
         match (uri.scheme_str(), authority) {
             (Some(scheme @ ("http" | "https")), Some(authority)) => Ok(Self {
                 is_tls: scheme == "https",
@@ -65,25 +67,31 @@ impl Url {
         json: String,
         token: Option<&str>,
     ) -> Result<(), DeliveryError> {
-        let (origin, deadline) = (self.origin(), Instant::now() + POST_TIMEOUT);
+        let origin = self.origin();
+        let deadline = Instant::now() + POST_TIMEOUT;
         let sent = Box::pin(self.send(Method::POST, "", token, json));
         let response = timeout_at(deadline, sent).await;
         let (head, body) = response
             .map_err(|_| unanswered(format!("{origin} did not answer in time")))?
             .map_err(|error| unanswered(format!("cannot reach {origin}: {error}")))?
             .into_parts();
+
         if head.status.is_success() {
             return Ok(());
         }
+
         let mut message = format!("{origin} answered {}", head.status);
-        let body = https_client::read_body(body, RESPONSE_BYTES_MAX);
-        if let Ok(Ok(body)) = timeout_at(deadline, body).await
-            && let body = String::from_utf8_lossy(&body)
-            && let hidden = token.map(|token| body.replace(token, "(hidden)"))
-            && let Some(text) = self.explanation(hidden.as_deref().unwrap_or(&body))
-        {
-            message = format!("{message}: {text}");
+        let read = https_client::read_body(body, RESPONSE_BYTES_MAX);
+        if let Ok(Ok(bytes)) = timeout_at(deadline, read).await {
+            let mut text = String::from_utf8_lossy(&bytes).into_owned();
+            if let Some(token) = token {
+                text = text.replace(token, "(hidden)");
+            }
+            if let Some(explanation) = self.explanation(&text) {
+                message = format!("{message}: {explanation}");
+            }
         }
+
         Err(DeliveryError {
             message,
             status: Some(head.status.as_u16()),
@@ -91,16 +99,17 @@ impl Url {
         })
     }
 
-    /// Shortens a response to one line. Many servers quote the path, so every word is hidden that
-    /// has a part of it which is long enough to be a credential.
+    /// Shortens a response to one line. Many servers quote the request's path, so this hides each
+    /// word that contains the path, or a part of it that is long enough to be a credential.
     fn explanation(&self, body: &str) -> Option<String> {
         let parts = self.path.split(|c: char| !c.is_ascii_alphanumeric());
-        let secrets: Vec<_> = parts
-            .filter(|part| part.len() >= SECRET_CHARS_MIN)
-            .chain(Some(self.path.as_str()).filter(|path| *path != "/"))
-            .collect();
-        let words = body.split(|c: char| c.is_whitespace() || c.is_control());
-        let words = words.filter(|word| !word.is_empty()).map(|word| {
+        let mut secrets: Vec<_> = parts.filter(|part| part.len() >= SECRET_CHARS_MIN).collect();
+        if self.path != "/" {
+            secrets.push(&self.path);
+        }
+
+        let is_separator = |c: char| c.is_whitespace() || c.is_control();
+        let words = body.split(is_separator).filter(|word| !word.is_empty()).map(|word| {
             let is_secret = secrets.iter().any(|secret| word.contains(secret));
             if is_secret { "(hidden)" } else { word }
         });
@@ -112,14 +121,15 @@ impl Url {
     pub(crate) async fn send(
         &self,
         method: Method,
-        below: &str,
+        subpath: &str,
         token: Option<&str>,
         json: String,
     ) -> Result<https_client::Response, https_client::Error> {
-        let path = match below {
+        let path = match subpath {
             "" => self.path.clone(),
-            _ => self.path.trim_end_matches('/').to_owned() + below,
+            _ => self.path.trim_end_matches('/').to_owned() + subpath,
         };
+
         let mut request = Request::builder().method(method).uri(path);
         if let Some(token) = token {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
@@ -128,6 +138,7 @@ impl Url {
             .header(CONTENT_TYPE, "application/json")
             .header(USER_AGENT, concat!("swarmd/", env!("CARGO_PKG_VERSION")))
             .body(json.into())?;
+
         let client = if self.is_tls {
             Client::https(https_client::system_roots(), None)?
         } else {

@@ -23,32 +23,33 @@ pub(crate) fn caller_level<T>(request: &tonic::Request<T>) -> u32 {
 }
 
 /// Returns the newest level that each manager supports.
-pub(crate) fn support(quorum: &dyn Quorum) -> Vec<MemberLevel> {
+pub(crate) fn member_levels(quorum: &dyn Quorum) -> Vec<MemberLevel> {
     let reports = quorum.reports();
-    let of = |member: &control::Member| MemberLevel {
+    let level_of = |member: &control::Member| MemberLevel {
         node: member.node_id,
         level_max: reports.get(&member.raft_id).map(|report| report.level_max),
     };
-    quorum.members().iter().map(of).collect()
+    quorum.members().iter().map(level_of).collect()
 }
 
 /// Explains why the cluster is not at the newest level. Returns an empty string if it is.
 pub(crate) fn waits_for(state: &State, quorum: &dyn Quorum) -> String {
     let next = state.feature_level() + 1;
-    let behind = |member: &MemberLevel| {
+    let describe_member = |member: &MemberLevel| {
         let name = peer_status::name(state, member.node);
         match member.level_max {
             Some(level) => format!("{name} (knows level {level}: upgrade it)"),
             None => format!("{name} (does not answer: start it, or `swarmctl node demote` it)"),
         }
     };
-    match level_status(state, &support(quorum)) {
+
+    match level_status(state, &member_levels(quorum)) {
         LevelStatus::Newest => String::new(),
         LevelStatus::Held => {
             "held; `swarmctl cluster update --feature-level auto` lets it rise".to_owned()
         }
         LevelStatus::HeldBackBy(members) => {
-            let members: Vec<_> = members.iter().map(behind).collect();
+            let members: Vec<_> = members.iter().map(describe_member).collect();
             format!("held back by {}", members.join(", "))
         }
         LevelStatus::AfterGrace => {

@@ -1,5 +1,7 @@
 //! Safety checks for `--force-new-cluster`. Verifies that the cluster is really lost, and records
 //! where the log forks, so that removed managers can tell whether rejoining would lose writes.
+//!
+//! See `design/recovery.md`.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -28,19 +30,20 @@ const FORKS_METADATA: &str = "swarm-forks-bin";
 /// step down, and for a quorum to elect a leader.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 
-/// Asks the managers at `addrs` for evidence that the cluster is running without the node `own`.
+/// Asks the managers at `addrs` for evidence that the cluster is running without `node_id`.
 pub async fn objection(
     dialer: &Dialer,
     addrs: &BTreeSet<String>,
-    own: NodeId,
+    node_id: NodeId,
 ) -> Option<ClusterAlive> {
-    let round = || join_all(addrs.iter().map(|addr| probe(dialer, addr, own)));
-    if round().await.iter().all(|answer| *answer == ProbeResult::NoResponse) {
+    let probe_all = || join_all(addrs.iter().map(|addr| probe(dialer, addr, node_id)));
+    if probe_all().await.iter().all(|answer| *answer == ProbeResult::NoResponse) {
         return None;
     }
+
     // This manager may have only just stopped, so wait for the others to notice.
     tokio::time::sleep(SETTLE_TIME).await;
-    round().await.into_iter().find_map(|answer| match answer {
+    probe_all().await.into_iter().find_map(|answer| match answer {
         ProbeResult::Objection(alive) => Some(alive),
         ProbeResult::NoResponse | ProbeResult::Leaderless => None,
     })
@@ -53,7 +56,7 @@ enum ProbeResult {
     Objection(ClusterAlive),
 }
 
-async fn probe(dialer: &Dialer, addr: &str, own: NodeId) -> ProbeResult {
+async fn probe(dialer: &Dialer, addr: &str, node_id: NodeId) -> ProbeResult {
     let channel = match dialer.connect(addr).await {
         Ok(channel) => channel,
         Err(error) => {
@@ -61,8 +64,9 @@ async fn probe(dialer: &Dialer, addr: &str, own: NodeId) -> ProbeResult {
                 .map_or(ProbeResult::NoResponse, ProbeResult::Objection);
         }
     };
+
     let objection = match peer_status::fetch_status(channel).await {
-        Ok(status) => recovery::objection(&status, addr, own),
+        Ok(status) => recovery::objection(&status, addr, node_id),
         Err(refusal) if refusal.code() == Code::PermissionDenied => {
             Some(ClusterAlive::Excluded(addr.to_owned()))
         }
@@ -74,8 +78,10 @@ async fn probe(dialer: &Dialer, addr: &str, own: NodeId) -> ProbeResult {
 /// Treats a handshake that failed over certificates as evidence that the cluster is alive. The
 /// manager at `addr` is running, and may be the leader.
 fn failed_handshake(addr: &str, error: &DialError) -> Option<ClusterAlive> {
+    if error.is_other_root() {
+        return Some(ClusterAlive::OtherRoot(addr.to_owned()));
+    }
     match error {
-        _ if error.is_other_root() => Some(ClusterAlive::OtherRoot(addr.to_owned())),
         DialError::Clock { .. } | DialError::CertificateRefused { .. } => {
             Some(ClusterAlive::Unverified(error.to_string()))
         }
@@ -92,6 +98,7 @@ pub(crate) async fn prepare(
 ) -> Result<(), StartError> {
     let (end, mut membership) = storage.end()?;
     membership.members.remove(&id);
+
     let logged = membership.members.values().map(|member| &member.addr);
     let mut addrs: BTreeSet<_> = logged.chain(&force.managers).cloned().collect();
     addrs.remove(&config.advertise_addr);
@@ -101,14 +108,15 @@ pub(crate) async fn prepare(
             return Err(StartError::NotLost(alive));
         }
     }
+
     former_managers::save(&config.raft_dir, &addrs)?;
-    let mut forks = forks(&config.raft_dir);
+    let mut forks = load_forks(&config.raft_dir);
     forks.extend(membership.members.keys().map(|id| (*id, end)));
-    Ok(disk_storage::write_atomic(&config.raft_dir.join(FORKS_FILE), &encode(&forks))?)
+    Ok(disk_storage::write_atomic(&config.raft_dir.join(FORKS_FILE), &encode_forks(&forks))?)
 }
 
-fn encode(forks: &Forks) -> Vec<u8> {
-    let numbers = forks.iter().flat_map(|(id, at)| [id.get(), at.term, at.index]);
+fn encode_forks(forks: &Forks) -> Vec<u8> {
+    let numbers = forks.iter().flat_map(|(id, position)| [id.get(), position.term, position.index]);
     numbers.flat_map(u64::to_be_bytes).collect()
 }
 
@@ -116,7 +124,7 @@ fn encode(forks: &Forks) -> Vec<u8> {
 /// first.
 pub(crate) fn add_to_join_response(forks: &Forks, answer: &mut MetadataMap) {
     if !forks.is_empty() {
-        answer.insert_bin(FORKS_METADATA, MetadataValue::from_bytes(&encode(forks)));
+        answer.insert_bin(FORKS_METADATA, MetadataValue::from_bytes(&encode_forks(forks)));
     }
 }
 
@@ -133,11 +141,16 @@ pub(crate) fn save_from_join_response(
 
 /// Loads the fork positions. Without the file, forcibly removed members are treated like any other
 /// removed member.
-pub(crate) fn forks(raft_dir: &Path) -> Forks {
-    let read = disk_storage::read_small_file(&raft_dir.join(FORKS_FILE));
-    let read =
-        read.inspect_err(|error| tracing::warn!(%error, "a note of forced removals is lost"));
-    let bytes = read.ok().flatten().unwrap_or_default();
+pub(crate) fn load_forks(raft_dir: &Path) -> Forks {
+    let bytes = match disk_storage::read_small_file(&raft_dir.join(FORKS_FILE)) {
+        Ok(bytes) => bytes.unwrap_or_default(),
+        Err(error) => {
+            tracing::warn!(%error, "a note of forced removals is lost");
+            Vec::new()
+        }
+    };
+
+    // Each fork is three big-endian numbers.
     let numbers: Vec<_> = bytes.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect();
     let fork =
         |&[id, term, index]: &[u64; 3]| Some((RaftId::new(id)?, LogPosition { term, index }));

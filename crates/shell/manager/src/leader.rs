@@ -1,6 +1,9 @@
 //! Starts and stops everything that runs only on the leader.
 //!
-//! [`LeaderLifecycle`] decides when a leadership begins and ends.
+//! A *leadership* is one period in which this manager plans and writes. [`LeaderLifecycle`] decides
+//! when one begins. Each starts fresh *components*: the pipeline and the dispatcher on their own
+//! threads, and the controllers as tasks. It ends, with all of them, when the manager is deposed, a
+//! proposal is refused, its clock lags, or any component exits. See `design/architecture.md`.
 
 mod addresses;
 mod autoscaler;
@@ -98,6 +101,7 @@ impl Leader {
             let Some(leadership) = next.await.flatten() else {
                 return;
             };
+
             let term = leadership.term;
             tracing::info!(term, "this manager leads");
             let end = self.lead(leadership, &stop).await;
@@ -106,6 +110,7 @@ impl Leader {
                 return tracing::info!(term, why = %"the manager stops", "leadership ended");
             };
             tracing::info!(term, why = %end, "leadership ended");
+
             if end.transfers_leadership()
                 && let Err(why) = self.quorum.transfer(None).await
             {
@@ -140,6 +145,7 @@ impl Leader {
         if let Err(why) = self.record_forced_cluster().await {
             return Some(EndReason::Refused(why));
         }
+
         let (proposals, outcomes) = mpsc::channel(OUTCOMES_QUEUE);
         let mut components = JoinSet::new();
         self.spawn_threads(&mut components, leadership, proposals);
@@ -148,6 +154,7 @@ impl Leader {
             watch_outcomes(outcomes).await;
             "watch over proposals"
         });
+
         self.ready.send_replace(true);
         let end = tokio::select! {
             () = wait_until_deposed(self.handle.status(), leadership) => Some(EndReason::Deposed),
@@ -159,6 +166,7 @@ impl Leader {
             })),
             () = stop.cancelled() => None,
         };
+
         // Stop serving as the leader at once, however long the components take to stop.
         self.ready.send_replace(false);
         // Stepping down also stops the pipeline's thread.
@@ -181,22 +189,26 @@ impl Leader {
     }
 
     fn spawn_controllers(&self, components: &mut JoinSet<&'static str>, leadership: Leadership) {
-        let roles = RoleManager { quorum: self.quorum.clone(), own: self.own };
+        let roles = RoleManager { quorum: self.quorum.clone(), local_node: self.own };
         self.spawn(components, roles);
+
         let addresses = AddressRecorder {
             handle: self.handle.clone(),
-            own: self.advertise_addr.clone(),
+            advertise_addr: self.advertise_addr.clone(),
             moved: self.moved.clone(),
         };
         self.spawn(components, addresses);
+
         self.spawn(components, FeatureLevel::new(self.quorum.clone()));
         self.spawn(components, CertificateExpiry::default());
         self.spawn(components, RootRotation::new());
         self.spawn(components, DownNodeRemoval::new(self.quorum.clone()));
+
         self.spawn(components, AddressHolders);
         self.spawn(components, AddressProviders::default());
         self.spawn(components, RouteCertificates::default());
         self.spawn(components, DnsRecords::new(self.own));
+
         self.spawn(components, self.logs.clone());
         self.one_offs.reset();
         self.spawn(components, self.one_offs.clone());
@@ -216,22 +228,26 @@ impl Leader {
         leadership: Leadership,
         proposals: mpsc::Sender<Proposal>,
     ) {
-        let (store, make) = (self.store.clone(), self.stages.clone());
-        let plan = async move { pipeline::run(&store, leadership, make, &proposals).await };
+        let store = self.store.clone();
+        let stages = self.stages.clone();
+        let plan = async move { pipeline::run(&store, leadership, stages, &proposals).await };
         let threads = self.threads.clone();
         components.spawn(async move {
             run_on_thread("pipeline", &*threads, plan).await;
             "pipeline"
         });
+
         // Queue calls from now on, so that an agent that connects early is not rejected.
-        let ((calls, service), store) = (self.dispatch.open(), self.store.clone());
-        let (quorum, own, threads) = (self.quorum.clone(), self.own, self.threads.clone());
-        let managers = Managers::new(quorum, self.membership.clone());
+        let (calls, service) = self.dispatch.open();
+        let store = self.store.clone();
+        let local_node = self.own;
+        let threads = self.threads.clone();
+        let managers = Managers::new(self.quorum.clone(), self.membership.clone());
         components.spawn(async move {
             // Drop the guard here and not on the thread, which may stay busy into the next
             // leadership.
             let _service = service;
-            let dispatch = DispatchApi::lead(calls, store, managers, leadership, own);
+            let dispatch = DispatchApi::lead(calls, store, managers, leadership, local_node);
             run_on_thread("dispatcher", &*threads, dispatch).await;
             "dispatcher"
         });
@@ -252,6 +268,7 @@ async fn run_on_thread(
             () = work => {}
         }
     };
+
     match threads.spawn(name, Box::pin(body)) {
         // Nothing is sent. The channel closes when the work finishes or panics.
         Ok(()) => drop(ended.await),
@@ -291,18 +308,18 @@ async fn next_leadership(
     lifecycle: &mut LeaderLifecycle,
 ) -> Option<Leadership> {
     let mut begun = None;
-    let is_decided = |s: &Arc<Status>| {
-        begun = lifecycle.begin(&log_status(s));
-        begun.is_some() || s.stopped.is_some()
+    let is_decided = |status: &Arc<Status>| {
+        begun = lifecycle.begin(&log_status(status));
+        begun.is_some() || status.stopped.is_some()
     };
     drop(status.wait_for(is_decided).await);
     begun
 }
 
 async fn wait_until_deposed(mut status: watch::Receiver<Arc<Status>>, leadership: Leadership) {
-    let gone = |s: &Arc<Status>| leadership.is_deposed(&log_status(s));
+    let is_deposed = |status: &Arc<Status>| leadership.is_deposed(&log_status(status));
     // An error means that the raft node is gone, which also ends the leadership.
-    drop(status.wait_for(gone).await);
+    drop(status.wait_for(is_deposed).await);
 }
 
 /// Awaits the pipeline's proposals, so that refusals are detected.

@@ -39,13 +39,17 @@ pub(crate) async fn sync_retention(
     let (_, mut cursor) = store.subscribe();
     let mut applied = None;
     let mut newest = configured_retention(&store.state());
+
     loop {
-        if let Some(retention) = newest.filter(|_| newest != applied) {
+        if newest != applied
+            && let Some(retention) = newest
+        {
             handle.retain(retention).await;
             applied = newest;
         }
+
         let state = tokio::select! {
-            state = cursor.next_where(|c| matches!(c, Change::Cluster(_))) => state,
+            state = cursor.next_where(|change| matches!(change, Change::Cluster(_))) => state,
             () = stop.cancelled() => return,
         };
         let Some(state) = state else { return };

@@ -1,4 +1,9 @@
 //! Starts, wires up and stops a manager.
+//!
+//! [`Manager::start`] obtains a raft ID, by joining the other managers if necessary. It starts the
+//! raft node, whose state machine feeds the replicated store, and builds the gRPC services on that
+//! store. [`Leader`] then waits for this manager to be elected. The manager opens no port itself:
+//! the node serves [`Manager::routes`]. See `design/architecture.md`.
 
 use std::path::Path;
 use std::pin::Pin;
@@ -28,6 +33,7 @@ use wire::api;
 use crate::config::{ManagerConfig, Origin, StartError};
 use crate::feature_level;
 use crate::force_new_cluster;
+use crate::ingress::service::IngressApi;
 use crate::leader::Leader;
 use crate::log_retention::sync_retention;
 use crate::seed::Seed;
@@ -46,9 +52,14 @@ use crate::services::node_loss::NodeLossApi;
 use crate::services::observations::Observations;
 use crate::services::overview::OverviewApi;
 use crate::services::releases::ReleasesApi;
+use crate::services::scaling::Scaling;
 use crate::services::usage::{UsageApi, UsageTable};
+use crate::services::users::UsersApi;
 use crate::services::view::{View, track_access_changes, track_leader};
 use crate::services::watch::WatchApi;
+use crate::volumes::backup::BackupsApi;
+use crate::volumes::claims::VolumesApi;
+use crate::volumes::mirrors::MirrorsApi;
 use crate::voter_progress::VoterProgress;
 
 /// The largest request, as in SwarmKit. Clients have the same limit for responses.
@@ -96,7 +107,7 @@ struct Services {
     raft: RaftService,
     usage: UsageTable,
     watch: WatchApi,
-    scaling: Arc<crate::services::scaling::Scaling>,
+    scaling: Arc<Scaling>,
 }
 
 impl Services {
@@ -108,17 +119,21 @@ impl Services {
         raft: RaftService,
     ) -> Self {
         let own = config.node_id;
-        let forks = force_new_cluster::forks(&config.raft_dir);
+        let forks = force_new_cluster::load_forks(&config.raft_dir);
+
         let mut control = ControlApi::new(store.clone(), quorum.clone());
         control.credentials = Some(config.credentials.clone());
-        let (dir, dialer) = (config.image_dir.clone(), Dialer::member(config.credentials.clone()));
+        let dir = config.image_dir.clone();
+        let dialer = Dialer::member(config.credentials.clone());
         let images = ImageStore::new(dir, store.clone(), quorum.clone(), dialer, own);
         control.images = Some(images.peers.clone());
+
         let authority =
             Authority::new(Arc::new(StoreHost(store.clone())), config.credentials.clone());
         let root_pem = config.root_pem.clone().into();
-        let scaling = Arc::<crate::services::scaling::Scaling>::default();
+        let scaling = Arc::<Scaling>::default();
         let observed = Arc::new(Observations::new(store.clone(), scaling.clone(), own));
+
         Self {
             alerts: Alerts::new(store.clone(), quorum.clone(), observed.clone(), own),
             ca: CaApi::new(authority, root_pem, control.clone(), config.key_store.clone()),
@@ -139,11 +154,16 @@ impl Services {
     }
 }
 
-/// The raft node, its membership, and the new addresses of members that have moved.
-type ReplicatedLog = (Handle, watch::Receiver<Arc<Membership>>, watch::Receiver<Addresses>);
+/// The running raft node, and what the leader watches of it.
+struct ReplicatedLog {
+    handle: Handle,
+    membership: watch::Receiver<Arc<Membership>>,
+    /// The new addresses of members that have moved.
+    moved: watch::Receiver<Addresses>,
+}
 
 /// Returns the ID of the calling node, as set by the authorization layer.
-fn node_of(call: &tonic::Extensions) -> Option<String> {
+fn calling_node(call: &tonic::Extensions) -> Option<String> {
     let caller = call.get::<Caller>()?;
     Some(caller.node_id().ok()?.to_string())
 }
@@ -152,7 +172,8 @@ struct MemberDial(Dialer);
 
 impl Dial for MemberDial {
     fn dial(&self, addr: &str) -> Pin<Box<dyn Future<Output = Result<Channel, DialError>> + Send>> {
-        let (dialer, addr) = (self.0.clone(), addr.to_owned());
+        let dialer = self.0.clone();
+        let addr = addr.to_owned();
         Box::pin(async move { dialer.connect(&addr).await.map_err(Into::into) })
     }
 }
@@ -163,6 +184,7 @@ fn saved_raft_id(config: &ManagerConfig) -> Result<Option<RaftId>, StartError> {
     let damaged = || StartError::MemberFile { path: path.display().to_string() };
     let read = disk_storage::read_small_file(&path).map_err(raft_node::StartError::from)?;
     let Some(bytes) = read else { return Ok(None) };
+
     let id = bytes.try_into().ok().map(u64::from_be_bytes).and_then(RaftId::new);
     id.map(Some).ok_or_else(damaged)
 }
@@ -170,14 +192,14 @@ fn saved_raft_id(config: &ManagerConfig) -> Result<Option<RaftId>, StartError> {
 /// Joins the raft group through the first manager that accepts the request.
 async fn join(config: &ManagerConfig, addrs: &[String]) -> Result<RaftId, StartError> {
     let dialer = Dialer::member(config.credentials.clone());
-    let mut last = "no address of a manager is known".to_owned();
+    let mut last_error = "no address of a manager is known".to_owned();
     for addr in addrs {
         match join_through(&dialer, addr, config).await {
             Ok(id) => return Ok(id),
-            Err(why) => last = why,
+            Err(why) => last_error = why,
         }
     }
-    Err(StartError::Join(last))
+    Err(StartError::Join(last_error))
 }
 
 async fn join_through(
@@ -185,34 +207,38 @@ async fn join_through(
     addr: &str,
     config: &ManagerConfig,
 ) -> Result<RaftId, String> {
-    let channel = dialer.connect(addr).await.map_err(|e| e.to_string())?;
+    let channel = dialer.connect(addr).await.map_err(|error| error.to_string())?;
     let mut client = rpc::api::raft_membership_client::RaftMembershipClient::new(channel);
     let request = api::JoinRequest { addr: config.advertise_addr.clone() };
-    let reply =
-        tokio::time::timeout(JOIN_TIMEOUT, client.join(feature_level::request_with_level(request)))
-            .await;
-    let reply = reply.map_err(|_| format!("{addr}: no answer in time"))?;
-    let reply = reply.map_err(|e| format!("{addr}: {}", e.message()))?;
+    let call = client.join(feature_level::request_with_level(request));
+    let reply = tokio::time::timeout(JOIN_TIMEOUT, call)
+        .await
+        .map_err(|_| format!("{addr}: no answer in time"))?
+        .map_err(|status| format!("{addr}: {}", status.message()))?;
+
     force_new_cluster::save_from_join_response(reply.metadata(), &config.raft_dir)
-        .map_err(|e| e.to_string())?;
+        .map_err(|error| error.to_string())?;
     crate::services::unlock_key::save_from_join_response(reply.metadata(), &config.key_store)
-        .map_err(|e| e.to_string())?;
+        .map_err(|error| error.to_string())?;
+
     RaftId::new(reply.into_inner().raft_id)
         .ok_or_else(|| format!("{addr} answered without an identity"))
 }
 
 async fn obtain_raft_id(config: &ManagerConfig) -> Result<RaftId, StartError> {
-    let no_log = || StartError::NoLog { path: config.raft_dir.display().to_string() };
-    match (&config.origin, saved_raft_id(config)?) {
-        (_, Some(id)) => Ok(id),
-        (Origin::Init(_) | Origin::Resume(Some(_)), None) => Ok(raft::random_raft_id()),
-        (Origin::Join(addrs), None) => {
+    if let Some(id) = saved_raft_id(config)? {
+        return Ok(id);
+    }
+
+    match &config.origin {
+        Origin::Init(_) | Origin::Resume(Some(_)) => Ok(raft::random_raft_id()),
+        Origin::Join(addrs) => {
             let free_bytes = disk_storage::available_bytes(&config.raft_dir);
             require_free_space(&config.raft_dir, free_bytes.unwrap_or(u64::MAX))?;
             join(config, addrs).await
         }
-        (Origin::Resume(None) | Origin::ForceNewCluster(_) | Origin::Restored, None) => {
-            Err(no_log())
+        Origin::Resume(None) | Origin::ForceNewCluster(_) | Origin::Restored => {
+            Err(StartError::NoLog { path: config.raft_dir.display().to_string() })
         }
     }
 }
@@ -238,18 +264,18 @@ async fn start_replica(
     let mut settings = Config::new(id, SystemEntropy.next_u64());
     settings.threads = config.environment.threads.clone();
     let mut storage = Storage::open(&config.raft_dir, id, config.key_store.keys())?;
-    let found = matches!(config.origin, Origin::Init(_) | Origin::Resume(Some(_)));
-    let first_member = Member {
-        raft_id: id,
-        node_id: config.node_id.to_string(),
-        addr: config.advertise_addr.clone(),
-    };
+
     Ok(match &config.origin {
-        _ if found && storage.is_new() => {
+        Origin::Init(_) | Origin::Resume(Some(_)) if storage.is_new() => {
+            let first_member = Member {
+                raft_id: id,
+                node_id: config.node_id.to_string(),
+                addr: config.advertise_addr.clone(),
+            };
             RaftNode::bootstrap(settings, machine, storage, peers, &first_member)?
         }
-        Origin::ForceNewCluster(order) => {
-            force_new_cluster::prepare(order, config, id, &mut storage).await?;
+        Origin::ForceNewCluster(options) => {
+            force_new_cluster::prepare(options, config, id, &mut storage).await?;
             let addr = &config.advertise_addr;
             RaftNode::force_new_cluster(settings, machine, storage, peers, addr)?
         }
@@ -278,44 +304,57 @@ impl Manager {
     /// If the log cannot be opened, or joining the raft group fails.
     pub async fn start(config: ManagerConfig) -> Result<Self, StartError> {
         let id = obtain_raft_id(&config).await?;
+
+        // The store and the raft node need each other, so the node is installed in `raft` later.
         let raft = Arc::new(Raft::default());
         let log = Box::new(raft.clone());
-        let (encode, wall) = (wire::log::encode_transaction, config.environment.wall.clone());
+        let encode = wire::log::encode_transaction;
+        let wall = config.environment.wall.clone();
         let store = ReplicatedStore::with_clock(State::default(), log, encode, wall);
         let (machine, membership) = StoreStateMachine::new(store.clone());
+
         let identity = Identity {
             cluster_id: config.cluster_id.to_string(),
             raft_id: id,
             addr: config.advertise_addr.clone(),
         };
         let dial = Arc::new(MemberDial(Dialer::member(config.credentials.clone())));
-        let peers = GrpcPeers::new(identity, dial);
-        let peers =
-            Arc::new(peers.map_err(|_| StartError::Address(config.advertise_addr.clone()))?);
+        let peers = GrpcPeers::new(identity, dial)
+            .map(Arc::new)
+            .map_err(|_| StartError::Address(config.advertise_addr.clone()))?;
         let handle = start_replica(&config, id, machine, peers.clone()).await?;
         raft.install(handle.clone());
+
         let cluster = config.cluster_id.to_string();
         let moved = peers.moved();
-        let raft_service = RaftService::new(handle.clone(), &cluster, peers, node_of);
+        let raft_service = RaftService::new(handle.clone(), &cluster, peers, calling_node);
         let survey =
             peer_status::run(raft.clone(), Dialer::member(config.credentials.clone()), id.get());
         let dialer = Dialer::member(config.credentials.clone());
         let former_managers = former_managers::watch(raft.clone(), dialer, config.raft_dir.clone());
-        let log = (handle, membership, moved);
+
+        let log = ReplicatedLog { handle, membership, moved };
         let mut manager = Self::assemble(config, log, store, raft, raft_service);
         manager.spawn(survey);
         manager.spawn(former_managers);
-        let (store, replica) = (manager.store.clone(), manager.handle.clone());
-        manager.spawn(replicated_store::compaction::evict_mass_removals(store, move || {
-            replica.shrunk()
-        }));
-        let events = manager.services.events.clone();
-        manager.spawn(events.record());
-        manager.spawn(manager.alerts().notify());
-        manager.spawn(manager.alerts().count());
-        manager.spawn(manager.images().run_reconciler());
-        manager.spawn(health::log_changes(manager.status()));
+        manager.spawn_maintenance();
         Ok(manager)
+    }
+
+    /// Starts the background work of the store and the services.
+    fn spawn_maintenance(&mut self) {
+        let replica = self.handle.clone();
+        let on_shrunk = move || replica.shrunk();
+        self.spawn(replicated_store::compaction::evict_mass_removals(
+            self.store.clone(),
+            on_shrunk,
+        ));
+
+        self.spawn(self.services.events.clone().record());
+        self.spawn(self.alerts().notify());
+        self.spawn(self.alerts().count());
+        self.spawn(self.images().run_reconciler());
+        self.spawn(health::log_changes(self.status()));
     }
 
     /// Runs `work` until this manager stops.
@@ -326,15 +365,18 @@ impl Manager {
         }));
     }
 
+    /// Builds the services, and starts the tasks that follow the raft node and the store.
     fn assemble(
         config: ManagerConfig,
-        (handle, membership, moved): ReplicatedLog,
+        log: ReplicatedLog,
         store: Arc<ReplicatedStore>,
         quorum: Arc<dyn Quorum>,
         raft: RaftService,
     ) -> Self {
-        let (known, registry) = watch::channel(Registry::new(&store.state()));
+        let ReplicatedLog { handle, membership, moved } = log;
+        let (registry_tx, registry) = watch::channel(Registry::new(&store.state()));
         let services = Services::new(&config, &store, &quorum, registry, raft);
+
         let (ready, is_ready) = watch::channel(false);
         let leader = Leader {
             store: store.clone(),
@@ -355,19 +397,18 @@ impl Manager {
             seed: seed_of(config.origin),
             ready,
         };
-        let (found, leader_at) = watch::channel(LeaderAt::Unknown);
+
+        let (leader_tx, leader_at) = watch::channel(LeaderAt::Unknown);
         let stop = CancellationToken::new();
-        let follow = track_leader(handle.status(), is_ready, found, stop.clone());
-        let (changed, access_changes) = watch::channel(0);
-        let access = track_access_changes(store.clone(), changed, stop.clone());
-        let retain = sync_retention(store.clone(), handle.clone(), stop.clone());
+        let (access_tx, access_changes) = watch::channel(0);
         let tasks = vec![
             tokio::spawn(leader.run(stop.clone())),
-            tokio::spawn(follow),
-            tokio::spawn(access),
-            tokio::spawn(retain),
-            tokio::spawn(networks::track_registry(store.clone(), known, stop.clone())),
+            tokio::spawn(track_leader(handle.status(), is_ready, leader_tx, stop.clone())),
+            tokio::spawn(track_access_changes(store.clone(), access_tx, stop.clone())),
+            tokio::spawn(sync_retention(store.clone(), handle.clone(), stop.clone())),
+            tokio::spawn(networks::track_registry(store.clone(), registry_tx, stop.clone())),
         ];
+
         let view = View::new(
             config.cluster_id,
             store.clone(),
@@ -389,7 +430,6 @@ impl Manager {
 
     /// Returns all services. Serve them behind an authorization layer that uses [`Manager::view`].
     pub fn routes(&self) -> Routes {
-        let s = self.services.clone();
         macro_rules! server {
             ($module:ident :: $server:ident, $service:expr, $limit:expr) => {
                 $module::$server::new($service)
@@ -397,6 +437,7 @@ impl Manager {
                     .max_encoding_message_size(BULK_BYTES_MAX)
             };
         }
+
         use rpc::api::{
             ca_server as ca, control_server as control, dispatcher_server as dispatcher,
             health_server as health, log_broker_server as log_broker, logs_server as logs,
@@ -409,51 +450,54 @@ impl Manager {
             networks_server as networks, raft_transport_server as raft_transport, scaling_server,
             users_server, volumes_server as volumes,
         };
-        let users = crate::services::users::UsersApi(s.control.clone());
-        let volumes_api = crate::volumes::claims::VolumesApi(s.control.clone());
-        let (control, store) = (s.control.clone(), self.store.clone());
-        let mirrors =
-            crate::volumes::mirrors::MirrorsApi { control: control.clone(), store: store.clone() };
-        let backups =
-            crate::volumes::backup::BackupsApi { control, store, transfers: <_>::default() };
-        let ingress = crate::ingress::service::IngressApi::new(&s.control, &self.store, &s.scaling);
+
+        let services = self.services.clone();
+        let users = UsersApi { control: services.control.clone() };
+        let volumes_api = VolumesApi { control: services.control.clone() };
+        let mirrors = MirrorsApi { control: services.control.clone(), store: self.store.clone() };
+        let backups = BackupsApi::new(services.control.clone(), self.store.clone());
+        let ingress = IngressApi::new(&services.control, &self.store, &services.scaling);
         let scaling = ingress.scaling_api();
         let authority =
-            rpc::v1::authority_server::AuthorityServer::from_arc(s.ca.authority.clone());
-        let dispatcher = server!(dispatcher::DispatcherServer, s.dispatch, BULK_BYTES_MAX);
-        let (small, usual) = (CERTIFICATE_BYTES_MAX, MESSAGE_BYTES_MAX);
-        let membership = s.membership.clone();
-        self.monitoring_routes()
-            .with(server!(control::ControlServer, s.control, usual))
-            .with(server!(cluster::ClusterServer, s.cluster, usual))
+            rpc::v1::authority_server::AuthorityServer::from_arc(services.ca.authority.clone());
+        let dispatcher = server!(dispatcher::DispatcherServer, services.dispatch, BULK_BYTES_MAX);
+        let membership = services.membership.clone();
+
+        let small = CERTIFICATE_BYTES_MAX;
+        let usual = MESSAGE_BYTES_MAX;
+        self.routes_with_default_limits()
+            .with(server!(control::ControlServer, services.control, usual))
+            .with(server!(cluster::ClusterServer, services.cluster, usual))
             .with(dispatcher.max_encoding_message_size(ASSIGNMENTS_BYTES_MAX))
             .with(authority.max_decoding_message_size(small))
-            .with(server!(ca::CaServer, s.ca.clone(), small))
-            .with(server!(node_ca::NodeCaServer, s.ca, small))
-            .with(server!(log_broker::LogBrokerServer, s.logs.clone(), usual))
-            .with(server!(logs::LogsServer, s.logs, usual))
+            .with(server!(ca::CaServer, services.ca.clone(), small))
+            .with(server!(node_ca::NodeCaServer, services.ca, small))
+            .with(server!(log_broker::LogBrokerServer, services.logs.clone(), usual))
+            .with(server!(logs::LogsServer, services.logs, usual))
             .with(server!(raft_membership::RaftMembershipServer, membership, usual))
-            .with(server!(health::HealthServer, s.membership, usual))
-            .with(server!(watch::WatchServer, s.watch, usual))
+            .with(server!(health::HealthServer, services.membership, usual))
+            .with(server!(watch::WatchServer, services.watch, usual))
             .with(server!(users_server::UsersServer, users, usual))
-            .with(server!(alerts_server::AlertsServer, s.alerts, usual))
-            .with(server!(exec::ExecServer, s.exec, usual))
-            .with(server!(images::ImageStoreServer, s.images, usual))
-            .with(server!(networks::NetworksServer, s.networks, usual))
+            .with(server!(alerts_server::AlertsServer, services.alerts, usual))
+            .with(server!(exec::ExecServer, services.exec, usual))
+            .with(server!(images::ImageStoreServer, services.images, usual))
+            .with(server!(networks::NetworksServer, services.networks, usual))
             .with(server!(volumes::VolumesServer, volumes_api, usual))
             .with(server!(backups_server::BackupsServer, backups, usual))
             .with(server!(mirrors_server::MirrorsServer, mirrors, usual))
             .with(server!(ingress_server::IngressServer, ingress, usual))
             .with(server!(scaling_server::ScalingServer, scaling, usual))
-            .with(server!(raft_transport::RaftTransportServer, s.raft, BULK_BYTES_MAX))
+            .with(server!(raft_transport::RaftTransportServer, services.raft, BULK_BYTES_MAX))
     }
 
-    fn monitoring_routes(&self) -> Routes {
-        let usage = UsageApi(self.services.usage.clone(), self.store.clone());
-        let overview = OverviewApi(self.store.clone(), self.services.control.masks.clone());
+    fn routes_with_default_limits(&self) -> Routes {
+        let usage = UsageApi { table: self.services.usage.clone(), store: self.store.clone() };
+        let overview =
+            OverviewApi { store: self.store.clone(), masks: self.services.control.masks.clone() };
         let events = self.services.events.clone();
         let node_loss = NodeLossApi::new(self.services.control.clone());
         let releases = ReleasesApi::new(self.services.control.clone(), self.store.clone());
+
         Routes::default()
             .with(rpc::v1::node_loss_server::NodeLossServer::new(node_loss))
             .with(rpc::v1::releases_server::ReleasesServer::new(releases))
@@ -520,30 +564,35 @@ impl Manager {
 
     /// Waits until this manager is removed from the raft group, fails or is stopped.
     pub async fn ended(&self) -> ExitReason {
-        let mut status = self.handle.status();
-        let over = |s: &Arc<Status>| s.stopped.is_some() || matches!(s.removal, Removal::Done);
-        match status.wait_for(over).await.map(|s| s.clone()) {
-            Ok(s) => match &s.stopped {
-                Some(Stopped::Failed(why)) => ExitReason::Failed(why.clone()),
-                Some(Stopped::Requested) => ExitReason::Stopped,
-                None => ExitReason::Removed,
-            },
-            Err(_) => ExitReason::Stopped,
+        let mut statuses = self.handle.status();
+        let has_ended = |status: &Arc<Status>| {
+            status.stopped.is_some() || matches!(status.removal, Removal::Done)
+        };
+        let Ok(status) = statuses.wait_for(has_ended).await.map(|status| status.clone()) else {
+            return ExitReason::Stopped;
+        };
+
+        match &status.stopped {
+            Some(Stopped::Failed(why)) => ExitReason::Failed(why.clone()),
+            Some(Stopped::Requested) => ExitReason::Stopped,
+            None => ExitReason::Removed,
         }
     }
 
     /// Transfers leadership if this manager has it, then stops everything within `deadline`.
     pub async fn stop(self, deadline: Duration) {
-        let alone = self.quorum.members().iter().filter(|m| m.voter).count() < 2;
-        if *self.leader.borrow() == LeaderAt::Here && !alone {
+        let is_only_voter = self.quorum.members().iter().filter(|member| member.voter).count() < 2;
+        if *self.leader.borrow() == LeaderAt::Here && !is_only_voter {
             let given = tokio::time::timeout(deadline / 4, self.quorum.transfer(None)).await;
             tracing::debug!(?given, "leadership given away before the end");
         }
+
         self.stop.cancel();
         for task in self.tasks {
             // A task that does not end in time ends with the process.
             let _late = tokio::time::timeout(deadline / 4, task).await;
         }
+
         if let Err(error) = self.handle.shutdown(deadline / 2).await {
             tracing::warn!(%error, "the log was not closed in time");
         }

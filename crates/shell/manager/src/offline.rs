@@ -39,7 +39,8 @@ pub fn last_entry(dir: &StateDir) -> Result<consensus::LogPosition, StartError> 
     let raft_dir = &dir.raft();
     let id = member_of(raft_dir)
         .ok_or_else(|| StartError::NoLog { path: raft_dir.display().to_string() })?;
-    Ok(Storage::open(raft_dir, id, dir.key_store().keys())?.end()?.0)
+    let (end, _) = Storage::open(raft_dir, id, dir.key_store().keys())?.end()?;
+    Ok(end)
 }
 
 impl ReplayedLog {

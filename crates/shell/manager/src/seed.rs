@@ -48,25 +48,28 @@ pub struct Seed {
 pub async fn bootstrap(
     store: &Arc<ReplicatedStore>,
     seed: Option<&Seed>,
-    own: NodeId,
+    node_id: NodeId,
 ) -> Result<(), String> {
     let edit = |draft: &mut Draft| -> Result<(), ControlError> {
         let Some(seed) = seed else { return Ok(()) };
         if draft.state().cluster().is_none() {
-            crud::create(draft, cluster(seed), State::clusters)?;
+            crud::create(draft, initial_cluster(seed), State::clusters)?;
         }
-        let of_seed = draft.state().cluster().is_some_and(|c| c.id == seed.cluster_id);
-        if of_seed && draft.state().nodes().is_empty() {
-            let mut node = first_manager(own, &seed.own_chain, seed.availability);
+
+        let is_seeded_cluster =
+            draft.state().cluster().is_some_and(|cluster| cluster.id == seed.cluster_id);
+        if is_seeded_cluster && draft.state().nodes().is_empty() {
+            let mut node = first_manager(node_id, &seed.own_chain, seed.availability);
             node.data_path.must_encrypt = seed.encrypts_traffic;
             crud::run(draft, Action::Create(node.into()))?;
         }
         Ok(())
     };
-    store.write(edit).await.map_err(|e| e.to_string())
+
+    store.write(edit).await.map_err(|error| error.to_string())
 }
 
-pub(crate) fn cluster(seed: &Seed) -> Cluster {
+pub(crate) fn initial_cluster(seed: &Seed) -> Cluster {
     let spec = ClusterSpec {
         annotations: Annotations::named(CLUSTER_NAME),
         task_history_retention_limit: defaults::TASK_HISTORY_RETENTION_LIMIT,
@@ -80,10 +83,12 @@ pub(crate) fn cluster(seed: &Seed) -> Cluster {
         auto_lock_managers: false,
         options: ClusterOptions::default(),
     };
+
     let join_tokens = types::cluster::JoinTokens {
         worker: fresh_token(&seed.root_cert, &mut SystemEntropy),
         manager: fresh_token(&seed.root_cert, &mut SystemEntropy),
     };
+
     let mut cluster = Cluster {
         root_ca: RootCa {
             ca_key: seed.root_key.clone(),

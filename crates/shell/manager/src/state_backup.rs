@@ -51,7 +51,9 @@ impl Throttle {
             self.changed_at = Some(now);
         }
         match self.changed_at {
-            Some(at) if now < at + BUSY_FOR => ((now - began) * DELAY_FACTOR).min(DELAY_MAX),
+            Some(changed_at) if now < changed_at + BUSY_FOR => {
+                ((now - began) * DELAY_FACTOR).min(DELAY_MAX)
+            }
             _ => Duration::ZERO,
         }
     }
@@ -69,10 +71,12 @@ pub(crate) fn chunks(
         version: env!("CARGO_PKG_VERSION").to_owned(),
         managers: quorum.members().into_iter().map(|member| member.addr).collect(),
     };
+
     let (out, chunks) = mpsc::channel::<(_, Duration)>(QUEUE);
     let mut throttle = Throttle { version: state.version(), changed_at: None };
     // Weak, so that a stalled reader does not keep a stopped manager's log open.
-    let (store, mut began) = (Arc::downgrade(store), Instant::now());
+    let store = Arc::downgrade(store);
+    let mut began = Instant::now();
     // This fails only if the reader or the manager is gone.
     let send = move |data| {
         let version = store.upgrade().ok_or(())?.state().version();
@@ -82,6 +86,7 @@ pub(crate) fn chunks(
         sent
     };
     tokio::task::spawn_blocking(move || wire::state_backup::write(&header, &state, send));
+
     // The queue is short, so sleeping here also throttles the writer.
     Box::pin(ReceiverStream::new(chunks).then(|(data, delay)| async move {
         if !delay.is_zero() {
@@ -91,24 +96,24 @@ pub(crate) fn chunks(
     }))
 }
 
-/// Returns the state of a backup with the node `own` as a manager. For a drill, `seed` replaces the
-/// cluster ID, root CA and join tokens, so that no node of the original cluster can connect.
+/// Returns the state of a backup with `node` as a manager. For a drill, `seed` replaces the cluster
+/// ID, root CA and join tokens, so that no node of the original cluster can connect.
 ///
 /// # Errors
 /// If the changes cannot be applied to the state.
 pub fn restored_state(
     state: &State,
     seed: Option<&Seed>,
-    own: &pki::files::NodeCredentials,
+    node: &pki::files::NodeCredentials,
     availability: types::Availability,
 ) -> Result<State, ControlError> {
-    let drill = seed.map(seed::cluster).map(|c| (c.id, c.root_ca));
-    let (id, chain) = (own.identity.node_id, own.chain.pem().as_bytes());
-    let manager = recovery::first_manager(id, chain, availability);
+    let drill = seed.map(seed::initial_cluster).map(|cluster| (cluster.id, cluster.root_ca));
+    let chain = node.chain.pem().as_bytes();
+    let manager = recovery::first_manager(node.identity.node_id, chain, availability);
     recovery::restored(state, manager, drill, clock::now())
 }
 
-/// Writes a raft log that contains `state` and has `own` at `addr` as its only member.
+/// Writes a raft log that contains `state` and has `node` at `addr` as its only member.
 ///
 /// # Errors
 /// If the directory already has a log, or cannot be written.
@@ -116,11 +121,11 @@ pub fn write_log(
     dir: &StateDir,
     header: &Header,
     state: State,
-    own: NodeId,
+    node: NodeId,
     addr: String,
 ) -> Result<(), StartError> {
     let first_member =
-        consensus::Member { raft_id: raft::random_raft_id(), node_id: own.to_string(), addr };
+        consensus::Member { raft_id: raft::random_raft_id(), node_id: node.to_string(), addr };
     let storage = Storage::open(&dir.raft(), first_member.raft_id, dir.key_store().keys())?;
     Ok(storage.import(first_member, header.term.max(1), &StateSnapshot(Arc::new(state)))?)
 }

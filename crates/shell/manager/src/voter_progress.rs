@@ -12,7 +12,7 @@ pub struct VoterProgress {
     status: watch::Receiver<Arc<Status>>,
 }
 
-fn votes(status: &Arc<Status>) -> bool {
+fn is_voter(status: &Arc<Status>) -> bool {
     status.membership.voters.contains(&status.id)
 }
 
@@ -29,7 +29,7 @@ impl VoterProgress {
 
     /// Waits until the manager is a voter. Never returns if the manager stops first.
     pub async fn wait_until_voter(&mut self) {
-        if self.status.wait_for(votes).await.is_err() {
+        if self.status.wait_for(is_voter).await.is_err() {
             // The supervisor detects that the manager has stopped.
             std::future::pending::<()>().await;
         }
@@ -43,10 +43,11 @@ impl VoterProgress {
     /// Describes what the manager is waiting for. Returns `None` once it is a voter.
     pub fn waits_for(&self, own_addr: &str) -> Option<String> {
         let status = self.status.borrow();
-        if votes(&status) {
+        if is_voter(&status) {
             return None;
         }
-        let (applied, committed) = (status.applied, status.committed);
+
+        let Status { applied, committed, .. } = **status;
         Some(match status.leader_id {
             None => format!(
                 "no manager has sent this one the replicated log yet: they must reach it at \

@@ -23,9 +23,10 @@ impl Controller for AddressHolders {
     const NAME: &'static str = "holders of floating addresses";
 
     async fn reconcile(&mut self, store: &Arc<ReplicatedStore>, state: Arc<State>) -> Next {
-        if state.ingress().is_none_or(|i| i.addresses.is_empty()) {
+        if state.ingress().is_none_or(|ingress| ingress.addresses.is_empty()) {
             return Next::IDLE.or_change(|change| matches!(change, Change::Ingress(_)));
         }
+
         let next = if floating::plan(&state, clock::now()).is_some() {
             let reconcile = |draft: &mut Draft| address::reconcile(draft, clock::now());
             match store.write(reconcile).await {

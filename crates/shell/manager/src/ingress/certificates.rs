@@ -1,5 +1,15 @@
 //! The leader's controller for route certificates. The rules are in
 //! `control::ingress::certificates`.
+//!
+//! The rules give each host its next [`Step`], and a [`Job`] performs it:
+//!
+//! ```text
+//! ACME:      Register (once) ─> Place ─> Complete ─> AskForAdvice (when to renew)
+//! local CA:  IssueLocally
+//! ```
+//!
+//! Each step stores its result in the cluster state, so a new leader continues an order instead of
+//! placing another. See `design/ingress.md`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +30,7 @@ use replicated_store::clock;
 use replicated_store::entropy::SystemEntropy;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
-use types::ingress::{HostCertificate, Ingress, IngressSettings, IssuedCertificate};
+use types::ingress::{HostCertificate, Ingress, IngressSettings, IssuedCertificate, RenewalAdvice};
 use types::route::Challenge;
 use types::{SecretBytes, Timestamp};
 
@@ -82,17 +92,21 @@ impl Controller for RouteCertificates {
         let Some(ingress) = state.ingress().cloned() else {
             return Next::IDLE.or_change(is_ingress_change).debounced(DEBOUNCE);
         };
+
         let now = clock::now();
-        let (schedule, obsolete) = (rules::schedule(&state, now), rules::obsolete(&state, now));
+        let schedule = rules::schedule(&state, now);
+        let obsolete = rules::obsolete(&state, now);
         let is_done = maintain(store, &ingress, obsolete).await;
+
         let mut pause = RECHECK_PERIOD;
-        for (at, host, step) in schedule {
-            if at > now {
-                pause = pause.min(at.since(now));
+        for (due_at, host, step) in schedule {
+            if due_at > now {
+                pause = pause.min(due_at.since(now));
             } else {
                 self.start_job(store, &ingress, host, step)
             }
         }
+
         let next = if is_done { Next::after(pause) } else { Next::RETRY };
         next.or_change(affects_routes).debounced(DEBOUNCE)
     }
@@ -124,6 +138,7 @@ async fn maintain(
         let remove = |draft: &mut Draft| control::crud::run(draft, Action::Remove(key));
         is_done &= store.write(remove).await.is_ok();
     }
+
     if !ingress.local_ca.is_empty() {
         return is_done;
     }
@@ -131,20 +146,22 @@ async fn maintain(
     let Ok(root) = Root::generate(&name, &PRIVATE_DOMAINS, clock::now().secs()) else {
         return false;
     };
+
     let set_ca = |row: &mut Ingress| {
         if row.local_ca.is_empty() {
-            (row.local_ca, row.local_ca_key) = (root.certificate, secret(root.key));
+            row.local_ca = root.certificate;
+            row.local_ca_key = to_secret(root.key);
         }
     };
     let written = store.write(|draft: &mut Draft| rules::edit_ingress(draft, ingress, set_ca));
     written.await.is_ok() && is_done
 }
 
-fn secret(text: String) -> SecretBytes {
+fn to_secret(text: String) -> SecretBytes {
     SecretBytes::new(text.into_bytes())
 }
 
-fn text(secret: &SecretBytes) -> String {
+fn secret_text(secret: &SecretBytes) -> String {
     String::from_utf8_lossy(secret.expose()).into_owned()
 }
 
@@ -165,6 +182,7 @@ pub(super) fn external_account(
     if name.is_empty() {
         return Ok(None);
     }
+
     let content = credentials::read(state, name).map_err(|error| error.to_string())?;
     let key = credentials::token(content.expose()).ok();
     let account = key.and_then(|key| ExternalAccount::new(&settings.acme_eab_key_id, &key));
@@ -184,36 +202,50 @@ struct Job {
 
 impl Job {
     async fn run(self, step: Step) -> String {
-        let done = match step {
+        let result = match step {
             Step::IssueLocally => self.issue_locally().await,
             Step::Register => self.register().await,
-            Step::Place(challenge) => Box::pin(self.place(challenge)).await,
+            Step::Place(challenge) => Box::pin(self.place_order(challenge)).await,
             Step::Complete { url, key, challenge } => {
-                let key = text(&key);
-                Box::pin(self.complete(&Order { url, key }, challenge)).await
+                let key = secret_text(&key);
+                Box::pin(self.complete_order(&Order { url, key }, challenge)).await
             }
             Step::AskForAdvice => Box::pin(self.ask_for_advice()).await,
         };
-        if let Err(error) = done {
-            tracing::warn!(host = self.host, error = error.message, "cannot get a certificate");
-            if error.is_account_lost {
-                let forget = |row: &mut Ingress| (row.account, row.thumbprint) = <_>::default();
-                let _the_next_attempt_finds_out = self.edit_ingress(forget).await;
-            }
-            let (kind, now) = ((error.is_transient, error.retry_after), clock::now());
-            let record_failure = |row: &mut HostCertificate| {
-                row.attempts = rules::failed(&row.attempts, error.message, kind, now);
-            };
-            if self.edit_host(record_failure).await.is_err() {
-                sleep(PROPAGATION_TIME).await;
-            }
+
+        if let Err(error) = result {
+            self.record_failure(error).await;
         }
         self.host
     }
 
+    async fn record_failure(&self, error: Error) {
+        tracing::warn!(host = self.host, error = error.message, "cannot get a certificate");
+
+        if error.is_account_lost {
+            let forget_account = |row: &mut Ingress| {
+                row.account = SecretBytes::default();
+                row.thumbprint = String::new();
+            };
+            // If this write fails, the next attempt gets the same error.
+            let _repeated = self.edit_ingress(forget_account).await;
+        }
+
+        let retry_advice = (error.is_transient, error.retry_after);
+        let now = clock::now();
+        let count_attempt = |row: &mut HostCertificate| {
+            row.attempts = rules::failed(&row.attempts, error.message, retry_advice, now);
+        };
+        // Without a stored failure, the step is due again immediately.
+        if self.edit_host(count_attempt).await.is_err() {
+            sleep(PROPAGATION_TIME).await;
+        }
+    }
+
     async fn edit_host(&self, edit: impl FnOnce(&mut HostCertificate)) -> Result<(), Error> {
-        let of = (&*self.ingress, self.host.as_str());
-        let write = |draft: &mut Draft| rules::edit_host(draft, of, &mut SystemEntropy, edit);
+        let ingress_and_host = (&*self.ingress, self.host.as_str());
+        let write =
+            |draft: &mut Draft| rules::edit_host(draft, ingress_and_host, &mut SystemEntropy, edit);
         self.store.write(write).await.map_err(write_error)
     }
 
@@ -223,57 +255,67 @@ impl Job {
     }
 
     /// Returns the latest committed ingress.
-    fn current(&self) -> Arc<Ingress> {
+    fn current_ingress(&self) -> Arc<Ingress> {
         self.store.state().ingress().unwrap_or(&self.ingress).clone()
     }
 
     async fn save_certificate(&self, pem: String, directory: &str) -> Result<(), Error> {
-        let (now, read) = (clock::now(), inspect(pem.as_bytes(), &self.host));
-        let read = read.map_err(|why| Error::fatal(format!("the answer of the CA {why}")))?;
-        let not_after = Timestamp::from_secs(read.not_after);
+        let now = clock::now();
+        let certificate = inspect(pem.as_bytes(), &self.host)
+            .map_err(|why| Error::fatal(format!("the answer of the CA {why}")))?;
+        let not_after = Timestamp::from_secs(certificate.not_after);
         if not_after <= now {
             return Err(Error::fatal("the new certificate has expired; check the leader's clock"));
         }
+
         let issued = IssuedCertificate {
-            pem: secret(pem),
+            pem: to_secret(pem),
             directory: directory.to_owned(),
             at: now,
             not_after,
-            advice: <_>::default(),
+            advice: RenewalAdvice::default(),
         };
+
         self.edit_host(|row| rules::obtained(row, issued)).await?;
         tracing::info!(host = self.host, %not_after, "stored a certificate");
         Ok(())
     }
 
     async fn issue_locally(&self) -> Result<(), Error> {
-        let ingress = self.current();
-        let root = Root { certificate: ingress.local_ca.clone(), key: text(&ingress.local_ca_key) };
+        let ingress = self.current_ingress();
+        let root =
+            Root { certificate: ingress.local_ca.clone(), key: secret_text(&ingress.local_ca_key) };
         let pem = root.issue(&self.host, clock::now().secs())?;
         self.save_certificate(pem, "").await
     }
 
     async fn register(&self) -> Result<(), Error> {
         let _only_one = self.registration.lock().await;
-        if !self.current().account.is_empty() {
+        if !self.current_ingress().account.is_empty() {
             return Ok(());
         }
+
         let settings = &self.ingress.settings;
-        let (url, roots) = (&settings.acme_directory, &settings.acme_roots);
         let external = external_account(&self.store.state(), settings).map_err(Error::fatal)?;
-        let email = &settings.acme_email;
-        let new = Box::pin(Account::register(url, roots, email, external.as_ref())).await?;
-        let stored = (SecretBytes::new(new.credentials), new.thumbprint);
-        self.edit_ingress(|row| (row.account, row.thumbprint) = stored).await
+        let IngressSettings { acme_directory, acme_roots, acme_email, .. } = settings;
+        let register = Account::register(acme_directory, acme_roots, acme_email, external.as_ref());
+        let account = Box::pin(register).await?;
+
+        let credentials = SecretBytes::new(account.credentials);
+        let store_account = |row: &mut Ingress| {
+            row.account = credentials;
+            row.thumbprint = account.thumbprint;
+        };
+        self.edit_ingress(store_account).await
     }
 
-    async fn account(&self) -> Result<Account, Error> {
-        let (credentials, settings) = (self.ingress.account.expose(), &self.ingress.settings);
-        Box::pin(Account::open(credentials, &settings.acme_roots)).await
+    async fn open_account(&self) -> Result<Account, Error> {
+        let credentials = self.ingress.account.expose();
+        Box::pin(Account::open(credentials, &self.ingress.settings.acme_roots)).await
     }
 
     /// Returns the host's certificate if it is from the current CA.
-    fn issued(&self) -> Option<IssuedCertificate> {
+    fn current_certificate(&self) -> Option<IssuedCertificate> {
         let issued = rules::row(&self.store.state(), &self.host)?.issued.clone();
         issued.filter(|issued| issued.directory == self.ingress.settings.acme_directory)
     }
@@ -288,22 +330,24 @@ impl Job {
         found.map_err(provider_error)
     }
 
-    async fn place(&self, challenge: Challenge) -> Result<(), Error> {
+    async fn place_order(&self, challenge: Challenge) -> Result<(), Error> {
         if challenge == Challenge::Dns {
             // An order that cannot be answered would count against the CA's limits.
             self.dns_target().await?;
         }
-        let advised = self.issued().filter(|i| i.advice.renew_at.is_set());
+
+        let advised = self.current_certificate().filter(|issued| issued.advice.renew_at.is_set());
         let replaces = advised.as_ref().map(|issued| issued.pem.expose());
-        let account = self.account().await?;
+        let account = self.open_account().await?;
         let Order { url, key } = Box::pin(account.order(&self.host, replaces)).await?;
-        self.edit_host(|row| rules::placed(row, url, secret(key))).await?;
+
+        self.edit_host(|row| rules::placed(row, url, to_secret(key))).await?;
         tracing::info!(host = self.host, "ordered a certificate");
         Ok(())
     }
 
-    async fn complete(&self, order: &Order, challenge: Challenge) -> Result<(), Error> {
-        let account = self.account().await?;
+    async fn complete_order(&self, order: &Order, challenge: Challenge) -> Result<(), Error> {
+        let account = self.open_account().await?;
         let pem = match challenge {
             Challenge::Http => {
                 sleep(PROPAGATION_TIME).await;
@@ -314,11 +358,13 @@ impl Job {
         self.save_certificate(pem, &self.ingress.settings.acme_directory).await
     }
 
-    /// The value follows from the stored order, so a new leader adds and removes the same one.
+    /// Answers a DNS challenge with a TXT record. Its value follows from the stored order, so a new
+    /// leader adds and removes the same one.
     async fn complete_by_dns(&self, account: &Account, order: &Order) -> Result<String, Error> {
         let Some(proof) = account.dns_proof(order).await? else {
             return account.complete(&self.host, order, true).await;
         };
+
         let target = self.dns_target().await?;
         let validate = async {
             if proof.is_needed {
@@ -327,36 +373,46 @@ impl Job {
             }
             account.complete(&self.host, order, true).await
         };
-        let done = validate.await;
-        let is_resumed = done.as_ref().is_err_and(|error| {
+        let result = validate.await;
+
+        // The record stays only if a later attempt continues this order.
+        let is_resumed = result.as_ref().is_err_and(|error| {
             let state = self.store.state();
             let row = rules::row(&state, &self.host);
             row.is_some_and(|row| rules::keeps_order(&row.attempts, error.is_transient))
         });
         if !is_resumed && let Err(error) = target.withdraw(&proof.value).await {
-            let (host, error) = (&self.host, error.message);
-            tracing::warn!(host, error, "cannot remove the TXT record of a challenge");
+            tracing::warn!(
+                host = self.host,
+                error = error.message,
+                "cannot remove the TXT record of a challenge"
+            );
         }
-        done
+        result
     }
 
-    /// A failure is only logged, because the certificate is renewed without advice too.
+    /// Asks the CA when to renew. A failure is only logged, because the certificate is renewed
+    /// without advice too.
     async fn ask_for_advice(&self) -> Result<(), Error> {
-        let (Some(issued), settings) = (self.issued(), &self.ingress.settings) else {
+        let Some(issued) = self.current_certificate() else {
             return Ok(());
         };
+        let settings = &self.ingress.settings;
         let chain = issued.pem.expose();
-        let asked = renewal_window(&settings.acme_directory, &settings.acme_roots, chain).await;
-        let pause = match &asked {
-            Ok(window) => window.and_then(|w| w.retry_after).unwrap_or(ADVICE_PAUSE),
+        let answer = renewal_window(&settings.acme_directory, &settings.acme_roots, chain).await;
+
+        let pause = match &answer {
+            Ok(window) => window.and_then(|window| window.retry_after).unwrap_or(ADVICE_PAUSE),
             Err(error) => {
-                let (host, error) = (&self.host, &error.message);
-                tracing::info!(host, error, "cannot get renewal information");
+                let error = &error.message;
+                tracing::info!(host = self.host, error, "cannot get renewal information");
                 ADVICE_RETRY_PAUSE
             }
         };
-        let window = asked.ok().flatten();
-        let window = window.map(|w| (Timestamp::from_secs(w.start), Timestamp::from_secs(w.end)));
+        let window = answer
+            .ok()
+            .flatten()
+            .map(|window| (Timestamp::from_secs(window.start), Timestamp::from_secs(window.end)));
         self.edit_host(|row| rules::advised(row, window, pause, clock::now())).await
     }
 }

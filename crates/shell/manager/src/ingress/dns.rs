@@ -1,4 +1,8 @@
 //! The leader's controller for DNS records. The rules are in `ingress_entry::records`.
+//!
+//! The [`Keeper`] plans two kinds of job: a *pass* brings one zone up to date at its provider, and
+//! *probes* test whether addresses accept connections. Jobs run in the background, and their
+//! results return to the keeper. See `design/dns-records.md`.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -43,7 +47,9 @@ pub(super) fn client(state: &State, zone: &str, access: &ZoneAccess) -> Result<C
 }
 
 /// Waits for a call to a provider on behalf of a command.
-async fn for_command<T>(call: impl Future<Output = Result<T, Error>>) -> Result<T, Status> {
+async fn with_command_timeout<T>(
+    call: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Status> {
     let late = |_| Err(Error::of_zone("the provider does not answer in time"));
     let answer = timeout(COMMAND_TIMEOUT, call).await.unwrap_or_else(late);
     answer.map_err(|error| Status::failed_precondition(error.message))
@@ -56,7 +62,7 @@ pub(super) async fn test_zone(
 ) -> Result<ZoneAccess, Status> {
     let zone = rules::requested(&state, request).map_err(error_status)?;
     let client = client(&state, &zone.name, &zone.access);
-    for_command(Box::pin(async { client?.check(zone.manages_records).await })).await?;
+    with_command_timeout(Box::pin(async { client?.check(zone.manages_records).await })).await?;
     Ok(zone.access)
 }
 
@@ -67,12 +73,12 @@ pub(super) async fn records_to_adopt(
 ) -> Result<pb::AdoptDnsNameResponse, Status> {
     let (host, zone) = rules::adoptable(&state, host).map_err(error_status)?;
     let client = client(&state, &zone.name, &zone.access);
-    let found = for_command(Box::pin(async { client?.read(&host).await })).await?;
+    let found = with_command_timeout(Box::pin(async { client?.read(&host).await })).await?;
     let records = found.describe();
     Ok(pb::AdoptDnsNameResponse { host, records })
 }
 
-enum Finished {
+enum FinishedJob {
     Pass(Report),
     Probes(Vec<(IpAddr, bool)>),
 }
@@ -81,12 +87,12 @@ enum Finished {
 pub(crate) struct DnsRecords {
     keeper: Keeper,
     /// The tasks end with the leadership, when the set is dropped.
-    jobs: JoinSet<Finished>,
+    jobs: JoinSet<FinishedJob>,
 }
 
 impl DnsRecords {
-    pub(crate) fn new(own: NodeId) -> Self {
-        Self { keeper: Keeper::new(own), jobs: JoinSet::new() }
+    pub(crate) fn new(local_node: NodeId) -> Self {
+        Self { keeper: Keeper::new(local_node), jobs: JoinSet::new() }
     }
 }
 
@@ -99,27 +105,30 @@ impl Controller for DnsRecords {
             let written = store.write(|draft: &mut Draft| rules::store_routed_names(draft, now));
             return written.await.map_or(Next::RETRY, |()| Next::NOW);
         }
+
         let ingress = state.enabled_ingress();
         if ingress.is_none_or(|ingress| ingress.dns_zones.is_empty()) {
             let is_ingress = |change: &Change| matches!(change, Change::Ingress(_));
             return Next::IDLE.or_change(is_ingress).debounced(DEBOUNCE);
         }
+
         let plan = self.keeper.plan(&state, now);
         for pass in plan.passes {
-            self.jobs.spawn(Box::pin(perform(store.clone(), pass)));
+            self.jobs.spawn(Box::pin(perform_pass(store.clone(), pass)));
         }
         if !plan.probes.is_empty() {
             let probes = join_all(plan.probes.into_iter().map(probe));
-            self.jobs.spawn(async { Finished::Probes(probes.await) });
+            self.jobs.spawn(async { FinishedJob::Probes(probes.await) });
         }
+
         let pause = plan.wake_at.since(now).min(RECHECK_PERIOD);
-        Next::after(pause).or_change(matters).debounced(DEBOUNCE)
+        Next::after(pause).or_change(affects_records).debounced(DEBOUNCE)
     }
 
     async fn woken(&mut self) {
         match self.jobs.join_next().await {
-            Some(Ok(Finished::Pass(report))) => self.keeper.finished(&report, clock::now()),
-            Some(Ok(Finished::Probes(results))) => self.keeper.probed(&results),
+            Some(Ok(FinishedJob::Pass(report))) => self.keeper.finished(&report, clock::now()),
+            Some(Ok(FinishedJob::Probes(results))) => self.keeper.probed(&results),
             // Otherwise the job's zone would wait for its report for ever.
             Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             Some(Err(_)) | None => std::future::pending().await,
@@ -127,7 +136,7 @@ impl Controller for DnsRecords {
     }
 }
 
-fn matters(change: &Change) -> bool {
+fn affects_records(change: &Change) -> bool {
     matches!(change, Change::Ingress(_) | Change::Proxy(_) | Change::Node(_) | Change::Service(_))
 }
 
@@ -136,17 +145,22 @@ async fn probe(address: SocketAddr) -> (IpAddr, bool) {
     (address.ip(), matches!(connected, Ok(Ok(_))))
 }
 
-async fn perform(store: Arc<ReplicatedStore>, pass: Pass) -> Finished {
-    let (name, access, was_managed) =
-        (pass.zone.clone(), pass.access.clone(), pass.manages_records);
-    let is_wanted = || {
+async fn perform_pass(store: Arc<ReplicatedStore>, pass: Pass) -> FinishedJob {
+    let name = pass.zone.clone();
+    let access = pass.access.clone();
+    let was_managed = pass.manages_records;
+    let is_still_wanted = || {
         let state = store.state();
-        let mut zones = state.enabled_ingress().into_iter().flat_map(|i| &i.dns_zones);
-        zones.any(|z| z.name == name && z.access == access && z.is_managed() == was_managed)
+        let mut zones = state.enabled_ingress().into_iter().flat_map(|ingress| &ingress.dns_zones);
+        zones.any(|zone| {
+            zone.name == name && zone.access == access && zone.is_managed() == was_managed
+        })
     };
+
     let client = client(&store.state(), &name, &access);
-    let mut report = run_pass(client, pass, is_wanted).await;
-    log(&report);
+    let mut report = run_pass(client, pass, is_still_wanted).await;
+    log_report(&report);
+
     let written =
         store.write(|draft: &mut Draft| rules::store_report(draft, &report, clock::now()));
     if written.await.is_err() {
@@ -155,12 +169,13 @@ async fn perform(store: Arc<ReplicatedStore>, pass: Pass) -> Finished {
             .failure
             .get_or_insert(records::ZoneFailure { message: String::new(), retry_after: None });
     }
-    Finished::Pass(report)
+    FinishedJob::Pass(report)
 }
 
-fn log(report: &Report) {
+fn log_report(report: &Report) {
     for (intent, outcome) in &report.outcomes {
-        let (host, reason) = (&intent.host, &intent.reason);
+        let host = &intent.host;
+        let reason = &intent.reason;
         match (outcome, &intent.goal) {
             (Outcome::Written, Goal::Publish(addresses)) => {
                 tracing::info!(host, ?addresses, reason, "wrote DNS records");
@@ -170,8 +185,8 @@ fn log(report: &Report) {
             (Outcome::Confirmed | Outcome::Foreign(_), _) => {}
         }
     }
+
     if let Some(failure) = &report.failure {
-        let (zone, error) = (&report.zone, &failure.message);
-        tracing::warn!(zone, error, "cannot use the DNS provider");
+        tracing::warn!(zone = report.zone, error = failure.message, "cannot use the DNS provider");
     }
 }

@@ -24,23 +24,24 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// Returns the members, including this one, whose recorded address differs from the advertised one.
 fn outdated(
     members: &BTreeMap<RaftId, Member>,
-    (own_id, own): (RaftId, &str),
+    local_id: RaftId,
+    local_addr: &str,
     moved: &Addresses,
 ) -> Vec<Member> {
-    let advertised_addr =
-        |id: &RaftId| if *id == own_id { Some(own) } else { moved.get(id).map(String::as_str) };
-    let members = members.iter();
-    let differs = |(id, member): (&RaftId, &Member)| {
+    let advertised_addr = |id: &RaftId| {
+        if *id == local_id { Some(local_addr) } else { moved.get(id).map(String::as_str) }
+    };
+    let with_new_addr = |(id, member): (&RaftId, &Member)| {
         let addr = advertised_addr(id).filter(|addr| *addr != member.addr && is_reachable(addr))?;
         Some(Member { addr: addr.to_owned(), ..member.clone() })
     };
-    members.filter_map(differs).collect()
+    members.iter().filter_map(with_new_addr).collect()
 }
 
 /// Records the addresses of managers.
 pub(super) struct AddressRecorder {
     pub(super) handle: Handle,
-    pub(super) own: String,
+    pub(super) advertise_addr: String,
     pub(super) moved: watch::Receiver<Addresses>,
 }
 
@@ -50,9 +51,13 @@ impl Controller for AddressRecorder {
     async fn reconcile(&mut self, _: &Arc<ReplicatedStore>, state: Arc<State>) -> Next {
         drop(state);
         let advertised = self.moved.borrow_and_update().clone();
-        let (status, mut next) = (self.handle.status_now(), Next::after(PERIOD));
-        for member in outdated(&status.membership.members, (status.id, &self.own), &advertised) {
-            let (node, addr) = (member.node_id.clone(), member.addr.clone());
+        let status = self.handle.status_now();
+        let members = &status.membership.members;
+
+        let mut next = Next::after(PERIOD);
+        for member in outdated(members, status.id, &self.advertise_addr, &advertised) {
+            let node = member.node_id.clone();
+            let addr = member.addr.clone();
             match self.handle.update_addr(member).await {
                 Ok(_) => tracing::info!(node, addr, "a manager has another address"),
                 // Another membership change may be in flight.
@@ -88,7 +93,7 @@ mod tests {
     fn recorded(own: &str, moved: &[(u64, &str)]) -> Vec<(u64, String)> {
         let members = [member(1, "a:1"), member(2, "b:1"), member(3, "c:1")].into();
         let moved = moved.iter().map(|(n, a)| (id(*n), (*a).to_owned()));
-        let outdated = outdated(&members, (id(1), own), &moved.collect());
+        let outdated = outdated(&members, id(1), own, &moved.collect());
         let shown = outdated.into_iter().map(|m| (m.raft_id.get(), m.addr));
         shown.collect()
     }

@@ -34,11 +34,17 @@ impl Autoscaler {
         if store.write(edit).await.is_err() {
             return;
         }
+
         let service = &order.service.spec.annotations.name;
         match &order.change {
             ChangeKind::Scale(decision) => {
-                let (from, to, reason) = (decision.from, decision.to, &decision.reason);
-                tracing::info!(service, from, to, reason, "scaled a service");
+                tracing::info!(
+                    service,
+                    from = decision.from,
+                    to = decision.to,
+                    reason = decision.reason,
+                    "scaled a service"
+                );
             }
             ChangeKind::RollBack(reason) => tracing::warn!(service, reason, "stopped an update"),
         }
@@ -54,15 +60,17 @@ impl Controller for Autoscaler {
         if std::mem::take(&mut self.is_idle) {
             return Next::after(PERIOD);
         }
+
         let cpu = |task: &Task| Some(self.usage.task(task.node_id?, task.id)?.nano_cpus);
         let (orders, has_work) = blocking_if_large(state.services().len(), || {
             let orders = self.scaling.plan(&state, &cpu);
-            (orders, state.services().iter().any(|s| is_watched(s)))
+            (orders, state.services().iter().any(|service| is_watched(service)))
         });
         self.is_idle = !has_work;
         if self.is_idle {
             return Next::IDLE.or_change(is_of_watched_service);
         }
+
         for order in orders {
             self.execute(store, order).await;
         }

@@ -21,7 +21,8 @@ impl CertificateExpiry {
     /// Returns the next node that must renew, without advancing past it.
     async fn next_node(&mut self, state: &State) -> Option<NodeId> {
         loop {
-            if let (id, true) = self.0.peek(state)? {
+            let (id, must_renew) = self.0.peek(state)?;
+            if must_renew {
                 return Some(id);
             }
             self.0.advance();
@@ -37,8 +38,9 @@ impl Controller for CertificateExpiry {
         let Some(node) = self.next_node(&state).await else {
             return Next::IDLE.or_change(|change| matches!(change, Change::Cluster(_)));
         };
-        let ask = |draft: &mut Draft| certificate::shorten(draft, node);
-        if store.write(ask).await.is_err() {
+
+        let request_renewal = |draft: &mut Draft| certificate::shorten(draft, node);
+        if store.write(request_renewal).await.is_err() {
             return Next::RETRY;
         }
         self.0.advance();

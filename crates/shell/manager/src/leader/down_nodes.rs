@@ -33,6 +33,7 @@ impl Controller for DownNodeRemoval {
         if down_nodes::limit(&state).is_none() {
             return Next::IDLE.or_change(|change| matches!(change, Change::Cluster(_)));
         }
+
         let now = replicated_store::clock::now();
         for id in self.nodes.due(&state, now, self.began.elapsed()) {
             let remove = |draft: &mut Draft| down_nodes::remove(draft, id, &self.quorum.members());

@@ -11,20 +11,20 @@ use replicated_store::quorum::Quorum;
 use types::level::NEWEST;
 
 use crate::controller::{Controller, Next};
-use crate::feature_level::support;
+use crate::feature_level::member_levels;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Raises the feature level when it is due.
 pub(super) struct FeatureLevel {
     quorum: Arc<dyn Quorum>,
-    rise: LevelRaiser,
+    raiser: LevelRaiser,
 }
 
 impl FeatureLevel {
     pub(super) fn new(quorum: Arc<dyn Quorum>) -> Self {
-        let rise = LevelRaiser::new(GRACE);
-        Self { quorum, rise }
+        let raiser = LevelRaiser::new(GRACE);
+        Self { quorum, raiser }
     }
 }
 
@@ -36,17 +36,22 @@ impl Controller for FeatureLevel {
         if state.feature_level() >= NEWEST {
             return Next::IDLE;
         }
+
         let raise = |draft: &mut Draft| -> Result<_, ControlError> {
             // Read the members under the head's lock. See `leadership::level`.
-            let mut members = support(&*self.quorum);
+            let mut members = member_levels(&*self.quorum);
             // Ignore the levels of unreachable members. A report is seconds old, and its member may
             // have been stopped since.
             for (support, member) in members.iter_mut().zip(self.quorum.members()) {
-                support.level_max = support.level_max.filter(|_| member.reachable);
+                if !member.reachable {
+                    support.level_max = None;
+                }
             }
-            let due = self.rise.poll(draft.state(), &members, draft.state().time());
+
+            let due = self.raiser.poll(draft.state(), &members, draft.state().time());
             due.map(|raise| crud::run(draft, raise)).transpose()
         };
+
         // The next pass or the next leader retries a failed write.
         if let Ok(Some(_)) = store.write(raise).await {
             let level = store.state().feature_level();

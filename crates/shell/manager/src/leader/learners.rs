@@ -39,6 +39,7 @@ impl Controller for LearnerPromotion {
         if self.is_idle {
             return Next::IDLE;
         }
+
         for id in learners {
             // Do not wait for the learner. The next pass tries again.
             match self.handle.promote_when_caught_up(id, Duration::ZERO).await {
@@ -50,7 +51,7 @@ impl Controller for LearnerPromotion {
     }
 
     async fn woken(&mut self) {
-        let has_learners = |s: &Arc<Status>| !s.membership.learners.is_empty();
+        let has_learners = |status: &Arc<Status>| !status.membership.learners.is_empty();
         // An error means that the raft node has stopped, which ends the leadership.
         if !self.is_idle || self.status.wait_for(has_learners).await.is_err() {
             pending().await

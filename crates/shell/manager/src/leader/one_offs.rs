@@ -32,7 +32,7 @@ impl OneOffs {
         self.leases.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Forgets the leases of an earlier leadership, since when clients have renewed elsewhere.
+    /// Forgets the leases of an earlier leadership. Clients have since renewed with other leaders.
     pub(super) fn reset(&self) {
         *self.leases() = Leases::default();
     }
@@ -56,6 +56,7 @@ impl Controller for OneOffs {
                 tracing::info!(service, "removed a one-off service whose lease expired");
             }
         }
+
         let is_idle = self.leases().is_empty();
         if is_idle { Next::IDLE.or_change(concerns_one_off) } else { Next::after(CHECK_PERIOD) }
     }

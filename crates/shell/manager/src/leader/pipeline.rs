@@ -29,6 +29,7 @@ pub async fn run(
     };
     let pipeline = Pipeline::new(create_stages, state, clock.now());
     let mut driver = Driver { store, leadership, proposals, pipeline, clock };
+
     while let Some(has_planned) = driver.pass().await {
         if !has_planned {
             tokio::time::sleep(IDLE_PAUSE).await;
@@ -48,11 +49,11 @@ struct Driver<'a> {
 impl Driver<'_> {
     /// Waits until the head advances or the next pass is due.
     async fn wait_for_work(&mut self) {
-        let due = self.pipeline.next_pass(self.clock.now());
-        let due = due.map(|at| self.clock.instant(at));
+        let due = self.pipeline.next_pass(self.clock.now()).map(|time| self.clock.instant(time));
         if due.is_some_and(|due| due <= Instant::now()) {
             return;
         }
+
         let seen = self.pipeline.head().version();
         tokio::select! {
             biased;
@@ -81,12 +82,14 @@ impl Driver<'_> {
                 continue;
             }
             has_planned = true;
+
             let (proposals, dropped) = self.store.propose_plan(self.leadership, plan)?;
             tracing::debug!(stage = stage.name(), planned, dropped, "planned");
             for proposal in proposals {
                 // The receiver ends with the leadership, and so does this loop.
                 let _gone = self.proposals.send(proposal).await;
             }
+
             self.store.wait_for_capacity(self.leadership).await;
             self.catch_up()?;
         }

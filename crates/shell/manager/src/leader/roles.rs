@@ -19,7 +19,7 @@ const PERIOD: Duration = Duration::from_secs(2);
 /// Reconciles node roles and raft membership with the desired roles.
 pub(super) struct RoleManager {
     pub(super) quorum: Arc<dyn Quorum>,
-    pub(super) own: NodeId,
+    pub(super) local_node: NodeId,
 }
 
 impl Controller for RoleManager {
@@ -27,8 +27,9 @@ impl Controller for RoleManager {
 
     async fn reconcile(&mut self, store: &Arc<ReplicatedStore>, state: Arc<State>) -> Next {
         let members = self.quorum.members();
-        let (mut has_progressed, mut next) = (false, Next::after(PERIOD));
-        for duty in pending_changes(&state, &members, self.own) {
+        let mut has_progressed = false;
+        let mut next = Next::after(PERIOD);
+        for duty in pending_changes(&state, &members, self.local_node) {
             match execute(store, &*self.quorum, &members, &duty).await {
                 Ok(()) => has_progressed = true,
                 Err(why) => {
@@ -37,6 +38,7 @@ impl Controller for RoleManager {
                 }
             }
         }
+
         if has_progressed {
             // Another step may be due now, and removing a raft member triggers no node change.
             Next::NOW
@@ -55,7 +57,7 @@ async fn execute(
     match *duty {
         RoleChange::Promote(id) => set_role(store, id, NodeRole::Manager).await,
         RoleChange::Demote(id) => set_role(store, id, NodeRole::Worker).await,
-        _ if duty.costs_quorum(members) => {
+        RoleChange::StepDown(_) | RoleChange::Remove(..) if duty.costs_quorum(members) => {
             Err("the remaining managers would have no quorum".into())
         }
         RoleChange::StepDown(_) => quorum.transfer(None).await,
@@ -65,7 +67,7 @@ async fn execute(
 
 async fn set_role(store: &ReplicatedStore, id: NodeId, role: NodeRole) -> Result<(), String> {
     let edit = |draft: &mut Draft| control::node::apply_role(draft, id, role);
-    store.write(edit).await.map_err(|e| e.to_string())
+    store.write(edit).await.map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -213,7 +215,7 @@ mod tests {
             }
         };
         let (quorum, own) = (Arc::new(members), id(1));
-        let running = drive(RoleManager { quorum, own }, store.clone());
+        let running = drive(RoleManager { quorum, local_node: own }, store.clone());
         let state = tokio::select! {
             _ = running => panic!("it runs until it is dropped"),
             state = tokio::time::timeout(PERIOD / 2, demoted) => state,

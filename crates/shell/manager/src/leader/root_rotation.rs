@@ -33,14 +33,14 @@ impl Controller for RootRotation {
 
     async fn reconcile(&mut self, store: &Arc<ReplicatedStore>, state: Arc<State>) -> Next {
         let now = Timestamp::ZERO.plus(self.start.elapsed());
-        match step(&mut self.rotator, &state, now) {
-            None => return Next::IDLE.or_change(|c| matches!(c, Change::Cluster(_))),
+        match next_step(&mut self.rotator, &state, now) {
+            None => return Next::IDLE.or_change(|change| matches!(change, Change::Cluster(_))),
             Some(Step::Wait) => {}
             Some(Step::RequestRenewal(nodes)) => {
-                drop(store.write(|d: &mut Draft| request_renewal(d, &nodes)).await)
+                drop(store.write(|draft: &mut Draft| request_renewal(draft, &nodes)).await)
             }
             Some(Step::Advance) => {
-                let written = store.write(|d: &mut Draft| advance(d, &mut SystemEntropy));
+                let written = store.write(|draft: &mut Draft| advance(draft, &mut SystemEntropy));
                 if let Ok(Some(phase)) = written.await {
                     tracing::info!(?phase, "a phase of the root's rotation has ended");
                 }
@@ -50,7 +50,8 @@ impl Controller for RootRotation {
     }
 }
 
-fn step(rotator: &mut Rotator, state: &State, now: Timestamp) -> Option<Step> {
+/// Returns the next step of the rotation, or `None` if there is no rotation.
+fn next_step(rotator: &mut Rotator, state: &State, now: Timestamp) -> Option<Step> {
     let roots = &state.cluster()?.root_ca;
     let nodes = state.nodes().iter().map(AsRef::as_ref);
     roots.root_rotation.is_some().then(|| rotator.step(roots, nodes, now))

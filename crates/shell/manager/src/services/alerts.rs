@@ -1,4 +1,8 @@
 //! Serves `swarm.v1.Alerts`, and notifies webhooks when the list of problems changes.
+//!
+//! Problems are computed on demand. Each webhook stores the keys of the problems that it was last
+//! told about, and the leader sends it a report when the current keys differ. A report is recorded
+//! only after its delivery, so it may be repeated but is not lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -44,7 +48,7 @@ pub struct Alerts {
     store: Arc<ReplicatedStore>,
     quorum: Arc<dyn Quorum>,
     observations: Arc<Observations>,
-    own: NodeId,
+    node_id: NodeId,
     /// The webhooks whose last delivery failed.
     failures: Arc<Mutex<BTreeMap<WebhookId, Failures>>>,
     counters: Arc<Mutex<Counters>>,
@@ -55,7 +59,7 @@ impl Alerts {
         store: Arc<ReplicatedStore>,
         quorum: Arc<dyn Quorum>,
         observations: Arc<Observations>,
-        own: NodeId,
+        node_id: NodeId,
     ) -> Self {
         let control = ControlApi::new(store.clone(), quorum.clone());
         Self {
@@ -63,7 +67,7 @@ impl Alerts {
             store,
             quorum,
             observations,
-            own,
+            node_id,
             failures: Arc::default(),
             counters: Arc::default(),
         }
@@ -76,17 +80,21 @@ impl Alerts {
 
     /// Returns the managers' reachability, quorum and problems, as seen by this manager.
     pub fn managers(&self) -> Managers {
-        let (mut members, reports) = (self.quorum.members(), self.quorum.reports());
-        let has_quorum = control::recovery::has_quorum(&members, self.own);
-        let leads = members.iter().any(|m| m.leader && m.node_id == self.own);
+        let mut members = self.quorum.members();
+        let reports = self.quorum.reports();
+        let has_quorum = control::recovery::has_quorum(&members, self.node_id);
+        let is_leader =
+            members.iter().any(|member| member.leader && member.node_id == self.node_id);
+
         let mut problems = Vec::new();
         for member in &mut members {
             let report = reports.get(&member.raft_id);
             // Only the leader tracks all members through raft. Followers rely on polling.
-            member.reachable |= !leads && report.is_some();
-            let own = report.iter().flat_map(|report| &report.problems);
-            problems.extend(own.map(|problem| (member.node_id, problem.clone())));
+            member.reachable |= !is_leader && report.is_some();
+            let reported = report.iter().flat_map(|report| &report.problems);
+            problems.extend(reported.map(|problem| (member.node_id, problem.clone())));
         }
+
         let mut observed = self.observations.problems();
         observed.extend(reports.into_values().flat_map(|report| report.observed));
         Managers { observed, members, has_quorum, problems }
@@ -94,7 +102,8 @@ impl Alerts {
 
     /// All problems, the critical ones first.
     pub fn problems(&self) -> Vec<pb::Problem> {
-        let (state, managers) = (self.store.state(), self.managers());
+        let state = self.store.state();
+        let managers = self.managers();
         blocking_if_large(state.tasks().len(), || problems::list(&state, &managers, clock::now()))
     }
 
@@ -112,6 +121,7 @@ impl Alerts {
         let (state, mut cursor) = self.store.subscribe();
         self.counters().follow_services(&state);
         drop(state);
+
         while let Some(update) = cursor.next().await {
             let mut counters = self.counters();
             match update {
@@ -133,29 +143,36 @@ impl Alerts {
         let mut pending = BTreeMap::<WebhookId, PendingNotifications>::new();
         loop {
             tokio::time::sleep(PERIOD).await;
-            let (webhooks, leads) =
-                (self.store.state().webhooks().clone(), self.store.leadership().is_some());
-            pending.retain(|id, _| leads && webhooks.contains(*id));
-            self.failures().retain(|id, _| leads && webhooks.contains(*id));
-            if !leads || webhooks.is_empty() {
+
+            let webhooks = self.store.state().webhooks().clone();
+            let is_leader = self.store.leadership().is_some();
+            pending.retain(|id, _| is_leader && webhooks.contains(*id));
+            self.failures().retain(|id, _| is_leader && webhooks.contains(*id));
+            if !is_leader || webhooks.is_empty() {
                 continue;
             }
+
             let mut current = self.problems();
             current.truncate(PROBLEMS_MAX);
-            let (keys, now) = (current.iter().map(problems::key).collect(), clock::now());
+            let keys = current.iter().map(problems::key).collect();
+            let now = clock::now();
+
             let mut deliveries = Vec::new();
             for webhook in webhooks.iter() {
                 let due = pending.entry(webhook.id).or_default().due(webhook, &keys, now);
-                let next = self.failures().get(&webhook.id).map(|failed| failed.next);
-                let due = due.filter(|_| next.is_none_or(|next| next <= now));
-                deliveries.extend(due.map(|due| self.deliver(webhook, &current, due)));
+                let is_backing_off =
+                    self.failures().get(&webhook.id).is_some_and(|failed| failed.next > now);
+                if !is_backing_off && let Some(due) = due {
+                    deliveries.push(self.deliver(webhook, &current, due));
+                }
             }
             join_all(deliveries).await;
         }
     }
 
     async fn deliver(&self, webhook: &Webhook, current: &[pb::Problem], due: BTreeSet<String>) {
-        let body = report(&self.store.state(), &webhook.reported, current, &due);
+        let body = build_report(&self.store.state(), &webhook.reported, current, &due);
+
         // If a write fails, the report is sent again, which is better than losing one.
         match Box::pin(send(webhook, &body)).await {
             Ok(()) => {
@@ -174,9 +191,11 @@ impl Alerts {
 
     /// Schedules the next attempt, and returns whether the webhook's failures are now a problem.
     fn count_failure(&self, webhook: &Webhook, error: DeliveryError) -> bool {
-        let (mut all, now) = (self.failures(), clock::now());
-        let failures = all.entry(webhook.id).or_insert_with(|| {
-            let (webhook, error) = (&webhook.annotations.name, &error.message);
+        let mut by_webhook = self.failures();
+        let now = clock::now();
+        let failures = by_webhook.entry(webhook.id).or_insert_with(|| {
+            let webhook = &webhook.annotations.name;
+            let error = &error.message;
             tracing::warn!(webhook, error, "cannot deliver a webhook; retrying");
             Failures::default()
         });
@@ -223,22 +242,25 @@ fn escape_markup(text: &str) -> String {
 }
 
 /// Builds the notification for a change from the problems `before` to the problems `after`.
-fn report(
+fn build_report(
     state: &State,
     before: &BTreeSet<String>,
     current: &[pb::Problem],
     after: &BTreeSet<String>,
 ) -> Value {
-    let all: Vec<_> = current.iter().filter(|p| after.contains(&problems::key(p))).collect();
+    let open: Vec<_> =
+        current.iter().filter(|problem| after.contains(&problems::key(problem))).collect();
     let is_new = |problem: &pb::Problem| !before.contains(&problems::key(problem));
     let resolved: Vec<_> = before.difference(after).collect();
+
     let mut text = format!("swarmd: {} open problem(s)", after.len());
-    for problem in all.iter().filter(|problem| is_new(problem)) {
-        let word = if problem.critical { "CRITICAL" } else { "Warning" };
-        text += &format!("\n{word}: {}", escape_markup(&problem.message));
+    for problem in open.iter().filter(|problem| is_new(problem)) {
+        let severity = if problem.critical { "CRITICAL" } else { "Warning" };
+        text += &format!("\n{severity}: {}", escape_markup(&problem.message));
     }
     text.extend(resolved.iter().map(|key| format!("\nResolved: {}", escape_markup(key))));
     let text: String = text.chars().take(TEXT_CHARS_MAX).collect();
+
     let to_json = |problem: &&pb::Problem| {
         json!({
             "key": problems::key(problem),
@@ -255,7 +277,7 @@ fn report(
         "cluster": state.cluster().map(|cluster| cluster.id.to_string()),
         "text": text,
         "content": text,
-        "problems": all.iter().map(to_json).collect::<Vec<_>>(),
+        "problems": open.iter().map(to_json).collect::<Vec<_>>(),
         "resolved": resolved,
     })
 }
@@ -267,9 +289,9 @@ impl rpc::v1::alerts_server::Alerts for Alerts {
         _: Request<pb::ListProblemsRequest>,
     ) -> Reply<pb::ListProblemsResponse> {
         let mut problems = self.problems();
-        let omitted = u32::try_from(problems.len().saturating_sub(PROBLEMS_MAX));
+        let omitted =
+            u32::try_from(problems.len().saturating_sub(PROBLEMS_MAX)).unwrap_or(u32::MAX);
         problems.truncate(PROBLEMS_MAX);
-        let omitted = omitted.unwrap_or(u32::MAX);
         Ok(Response::new(pb::ListProblemsResponse { problems, omitted }))
     }
 
@@ -299,12 +321,14 @@ impl rpc::v1::alerts_server::Alerts for Alerts {
     ) -> Reply<pb::WebhookResponse> {
         let state = self.control.read().await?;
         let webhook = webhook::find(&state, &request.get_ref().name).or_status()?;
+
         let mut current = self.problems();
         current.truncate(PROBLEMS_MAX);
         let keys = current.iter().map(problems::key).collect();
-        let body = report(&state, &BTreeSet::new(), &current, &keys);
+        let body = build_report(&state, &BTreeSet::new(), &current, &keys);
         let sent = Box::pin(send(webhook, &body)).await;
         sent.map_err(|error| Status::failed_precondition(with_hint(webhook, error)))?;
+
         // The receiver works again, so a waiting report need not wait for its retry.
         self.failures().remove(&webhook.id);
         if webhook.is_failing {
@@ -323,7 +347,9 @@ impl rpc::v1::alerts_server::Alerts for Alerts {
             name: webhook.annotations.name.clone(),
             origin: url_of(webhook).map(|url| url.origin()).unwrap_or_default(),
             delay_secs: webhook.delay.as_secs(),
-            error: (self.failures().get(&webhook.id))
+            error: self
+                .failures()
+                .get(&webhook.id)
                 .map(|failed| failed.message.clone())
                 .unwrap_or_default(),
             is_text_only: webhook.is_text_only,

@@ -75,12 +75,12 @@ impl Host for StoreHost {
     }
 }
 
-fn availability(given: api::node_spec::Availability) -> Result<Availability, Status> {
-    Ok(match given {
+fn read_availability(given: api::node_spec::Availability) -> Availability {
+    match given {
         api::node_spec::Availability::Active => Availability::Active,
         api::node_spec::Availability::Pause => Availability::Pause,
         api::node_spec::Availability::Drain => Availability::Drain,
-    })
+    }
 }
 
 #[tonic::async_trait]
@@ -90,8 +90,10 @@ impl rpc::api::ca_server::Ca for CaApi {
         _: Request<api::GetRootCaCertificateRequest>,
     ) -> Result<Response<api::GetRootCaCertificateResponse>, Status> {
         let state = self.store.state();
-        let stored = state.cluster().map(|c| c.root_ca.ca_cert.clone());
+        let stored = state.cluster().map(|cluster| cluster.root_ca.ca_cert.clone());
         let pem = stored.unwrap_or_else(|| self.root_pem.to_vec());
+
+        // Nodes compare this time with their own clock.
         let mut reply = Response::new(api::GetRootCaCertificateResponse { certificate: pem });
         let time = AsciiMetadataValue::from(clock::now().0);
         reply.metadata_mut().insert(MANAGER_TIME_KEY, time);
@@ -116,12 +118,15 @@ impl rpc::api::node_ca_server::NodeCa for CaApi {
         let subject = Caller::of(&request)?.subject;
         let is_swarmd = request.metadata().contains_key(OWN_AGENT_LABEL);
         let request = request.into_inner();
-        let availability = availability(request.availability())?;
-        let (authority, csr) = (&self.authority, request.csr);
+        let availability = read_availability(request.availability());
+        let authority = &self.authority;
+        let csr = request.csr;
+
         let node = match subject {
             Some(subject) => authority.renew(subject.node_id, csr, is_swarmd).await?,
             None => authority.issue_first(&request.token, csr, availability, is_swarmd).await?,
         };
+
         Ok(Response::new(api::IssueNodeCertificateResponse {
             node_id: node.id.to_string(),
             node_membership: api::node_spec::Membership::from(node.spec.membership).into(),
@@ -136,19 +141,21 @@ impl rpc::api::node_ca_server::NodeCa for CaApi {
         let (mut state, mut cursor) = self.store.subscribe();
         loop {
             let node = crud::find(state.nodes(), &id).or_status()?;
-            if !matches!(
+            let is_pending = matches!(
                 node.certificate.state,
                 IssuanceState::Unknown | IssuanceState::Renew | IssuanceState::Pending
-            ) {
+            );
+            if !is_pending {
                 let certificate = api::Certificate::from(&node.certificate);
                 return Ok(Response::new(api::NodeCertificateStatusResponse {
                     status: certificate.status.clone(),
                     certificate: Some(certificate),
                 }));
             }
-            let gone = || Status::unavailable("this manager is stopping; try another one");
-            let next = cursor.next_where(|c| c.kind() == cluster_state::Kind::Node);
-            state = next.await.ok_or_else(gone)?;
+
+            let stopping = || Status::unavailable("this manager is stopping; try another one");
+            let next = cursor.next_where(|change| change.kind() == cluster_state::Kind::Node);
+            state = next.await.ok_or_else(stopping)?;
         }
     }
 }

@@ -69,24 +69,35 @@ impl ClusterApi {
     }
 }
 
-fn member(member: &Member, report: ManagerReport, state: &State, by_leader: bool) -> pb::Member {
+fn describe_member(
+    member: &Member,
+    report: ManagerReport,
+    state: &State,
+    by_leader: bool,
+) -> pb::Member {
     use pb::member::{Reachability, Role};
-    let role = match (member.leader, member.voter) {
-        (true, _) => Role::Leader,
-        (false, true) => Role::Follower,
-        (false, false) => Role::Learner,
+
+    let role = if member.leader {
+        Role::Leader
+    } else if member.voter {
+        Role::Follower
+    } else {
+        Role::Learner
     };
-    let reachability = match (member.reachable, by_leader) {
-        (true, _) => Reachability::Reachable,
-        (false, true) => Reachability::Unreachable,
+    let reachability = if member.reachable {
+        Reachability::Reachable
+    } else if by_leader {
+        Reachability::Unreachable
+    } else {
         // Only the leader tracks all members.
-        (false, false) => Reachability::Unspecified,
+        Reachability::Unspecified
     };
+
     let node = state.nodes().get(member.node_id);
     pb::Member {
         raft_id: member.raft_id,
         node_id: member.node_id.to_string(),
-        hostname: node.map(|n| n.hostname().to_owned()).unwrap_or_default(),
+        hostname: node.map(|node| node.hostname().to_owned()).unwrap_or_default(),
         addr: member.addr.clone(),
         role: role.into(),
         reachability: reachability.into(),
@@ -101,28 +112,44 @@ fn member(member: &Member, report: ManagerReport, state: &State, by_leader: bool
     }
 }
 
+/// What a client of `WatchService` has asked for.
+struct ServiceWatch {
+    id: ServiceId,
+    tasks_max: usize,
+    until_settled: bool,
+}
+
+/// Sends the progress of a service whenever it changes, at a limited rate.
 async fn watch_service(
-    (mut state, mut cursor): (Arc<State>, Cursor),
-    (id, rows, until_settled): (ServiceId, usize, bool),
+    mut state: Arc<State>,
+    mut cursor: Cursor,
+    watch: ServiceWatch,
     out: mpsc::Sender<Result<pb::ServiceProgress, Status>>,
 ) {
     use pb::service_progress::Phase;
+
+    let ServiceWatch { id, tasks_max, until_settled } = watch;
     let mut progress = Progress::new(id);
     loop {
-        let (tasks, needs_recount) = (state.tasks().len(), progress.needs_recount());
-        let message = blocking_if_large(tasks, || progress.message(&state, rows));
-        let counted = message.tasks_desired.min(tasks as u64) * u64::from(needs_recount);
+        let tasks = state.tasks().len();
+        let needs_recount = progress.needs_recount();
+        let message = blocking_if_large(tasks, || progress.message(&state, tasks_max));
+        let counted = if needs_recount { message.tasks_desired.min(tasks as u64) } else { 0 };
         let pause = PROGRESS_PERIOD_PER_TASK * u32::try_from(counted).unwrap_or(u32::MAX);
+
         let phase = message.phase();
         let settled = matches!(phase, Phase::Converged | Phase::Failed | Phase::Paused);
         let is_last = phase == Phase::Removed || (settled && until_settled);
         if out.capacity() == 0 {
             // A stalled client must not keep an old state in memory.
-            (progress, state) = (Progress::new(id), Arc::default());
+            progress = Progress::new(id);
+            state = Arc::default();
         }
         if out.send(Ok(message)).await.is_err() || is_last {
             return;
         }
+
+        // Follow the commits until the progress has changed and the pause is over.
         let due = Instant::now() + pause.max(PROGRESS_PERIOD_MIN);
         loop {
             // The state may be newer than the commits that have been read so far.
@@ -130,6 +157,7 @@ async fn watch_service(
             if is_caught_up {
                 progress.release_old_state(&state);
             }
+
             let update = tokio::select! {
                 biased;
                 () = out.closed() => return,
@@ -142,7 +170,10 @@ async fn watch_service(
                     changes.for_each(|change| progress.observe(change));
                     state = newest;
                 }
-                Some(FeedItem::Resync(newest)) => (progress, state) = (Progress::new(id), newest),
+                Some(FeedItem::Resync(newest)) => {
+                    progress = Progress::new(id);
+                    state = newest;
+                }
                 None => return,
             }
         }
@@ -161,6 +192,7 @@ async fn watch_removal(
         if out.send(Ok(progress)).await.is_err() || is_last {
             return;
         }
+
         let due = Instant::now() + REMOVAL_PERIOD;
         while !removal.is_over()
             && let Ok(update) = tokio::time::timeout_at(due, cursor.next()).await
@@ -188,31 +220,39 @@ impl rpc::v1::cluster_server::Cluster for ClusterApi {
         let state = self.store.state();
         let members = self.quorum.members();
         let raft_status = self.quorum.raft_status();
-        let leader = members.iter().find(|m| m.leader);
-        let leads = leader.is_some_and(|m| m.node_id == self.node_id);
+        let leader = members.iter().find(|member| member.leader);
+        let is_leader = leader.is_some_and(|member| member.node_id == self.node_id);
+
         let mut reports = self.quorum.reports();
-        let own = reports.entry(raft_status.raft_id).or_default();
-        let differ = self.store.diverged_since().map(Problem::StateDiverged);
-        own.problems.extend(differ.as_ref().map(Into::into));
-        own.user_addresses = self.observations.user_addresses();
-        own.observed = self.observations.problems();
-        let disk = own.disk.clone();
-        let shown =
-            |m: &Member| member(m, reports.remove(&m.raft_id).unwrap_or_default(), &state, leads);
+        let local_report = reports.entry(raft_status.raft_id).or_default();
+        let divergence = self.store.diverged_since().map(Problem::StateDiverged);
+        local_report.problems.extend(divergence.as_ref().map(Into::into));
+        local_report.user_addresses = self.observations.user_addresses();
+        local_report.observed = self.observations.problems();
+        let disk = local_report.disk.clone();
+
+        let describe = |member: &Member| {
+            describe_member(
+                member,
+                reports.remove(&member.raft_id).unwrap_or_default(),
+                &state,
+                is_leader,
+            )
+        };
         Ok(Response::new(pb::StatusResponse {
-            cluster_id: state.cluster().map(|c| c.id.to_string()).unwrap_or_default(),
+            cluster_id: state.cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default(),
             node_id: self.node_id.to_string(),
-            leader_node_id: leader.map(|m| m.node_id.to_string()).unwrap_or_default(),
+            leader_node_id: leader.map(|member| member.node_id.to_string()).unwrap_or_default(),
             term: raft_status.term,
             commit_index: raft_status.committed,
             applied_index: raft_status.applied,
-            feature_level: state.cluster().map_or(0, |c| c.feature_level),
+            feature_level: state.cluster().map_or(0, |cluster| cluster.feature_level),
             feature_level_waits_for: feature_level::waits_for(&state, &*self.quorum),
             remove_down_nodes_after_secs: control::node::down_nodes::limit(&state)
-                .map_or(0, |d| d.as_secs()),
+                .map_or(0, |limit| limit.as_secs()),
             volume_policy: pb::VolumePolicy::from(state.volume_policy()).into(),
             nodes_with_full_disk: control::volume::nodes_with_full_disk(&state),
-            members: members.iter().map(shown).collect(),
+            members: members.iter().map(describe).collect(),
             disk,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             has_quorum: has_quorum(&members, self.node_id),
@@ -238,18 +278,20 @@ impl rpc::v1::cluster_server::Cluster for ClusterApi {
     ) -> Result<Response<pb::TransferLeadershipResponse>, Status> {
         let node = request.into_inner().node_id;
         let members = self.quorum.members();
-        let to = match node.as_str() {
+        let successor = match node.as_str() {
             "" => None,
             id => {
-                let found = members.iter().find(|m| m.node_id.to_string() == id && m.voter);
-                let text = || Status::not_found(format!("node {id} is not a voting manager"));
-                Some(found.ok_or_else(text)?.raft_id)
+                let found =
+                    members.iter().find(|member| member.node_id.to_string() == id && member.voter);
+                let not_found = || Status::not_found(format!("node {id} is not a voting manager"));
+                Some(found.ok_or_else(not_found)?.raft_id)
             }
         };
-        self.quorum.transfer(to).await.map_err(Status::failed_precondition)?;
-        let leader = self.quorum.members().into_iter().find(|m| m.leader);
+
+        self.quorum.transfer(successor).await.map_err(Status::failed_precondition)?;
+        let leader = self.quorum.members().into_iter().find(|member| member.leader);
         Ok(Response::new(pb::TransferLeadershipResponse {
-            leader_node_id: leader.map(|m| m.node_id.to_string()).unwrap_or_default(),
+            leader_node_id: leader.map(|member| member.node_id.to_string()).unwrap_or_default(),
             term: self.quorum.raft_status().term,
         }))
     }
@@ -305,6 +347,7 @@ impl rpc::v1::cluster_server::Cluster for ClusterApi {
         let (state, cursor) = self.store.subscribe();
         let count = || Removal::new(&state, request.get_ref());
         let removal = blocking_if_large(state.tasks().len(), count);
+
         let (out, stream) = mpsc::channel(QUEUE);
         tokio::spawn(watch_removal(self.store.clone(), cursor, removal, out));
         Ok(Response::new(ReceiverStream::new(stream)))
@@ -334,14 +377,20 @@ impl rpc::v1::cluster_server::Cluster for ClusterApi {
         let request = request.into_inner();
         let state = self.control.read().await?;
         let service = crud::find(state.services(), &request.service_id).or_status()?;
+
         // Require access to the service, because progress messages quote the output of its health
         // checks.
-        let principal = crate::services::control_api::access::principal(&self.store.state())?;
+        let principal = access::principal(&self.store.state())?;
         principal.require_service(&state, service).or_status()?;
-        let id = service.id;
+
+        let watch = ServiceWatch {
+            id: service.id,
+            tasks_max: request.tasks_max as usize,
+            until_settled: request.until_settled,
+        };
         let (out, stream) = mpsc::channel(QUEUE);
-        let what = (id, request.tasks_max as usize, request.until_settled);
-        tokio::spawn(watch_service(self.store.subscribe(), what, out));
+        let (newest, cursor) = self.store.subscribe();
+        tokio::spawn(watch_service(newest, cursor, watch, out));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 
@@ -354,6 +403,7 @@ impl rpc::v1::cluster_server::Cluster for ClusterApi {
         let permit = self.dry_runs.admit().await?;
         let state = self.control.read().await?;
         let principal = access::principal(&self.store.state())?;
+
         let reply = dry_runs::run(permit, move |is_canceled| {
             let now = replicated_store::clock::now();
             control::service::plan::of(&state, (change, &principal), now, is_canceled)
@@ -406,26 +456,30 @@ impl rpc::v1::cluster_server::Cluster for ClusterApi {
     ) -> Result<Response<pb::RebalanceResponse>, Status> {
         let request = request.into_inner();
         let state = self.control.read().await?;
-        let asked = RebalanceOptions::read(&state, &request).or_status()?;
+        let options = RebalanceOptions::read(&state, &request).or_status()?;
         let now = replicated_store::clock::now();
+
         if request.stop {
             self.control.edit(rebalance::stop).await?;
             let state = self.control.read().await?;
-            return Ok(Response::new(rebalance::plan(&state, asked, now)));
+            return Ok(Response::new(rebalance::plan(&state, options, now)));
         }
-        let plan = move || rebalance::plan(&state, asked, now);
+
+        let plan = move || rebalance::plan(&state, options, now);
         let planned = tokio::task::spawn_blocking(plan).await;
         let mut reply =
-            planned.map_err(|e| Status::internal(format!("the planning ended: {e}")))?;
+            planned.map_err(|error| Status::internal(format!("the planning ended: {error}")))?;
+
         let moves = u32::try_from(reply.moves.len()).unwrap_or(u32::MAX);
         if !request.plan_only && moves > 0 {
             // Use the draft's time, which the pipeline compares with the leadership's clock.
-            let ask = |draft: &mut Draft| {
+            let start = |draft: &mut Draft| {
                 let now = draft.state().time();
-                rebalance::start(draft, asked, moves, now)
+                rebalance::start(draft, options, moves, now)
             };
-            self.control.edit(ask).await?;
-            (reply.in_progress, reply.moves_left) = (true, moves);
+            self.control.edit(start).await?;
+            reply.in_progress = true;
+            reply.moves_left = moves;
         }
         Ok(Response::new(reply))
     }
@@ -460,9 +514,9 @@ mod tests {
         assert!(!has_quorum(&by_follower, id(1)), "a leader hears of everybody");
         assert!(!has_quorum(&by_follower[1..], id(2)), "nobody leads");
         let state = State::default();
-        let other = member(&by_follower[4], ManagerReport::default(), &state, false);
+        let other = describe_member(&by_follower[4], ManagerReport::default(), &state, false);
         assert_eq!(other.reachability(), pb::member::Reachability::Unspecified);
-        let other = member(&by_follower[4], ManagerReport::default(), &state, true);
+        let other = describe_member(&by_follower[4], ManagerReport::default(), &state, true);
         assert_eq!(other.reachability(), pb::member::Reachability::Unreachable);
     }
 }

@@ -45,14 +45,16 @@ impl EventsApi {
     }
 
     fn catch_up(&self) {
-        let (store, seen) = (&self.store, self.log.borrow().version());
-        let feed = store.feed();
+        let seen = self.log.borrow().version();
+        let feed = self.store.feed();
         let after = oldest_kept(&feed, seen);
         let Resume::Commits(commits) = feed.after(after, usize::MAX) else {
             return;
         };
         drop(feed);
-        let (state, rows) = (store.state(), commits.iter().map(|c| c.changes.len()));
+
+        let state = self.store.state();
+        let rows = commits.iter().map(|commit| commit.changes.len());
         let add = |log: &mut EventLog| {
             log.skip_to(after);
             commits.iter().for_each(|commit| log.add(&state, commit));
@@ -64,7 +66,8 @@ impl EventsApi {
 
 /// Returns the lowest version, at least `seen`, after which the feed has all commits.
 fn oldest_kept(feed: &cluster_state::History, seen: u64) -> u64 {
-    let (mut low, mut high) = (seen, feed.version());
+    let mut low = seen;
+    let mut high = feed.version();
     while low < high {
         let middle = low.midpoint(high);
         match feed.after(middle, 0) {
@@ -75,9 +78,11 @@ fn oldest_kept(feed: &cluster_state::History, seen: u64) -> u64 {
     low
 }
 
+/// Sends the matching events to one client, masked for its principal.
 async fn relay(
     mut request: pb::WatchEventsRequest,
-    (store, principal): (Arc<ReplicatedStore>, Principal),
+    store: Arc<ReplicatedStore>,
+    principal: Principal,
     mut log: watch::Receiver<EventLog>,
     out: mpsc::Sender<Result<pb::EventBatch, Status>>,
 ) {
@@ -90,11 +95,17 @@ async fn relay(
                 mask_event(event, &state, &principal);
             }
         }
-        (request.after, request.tail) = (batch.position, None);
+        request.after = batch.position;
+        request.tail = None;
+
         let should_send = std::mem::take(&mut is_first) || batch.missed || !batch.events.is_empty();
-        if (should_send && out.send(Ok(batch)).await.is_err()) || !request.follow {
+        if should_send && out.send(Ok(batch)).await.is_err() {
             return;
         }
+        if !request.follow {
+            return;
+        }
+
         tokio::select! {
             Ok(()) = log.changed() => {}
             () = out.closed() => return,
@@ -112,17 +123,24 @@ impl rpc::v1::events_server::Events for EventsApi {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let principal = super::control_api::access::principal(&self.store.state())?;
         let request = request.into_inner();
-        let lists = request
-            .filter
-            .iter()
-            .flat_map(|f| [&f.kinds, &f.actions, &f.objects, &f.services, &f.nodes, &f.stacks]);
+
+        let lists = request.filter.iter().flat_map(|filter| {
+            [
+                &filter.kinds,
+                &filter.actions,
+                &filter.objects,
+                &filter.services,
+                &filter.nodes,
+                &filter.stacks,
+            ]
+        });
         if lists.map(Vec::len).sum::<usize>() > FILTER_VALUES_MAX {
             let why = format!("at most {FILTER_VALUES_MAX} filters are allowed");
             return Err(Status::invalid_argument(why));
         }
+
         let (out, stream) = mpsc::channel(1);
-        let reader = (self.store.clone(), principal);
-        tokio::spawn(relay(request, reader, self.log.subscribe(), out));
+        tokio::spawn(relay(request, self.store.clone(), principal, self.log.subscribe(), out));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 }

@@ -1,7 +1,9 @@
 //! The exec broker, which relays commands to the nodes that run the tasks, and their output back.
 //!
-//! It joins the client's stream to the node's. If one breaks, the other is closed, and the node
-//! terminates the command.
+//! Each node keeps a `Listen` stream open. A client's `Run` call becomes an *offer* on that stream,
+//! which the node accepts by calling `Serve`. The broker then joins the client's stream to the
+//! node's. If one breaks, the other is closed, and the node terminates the command. See "Exec" in
+//! `design/agent.md`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -16,7 +18,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 use transport::Caller;
-use types::{NodeId, Task, TaskState};
+use types::{NodeId, TaskState};
 use wire::swarm::v1 as pb;
 use wire::swarm::v1::exec_input::Input;
 use wire::swarm::v1::exec_output::Output;
@@ -72,13 +74,14 @@ impl ExecBroker {
     }
 
     fn inner(&self) -> MutexGuard<'_, BrokerState> {
-        self.inner.lock().unwrap_or_else(|e| e.into_inner())
+        self.inner.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
     /// Offers a command to its node, and returns the offer's ID.
     fn offer(&self, offered: PendingCommand) -> Result<String, Status> {
         let node = offered.node;
         let id = random_id();
+
         let mut inner = self.inner();
         let offer = pb::ExecOffer { id: id.clone() };
         let listener = inner.listeners.get(&node);
@@ -89,6 +92,7 @@ impl ExecBroker {
                 "node {name} takes no commands: it is not connected, or a stock Docker Engine"
             )));
         }
+
         inner.offered.insert(id.clone(), offered);
         Ok(id)
     }
@@ -103,8 +107,9 @@ impl ExecBroker {
         cancel: CancellationToken,
     ) {
         let _ends_both = cancel.clone().drop_guard();
+
         let mut next = Some(first);
-        let feed = async {
+        let forward_input = async {
             while let Some(input) = next {
                 if inputs.send(Ok(input)).await.is_err() {
                     return;
@@ -112,7 +117,8 @@ impl ExecBroker {
                 next = incoming.message().await.ok().flatten();
             }
         };
-        let late = async {
+
+        let expire_offer = async {
             sleep(ACCEPT_TIMEOUT).await;
             let offered = self.inner().offered.remove(&id);
             match offered {
@@ -124,9 +130,10 @@ impl ExecBroker {
                 None => std::future::pending().await,
             }
         };
+
         tokio::select! {
-            () = feed => {}
-            () = late => {}
+            () = forward_input => {}
+            () = expire_offer => {}
             () = inputs.closed() => {}
             () = cancel.cancelled() => {}
         }
@@ -157,14 +164,17 @@ fn node_of(state: &State, first: &pb::ExecInput) -> Result<NodeId, Status> {
             return Err(Status::invalid_argument(text));
         }
     };
-    let task = id.parse().ok().and_then(|id| state.tasks().get(id));
-    let task = task.ok_or_else(|| Status::not_found(format!("task {id} not found")))?;
-    let is_fit = |task: &&Arc<Task>| !must_run || task.status.state == TaskState::Running;
-    let running = Some(task).filter(is_fit).and_then(|task| task.node_id);
-    running.ok_or_else(|| {
-        let text = format!("task {id} does not run, it is {}", task.status.state);
-        Status::failed_precondition(text)
-    })
+
+    let Some(task) = id.parse().ok().and_then(|id| state.tasks().get(id)) else {
+        return Err(Status::not_found(format!("task {id} not found")));
+    };
+    let is_usable = !must_run || task.status.state == TaskState::Running;
+    if is_usable && let Some(node) = task.node_id {
+        return Ok(node);
+    }
+
+    let text = format!("task {id} does not run, it is {}", task.status.state);
+    Err(Status::failed_precondition(text))
 }
 
 /// Relays the node's output to the client.
@@ -175,12 +185,13 @@ async fn relay_output(
 ) {
     let _ends_both = cancel.clone().drop_guard();
     loop {
-        let output = tokio::select! {
+        let received = tokio::select! {
             output = incoming.message() => output,
             () = outputs.closed() => return,
             () = cancel.cancelled() => Ok(None),
         };
-        let (output, is_last) = match output {
+
+        let (output, is_last) = match received {
             Ok(Some(output)) => {
                 let is_last = matches!(
                     output.output,
@@ -193,6 +204,7 @@ async fn relay_output(
                 (Err(Status::unavailable(text)), true)
             }
         };
+
         if outputs.send(output).await.is_err() || is_last {
             return;
         }
@@ -214,6 +226,7 @@ impl rpc::v1::exec_server::Exec for ExecBroker {
         let state = self.store.state();
         principal(&state)?.may_run(&state, &first).or_status()?;
         let node = node_of(&state, &first)?;
+
         let (sender, inputs) = mpsc::channel(QUEUE);
         let (outputs, reader) = mpsc::channel(QUEUE);
         let cancel = CancellationToken::new();
@@ -227,8 +240,8 @@ impl rpc::v1::exec_server::Exec for ExecBroker {
         request: Request<pb::RenewLeaseRequest>,
     ) -> Result<Response<pb::RenewLeaseResponse>, Status> {
         let state = self.store.state();
-        let service = control::crud::find(state.services(), &request.get_ref().service_id);
-        let service = service.or_status()?;
+        let service =
+            control::crud::find(state.services(), &request.get_ref().service_id).or_status()?;
         principal(&state)?.require_service(&state, service).or_status()?;
         self.one_offs.renew(service.id);
         Ok(Response::new(pb::RenewLeaseResponse {}))
@@ -254,10 +267,12 @@ impl rpc::v1::exec_server::Exec for ExecBroker {
         let Some(Output::OfferId(id)) = first.output else {
             return Err(Status::invalid_argument("the first message names no offer"));
         };
+
         let mut inner = self.inner();
         let is_for_node = inner.offered.get(&id).is_some_and(|offered| offered.node == node);
         let offered = if is_for_node { inner.offered.remove(&id) } else { None };
         drop(inner);
+
         let offered = offered.ok_or_else(|| Status::not_found(format!("no command {id}")))?;
         tokio::spawn(relay_output(incoming, offered.outputs, offered.cancel));
         Ok(Response::new(ReceiverStream::new(offered.inputs)))

@@ -29,16 +29,16 @@ impl MembershipApi {
         Self { store, quorum, forks: Arc::new(forks) }
     }
 
-    /// Checks that a manager that supports level `known` can read all entries, including those in
-    /// flight.
-    async fn check_level(&self, known: u32) -> Result<(), Status> {
+    /// Checks that a manager that supports `level` can read all entries, including those in flight.
+    async fn check_level(&self, level: u32) -> Result<(), Status> {
         // The caller supports every level that this leader does, and a leader never proposes a
         // higher one.
-        if known >= types::level::NEWEST {
+        if level >= types::level::NEWEST {
             return Ok(());
         }
+
         let admit =
-            |draft: &mut cluster_state::Draft| leadership::level::admit(draft.state(), known);
+            |draft: &mut cluster_state::Draft| leadership::level::admit(draft.state(), level);
         let admitted = self.store.write(admit).await;
         admitted.map_err(|why| Status::failed_precondition(why.to_string()))
     }
@@ -55,10 +55,11 @@ fn check_may_join(state: &State, id: NodeId) -> Result<(), Status> {
 
 /// Returns whether `addr` is a host and port that other managers could dial.
 pub(crate) fn is_reachable(addr: &str) -> bool {
-    let port = addr.rsplit_once(':').filter(|(host, _)| !host.is_empty());
-    let port = port.and_then(|(_, port)| port.parse::<u16>().ok());
-    let is_unspecified = addr.parse::<SocketAddr>().is_ok_and(|a| a.ip().is_unspecified());
-    port.is_some_and(|port| port != 0) && !is_unspecified
+    let has_host_and_port = addr.rsplit_once(':').is_some_and(|(host, port)| {
+        !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port != 0)
+    });
+    let is_unspecified = addr.parse::<SocketAddr>().is_ok_and(|addr| addr.ip().is_unspecified());
+    has_host_and_port && !is_unspecified
 }
 
 /// Validates an advertised address. An unspecified host is replaced with the caller's IP address.
@@ -102,17 +103,19 @@ impl rpc::api::raft_membership_server::RaftMembership for MembershipApi {
         let node = caller.node_id()?;
         let addr = reachable_addr(&request.get_ref().addr, caller.remote_addr)?;
         check_may_join(&self.store.state(), node)?;
-        let known = crate::feature_level::caller_level(&request);
-        self.check_level(known).await?;
-        let joined = self.quorum.join(node, addr).await.map_err(Status::failed_precondition)?;
+        let level = crate::feature_level::caller_level(&request);
+        self.check_level(level).await?;
+
+        let raft_id = self.quorum.join(node, addr).await.map_err(Status::failed_precondition)?;
         // Check again, because the level may have risen during the join. A rejected member never
         // learns its raft ID, so it cannot start even if the removal fails.
-        if let Err(refusal) = self.check_level(known).await {
-            let _or_when_it_asks_again = self.quorum.remove(joined).await;
+        if let Err(refusal) = self.check_level(level).await {
+            let _best_effort = self.quorum.remove(raft_id).await;
             return Err(refusal);
         }
+
         let mut answer = Response::new(api::JoinResponse {
-            raft_id: joined,
+            raft_id,
             members: self.quorum.members().iter().map(to_proto).collect(),
             removed_members: Vec::new(),
         });
@@ -129,24 +132,26 @@ impl rpc::api::raft_membership_server::RaftMembership for MembershipApi {
         request: Request<api::LeaveRequest>,
     ) -> Result<Response<api::LeaveResponse>, Status> {
         let node = Caller::of(&request)?.node_id()?;
-        let asked = request.into_inner().node.unwrap_or_default();
+        let named = request.into_inner().node.unwrap_or_default();
         let members = self.quorum.members();
-        let own = member_of(&members, node);
-        let Some(member) = own.filter(|m| asked.raft_id == 0 || asked.raft_id == m.raft_id) else {
+        let caller = member_of(&members, node);
+        let Some(member) =
+            caller.filter(|member| named.raft_id == 0 || named.raft_id == member.raft_id)
+        else {
             return Err(Status::permission_denied("a manager can take only itself out"));
         };
         if !has_quorum_without(&members, node) {
             let text = "the remaining managers would have no quorum; promote another node first";
             return Err(Status::failed_precondition(text));
         }
+
         if member.leader {
-            let given = self.quorum.transfer(None).await;
-            given.map_err(Status::failed_precondition)?;
+            self.quorum.transfer(None).await.map_err(Status::failed_precondition)?;
             let text = "this manager led; another one does now and can take it out: ask again";
             return Err(Status::unavailable(text));
         }
-        let removed = self.quorum.remove(member.raft_id).await;
-        removed.map_err(Status::failed_precondition)?;
+
+        self.quorum.remove(member.raft_id).await.map_err(Status::failed_precondition)?;
         Ok(Response::new(api::LeaveResponse {}))
     }
 }

@@ -2,6 +2,10 @@
 //!
 //! Only the leader serves this. A follower may not know a node's tasks yet, and a node leaves any
 //! network that is missing from its updates. A slow node receives the latest state, not a backlog.
+//!
+//! The *registry* holds the endpoints of all networks, and has a version. Nodes confirm each
+//! version that they have applied, so that a stopping task can wait until nobody sends it
+//! connections. See `design/networks.md`.
 
 mod drain;
 
@@ -45,7 +49,7 @@ const DRAIN_CALL_TIME_MAX: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub struct NetworksApi {
     registry: watch::Receiver<Registry>,
-    receipts: watch::Sender<Confirmations>,
+    confirmations: watch::Sender<Confirmations>,
     store: Arc<ReplicatedStore>,
     control: ControlApi,
 }
@@ -57,14 +61,14 @@ impl NetworksApi {
         store: Arc<ReplicatedStore>,
         control: ControlApi,
     ) -> Self {
-        Self { registry, receipts: watch::Sender::default(), store, control }
+        Self { registry, confirmations: watch::Sender::default(), store, control }
     }
 
     /// Waits until the allocator has assigned an address to an attachment, or has failed.
-    async fn outcome(&self, task: TaskId) -> Option<Result<String, ControlError>> {
+    async fn wait_for_allocation(&self, task: TaskId) -> Option<Result<String, ControlError>> {
         let (mut state, mut cursor) = self.store.subscribe();
         let is_this_task =
-            |change: &Change| matches!(change, Change::Task(d) if d.latest().id == task);
+            |change: &Change| matches!(change, Change::Task(diff) if diff.latest().id == task);
         loop {
             if let Some(outcome) = attachment::outcome(&state, task) {
                 return Some(outcome);
@@ -85,13 +89,14 @@ pub async fn track_registry(
     // Do not retain an old state while waiting.
     drop(state);
     out.send_replace(registry.clone());
+
     loop {
-        let news = tokio::select! {
-            news = cursor.next() => news,
+        let update = tokio::select! {
+            update = cursor.next() => update,
             () = stop.cancelled() => return,
         };
-        let Some(news) = news else { return };
-        if catch_up(&mut registry, &mut cursor, news) {
+        let Some(update) = update else { return };
+        if catch_up(&mut registry, &mut cursor, update) {
             out.send_replace(registry.clone());
             tokio::time::sleep(BATCH_INTERVAL).await;
         }
@@ -99,11 +104,11 @@ pub async fn track_registry(
 }
 
 /// Applies all pending updates, and returns whether the registry changed.
-fn catch_up(registry: &mut Registry, cursor: &mut Cursor, news: FeedItem) -> bool {
+fn catch_up(registry: &mut Registry, cursor: &mut Cursor, update: FeedItem) -> bool {
     let mut has_changed = false;
-    let mut next = Some(news);
-    while let Some(news) = next {
-        match news {
+    let mut next = Some(update);
+    while let Some(update) = next {
+        match update {
             FeedItem::Resync(state) => {
                 *registry = blocking_if_large(state.tasks().len(), || Registry::new(&state));
                 has_changed = true;
@@ -124,15 +129,15 @@ fn catch_up(registry: &mut Registry, cursor: &mut Cursor, news: FeedItem) -> boo
 struct Listener {
     node: NodeId,
     confirms: bool,
-    receipts: watch::Sender<Confirmations>,
+    confirmations: watch::Sender<Confirmations>,
 }
 
 impl Listener {
     fn record_sent(&self, version: u64, had_news: bool) {
-        self.receipts.send_modify(|receipts| {
-            receipts.record_sent(self.node, version, had_news);
+        self.confirmations.send_modify(|confirmations| {
+            confirmations.record_sent(self.node, version, had_news);
             if !self.confirms {
-                receipts.confirm(self.node, version);
+                confirmations.confirm(self.node, version);
             }
         });
     }
@@ -140,25 +145,28 @@ impl Listener {
 
 async fn stream_updates(
     mut registry: watch::Receiver<Registry>,
-    mut sent: NodeSubscription,
+    mut subscription: NodeSubscription,
     listener: Listener,
     out: mpsc::Sender<Result<pb::NetworkNews, Status>>,
 ) {
     let mut is_first = true;
     loop {
-        let known = registry.borrow_and_update().clone();
-        let news = sent.updates(&known);
-        let is_new = is_first || !news.is_empty();
+        let current = registry.borrow_and_update().clone();
+        let news = subscription.updates(&current);
+        let must_send = is_first || !news.is_empty();
+
         let more = |news| pb::NetworkNews { more: true, ..pb::NetworkNews::from(&news) };
         // An empty message with the version ends the batch.
-        let last = is_new.then(|| pb::NetworkNews { version: known.version(), ..<_>::default() });
-        listener.record_sent(known.version(), is_new);
-        for message in news.into_iter().map(more).chain(last) {
+        let end_of_batch = must_send
+            .then(|| pb::NetworkNews { version: current.version(), ..pb::NetworkNews::default() });
+        listener.record_sent(current.version(), must_send);
+        for message in news.into_iter().map(more).chain(end_of_batch) {
             if out.send(Ok(message)).await.is_err() {
                 return;
             }
         }
         is_first = false;
+
         let is_open = tokio::select! {
             changed = registry.changed() => changed.is_ok(),
             () = out.closed() => false,
@@ -179,19 +187,20 @@ impl rpc::v1::networks_server::Networks for NetworksApi {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let node = Caller::of(&request)?.node_id()?;
         let (out, stream) = mpsc::channel(QUEUE);
-        let sent = if request.get_ref().knows_encryption {
+        let subscription = if request.get_ref().knows_encryption {
             NodeSubscription::new(node)
         } else {
             NodeSubscription::of_older_node(node)
         };
+
         let state = self.store.state();
-        self.receipts.send_modify(|receipts| receipts.prune(&state));
+        self.confirmations.send_modify(|confirmations| confirmations.prune(&state));
         let listener = Listener {
             node,
             confirms: request.get_ref().confirms,
-            receipts: self.receipts.clone(),
+            confirmations: self.confirmations.clone(),
         };
-        tokio::spawn(stream_updates(self.registry.clone(), sent, listener, out));
+        tokio::spawn(stream_updates(self.registry.clone(), subscription, listener, out));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 
@@ -199,8 +208,9 @@ impl rpc::v1::networks_server::Networks for NetworksApi {
         &self,
         request: Request<pb::ConfirmNetworksRequest>,
     ) -> Result<Response<pb::ConfirmNetworksResponse>, Status> {
-        let (node, version) = (Caller::of(&request)?.node_id()?, request.get_ref().version);
-        self.receipts.send_modify(|all| all.confirm(node, version));
+        let node = Caller::of(&request)?.node_id()?;
+        let version = request.get_ref().version;
+        self.confirmations.send_modify(|confirmations| confirmations.confirm(node, version));
         Ok(Response::new(pb::ConfirmNetworksResponse {}))
     }
 
@@ -208,14 +218,19 @@ impl rpc::v1::networks_server::Networks for NetworksApi {
         &self,
         request: Request<pb::AwaitDrainRequest>,
     ) -> Result<Response<pb::AwaitDrainResponse>, Status> {
-        let task = request.get_ref().task_id.parse();
-        let task = task.map_err(|_| Status::invalid_argument("invalid task ID"))?;
-        let (state, receipts) = (self.store.state(), self.receipts.subscribe());
-        let drained = drain::drained(&state, task, self.registry.clone(), receipts);
-        let drained = tokio::time::timeout(DRAIN_CALL_TIME_MAX, drained).await;
-        let late = || Status::unavailable("a node has not confirmed the change yet");
-        drained.ok().flatten().ok_or_else(late)?;
-        Ok(Response::new(pb::AwaitDrainResponse {}))
+        let Ok(task) = request.get_ref().task_id.parse() else {
+            return Err(Status::invalid_argument("invalid task ID"));
+        };
+
+        let state = self.store.state();
+        let confirmations = self.confirmations.subscribe();
+        let drained = drain::wait_until_drained(&state, task, self.registry.clone(), confirmations);
+        match tokio::time::timeout(DRAIN_CALL_TIME_MAX, drained).await {
+            Ok(Some(())) => Ok(Response::new(pb::AwaitDrainResponse {})),
+            Ok(None) | Err(_) => {
+                Err(Status::unavailable("a node has not confirmed the change yet"))
+            }
+        }
     }
 
     async fn find(
@@ -233,19 +248,23 @@ impl rpc::v1::networks_server::Networks for NetworksApi {
         request: Request<pb::AttachContainerRequest>,
     ) -> Result<Response<pb::AttachContainerResponse>, Status> {
         let node = Caller::of(&request)?.node_id()?;
-        let wanted =
-            Attachment::try_from(request.into_inner()).map_err(|e| error_status(e.into()))?;
+        let wanted = Attachment::try_from(request.into_inner())
+            .map_err(|error| error_status(error.into()))?;
         let attach = |draft: &mut _| attachment::attach(draft, node, &wanted, &mut SystemEntropy);
         let task = self.control.edit(attach).await?.into_inner();
-        let outcome = tokio::time::timeout(ALLOCATION_TIME_MAX, self.outcome(task)).await;
-        let late = || Status::unavailable("no address was given out in time");
-        let outcome = outcome.ok().flatten().ok_or_else(late)?;
+
+        let allocation = self.wait_for_allocation(task);
+        let Ok(Some(outcome)) = tokio::time::timeout(ALLOCATION_TIME_MAX, allocation).await else {
+            return Err(Status::unavailable("no address was given out in time"));
+        };
         if outcome.is_err() {
             let detach = |draft: &mut _| attachment::detach(draft, node, &wanted.endpoint);
-            let _or_the_reaper = self.control.edit(detach).await;
+            let _best_effort = self.control.edit(detach).await;
         }
-        let (addr, state) = (outcome.or_status()?, self.control.read().await?);
-        let dual = state.networks().get(wanted.network).and_then(|n| n.dual_stack());
+        let addr = outcome.or_status()?;
+
+        let state = self.control.read().await?;
+        let dual = state.networks().get(wanted.network).and_then(|network| network.dual_stack());
         let ipv6 = dual.and_then(|dual| dual.cidr_of(types::network::ipv4_without_prefix(&addr)?));
         Ok(Response::new(pb::AttachContainerResponse {
             task_id: task.to_string(),
@@ -270,8 +289,8 @@ impl rpc::v1::networks_server::Networks for NetworksApi {
         request: Request<pb::ReportDataPathRequest>,
     ) -> Result<Response<pb::ReportDataPathResponse>, Status> {
         let node = Caller::of(&request)?.node_id()?;
-        let reported = types::data_path::DataPathReport::try_from(request.into_inner());
-        let reported = reported.map_err(|e| error_status(e.into()))?;
+        let reported = types::data_path::DataPathReport::try_from(request.into_inner())
+            .map_err(|error| error_status(error.into()))?;
         let report = |draft: &mut _| {
             data_path::report(draft, node, &reported, replicated_store::clock::now())
         };

@@ -1,5 +1,6 @@
 //! Serves `swarm.v1.NodeLoss`. The rules are in `control::node_loss`.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use cluster_state::State;
@@ -41,9 +42,9 @@ impl NodeLossApi {
     async fn managers(&self, state: &State, request: &pb::WhatIfRequest) -> Managers {
         // A manager that is down delays the query, which a summary must not wait for.
         let needs_blobs = !request.worst_only && !state.stored_images().is_empty();
-        let blobs = match self.control.images.as_ref().filter(|_| needs_blobs) {
-            Some(peers) => peers.holdings().await,
-            None => <_>::default(),
+        let blobs = match &self.control.images {
+            Some(peers) if needs_blobs => peers.holdings().await,
+            _ => BTreeMap::new(),
         };
         let members = self.control.quorum.members();
         Managers { members, blobs }
@@ -53,17 +54,22 @@ impl NodeLossApi {
 #[tonic::async_trait]
 impl rpc::v1::node_loss_server::NodeLoss for NodeLossApi {
     async fn what_if(&self, request: Request<pb::WhatIfRequest>) -> Reply<pb::WhatIfResponse> {
-        let (state, request) = (self.control.read().await?, request.into_inner());
+        let state = self.control.read().await?;
+        let request = request.into_inner();
         let managers = self.managers(&state, &request).await;
-        let (mut latest, key) = (self.latest.lock().await, Arc::downgrade(&state));
+
+        let mut latest = self.latest.lock().await;
+        let key = Arc::downgrade(&state);
         if let Some(known) = latest.as_ref()
             && known.state.ptr_eq(&key)
-            && (&known.managers, &known.request) == (&managers, &request)
+            && known.managers == managers
+            && known.request == request
         {
             return Ok(Response::new(known.response.clone()));
         }
-        let response = blocking(|| what_if::predict(&state, &managers, &request, clock::now()));
-        let response = response.or_status()?;
+
+        let response =
+            blocking(|| what_if::predict(&state, &managers, &request, clock::now())).or_status()?;
         *latest = Some(Prediction { state: key, managers, request, response: response.clone() });
         Ok(Response::new(response))
     }

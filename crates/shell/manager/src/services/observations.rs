@@ -26,17 +26,17 @@ pub struct UserPorts {
 pub struct Observations {
     store: Arc<ReplicatedStore>,
     scaling: Arc<Scaling>,
-    own: NodeId,
+    node_id: NodeId,
     user_ports: Mutex<UserPorts>,
 }
 
 impl Observations {
-    pub(crate) fn new(store: Arc<ReplicatedStore>, scaling: Arc<Scaling>, own: NodeId) -> Self {
-        Self { store, scaling, own, user_ports: Mutex::default() }
+    pub(crate) fn new(store: Arc<ReplicatedStore>, scaling: Arc<Scaling>, node_id: NodeId) -> Self {
+        Self { store, scaling, node_id, user_ports: Mutex::default() }
     }
 
     fn user_ports(&self) -> MutexGuard<'_, UserPorts> {
-        (self.user_ports.lock()).unwrap_or_else(PoisonError::into_inner)
+        self.user_ports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records the state of the ports for users.
@@ -50,14 +50,14 @@ impl Observations {
     }
 
     pub(crate) fn problems(&self) -> Vec<pb::Problem> {
-        let (state, failed) = (self.store.state(), self.user_ports().failed.clone());
-        let port = failed.map(|(at, why)| observed::user_port(&state, self.own, at, &why));
+        let state = self.store.state();
+        let failed = self.user_ports().failed.clone();
+        let port = failed.map(|(addr, why)| observed::user_port(&state, self.node_id, addr, &why));
+
         // A former leader still has the statistics of its leadership.
-        let routes = match self.store.leadership() {
-            Some(_) => self.scaling.failing_routes(),
-            None => Vec::new(),
-        };
-        let routes = (routes.iter()).filter_map(|route| observed::route(&state, route));
+        let is_leader = self.store.leadership().is_some();
+        let failing = if is_leader { self.scaling.failing_routes() } else { Vec::new() };
+        let routes = failing.iter().filter_map(|route| observed::route(&state, route));
         port.into_iter().chain(routes.take(ROUTES_MAX)).collect()
     }
 }

@@ -10,7 +10,10 @@ use wire::swarm::v1 as pb;
 use crate::services::control_api::access::{Masks, principal};
 
 /// Serves `swarm.v1.Overview`.
-pub(crate) struct OverviewApi(pub(crate) Arc<ReplicatedStore>, pub(crate) Masks);
+pub(crate) struct OverviewApi {
+    pub(crate) store: Arc<ReplicatedStore>,
+    pub(crate) masks: Masks,
+}
 
 #[tonic::async_trait]
 impl rpc::v1::overview_server::Overview for OverviewApi {
@@ -18,8 +21,9 @@ impl rpc::v1::overview_server::Overview for OverviewApi {
         &self,
         request: Request<pb::GetOverviewRequest>,
     ) -> Result<Response<pb::ClusterOverview>, Status> {
-        let state = self.0.state();
-        let state = self.1.visible(state.clone(), principal(&state)?);
+        let unmasked = self.store.state();
+        let state = self.masks.visible(unmasked.clone(), principal(&unmasked)?);
+
         let rows = state.tasks().len() + state.services().len();
         let read =
             || control::monitoring::overview::get(&state, request.get_ref(), crate::clock::now());

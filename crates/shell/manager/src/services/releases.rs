@@ -34,7 +34,7 @@ impl ReleasesApi {
 fn caller(state: &State, local_user: &str) -> Result<Caller, Status> {
     let user = transport::current_login()?.and_then(|login| state.user_of(login, clock::now()));
     Ok(Caller {
-        name: (user.map_or(local_user, |user| &user.annotations.name)).to_owned(),
+        name: user.map_or(local_user, |user| &user.annotations.name).to_owned(),
         principal: access::principal(state)?,
     })
 }
@@ -55,26 +55,30 @@ impl rpc::v1::releases_server::Releases for ReleasesApi {
     async fn watch(&self, request: Request<pb::WatchReleaseRequest>) -> Reply<Self::WatchStream> {
         let pb::WatchReleaseRequest { stack, number } = request.into_inner();
         let principal = access::principal(&*self.control.read_unmasked().await?)?;
-        let (masks, (first, mut cursor)) = (self.control.masks.clone(), self.store.subscribe());
+        let masks = self.control.masks.clone();
+        let (first, mut cursor) = self.store.subscribe();
         let (out, stream) = mpsc::channel(1);
+
         tokio::spawn(async move {
-            let is_it = |change: &Change| match change {
+            let affects_stack = |change: &Change| match change {
                 Change::Release(diff) => diff.latest().stack() == stack,
                 _ => false,
             };
+
             let mut next = Some(first);
             while let Some(state) = next {
                 let state = masks.visible(state, principal.clone());
                 let message = release::get(&state, &stack, number).or_status();
                 // A stalled client must not keep an old state in memory.
                 drop(state);
-                let is_last = !message.as_ref().is_ok_and(|r| r.finished_at_ns == 0);
+
+                let is_last = !message.as_ref().is_ok_and(|release| release.finished_at_ns == 0);
                 if out.send(message).await.is_err() || is_last {
                     return;
                 }
                 next = tokio::select! {
                     () = out.closed() => None,
-                    state = cursor.next_where(is_it) => state,
+                    state = cursor.next_where(affects_stack) => state,
                 };
             }
         });
@@ -108,6 +112,7 @@ impl rpc::v1::releases_server::Releases for ReleasesApi {
         if !request.dry_run {
             return self.control.edit(roll_back).await;
         }
+
         let state = self.control.read().await?;
         let preview = blocking(|| roll_back(&mut Draft::new(&state, clock::now())));
         Ok(Response::new(preview.or_status()?))
@@ -117,9 +122,11 @@ impl rpc::v1::releases_server::Releases for ReleasesApi {
         &self,
         request: Request<pb::ReleaseLeaseRequest>,
     ) -> Reply<pb::ReleaseLeaseResponse> {
-        let (state, request) = (self.store.state(), request.get_ref());
+        let state = self.store.state();
+        let request = request.get_ref();
         let caller = caller(&state, &request.local_user)?;
-        (caller.principal.require_stack(&state, &request.stack)).or_status()?;
+        caller.principal.require_stack(&state, &request.stack).or_status()?;
+
         let mut leases = self.leases.lock().unwrap_or_else(PoisonError::into_inner);
         let answer = leases.handle(request, &caller.name, clock::now());
         Ok(Response::new(answer))

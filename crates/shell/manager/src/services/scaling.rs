@@ -98,12 +98,12 @@ impl rpc::v1::scaling_server::Scaling for ScalingApi {
         &self,
         request: Request<pb::PromoteServiceRequest>,
     ) -> Reply<pb::PromoteServiceResponse> {
-        let asked = request.into_inner();
+        let request = request.into_inner();
         let promote = |draft: &mut _| {
             let version = control::service::scaling::promote_version(
                 draft,
-                &asked.service_id,
-                asked.version,
+                &request.service_id,
+                request.version,
             )?;
             Ok(pb::PromoteServiceResponse { version })
         };
@@ -116,19 +116,22 @@ impl rpc::v1::scaling_server::Scaling for ScalingApi {
     ) -> Reply<Self::ListAutoscalersStream> {
         let state = self.control.read().await?;
         let list = || control::service::scaling::list(&state, &self.scaling.inner().controller);
-        let all = blocking_if_large(state.tasks().len(), list).into_iter().map(Ok);
-        Ok(Response::new(Box::pin(tokio_stream::iter(all))))
+        let autoscalers = blocking_if_large(state.tasks().len(), list).into_iter().map(Ok);
+        Ok(Response::new(Box::pin(tokio_stream::iter(autoscalers))))
     }
 
     async fn report_traffic(
         &self,
         request: Request<pb::TrafficReport>,
     ) -> Reply<pb::ReportTrafficResponse> {
-        let (node, state) = (Caller::of(&request)?.node_id()?, self.store.state());
+        let node = Caller::of(&request)?.node_id()?;
+        let state = self.store.state();
         let report = control::service::scaling::report(request.into_inner());
+
         let mut inner = self.scaling.inner();
         let now = inner.clock.now();
-        if inner.controller.record(&state, node, now, &report) {
+        let must_wake = inner.controller.record(&state, node, now, &report);
+        if must_wake {
             self.scaling.wake_requested.notify_one();
         }
         Ok(Response::new(pb::ReportTrafficResponse {}))

@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Adds the settings for encryption at rest to a join response.
 pub(crate) fn add_to_join_response(state: &State, answer: &mut MetadataMap) {
-    if let Some(protection) = state.cluster().and_then(|c| KeyProtection::of(c)) {
+    if let Some(protection) = state.cluster().and_then(|cluster| KeyProtection::of(cluster)) {
         let mut value = MetadataValue::from_bytes(&protection.encode());
         value.set_sensitive(true);
         answer.insert_bin(PROTECTION_METADATA, value);
@@ -31,19 +31,21 @@ pub(crate) fn save_from_join_response(
     answer: &MetadataMap,
     key_store: &KeyStore,
 ) -> std::io::Result<()> {
-    let protection = answer.get_bin(PROTECTION_METADATA);
-    let protection = protection.and_then(|value| KeyProtection::decode(&value.to_bytes().ok()?));
+    let protection = answer
+        .get_bin(PROTECTION_METADATA)
+        .and_then(|value| KeyProtection::decode(&value.to_bytes().ok()?));
     protection.map_or(Ok(()), |protection| key_store.adopt(&protection))
 }
 
 /// Returns the unlock key that the client sent with a cluster update, if any.
 pub(crate) fn from_metadata(request: &MetadataMap) -> Result<Option<Key>, Status> {
-    let read = |value: &MetadataValue<_>| {
-        let key = value.to_bytes().ok().and_then(|key| Key::from_slice(&key));
-        let invalid = || format!("{CHOSEN_KEY_METADATA}: expected 32 bytes");
-        key.ok_or_else(|| Status::invalid_argument(invalid()))
+    let Some(value) = request.get_bin(CHOSEN_KEY_METADATA) else {
+        return Ok(None);
     };
-    request.get_bin(CHOSEN_KEY_METADATA).map(read).transpose()
+    match value.to_bytes().ok().and_then(|bytes| Key::from_slice(&bytes)) {
+        Some(key) => Ok(Some(key)),
+        None => Err(Status::invalid_argument(format!("{CHOSEN_KEY_METADATA}: expected 32 bytes"))),
+    }
 }
 
 /// Returns the unlock key, or an empty key if autolock is disabled.
@@ -55,17 +57,19 @@ pub(crate) async fn get(
     state: &State,
     key_store: &KeyStore,
 ) -> Response<api::GetUnlockKeyResponse> {
-    let protection = state.cluster().and_then(|c| KeyProtection::of(c));
-    let (key, index) = protection.map_or((None, 0), |p| (p.unlock_key, p.version));
+    let protection = state.cluster().and_then(|cluster| KeyProtection::of(cluster));
+    let (key, index) =
+        protection.map_or((None, 0), |protection| (protection.unlock_key, protection.version));
+
     let deadline = tokio::time::Instant::now() + STORE_TIMEOUT;
     while key_store.unlock_key() != key && tokio::time::Instant::now() < deadline {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+
     let mut answer = Response::new(api::GetUnlockKeyResponse {
         unlock_key: key.map(|key| key.expose().to_vec()).unwrap_or_default(),
         version: Some(api::Version { index }),
     });
-    let yes = MetadataValue::from_static("true");
-    answer.metadata_mut().insert(TAKES_KEY_METADATA, yes);
+    answer.metadata_mut().insert(TAKES_KEY_METADATA, MetadataValue::from_static("true"));
     answer
 }

@@ -14,29 +14,32 @@ use wire::swarm::v1 as pb;
 /// The resource usage that nodes reported to this manager as the leader. Clones share the data.
 #[derive(Clone)]
 pub struct UsageTable {
-    known: Arc<Mutex<Usage>>,
+    usage: Arc<Mutex<Usage>>,
     start: Instant,
 }
 
 impl Default for UsageTable {
     fn default() -> Self {
-        Self { known: Arc::default(), start: Instant::now() }
+        Self { usage: Arc::default(), start: Instant::now() }
     }
 }
 
 impl UsageTable {
     /// Returns a task's latest sample, unless it is missing or out of date.
     pub fn task(&self, node: NodeId, task: TaskId) -> Option<Reading> {
-        self.known().task(self.start.elapsed(), node, task)
+        self.usage().task(self.start.elapsed(), node, task)
     }
 
-    fn known(&self) -> MutexGuard<'_, Usage> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn usage(&self) -> MutexGuard<'_, Usage> {
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Serves `swarm.v1.Usage`.
-pub(crate) struct UsageApi(pub(crate) UsageTable, pub(crate) Arc<ReplicatedStore>);
+pub(crate) struct UsageApi {
+    pub(crate) table: UsageTable,
+    pub(crate) store: Arc<ReplicatedStore>,
+}
 
 #[tonic::async_trait]
 impl rpc::v1::usage_server::Usage for UsageApi {
@@ -44,9 +47,11 @@ impl rpc::v1::usage_server::Usage for UsageApi {
         &self,
         request: Request<pb::UsageReport>,
     ) -> Result<Response<pb::ReportUsageResponse>, Status> {
-        let (node, state) = (Caller::of(&request)?.node_id()?, self.1.state());
-        let mut known = self.0.known();
-        let answer = known.report(&state, self.0.start.elapsed(), node, request.get_ref());
+        let node = Caller::of(&request)?.node_id()?;
+        let state = self.store.state();
+
+        let mut usage = self.table.usage();
+        let answer = usage.report(&state, self.table.start.elapsed(), node, request.get_ref());
         Ok(Response::new(answer))
     }
 
@@ -54,7 +59,7 @@ impl rpc::v1::usage_server::Usage for UsageApi {
         &self,
         request: Request<pb::GetUsageRequest>,
     ) -> Result<Response<pb::GetUsageResponse>, Status> {
-        let read = || self.0.known().get(self.0.start.elapsed(), request.get_ref());
-        Ok(Response::new(blocking_if_large(self.1.state().tasks().len(), read)))
+        let read = || self.table.usage().get(self.table.start.elapsed(), request.get_ref());
+        Ok(Response::new(blocking_if_large(self.store.state().tasks().len(), read)))
     }
 }

@@ -62,18 +62,21 @@ impl ClusterView for View {
     }
 }
 
-fn leader(status: &Status, ready: bool) -> Leader {
+fn current_leader(status: &Status, ready: bool) -> Leader {
     if status.role == Role::Leader {
         // A leader that has a full disk and no successor rejects writes with the reason, but
         // continues to serve reads.
-        let reads = status.disk == Disk::Full && status.ready_term == Some(status.term);
-        return if ready || reads { Leader::Here } else { Leader::Unknown };
+        let serves_reads = status.disk == Disk::Full && status.ready_term == Some(status.term);
+        return if ready || serves_reads { Leader::Here } else { Leader::Unknown };
     }
-    let member = status.leader.as_ref();
-    let found = member.and_then(|m| Some((m.node_id.parse().ok()?, m.addr.clone())));
-    found.map_or(Leader::Unknown, |(node_id, addr)| {
-        Leader::Elsewhere(LeaderAddress { node_id, addr, term: status.term })
-    })
+
+    if let Some(member) = &status.leader
+        && let Ok(node_id) = member.node_id.parse()
+    {
+        let addr = member.addr.clone();
+        return Leader::Elsewhere(LeaderAddress { node_id, addr, term: status.term });
+    }
+    Leader::Unknown
 }
 
 /// Publishes the current leader to `out`, until `stop` is cancelled.
@@ -84,12 +87,13 @@ pub async fn track_leader(
     stop: CancellationToken,
 ) {
     loop {
-        let newest = leader(&status.borrow_and_update(), *ready.borrow_and_update());
-        out.send_if_modified(|have| {
-            let changed = *have != newest;
-            have.clone_from(&newest);
+        let newest = current_leader(&status.borrow_and_update(), *ready.borrow_and_update());
+        out.send_if_modified(|published| {
+            let changed = *published != newest;
+            published.clone_from(&newest);
             changed
         });
+
         tokio::select! {
             changed = status.changed() => if changed.is_err() { return },
             changed = ready.changed() => if changed.is_err() { return },

@@ -37,22 +37,25 @@ type Sender = mpsc::Sender<Result<api::WatchMessage, Status>>;
 /// Sends the commits after version `after`, which may be ahead of this manager if the client
 /// watched a different one before.
 async fn relay(
-    interest: WatchFilter,
+    filter: WatchFilter,
     mut cursor: Cursor,
-    (after, start): (u64, Vec<Arc<Commit>>),
+    after: u64,
+    backlog: Vec<Arc<Commit>>,
     out: Sender,
 ) {
     if out.send(Ok(api::WatchMessage::default())).await.is_err() {
         return;
     }
-    let mut commits = start;
+
+    let mut commits = backlog;
     loop {
-        let new = commits.iter().filter(|c| c.version > after);
-        for message in new.flat_map(|c| interest.messages(c)) {
+        let new = commits.iter().filter(|commit| commit.version > after);
+        for message in new.flat_map(|commit| filter.messages(commit)) {
             if out.send(Ok(message)).await.is_err() {
                 return;
             }
         }
+
         let update = tokio::select! {
             update = cursor.next() => update,
             () = out.closed() => return,
@@ -79,9 +82,10 @@ impl rpc::api::watch_server::Watch for WatchApi {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let request = request.into_inner();
         let resume_from = request.resume_from;
-        let interest = WatchFilter::new(request).or_status()?;
+        let filter = WatchFilter::new(request).or_status()?;
+
         let (_, cursor) = self.store.subscribe();
-        let start = match resume_from {
+        let backlog = match resume_from {
             None => Vec::new(),
             Some(version) => match self.store.history(version.index, cursor.seen()) {
                 Resume::Commits(commits) => commits,
@@ -94,9 +98,10 @@ impl rpc::api::watch_server::Watch for WatchApi {
                 }
             },
         };
+
         let (out, stream) = mpsc::channel(WATCH_QUEUE);
         let after = resume_from.map_or(0, |version| version.index);
-        tokio::spawn(relay(interest, cursor, (after, start), out));
+        tokio::spawn(relay(filter, cursor, after, backlog, out));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 }

@@ -26,24 +26,32 @@ type Reply<T> = Result<Response<T>, Status>;
 /// Serves `swarm.v1.Backups`.
 #[derive(Clone)]
 pub(crate) struct BackupsApi {
-    pub(crate) control: ControlApi,
-    pub(crate) store: Arc<ReplicatedStore>,
-    pub(crate) transfers: Transfers,
+    control: ControlApi,
+    store: Arc<ReplicatedStore>,
+    transfers: Transfers,
 }
 
-fn stream<T: Send + 'static>(all: Vec<T>) -> Response<BoxStream<T>> {
-    Response::new(Box::pin(tokio_stream::iter(all.into_iter().map(Ok))))
+impl BackupsApi {
+    pub(crate) fn new(control: ControlApi, store: Arc<ReplicatedStore>) -> Self {
+        Self { control, store, transfers: Transfers::default() }
+    }
+}
+
+fn stream_response<T: Send + 'static>(messages: Vec<T>) -> Response<BoxStream<T>> {
+    Response::new(Box::pin(tokio_stream::iter(messages.into_iter().map(Ok))))
 }
 
 /// Sends a node the full list of its orders (the volume operations that it must run) whenever one
 /// may have changed.
 async fn stream_orders(
     node: NodeId,
-    (mut state, mut cursor): (Arc<State>, Cursor),
+    mut state: Arc<State>,
+    mut cursor: Cursor,
     out: mpsc::Sender<Result<pb::OperationOrders, Status>>,
 ) {
     let involves_node =
-        |change: &Change| matches!(change, Change::Operation(d) if d.latest().involves(node));
+        |change: &Change| matches!(change, Change::Operation(diff) if diff.latest().involves(node));
+
     loop {
         let orders = backup::orders(&state, node);
         // Do not retain an old state while waiting.
@@ -51,6 +59,7 @@ async fn stream_orders(
         if out.send(Ok(orders)).await.is_err() {
             return;
         }
+
         let next = tokio::select! {
             next = cursor.next_where(involves_node) => next,
             () = out.closed() => None,
@@ -132,8 +141,8 @@ impl rpc::v1::backups_server::Backups for BackupsApi {
         request: Request<pb::ListOperationsRequest>,
     ) -> Reply<Self::ListOperationsStream> {
         let state = self.control.read().await?;
-        let all = backup::operations(&state, &request.get_ref().id).or_status()?;
-        Ok(stream(all))
+        let operations = backup::operations(&state, &request.get_ref().id).or_status()?;
+        Ok(stream_response(operations))
     }
 
     async fn list_health(
@@ -142,7 +151,7 @@ impl rpc::v1::backups_server::Backups for BackupsApi {
     ) -> Reply<Self::ListHealthStream> {
         let state = self.control.read().await?;
         let rows = state.services().len() + state.claims().len();
-        Ok(stream(blocking_if_large(rows, || backup::health(&state, clock::now()))))
+        Ok(stream_response(blocking_if_large(rows, || backup::health(&state, clock::now()))))
     }
 
     async fn watch(
@@ -152,8 +161,10 @@ impl rpc::v1::backups_server::Backups for BackupsApi {
         let node = Caller::of(&request)?.node_id()?;
         // A node undoes operations that are not listed, so the first list must not be stale.
         self.control.read().await?;
+
         let (out, stream) = mpsc::channel(1);
-        tokio::spawn(stream_orders(node, self.store.subscribe(), out));
+        let (state, cursor) = self.store.subscribe();
+        tokio::spawn(stream_orders(node, state, cursor, out));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 
@@ -161,15 +172,17 @@ impl rpc::v1::backups_server::Backups for BackupsApi {
         let node = Caller::of(&request)?.node_id()?;
         let mut frames = request.into_inner();
         let id = frames.message().await?.unwrap_or_default().operation_id;
-        let party = backup::authorize_transfer(&self.store.state(), &id, node).or_status()?;
-        Ok(Response::new(self.transfers.join(party, frames)))
+        let (operation, is_source) =
+            backup::authorize_transfer(&self.store.state(), &id, node).or_status()?;
+        Ok(Response::new(self.transfers.join(operation, is_source, frames)))
     }
 
     async fn report(
         &self,
         request: Request<pb::ReportOperationRequest>,
     ) -> Reply<pb::ReportOperationResponse> {
-        let (node, request) = (Caller::of(&request)?.node_id()?, request.into_inner());
+        let node = Caller::of(&request)?.node_id()?;
+        let request = request.into_inner();
         let report = |draft: &mut _| backup::report(draft, node, request, &mut SystemEntropy);
         self.control.edit(report).await?;
         Ok(Response::new(pb::ReportOperationResponse {}))

@@ -15,23 +15,25 @@ type Reply<T> = Result<Response<T>, Status>;
 
 /// Serves `swarm.v1.Volumes`.
 #[derive(Clone)]
-pub(crate) struct VolumesApi(pub(crate) ControlApi);
+pub(crate) struct VolumesApi {
+    pub(crate) control: ControlApi,
+}
 
 #[tonic::async_trait]
 impl rpc::v1::volumes_server::Volumes for VolumesApi {
     type ListStream = BoxStream<pb::LocalVolume>;
 
     async fn list(&self, request: Request<pb::ListLocalVolumesRequest>) -> Reply<Self::ListStream> {
-        let state = self.0.read().await?;
+        let state = self.control.read().await?;
         let rows = state.tasks().len() + state.services().len() + state.claims().len();
-        let all = blocking_if_large(rows, || volume::list(&state, request.get_ref()));
-        let stream = tokio_stream::iter(all.into_iter().map(Ok));
+        let volumes = blocking_if_large(rows, || volume::list(&state, request.get_ref()));
+        let stream = tokio_stream::iter(volumes.into_iter().map(Ok));
         Ok(Response::new(Box::pin(stream)))
     }
 
     async fn pin(&self, request: Request<pb::PinVolumeRequest>) -> Reply<pb::PinVolumeResponse> {
         let pin = |draft: &mut _| volume::pin(draft, request.get_ref(), &mut SystemEntropy);
-        self.0.edit(pin).await
+        self.control.edit(pin).await
     }
 
     async fn release(
@@ -39,7 +41,7 @@ impl rpc::v1::volumes_server::Volumes for VolumesApi {
         request: Request<pb::ReleaseVolumeRequest>,
     ) -> Reply<pb::ReleaseVolumeResponse> {
         let release = |draft: &mut _| volume::release(draft, request.get_ref());
-        self.0.edit(release).await?;
+        self.control.edit(release).await?;
         Ok(Response::new(pb::ReleaseVolumeResponse {}))
     }
 
@@ -47,10 +49,10 @@ impl rpc::v1::volumes_server::Volumes for VolumesApi {
         &self,
         request: Request<pb::SetVolumePolicyRequest>,
     ) -> Reply<pb::SetVolumePolicyResponse> {
-        let policy = pb::VolumePolicy::try_from(request.get_ref().policy);
-        let policy = policy.map_err(|_| Status::invalid_argument("unknown volume policy"))?;
+        let policy = pb::VolumePolicy::try_from(request.get_ref().policy)
+            .map_err(|_| Status::invalid_argument("unknown volume policy"))?;
         let set = |draft: &mut _| volume::set_policy(draft, policy.into());
-        self.0.edit(set).await?;
+        self.control.edit(set).await?;
         Ok(Response::new(pb::SetVolumePolicyResponse {}))
     }
 
@@ -58,10 +60,12 @@ impl rpc::v1::volumes_server::Volumes for VolumesApi {
         &self,
         request: Request<pb::ReportVolumesRequest>,
     ) -> Reply<pb::ReportVolumesResponse> {
-        let (node, request) = (Caller::of(&request)?.node_id()?, request.into_inner());
+        let node = Caller::of(&request)?.node_id()?;
+        let request = request.into_inner();
         let report = |draft: &mut _| volume::report(draft, node, request);
-        self.0.edit(report).await?;
-        let committed = self.0.read().await?;
+        self.control.edit(report).await?;
+
+        let committed = self.control.read().await?;
         Ok(Response::new(generations::record_updates(&committed, node)))
     }
 
@@ -69,8 +73,9 @@ impl rpc::v1::volumes_server::Volumes for VolumesApi {
         &self,
         request: Request<pb::CheckStartRequest>,
     ) -> Reply<pb::CheckStartResponse> {
-        let (node, request) = (Caller::of(&request)?.node_id()?, request.into_inner());
-        let state = self.0.read().await?;
+        let node = Caller::of(&request)?.node_id()?;
+        let request = request.into_inner();
+        let state = self.control.read().await?;
         let answer = generations::check_start(&state, node, request).or_status()?;
         Ok(Response::new(answer))
     }

@@ -27,28 +27,31 @@ pub(crate) struct MirrorsApi {
 /// Sends a node all of its orders whenever they change.
 async fn stream_orders(
     node: NodeId,
-    (mut state, mut cursor): (Arc<State>, Cursor),
+    mut state: Arc<State>,
+    mut cursor: Cursor,
     out: mpsc::Sender<Result<pb::MirrorOrders, Status>>,
 ) {
-    let may_matter = |change: &Change| match change {
+    let may_affect_orders = |change: &Change| match change {
         Change::Mirror(_) => true,
         Change::Inventory(diff) => {
-            let mut both = diff.old.iter().chain(&diff.new);
-            both.any(|inventory| !inventory.mirrors.copies.is_empty())
+            let mut versions = diff.old.iter().chain(&diff.new);
+            versions.any(|inventory| !inventory.mirrors.copies.is_empty())
         }
         _ => false,
     };
-    let mut sent = None;
+
+    let mut last_sent = None;
     loop {
         let orders = mirrors::orders(&state, node);
         // Do not retain an old state while waiting.
         drop(state);
-        if sent.as_ref() != Some(&orders) && out.send(Ok(orders.clone())).await.is_err() {
+        if last_sent.as_ref() != Some(&orders) && out.send(Ok(orders.clone())).await.is_err() {
             return;
         }
-        sent = Some(orders);
+        last_sent = Some(orders);
+
         let next = tokio::select! {
-            next = cursor.next_where(may_matter) => next,
+            next = cursor.next_where(may_affect_orders) => next,
             () = out.closed() => None,
         };
         let Some(next) = next else { return };
@@ -83,8 +86,10 @@ impl rpc::v1::mirrors_server::Mirrors for MirrorsApi {
         let node = Caller::of(&request)?.node_id()?;
         // After a reboot, a node takes its write permit from the first order, which must be fresh.
         self.control.read().await?;
+
         let (out, stream) = mpsc::channel(1);
-        tokio::spawn(stream_orders(node, self.store.subscribe(), out));
+        let (state, cursor) = self.store.subscribe();
+        tokio::spawn(stream_orders(node, state, cursor, out));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 
@@ -92,7 +97,8 @@ impl rpc::v1::mirrors_server::Mirrors for MirrorsApi {
         &self,
         request: Request<pb::ReportMirrorsRequest>,
     ) -> Reply<pb::ReportMirrorsResponse> {
-        let (node, request) = (Caller::of(&request)?.node_id()?, request.into_inner());
+        let node = Caller::of(&request)?.node_id()?;
+        let request = request.into_inner();
         let report = |draft: &mut _| mirrors::report(draft, node, request);
         self.control.edit(report).await?;
         Ok(Response::new(pb::ReportMirrorsResponse {}))

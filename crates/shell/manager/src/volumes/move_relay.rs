@@ -14,6 +14,7 @@ const QUEUE: usize = 4;
 
 pub(crate) type Frames = ReceiverStream<Result<TransferFrame, Status>>;
 
+/// One node's end of a transfer.
 struct End {
     is_source: bool,
     incoming: Streaming<TransferFrame>,
@@ -29,16 +30,19 @@ impl Transfers {
     /// already has a stream waiting, the new stream replaces it.
     pub(crate) fn join(
         &self,
-        (id, is_source): (OperationId, bool),
+        id: OperationId,
+        is_source: bool,
         incoming: Streaming<TransferFrame>,
     ) -> Frames {
         let (outgoing, frames) = mpsc::channel(QUEUE);
         let new = End { is_source, incoming, outgoing };
+
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         waiting.retain(|_, end| !end.outgoing.is_closed());
-        match waiting.remove(&id).filter(|end| end.is_source != is_source) {
-            Some(other) => drop(tokio::spawn(Box::pin(relay(new, other)))),
-            None => drop(waiting.insert(id, new)),
+        if let Some(other) = waiting.remove(&id).filter(|end| end.is_source != is_source) {
+            tokio::spawn(Box::pin(relay(new, other)));
+        } else {
+            waiting.insert(id, new);
         }
         ReceiverStream::new(frames)
     }

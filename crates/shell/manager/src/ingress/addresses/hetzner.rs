@@ -43,10 +43,8 @@ pub(super) struct Servers(Vec<Value>);
 
 impl Hetzner {
     pub(super) fn new(provider: &Provider, token: Option<String>) -> Result<Self> {
-        let url = Some(provider.url.as_str()).filter(|url| !url.is_empty());
-        let url = url.unwrap_or(API_URL).parse().map_err(unanswered)?;
-        let token = token.unwrap_or_default();
-        Ok(Self { url, token })
+        let url = if provider.url.is_empty() { API_URL } else { &provider.url };
+        Ok(Self { url: url.parse().map_err(unanswered)?, token: token.unwrap_or_default() })
     }
 
     async fn call(&self, method: Method, path: &str, body: Option<Value>) -> Result<Value> {
@@ -54,21 +52,19 @@ impl Hetzner {
         let unreachable = |error| unanswered(format!("cannot reach Hetzner Cloud: {error}"));
         let sent = Box::pin(self.url.send(method, path, Some(&self.token), body));
         let (head, body) = sent.await.map_err(unreachable)?.into_parts();
-        let body = https_client::read_body(body, RESPONSE_BYTES_MAX).await;
-        let body = serde_json::from_slice::<Value>(&body.map_err(unreachable)?);
-        match body {
-            Ok(body) if head.status.is_success() => Ok(body),
-            Err(_) if head.status.is_success() => Err(unexpected()),
-            body => Err(DeliveryError {
-                message: format!(
-                    "Hetzner Cloud answered {}{}",
-                    head.status,
-                    self.explain(&body.unwrap_or_default()["error"])
-                ),
-                status: Some(head.status.as_u16()),
-                retry_after: https_client::retry_after(&head.headers),
-            }),
+        let bytes = https_client::read_body(body, RESPONSE_BYTES_MAX).await.map_err(unreachable)?;
+
+        let json = serde_json::from_slice::<Value>(&bytes);
+        if head.status.is_success() {
+            return json.map_err(|_| unexpected());
         }
+
+        let explanation = self.explain(&json.unwrap_or_default()["error"]);
+        Err(DeliveryError {
+            message: format!("Hetzner Cloud answered {}{explanation}", head.status),
+            status: Some(head.status.as_u16()),
+            retry_after: https_client::retry_after(&head.headers),
+        })
     }
 
     /// Describes an error object of the API, after a colon. Its text may quote the token.
@@ -79,22 +75,24 @@ impl Hetzner {
             (_, Some(message)) => message,
             (_, None) => return String::new(),
         };
-        let text = text.replace(&self.token, "(hidden)");
-        format!(": {:.200}", text.replace(char::is_control, " "))
+        let printable = text.replace(&self.token, "(hidden)").replace(char::is_control, " ");
+        format!(": {printable:.200}")
     }
 
     /// Reads all pages of a collection.
     async fn list(&self, collection: &str) -> Result<Vec<Value>> {
-        let (mut all, mut page) = (Vec::new(), 1);
+        let mut items = Vec::new();
+        let mut page = 1;
         for _ in 0..PAGES_MAX {
             let path = format!("/{collection}?page={page}&per_page={PER_PAGE}");
             let body = self.call(Method::GET, &path, None).await?;
-            all.extend_from_slice(body[collection].as_array().ok_or_else(unexpected)?);
+            items.extend_from_slice(body[collection].as_array().ok_or_else(unexpected)?);
             match body["meta"]["pagination"]["next_page"].as_u64() {
                 Some(next @ 1..) => page = next,
-                _ => return Ok(all),
+                _ => return Ok(items),
             }
         }
+
         Err(unanswered(format!(
             "the list of {collection} at Hetzner Cloud has more than {PAGES_MAX} pages"
         )))
@@ -102,8 +100,8 @@ impl Hetzner {
 
     /// Finds the Floating IP that is this address or, for IPv6, contains it.
     pub(super) async fn floating_ip(&self, address: IpAddr) -> Result<FloatingIp> {
-        let all = self.list("floating_ips").await?;
-        let Some(found) = all.iter().find(|one| covers(&one["ip"], address)) else {
+        let items = self.list("floating_ips").await?;
+        let Some(found) = items.iter().find(|item| covers(&item["ip"], address)) else {
             return Err(unanswered(format!(
                 "the token's project at Hetzner Cloud has no Floating IP {address}"
             )));
@@ -112,6 +110,7 @@ impl Hetzner {
             let text = format!("Hetzner Cloud has blocked the Floating IP {address}");
             return Err(unanswered(text));
         }
+
         Ok(FloatingIp {
             id: found["id"].as_u64().ok_or_else(unexpected)?,
             server: found["server"].as_u64(),
@@ -133,6 +132,7 @@ impl Hetzner {
         let path = format!("/floating_ips/{}/actions/assign", ip.id);
         let request = Some(json!({ "server": server }));
         let mut body = self.call(Method::POST, &path, request).await?;
+
         loop {
             let action = &body["action"];
             let path = match (action["status"].as_str(), action["id"].as_u64()) {
@@ -145,6 +145,7 @@ impl Hetzner {
                 }
                 _ => return Err(unexpected()),
             };
+
             sleep(POLL_PERIOD).await;
             body = self.call(Method::GET, &path, None).await?;
         }
@@ -171,24 +172,32 @@ impl Servers {
     /// Returns the server that has one of a node's addresses. Private networks may overlap, so a
     /// private address counts only if no other server has it.
     pub(super) fn find(&self, addresses: &[IpAddr]) -> Option<u64> {
-        let has = |field: &Value| addresses.iter().any(|address| covers(field, *address));
-        let is_public = |server: &&Value| {
+        let is_node_address =
+            |field: &Value| addresses.iter().any(|address| covers(field, *address));
+        let matches_public = |server: &&Value| {
             let families = ["ipv4", "ipv6"].map(|family| &server["public_net"][family]["ip"]);
-            families.into_iter().any(has)
+            families.into_iter().any(is_node_address)
         };
-        let is_private = |server: &&Value| {
+        let matches_private = |server: &&Value| {
             let mut networks = server["private_net"].as_array().into_iter().flatten();
-            networks.any(|network| has(&network["ip"]))
+            networks.any(|network| is_node_address(&network["ip"]))
         };
-        let mut private = self.0.iter().filter(is_private);
-        let only_private = private.next().filter(|_| private.next().is_none());
-        self.0.iter().find(is_public).or(only_private)?["id"].as_u64()
+
+        let mut private = self.0.iter().filter(matches_private);
+        let only_private = match (private.next(), private.next()) {
+            (Some(server), None) => Some(server),
+            _ => None,
+        };
+        self.0.iter().find(matches_public).or(only_private)?["id"].as_u64()
     }
 
     /// Returns the name of a server, unless it is switched off.
     pub(super) fn name_if_running(&self, id: u64) -> Option<&str> {
         let server = self.0.iter().find(|server| server["id"] == id)?;
-        server["name"].as_str().filter(|_| server["status"] != "off")
+        if server["status"] == "off" {
+            return None;
+        }
+        server["name"].as_str()
     }
 }
 

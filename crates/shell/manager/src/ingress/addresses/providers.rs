@@ -1,4 +1,8 @@
 //! Tells providers which node receives the traffic of a floating address.
+//!
+//! A *provider* is a cloud API or a webhook. Once the holder has configured an address, a [`Job`]
+//! calls the provider and records the result in the cluster state. Its [`Schedule`] repeats the
+//! call: soon after a failure, and rarely after a success. See `design/floating-addresses.md`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -46,9 +50,17 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(7);
 
 type Result<T> = std::result::Result<T, DeliveryError>;
 
+/// What a provider is told. When this changes, the provider is called immediately.
+#[derive(PartialEq)]
+struct Subject {
+    generation: u64,
+    counter: u64,
+    provider: Provider,
+}
+
 /// The calls for one holder and one version of the provider's settings.
 struct Schedule {
-    subject: (u64, u64, Provider),
+    subject: Subject,
     due: Instant,
     backoff: Backoff,
 }
@@ -63,7 +75,10 @@ pub(crate) struct AddressProviders {
 }
 
 /// Returns the provider of an address, and the holder that it should know about now.
-fn wanted<'a>(state: &'a State, row: &'a FloatingAddress) -> Option<(&'a Provider, NodeId)> {
+fn provider_and_holder<'a>(
+    state: &'a State,
+    row: &'a FloatingAddress,
+) -> Option<(&'a Provider, NodeId)> {
     // Without a live holder, an operator's own assignment is left alone.
     let holder = row.holder.filter(|id| !state.is_node_lost(*id))?;
     let report = floating::report_of(state, row, holder)?;
@@ -76,24 +91,35 @@ impl Controller for AddressProviders {
     const NAME: &'static str = "providers of floating addresses";
 
     async fn reconcile(&mut self, store: &Arc<ReplicatedStore>, state: Arc<State>) -> Next {
-        let rows = state.enabled_ingress().map_or(&[][..], |i| &i.addresses[..]);
-        let (mut before, now) = (std::mem::take(&mut self.idle), Instant::now());
+        let rows = state.enabled_ingress().map_or(&[][..], |ingress| &ingress.addresses[..]);
+        let mut previous = std::mem::take(&mut self.idle);
+        let now = Instant::now();
+
         for row in rows {
-            let wanted = wanted(&state, row).filter(|_| !self.busy.contains(&row.address));
-            let Some((provider, holder)) = wanted else {
+            let Some((provider, holder)) = provider_and_holder(&state, row) else {
                 continue;
             };
-            let subject = (row.generation, row.counter, provider.clone());
-            let known = before.remove(&row.address).filter(|s| s.subject == subject);
+            if self.busy.contains(&row.address) {
+                continue;
+            }
+
+            let subject = Subject {
+                generation: row.generation,
+                counter: row.counter,
+                provider: provider.clone(),
+            };
+            let known = previous.remove(&row.address).filter(|known| known.subject == subject);
             let schedule = known.unwrap_or(Schedule { subject, due: now, backoff: RETRY_BACKOFF });
             if schedule.due > now {
                 self.idle.insert(row.address, schedule);
                 continue;
             }
+
             let job = Job { state: state.clone(), row: row.clone(), holder };
             self.busy.push(row.address);
             self.jobs.push(Box::pin(job.run(store.clone(), schedule)));
         }
+
         if rows.iter().all(|row| row.provider.is_none()) {
             return Next::IDLE.or_change(|change| matches!(change, Change::Ingress(_)));
         }
@@ -119,8 +145,10 @@ struct Job {
 
 impl Job {
     async fn run(self, store: Arc<ReplicatedStore>, mut schedule: Schedule) -> (IpAddr, Schedule) {
-        let (address, provider) = (self.row.address, schedule.subject.2.clone());
+        let address = self.row.address;
+        let provider = schedule.subject.provider.clone();
         let routed = timeout(ROUTE_TIMEOUT, Box::pin(self.route(&provider))).await;
+
         let mut routing = self.row.routing.clone();
         let mut pause = match routed.unwrap_or_else(|_| Err(too_slow(&provider))) {
             Ok(unknown_nodes) => {
@@ -139,29 +167,33 @@ impl Job {
             Err(error) => {
                 tracing::warn!(%address, error = error.message, "cannot route a floating address");
                 routing.error = error.message;
-                let asked = error.retry_after.unwrap_or_default().min(RETRY_AFTER_MAX);
-                schedule.backoff.next_delay().max(asked)
+                let requested_pause = error.retry_after.unwrap_or_default().min(RETRY_AFTER_MAX);
+                schedule.backoff.next_delay().max(requested_pause)
             }
         };
+
         let record = |draft: &mut Draft| address::record_routing(draft, &self.row, routing);
         if store.write(record).await.is_err() {
             pause = schedule.backoff.next_delay();
         }
+
         schedule.due = Instant::now() + pause;
         (address, schedule)
     }
 
     /// Sends the traffic to the holder. Returns the nodes that the provider does not know.
     async fn route(&self, provider: &Provider) -> Result<Vec<NodeId>> {
-        let token = token(&self.state, provider)?;
+        let token = read_token(&self.state, provider)?;
         if provider.kind == ProviderKind::Webhook {
             let url: Url = provider.url.parse().map_err(unanswered)?;
-            url.post(self.event(), token.as_deref()).await?;
+            url.post(self.webhook_body(), token.as_deref()).await?;
             return Ok(Vec::new());
         }
+
         let api = Hetzner::new(provider, token)?;
         let floating_ip = api.floating_ip(self.row.address).await?;
         let servers = api.servers().await?;
+
         let server_of = |node: &Node| servers.find(&addresses_of(node));
         let holder = self.state.nodes().get(self.holder);
         if let Some(server) = holder.and_then(|node| server_of(node))
@@ -170,13 +202,14 @@ impl Job {
             api.assign(&floating_ip, server).await?;
             tracing::info!(address = %self.row.address, server, "assigned a floating address");
         }
+
         let nodes = self.state.nodes().iter();
         let unknown = nodes.filter(|node| server_of(node).is_none());
         Ok(unknown.map(|node| node.id).collect())
     }
 
     /// The body of a webhook's request.
-    fn event(&self) -> String {
+    fn webhook_body(&self) -> String {
         let node = self.state.nodes().get(self.holder);
         let public = node.map(|node| public_addresses(node)).unwrap_or_default();
         let event = json!({
@@ -192,7 +225,7 @@ impl Job {
     }
 }
 
-fn token(state: &State, provider: &Provider) -> Result<Option<String>> {
+fn read_token(state: &State, provider: &Provider) -> Result<Option<String>> {
     address::token(state, provider).map_err(|error| unanswered(error.to_string()))
 }
 
@@ -209,26 +242,35 @@ pub(crate) async fn check(state: &State, new: &NewAddress) -> Result<()> {
     if provider.kind == ProviderKind::Webhook {
         return provider.url.parse::<Url>().map(drop).map_err(unanswered);
     }
-    let mut rows = state.ingress().into_iter().flat_map(|i| &i.addresses);
-    let is_ours = rows.any(|row| row.address == new.address && row.phase == Phase::Active);
-    let checked = async {
-        let api = Hetzner::new(provider, token(state, provider)?)?;
-        let floating_ip = api.floating_ip(new.address).await?;
-        api.check_write(&floating_ip).await?;
-        let servers = api.servers().await?;
-        // A restored copy lists the original's nodes too, but they are not connected to it.
-        let mut connected = state.nodes().iter().filter(|node| is_connected(node));
-        let assigned = floating_ip.server.filter(|server| {
-            !is_ours && !connected.any(|node| servers.find(&addresses_of(node)) == Some(*server))
-        });
-        match assigned.and_then(|server| servers.name_if_running(server)) {
-            None => Ok(()),
-            Some(name) => Err(unanswered(format!(
-                "the Floating IP is assigned to server {name:?}, which is running and is not a \
-                 connected node of this cluster\nhint: unassign it in the Hetzner Console first"
-            ))),
-        }
+
+    timeout(CHECK_TIMEOUT, Box::pin(check_hetzner(state, new.address, provider)))
+        .await
+        .unwrap_or_else(|_| Err(too_slow(provider)))
+}
+
+/// Checks that the token may move the Floating IP, and that no foreign server is using it.
+async fn check_hetzner(state: &State, address: IpAddr, provider: &Provider) -> Result<()> {
+    let api = Hetzner::new(provider, read_token(state, provider)?)?;
+    let floating_ip = api.floating_ip(address).await?;
+    api.check_write(&floating_ip).await?;
+    let servers = api.servers().await?;
+    let Some(server) = floating_ip.server else {
+        return Ok(());
     };
-    let checked = timeout(CHECK_TIMEOUT, Box::pin(checked)).await;
-    checked.unwrap_or_else(|_| Err(too_slow(provider)))
+
+    let mut rows = state.ingress().into_iter().flat_map(|ingress| &ingress.addresses);
+    let is_ours = rows.any(|row| row.address == address && row.phase == Phase::Active);
+    // A restored copy lists the original's nodes too, but they are not connected to it.
+    let mut connected = state.nodes().iter().filter(|node| is_connected(node));
+    if is_ours || connected.any(|node| servers.find(&addresses_of(node)) == Some(server)) {
+        return Ok(());
+    }
+
+    match servers.name_if_running(server) {
+        None => Ok(()),
+        Some(name) => Err(unanswered(format!(
+            "the Floating IP is assigned to server {name:?}, which is running and is not a \
+             connected node of this cluster\nhint: unassign it in the Hetzner Console first"
+        ))),
+    }
 }

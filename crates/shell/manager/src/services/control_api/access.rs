@@ -1,4 +1,7 @@
 //! Enforces the calling user's permissions on every read and write of the control API.
+//!
+//! A *principal* is what the caller may do. A restricted one reads a *masked* state, from which
+//! everything that it may not see has been removed. See `design/security.md`.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
@@ -24,7 +27,8 @@ pub(crate) fn principal(state: &State) -> Result<Principal, Status> {
 /// stored in `replay`, to be repeated on the masked state.
 pub(super) fn authorized_edit<R, F: FnOnce(&mut Draft) -> Result<R, ControlError> + Clone>(
     draft: &mut Draft,
-    (login, edit): (Option<Login>, F),
+    login: Option<Login>,
+    edit: F,
     replay: &mut Option<Box<Replay<F>>>,
 ) -> Result<R, ControlError> {
     let principal = Principal::of(draft.state(), login, clock::now())?;
@@ -55,22 +59,25 @@ impl Masks {
         if principal == Principal::Unrestricted {
             return state;
         }
+
         let locked = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let source = Arc::downgrade(&state);
-        let earlier = locked().iter().find(|e| e.principal == principal).cloned();
-        if let Some(entry) = earlier.as_ref().filter(|e| e.source.ptr_eq(&source)) {
+        let cached = locked().iter().find(|entry| entry.principal == principal).cloned();
+        if let Some(entry) = cached.as_ref().filter(|entry| entry.source.ptr_eq(&source)) {
             return entry.masked.state().clone();
         }
+
         blocking_if_large(state.tasks().len(), || {
-            let nothing = Masked::default();
-            let base = earlier.as_ref().map_or(&nothing, |entry| &entry.masked);
+            let empty = Masked::default();
+            let base = cached.as_ref().map_or(&empty, |entry| &entry.masked);
             let masked = base.follow(&state, &principal);
             let visible = masked.state().clone();
+
             let entry = Entry { principal, source, masked };
-            let mut kept = locked();
-            kept.retain(|other| other.principal != entry.principal);
-            kept.truncate(MASKED_MAX - 1);
-            kept.insert(0, Arc::new(entry));
+            let mut cache = locked();
+            cache.retain(|other| other.principal != entry.principal);
+            cache.truncate(MASKED_MAX - 1);
+            cache.insert(0, Arc::new(entry));
             visible
         })
     }

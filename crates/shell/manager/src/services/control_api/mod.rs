@@ -76,7 +76,7 @@ impl ControlApi {
     pub(crate) async fn read_unmasked(&self) -> Result<Arc<State>, Status> {
         let read = tokio::select! {
             read = self.quorum.read_barrier() => read,
-            problems = self.read_stalled() => Err(problems),
+            problems = self.wait_for_stalled_read() => Err(problems),
         };
         read.map_err(|why| error_status(ControlError::Read(why)))?;
         Ok(self.store.state())
@@ -87,22 +87,23 @@ impl ControlApi {
         &self,
         read: impl FnOnce(&State) -> Result<R, ControlError>,
     ) -> Result<Response<R>, Status> {
-        self.view_of(usize::MAX, read).await
+        self.view_at_most(usize::MAX, read).await
     }
 
     /// Like `view`, for an indexed lookup of at most `rows_max` rows, which is cheaper to run
     /// inline.
-    async fn view_of<R>(
+    async fn view_at_most<R>(
         &self,
         rows_max: usize,
         read: impl FnOnce(&State) -> Result<R, ControlError>,
     ) -> Result<Response<R>, Status> {
         let state = self.read().await?;
         let rows = rows_max.min(state.tasks().len() + state.services().len());
-        let answer = blocking_if_large(rows, || read(&state));
-        let mut answer = Response::new(answer.map_err(error_status)?);
-        answer.metadata_mut().insert(VERSION_KEY, state.version().into());
-        Ok(answer)
+        let answer = blocking_if_large(rows, || read(&state)).map_err(error_status)?;
+
+        let mut response = Response::new(answer);
+        response.metadata_mut().insert(VERSION_KEY, state.version().into());
+        Ok(response)
     }
 
     /// Writes one transaction.
@@ -110,36 +111,46 @@ impl ControlApi {
         &self,
         edit: impl FnOnce(&mut Draft) -> Result<R, ControlError> + Clone,
     ) -> Result<Response<R>, Status> {
-        let (login, mut replay) = (transport::current_login()?, None);
-        let edit = |draft: &mut Draft| access::authorized_edit(draft, (login, edit), &mut replay);
+        let login = transport::current_login()?;
+        let mut replay = None;
+        let edit = |draft: &mut Draft| access::authorized_edit(draft, login, edit, &mut replay);
+        let confirm = |leadership| self.still_leads(leadership);
         let written = tokio::select! {
             biased;
-            written = self.store.write_confirmed(edit, |led| self.still_leads(led)) => written,
-            problem = self.write_stalled() => {
+            written = self.store.write_confirmed(edit, confirm) => written,
+            problem = self.wait_for_stalled_write() => {
                 return Err(Status::unknown(format!("{problem}; {UNKNOWN_OUTCOME_HINT}")));
             }
         };
+
         // Replay only now, because masking is too expensive to run under the store's lock.
         if let (Err(WriteError::Refused(_)), Some(replay)) = (&written, replay) {
             let answer = blocking_if_large(self.store.state().tasks().len(), || replay.answer());
             return answer.map(Response::new).map_err(error_status);
         }
-        let failed = |error| match (error, self.quorum.raft_status().disk_problem) {
+
+        // A leader with a disk problem steps down. Report that cause instead of its effect.
+        let with_cause = |error| match (error, self.quorum.raft_status().disk_problem) {
             (WriteError::NotLeader, Some(why)) => WriteError::Log(ProposeFailure::Refused(why)),
             (error, _) => error,
         };
-        let written = written.map_err(|error| write_status(failed(error)));
-        written.map(Response::new)
+        written.map(Response::new).map_err(|error| write_status(with_cause(error)))
     }
 
     /// Returns the root CA that results from a new cluster spec, if the spec affects it.
-    async fn roots(&self, change: (u64, &mut ClusterSpec)) -> Result<Option<RootCa>, Status> {
-        let (state, now) = (self.store.state(), replicated_store::clock::now());
-        let own = self.credentials.as_ref().map(|own| own.current());
-        let client_credentials = own.as_ref().map(|own| own.node());
+    async fn prepare_root_change(
+        &self,
+        version: u64,
+        spec: &mut ClusterSpec,
+    ) -> Result<Option<RootCa>, Status> {
+        let state = self.store.state();
+        let now = replicated_store::clock::now();
+        let current = self.credentials.as_ref().map(|credentials| credentials.current());
+        let client_credentials = current.as_ref().map(|current| current.node());
+
         let roots = Box::pin(authority::prepare_root_change(
             &state,
-            change,
+            (version, spec),
             client_credentials,
             now,
             &mut SystemEntropy,
@@ -155,7 +166,7 @@ impl ControlApi {
     }
 
     /// Waits until a call is overdue and a manager reports a problem. Returns the problems.
-    async fn read_stalled(&self) -> String {
+    async fn wait_for_stalled_read(&self) -> String {
         loop {
             tokio::time::sleep(STALL_TIMEOUT).await;
             if let Some(problems) =
@@ -166,17 +177,20 @@ impl ControlApi {
         }
     }
 
-    /// Like `read_stalled`, but also returns if a disk problem persists, which blocks writes in
-    /// flight. Both checks share one timer, because every write starts it.
-    async fn write_stalled(&self) -> String {
-        let (mut waited, mut was_full) = (Duration::ZERO, false);
+    /// Like `wait_for_stalled_read`, but also returns if a disk problem persists, which blocks
+    /// writes in flight. Both checks share one timer, because every write starts it.
+    async fn wait_for_stalled_write(&self) -> String {
+        let mut waited = Duration::ZERO;
+        let mut was_full = false;
         loop {
             tokio::time::sleep(DISK_PROBLEM_TIMEOUT / 2).await;
             waited += DISK_PROBLEM_TIMEOUT / 2;
+
             match self.quorum.raft_status().disk_problem {
                 Some(problem) if was_full => return problem,
                 problem => was_full = problem.is_some(),
             }
+
             if waited >= STALL_TIMEOUT
                 && let Some(problems) =
                     replicated_store::peer_status::problems(&self.store.state(), &*self.quorum)

@@ -21,7 +21,7 @@ use super::{ControlApi, check_size};
 
 type Reply<T> = Result<Response<T>, Status>;
 
-macro_rules! common {
+macro_rules! common_filters {
     ($filters:ident) => {
         CommonFilters {
             names: &$filters.names,
@@ -46,7 +46,7 @@ impl Control for ControlApi {
     async fn get_node(&self, request: Request<api::GetNodeRequest>) -> Reply<api::GetNodeResponse> {
         let request = request.into_inner();
         let members = self.quorum.members();
-        self.view_of(1, |state| {
+        self.view_at_most(1, |state| {
             let found = crud::find(state.nodes(), &request.node_id)?;
             Ok(api::GetNodeResponse { node: Some(node::to_api(found, &members)) })
         })
@@ -62,7 +62,7 @@ impl Control for ControlApi {
         self.view(|state| {
             let nodes = node::list(state, &filters);
             check_size(api::ListNodesResponse {
-                nodes: nodes.into_iter().map(|n| node::to_api(n, &members)).collect(),
+                nodes: nodes.into_iter().map(|row| node::to_api(row, &members)).collect(),
             })
         })
         .await
@@ -76,11 +76,13 @@ impl Control for ControlApi {
         let members = self.quorum.members();
         let version = crud::version(request.node_version).or_status()?;
         let spec: types::NodeSpec = crud::spec(request.spec).or_status()?;
+
         if let (Some(images), Ok(id)) = (&self.images, request.node_id.parse())
             && spec.desired_role == types::NodeRole::Worker
         {
             images.check_demotion(&self.store.state(), id).await?;
         }
+
         self.edit(|draft| {
             let updated = node::update(draft, &request.node_id, version, spec, &members)?;
             Ok(api::UpdateNodeResponse { node: Some(node::to_api(&updated, &members)) })
@@ -94,12 +96,15 @@ impl Control for ControlApi {
     ) -> Reply<api::RemoveNodeResponse> {
         let request = request.into_inner();
         let members = self.quorum.members();
+
+        // A node with many tasks takes several transactions.
         loop {
             let remove = |draft: &mut Draft| {
                 let now = draft.state().time();
                 node::remove(draft, &request.node_id, request.force, &members, now)
             };
-            if self.edit(remove).await?.into_inner() {
+            let is_removed = self.edit(remove).await?.into_inner();
+            if is_removed {
                 return Ok(Response::new(api::RemoveNodeResponse {}));
             }
         }
@@ -107,7 +112,7 @@ impl Control for ControlApi {
 
     async fn get_task(&self, request: Request<api::GetTaskRequest>) -> Reply<api::GetTaskResponse> {
         let request = request.into_inner();
-        self.view_of(1, |state| {
+        self.view_at_most(1, |state| {
             let found = task::for_clients(state, task::find(state, &request.task_id)?);
             Ok(api::GetTaskResponse { task: Some((&**found).into()) })
         })
@@ -139,7 +144,7 @@ impl Control for ControlApi {
         request: Request<api::GetServiceRequest>,
     ) -> Reply<api::GetServiceResponse> {
         let request = request.into_inner();
-        self.view_of(1, |state| {
+        self.view_at_most(1, |state| {
             let found = service::get(state, &request)?;
             Ok(api::GetServiceResponse { service: Some(found) })
         })
@@ -151,8 +156,8 @@ impl Control for ControlApi {
         request: Request<api::ListServicesRequest>,
     ) -> Reply<api::ListServicesResponse> {
         let filters = request.into_inner().filters.unwrap_or_default();
-        let named = Some(filters.names.len()).filter(|names| *names > 0);
-        self.view_of(named.unwrap_or(usize::MAX), |state| {
+        let rows_max = if filters.names.is_empty() { usize::MAX } else { filters.names.len() };
+        self.view_at_most(rows_max, |state| {
             check_size(api::ListServicesResponse { services: service::list(state, &filters) })
         })
         .await
@@ -178,13 +183,14 @@ impl Control for ControlApi {
         let request = request.into_inner();
         let version = crud::version(request.service_version).or_status()?;
         let rollback = request.rollback() == api::update_service_request::Rollback::Previous;
-        let (id, spec) = (request.service_id, service::spec(request.spec).or_status()?);
+        let id = request.service_id;
+        let spec = service::spec(request.spec).or_status()?;
         let login = transport::current_login()?;
         self.edit(|draft| {
             let update = service::ServiceUpdate { id, version, spec, rollback };
             let now = draft.state().time();
-            let updated = match Principal::of(draft.state(), login, replicated_store::clock::now())
-            {
+            let principal = Principal::of(draft.state(), login, replicated_store::clock::now());
+            let updated = match principal {
                 Ok(Principal::Unrestricted) => service::update(draft, update, now)?,
                 // The masked state, on which a rejected edit is replayed, has no users.
                 _ => service::update_as_deployer(draft, update, now)?,
@@ -222,7 +228,7 @@ impl Control for ControlApi {
         request: Request<api::GetNetworkRequest>,
     ) -> Reply<api::GetNetworkResponse> {
         let request = request.into_inner();
-        self.view_of(1, |state| {
+        self.view_at_most(1, |state| {
             let found = network::find(state, &request.network_id, &request.name)?;
             Ok(api::GetNetworkResponse { network: Some(found.as_ref().into()) })
         })
@@ -235,9 +241,9 @@ impl Control for ControlApi {
     ) -> Reply<api::ListNetworksResponse> {
         let filters = request.into_inner().filters.unwrap_or_default();
         self.view(|state| {
-            let found = common!(filters).select(state.networks()).into_iter();
+            let found = common_filters!(filters).select(state.networks()).into_iter();
             check_size(api::ListNetworksResponse {
-                networks: found.map(|n| n.as_ref().into()).collect(),
+                networks: found.map(|row| row.as_ref().into()).collect(),
             })
         })
         .await
@@ -272,7 +278,7 @@ impl Control for ControlApi {
         request: Request<api::GetClusterRequest>,
     ) -> Reply<api::GetClusterResponse> {
         let request = request.into_inner();
-        self.view_of(1, |state| {
+        self.view_at_most(1, |state| {
             let found = cluster::find(state, &request.cluster_id)?;
             Ok(api::GetClusterResponse { cluster: Some(cluster::to_api(found)) })
         })
@@ -294,17 +300,19 @@ impl Control for ControlApi {
         &self,
         request: Request<api::UpdateClusterRequest>,
     ) -> Reply<api::UpdateClusterResponse> {
-        let chosen = crate::services::unlock_key::from_metadata(request.metadata())?;
+        let chosen_key = crate::services::unlock_key::from_metadata(request.metadata())?;
         let request = request.into_inner();
         let version = crud::version(request.cluster_version).or_status()?;
         let rotation = request.rotation.unwrap_or_default();
         let mut spec = request.spec.map(|spec| crud::spec(Some(spec))).transpose().or_status()?;
         let roots = match &mut spec {
-            Some(spec) => self.roots((version, spec)).await?,
+            Some(spec) => self.prepare_root_change(version, spec).await?,
             None => None,
         };
+
         self.edit(|draft| {
-            let before = draft.state().cluster().and_then(|c| seal::unlock_key(c));
+            let previous_key =
+                draft.state().cluster().and_then(|cluster| seal::unlock_key(cluster));
             let mut updated = cluster::update(
                 draft,
                 &request.cluster_id,
@@ -313,8 +321,10 @@ impl Control for ControlApi {
                 rotation,
                 &mut SystemEntropy,
             )?;
-            if let Some(key) = &chosen {
-                updated = control::cluster::lock::use_chosen(draft, updated, before.as_ref(), key)?;
+
+            if let Some(key) = &chosen_key {
+                updated =
+                    control::cluster::lock::use_chosen(draft, updated, previous_key.as_ref(), key)?;
             }
             if let Some(roots) = roots {
                 updated = control::ca::rotation::install(draft, &updated, roots)?;
@@ -329,7 +339,7 @@ impl Control for ControlApi {
         request: Request<api::GetSecretRequest>,
     ) -> Reply<api::GetSecretResponse> {
         let request = request.into_inner();
-        self.view_of(1, |state| {
+        self.view_at_most(1, |state| {
             let found = crud::find(state.secrets(), &request.secret_id)?;
             Ok(api::GetSecretResponse { secret: Some(redacted_secret(found)) })
         })
@@ -356,7 +366,7 @@ impl Control for ControlApi {
     ) -> Reply<api::ListSecretsResponse> {
         let filters = request.into_inner().filters.unwrap_or_default();
         self.view(|state| {
-            let rows = common!(filters).select(state.secrets());
+            let rows = common_filters!(filters).select(state.secrets());
             check_size(api::ListSecretsResponse {
                 secrets: rows.into_iter().map(|row| redacted_secret(row)).collect(),
             })
@@ -393,7 +403,7 @@ impl Control for ControlApi {
         request: Request<api::GetConfigRequest>,
     ) -> Reply<api::GetConfigResponse> {
         let request = request.into_inner();
-        self.view_of(1, |state| {
+        self.view_at_most(1, |state| {
             let found = crud::find(state.configs(), &request.config_id)?;
             Ok(api::GetConfigResponse { config: Some(found.as_ref().into()) })
         })
@@ -457,7 +467,7 @@ impl Control for ControlApi {
         request: Request<api::GetExtensionRequest>,
     ) -> Reply<api::GetExtensionResponse> {
         let request = request.into_inner();
-        self.view_of(1, |state| {
+        self.view_at_most(1, |state| {
             let found = crud::find(state.extensions(), &request.extension_id)?;
             Ok(api::GetExtensionResponse { extension: Some(found.as_ref().into()) })
         })
@@ -495,7 +505,7 @@ impl Control for ControlApi {
         request: Request<api::GetResourceRequest>,
     ) -> Reply<api::GetResourceResponse> {
         let request = request.into_inner();
-        self.view_of(1, |state| {
+        self.view_at_most(1, |state| {
             let found = crud::find(state.resources(), &request.resource_id)?;
             Ok(api::GetResourceResponse { resource: Some(found.as_ref().into()) })
         })
@@ -520,13 +530,13 @@ impl Control for ControlApi {
     ) -> Reply<api::ListResourcesResponse> {
         let filters = request.into_inner().filters.unwrap_or_default();
         self.view(|state| {
-            let of_kind = |r: &&std::sync::Arc<types::Resource>| {
-                filters.kind.is_empty() || r.kind == filters.kind
+            let of_kind = |resource: &&std::sync::Arc<types::Resource>| {
+                filters.kind.is_empty() || resource.kind == filters.kind
             };
-            let rows = common!(filters).select(state.resources());
+            let rows = common_filters!(filters).select(state.resources());
             let found = rows.into_iter().filter(of_kind);
             check_size(api::ListResourcesResponse {
-                resources: found.map(|r| r.as_ref().into()).collect(),
+                resources: found.map(|resource| resource.as_ref().into()).collect(),
             })
         })
         .await

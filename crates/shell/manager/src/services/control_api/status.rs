@@ -7,8 +7,8 @@ use rpc::Refusal;
 use tonic::{Code, Status};
 
 /// Converts an error to a gRPC status.
-pub fn error_status(e: ControlError) -> Status {
-    let code = match &e {
+pub fn error_status(error: ControlError) -> Status {
+    let code = match &error {
         ControlError::Field(_) | ControlError::Invalid(_) | ControlError::Argument(_) => {
             Code::InvalidArgument
         }
@@ -31,7 +31,7 @@ pub fn error_status(e: ControlError) -> Status {
         ControlError::Store(dropped) => return store_status(dropped),
         ControlError::Read(_) | ControlError::Unavailable(_) => Code::Unavailable,
     };
-    Status::new(code, e.to_string())
+    Status::new(code, error.to_string())
 }
 
 /// SwarmKit's phrases come first in each message, because existing tools match on them.
@@ -40,6 +40,7 @@ fn store_status(dropped: &StepError) -> Status {
         let text = "the object changed meanwhile; read it again and repeat";
         return Refusal::Outdated.mark(Status::aborted(text));
     };
+
     match error {
         ApplyError::NameTaken { .. } => {
             Status::already_exists(format!("name conflicts with an existing object: {error}"))
@@ -66,12 +67,12 @@ fn store_status(dropped: &StepError) -> Status {
 pub fn write_status(error: WriteError<ControlError>) -> Status {
     match error {
         WriteError::NotLeader => Status::unavailable("this manager is not the leader; try again"),
-        WriteError::Refused(e) => error_status(e),
+        WriteError::Refused(error) => error_status(error),
         WriteError::TooLarge { .. } => Status::invalid_argument(error.to_string()),
         WriteError::Log(ProposeFailure::Refused(why)) => {
             Status::unavailable(format!("the write was not accepted: {why}"))
         }
-        WriteError::Log(e @ ProposeFailure::Unknown) => Status::unknown(e.to_string()),
+        WriteError::Log(error @ ProposeFailure::Unknown) => Status::unknown(error.to_string()),
     }
 }
 

@@ -26,22 +26,22 @@ pub(super) fn status(error: &CallError) -> Status {
 }
 
 pub(super) fn session_message(message: &SessionMessage) -> api::SessionMessage {
-    let manager = |m: &dispatcher::Manager| api::WeightedPeer {
-        peer: Some(api::Peer { node_id: m.node.to_string(), addr: m.addr.clone() }),
-        weight: m.weight,
+    let weighted_peer = |manager: &dispatcher::Manager| api::WeightedPeer {
+        peer: Some(api::Peer { node_id: manager.node.to_string(), addr: manager.addr.clone() }),
+        weight: manager.weight,
     };
     api::SessionMessage {
         session_id: message.session.to_string(),
         node: Some(message.node.as_ref().into()),
-        managers: message.managers.iter().map(manager).collect(),
+        managers: message.managers.iter().map(weighted_peer).collect(),
         network_bootstrap_keys: message.keys.iter().map(Into::into).collect(),
         root_ca: message.root_ca.clone(),
     }
 }
 
 /// Sequence numbers are sent as decimal strings, and 0 as an empty string.
-fn number(n: u64) -> String {
-    if n == 0 { String::new() } else { n.to_string() }
+fn sequence_text(number: u64) -> String {
+    if number == 0 { String::new() } else { number.to_string() }
 }
 
 pub(super) fn assignments(message: &Assignments) -> api::AssignmentsMessage {
@@ -52,13 +52,13 @@ pub(super) fn assignments(message: &Assignments) -> api::AssignmentsMessage {
     };
     api::AssignmentsMessage {
         r#type: kind.into(),
-        applies_to: number(message.applies_to),
-        results_in: number(message.results_in),
-        changes: message.changes.iter().map(change).collect(),
+        applies_to: sequence_text(message.applies_to),
+        results_in: sequence_text(message.results_in),
+        changes: message.changes.iter().map(assignment_change).collect(),
     }
 }
 
-fn change(change: &AssignmentChange) -> api::AssignmentChange {
+fn assignment_change(change: &AssignmentChange) -> api::AssignmentChange {
     use api::assignment_change::AssignmentAction as Action;
     let (choice, action) = match change {
         AssignmentChange::Update(item) => (full_item(item), Action::Update),
@@ -81,7 +81,9 @@ fn full_item(item: &Item) -> Choice {
 /// Converts a task for an assignment. Stock engines read the log driver and the networks from the
 /// task itself, never from its spec.
 fn assigned_task(task: &Task) -> api::Task {
-    let (mut assigned, spec) = (api::Task::from(task), task.spec());
+    let mut assigned = api::Task::from(task);
+    let spec = task.spec();
+
     // Routes are the only options that a node needs: it probes and drains the task for them.
     let labels = &mut assigned.service_annotations.get_or_insert_default().labels;
     let routes = task.service_spec.options.routes.iter();
@@ -89,11 +91,12 @@ fn assigned_task(task: &Task) -> api::Task {
         labels
             .insert(format!("{}{name}", types::route::LABEL_PREFIX), route.for_node().to_string());
     }
+
     if assigned.log_driver.is_none() {
         assigned.log_driver = spec.log_driver.as_ref().map(Into::into);
     }
     if assigned.networks.is_empty() {
-        let wanted = spec.networks.iter().map(|n| n.target.as_str());
+        let wanted = spec.networks.iter().map(|network| network.target.as_str());
         assigned.networks = wanted.filter_map(node_network).collect();
     }
     assigned
@@ -103,13 +106,14 @@ fn assigned_task(task: &Task) -> api::Task {
 fn node_network(name: &str) -> Option<api::NetworkAttachment> {
     // Any unique ID works, because engines look these networks up by name.
     let (id, _) = (1..).zip(NODE_NETWORKS).find(|(_, known)| *known == name)?;
-    let driver = if name == "none" { "null" } else { name };
-    let driver = api::Driver { name: driver.to_owned(), ..Default::default() };
+    let driver_name = if name == "none" { "null" } else { name };
+    let driver = api::Driver { name: driver_name.to_owned(), ..Default::default() };
     let annotations = api::Annotations {
         name: name.to_owned(),
         labels: [(PREDEFINED_LABEL.to_owned(), "true".to_owned())].into(),
         ..Default::default()
     };
+
     let network = api::Network {
         id: NetworkId::from_u128(id)?.to_string(),
         spec: Some(api::NetworkSpec {
@@ -149,7 +153,7 @@ mod tests {
     fn sent(spec: TaskSpec) -> api::Task {
         let service_spec = ServiceSpec { task: spec, ..ServiceSpec::default() };
         let task = Task::new(TaskId::MIN, service_spec);
-        let update = change(&AssignmentChange::Update(Item::Task(task.into())));
+        let update = assignment_change(&AssignmentChange::Update(Item::Task(task.into())));
         match update.assignment.and_then(|a| a.item) {
             Some(Choice::Task(task)) => task,
             other => panic!("not a task: {other:?}"),

@@ -2,12 +2,21 @@
 //!
 //! One task owns the dispatcher for one leadership. Each stream buffers one message and notifies
 //! the dispatcher when it is read, so a slow agent receives the latest state and never a backlog.
+//!
+//! ```text
+//! agents' calls ─────┐                 ┌─> answers to calls
+//! commits ───────────┼─> Dispatcher ───┼─> messages on streams
+//! settled proposals ─┤     (pure)      └─> proposals to the store
+//! timers ────────────┘
+//! ```
+//!
+//! See `design/dispatcher.md`.
 
 mod convert;
 mod rpc;
 mod streams;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, RwLock};
 
@@ -97,11 +106,11 @@ impl DispatchApi {
     }
 
     fn install(&self, calls: Option<mpsc::Sender<Command>>) {
-        *self.calls.write().unwrap_or_else(|e| e.into_inner()) = calls;
+        *self.calls.write().unwrap_or_else(|poisoned| poisoned.into_inner()) = calls;
     }
 
     fn calls(&self) -> Result<mpsc::Sender<Command>, Status> {
-        let calls = self.calls.read().unwrap_or_else(|e| e.into_inner());
+        let calls = self.calls.read().unwrap_or_else(|poisoned| poisoned.into_inner());
         calls.clone().ok_or_else(|| Status::unavailable("this manager is not the leader"))
     }
 
@@ -119,12 +128,12 @@ impl DispatchApi {
         store: Arc<ReplicatedStore>,
         managers: Managers,
         leadership: Leadership,
-        own: NodeId,
+        local_node: NodeId,
     ) {
         if let Some(clock) = store.clock(leadership) {
-            let mut driver = Driver::new(store, managers, (leadership, clock), own);
-            if let Some(at) = calls.recovered_at {
-                driver.core.extend_after_recovery(at.elapsed(), &driver.view);
+            let mut driver = Driver::new(store, managers, leadership, clock, local_node);
+            if let Some(recovered_at) = calls.recovered_at {
+                driver.core.extend_after_recovery(recovered_at.elapsed(), &driver.view);
             }
             driver.run(calls).await;
         }
@@ -147,8 +156,8 @@ impl Managers {
     /// Returns the voters, and the nodes whose managers are unreachable.
     fn current(&self) -> (Arc<[Manager]>, BTreeSet<NodeId>) {
         let members = self.quorum.members();
-        let silent = members.iter().filter(|m| !m.reachable && !m.leader);
-        (announced(&members), silent.map(|m| m.node_id).collect())
+        let silent = members.iter().filter(|member| !member.reachable && !member.leader);
+        (announced(&members), silent.map(|member| member.node_id).collect())
     }
 }
 
@@ -185,7 +194,9 @@ struct Driver {
     cursor: Cursor,
     clock: MonotonicClock,
     streams: Streams,
-    calls: std::collections::BTreeMap<CallId, Reply>,
+    /// The calls that the dispatcher has not answered yet.
+    calls: BTreeMap<CallId, Reply>,
+    /// The proposed batches whose outcome is not known yet.
     settling: FuturesUnordered<BoxFuture<'static, (BatchId, BatchOutcome)>>,
     opening: FuturesUnordered<BoxFuture<'static, PendingAssignments>>,
     next_call: u64,
@@ -195,13 +206,15 @@ impl Driver {
     fn new(
         store: Arc<ReplicatedStore>,
         members: Managers,
-        (leadership, clock): (Leadership, MonotonicClock),
-        own: NodeId,
+        leadership: Leadership,
+        clock: MonotonicClock,
+        local_node: NodeId,
     ) -> Self {
         let (view, cursor) = store.subscribe();
-        let leader_info =
-            LeaderInfo { term: leadership.term, node: own, managers: members.current().0 };
+        let (managers, _) = members.current();
+        let leader_info = LeaderInfo { term: leadership.term, node: local_node, managers };
         let core = Dispatcher::new(leader_info, &view, clock.now());
+
         Self {
             store,
             members,
@@ -211,7 +224,7 @@ impl Driver {
             cursor,
             clock,
             streams: Streams::default(),
-            calls: std::collections::BTreeMap::new(),
+            calls: BTreeMap::new(),
             settling: FuturesUnordered::new(),
             opening: FuturesUnordered::new(),
             next_call: 0,
@@ -221,10 +234,10 @@ impl Driver {
     async fn run(mut self, mut calls: Calls) {
         let mut managers_due = tokio::time::interval(MANAGERS_PERIOD);
         loop {
-            let wake = self.core.wake_at().map(|at| self.clock.instant(at));
+            let wake = self.core.wake_at().map(|time| self.clock.instant(time));
             tokio::select! {
                 command = calls.queue.recv() => match command {
-                    Some(command) => self.command(command),
+                    Some(command) => self.handle_command(command),
                     None => return,
                 },
                 update = self.cursor.next() => match update {
@@ -236,7 +249,7 @@ impl Driver {
                     self.catch_up();
                     self.feed(Input::Settled { batch, outcome });
                 }
-                (stream, open) = self.streams.next_ready() => self.feed(if open {
+                (stream, is_open) = self.streams.next_ready() => self.feed(if is_open {
                     Input::StreamReady { stream }
                 } else {
                     Input::StreamClosed { stream }
@@ -270,7 +283,7 @@ impl Driver {
         self.feed(Input::Silent(silent));
     }
 
-    fn command(&mut self, command: Command) {
+    fn handle_command(&mut self, command: Command) {
         let input = match command {
             Command::Session { node, description, session, addr, machine, out } => {
                 let stream = self.streams.add_session(out);
@@ -287,15 +300,16 @@ impl Driver {
                 return self.confirm_assignments(node, session, out);
             }
             Command::Heartbeat { node, session, reply } => {
-                Input::Heartbeat { call: self.call(reply), node, session }
+                Input::Heartbeat { call: self.register_call(reply), node, session }
             }
             Command::Absent { node, absence, reply } => {
-                Input::Absent { call: self.call(reply), node, absence }
+                Input::Absent { call: self.register_call(reply), node, absence }
             }
             Command::Status { node, session, updates, reply } => {
-                Input::UpdateStatus { call: self.call(reply), node, session, updates }
+                Input::UpdateStatus { call: self.register_call(reply), node, session, updates }
             }
         };
+
         self.feed(input);
     }
 
@@ -314,6 +328,7 @@ impl Driver {
             let _gone = out.try_send(Err(Status::unavailable(why)));
             return;
         }
+
         // The complete set must include everything up to the read barrier.
         self.catch_up();
         let stream = self.streams.add_assignments(out);
@@ -326,7 +341,7 @@ impl Driver {
         }
     }
 
-    fn call(&mut self, reply: Reply) -> CallId {
+    fn register_call(&mut self, reply: Reply) -> CallId {
         self.next_call += 1;
         self.calls.insert(CallId(self.next_call), reply);
         CallId(self.next_call)
@@ -360,8 +375,9 @@ impl Driver {
                 self.streams.close(stream, convert::status(&error));
             }
             Effect::Propose { batch, plan } => {
-                let proposals = self.store.propose_plan(self.leadership, plan);
-                self.settling.push(Box::pin(settle(batch, proposals.map(|(p, _)| p))));
+                let proposed = self.store.propose_plan(self.leadership, plan);
+                let proposals = proposed.map(|(proposals, _dropped)| proposals);
+                self.settling.push(Box::pin(settle(batch, proposals)));
             }
         }
     }
@@ -373,9 +389,14 @@ fn log_presence(change: &Change) {
     let (Some(old), Some(new)) = (&diff.old, &diff.new) else {
         return;
     };
-    let (node, hostname, reason) = (new.id, new.hostname(), new.status.message.as_str());
+    if old.status.state == new.status.state {
+        return;
+    }
+
+    let node = new.id;
+    let hostname = new.hostname();
+    let reason = new.status.message.as_str();
     match (old.status.state, new.status.state) {
-        (was, is) if was == is => {}
         (_, NodeState::Down) => tracing::warn!(%node, hostname, reason, "a node is down"),
         (_, NodeState::Disconnected) => tracing::info!(%node, hostname, "a node is awaited"),
         (NodeState::Down | NodeState::Disconnected, NodeState::Ready) => {
@@ -392,10 +413,11 @@ fn node_address(members: &[Member], node: NodeId, addr: String) -> String {
     if !ip.is_ok_and(|ip| ip.to_canonical().is_loopback()) {
         return addr;
     }
-    let known = member_of(members, node).and_then(|m| m.addr.parse::<SocketAddr>().ok());
+    let known = member_of(members, node).and_then(|member| member.addr.parse::<SocketAddr>().ok());
     known.map_or(addr, |known| known.ip().to_string())
 }
 
+/// Waits until all proposals of a batch have committed, or one has failed.
 async fn settle(batch: BatchId, proposals: Option<Vec<Proposal>>) -> (BatchId, BatchOutcome) {
     let Some(proposals) = proposals else {
         return (batch, BatchOutcome::Refused);

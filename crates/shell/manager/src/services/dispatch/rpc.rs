@@ -19,7 +19,7 @@ use wire::api;
 use super::{Command, DispatchApi, Reply, convert};
 
 /// Returns the agent's IP address, as seen by the manager that it connected to.
-fn host<T>(request: &Request<T>) -> Result<String, Status> {
+fn caller_ip<T>(request: &Request<T>) -> Result<String, Status> {
     let addr = Caller::of(request)?.remote_addr;
     Ok(addr.map(|addr| addr.ip().to_string()).unwrap_or_default())
 }
@@ -80,6 +80,7 @@ fn decode_updates(
         let mut status = update.status?;
         shorten(&mut status.message);
         shorten(&mut status.err);
+
         match TaskStatus::try_from(status) {
             Ok(mut status) => {
                 dedup_ports(&mut status.ports);
@@ -92,6 +93,7 @@ fn decode_updates(
             }
         }
     };
+
     updates.into_iter().zip(reasons).filter_map(read).collect()
 }
 
@@ -116,9 +118,13 @@ impl Dispatcher for DispatchApi {
         &self,
         request: Request<api::SessionRequest>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        let (node, addr) = (Caller::of(&request)?.node_id()?, host(&request)?);
-        let machine = request.metadata().get(transport::MACHINE_KEY);
-        let machine = machine.and_then(|value| value.to_str().ok()?.parse().ok());
+        let node = Caller::of(&request)?.node_id()?;
+        let addr = caller_ip(&request)?;
+        let machine = request
+            .metadata()
+            .get(transport::MACHINE_KEY)
+            .and_then(|value| value.to_str().ok()?.parse().ok());
+
         let request = request.into_inner();
         let size = request.description.as_ref().map_or(0, Message::encoded_len);
         if size > DESCRIPTION_BYTES_MAX {
@@ -126,8 +132,12 @@ impl Dispatcher for DispatchApi {
                 "description: {size} bytes, at most {DESCRIPTION_BYTES_MAX} are kept of a node"
             )));
         }
-        let description = request.description.map(NodeDescription::try_from).transpose();
-        let description = description.map_err(|e| Status::invalid_argument(e.to_string()))?;
+        let description = request
+            .description
+            .map(NodeDescription::try_from)
+            .transpose()
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
+
         let (out, stream) = mpsc::channel(1);
         self.enqueue(Command::Session {
             node,
@@ -147,6 +157,8 @@ impl Dispatcher for DispatchApi {
     ) -> Result<Response<api::HeartbeatResponse>, Status> {
         let node = Caller::of(&request)?.node_id()?;
         let session = request.into_inner().session_id;
+
+        // A node without a session sends a marker in place of the session ID.
         let absence = match session.as_str() {
             ABSENCE_TASKS_RUN => Some(Absence::TasksRun),
             ABSENCE_OVER => Some(Absence::Over),
@@ -155,6 +167,7 @@ impl Dispatcher for DispatchApi {
                 .and_then(|machine| machine.parse().ok())
                 .map(|machine| Absence::Left { machine }),
         };
+
         let command = |reply| match absence {
             Some(absence) => Command::Absent { node, absence, reply },
             None => Command::Heartbeat { node, session, reply },
@@ -173,7 +186,8 @@ impl Dispatcher for DispatchApi {
     ) -> Result<Response<api::UpdateTaskStatusResponse>, Status> {
         let node = Caller::of(&request)?.node_id()?;
         let (metadata, _, request) = request.into_parts();
-        let (session, updates) = (request.session_id, decode_updates(request.updates, &metadata));
+        let session = request.session_id;
+        let updates = decode_updates(request.updates, &metadata);
         self.request(|reply| Command::Status { node, session, updates, reply }).await?;
         Ok(Response::new(api::UpdateTaskStatusResponse {}))
     }

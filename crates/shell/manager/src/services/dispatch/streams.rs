@@ -1,4 +1,8 @@
 //! The open streams to agents. Each buffers one message, and signals when it can take the next.
+//!
+//! A stream is a channel with one slot. While the slot is free, its permit is in `permits`, so the
+//! dispatcher sends without waiting. Sending moves the stream to `waiting`. When the agent has read
+//! the message, [`Streams::next_ready`] moves it back.
 
 use std::collections::BTreeMap;
 
@@ -42,8 +46,8 @@ pub(super) struct Streams {
     /// Streams whose buffered message is unread.
     waiting: FuturesUnordered<BoxFuture<'static, (StreamId, SendPermit)>>,
     /// Each future completes when its stream's receiver is dropped, even if the stream is idle.
-    unread: FuturesUnordered<BoxFuture<'static, StreamId>>,
-    next: u64,
+    disconnects: FuturesUnordered<BoxFuture<'static, StreamId>>,
+    last_id: u64,
 }
 
 impl Streams {
@@ -58,9 +62,11 @@ impl Streams {
     }
 
     fn register<T: Send + 'static>(&mut self, out: &Sender<T>) -> StreamId {
-        self.next += 1;
-        let (id, out) = (StreamId(self.next), out.clone());
-        self.unread.push(Box::pin(async move {
+        self.last_id += 1;
+        let id = StreamId(self.last_id);
+
+        let out = out.clone();
+        self.disconnects.push(Box::pin(async move {
             out.closed().await;
             id
         }));
@@ -75,22 +81,22 @@ impl Streams {
     pub(super) fn send_session(&mut self, id: StreamId, message: api::SessionMessage) {
         match self.permits.remove(&id) {
             Some(SendPermit::Session(permit)) => {
-                self.wait(id, permit.send(Ok(message)), SendPermit::Session)
+                self.wait_for_permit(id, permit.send(Ok(message)), SendPermit::Session)
             }
-            other => self.gone(id, other),
+            other => self.report_disconnected(id, other),
         }
     }
 
     pub(super) fn send_assignments(&mut self, id: StreamId, message: api::AssignmentsMessage) {
         match self.permits.remove(&id) {
             Some(SendPermit::Assignments(permit)) => {
-                self.wait(id, permit.send(Ok(message)), SendPermit::Assignments);
+                self.wait_for_permit(id, permit.send(Ok(message)), SendPermit::Assignments);
             }
-            other => self.gone(id, other),
+            other => self.report_disconnected(id, other),
         }
     }
 
-    fn wait<T: Send + 'static>(
+    fn wait_for_permit<T: Send + 'static>(
         &mut self,
         id: StreamId,
         out: Sender<Item<T>>,
@@ -101,7 +107,7 @@ impl Streams {
         }));
     }
 
-    fn gone(&mut self, id: StreamId, permit: Option<SendPermit>) {
+    fn report_disconnected(&mut self, id: StreamId, permit: Option<SendPermit>) {
         debug_assert!(matches!(permit, Some(SendPermit::Gone)), "one message at a time on {id:?}");
         self.waiting.push(Box::pin(std::future::ready((id, SendPermit::Gone))));
     }
@@ -122,12 +128,13 @@ impl Streams {
             let (id, permit) = tokio::select! {
                 biased;
                 Some(taken) = self.waiting.next() => taken,
-                Some(id) = self.unread.next() => match self.permits.remove(&id) {
+                Some(id) = self.disconnects.next() => match self.permits.remove(&id) {
                     Some(_) => (id, SendPermit::Gone),
                     None => continue,
                 },
                 else => std::future::pending().await,
             };
+
             match (self.ending.remove(&id), permit) {
                 (Some(status), permit) => permit.end(status),
                 (None, SendPermit::Gone) => return (id, false),
@@ -177,7 +184,9 @@ mod tests {
         drop(agent);
         assert_eq!(streams.next_ready().now_or_never(), None);
         assert!(
-            streams.permits.is_empty() && streams.ending.is_empty() && streams.unread.is_empty()
+            streams.permits.is_empty()
+                && streams.ending.is_empty()
+                && streams.disconnects.is_empty()
         );
     }
 

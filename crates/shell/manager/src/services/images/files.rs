@@ -26,7 +26,7 @@ const SYNC_BYTES: u64 = 8 << 20;
 const RESERVE_BYTES_MIN: u64 = 128 << 20;
 const RESERVE_BYTES_MAX: u64 = 2 << 30;
 
-const PARTIAL: &str = "partial-";
+const PARTIAL_PREFIX: &str = "partial-";
 
 /// The directory of blobs. It is created when the first blob is stored.
 pub(super) struct Files {
@@ -71,7 +71,7 @@ impl Files {
     /// Opens the directory, and deletes partial files from an earlier run.
     pub(super) fn open(dir: PathBuf) -> Self {
         for entry in fs::read_dir(&dir).into_iter().flatten().flatten() {
-            if entry.file_name().to_string_lossy().starts_with(PARTIAL) {
+            if entry.file_name().to_string_lossy().starts_with(PARTIAL_PREFIX) {
                 let _kept = fs::remove_file(entry.path());
             }
         }
@@ -101,7 +101,8 @@ impl Files {
     /// pending deletions, so that the other blobs remain.
     pub(super) fn claim(&self, blobs: &BTreeSet<Blob>) -> Result<Vec<Blob>, Status> {
         *self.claims.lock().unwrap_or_else(PoisonError::into_inner) += 1;
-        let missing: Vec<_> = blobs.iter().copied().filter(|b| !self.has(*b)).collect();
+
+        let missing: Vec<_> = blobs.iter().copied().filter(|blob| !self.has(*blob)).collect();
         if !missing.is_empty() {
             let sizes = missing.iter().map(|blob| blob.size_bytes);
             self.require_free_space(sizes.fold(0, u64::saturating_add))?;
@@ -118,11 +119,11 @@ impl Files {
     pub(super) fn delete(&self, blob: Blob, claims: u64) -> bool {
         // Keep the file open, so that its blocks are freed outside the lock.
         let _open = File::open(self.path(blob));
-        let now = self.claims.lock().unwrap_or_else(PoisonError::into_inner);
-        if *now == claims {
+        let current = self.claims.lock().unwrap_or_else(PoisonError::into_inner);
+        if *current == claims {
             let _kept = fs::remove_file(self.path(blob));
         }
-        *now == claims
+        *current == claims
     }
 
     fn require_free_space(&self, needed_bytes: u64) -> Result<(), Status> {
@@ -130,13 +131,16 @@ impl Files {
         if let (Ok(()), Some(parent)) = (created, self.dir.parent()) {
             disk_storage::sync_dir(parent).map_err(disk_error)?;
         }
-        let disk = nix::sys::statvfs::statvfs(&self.dir).map_err(|e| disk_error(e.into()))?;
+
+        let disk =
+            nix::sys::statvfs::statvfs(&self.dir).map_err(|errno| disk_error(errno.into()))?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size());
         let free = bytes(disk.blocks_available());
         let reserve = (bytes(disk.blocks()) / 10).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX);
         if needed_bytes <= free.saturating_sub(reserve) {
             return Ok(());
         }
+
         Err(Status::resource_exhausted(format!(
             "{} needs {} MiB more, but its disk has {} MiB free, of which {} MiB are reserved",
             self.dir.display(),
@@ -149,7 +153,7 @@ impl Files {
     pub(super) fn partial(&self) -> Result<Partial<'_>, Status> {
         self.require_free_space(1)?;
         let number = self.partials.fetch_add(1, Ordering::Relaxed);
-        let path = self.dir.join(format!("{PARTIAL}{number}"));
+        let path = self.dir.join(format!("{PARTIAL_PREFIX}{number}"));
         let mut options = File::options();
         let file = options.read(true).write(true).create_new(true).open(&path);
         Ok(Partial { files: self, file: file.map_err(disk_error)?, path, unsynced_bytes: 0 })
@@ -168,6 +172,7 @@ impl Files {
                  again"
             )));
         }
+
         Ok(Reader {
             file: File::open(self.path(blob)).map_err(disk_error)?,
             path: self.path(blob),
@@ -202,7 +207,7 @@ impl Writer<'_> {
     pub(super) fn write(&mut self, chunk: &[u8]) -> Result<(), Status> {
         self.written_bytes += chunk.len() as u64;
         if self.written_bytes > self.blob.size_bytes {
-            return Err(self.wrong("is longer than announced"));
+            return Err(self.invalid_blob("is longer than announced"));
         }
         self.hasher.update(chunk);
         self.partial.write(chunk)
@@ -211,17 +216,18 @@ impl Writer<'_> {
     pub(super) fn finish(self) -> Result<(), Status> {
         let found = self.hasher.clone().finish();
         if self.written_bytes < self.blob.size_bytes {
-            return Err(self.wrong("is cut short"));
+            return Err(self.invalid_blob("is cut short"));
         } else if found != self.blob.digest {
-            return Err(self.wrong(&format!("arrived with the digest {found}")));
+            return Err(self.invalid_blob(&format!("arrived with the digest {found}")));
         }
+
         let Partial { files, path, file, .. } = &self.partial;
         file.sync_all().map_err(disk_error)?;
         fs::rename(path, files.path(self.blob)).map_err(disk_error)?;
         disk_storage::sync_dir(&files.dir).map_err(disk_error)
     }
 
-    fn wrong(&self, what: &str) -> Status {
+    fn invalid_blob(&self, what: &str) -> Status {
         Status::invalid_argument(format!("blob {} {what}", self.blob.digest))
     }
 }
@@ -234,6 +240,7 @@ impl Iterator for Reader {
         if length == 0 {
             return None;
         }
+
         let mut chunk = vec![0; length as usize];
         if let Err(error) = self.file.read_exact(&mut chunk) {
             self.left_bytes = 0;
@@ -241,6 +248,7 @@ impl Iterator for Reader {
         }
         self.left_bytes -= length;
         self.hasher.update(&chunk);
+
         if self.left_bytes == 0 && self.hasher.clone().finish() != self.digest {
             tracing::error!(path = %self.path.display(), "deleting a damaged blob of an image");
             let _kept = fs::remove_file(&self.path);

@@ -2,6 +2,10 @@
 //!
 //! A push goes to the leader, which records the image once a majority has its blobs. Each manager
 //! fetches what it lacks, and deletes a blob only when the leader says that nothing needs it.
+//!
+//! A push has three calls: `Prepare` lists the missing blobs, `Upload` sends each of them, and
+//! `Commit` replicates and records them. Meanwhile, a *lease* in the leader's memory protects the
+//! blobs from deletion. See `design/images.md`.
 
 mod files;
 mod peers;
@@ -74,7 +78,7 @@ impl ImageStore {
         store: Arc<ReplicatedStore>,
         quorum: Arc<dyn Quorum>,
         dialer: Dialer,
-        own: NodeId,
+        local_node: NodeId,
     ) -> Self {
         Self {
             control: ControlApi::new(store.clone(), quorum.clone()),
@@ -83,7 +87,7 @@ impl ImageStore {
                 files: Files::open(dir),
                 quorum,
                 dialer,
-                own,
+                local_node,
                 fetches: Mutex::default(),
             }),
             pushes: Arc::default(),
@@ -98,7 +102,7 @@ impl ImageStore {
     }
 
     /// Begins a push, and returns the blobs that this manager lacks.
-    fn begin(&self, manifest: &Manifest) -> Result<Vec<Blob>, Status> {
+    fn begin_push(&self, manifest: &Manifest) -> Result<Vec<Blob>, Status> {
         let state = self.store.state();
         control::image::check_manifest(&state, manifest).map_err(error_status)?;
         let principal = crate::services::control_api::access::principal(&state)?;
@@ -116,26 +120,33 @@ impl ImageStore {
         }
         pushes.insert(blobs.clone(), Instant::now() + LEASE);
         drop(pushes);
+
         blocking(|| self.peers.files.claim(&blobs))
     }
 
     /// Extends the lease of every push that includes `blob`. Fails if there is no such push.
-    fn renew(&self, blob: Blob) -> Result<(), Status> {
-        let mut result = Err(());
-        for (_, until) in self.pushes().iter_mut().filter(|(b, _)| b.contains(&blob)) {
-            (*until, result) = (Instant::now() + LEASE, Ok(()));
+    fn renew_lease(&self, blob: Blob) -> Result<(), Status> {
+        let mut is_leased = false;
+        for (blobs, until) in self.pushes().iter_mut() {
+            if blobs.contains(&blob) {
+                *until = Instant::now() + LEASE;
+                is_leased = true;
+            }
         }
-        result.map_err(|()| interrupted())
+
+        if is_leased { Ok(()) } else { Err(interrupted()) }
     }
 
     /// Ends a push whose blobs this manager has, and returns the reference to the image.
-    async fn finish(&self, manifest: Manifest, kind: ImageKind) -> Result<String, Status> {
+    async fn finish_push(&self, manifest: Manifest, kind: ImageKind) -> Result<String, Status> {
         let leadership = self.store.leadership();
-        if !self.begin(&manifest)?.is_empty() {
+        if !self.begin_push(&manifest)?.is_empty() {
             return Err(interrupted());
         }
+
         let blobs = manifest.blobs();
         self.peers.replicate(&blobs, &self.store.state()).await?;
+
         let commit =
             |draft: &mut _| control::image::commit(draft, manifest, kind, &mut SystemEntropy);
         // An intervening leader did not know of this push, and may have deleted its blobs.
@@ -147,12 +158,13 @@ impl ImageStore {
         Ok(reference)
     }
 
-    /// Ends the upload of an archive. From here on, the secret with its key keeps it.
+    /// Ends the upload of an archive. From now on, it is kept while a secret refers to it.
     async fn finish_content(&self, blob: Blob) -> Result<(), Status> {
         let state = self.control.read().await?;
         if !control::image::content::blobs(&state).contains(&blob) {
             return Err(Status::failed_precondition("no secret names the archive"));
         }
+
         let blobs = BTreeSet::from([blob]);
         self.peers.fetch_missing(&blobs).await?;
         self.peers.replicate(&blobs, &state).await?;
@@ -180,19 +192,23 @@ impl ImageStore {
         name: &str,
         mut chunks: mpsc::Receiver<Bytes>,
     ) -> Result<(), Status> {
+        // Spool the archive to a file, because its parts are read out of order.
         let files = &self.peers.files;
         let mut spool = blocking(|| files.partial())?;
         while let Some(chunk) = chunks.recv().await {
             blocking(|| spool.write(&chunk))?;
         }
+
         let read = || -> Result<_, ArchiveError> {
             let mut archive = Archive::open(&spool.file)?;
             let image = archive.images()?.swap_remove(0);
             Ok((archive.verify(&image, name)?, archive))
         };
         let (manifest, mut archive) = blocking(read).map_err(malformed)?;
+
+        // Store the blobs that this manager lacks.
         let mut chunk = vec![0; CHUNK_BYTES];
-        for blob in self.begin(&manifest)? {
+        for blob in self.begin_push(&manifest)? {
             let mut writer = blocking(|| files.writer(blob))?;
             let mut content = archive.content(blob).map_err(disk_error)?;
             while let length @ 1.. = blocking(|| content.read(&mut chunk)).map_err(disk_error)? {
@@ -202,11 +218,12 @@ impl ImageStore {
             }
             blocking(|| writer.finish())?;
         }
+
         if !control::image::copies_due(&self.store.state()).contains_key(name) {
             let why = "no service needs a copy any more".to_owned();
             return Err(error_status(ControlError::Precondition(why)));
         }
-        self.finish(manifest, ImageKind::Copy).await.map(drop)
+        self.finish_push(manifest, ImageKind::Copy).await.map(drop)
     }
 
     /// Replaces the reasons why registry images could not be copied. The image list shows them as

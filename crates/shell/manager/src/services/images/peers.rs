@@ -36,12 +36,12 @@ pub(crate) struct Peers {
     pub(super) files: Files,
     pub(super) quorum: Arc<dyn Quorum>,
     pub(super) dialer: Dialer,
-    pub(super) own: NodeId,
+    pub(super) local_node: NodeId,
     /// One lock for each blob that is being fetched, so that it is fetched once.
     pub(super) fetches: Mutex<BTreeMap<Blob, Arc<tokio::sync::Mutex<()>>>>,
 }
 
-async fn within<T>(
+async fn with_timeout<T>(
     limit: Duration,
     work: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
@@ -53,7 +53,7 @@ async fn within<T>(
 pub(super) async fn next_chunk(
     chunks: &mut Streaming<pb::BlobChunk>,
 ) -> Result<Option<pb::BlobChunk>, Status> {
-    within(STALL_TIMEOUT, chunks.message()).await
+    with_timeout(STALL_TIMEOUT, chunks.message()).await
 }
 
 pub(super) fn malformed(why: impl ToString) -> Status {
@@ -63,8 +63,11 @@ pub(super) fn malformed(why: impl ToString) -> Status {
 impl Peers {
     /// Opens a dedicated connection, so that transfers delay neither raft messages nor heartbeats.
     async fn client(&self, member: &Member) -> Result<ImageStoreClient<Channel>, Status> {
-        let channel = self.dialer.connect_to(&member.addr, member.node_id).await;
-        let channel = channel.map_err(|why| Status::unavailable(why.to_string()))?;
+        let channel = self
+            .dialer
+            .connect_to(&member.addr, member.node_id)
+            .await
+            .map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(ImageStoreClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
 
@@ -78,14 +81,16 @@ impl Peers {
     }
 
     async fn fetch(&self, blob: Blob) -> Result<(), Status> {
-        let turn = {
+        let blob_lock = {
             let mut fetches = self.fetches.lock().unwrap_or_else(PoisonError::into_inner);
-            fetches.retain(|_, turn| Arc::strong_count(turn) > 1);
+            fetches.retain(|_, blob_lock| Arc::strong_count(blob_lock) > 1);
             fetches.entry(blob).or_default().clone()
         };
-        let _turn = turn.lock().await;
+        let _guard = blob_lock.lock().await;
+
+        // Try the leader first, and unreachable managers last.
         let mut others = self.quorum.members();
-        others.retain(|member| member.node_id != self.own);
+        others.retain(|member| member.node_id != self.local_node);
         others.sort_by_key(|member| (!member.leader, !member.reachable));
         let mut first_error = None;
         for member in &others {
@@ -93,14 +98,16 @@ impl Peers {
                 first_error = first_error.or(self.fetch_from(member, blob).await.err());
             }
         }
-        let nobody = || Status::not_found(format!("no manager has blob {}", blob.digest));
-        if self.files.has(blob) { Ok(()) } else { Err(first_error.unwrap_or_else(nobody)) }
+
+        let not_found = || Status::not_found(format!("no manager has blob {}", blob.digest));
+        if self.files.has(blob) { Ok(()) } else { Err(first_error.unwrap_or_else(not_found)) }
     }
 
     async fn fetch_from(&self, member: &Member, blob: Blob) -> Result<(), Status> {
         let mut client = self.client(member).await?;
-        let chunks = within(STALL_TIMEOUT, client.read(pb::ImageBlob::from(blob))).await?;
-        let mut chunks = chunks.into_inner();
+        let call = client.read(pb::ImageBlob::from(blob));
+        let mut chunks = with_timeout(STALL_TIMEOUT, call).await?.into_inner();
+
         let mut writer = blocking(|| self.files.writer(blob))?;
         while let Some(chunk) = next_chunk(&mut chunks).await? {
             blocking(|| writer.write(&chunk.data))?;
@@ -118,18 +125,23 @@ impl Peers {
         let mut voters = self.quorum.members();
         voters.retain(|member| member.voter);
         let needed = voters.len() / 2 + 1;
-        let ask = |member: Member| {
-            let (this, name) = (self.clone(), state.node_name(member.node_id));
+
+        let request_copy = |member: Member| {
+            let this = self.clone();
+            let name = state.node_name(member.node_id);
             let list = pb::BlobList::from_iter(blobs.iter().copied());
             tokio::spawn(async move {
-                let asked = async { this.client(&member).await?.replicate(list).await };
+                let call = async { this.client(&member).await?.replicate(list).await };
                 let failed = |status: Status| format!("{name}: {}", status.message());
-                asked.await.map(drop).map_err(failed)
+                call.await.map(drop).map_err(failed)
             })
         };
-        let others = voters.into_iter().filter(|m| m.node_id != self.own);
-        let mut answers: FuturesUnordered<_> = others.map(ask).collect();
-        let (mut copies, mut failures) = (1, Vec::new());
+        let others = voters.into_iter().filter(|member| member.node_id != self.local_node);
+        let mut answers: FuturesUnordered<_> = others.map(request_copy).collect();
+
+        // This manager has the first copy.
+        let mut copies = 1;
+        let mut failures = Vec::new();
         while copies < needed {
             match answers.next().await {
                 Some(Ok(Ok(()))) => copies += 1,
@@ -150,17 +162,21 @@ impl Peers {
     pub(crate) async fn holdings(&self) -> BTreeMap<NodeId, BTreeSet<Blob>> {
         let members = self.quorum.members();
         let answers = join_all(members.iter().map(|member| self.holdings_of(member))).await;
-        let answers = members.iter().zip(answers);
-        answers.filter_map(|(member, held)| Some((member.node_id, held.ok()?))).collect()
+        members
+            .iter()
+            .zip(answers)
+            .filter_map(|(member, held)| Some((member.node_id, held.ok()?)))
+            .collect()
     }
 
     async fn holdings_of(&self, member: &Member) -> Result<BTreeSet<Blob>, Status> {
-        if member.node_id == self.own {
+        if member.node_id == self.local_node {
             return Ok(blocking(|| self.files.list()));
         }
+
         let request = pb::HoldingsRequest {};
-        let asked = async { self.client(member).await?.holdings(request).await };
-        let held = within(QUERY_TIMEOUT, asked).await?;
+        let call = async { self.client(member).await?.holdings(request).await };
+        let held = with_timeout(QUERY_TIMEOUT, call).await?;
         held.into_inner().read().map_err(malformed)
     }
 
@@ -169,44 +185,51 @@ impl Peers {
         &self,
         blobs: BTreeSet<Blob>,
     ) -> Result<BTreeSet<Blob>, Status> {
-        let leader = self.quorum.members().into_iter().find(|m| m.leader);
-        let leader = leader.ok_or_else(|| Status::unavailable("there is no leader"))?;
+        let Some(leader) = self.quorum.members().into_iter().find(|member| member.leader) else {
+            return Err(Status::unavailable("there is no leader"));
+        };
+
         let request = pb::BlobList::from_iter(blobs);
-        let asked = async { self.client(&leader).await?.unused(request).await };
-        let unused = within(QUERY_TIMEOUT, asked).await?;
+        let call = async { self.client(&leader).await?.unused(request).await };
+        let unused = with_timeout(QUERY_TIMEOUT, call).await?;
         unused.into_inner().read().map_err(malformed)
     }
 
     /// Refuses to demote a manager that has the only copy of a pushed image.
     pub(crate) async fn check_demotion(&self, state: &State, node: NodeId) -> Result<(), Status> {
         let members = self.quorum.members();
-        let is_one_of_several = members.len() > 1 && members.iter().any(|m| m.node_id == node);
+        let is_one_of_several =
+            members.len() > 1 && members.iter().any(|member| member.node_id == node);
         if super::used_blobs(state).is_empty() || !is_one_of_several {
             return Ok(());
         }
+
         let mut holdings = self.holdings().await;
-        let mut only_there = holdings.remove(&node).unwrap_or_default();
+        let mut sole_copies = holdings.remove(&node).unwrap_or_default();
         // A manager whose demotion is under way is about to delete its blobs.
-        let stays = |id| {
+        let stays_manager = |id| {
             let node = state.nodes().get(id);
             node.is_some_and(|node| node.spec.desired_role == types::NodeRole::Manager)
         };
-        holdings.retain(|id, _| stays(*id));
-        only_there.retain(|blob| !holdings.values().any(|held| held.contains(blob)));
-        let is_only_there = |blob| only_there.contains(&blob);
+        holdings.retain(|id, _| stays_manager(*id));
+        sole_copies.retain(|blob| !holdings.values().any(|held| held.contains(blob)));
+
+        let is_sole_copy = |blob| sole_copies.contains(&blob);
         let mut secrets = state.secrets().iter();
-        if let Some(key) = secrets.find(|key| types::seed::blob_of(key).is_some_and(is_only_there))
+        if let Some(secret) =
+            secrets.find(|secret| types::seed::blob_of(secret).is_some_and(is_sole_copy))
         {
             return Err(Status::failed_precondition(format!(
                 "node {} has the only copy of the project files of secret {}\nhint: wait until \
                  another manager has fetched them",
                 state.node_name(node),
-                key.spec.annotations.name
+                secret.spec.annotations.name
             )));
         }
+
         let images = state.stored_images().iter();
         let mut pushed = images.filter(|image| image.kind != ImageKind::Copy);
-        match pushed.find(|image| !image.manifest.blobs().is_disjoint(&only_there)) {
+        match pushed.find(|image| !image.manifest.blobs().is_disjoint(&sole_copies)) {
             Some(image) => Err(Status::failed_precondition(format!(
                 "node {} has the only copy of image {}\nhint: wait until another manager has \
                  fetched it, or remove the image",

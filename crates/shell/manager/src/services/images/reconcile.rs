@@ -29,19 +29,21 @@ impl ImageStore {
         let (_, mut cursor) = self.store.subscribe();
         let mut last_error = None;
         loop {
-            let passed = self.pass(&self.store.state()).await;
-            let period = match passed {
+            let result = self.reconcile_blobs(&self.store.state()).await;
+            let period = match result {
                 Ok(true) => CHECK_PERIOD,
                 Ok(false) | Err(_) => RETRY_PERIOD,
             };
-            let error = passed.err();
+
+            let error = result.err();
             // Log only when the error code changes. The message may include the free space, which
             // changes all the time.
-            if let Some(error) = error.as_ref().filter(|e| Some(e.code()) != last_error) {
+            if let Some(error) = error.as_ref().filter(|error| Some(error.code()) != last_error) {
                 let error = error.message();
                 tracing::warn!(error, "cannot fetch all stored images; retrying");
             }
             last_error = error.map(|error| error.code());
+
             let changed = cursor.next_where(changes_blobs);
             if let Ok(None) = tokio::time::timeout(period, changed).await {
                 return;
@@ -51,15 +53,16 @@ impl ImageStore {
 
     /// Deletes first, to free space, and then fetches. Returns whether no unreferenced file
     /// remains.
-    async fn pass(&self, state: &State) -> Result<bool, Status> {
+    async fn reconcile_blobs(&self, state: &State) -> Result<bool, Status> {
         let held = blocking(|| self.peers.files.list());
-        let spare = &held - &super::used_blobs(state);
-        let is_tidy = spare.is_empty() || self.collect(spare).await;
-        let mut result = Ok(is_tidy);
-        let images = state.stored_images().iter();
-        let archives = control::image::content::blobs(state).into_iter();
-        let wanted = images.map(|image| image.manifest.blobs());
-        let wanted: Vec<_> = wanted.chain(archives.map(|blob| [blob].into())).collect();
+        let unreferenced = &held - &super::used_blobs(state);
+        let all_deleted = unreferenced.is_empty() || self.delete_unused(unreferenced).await;
+
+        let images = state.stored_images().iter().map(|image| image.manifest.blobs());
+        let archives = control::image::content::blobs(state).into_iter().map(|blob| [blob].into());
+        let wanted: Vec<_> = images.chain(archives).collect();
+
+        let mut result = Ok(all_deleted);
         for blobs in wanted {
             let missing = &blobs - &held;
             if !missing.is_empty() {
@@ -71,14 +74,17 @@ impl ImageStore {
 
     /// Deletes the blobs that the leader confirms as unused, since a follower may lag and does not
     /// know of pushes. Returns whether all were deleted.
-    async fn collect(&self, spare: BTreeSet<Blob>) -> bool {
-        let (files, count) = (&self.peers.files, spare.len());
+    async fn delete_unused(&self, unreferenced: BTreeSet<Blob>) -> bool {
+        let files = &self.peers.files;
+        let count = unreferenced.len();
         let claims = files.claims();
-        let unused = match self.store.leadership() {
-            Some(_) => transport::as_manager(self.select_unused(spare)).await,
-            None => self.peers.query_unused(spare).await,
+
+        let answer = if self.store.leadership().is_some() {
+            transport::as_manager(self.select_unused(unreferenced)).await
+        } else {
+            self.peers.query_unused(unreferenced).await
         };
-        let unused = unused.unwrap_or_default();
+        let unused = answer.unwrap_or_default();
         blocking(|| unused.iter().all(|blob| files.delete(*blob, claims))) && unused.len() == count
     }
 }

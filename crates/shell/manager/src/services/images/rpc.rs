@@ -29,7 +29,7 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
     type ReadStream = BoxStream<pb::BlobChunk>;
 
     async fn prepare(&self, request: Request<pb::ImageManifest>) -> Reply<pb::BlobList> {
-        let missing = self.begin(&parse_push_manifest(request)?)?;
+        let missing = self.begin_push(&parse_push_manifest(request)?)?;
         Ok(Response::new(missing.into_iter().collect()))
     }
 
@@ -39,11 +39,12 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
     ) -> Reply<pb::UploadBlobResponse> {
         let mut chunks = request.into_inner();
         let mut next = next_chunk(&mut chunks).await?;
-        let blob = next.as_mut().and_then(|first| first.blob.take());
-        let blob = Blob::try_from(blob.unwrap_or_default()).map_err(malformed)?;
+        let announced = next.as_mut().and_then(|first| first.blob.take());
+        let blob = Blob::try_from(announced.unwrap_or_default()).map_err(malformed)?;
+
         let mut writer = blocking(|| self.peers.files.writer(blob))?;
         while let Some(chunk) = next {
-            self.renew(blob)?;
+            self.renew_lease(blob)?;
             blocking(|| writer.write(&chunk.data))?;
             next = next_chunk(&mut chunks).await?;
         }
@@ -52,7 +53,7 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
     }
 
     async fn commit(&self, request: Request<pb::ImageManifest>) -> Reply<pb::CommitImageResponse> {
-        let reference = self.finish(parse_push_manifest(request)?, ImageKind::Tagged).await?;
+        let reference = self.finish_push(parse_push_manifest(request)?, ImageKind::Tagged).await?;
         let is_name_exposed = control::access::is_name_exposed(&self.store.state(), &reference);
         Ok(Response::new(pb::CommitImageResponse { reference, is_name_exposed }))
     }
@@ -80,11 +81,13 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
         } else {
             self.peers.holdings().await.into_values().collect()
         };
+
         let errors = locked(&self.copy_errors).clone();
         let warning = |name: &str| {
             let why = errors.get(name).map_or("it is being fetched", String::as_str);
             format!("the managers have no copy of {name}: {why}")
         };
+
         Ok(Response::new(pb::ListImagesResponse {
             images: blocking_if_large(state.tasks().len(), || image::list(&state, &holdings)),
             managers: u32::try_from(self.peers.quorum.members().len()).unwrap_or(u32::MAX),
@@ -94,13 +97,13 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
 
     async fn find(&self, request: Request<pb::FindImageRequest>) -> Reply<pb::FindImageResponse> {
         let state = self.control.read().await?;
-        let found = image::named(&state, &request.get_ref().name);
-        let found = found.map(|image| pb::FindImageResponse {
-            reference: image.reference(),
-            os: image.manifest.platform.os.clone(),
-            architecture: image.manifest.platform.architecture.clone(),
-            is_name_exposed: control::access::is_name_exposed(&state, &image.reference()),
-        });
+        let found =
+            image::named(&state, &request.get_ref().name).map(|image| pb::FindImageResponse {
+                reference: image.reference(),
+                os: image.manifest.platform.os.clone(),
+                architecture: image.manifest.platform.architecture.clone(),
+                is_name_exposed: control::access::is_name_exposed(&state, &image.reference()),
+            });
         Ok(Response::new(found.unwrap_or_default()))
     }
 
@@ -130,21 +133,26 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
     }
 
     async fn describe(&self, request: Request<pb::FindImageRequest>) -> Reply<pb::ImageManifest> {
-        let (state, name) = (self.store.state(), &request.get_ref().name);
+        let state = self.store.state();
+        let name = &request.get_ref().name;
         let mut allowed = image::of_node(&state, Caller::of(&request)?.node_id()?);
-        match allowed.find(|i| i.reference() == *name || i.manifest.engine_name() == *name) {
+        match allowed
+            .find(|image| image.reference() == *name || image.manifest.engine_name() == *name)
+        {
             Some(image) => Ok(Response::new((&image.manifest).into())),
             None => Err(Status::not_found("no task of this node uses a stored image of that name")),
         }
     }
 
     async fn read(&self, request: Request<pb::ImageBlob>) -> Reply<Self::ReadStream> {
-        let (state, caller) = (self.store.state(), Caller::of(&request)?);
+        let state = self.store.state();
+        let caller = Caller::of(&request)?;
         let blob = Blob::try_from(request.get_ref().clone()).map_err(malformed)?;
         let node = caller.node_id()?;
+
         // Check the cluster state too, because a manager's certificate outlives its demotion.
-        let is_manager = caller.subject.is_some_and(|s| s.role == NodeRole::Manager)
-            && (state.nodes().get(node)).is_some_and(|n| n.role == NodeRole::Manager);
+        let is_manager = caller.subject.is_some_and(|subject| subject.role == NodeRole::Manager)
+            && state.nodes().get(node).is_some_and(|node| node.role == NodeRole::Manager);
         let mut allowed = image::of_node(&state, node);
         if !is_manager
             && !allowed.any(|image| image.manifest.blobs().contains(&blob))
@@ -152,6 +160,7 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
         {
             return Err(Status::permission_denied("no task of this node uses that blob"));
         }
+
         let mut reader = self.peers.files.reader(blob)?;
         let chunk = |data| pb::BlobChunk { blob: None, data };
         let chunks = std::iter::from_fn(move || Some(blocking(|| reader.next())?.map(chunk)));

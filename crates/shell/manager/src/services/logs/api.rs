@@ -23,7 +23,8 @@ impl rpc::api::logs_server::Logs for LogBroker {
         let request = request.into_inner();
         let selector = request.selector.unwrap_or_default();
         let options = request.options.unwrap_or_default();
-        check(self, &selector, options.follow)?;
+        check_selector(self, &selector, options.follow)?;
+
         let (events, queue) = mpsc::channel(LINES_QUEUE);
         let (reader, stream) = mpsc::channel(LINES_QUEUE);
         let subscription = self.register(selector, options, events);
@@ -32,11 +33,16 @@ impl rpc::api::logs_server::Logs for LogBroker {
     }
 }
 
-fn check(broker: &LogBroker, selector: &pb::LogSelector, follow: bool) -> Result<(), Status> {
+fn check_selector(
+    broker: &LogBroker,
+    selector: &pb::LogSelector,
+    follow: bool,
+) -> Result<(), Status> {
     let named = !selector.service_ids.is_empty() || !selector.task_ids.is_empty();
     if !named && selector.node_ids.is_empty() {
         return Err(Status::invalid_argument("name a service, a task or a node"));
     }
+
     let state = broker.store.state();
     principal(&state)?.may_read_logs(&state, selector).or_status()?;
     for id in &selector.service_ids {
@@ -44,7 +50,8 @@ fn check(broker: &LogBroker, selector: &pb::LogSelector, follow: bool) -> Result
             return Err(Status::not_found(format!("service {id} not found")));
         }
     }
-    let has_tasks = super::selector(selector).tasks(&state).next().is_some();
+
+    let has_tasks = super::parse_selector(selector).tasks(&state).next().is_some();
     if !follow && !selector.task_ids.is_empty() && !has_tasks {
         let ids = selector.task_ids.join(", ");
         return Err(Status::not_found(format!("task {ids} not found")));
@@ -84,7 +91,13 @@ impl rpc::api::log_broker_server::LogBroker for LogBroker {
 struct Publisher {
     broker: LogBroker,
     source: Source,
-    open: Option<(String, mpsc::Sender<Event>)>,
+    /// Set by the first message, and cleared by the last.
+    open: Option<OpenSubscription>,
+}
+
+struct OpenSubscription {
+    id: String,
+    events: mpsc::Sender<Event>,
 }
 
 impl Publisher {
@@ -93,7 +106,8 @@ impl Publisher {
         mut stream: Streaming<pb::PublishLogsMessage>,
     ) -> Result<Response<pb::PublishLogsResponse>, Status> {
         while let Some(message) = stream.message().await? {
-            if self.take(message).await? {
+            let is_last = self.forward(message).await?;
+            if is_last {
                 break;
             }
         }
@@ -101,12 +115,13 @@ impl Publisher {
     }
 
     /// Forwards one message. Returns whether it was the last one.
-    async fn take(&mut self, message: pb::PublishLogsMessage) -> Result<bool, Status> {
-        let events = self.events(&message.subscription_id).await?;
-        if !self.owns(&message.messages) {
+    async fn forward(&mut self, message: pb::PublishLogsMessage) -> Result<bool, Status> {
+        let events = self.open_subscription(&message.subscription_id).await?;
+        if !self.are_own_lines(&message.messages) {
             let text = "a node can publish only its own logs";
             return Err(Status::permission_denied(text));
         }
+
         if !message.messages.is_empty() {
             let lines = Event::Lines(self.source, message.messages);
             self.send(&events, lines).await?;
@@ -120,37 +135,45 @@ impl Publisher {
 
     /// Returns whether all lines name this node and none belongs to another node's task. Lines of
     /// deleted tasks are allowed.
-    fn owns(&self, messages: &[pb::LogMessage]) -> bool {
-        let (state, own) = (self.broker.store.state(), self.source.node.to_string());
-        let mut last = "";
+    fn are_own_lines(&self, messages: &[pb::LogMessage]) -> bool {
+        let state = self.broker.store.state();
+        let node_id = self.source.node.to_string();
+
+        // Consecutive lines usually belong to one task, which is looked up once.
+        let mut checked_task = "";
         messages.iter().all(|message| {
             let Some(context) = message.context.as_ref() else {
                 return false;
             };
-            if context.task_id != last {
-                last = &context.task_id;
-                let task = last.parse().ok().and_then(|id| state.tasks().get(id));
-                if task.is_some_and(|t| t.node_id != Some(self.source.node)) {
+            if context.task_id != checked_task {
+                checked_task = &context.task_id;
+                let task = checked_task.parse().ok().and_then(|id| state.tasks().get(id));
+                if task.is_some_and(|task| task.node_id != Some(self.source.node)) {
                     return false;
                 }
             }
-            context.node_id == own
+            context.node_id == node_id
         })
     }
 
-    async fn events(&mut self, id: &str) -> Result<mpsc::Sender<Event>, Status> {
-        if let Some((open, events)) = &self.open {
+    /// Returns the queue of subscription `id`. The first call binds this stream to it.
+    async fn open_subscription(&mut self, id: &str) -> Result<mpsc::Sender<Event>, Status> {
+        if let Some(OpenSubscription { id: open, events }) = &self.open {
             if open == id {
                 return Ok(events.clone());
             }
             let text = format!("this stream is for subscription {open}, not {id}");
             return Err(Status::invalid_argument(text));
         }
-        let found = self.broker.find(id);
-        let found = found.ok_or_else(|| Status::not_found(format!("no log subscription {id}")))?;
+
+        let found = self
+            .broker
+            .find(id)
+            .ok_or_else(|| Status::not_found(format!("no log subscription {id}")))?;
+
         let events = found.events.clone();
         self.send(&events, Event::Began(self.source)).await?;
-        self.open = Some((id.to_owned(), events.clone()));
+        self.open = Some(OpenSubscription { id: id.to_owned(), events: events.clone() });
         Ok(events)
     }
 
@@ -162,7 +185,7 @@ impl Publisher {
 
 impl Drop for Publisher {
     fn drop(&mut self) {
-        if let Some((_, events)) = self.open.take() {
+        if let Some(OpenSubscription { events, .. }) = self.open.take() {
             deliver(&events, Event::Ended(self.source, StreamEnd::Broken));
         }
     }

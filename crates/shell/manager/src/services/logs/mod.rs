@@ -100,28 +100,27 @@ impl LogBroker {
         let state = self.store.state();
         let known = inner.listeners.keys().chain(inner.publishing.keys());
         let gone: Vec<_> = known.copied().filter(|id| !state.nodes().contains(*id)).collect();
-        gone.into_iter().for_each(|id| inner.forget(id));
+        for node in gone {
+            inner.forget(node);
+        }
     }
 
     /// Registers a node, and returns a token that is cancelled when the node loses access.
     ///
     /// Membership is checked after the registration, so that a concurrent removal is not missed.
     fn admit(&self, node: NodeId) -> Result<CancellationToken, Status> {
-        let token = {
-            let mut inner = self.inner();
-            let token = inner.publishing.entry(node).or_default();
-            token.clone()
-        };
+        let token = self.inner().publishing.entry(node).or_default().clone();
         if self.store.state().nodes().contains(node) {
             return Ok(token);
         }
+
         self.inner().forget(node);
         let text = format!("node {node} was removed from the cluster");
         Err(rpc::Refusal::Removed.mark(Status::permission_denied(text)))
     }
 
     fn inner(&self) -> MutexGuard<'_, BrokerState> {
-        self.inner.lock().unwrap_or_else(|e| e.into_inner())
+        self.inner.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
     /// Allocates an ID for a new publishing stream.
@@ -150,6 +149,7 @@ impl LogBroker {
             options: Some(options),
             close: false,
         };
+
         let cancel = inner.cancel.clone();
         let subscription = Arc::new(Subscription { message, events, cancel });
         inner.subscriptions.insert(id, subscription.clone());
@@ -172,14 +172,14 @@ impl LogBroker {
     fn push(&self, node: NodeId, message: &pb::SubscriptionMessage) -> bool {
         let inner = self.inner();
         let listener = inner.listeners.get(&node);
-        listener.is_some_and(|l| l.try_send(Ok(message.clone())).is_ok())
+        listener.is_some_and(|listener| listener.try_send(Ok(message.clone())).is_ok())
     }
 
     /// Returns whether a node is connected to the broker.
     fn is_listening(&self, node: NodeId) -> bool {
         let inner = self.inner();
         let listener = inner.listeners.get(&node);
-        listener.is_some_and(|l| !l.is_closed())
+        listener.is_some_and(|listener| !listener.is_closed())
     }
 
     fn listen(
@@ -188,6 +188,7 @@ impl LogBroker {
     ) -> Result<mpsc::Receiver<Result<pb::SubscriptionMessage, Status>>, Status> {
         // Register first, so that a later removal finds the node.
         self.admit(node)?;
+
         let (sender, receiver) = mpsc::channel(LISTENER_QUEUE);
         let mut inner = self.inner();
         inner.listeners.insert(node, sender);
@@ -204,6 +205,7 @@ fn deliver(events: &mpsc::Sender<Event>, event: Event) {
     let Err(mpsc::error::TrySendError::Full(event)) = events.try_send(event) else {
         return;
     };
+
     // Without a runtime, the manager is shutting down.
     if let Ok(runtime) = tokio::runtime::Handle::try_current() {
         let events = events.clone();
@@ -214,10 +216,11 @@ fn deliver(events: &mpsc::Sender<Event>, event: Event) {
 }
 
 /// Parses a selector, and ignores invalid IDs.
-fn selector(named: &pb::LogSelector) -> Selector {
+fn parse_selector(named: &pb::LogSelector) -> Selector {
     fn ids<T: std::str::FromStr>(texts: &[String]) -> Vec<T> {
         texts.iter().filter_map(|text| text.parse().ok()).collect()
     }
+
     Selector {
         services: ids(&named.service_ids),
         tasks: ids(&named.task_ids),

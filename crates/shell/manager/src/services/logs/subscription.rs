@@ -12,7 +12,7 @@ use tonic::Status;
 use types::NodeId;
 use wire::{LogCursor, api as pb};
 
-use super::{Event, LogBroker, Subscription, selector};
+use super::{Event, LogBroker, Subscription, parse_selector};
 
 type Reader = mpsc::Sender<Result<pb::SubscribeLogsMessage, Status>>;
 
@@ -37,10 +37,10 @@ pub(super) async fn run(
 ) {
     let (state, mut cursor) = broker.store.subscribe();
     let message = &subscription.message;
-    let follow = message.options.as_ref().is_some_and(|o| o.follow);
-    let named = message.selector.as_ref().map(selector).unwrap_or_default();
+    let follow = message.options.as_ref().is_some_and(|options| options.follow);
+    let selector = message.selector.as_ref().map(parse_selector).unwrap_or_default();
     let mut forwarder = Forwarder {
-        relay: Relay::new(&state, named, follow),
+        relay: Relay::new(&state, selector, follow),
         began: Instant::now(),
         seen: BTreeMap::new(),
         broker,
@@ -49,10 +49,12 @@ pub(super) async fn run(
         reader,
         follow,
     };
-    forwarder.ask(&state);
+    forwarder.subscribe_nodes(&state);
     drop(state);
+
     while !forwarder.relay.is_over() && forwarder.step(&mut cursor).await {}
     forwarder.broker.unregister(&forwarder.subscription.message.id);
+
     // The warning is sent as the stream's final status.
     if let Some(warning) = forwarder.relay.warning() {
         let end = rpc::Refusal::IncompleteLogs.mark(Status::unavailable(warning));
@@ -64,35 +66,37 @@ impl Forwarder {
     /// Waits for one event and handles it. Returns whether the subscription continues.
     async fn step(&mut self, cursor: &mut Cursor) -> bool {
         let due = self.relay.due().map(|due| self.began + due);
-        let late = async {
+        let deadline = async {
             match due {
-                Some(at) => tokio::time::sleep_until(at).await,
+                Some(instant) => tokio::time::sleep_until(instant).await,
                 None => std::future::pending().await,
             }
         };
+
         tokio::select! {
             () = self.reader.closed() => return false,
             () = self.subscription.cancel.cancelled() => {
-                self.deposed().await;
+                self.handle_leader_change().await;
                 return false;
             }
             event = self.events.recv() => match event {
-                Some(event) => return self.take(event).await,
+                Some(event) => return self.handle_event(event).await,
                 None => return false,
             },
             state = cursor.next_where(Relay::is_affected_by), if self.follow => match state {
-                Some(state) => self.ask(&state),
+                Some(state) => self.subscribe_nodes(&state),
                 None => return false,
             },
-            () = late => {
-                let (state, now) = (self.broker.store.state(), self.began.elapsed());
+            () = deadline => {
+                let state = self.broker.store.state();
+                let now = self.began.elapsed();
                 self.relay.expire_unresponsive(&state, now, |node| self.broker.is_listening(node));
             }
         }
         true
     }
 
-    async fn deposed(&mut self) {
+    async fn handle_leader_change(&mut self) {
         self.relay.deposed();
         if self.follow {
             let end = Status::aborted("another manager leads now; ask it for the rest");
@@ -101,8 +105,8 @@ impl Forwarder {
     }
 
     /// Handles an event from a node. Returns whether the reader is still connected.
-    async fn take(&mut self, event: Event) -> bool {
-        let asks_again = match event {
+    async fn handle_event(&mut self, event: Event) -> bool {
+        let must_resubscribe = match event {
             Event::Lines(source, _) if self.relay.is_superseded(source) => false,
             Event::Lines(source, messages) => return self.forward(source.node, messages).await,
             Event::Began(source) => {
@@ -118,8 +122,9 @@ impl Forwarder {
             }
             Event::Listening(node) => self.relay.node_connected(node),
         };
-        if asks_again {
-            self.ask(&self.broker.store.state());
+
+        if must_resubscribe {
+            self.subscribe_nodes(&self.broker.store.state());
         }
         true
     }
@@ -134,25 +139,26 @@ impl Forwarder {
         if messages.is_empty() {
             return true;
         }
+
         let message = pb::SubscribeLogsMessage { messages };
         self.reader.send(Ok(message)).await.is_ok()
     }
 
-    fn ask(&mut self, state: &State) {
+    /// Sends the subscription to the nodes that need it now.
+    fn subscribe_nodes(&mut self, state: &State) {
         self.relay.subscribe_nodes(state, self.began.elapsed(), |node| {
-            let subscription_for =
-                subscription_for(&self.subscription.message, self.seen.get_mut(&node));
-            self.broker.push(node, &subscription_for)
+            let message = subscription_for(&self.subscription.message, self.seen.get_mut(&node));
+            self.broker.push(node, &message)
         });
     }
 }
 
 /// Returns the subscription for a node, resuming after the lines that it has already sent.
 fn subscription_for(
-    all: &pb::SubscriptionMessage,
+    original: &pb::SubscriptionMessage,
     seen: Option<&mut LogCursor>,
 ) -> pb::SubscriptionMessage {
-    let mut message = all.clone();
+    let mut message = original.clone();
     let seen = seen.filter(|seen| seen.count() > 0);
     if let (Some(seen), Some(options)) = (seen, message.options.as_mut()) {
         seen.interrupted();
