@@ -266,15 +266,16 @@ fn open_sled(path: &Path) -> Result<sled::Db, LocalDbError> {
             .cache_capacity(CACHE_BYTES)
             .flush_every_ms(None)
             .print_profile_on_drop(false);
+
         match catch_unwind(AssertUnwindSafe(|| config.open())) {
             Ok(Ok(db)) => return Ok(db),
-            Ok(Err(e)) if is_lock_error(&e) => {
+            Ok(Err(error)) if is_lock_error(&error) => {
                 if Instant::now() >= deadline {
                     return Err(LocalDbError::Locked { path: path.to_owned() });
                 }
                 std::thread::park_timeout(LOCK_POLL);
             }
-            Ok(Err(e)) => return Err(translate(path, e)),
+            Ok(Err(error)) => return Err(translate(path, error)),
             Err(panic) => {
                 let detail = panic_text(panic.as_ref());
                 return Err(LocalDbError::Damaged { path: path.to_owned(), detail });
@@ -285,7 +286,7 @@ fn open_sled(path: &Path) -> Result<sled::Db, LocalDbError> {
 
 /// sled reports a held lock as an I/O error of kind `Other` with this text.
 fn is_lock_error(error: &sled::Error) -> bool {
-    matches!(error, sled::Error::Io(e) if e.to_string().contains("could not acquire lock"))
+    matches!(error, sled::Error::Io(error) if error.to_string().contains("could not acquire lock"))
 }
 
 fn translate(path: &Path, error: sled::Error) -> LocalDbError {
@@ -321,7 +322,7 @@ impl Shared {
     fn guard<T>(&self, call: impl FnOnce() -> sled::Result<T>) -> Result<T, LocalDbError> {
         match catch_unwind(AssertUnwindSafe(call)) {
             Ok(Ok(value)) => Ok(value),
-            Ok(Err(e)) => Err(translate(&self.path, e)),
+            Ok(Err(error)) => Err(translate(&self.path, error)),
             Err(panic) => Err(self.damaged(&panic_text(panic.as_ref()))),
         }
     }
@@ -349,20 +350,22 @@ impl Shared {
         let dir = self.path.join("blobs");
         let entries = match fs::read_dir(&dir) {
             Ok(entries) => entries,
-            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
-            Err(e) => return Err(e),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            Err(error) => return Err(error),
         };
-        let mut any = false;
+
+        let mut has_blobs = false;
         for entry in entries {
             match File::open(entry?.path()) {
                 Ok(file) => file.sync_all()?,
                 // sled removes a blob as soon as nothing points to it.
-                Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-                Err(e) => return Err(e),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
             }
-            any = true;
+            has_blobs = true;
         }
-        if any { disk::sync_dir(&dir) } else { Ok(()) }
+
+        if has_blobs { disk::sync_dir(&dir) } else { Ok(()) }
     }
 }
 

@@ -363,6 +363,7 @@ fn take_lock(root: &Path) -> Result<Flock<File>, StateDirError> {
         .mode(0o600)
         .open(&path)
         .map_err(|source| write_error(root, source))?;
+
     let mut lock = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
         Ok(lock) => lock,
         Err((mut file, nix::errno::Errno::EWOULDBLOCK)) => {
@@ -373,6 +374,7 @@ fn take_lock(root: &Path) -> Result<Flock<File>, StateDirError> {
         }
         Err((_, errno)) => return Err(io_error(root, errno.into())),
     };
+
     let written = lock
         .set_len(0)
         .and_then(|()| lock.rewind())

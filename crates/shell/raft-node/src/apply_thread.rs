@@ -61,37 +61,41 @@ impl<S: StateMachine> ApplyThread<S> {
     }
 
     fn apply(&mut self, work: Vec<(Apply, Option<OnApplied>)>) -> Result<(), RestoreError> {
-        let (mut entries, mut bytes) = (0, 0);
-        let mut run = Vec::new();
+        let mut entries = 0;
+        let mut bytes = 0;
+        // Consecutive normal entries reach the state machine in one call.
+        let mut batch = Vec::new();
         let mut answers = Vec::new();
-        for (apply, done) in work {
+
+        for (apply, on_applied) in work {
             match apply {
                 Apply::Entry(Committed { index, term, payload, .. }) => {
                     assert_eq!(index, self.applied + 1, "committed entries come without gaps");
                     self.applied = index;
                     entries += 1;
-                    answers.extend(done.map(|done| (done, index)));
+                    answers.extend(on_applied.map(|on_applied| (on_applied, index)));
                     match payload {
                         Payload::Normal(data) => {
                             bytes += data.len() as u64;
-                            run.push(Applied { index, term, data });
+                            batch.push(Applied { index, term, data });
                         }
                         Payload::Empty => {}
                         Payload::Membership(membership) => {
-                            self.flush(&mut run);
+                            self.flush(&mut batch);
                             self.machine.membership(&membership);
                         }
                     }
                 }
                 Apply::Snapshot(meta) => {
-                    self.flush(&mut run);
+                    self.flush(&mut batch);
                     self.restore(meta)?;
                 }
             }
         }
-        self.flush(&mut run);
-        for (done, index) in answers {
-            done(index);
+
+        self.flush(&mut batch);
+        for (on_applied, index) in answers {
+            on_applied(index);
         }
         self.events.send(Event::Applied { index: self.applied, entries, bytes });
         Ok(())

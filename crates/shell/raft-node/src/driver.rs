@@ -110,8 +110,10 @@ impl Driver {
         let mut ticker = tokio::time::interval(self.config.tick);
         // Catching up on missed ticks after a pause would start a needless election.
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         self.perform_effects()?;
         self.connect_to_voters();
+
         loop {
             let batching = self.is_batching();
             let wakeup = tokio::select! {
@@ -123,6 +125,7 @@ impl Driver {
                 Some(proposal) = inbox.proposals.recv(), if !batching => Wakeup::Proposal(proposal),
                 Some(read) = inbox.reads.recv() => Wakeup::Read(read),
             };
+
             if self.handle_inputs(wakeup, inbox)?.is_break() {
                 return Ok(());
             }
@@ -165,6 +168,8 @@ impl Driver {
             Wakeup::Read(read) => readers.push(read),
             Wakeup::Closed => return Ok(ControlFlow::Break(())),
         }
+
+        // Take whatever else is queued, so that it shares one round of effects.
         while let Ok(event) = inbox.events.try_recv() {
             self.event(event)?;
         }
@@ -174,6 +179,7 @@ impl Driver {
         if takes_proposals || !self.is_batching() {
             drain(&mut inbox.proposals).for_each(|proposal| self.propose(proposal));
         }
+
         readers.extend(drain(&mut inbox.reads));
         if !readers.is_empty() {
             let id = self.requests.add_reads(readers);
@@ -221,6 +227,7 @@ impl Driver {
             let _gone = reply.send(Err(why));
             return;
         }
+
         let id = self.requests.add(Waiter::Proposal(reply));
         self.chains.propose(&mut self.consensus, chain, (id, term, data));
     }
@@ -263,7 +270,8 @@ impl Driver {
                 self.maybe_snapshot();
             }
             Event::Restored(info) => {
-                let (store, keep) = (self.snapshots.clone(), self.config.retention.keep_snapshots);
+                let store = self.snapshots.clone();
+                let keep = self.config.retention.keep_snapshots;
                 snapshotter::prune(store, info.id.index, keep, &*self.config.threads);
                 self.newest = Some(info);
                 self.policy.restored();
@@ -271,9 +279,10 @@ impl Driver {
             Event::Captured { index, source } => match self.consensus.snapshot_meta() {
                 // Events are ordered, so the applied index normally equals that of the capture.
                 Some(meta) if meta.index == index => {
-                    let (store, keep) =
-                        (self.snapshots.clone(), self.config.retention.keep_snapshots);
-                    let (events, threads) = (self.events.clone(), &*self.config.threads);
+                    let store = self.snapshots.clone();
+                    let keep = self.config.retention.keep_snapshots;
+                    let events = self.events.clone();
+                    let threads = &*self.config.threads;
                     snapshotter::write((store, keep), meta, source, events, threads);
                 }
                 _ => self.policy.missed(Instant::now()),
@@ -294,8 +303,8 @@ impl Driver {
                 // Two instances that start together may both be rejected. The one at the address in
                 // the membership stays.
                 let membership = self.consensus.status().membership;
-                let own = membership.members.get(&self.config.id);
-                if own.is_some_and(|own| own.addr == original) {
+                let member = membership.members.get(&self.config.id);
+                if member.is_some_and(|member| member.addr == original) {
                     return Err(Failure::Duplicate { original });
                 }
             }
@@ -318,14 +327,15 @@ impl Driver {
     ) {
         let info = match result {
             Ok(info) => info,
-            Err(e) => {
+            Err(error) => {
                 if self.policy.failed(Instant::now()) {
-                    tracing::warn!(index = meta.index, error = %e, "snapshot could not be written");
+                    tracing::warn!(index = meta.index, %error, "snapshot could not be written");
                 }
                 return;
             }
         };
         self.policy.finished();
+
         // A received snapshot may have superseded this one in the log. `newest` does not show that
         // until the state machine has restored it.
         let replaced = self.consensus.first_index() > meta.index + 1;
@@ -333,6 +343,7 @@ impl Driver {
         if replaced || newest.is_some_and(|newest| newest.id.index >= meta.index) {
             return;
         }
+
         let mut keep_entries = self.entries_to_keep(meta.index);
         let keep_from = meta.index.saturating_sub(keep_entries) + 1;
         if std::mem::take(&mut self.has_shrunk) {
@@ -341,6 +352,7 @@ impl Driver {
             let bytes = info.id.file_bytes.max(KEPT_BYTES_MIN);
             keep_entries = keep_entries.min(self.consensus.entries_within(meta.index, bytes));
         }
+
         self.newest = Some(info);
         let mark = SnapshotMark { index: meta.index, term: meta.term };
         self.consensus.handle(Input::Compact { snapshot: meta, keep_entries });
@@ -384,10 +396,11 @@ impl Driver {
                 reads,
                 rejected,
                 refused,
-                notify_removed: tell_removed,
+                notify_removed,
                 want_snapshot,
                 status,
             } = effects;
+
             self.persist(persist);
             self.send(send);
             if let Some(status) = status {
@@ -396,6 +409,7 @@ impl Driver {
                 // change.
                 self.publish();
             }
+
             self.deliver(apply);
             if !reads.is_empty() {
                 // Publish first, so that a reader sees its index as applied.
@@ -404,20 +418,23 @@ impl Driver {
             for read in reads {
                 self.requests.read_ready(read.id, read.index);
             }
+
             for (id, why) in rejected {
                 self.requests.reject(id, why);
             }
-            for member in tell_removed {
+            for member in notify_removed {
                 self.peers.notify_removed(member);
             }
             for (peer, why) in refused {
                 self.refused(peer, why)?;
             }
+
             if want_snapshot {
                 self.policy.want();
                 self.maybe_snapshot();
             }
         }
+
         self.publish();
         Ok(())
     }
@@ -444,9 +461,10 @@ impl Driver {
         if apply.is_empty() {
             return;
         }
+
         let mut work = Vec::with_capacity(apply.len());
         for apply in apply {
-            let done = match &apply {
+            let on_applied = match &apply {
                 Apply::Entry(entry) => {
                     self.delivered = entry.index;
                     entry.id.and_then(|id| self.requests.delivered(id, entry.index))
@@ -456,8 +474,9 @@ impl Driver {
                     None
                 }
             };
-            work.push((apply, done));
+            work.push((apply, on_applied));
         }
+
         // If the apply thread has exited, its failure event follows.
         let _gone = self.apply.send(ApplyTask::Apply(work));
     }
@@ -515,6 +534,7 @@ impl Driver {
         let others = raft.membership.members.keys().filter(|id| **id != self.config.id);
         let progress = others.filter_map(|id| Some((*id, self.consensus.progress(*id)?))).collect();
         let leader = raft.leader.and_then(|id| raft.membership.members.get(&id)).cloned();
+
         Status {
             id: self.config.id,
             role: raft.role,
@@ -551,6 +571,7 @@ impl Driver {
         });
         status.role = Role::Follower;
         status.ready_term = None;
+
         self.peers.close();
         let published = self.status.clone();
         // Closing their queues stops the threads. Queued writes are still completed.

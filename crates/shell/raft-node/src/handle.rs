@@ -216,18 +216,21 @@ impl Handle {
         to: Option<RaftId>,
         timeout: Duration,
     ) -> Result<(), ChangeError> {
-        let now = self.status_now();
-        if now.role != Role::Leader {
-            return Err(Rejected::NotLeader { leader: now.leader_id }.into());
+        let current = self.status_now();
+        if current.role != Role::Leader {
+            return Err(Rejected::NotLeader { leader: current.leader_id }.into());
         }
+
         let mut status = self.status();
-        let led = async {
-            let done = |s: &Arc<Status>| s.role != Role::Leader && s.leader_id.is_some();
-            let waited = status.wait_for(done).await;
+        let transferred = async {
+            let has_successor =
+                |status: &Arc<Status>| status.role != Role::Leader && status.leader_id.is_some();
+            let waited = status.wait_for(has_successor).await;
             waited.map(drop).map_err(|_| ChangeError::Stopped)
         };
+
         tokio::select! {
-            done = led => done,
+            done = transferred => done,
             refused = self.request_transfer(to) => Err(refused),
             () = tokio::time::sleep(timeout) => {
                 let waiting_for = "the other member did not take over".to_owned();

@@ -149,8 +149,8 @@ impl LogThread {
                     }
                     std::thread::park_timeout(FULL_POLL);
                 }
-                Err(e) => {
-                    let failure = Failure::Disk(e.to_string());
+                Err(error) => {
+                    let failure = Failure::Disk(error.to_string());
                     self.events.send(Event::Failed(failure));
                     return Err(End);
                 }

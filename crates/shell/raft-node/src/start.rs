@@ -122,24 +122,29 @@ impl Storage {
     pub fn open_with(dir: &Path, id: RaftId, log: EngineLogConfig) -> Result<Self, StartError> {
         fs::create_dir_all(dir)?;
         let marker = dir.join("member");
-        let known = disk_storage::read_small_file(&marker)?.and_then(|b| b.try_into().ok());
+        let known = disk_storage::read_small_file(&marker)?.and_then(|bytes| bytes.try_into().ok());
         let found = known.map(u64::from_be_bytes).and_then(RaftId::new);
         if let Some(found) = found.filter(|found| *found != id) {
             return Err(StartError::OtherMember { path: dir.to_owned(), found, wanted: id });
         }
-        let (reserve_bytes, keys) = (log.budget.reserve_bytes, log.keys.clone());
+
+        let reserve_bytes = log.budget.reserve_bytes;
+        let keys = log.keys.clone();
         let (mut log, loaded) = EngineLog::open(log)?;
         if log.is_new() && found.is_some() {
             return Err(StartError::LogMissing(id));
         }
+
         if found.is_none() {
             // Write to the log before creating the marker. Once the marker exists, an empty log
             // means data loss, and the member must not vote.
             log.append(LogBatch { hard_state: Some(loaded.hard_state), ..LogBatch::default() })?;
             disk_storage::write_atomic(&marker, &id.get().to_be_bytes())?;
         }
-        let snapshots = SnapshotStore::open(&dir.join("snapshots"))?;
-        let snapshots = snapshots.with_reserve(reserve_bytes).with_keys(keys);
+
+        let snapshots = SnapshotStore::open(&dir.join("snapshots"))?
+            .with_reserve(reserve_bytes)
+            .with_keys(keys);
         Ok(Self::from_parts(Box::new(log), loaded, snapshots))
     }
 
@@ -268,6 +273,7 @@ fn run<S: StateMachine>(
         apply_thread::restore(&mut machine, &snapshots, info)
             .map_err(|source| StartError::Restore { index: info.id.index, source })?;
     }
+
     let mut consensus_config = consensus::Config::new(config.id, config.seed);
     consensus_config.log = Some(Arc::new(forward_log_line));
     let consensus = Consensus::new(consensus_config, restored)?;
@@ -290,6 +296,7 @@ fn run<S: StateMachine>(
         events: events.clone(),
         snapshots: snapshots.clone(),
     };
+
     let driver = Driver {
         policy: SnapshotPolicy::new(&config),
         requests: Requests::default(),
@@ -310,7 +317,7 @@ fn run<S: StateMachine>(
         newest,
         applied,
     };
-    spawn_threads((driver, inbox), log_thread, apply_thread)?;
+    spawn_threads(driver, inbox, log_thread, apply_thread)?;
     Ok(handle)
 }
 
@@ -338,7 +345,8 @@ fn create_queues(
 
 /// Starts the three threads.
 fn spawn_threads<S: StateMachine>(
-    (mut driver, mut inbox): (Driver, Inbox),
+    mut driver: Driver,
+    mut inbox: Inbox,
     log: LogThread,
     apply: ApplyThread<S>,
 ) -> io::Result<()> {
@@ -347,7 +355,8 @@ fn spawn_threads<S: StateMachine>(
     let work: [(_, ThreadWork); 2] =
         [("raft-log", Box::pin(log.run())), ("raft-apply", Box::pin(apply.run()))];
     for (name, work) in work {
-        let (events, alive) = (driver.events.clone(), alive.clone());
+        let events = driver.events.clone();
+        let alive = alive.clone();
         let helper = async move {
             if let Err(failure) = catch_panic(name, work).await {
                 events.send(Event::Failed(failure));
@@ -357,6 +366,7 @@ fn spawn_threads<S: StateMachine>(
         };
         threads.spawn(name, Box::pin(helper))?;
     }
+
     let raft = async move {
         let ended = catch_panic("raft", driver.run(&mut inbox)).await.flatten();
         // Closing the queues fails all waiting callers.

@@ -61,12 +61,14 @@ pub async fn watch(raft: Arc<Raft>, dialer: Dialer, raft_dir: PathBuf) {
     while let Some(mut addrs) = crate::offload::blocking(|| addresses(&raft_dir)) {
         let members = raft.members();
         addrs.retain(|addr| members.iter().all(|member| member.addr != *addr));
+
         let fetch_status = async |addr: String| {
             let answer = peer_status::fetch_status(dialer.connect(&addr).await.ok()?).await;
             is_second_cluster(&answer, &raft.members()).then_some(addr)
         };
         let answers = join_all(addrs.into_iter().map(fetch_status)).await;
         let rival = answers.into_iter().flatten().next();
+
         if rival != reported {
             match &rival {
                 Some(addr) => tracing::error!(addr, "a former manager runs a second cluster"),
@@ -75,6 +77,7 @@ pub async fn watch(raft: Arc<Raft>, dialer: Dialer, raft_dir: PathBuf) {
             raft.set_second_cluster(rival.clone());
             reported = rival;
         }
+
         tokio::time::sleep(PERIOD).await;
     }
     raft.set_second_cluster(None);

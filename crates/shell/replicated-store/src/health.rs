@@ -135,14 +135,17 @@ pub fn disk(problems: &[Problem]) -> pb::DiskStatus {
 
 /// Logs the start and the end of each problem, until the raft node stops.
 pub async fn log_changes(mut status: watch::Receiver<Arc<Status>>) {
-    let lacks = |list: &[Problem], one: &Problem| list.iter().all(|p| p.kind() != one.kind());
-    let mut before = Vec::new();
+    let lacks = |list: &[Problem], problem: &Problem| {
+        list.iter().all(|listed| listed.kind() != problem.kind())
+    };
+    let mut previous = Vec::new();
     loop {
-        let changed = status.wait_for(|status| problems(status) != before).await;
-        let Ok(now) = changed.map(|status| problems(&status)) else {
+        let changed = status.wait_for(|status| problems(status) != previous).await;
+        let Ok(current) = changed.map(|status| problems(&status)) else {
             return;
         };
-        for problem in now.iter().filter(|problem| lacks(&before, problem)) {
+
+        for problem in current.iter().filter(|problem| lacks(&previous, problem)) {
             match problem {
                 Problem::LogDiverged(_) | Problem::SecondCluster(_) => {
                     tracing::error!(problem = problem.kind(), "{problem}");
@@ -150,9 +153,9 @@ pub async fn log_changes(mut status: watch::Receiver<Arc<Status>>) {
                 _ => tracing::warn!(problem = problem.kind(), "{problem}"),
             }
         }
-        for problem in before.iter().filter(|problem| lacks(&now, problem)) {
+        for problem in previous.iter().filter(|problem| lacks(&current, problem)) {
             tracing::info!(problem = problem.kind(), "a problem of this manager is over");
         }
-        before = now;
+        previous = current;
     }
 }

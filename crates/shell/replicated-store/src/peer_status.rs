@@ -33,23 +33,26 @@ pub async fn fetch_status(channel: Channel) -> Result<pb::StatusResponse, Status
 }
 
 /// Keeps the reports in `raft` up to date until the future is dropped.
-pub async fn run(raft: Arc<Raft>, dialer: Dialer, own: u64) {
+pub async fn run(raft: Arc<Raft>, dialer: Dialer, local_id: u64) {
     let mut channels = BTreeMap::new();
     loop {
-        let mut kept = std::mem::take(&mut channels);
-        let connected = |member: Member| {
+        let mut previous = std::mem::take(&mut channels);
+        let channel_to = |member: Member| {
             let key = (member.raft_id, member.addr);
             let dial = || dialer.connect_lazily(&key.1, Some(member.node_id)).ok();
-            let channel = kept.remove(&key).or_else(dial)?;
+            let channel = previous.remove(&key).or_else(dial)?;
             Some((key, channel))
         };
-        let others = raft.members().into_iter().filter(|member| member.raft_id != own);
-        channels.extend(others.filter_map(connected));
+        let others = raft.members().into_iter().filter(|member| member.raft_id != local_id);
+        channels.extend(others.filter_map(channel_to));
+
         let answers = join_all(channels.values().cloned().map(fetch_status)).await;
-        let answers = channels.keys().zip(answers);
-        let reports =
-            answers.filter_map(|((id, _), answer)| Some((*id, ManagerReport::of(answer.ok()?)?)));
-        let reports: ManagerReports = reports.collect();
+        let reports: ManagerReports = channels
+            .keys()
+            .zip(answers)
+            .filter_map(|((id, _), answer)| Some((*id, ManagerReport::of(answer.ok()?)?)))
+            .collect();
+
         // Reconnect after a failure, because the connection may be using an outdated certificate.
         channels.retain(|(id, _), _| reports.contains_key(id));
         raft.set_peer_reports(reports);

@@ -80,23 +80,28 @@ impl Log for std::sync::Arc<Raft> {
     }
 }
 
-fn member(status: &Status, id: RaftId, of: &consensus::Member) -> Option<Member> {
-    let own = id == status.id;
-    let leads = status.leader_id == Some(id);
+fn member(status: &Status, id: RaftId, recorded: &consensus::Member) -> Option<Member> {
+    let is_local = id == status.id;
+    let is_leader = status.leader_id == Some(id);
     let progress = status.progress.get(&id);
     // Only the leader tracks all members. A follower knows only itself and its leader.
     let reachable = match status.role {
-        Role::Leader => own || progress.is_some_and(|p| p.active),
-        _ => own || leads,
+        Role::Leader => is_local || progress.is_some_and(|progress| progress.active),
+        _ => is_local || is_leader,
     };
+
     Some(Member {
         raft_id: id.get(),
-        node_id: of.node_id.parse().ok()?,
-        addr: of.addr.clone(),
-        leader: leads,
+        node_id: recorded.node_id.parse().ok()?,
+        addr: recorded.addr.clone(),
+        leader: is_leader,
         voter: status.membership.voters.contains(&id),
         reachable,
-        match_index: if own { status.last } else { progress.map_or(0, |p| p.matched) },
+        match_index: if is_local {
+            status.last
+        } else {
+            progress.map_or(0, |progress| progress.matched)
+        },
     })
 }
 

@@ -75,6 +75,7 @@ pub(super) fn encode_entry(entry: &Entry, sealer: Option<&mut Sealer>) -> Vec<u8
     };
     fields[9] = encode_kind(entry.kind);
     fields[10..].copy_from_slice(&entry.term.to_be_bytes());
+
     let mut bytes = Vec::with_capacity(ENTRY_HEADER_BYTES + entry.data.len() + OVERHEAD_BYTES);
     bytes.extend_from_slice(&fields);
     bytes.extend_from_slice(&[0; 4]);
@@ -82,6 +83,7 @@ pub(super) fn encode_entry(entry: &Entry, sealer: Option<&mut Sealer>) -> Vec<u8
         Some(sealer) => sealer.seal(&fields, &entry.data, &mut bytes),
         None => bytes.extend_from_slice(&entry.data),
     }
+
     let crc = entry_checksum(&fields, &bytes[ENTRY_HEADER_BYTES..]);
     bytes[ENTRY_FIELDS_BYTES..ENTRY_HEADER_BYTES].copy_from_slice(&crc.to_be_bytes());
     bytes
@@ -101,6 +103,7 @@ pub(super) fn decode_entry(
     if entry_checksum(fields, data).to_be_bytes() != crc || be_u64(&fields[..8]) != index {
         return Err(BadRecord::Damaged);
     }
+
     let data = match fields[8] {
         ENTRY_VERSION => Bytes::copy_from_slice(data),
         SEALED_ENTRY_VERSION => match opener.open(fields, data) {
@@ -140,6 +143,7 @@ impl StateRecord {
         ] {
             bytes.extend_from_slice(&field.to_be_bytes());
         }
+
         let crc = crc32c::crc32c(&bytes);
         bytes.extend_from_slice(&crc.to_be_bytes());
         debug_assert_eq!(bytes.len(), STATE_BYTES);
@@ -157,6 +161,7 @@ impl StateRecord {
         if fields[8] != STATE_VERSION {
             return Err(BadRecord::Newer);
         }
+
         let field = |n: usize| be_u64(&fields[9 + 8 * n..17 + 8 * n]);
         Ok(Self {
             log_id: field(0),

@@ -156,12 +156,14 @@ impl EngineLog {
             let name = file.file_name().unwrap_or_default().display();
             return Err(damaged(&dir, &format!("the header of {name} is garbled")));
         }
+
         let newest = NewestFile::read(&dir).map_err(io_error)?;
         let fs = GuardedFs::new(config.faults.clone());
         let engine = open_engine(&dir, &fs)?;
         // The engine does not sync the directory entry of its first file.
         disk::sync_dir(&dir).map_err(io_error)?;
         disk::sync_dir(disk::parent(&dir)).map_err(io_error)?;
+
         let (state, loaded) = match read_checked(&engine, &config, &newest) {
             Ok(read) => read,
             Err(refusal) => {
@@ -172,7 +174,8 @@ impl EngineLog {
                 return Err(refusal);
             }
         };
-        let first_index = loaded.entries.first().map_or(state.last_index + 1, |e| e.index);
+
+        let first_index = loaded.entries.first().map_or(state.last_index + 1, |entry| entry.index);
         let failed = fs.sync_failed();
         Ok((
             Self {
@@ -243,15 +246,17 @@ impl EngineLog {
 
     /// Writes and syncs one batch whose state record is `next`.
     fn write(&mut self, mut batch: EngineBatch, next: StateRecord) -> Result<(), AppendError> {
-        if let Err(e) = batch.put(GROUP, STATE_KEY.to_vec(), next.encode()) {
-            return Err(self.failure(&e.to_string()));
+        if let Err(error) = batch.put(GROUP, STATE_KEY.to_vec(), next.encode()) {
+            return Err(self.failure(&error.to_string()));
         }
         let written = catch_engine_panic(|| self.engine.write(&mut batch, true));
         self.check_usable().inspect_err(|_| self.failed = true)?;
+
         match written {
             Ok(Ok(_)) => {
                 self.state = next;
-                (self.synced, self.is_out_of_descriptors) = (true, false);
+                self.synced = true;
+                self.is_out_of_descriptors = false;
                 Ok(())
             }
             Ok(Err(raft_engine::Error::Io(error))) if lacks_descriptors(&error) => {
@@ -264,10 +269,10 @@ impl EngineLog {
                 }
                 Err(AppendError::Full)
             }
-            Ok(Err(e)) if is_full(&e) => Err(AppendError::Full),
-            Ok(Err(e)) => {
+            Ok(Err(error)) if is_full(&error) => Err(AppendError::Full),
+            Ok(Err(error)) => {
                 self.failed = true;
-                Err(self.failure(&e.to_string()))
+                Err(self.failure(&error.to_string()))
             }
             Err(_) => {
                 self.failed = true;
@@ -298,7 +303,7 @@ impl LogStore for EngineLog {
     fn append(&mut self, batch: LogBatch<'_>) -> Result<(), AppendError> {
         self.check_usable()?;
         check_order(&batch, self.state.snapshot.index + 1, self.state.last_index)?;
-        let bytes: u64 = batch.entries.iter().map(|e| e.data.len() as u64).sum();
+        let bytes: u64 = batch.entries.iter().map(|entry| entry.data.len() as u64).sum();
         // These entries were already accepted, so they may use the reserve. Holding them would
         // block the votes queued after them.
         self.check_space(bytes, self.config.budget.floor_bytes)?;
@@ -313,12 +318,14 @@ impl LogStore for EngineLog {
             next.last_index = mark.index;
             first_index = mark.index + 1;
         }
+
         let values = self.encode(batch.entries);
-        if let Err(e) = records.add_entries::<Record>(GROUP, &values) {
-            return Err(self.failure(&e.to_string()));
+        if let Err(error) = records.add_entries::<Record>(GROUP, &values) {
+            return Err(self.failure(&error.to_string()));
         }
-        next.last_index = batch.entries.last().map_or(next.last_index, |e| e.index);
+        next.last_index = batch.entries.last().map_or(next.last_index, |entry| entry.index);
         next.hard_state = batch.hard_state.unwrap_or(next.hard_state);
+
         self.write(records, next)?;
         self.first_index = first_index;
         Ok(())
@@ -409,16 +416,19 @@ fn open_engine(dir: &Path, fs: &GuardedFs) -> Result<Engine<GuardedFs>, OpenLogE
         enable_log_recycle: false,
         ..Config::default()
     };
+
     let fs = std::sync::Arc::new(fs.clone());
     let opened = catch_unwind(AssertUnwindSafe(|| Engine::open_with_file_system(config, fs)));
     let path = dir.to_owned();
     match opened {
         Ok(Ok(engine)) => Ok(engine),
         Ok(Err(raft_engine::Error::Io(source))) => Err(OpenLogError::Io { path, source }),
-        Ok(Err(raft_engine::Error::Other(e))) if e.to_string().contains("Failed to lock file") => {
+        Ok(Err(raft_engine::Error::Other(error)))
+            if error.to_string().contains("Failed to lock file") =>
+        {
             Err(OpenLogError::Locked { path })
         }
-        Ok(Err(e)) => Err(OpenLogError::Damaged { path, detail: e.to_string() }),
+        Ok(Err(error)) => Err(OpenLogError::Damaged { path, detail: error.to_string() }),
         Err(_) => Err(damaged(dir, "the log engine panicked while reading it")),
     }
 }
@@ -455,22 +465,25 @@ fn read_all_here(
     let bounds = engine.first_index(GROUP).zip(engine.last_index(GROUP));
     let state = match engine.get(GROUP, STATE_KEY) {
         Some(bytes) => {
-            StateRecord::decode(&bytes).map_err(|e| bad_record(dir, "state record", e))?
+            StateRecord::decode(&bytes).map_err(|error| bad_record(dir, "state record", error))?
         }
         None if bounds.is_some() => return Err(damaged(dir, "the state record is missing")),
         None => new_state(),
     };
+
     let mut entries = Vec::new();
     if let Some((first, last)) = bounds {
         for index in first..=last {
-            let found = engine.get_entry::<Record>(GROUP, index);
-            let value = found.map_err(|e| damaged(dir, &format!("entry {index}: {e}")))?;
-            let value = value.ok_or_else(|| damaged(dir, &format!("entry {index} is missing")))?;
+            let value = engine
+                .get_entry::<Record>(GROUP, index)
+                .map_err(|error| damaged(dir, &format!("entry {index}: {error}")))?
+                .ok_or_else(|| damaged(dir, &format!("entry {index} is missing")))?;
             let entry = codec::decode_entry(index, &value.value, &mut opener)
-                .map_err(|e| bad_record(dir, &format!("entry {index}"), e))?;
+                .map_err(|error| bad_record(dir, &format!("entry {index}"), error))?;
             entries.push(entry);
         }
     }
+
     let loaded = LoadedLog { hard_state: state.hard_state, snapshot: state.snapshot, entries };
     Ok((state, loaded))
 }
@@ -510,9 +523,10 @@ fn check_end(
 }
 
 fn check_loaded(dir: &Path, state: &StateRecord, loaded: &LoadedLog) -> Result<(), OpenLogError> {
-    let first = loaded.entries.first().map_or(state.last_index + 1, |e| e.index);
-    let last = loaded.entries.last().map_or(state.snapshot.index, |e| e.index);
+    let first = loaded.entries.first().map_or(state.last_index + 1, |entry| entry.index);
+    let last = loaded.entries.last().map_or(state.snapshot.index, |entry| entry.index);
     let SnapshotMark { index: snapshot, .. } = state.snapshot;
+
     if last.max(snapshot) != state.last_index {
         let wanted = state.last_index;
         return Err(damaged(dir, &format!("it ends at entry {last} and should end at {wanted}")));
@@ -527,7 +541,8 @@ fn check_loaded(dir: &Path, state: &StateRecord, loaded: &LoadedLog) -> Result<(
             &format!("entries {} to {} are missing", snapshot + 1, first - 1),
         ));
     }
-    let terms = loaded.entries.iter().map(|e| e.term);
+
+    let terms = loaded.entries.iter().map(|entry| entry.term);
     if !terms.is_sorted() {
         return Err(damaged(dir, "terms of its entries go backwards"));
     }

@@ -87,29 +87,32 @@ impl NewestFile {
     /// Classifies the data after `readable`, the last state record that the engine returned.
     pub(super) fn tail(&self, readable: &StateRecord) -> Tail {
         // The log ID is meaningless until a batch has been read.
-        let same_log = |r: &StateRecord| readable.batch == 0 || r.log_id == readable.log_id;
-        let mine = || self.states.iter().filter(|(_, r)| same_log(r));
-        let newest = mine().map(|(_, r)| r.batch).max().unwrap_or(0);
+        let same_log =
+            |record: &StateRecord| readable.batch == 0 || record.log_id == readable.log_id;
+        let records = || self.states.iter().filter(|(_, record)| same_log(record));
+        let newest = records().map(|(_, record)| record.batch).max().unwrap_or(0);
         let next = readable.batch + 1;
         if newest > next {
             let text = format!("batch {next} is unreadable although batch {newest} follows it");
             return Tail::Damaged(text);
         }
+
         let end_of = |batch: u64| {
-            let found = mine().rfind(|(_, r)| r.batch == batch);
+            let found = records().rfind(|(_, record)| record.batch == batch);
             found.map(|(end, _)| end + BATCH_CHECKSUM_BYTES)
         };
         let start = end_of(readable.batch).unwrap_or(header_bytes(&self.bytes));
         let rest = self.bytes.get(start..).unwrap_or_default();
-        if rest.iter().all(|b| *b == 0) {
+        if rest.iter().all(|byte| *byte == 0) {
             return Tail::Clean;
         }
+
         let end = codec::find_next_state(rest, readable);
-        let whole = match end.map(|end| start + end + BATCH_CHECKSUM_BYTES) {
+        let is_complete = match end.map(|end| start + end + BATCH_CHECKSUM_BYTES) {
             Some(end) => self.has_sectors(first_nonzero(start, end), end),
             None => announced_end(start, rest).is_some_and(|end| self.has_sectors(start, end)),
         };
-        if !whole {
+        if !is_complete {
             return Tail::Torn;
         }
         Tail::Damaged(format!("batch {next} fails its check although it is all there"))

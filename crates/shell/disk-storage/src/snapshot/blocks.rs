@@ -71,26 +71,34 @@ fn position(is_sealed: bool, number: u64) -> u64 {
 
 impl Source {
     pub(super) fn open(path: &Path, keys: &Keys) -> Result<Self, SnapshotError> {
-        let failed = |e| io_error("read", path, e);
+        let failed = |error| io_error("read", path, error);
         // Collect the keys before and after opening, because a key rotation may run concurrently.
         let mut known = keys.all();
         let file = File::open(path).map_err(failed)?;
         known.extend(keys.all());
         let len = file.metadata().map_err(failed)?.len();
+
         let mut found = Vec::new();
         let mut beginning = (&file).take(HEADER_BYTES as u64);
         beginning.read_to_end(&mut found).map_err(failed)?;
         let Some(rest) = found.strip_prefix(&MAGIC) else {
-            let key = None;
-            return Ok(Self { file, key, len });
+            return Ok(Self { file, key: None, len });
         };
-        let id = rest.get(..KEY_ID_BYTES).filter(|id| header(id) == found);
-        let id = id.ok_or_else(|| damaged(path, "its header fails its check"))?;
-        let key = known.into_iter().find(|key| key.id() == id);
-        let key = key.ok_or_else(|| SnapshotError::NoKey { path: path.to_owned() })?;
+
+        let Some(id) = rest.get(..KEY_ID_BYTES).filter(|id| header(id) == found) else {
+            return Err(damaged(path, "its header fails its check"));
+        };
+        let Some(key) = known.into_iter().find(|key| key.id() == id) else {
+            return Err(SnapshotError::NoKey { path: path.to_owned() });
+        };
+
         let sealed = len.saturating_sub(HEADER_BYTES as u64);
-        let last = (sealed % SEALED_BLOCK_BYTES).saturating_sub(OVERHEAD_BYTES as u64);
-        Ok(Self { file, key: Some(key), len: sealed / SEALED_BLOCK_BYTES * BLOCK_BYTES + last })
+        let last_block_bytes = (sealed % SEALED_BLOCK_BYTES).saturating_sub(OVERHEAD_BYTES as u64);
+        Ok(Self {
+            file,
+            key: Some(key),
+            len: sealed / SEALED_BLOCK_BYTES * BLOCK_BYTES + last_block_bytes,
+        })
     }
 
     /// Returns the length of the plaintext.

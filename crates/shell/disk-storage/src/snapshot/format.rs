@@ -82,13 +82,14 @@ pub(super) fn encode_tail(
 
 /// Finds, checks and decodes the trailer.
 pub(super) fn read_trailer(path: &Path, source: &Source) -> Result<Trailer, SnapshotError> {
-    let read = |e| io_error("read", path, e);
+    let read_error = |error| io_error("read", path, error);
     let file_bytes = source.len();
     let fixed = HEADER.len() as u64 + 4 + FOOT_BYTES;
     if file_bytes < fixed {
         return Err(damaged(path, "it is too short"));
     }
-    let foot = source.read_at(file_bytes - FOOT_BYTES, FOOT_BYTES).map_err(read)?;
+
+    let foot = source.read_at(file_bytes - FOOT_BYTES, FOOT_BYTES).map_err(read_error)?;
     let trailer_bytes = u64::from(be_u32(&foot[4..8]));
     if foot[8..] != FOOT_MAGIC
         || trailer_bytes > TRAILER_BYTES_MAX
@@ -97,8 +98,10 @@ pub(super) fn read_trailer(path: &Path, source: &Source) -> Result<Trailer, Snap
     {
         return Err(damaged(path, "its end is missing"));
     }
-    let trailer =
-        source.read_at(file_bytes - FOOT_BYTES - trailer_bytes, trailer_bytes).map_err(read)?;
+
+    let trailer = source
+        .read_at(file_bytes - FOOT_BYTES - trailer_bytes, trailer_bytes)
+        .map_err(read_error)?;
     if crc32c::crc32c(&trailer) != be_u32(&foot[..4]) {
         return Err(damaged(path, "its trailer fails its check"));
     }
@@ -106,8 +109,9 @@ pub(super) fn read_trailer(path: &Path, source: &Source) -> Result<Trailer, Snap
     if trailer.len() != TRAILER_FIXED_BYTES + meta_bytes {
         return Err(damaged(path, "its trailer has the wrong length"));
     }
+
     let meta = decode_snapshot_meta(&trailer[TRAILER_FIXED_BYTES..])
-        .map_err(|e| damaged(path, &e.to_string()))?;
+        .map_err(|error| damaged(path, &error.to_string()))?;
     Ok(Trailer {
         payload_bytes: be_u64(&trailer[..8]),
         chunks: be_u64(&trailer[8..16]),
@@ -134,13 +138,14 @@ pub struct SnapshotPayload {
 impl SnapshotPayload {
     pub(super) fn open(path: &Path, source: Source) -> Result<Self, SnapshotError> {
         let trailer = read_trailer(path, &source)?;
-        let read = |e| io_error("read", path, e);
+        let read_error = |error| io_error("read", path, error);
         let mut file = source.into_reader();
         let mut header = [0; HEADER.len()];
-        file.read_exact(&mut header).map_err(read)?;
+        file.read_exact(&mut header).map_err(read_error)?;
         if header != HEADER {
             return Err(damaged(path, "it has an unknown header"));
         }
+
         Ok(Self {
             path: path.to_owned(),
             file,
@@ -237,9 +242,10 @@ pub(super) fn read_chunk(
     if length > CHUNK_BYTES || read_full(file, &mut header[4..])? < 4 {
         return Ok(ChunkRead::Bad);
     }
+
     chunk.resize(length, 0);
-    let whole = read_full(file, chunk)? == length;
-    if !whole || chunk_checksum(number, chunk) != be_u32(&header[4..]) {
+    let is_complete = read_full(file, chunk)? == length;
+    if !is_complete || chunk_checksum(number, chunk) != be_u32(&header[4..]) {
         chunk.clear();
         return Ok(ChunkRead::Bad);
     }

@@ -67,6 +67,7 @@ pub(crate) fn decode_snapshot_meta(bytes: &[u8]) -> Result<SnapshotMeta, DecodeM
         return Err(DecodeMetaError::Newer);
     };
     let record = MetaRecord::decode(bytes)?;
+
     let mut membership = Membership::default();
     for member in record.members {
         let raft_id = raft_id(member.raft_id)?;
@@ -78,6 +79,7 @@ pub(crate) fn decode_snapshot_meta(bytes: &[u8]) -> Result<SnapshotMeta, DecodeM
             return Err(DecodeMetaError::BadMember);
         }
     }
+
     membership.removed = record.removed.into_iter().map(raft_id).collect::<Result<_, _>>()?;
     Ok(SnapshotMeta { index: record.index, term: record.term, membership })
 }

@@ -244,14 +244,16 @@ impl SnapshotStore {
                 }
                 Err(SnapshotError::Damaged { detail, .. }) => {
                     let kept = disk::unused_name(&path, "damaged");
-                    fs::rename(&path, &kept).map_err(|e| io_error("set aside", &path, e))?;
+                    fs::rename(&path, &kept)
+                        .map_err(|error| io_error("set aside", &path, error))?;
                     damaged.push(DamagedSnapshot { kept, detail });
                 }
-                Err(e) => return Err(e),
+                Err(error) => return Err(error),
             }
         }
+
         if !damaged.is_empty() {
-            disk::sync_dir(&self.dir).map_err(|e| io_error("set aside", &self.dir, e))?;
+            disk::sync_dir(&self.dir).map_err(|error| io_error("set aside", &self.dir, error))?;
         }
         Ok((newest, damaged))
     }
@@ -279,7 +281,7 @@ impl SnapshotStore {
                 continue;
             }
             if kept >= keep.max(1) {
-                fs::remove_file(path).map_err(|e| io_error("remove", path, e))?;
+                fs::remove_file(path).map_err(|error| io_error("remove", path, error))?;
                 continue;
             }
             // Only a file that could be read back counts as kept.
@@ -288,8 +290,9 @@ impl SnapshotStore {
                 kept += 1;
             }
         }
+
         receive::drop_partials(&self.dir, |id| id.index <= newest_index)?;
-        disk::sync_dir(&self.dir).map_err(|e| io_error("remove", &self.dir, e))
+        disk::sync_dir(&self.dir).map_err(|error| io_error("remove", &self.dir, error))
     }
 
     fn inspect(&self, path: &Path) -> Result<SnapshotInfo, SnapshotError> {

@@ -43,14 +43,16 @@ impl SnapshotStore {
         if !is_finished && !name.starts_with(PARTIAL_PREFIX) {
             return Ok(());
         }
+
         let path = self.dir.join(name);
-        let remove = || fs::remove_file(&path).map_err(|e| io_error("remove", &path, e));
+        let remove = || fs::remove_file(&path).map_err(|error| io_error("remove", &path, error));
         let copied = match Source::open(&path, &self.keys) {
             Ok(source) if source.key() == self.keys.current().as_ref() => return Ok(()),
             // Restart a partial transfer instead of copying it.
             _ if !is_finished => return remove(),
             source => source.and_then(|source| self.copy(source, &path)),
         };
+
         match copied {
             Err(error @ (SnapshotError::Damaged { .. } | SnapshotError::NoKey { .. })) => {
                 tracing::error!(%error, "cannot re-encrypt a snapshot; removing it");
@@ -65,6 +67,7 @@ impl SnapshotStore {
         if missing_bytes > 0 {
             return Err(SnapshotError::Full { path: path.to_owned(), missing_bytes });
         }
+
         let number = COPIES.fetch_add(1, Ordering::Relaxed);
         let temporary = self.dir.join(format!("{TEMPORARY_PREFIX}copy-{number}"));
         let copy = || {
@@ -73,10 +76,10 @@ impl SnapshotStore {
             sink.sync()?;
             fs::rename(&temporary, path)
         };
-        copy().map_err(|e| {
+        copy().map_err(|error| {
             // Best effort: what stays is removed by the next open of the store.
             let _removed = fs::remove_file(&temporary);
-            io_error("seal", path, e)
+            io_error("seal", path, error)
         })
     }
 }

@@ -36,7 +36,8 @@ impl SnapshotWriter {
             file.write_all(&HEADER)?;
             Ok(file)
         };
-        let file = open().map_err(|e| io_error("write", &temporary, e))?;
+        let file = open().map_err(|error| io_error("write", &temporary, error))?;
+
         Ok(Self {
             store,
             temporary,

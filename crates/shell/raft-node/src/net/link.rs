@@ -50,8 +50,10 @@ pub(super) async fn run(context: LinkContext, mut queue: mpsc::Receiver<Message>
             StreamEnd::QueueClosed => return,
             StreamEnd::Lost => {}
         }
+
         context.reports.unreachable(context.metadata.to);
         tokio::time::sleep(reconnect::next_delay(&mut backoff)).await;
+
         // Drop the outdated backlog. Raft resends what is still needed.
         while queue.try_recv().is_ok() {}
         first = queue.recv().await;
@@ -74,17 +76,18 @@ async fn connect_and_send(
 ) -> StreamEnd {
     let channel = match context.dial.dial(&context.addr).await {
         Ok(channel) => channel,
-        Err(e) => {
-            let (peer, addr) = (context.metadata.to, &context.addr);
-            tracing::debug!(%peer, addr, error = %e, "dial failed");
+        Err(error) => {
+            let peer = context.metadata.to;
+            tracing::debug!(%peer, addr = context.addr, %error, "dial failed");
             return StreamEnd::Lost;
         }
     };
+
     let mut client = RaftTransportClient::new(channel);
     let (batches, stream) = mpsc::channel(STREAM_BATCHES);
     let request = context.metadata.request(ReceiverStream::new(stream));
-    let call = tokio::spawn(async move { client.messages(request).await });
-    let mut call = AbortOnDrop(call);
+    let mut call = AbortOnDrop(tokio::spawn(async move { client.messages(request).await }));
+
     loop {
         let message = match next.take() {
             Some(message) => message,
@@ -100,6 +103,7 @@ async fn connect_and_send(
                 answer = &mut call.0 => return handle_stream_end(context, answer),
             },
         };
+
         let batch = fill_batch(message, queue);
         tokio::select! {
             sent = batches.send(batch) => if sent.is_err() {

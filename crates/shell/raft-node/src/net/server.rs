@@ -105,8 +105,10 @@ impl RaftService {
     /// Validates a call's sender and receiver, and returns the sender.
     async fn check(&self, metadata: &MetadataMap, call: &Extensions) -> Result<RaftId, Status> {
         let status = self.handle.status_now();
-        let (own, membership) = (status.id, &status.membership);
+        let local_id = status.id;
+        let membership = &status.membership;
         let from = metadata::caller(metadata, &self.cluster_id)?;
+
         if self.peers.notifiable().borrow().contains(&from) {
             return Err(metadata::removed(self.forks.get(&from)));
         }
@@ -114,23 +116,29 @@ impl RaftService {
         if is_removed {
             // `consensus` allows a removal notice when it sees a message from the removed member.
             // Inject one, because the call may be addressed to a former member and fail below.
-            let probe = Message::empty(MessageKind::HeartbeatResponse, from, own, 0);
+            let probe = Message::empty(MessageKind::HeartbeatResponse, from, local_id, 0);
             self.step(probe).await?;
         }
-        metadata::check_receiver(metadata, own)?;
+
+        metadata::check_receiver(metadata, local_id)?;
+        let member = membership.members.get(&from);
+        if member.is_some_and(|member| (self.node_of)(call).as_ref() != Some(&member.node_id)) {
+            let text = format!("raft member {from} is a different node from the caller");
+            return Err(Status::permission_denied(text));
+        }
+
+        // Record the address that the sender advertises.
         let addr = metadata::addr(metadata);
-        match membership.members.get(&from) {
-            Some(member) if (self.node_of)(call).as_ref() != Some(&member.node_id) => {
-                let text = format!("raft member {from} is a different node from the caller");
-                return Err(Status::permission_denied(text));
-            }
-            _ if addr.is_empty() || is_removed => {}
-            Some(_) => match self.peers.original(from, addr).await {
-                Some(original) => return Err(metadata::duplicate(&original)),
-                None => self.peers.record_advertised(from, addr),
-            },
+        if addr.is_empty() || is_removed {
+            return Ok(from);
+        }
+        if member.is_none() {
             // The leader may be one that this member has not heard of yet.
-            None => self.peers.learn(from, addr),
+            self.peers.learn(from, addr);
+        } else if let Some(original) = self.peers.original(from, addr).await {
+            return Err(metadata::duplicate(&original));
+        } else {
+            self.peers.record_advertised(from, addr);
         }
         Ok(from)
     }
@@ -174,23 +182,26 @@ impl RaftTransport for RaftService {
         &self,
         _: Request<RaftIdentifyRequest>,
     ) -> Result<Response<RaftIdentity>, Status> {
-        let own = self.peers.identity();
-        Ok(Response::new(RaftIdentity { raft_id: own.raft_id.get(), addr: own.addr.clone() }))
+        let identity = self.peers.identity();
+        Ok(Response::new(RaftIdentity {
+            raft_id: identity.raft_id.get(),
+            addr: identity.addr.clone(),
+        }))
     }
 
     async fn messages(
         &self,
         request: Request<Streaming<RaftMessageBatch>>,
     ) -> Result<Response<RaftMessagesEnd>, Status> {
-        let from = self.check(request.metadata(), request.extensions());
-        let from = from.await?;
+        let from = self.check(request.metadata(), request.extensions()).await?;
         let _incoming = ProbeOnDrop(self, from);
         let mut notifiable = self.peers.notifiable();
         let mut batches = request.into_inner();
+
         loop {
             let batch = tokio::select! {
                 biased;
-                _ = notifiable.wait_for(|all| all.contains(&from)) => {
+                _ = notifiable.wait_for(|removed| removed.contains(&from)) => {
                     return Err(metadata::removed(self.forks.get(&from)));
                 }
                 batch = batches.message() => batch?,
@@ -198,6 +209,7 @@ impl RaftTransport for RaftService {
             let Some(batch) = batch else {
                 return Ok(Response::new(RaftMessagesEnd {}));
             };
+
             for message in batch.messages {
                 let message = self.accept(message, from)?;
                 if message.kind == MessageKind::Snapshot {
@@ -213,33 +225,35 @@ impl RaftTransport for RaftService {
         &self,
         request: Request<Streaming<RaftSnapshotChunk>>,
     ) -> Result<Response<RaftSnapshotProgress>, Status> {
-        let from = self.check_member(request.metadata(), request.extensions());
-        let from = from.await?;
+        let from = self.check_member(request.metadata(), request.extensions()).await?;
         let mut chunks = request.into_inner();
         let head = chunks.message().await?;
         let Some(RaftSnapshotChunk { id: Some(id), message: Some(message), offset, data }) = head
         else {
             return Err(Status::invalid_argument("the first chunk lacks the snapshot's identity"));
         };
+
         let id = convert::snapshot_id_from_wire(&id);
         let message = self.accept(message, from)?;
         let announced = message.snapshot.as_ref().map(|meta| (meta.term, meta.index));
         if announced != Some((id.term, id.index)) {
             return Err(Status::invalid_argument("the message announces another snapshot"));
         }
+
         let Ok(_guard) = self.receiving.try_lock() else {
             return Err(Status::unavailable("another snapshot is being received"));
         };
         if self.find(id)?.is_none() {
             let snapshots = self.snapshots.clone();
-            let receiver = blocking(move || snapshots.receive(id)).await?;
-            let receiver = receive(receiver, offset, data, &mut chunks).await?;
+            let opened = blocking(move || snapshots.receive(id)).await?;
+            let receiver = receive(opened, offset, data, &mut chunks).await?;
             if !receiver.is_complete() {
                 let offset = receiver.offset();
                 return Ok(Response::new(RaftSnapshotProgress { offset, installed: false }));
             }
             blocking(move || receiver.finish()).await?;
         }
+
         self.step(message).await?;
         Ok(Response::new(RaftSnapshotProgress { offset: id.file_bytes, installed: true }))
     }

@@ -74,6 +74,7 @@ async fn transfer(context: &LinkContext, message: RaftMessage, file: Arc<Snapsho
                 tracing::debug!(peer = %context.metadata.to, %status, "snapshot stream ended");
             }
         }
+
         transfer.failures += 1;
         tokio::time::sleep(reconnect::next_delay(&mut transfer.backoff)).await;
     }
@@ -87,12 +88,15 @@ async fn attempt(
     file: &Arc<SnapshotFile>,
     transfer: &mut TransferProgress,
 ) -> Result<bool, tonic::Status> {
-    let unavailable = |e: super::DialError| tonic::Status::unavailable(e.to_string());
+    let unavailable = |error: super::DialError| tonic::Status::unavailable(error.to_string());
     let channel = context.dial.dial(&context.addr).await.map_err(unavailable)?;
     let mut client = RaftTransportClient::new(channel);
+
+    // Ask how much of the file the peer has already.
     let id = convert::snapshot_id_to_wire(file.id());
     let status = client.snapshot_status(context.metadata.request(id)).await?.into_inner();
     transfer.reached(status.offset);
+
     let (chunks, stream) = mpsc::channel(CHUNKS_AHEAD);
     let reader = read_chunks(file.clone(), message.clone(), status.offset, chunks);
     let mut call = pin!(client.snapshot(context.metadata.request(ReceiverStream::new(stream))));
@@ -104,6 +108,7 @@ async fn attempt(
             tokio::time::timeout(INSTALL_TIMEOUT, call).await.map_err(late)?
         }
     };
+
     let progress = answer?.into_inner();
     transfer.reached(progress.offset);
     Ok(progress.installed)
@@ -123,12 +128,15 @@ async fn read_chunks(
         let read = tokio::task::spawn_blocking(move || source.read_at(offset, CHUNK_BYTES)).await;
         let data = match read {
             Ok(Ok(data)) => data,
-            Ok(Err(e)) => return Err(tonic::Status::aborted(format!("reading the file: {e}"))),
-            Err(e) => return Err(tonic::Status::aborted(e.to_string())),
+            Ok(Err(error)) => {
+                return Err(tonic::Status::aborted(format!("reading the file: {error}")));
+            }
+            Err(error) => return Err(tonic::Status::aborted(error.to_string())),
         };
         if data.is_empty() && head.is_none() {
             return Ok(());
         }
+
         let (id, message) = head.take().unzip();
         let length = data.len() as u64;
         let chunk = RaftSnapshotChunk { id, message, offset, data: data.into() };

@@ -22,16 +22,20 @@ impl Storage {
         let mut storage = Self::from_parts(Box::new(log), loaded, snapshots);
         let Recovered { restored, newest } = storage.recover()?;
         let (_, membership) = restored.end()?;
+
         let index = newest.as_ref().map_or(0, |info| info.id.index);
         if let Some(info) = &newest {
             apply_thread::restore(machine, &storage.snapshots, info)
                 .map_err(|source| StartError::Restore { index, source })?;
         }
+
         let later = restored
             .entries
             .into_iter()
-            .filter(|e| e.index > index && e.kind == EntryKind::Normal && !e.data.is_empty())
-            .map(|e| Applied { index: e.index, term: e.term, data: e.data });
+            .filter(|entry| {
+                entry.index > index && entry.kind == EntryKind::Normal && !entry.data.is_empty()
+            })
+            .map(|entry| Applied { index: entry.index, term: entry.term, data: entry.data });
         machine.apply(&later.collect::<Vec<_>>());
         Ok(membership)
     }

@@ -54,12 +54,14 @@ impl EngineLog {
             let text = format!("a copy of the raft log needs {mib} MiB of free space");
             return Err(io::Error::new(io::ErrorKind::StorageFull, text));
         }
+
         let (_, loaded) = read_all(&self.engine, &self.config).map_err(io::Error::other)?;
         let copied = self.copy(&loaded.entries).and_then(|batch| {
             fs::rename(&dir, dir.with_extension(OLD))?;
             Ok(batch)
         });
         let batch = copied.inspect_err(|_| drop(recover_replacement(&dir)))?;
+
         // The open files now belong to the old log, so reject writes unless the copy is opened
         // successfully.
         self.failed = true;
@@ -69,6 +71,7 @@ impl EngineLog {
         self.engine = open_engine(&dir, &self.fs).map_err(io::Error::other)?;
         self.state.batch = batch;
         self.failed = false;
+
         recover_replacement(&dir)
     }
 
