@@ -87,11 +87,13 @@ pub fn choose<'a>(
         if id(task).starts_with(wanted) {
             (id(task), task_name(task), Some(task))
         } else {
-            // `SERVICE.SLOT` counts as a name, but a container with that exact name takes precedence.
+            // `SERVICE.SLOT` counts as a name, but a container with that exact name takes
+            // precedence.
             (id(task), wanted.to_owned(), Some(task))
         }
     };
     let mut found: Vec<_> = candidates.into_iter().map(named).collect();
+
     if let Some(local) = local {
         let text = |key: &str| local[key].as_str().unwrap_or_default();
         let name = text("Name").trim_start_matches('/');
@@ -102,8 +104,9 @@ pub fn choose<'a>(
             found.push((text("Id"), name.to_owned(), None));
         }
     }
-    let chosen = names::choose("container", wanted, found, |(id, name, _)| (id, name));
-    let chosen = chosen.map_err(ApiError::invalid)?;
+
+    let chosen = names::choose("container", wanted, found, |(id, name, _)| (id, name))
+        .map_err(ApiError::invalid)?;
     Ok(chosen.and_then(|(.., task)| task))
 }
 

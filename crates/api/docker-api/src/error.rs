@@ -67,10 +67,10 @@ impl From<ReadError> for ApiError {
 impl From<Status> for ApiError {
     fn from(status: Status) -> Self {
         if Refusal::of(&status) == Some(Refusal::Outdated) {
-            let why = status.message().trim_start_matches(STALE);
-            let why = why.trim_start_matches([':', ' ']);
+            let why = status.message().trim_start_matches(STALE).trim_start_matches([':', ' ']);
             return Self::new(StatusCode::INTERNAL_SERVER_ERROR, format!("{why}: {STALE}"));
         }
+
         let code = match status.code() {
             Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => {
                 StatusCode::BAD_REQUEST

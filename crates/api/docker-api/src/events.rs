@@ -115,45 +115,51 @@ impl EventFilter {
 
     /// Returns the matching events of a commit, one per line. `state` provides the node names.
     pub fn lines(&self, commit: &Commit, state: &State) -> String {
-        let at = commit.at;
-        if self.since.is_some_and(|since| at < since) || self.until.is_some_and(|until| at > until)
+        let time = commit.at;
+        if self.since.is_some_and(|since| time < since)
+            || self.until.is_some_and(|until| time > until)
         {
             return String::new();
         }
+
         let events = commit.changes.iter().filter_map(|change| match change {
-            Change::Node(diff) => self.event(diff, at, node_attributes),
-            Change::Service(diff) => self.event(diff, at, service_attributes),
-            Change::Network(diff) => self.event(diff, at, |_| Vec::new()),
-            Change::Secret(diff) if !self.hides_secrets => self.event(diff, at, |_| Vec::new()),
-            Change::Config(diff) if !self.hides_secrets => self.event(diff, at, |_| Vec::new()),
+            Change::Node(diff) => self.event(diff, time, node_attributes),
+            Change::Service(diff) => self.event(diff, time, service_attributes),
+            Change::Network(diff) => self.event(diff, time, |_| Vec::new()),
+            Change::Secret(diff) if !self.hides_secrets => self.event(diff, time, |_| Vec::new()),
+            Change::Config(diff) if !self.hides_secrets => self.event(diff, time, |_| Vec::new()),
             _ => None,
         });
-        let of_tasks = commit.changes.iter().flat_map(|change| match change {
-            Change::Task(diff) => self.container_events(diff, at, state),
+        let container_events = commit.changes.iter().flat_map(|change| match change {
+            Change::Task(diff) => self.container_events(diff, time, state),
             _ => Vec::new(),
         });
-        let all = events.chain(of_tasks);
-        all.map(|event| event.to_string() + "\n").collect()
+        events.chain(container_events).map(|event| event.to_string() + "\n").collect()
     }
 
     /// Derives container events from a change of a task. A task that ends before its start was
     /// reported yields `create`, `start` and `die` at once.
-    fn container_events(&self, diff: &Diff<Task>, at: Timestamp, state: &State) -> Vec<Value> {
+    fn container_events(&self, diff: &Diff<Task>, time: Timestamp, state: &State) -> Vec<Value> {
         let task = diff.latest();
-        let (id, filters) = (containers::id(task), &self.filters);
+        let id = containers::id(task);
+        let filters = &self.filters;
         if id.is_empty()
             || task.is_unmanaged()
-            || self.tasks.is_none_or(|of| of.except_on == task.node_id)
+            || self.tasks.is_none_or(|tasks| tasks.except_on == task.node_id)
         {
             return Vec::new();
         }
-        let done = |task: &Task| match containers::id(task) {
+
+        // A container passes through `CONTAINER_ACTIONS` in order. Count how far it has come.
+        let actions_done = |task: &Task| match containers::id(task) {
             "" => 0,
             _ => 2 + usize::from(task.status.state.is_terminal()),
         };
-        let before = diff.old.as_deref().map_or(0, done);
-        let after = diff.new.as_deref().map_or(CONTAINER_ACTIONS.len(), done);
-        let (name, image) = (task_name(task), containers::image(task));
+        let before = diff.old.as_deref().map_or(0, actions_done);
+        let after = diff.new.as_deref().map_or(CONTAINER_ACTIONS.len(), actions_done);
+
+        let name = task_name(task);
+        let image = containers::image(task);
         let event = |action: &&str| {
             let mut attributes = containers::labels(state, task);
             attributes.insert("name".into(), name.clone());
@@ -161,6 +167,7 @@ impl EventFilter {
             if *action == "die" {
                 attributes.insert("exitCode".into(), containers::exit_code(task).to_string());
             }
+
             let is_meant = |key: &str, wanted: &String| match key {
                 "container" => id.starts_with(wanted) || name.starts_with(wanted),
                 "image" => containers::is_image(image, wanted),
@@ -174,10 +181,11 @@ impl EventFilter {
                 json!({
                     "status": action, "id": id, "from": image, "Type": "container",
                     "Action": action, "Actor": {"ID": id, "Attributes": attributes},
-                    "scope": "local", "time": at.secs(), "timeNano": at.0,
+                    "scope": "local", "time": time.secs(), "timeNano": time.0,
                 })
             })
         };
+
         let actions = CONTAINER_ACTIONS.iter().take(after).skip(before);
         actions.filter_map(event).collect()
     }
@@ -185,11 +193,14 @@ impl EventFilter {
     fn event<T: Record>(
         &self,
         diff: &Diff<T>,
-        at: Timestamp,
+        time: Timestamp,
         watched: fn(&T) -> TrackedAttributes,
     ) -> Option<Value> {
         let object = diff.latest();
-        let (kind, id, name) = (T::KIND.to_string(), object.id().to_string(), object.name());
+        let kind = T::KIND.to_string();
+        let id = object.id().to_string();
+        let name = object.name();
+
         let mut attributes = Labels::from([("name".to_owned(), name.to_owned())]);
         let action = match (&diff.old, &diff.new) {
             (None, _) => "create",
@@ -199,18 +210,20 @@ impl EventFilter {
                 "update"
             }
         };
+
         let filters = &self.filters;
-        let is_it = |wanted: &String| id.starts_with(wanted) || name.starts_with(wanted);
+        let names_object = |wanted: &String| id.starts_with(wanted) || name.starts_with(wanted);
         let mut types = CLUSTER_TYPES.iter().chain(&ENGINE_TYPES);
         let passes = filters.allows("type", &kind)
             && filters.allows("event", action)
             && filters.allows("scope", "swarm")
-            && types.all(|key| any(filters.get(key), |wanted| *key == kind && is_it(wanted)))
+            && types
+                .all(|key| any(filters.get(key), |wanted| *key == kind && names_object(wanted)))
             && has_labels(&attributes, &filters.labels("label"));
         passes.then(|| {
             json!({
                 "Type": kind, "Action": action, "Actor": {"ID": id, "Attributes": attributes},
-                "scope": "swarm", "time": at.secs(), "timeNano": at.0,
+                "scope": "swarm", "time": time.secs(), "timeNano": time.0,
             })
         })
     }

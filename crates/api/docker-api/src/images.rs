@@ -41,6 +41,7 @@ pub fn merged(lists: impl IntoIterator<Item = Value>) -> Value {
             add_names(known.or_insert_with(|| row.clone()), row);
         }
     }
+
     // Comparing only complete rows makes the result independent of the order of the nodes.
     let mut rows = Vec::new();
     for row in by_id.into_values() {
@@ -49,6 +50,7 @@ pub fn merged(lists: impl IntoIterator<Item = Value>) -> Value {
             None => rows.push(row),
         }
     }
+
     rows.sort_by_key(|row| std::cmp::Reverse(row["Created"].as_u64()));
     rows.into()
 }

@@ -54,6 +54,7 @@ impl LogReader {
             selector.service_ids.push(service.id.to_string());
             &service.spec.task
         };
+
         Ok(Self {
             seen: LogCursor::new(now, options.tail == 0),
             selector,
@@ -156,12 +157,14 @@ fn options(query: &Query) -> Result<api::LogSubscriptionOptions> {
     if streams.is_empty() {
         return Err(ApiError::invalid("choose at least one stream: stdout=1 or stderr=1"));
     }
+
     let lines: i64 = match query.text("tail") {
         "" | "all" => -1,
         given => given.parse().map_err(|_| {
             ApiError::invalid(format!("invalid tail {given:?}: expected a number or all"))
         })?,
     };
+
     Ok(api::LogSubscriptionOptions {
         streams,
         follow: query.flag("follow"),

@@ -105,22 +105,27 @@ pub fn join(body: &Value) -> Result<Command> {
 /// Fails if the settings are invalid.
 pub fn settings(state: &State, init: &Value) -> Result<api::UpdateClusterRequest> {
     let cluster = control::cluster::to_api(find::cluster(state)?);
-    let (json, current) = (Json::new(init), cluster.spec.unwrap_or_default());
+    let json = Json::new(init);
+    let current = cluster.spec.unwrap_or_default();
     // Clients send `false` by default, which must not disable autolock.
-    let is_locked = current.encryption_config.is_some_and(|e| e.auto_lock_managers);
+    let is_locked =
+        current.encryption_config.is_some_and(|encryption| encryption.auto_lock_managers);
     let initial = current.task_defaults.clone();
     let mut spec = read::cluster_spec(&json.field("Spec")?, current)?;
+
     if let Some(ca) = &mut spec.ca_config
         && let Some(root) = external_root(&json, &cluster.root_ca.unwrap_or_default().ca_cert)?
         && ca.signing_ca_cert.is_empty()
     {
         ca.signing_ca_cert = root;
     }
+
     // Likewise they send empty `TaskDefaults`, which must not turn off the rotation of logs.
     let given = spec.task_defaults.take();
     spec.task_defaults = given.filter(|given| given.log_driver.is_some()).or(initial);
     let encryption = spec.encryption_config.get_or_insert_default();
     encryption.auto_lock_managers |= is_locked || json.get::<bool>("AutoLockManagers")?;
+
     Ok(api::UpdateClusterRequest {
         cluster_id: cluster.id,
         cluster_version: cluster.meta.and_then(|meta| meta.version),
@@ -148,6 +153,7 @@ fn validate_settings(init: &Value) -> Result<bool> {
         ControlError::Unsupported(why) => ApiError::unsupported(why),
         other => ApiError::invalid(other),
     };
+
     let initial = ClusterSpec {
         annotations: Annotations::named(CLUSTER_NAME),
         raft: defaults::RAFT,
@@ -160,6 +166,7 @@ fn validate_settings(init: &Value) -> Result<bool> {
         State::clusters,
     );
     let version = created.map_err(refused)?.meta.version;
+
     let spec: ClusterSpec = crud::spec(settings(draft.state(), init)?.spec).map_err(refused)?;
     let sets_root = control::ca::rotation::affects_root(&Default::default(), &spec.ca);
     if !spec.ca.external_cas.is_empty() && spec.ca.signing_ca_cert.is_empty() {
@@ -168,7 +175,9 @@ fn validate_settings(init: &Value) -> Result<bool> {
              generates; add `cacert=FILE` with its root certificate to --external-ca",
         ));
     }
-    let (rotation, entropy) = (api::KeyRotation::default(), &mut SeededEntropy::new(0));
+
+    let rotation = api::KeyRotation::default();
+    let entropy = &mut SeededEntropy::new(0);
     control::cluster::update(&mut draft, CLUSTER_NAME, version, Some(spec), rotation, entropy)
         .map(|_| sets_root)
         .map_err(refused)
@@ -181,14 +190,12 @@ fn node_options(json: &Json<'_>) -> Result<NodeOptions> {
     // anyway, and an advertised address need not belong to a local interface.
     let host = advertised.rsplit_once(':').map_or("", |(host, _)| host);
     let is_same = ["", host, &advertised].contains(&data_path.as_str());
+
     let listen: String = json.get("ListenAddr")?;
     let listen_interface = interface(&listen);
     Ok(NodeOptions {
         data_path_addr: (!is_same).then_some(data_path),
-        listen_addr: match listen_interface {
-            Some(_) => None,
-            None => listen_addr(&listen)?,
-        },
+        listen_addr: if listen_interface.is_some() { None } else { listen_addr(&listen)? },
         listen_interface,
         advertise_addr: Some(advertised).filter(|addr| !addr.is_empty()),
         availability: availability(&json.get::<String>("Availability")?)?,

@@ -180,19 +180,27 @@ pub fn of_worker(network: &Network, local: &[Value]) -> Value {
 
 /// Renders a network with the containers on `local_node`. `verbose` adds the tasks of all nodes.
 pub fn inspect(state: &State, network: &Network, local_node: NodeId, verbose: bool) -> Value {
-    let running = state.tasks().iter().filter(|t| t.status.state == TaskState::Running);
+    let running = state.tasks().iter().filter(|task| task.status.state == TaskState::Running);
     let attached = running.filter_map(|task| Some((task, address(task, network.id)?)));
-    let (mut containers, mut peers) = (Map::new(), BTreeMap::new());
+
+    let mut containers = Map::new();
+    let mut peers = BTreeMap::new();
     let mut by_service = BTreeMap::<_, Vec<Value>>::new();
     for (task, address) in attached {
         let Some(node) = task.node_id.and_then(|id| state.nodes().get(id)) else {
             continue;
         };
-        let (name, id, ip) = (task_name(task), task.id.to_string(), node.status.ip());
+        let name = task_name(task);
+        let id = task.id.to_string();
+        let ip = node.status.ip();
         peers.insert(node.id, json!({"Name": node.hostname(), "IP": ip}));
+
         let of_task = || Some(task.status.container.as_ref()?.container_id.clone());
-        let container = Attachment::of(task).map(|a| a.container).or_else(of_task);
-        if let Some(container) = container.filter(|_| node.id == local_node) {
+        let container =
+            Attachment::of(task).map(|attachment| attachment.container).or_else(of_task);
+        if node.id == local_node
+            && let Some(container) = container
+        {
             let ipv6 = || network.dual_stack()?.cidr_of(ipv4_without_prefix(address)?);
             let endpoint = json!({
                 "Name": name, "EndpointID": id, "MacAddress": "", "IPv4Address": address,
@@ -200,6 +208,7 @@ pub fn inspect(state: &State, network: &Network, local_node: NodeId, verbose: bo
             });
             containers.insert(container, endpoint);
         }
+
         if verbose {
             by_service.entry(task.service_id).or_default().push(json!({
                 "Name": name, "EndpointID": id, "EndpointIP": ipv4_without_prefix(address),
@@ -207,6 +216,7 @@ pub fn inspect(state: &State, network: &Network, local_node: NodeId, verbose: bo
             }));
         }
     }
+
     let services = by_service.into_iter().filter_map(|(id, tasks)| {
         // Like dockerd, list containers without a service under an empty name.
         let Some(id) = id else {
@@ -215,6 +225,7 @@ pub fn inspect(state: &State, network: &Network, local_node: NodeId, verbose: bo
         let found = state.services().get(id)?;
         Some((found.name(), service(found, network, tasks)))
     });
+
     summary(network)
         .with("Containers", containers)
         .unless_empty("Peers", peers.into_values().collect::<Value>())
@@ -223,7 +234,7 @@ pub fn inspect(state: &State, network: &Network, local_node: NodeId, verbose: bo
 }
 
 fn address(task: &Task, network: NetworkId) -> Option<&String> {
-    let attached = task.networks.iter().find(|a| a.network.id == network)?;
+    let attached = task.networks.iter().find(|attachment| attachment.network.id == network)?;
     attached.addresses.first()
 }
 
@@ -251,6 +262,7 @@ fn summary(network: &Network) -> Fields {
     };
     let subnets = network.ipam.as_ref().map(|ipam| each(&ipam.configs, subnet));
     let spec = &network.spec;
+
     Fields::default()
         .with("Name", network.name())
         .with("Id", network.id.to_string())
@@ -266,6 +278,6 @@ fn summary(network: &Network) -> Fields {
         .with("ConfigFrom", json!({"Network": ""}))
         .with("ConfigOnly", false)
         .with("Containers", Value::Null)
-        .with("Options", network.driver_state.as_ref().map(|d| texts(&d.options)))
+        .with("Options", network.driver_state.as_ref().map(|driver| texts(&driver.options)))
         .with("Labels", texts(&spec.annotations.labels))
 }

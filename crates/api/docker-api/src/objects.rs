@@ -38,8 +38,10 @@ impl View {
     /// # Errors
     /// Fails if a filter is unknown, or names a service or node that does not exist.
     pub fn list(&self, kind: Kind, query: &Query) -> Result<Items> {
-        let (state, filters) = (&self.state, Filters::of(query)?);
+        let state = &self.state;
+        let filters = Filters::of(query)?;
         let view = self.clone();
+
         Ok(match kind {
             Kind::Node => items(nodes(state, filters)?, move |found| view.node(found)),
             Kind::Service => {
@@ -54,7 +56,7 @@ impl View {
                 let mut found = filter.select(state);
                 found.retain(|found| !is_leftover(state, found));
                 let shown: Vec<_> =
-                    found.into_iter().map(|t| control::task::for_clients(state, t)).collect();
+                    found.into_iter().map(|task| control::task::for_clients(state, task)).collect();
                 items(shown.iter().map(AsRef::as_ref).collect(), task)
             }
             Kind::Secret => {
@@ -194,6 +196,7 @@ fn service(mut service: api::Service) -> Fields {
             task.networks.clone_from(&spec.networks);
         }
     }
+
     let mut shown = show::service::service(&service);
     for (key, spec) in [("Spec", &service.spec), ("PreviousSpec", &service.previous_spec)] {
         if let Some(spec) = spec.as_ref().and_then(as_sent) {

@@ -163,20 +163,34 @@ impl Route {
         let path = percent_decode_str(path).decode_utf8_lossy();
         let (given, parts) = split(&path);
         let route = Self::of(method.as_str(), &parts).ok_or_else(|| ApiError::not_found("page"))?;
-        let (min, max) = (Version::MIN, Version::MAX);
+
+        let min = Version::MIN;
+        let max = Version::MAX;
         let version = given.map_or(Some(max), Version::parse).unwrap_or(Version(0, 0));
-        match route {
-            Self::Engine | Self::CreateContainer | Self::ListContainers => Ok((route, version)),
-            Self::Container(..) | Self::Exec(..) => Ok((route, version)),
-            // Clients parse the supported version from the end of these messages.
-            _ if version > max => Err(ApiError::invalid(format!(
-                "client version {version} is too new. Maximum supported API version is {max}"
-            ))),
-            _ if version < min => Err(ApiError::invalid(format!(
-                "client version {version} is too old. Minimum supported API version is {min}"
-            ))),
-            _ => Ok((route, version)),
+        let accepts_any_version = matches!(
+            route,
+            Self::Engine
+                | Self::CreateContainer
+                | Self::ListContainers
+                | Self::Container(..)
+                | Self::Exec(..)
+        );
+        if accepts_any_version {
+            return Ok((route, version));
         }
+
+        // Clients parse the supported version from the end of these messages.
+        if version > max {
+            return Err(ApiError::invalid(format!(
+                "client version {version} is too new. Maximum supported API version is {max}"
+            )));
+        }
+        if version < min {
+            return Err(ApiError::invalid(format!(
+                "client version {version} is too old. Minimum supported API version is {min}"
+            )));
+        }
+        Ok((route, version))
     }
 
     fn of(method: &str, parts: &[&str]) -> Option<Self> {

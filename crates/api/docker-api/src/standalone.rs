@@ -76,6 +76,7 @@ impl PlacementRequest {
             "" => names::generate_name(&image, now),
             given => given.strip_prefix('/').unwrap_or(given).to_owned(),
         };
+
         let mut placement = Self {
             name,
             colocate_with: Vec::new(),
@@ -90,6 +91,7 @@ impl PlacementRequest {
             image,
         };
         placement.spec.task.runtime = standalone::runtime(&placement.image);
+
         let env = expressions::read(&mut placement, state, json.get("Env")?)?;
         host::read(&mut placement, &json)?;
         placement.read_networks(state, &json)?;
@@ -103,6 +105,7 @@ impl PlacementRequest {
             |name: &str| matches!(name, "" | "default") || NODE_NETWORKS.contains(&name);
         let endpoints = json.field("NetworkingConfig")?.field("EndpointsConfig")?;
         let mode = json.field("HostConfig")?.get("NetworkMode")?;
+
         for target in endpoints.keys().cloned().chain([mode]).collect::<BTreeSet<_>>() {
             if is_everywhere(&target) || target.starts_with(host::CONTAINER_MODE_PREFIX) {
                 continue;

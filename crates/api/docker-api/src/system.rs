@@ -33,10 +33,12 @@ pub fn version(engine: Option<Value>, api: Version) -> Value {
             "Platform": {"Name": ""}, "Version": PROGRAM_VERSION, "Os": "linux", "Arch": arch,
         })
     });
+
     let oldest = shown["MinAPIVersion"].as_str().and_then(Version::parse);
     shown["ApiVersion"] = api.to_string().into();
     shown["MinAPIVersion"] =
-        oldest.map_or(Version::MIN, |v| v.max(Version::MIN)).to_string().into();
+        oldest.map_or(Version::MIN, |oldest| oldest.max(Version::MIN)).to_string().into();
+
     let mut components = shown["Components"].as_array().cloned().unwrap_or_default();
     components.push(json!({"Name": "swarmd", "Version": PROGRAM_VERSION}));
     shown["Components"] = components.into();
@@ -73,10 +75,11 @@ pub fn info(node_info: &NodeInfo, state: Option<&State>) -> Value {
         let id = id.map(|id| id.to_string()).unwrap_or_default();
         json!({"NodeID": id, "Addr": addr})
     });
+
     if let Some(state) = state
         && let Some(found) = state.cluster()
     {
-        let managers = state.nodes().iter().filter(|n| n.role == NodeRole::Manager);
+        let managers = state.nodes().iter().filter(|node| node.role == NodeRole::Manager);
         shown["ControlAvailable"] = true.into();
         shown["Nodes"] = state.nodes().len().into();
         shown["Managers"] = managers.count().into();
@@ -109,6 +112,7 @@ fn cluster(cluster: &Cluster) -> Value {
     if cluster.vxlanudp_port == 0 {
         cluster.vxlanudp_port = overlay::VXLAN_PORT_DEFAULT.into();
     }
+
     let mut shown = show::cluster::cluster(&cluster);
     if shown["Spec"].get("TaskDefaults").is_none() {
         shown["Spec"]["TaskDefaults"] = json!({});

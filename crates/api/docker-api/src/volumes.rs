@@ -142,21 +142,23 @@ pub fn merged(lists: Vec<(String, Value)>, warnings: &[String]) -> Value {
             }
         }
     }
-    let mut all = Vec::new();
-    for (name, mut same) in by_name {
+
+    let mut volumes = Vec::new();
+    for (name, mut namesakes) in by_name {
         let node = |volume: &Value| Some(volume["Labels"][LABEL_NODE_NAME].as_str()?.to_owned());
         // Show a pending volume only if no real one exists.
-        same.sort_by_key(|volume| node(volume).is_none());
-        same.truncate(same.iter().filter_map(node).count().max(1));
-        let is_shared = same.len() > 1;
-        for volume in &mut same {
-            if let Some(node) = node(volume).filter(|_| is_shared) {
+        namesakes.sort_by_key(|volume| node(volume).is_none());
+        namesakes.truncate(namesakes.iter().filter_map(node).count().max(1));
+
+        let is_shared = namesakes.len() > 1;
+        for volume in &mut namesakes {
+            if is_shared && let Some(node) = node(volume) {
                 volume["Name"] = format!("{node}/{name}").into();
             }
         }
-        all.extend(same);
+        volumes.extend(namesakes);
     }
-    json!({"Volumes": all, "Warnings": warnings})
+    json!({"Volumes": volumes, "Warnings": warnings})
 }
 
 #[cfg(test)]

@@ -91,6 +91,7 @@ pub(crate) async fn admit(
         let reach = decide_engine(route.name(), caller).ok_or_else(refusal)?;
         return Ok(Grant { caller, reach });
     }
+
     let Phase::Active(node) = phase else {
         return Err(unknown_user());
     };
@@ -99,13 +100,16 @@ pub(crate) async fn admit(
     if grant.reach == Reach::Cluster {
         return Ok(grant);
     }
+
     // The user is an admin, whose request may go to a Docker Engine. The engine does no
     // authentication, so nothing later would stop an admin whose removal this manager has missed.
     // The leader must therefore confirm the user first. If the leader is unreachable, the user gets
     // only the permissions of a viewer.
     let caller = EngineCaller::User(Role::Viewer);
     let fallback = decide_engine(route.name(), caller).map(|reach| Grant { caller, reach });
-    if let Some(fallback) = fallback.filter(|_| !manager.knows_leader()) {
+    if let Some(fallback) = fallback
+        && !manager.knows_leader()
+    {
         return Ok(fallback);
     }
     match confirm(&manager, peer).await {
@@ -127,9 +131,13 @@ fn admit_user(
         return Err(unknown_user());
     };
     let user = manager.authenticate(*login).ok_or_else(unknown_user)?;
-    let (who, from) = (format!("user:{}", user.annotations.name), addr.to_string());
-    let (method, path) = (request.method(), request.uri().path());
+
+    let who = format!("user:{}", user.annotations.name);
+    let from = addr.to_string();
+    let method = request.method();
+    let path = request.uri().path();
     let call = format!("{method} {}", &path[..path.floor_char_boundary(PATH_BYTES_MAX)]);
+
     let caller = EngineCaller::User(user.role);
     let Some(reach) = decide_engine(route.name(), caller) else {
         let reason = format!("{} may not use {call}", CallerKind::User(user.role));
@@ -137,6 +145,7 @@ fn admit_user(
         tracing::warn!(target: AUDIT_TARGET, who, from, call, outcome, "refusal");
         return Err(ApiError::new(StatusCode::FORBIDDEN, reason));
     };
+
     // Log requests that may change something. A `Route::Change` is skipped, because it becomes a
     // control API call, which the manager's authorization layer logs with its outcome.
     if ![Method::GET, Method::HEAD].contains(method) && !matches!(route, Route::Change(_)) {

@@ -33,32 +33,37 @@ const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) async fn stream(cx: &Context, request: Request) -> Result<Response> {
-    let asked = clock::now();
+    let requested_at = clock::now();
     let hides_secrets = !cx.grant.includes(&Route::List(Kind::Secret));
     let mut selection = EventFilter::new(&cx.query, hides_secrets)?;
     if cx.is_cluster_view {
         selection.add_containers(cx.local_node());
     }
-    let Some(manager) = cx.manager().ok().filter(|_| selection.wants_cluster()) else {
-        return cx.forward(request).await;
+    let manager = match cx.manager() {
+        Ok(manager) if selection.wants_cluster() => manager,
+        _ => return cx.forward(request).await,
     };
+
     let followed = cx.reader_of(&manager).follow(selection.wants_past());
     let (past, feed) = followed.map_err(|_| authorization::unknown_user())?;
-    let local = match cx.engine().filter(|_| selection.wants_engine()) {
-        Some(engine) => {
+    let local = match cx.engine() {
+        Some(engine) if selection.wants_engine() => {
             Some(engine.error_for_status(engine.forward(request).await?).await?.into_body())
         }
-        None => None,
+        _ => None,
     };
+
     let stopped = cx.node()?.manager_stopped();
-    let (cx, start) = (cx.clone(), selection.start(asked));
+    let cx = cx.clone();
+    let start = selection.start(requested_at);
     let events = body::produced(|out| async move {
         let Commits { commits, state } = past;
         for commit in commits {
             out.send(selection.lines(&commit, &state)).await;
         }
         drop(state);
-        let all = async {
+
+        let sources = async {
             tokio::try_join!(
                 stream_cluster(feed, &selection, &out),
                 stream_local_engine(local, &selection, &out),
@@ -66,7 +71,7 @@ pub(crate) async fn stream(cx: &Context, request: Request) -> Result<Response> {
             )
         };
         tokio::select! {
-            _ = all => {}
+            _ = sources => {}
             () = stopped => {}
         }
     });
@@ -94,21 +99,27 @@ async fn stream_remote_engines(
     if !cx.is_cluster_view {
         return Ok(());
     }
+
     let store = cx.store().map_err(|_| SourceEnded)?;
     let (_, mut cursor) = store.subscribe();
-    let (mut asked, mut streams) = (BTreeSet::new(), FuturesUnordered::new());
+    let mut subscribed = BTreeSet::new();
+    let mut streams = FuturesUnordered::new();
     let is_relevant =
         |change: &Change| matches!(change, Change::Task(diff) if diff.latest().is_standalone());
+
     loop {
-        let new =
-            selection.remote_nodes(&store.state()).into_iter().filter(|node| asked.insert(*node));
-        streams.extend(new.map(|node| stream_node(cx, node, start, selection, out)));
+        let new_nodes = selection
+            .remote_nodes(&store.state())
+            .into_iter()
+            .filter(|node| subscribed.insert(*node));
+        streams.extend(new_nodes.map(|node| stream_node(cx, node, start, selection, out)));
         tokio::select! {
             update = cursor.next_where(is_relevant) => drop(update.ok_or(SourceEnded)?),
             Some(()) = streams.next() => {}
             () = wait_for_end(selection) => break,
         }
     }
+
     let _late = tokio::time::timeout(DRAIN_TIMEOUT, streams.count()).await;
     Ok(())
 }
@@ -122,8 +133,7 @@ async fn stream_node(
     out: &Sink,
 ) {
     while let Ok(store) = cx.store() {
-        let (cx, state) = (cx.clone(), store.state());
-        let engines = Engines { cx, state };
+        let engines = Engines { cx: cx.clone(), state: store.state() };
         let followed = async {
             let name = engines.name(node);
             let request =
@@ -132,16 +142,19 @@ async fn stream_node(
             // Release the cluster state, so that a long stream does not keep an old version in
             // memory.
             drop(engines);
+
             let mut events = pin!(body::response_lines(response));
             while let Some(mut event) = events.next().await.transpose()? {
-                since =
-                    event["timeNano"].as_u64().map_or(since, |at| Timestamp(at.saturating_add(1)));
+                since = event["timeNano"]
+                    .as_u64()
+                    .map_or(since, |nanos| Timestamp(nanos.saturating_add(1)));
                 containers::add_to_event(&name, &mut event);
                 out.line(&event).await;
             }
             Result::Ok(())
         };
         let _broke = Box::pin(followed).await;
+
         let is_over = selection.until.is_some_and(|until| until <= clock::now());
         if is_over || !store.state().nodes().contains(node) {
             return;

@@ -27,16 +27,17 @@ pub(crate) async fn handle(
         engine::reject_loop(&request)?;
         let (mut cx, route) = Context::admit(shared, (peer, access), &mut request).await?;
         crate::cluster_volumes::reject(&mut request).await?;
-        let is_cluster_view = cx.is_cluster_view && cx.manager().is_ok();
-        let view_route = is_cluster_view
-            .then(|| ClusterViewRoute::parse(request.method(), request.uri().path(), &cx.query));
-        match view_route.flatten() {
-            Some(route) => Box::pin(dispatch_cluster_view(&cx, route, request)).await,
-            None => {
-                crate::replicated_volumes::reject(&cx, &mut request).await?;
-                dispatch(&mut cx, route, request).await
-            }
+
+        if cx.is_cluster_view
+            && cx.manager().is_ok()
+            && let Some(route) =
+                ClusterViewRoute::parse(request.method(), request.uri().path(), &cx.query)
+        {
+            return Box::pin(dispatch_cluster_view(&cx, route, request)).await;
         }
+
+        crate::replicated_volumes::reject(&cx, &mut request).await?;
+        dispatch(&mut cx, route, request).await
     };
     handled.await.unwrap_or_else(body::error_response)
 }

@@ -64,6 +64,7 @@ async fn relay(
             }
             continue;
         };
+
         match message {
             Ok(Some(batch)) => out.send(reader.take(batch.messages)).await,
             Ok(None) => return Ok(()),

@@ -25,6 +25,7 @@ pub(crate) async fn init(cx: &mut Context, mut request: Request) -> Result<Respo
     let is_new = matches!(cx.phase, Phase::Inactive);
     submit(cx, command).await?;
     cx.phase = cx.shared.phase.borrow().clone();
+
     // Retry once, because a new leader may update the cluster object concurrently.
     if configure(cx, &body).await.is_err()
         && let Err(refusal) = configure(cx, &body).await
@@ -36,6 +37,7 @@ pub(crate) async fn init(cx: &mut Context, mut request: Request) -> Result<Respo
         }
         return Err(refusal);
     }
+
     if sets_root {
         wait_for_root(cx).await?;
     }
@@ -83,6 +85,7 @@ async fn submit(cx: &Context, command: Command) -> Result<Response> {
     if let Some(why) = rejection_reason(&phase, &command) {
         return Err(ApiError::unavailable(why));
     }
+
     let Some(requests) = cx.shared.membership_requests.get() else {
         return Err(ApiError::unsupported(
             "this daemon stays in its cluster; start it with `swarmd run --standby`, or stop it \

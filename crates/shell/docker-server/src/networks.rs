@@ -30,24 +30,29 @@ const DRAIN_PERIOD: Duration = Duration::from_millis(100);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) async fn list(cx: &Context, request: Request) -> Result<Response> {
-    let mut all = match (cx.best_effort_state().await, attached_networks(cx)) {
+    let mut listed = match (cx.best_effort_state().await, attached_networks(cx)) {
         (Some(state), _) => networks::list(&state, &cx.query)?,
         (None, known) if known.is_empty() => return cx.forward(request).await,
         (None, known) => networks::list_of_worker(&known, &cx.query)?,
     };
-    if let Some(engine) = cx.engine().filter(|_| !networks::is_cluster_only(&cx.query)) {
+
+    if let Some(engine) = cx.engine()
+        && !networks::is_cluster_only(&cx.query)
+    {
         // Omit the client's API version from the path, because the engine may not support it.
         let query = executor_docker::query_of(&request);
         match engine.get_json(uri(format!("/networks?{query}"))?).await {
             Ok(local) => {
                 let local = local.as_array().into_iter().flatten();
-                all.extend(local.filter(|n| n["Labels"][LABEL_NETWORK_ID].is_null()).cloned());
+                listed.extend(
+                    local.filter(|network| network["Labels"][LABEL_NETWORK_ID].is_null()).cloned(),
+                );
             }
             Err(error) if error.status.is_client_error() => return Err(error),
             Err(error) => tracing::warn!(%error, "only the cluster's networks are listed"),
         }
     }
-    Ok(body::ok(&all.into()))
+    Ok(body::ok(&listed.into()))
 }
 
 pub(crate) async fn inspect(cx: &Context, name: &str, request: Request) -> Result<Response> {
@@ -60,17 +65,20 @@ pub(crate) async fn inspect(cx: &Context, name: &str, request: Request) -> Resul
         "" => (cx.best_effort_state().await, inspect_local(cx, name).await),
         _ => (None, None),
     };
+
     // A local network takes precedence, unless it matches only by ID prefix.
-    let is_local = local.as_ref().is_some_and(|l| l["Name"] == name || !has_name(cx, name));
+    let is_local = local.as_ref().is_some_and(|local| local["Name"] == name || !has_name(cx, name));
     if (state.is_none() && !is_local && ["", "swarm"].contains(&cx.query.text("scope")))
         && let Some(network) = inspect_on_worker(cx, name, local.is_none()).await
     {
         return Ok(body::ok(&network));
     }
+
     if let Some(state) = state
         && let Owner::Cluster(network) = networks::owner(&state, name, local.as_ref())?
     {
-        let (local_node, verbose) = (cx.node()?.id(), cx.query.flag("verbose"));
+        let local_node = cx.node()?.id();
+        let verbose = cx.query.flag("verbose");
         return Ok(body::ok(&networks::inspect(&state, &network, local_node, verbose)));
     }
     cx.forward(request).await
@@ -82,21 +90,24 @@ pub(crate) async fn create(cx: &Context, mut request: Request) -> Result<Respons
         reject_duplicate_name(cx, body["Name"].as_str().unwrap_or_default()).await?;
         return cx.forward(request).await;
     };
-    let (mut control, mut warning) = (cx.control()?, networks::drop_foreign_options(&mut spec));
+
+    let mut control = cx.control()?;
+    let mut warning = networks::drop_foreign_options(&mut spec);
     let create_request = |spec| api::CreateNetworkRequest { spec: Some(spec) };
     let mut created = control.create_network(create_request(spec.clone())).await;
+
     // If the leader is too old for attachable networks, retry without that option. Many stack files
     // set `attachable` without needing it.
     if created
         .as_ref()
         .is_err_and(|refusal| refusal.message().contains(ATTACHABLE_UNSUPPORTED_ERROR))
     {
-        (spec.attachable, warning) =
-            (false, "Attachable is left out: the leader runs swarmd 0.1.0".to_owned());
+        spec.attachable = false;
+        warning = "Attachable is left out: the leader runs swarmd 0.1.0".to_owned();
         created = control.create_network(create_request(spec)).await;
     }
-    let created = created?;
-    let id = created.into_inner().network.map(|network| network.id);
+
+    let id = created?.into_inner().network.map(|network| network.id);
     Ok(body::json(StatusCode::CREATED, &json!({"Id": id, "Warning": warning})))
 }
 
@@ -124,12 +135,14 @@ pub(crate) async fn prune(cx: &Context, request: Request) -> Result<Response> {
         return cx.forward(request).await;
     };
     let unused = networks::to_prune(&state, &cx.query)?;
+
     let mut removed = Vec::new();
     if let Some(engine) = cx.engine() {
         let response = engine.error_for_status(engine.forward(request).await?).await?;
         let report = engine.json(response.into_body()).await?;
         removed = report["NetworksDeleted"].as_array().cloned().unwrap_or_default();
     }
+
     for network in unused {
         match remove_from_cluster(cx, &network).await {
             Ok(()) => removed.push(network.name().into()),

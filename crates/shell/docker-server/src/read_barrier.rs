@@ -51,9 +51,12 @@ async fn run(mut queue: mpsc::Receiver<Read>) {
         let Some((manager, _)) = reads.last() else {
             return;
         };
-        let view = tokio::time::timeout(ROUND_TIMEOUT, round(manager)).await;
+
         let behind = "this manager does not keep up with the leader; ask another one";
-        let view = view.unwrap_or_else(|_| Err(ApiError::unavailable(behind)));
+        let view = tokio::time::timeout(ROUND_TIMEOUT, round(manager))
+            .await
+            .unwrap_or_else(|_| Err(ApiError::unavailable(behind)));
+
         let is_concurrent = reads.len() > 1 || !queue.is_empty();
         for (_, reply) in reads {
             let _gone = reply.send(view.clone());

@@ -23,9 +23,10 @@ pub(crate) async fn reject(cx: &Context, request: &mut Request) -> Result<()> {
     let Some((deletion, engine)) = deletion.zip(cx.engine()) else {
         return Ok(());
     };
+
     let listed = engine.get_json(Uri::from_static("/volumes")).await?;
-    let all = listed["Volumes"].as_array().into_iter().flatten();
-    let mut names = all.filter_map(|volume| {
+    let volumes = listed["Volumes"].as_array().into_iter().flatten();
+    let mut names = volumes.filter_map(|volume| {
         let name = volume["Name"].as_str()?;
         (deletion.includes(name) && is_replicated(volume)).then_some(name)
     });

@@ -36,14 +36,16 @@ pub(crate) async fn serve_http(
     access: Access,
 ) {
     let (near, far) = tokio::io::duplex(PIPE_BYTES);
-    let (queries, taken) = std::sync::mpsc::channel();
-    let (input_ended, is_tcp) = (CancellationToken::new(), matches!(peer, PeerInfo::User { .. }));
+    let (queries, queued_queries) = std::sync::mpsc::channel();
+    let input_ended = CancellationToken::new();
+    let is_tcp = matches!(peer, PeerInfo::User { .. });
     let service = service_fn(move |mut request: http::Request<hyper::body::Incoming>| {
-        if let Ok(Some(query)) = taken.try_recv() {
+        if let Ok(Some(query)) = queued_queries.try_recv() {
             request.extensions_mut().insert(query);
         }
         Box::pin(respond(shared.clone(), access, peer.clone(), request))
     });
+
     let served = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(IDLE_TIMEOUT)
@@ -51,6 +53,7 @@ pub(crate) async fn serve_http(
         .title_case_headers(true)
         .serve_connection(TokioIo::new(far), service)
         .with_upgrades();
+
     let abandoned = async {
         input_ended.cancelled().await;
         tokio::time::sleep(HALF_CLOSED_TCP_TIMEOUT).await;
@@ -65,10 +68,11 @@ pub(crate) async fn serve_http(
         // The last response, or an upgraded connection, is still being copied.
         std::future::pending().await
     };
-    let carried =
+
+    let copying =
         connection::copy_bidirectional(connection, near, Rewriter::new(queries), &input_ended);
     let ended = tokio::select! {
-        ended = Box::pin(carried) => ended,
+        ended = Box::pin(copying) => ended,
         ended = Box::pin(served) => ended,
     };
     if let Err(error) = ended {

@@ -62,22 +62,24 @@ impl Server {
     /// Fails if the socket cannot be created.
     pub async fn listen(&mut self, socket: &Socket) -> Result<(), SocketError> {
         if let Some(addr) = socket.tcp {
-            let listener = TcpListener::bind(addr).await;
-            let listener = listener.map_err(|error| BindError::new(addr.to_string(), error))?;
+            let listener = TcpListener::bind(addr)
+                .await
+                .map_err(|error| BindError::new(addr.to_string(), error))?;
             let port = user_port::Port {
                 shared: self.shared.clone(),
                 access: socket.access(),
                 configs: Configs::new(socket.names.clone()),
             };
             self.listeners.spawn(user_port::accept(listener, port));
-            self.user_addresses.send_modify(|all| all.push(addr));
+            self.user_addresses.send_modify(|addresses| addresses.push(addr));
             tracing::info!(%addr, "serving users");
             return Ok(());
         }
+
         let incoming = socket.bind().await?;
         self.closers.push(incoming.closer());
         let path = socket.path.as_deref().unwrap_or("stdin".as_ref()).display();
-        let (read_only, cluster) = (socket.read_only, socket.cluster);
+        let Socket { read_only, cluster, .. } = *socket;
         self.listeners.spawn(accept(incoming, self.shared.clone(), socket.access()));
         tracing::info!(%path, read_only, cluster, "serving the Engine API");
         Ok(())

@@ -127,6 +127,7 @@ impl FromStr for Socket {
         if is_file && !path.starts_with('/') {
             return Err("expected unix:///PATH with an absolute path, stdin or none".into());
         }
+
         let mut socket = Self { path: is_file.then(|| path.into()), ..Self::default() };
         for option in parts {
             match (option, option.strip_prefix("group=")) {
@@ -137,6 +138,7 @@ impl FromStr for Socket {
                 _ => return Err(format!("{option:?} is not one of {OPTIONS}")),
             }
         }
+
         if socket.read_only && socket.cluster {
             return Err("a read-only socket shows no containers; leave out `cluster`".into());
         }

@@ -19,6 +19,7 @@ pub(crate) async fn ping(cx: &Context) -> Response {
     };
     let of_engine = |name| engine.get(name).and_then(|value| value.to_str().ok());
     let version = common_version(of_engine("api-version")).to_string();
+
     let mut response = body::typed("text/plain; charset=utf-8", body::full("OK"));
     for (name, value) in [
         ("api-version", Some(version.as_str())),
@@ -49,13 +50,18 @@ pub(crate) async fn info(cx: &Context) -> Response {
         Some(Err(error)) => info["Warnings"] = json!([format!("WARNING: {error}")]),
         _ => {}
     }
+
     info["Swarm"] = match &cx.phase {
         Phase::Active(node) => system::info(&node_info(node), cx.local_state().ok().as_deref()),
         Phase::Failed(why) => system::info_without_cluster(node_state(&cx.phase), why),
         other => system::info_without_cluster(node_state(other), ""),
     };
-    if let Some(store) = cx.store().ok().filter(|_| cx.is_cluster_view) {
-        let local_node = cx.local_node().filter(|_| info.get("Containers").is_some());
+
+    if cx.is_cluster_view
+        && let Ok(store) = cx.store()
+    {
+        let has_local_counts = info.get("Containers").is_some();
+        let local_node = if has_local_counts { cx.local_node() } else { None };
         docker_api::containers::add_to_info(&store.state(), local_node, &mut info);
     }
     body::ok(&info)

@@ -53,23 +53,28 @@ impl Configs {
         node: &Handle,
         local: IpAddr,
     ) -> io::Result<Arc<ServerConfig>> {
-        let authority = state.user_authority();
-        let authority = authority.ok_or_else(|| io::Error::other("the cluster has no users"))?;
-        let (key, now) = ((authority.id, local.to_canonical()), clock::now());
+        let authority =
+            state.user_authority().ok_or_else(|| io::Error::other("the cluster has no users"))?;
+        let local_ip = local.to_canonical();
+        let key = (authority.id, local_ip);
+        let now = clock::now();
+
         let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
         cache.retain(|_, (created, _)| *created <= now && now.since(*created) < RENEW_AFTER);
         if let Some((_, config)) = cache.get(&key) {
             return Ok(config.clone());
         }
+
         let advertised = node.advertise_addr().rsplit_once(':').unwrap_or_default().0;
-        let own = [
-            key.1.to_string(),
+        let node_names = [
+            local_ip.to_string(),
             advertised.trim_matches(['[', ']']).to_owned(),
             state.node_name(node.id()),
             "localhost".to_owned(),
         ];
-        let mut names = [&self.names[..], &own].concat();
+        let mut names = [&self.names[..], &node_names].concat();
         names.retain(|name| !name.is_empty() && name.is_ascii());
+
         let config = Arc::new(configure(authority, &names, now).map_err(io::Error::other)?);
         if cache.len() < CACHED_MAX {
             cache.insert(key, (now, config.clone()));

@@ -59,16 +59,20 @@ pub(crate) struct Port {
 
 /// Serves users until it is dropped. A worker closes every connection.
 pub(crate) async fn accept(listener: TcpListener, port: Port) {
-    let (port, unauthenticated) = (Arc::new(port), Arc::new(Semaphore::new(UNAUTHENTICATED_MAX)));
+    let port = Arc::new(port);
+    let unauthenticated = Arc::new(Semaphore::new(UNAUTHENTICATED_MAX));
     let mut open = JoinSet::new();
+
     loop {
         let Ok((stream, addr)) = listener.accept().await else {
             sleep(ACCEPT_RETRY).await;
             continue;
         };
+
         while open.try_join_next().is_some() {}
-        let permit = unauthenticated.clone().try_acquire_owned().ok();
-        if let Some(permit) = permit.filter(|_| open.len() < CONNECTIONS_MAX) {
+        if let Ok(permit) = unauthenticated.clone().try_acquire_owned()
+            && open.len() < CONNECTIONS_MAX
+        {
             let served = Box::pin(serve(port.clone(), stream, addr, permit));
             open.spawn(async move {
                 if let Err(error) = served.await {
@@ -90,7 +94,9 @@ async fn serve(
     let Phase::Active(node) = phase else {
         return Err(no_manager());
     };
-    let (stopped, manager) = (node.manager_stopped(), node.manager().ok_or_else(no_manager)?);
+    let stopped = node.manager_stopped();
+    let manager = node.manager().ok_or_else(no_manager)?;
+
     // Read the state as the daemon: the handshake needs the users' CA, and the peer is not known
     // yet.
     let state = manager.reader(&authorization::DAEMON, &port.shared.masks).state();
@@ -99,6 +105,7 @@ async fn serve(
     stream.set_nodelay(true)?;
     let handshake = Box::pin(TlsAcceptor::from(config).accept(stream));
     let stream = timeout(AUTHENTICATION_TIMEOUT, handshake).await??;
+
     let served = async {
         if stream.get_ref().1.alpn_protocol() == Some(ALPN_GRPC) {
             Box::pin(grpc(&manager, stream, addr, permit)).await
@@ -128,7 +135,7 @@ async fn grpc(
     let authenticated = CancellationToken::new();
     let service = service_fn(|mut request: http::Request<Incoming>| {
         let header = request.headers_mut().remove(AUTHORIZATION);
-        let token = header.as_ref().and_then(|h| h.to_str().ok()?.strip_prefix("Bearer "));
+        let token = header.as_ref().and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
         // A missing or malformed token becomes the all-zero digest. No credential has that digest,
         // so the authorization layer rejects and audits the call.
         let login = token.and_then(pki::users::login_of).unwrap_or(Login(Sha256([0; 32])));
@@ -138,6 +145,7 @@ async fn grpc(
         }
         call(manager.clone(), peer, request.map(Body::new))
     });
+
     let served = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .keep_alive_interval(KEEP_ALIVE)
@@ -179,7 +187,9 @@ async fn engine_api(
     let (peer, is_valid) = peer(manager, login, addr);
     // An unauthenticated connection stays open long enough to receive the error.
     let _permit = (!is_valid).then_some(permit);
-    let (watched, is_admin) = (peer.clone(), is_admin(manager, login));
+
+    let watched = peer.clone();
+    let is_admin = is_admin(manager, login);
     let invalidated = async {
         if !is_valid {
             return sleep(AUTHENTICATION_TIMEOUT).await;
@@ -189,16 +199,17 @@ async fn engine_api(
             () = wait_until_unconfirmed(manager, &watched), if is_admin => {}
         }
     };
+
     // An upgraded connection outlives its HTTP server. This pipe allows closing it anyway.
     let (mut near, far) = tokio::io::duplex(BUFFER_BYTES);
     let served = serve_http(far, peer, port.shared.clone(), port.access);
-    let carried = async {
+    let copying = async {
         let copied = tokio::io::copy_bidirectional(&mut stream, &mut near).await;
         drop(near);
         copied
     };
     tokio::select! {
-        ((), carried) = async { tokio::join!(served, carried) } => carried.map(drop),
+        ((), copying) = async { tokio::join!(served, copying) } => copying.map(drop),
         () = invalidated => Ok(()),
     }
 }

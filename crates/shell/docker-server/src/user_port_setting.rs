@@ -74,6 +74,7 @@ async fn serve(
     let Some(addr) = wanted else {
         return std::future::pending().await;
     };
+
     let mut has_warned = false;
     let listener = loop {
         match TcpListener::bind(addr).await {
@@ -87,6 +88,7 @@ async fn serve(
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     };
+
     report(Some(addr), None);
     tracing::info!(%addr, "serving users");
     let port =

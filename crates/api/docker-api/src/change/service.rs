@@ -37,6 +37,7 @@ pub(super) fn update(input: &Input<'_>, name: &str) -> Result<api::UpdateService
             )));
         }
     };
+
     Ok(api::UpdateServiceRequest {
         service_id: service.id.to_string(),
         service_version: Some(version),
@@ -112,11 +113,13 @@ fn keep_unchanged(state: &State, new: &mut ServiceSpec, stored: ServiceSpec) {
             *new = stored;
         }
     }
+
     let shown = object::printed(&show::service::spec(&stored).done());
     let Ok(shown) = ServiceSpec::from_json(&Json::new(&shown)) else {
         return;
     };
     let shown = normalized(state, shown);
+
     let indices = stored.annotations.unwrap_or_default().indices;
     new.annotations.get_or_insert_default().indices = indices;
     let networks = |spec: &ServiceSpec| spec.task.as_ref().map(|task| task.networks.clone());
@@ -126,6 +129,7 @@ fn keep_unchanged(state: &State, new: &mut ServiceSpec, stored: ServiceSpec) {
     if stored.endpoint.is_none() {
         new.endpoint.take_if(|endpoint| *endpoint == api::EndpointSpec::default());
     }
+
     if let (Some(new), Some(shown), Some(stored)) = (&mut new.task, shown.task, stored.task) {
         keep(&mut new.runtime, shown.runtime, stored.runtime);
         keep(&mut new.resources, shown.resources, stored.resources);

@@ -54,9 +54,10 @@ impl Listing {
                 ApiError::invalid(format!("invalid limit {given:?}: expected a number"))
             })?,
         };
+
         let limit = usize::try_from(limit).ok().filter(|limit| *limit > 0);
-        let nodes = filters.get("node").iter();
-        let nodes = nodes.map(|name| Ok(find::object(state.nodes(), name)?.id));
+        let nodes =
+            filters.get("node").iter().map(|name| Ok(find::object(state.nodes(), name)?.id));
         Ok(Self {
             nodes: nodes.collect::<Result<_>>()?,
             names: filters.patterns("name")?,
@@ -105,15 +106,21 @@ impl Listing {
         // Hide containers without a task, because no other command could resolve them.
         let is_known = |row: &Value| row["Id"].as_str().is_some_and(|id| known.contains(id));
         responses.values_mut().for_each(|rows| rows.retain(is_known));
+
+        // The cluster state supplies the rows that no engine has listed.
         let is_listed = |task: &Task| {
             let has_answered = task.node_id.is_some_and(|node| responses.contains_key(&node));
             task.node_id == local_node || (has_answered && task.is_standalone())
         };
         let has_tasks = ENGINE_FILTERS.iter().all(|key| self.filters.get(key).is_empty());
-        let tasks = self.state.tasks().iter();
-        let tasks = tasks.filter(|task| has_tasks && !is_listed(task) && self.passes(task));
-        let tasks = tasks.map(|task| (task.meta.created_at.secs(), Row::Task(task.clone())));
-        let tasks: Vec<_> = tasks.collect();
+        let tasks: Vec<_> = self
+            .state
+            .tasks()
+            .iter()
+            .filter(|task| has_tasks && !is_listed(task) && self.passes(task))
+            .map(|task| (task.meta.created_at.secs(), Row::Task(task.clone())))
+            .collect();
+
         let listed = local.into_iter().chain(responses).flat_map(|(node, rows)| {
             let created = |row: &Value| row["Created"].as_u64().unwrap_or(0);
             rows.into_iter().map(move |row| (created(&row), Row::Engine(node, row)))
@@ -121,6 +128,7 @@ impl Listing {
         let mut rows: Vec<_> = listed.chain(tasks).collect();
         rows.sort_by_key(|(created, _)| Reverse(*created));
         rows.truncate(self.limit.unwrap_or(usize::MAX));
+
         let state = self.state;
         Box::new(rows.into_iter().map(move |(_, row)| match row {
             Row::Task(task) => show::row(&state, &task, now),
@@ -134,27 +142,33 @@ impl Listing {
     }
 
     fn passes(&self, task: &Task) -> bool {
-        let (filters, word) = (&self.filters, show::container_state(&self.state, task));
+        let filters = &self.filters;
+        let status = show::container_state(&self.state, task);
+
         let is_named = |pattern: &Regex| {
             let name = task_name(task);
             pattern.is_match(&name) || pattern.is_match(&format!("/{name}"))
         };
-        let is_on = |wanted: &String| {
+        let is_on_network = |wanted: &String| {
             let mut networks = task.networks.iter().map(|attached| &attached.network);
-            networks.any(|n| n.name() == wanted || n.id.to_string().starts_with(wanted))
+            networks.any(|network| {
+                network.name() == wanted || network.id.to_string().starts_with(wanted)
+            })
         };
         let has_ended_with =
-            |code: &String| word == "exited" && *code == show::exit_code(task).to_string();
-        let may_run = word == "running" || (task.is_standalone() && show::is_up(&self.state, task));
+            |code: &String| status == "exited" && *code == show::exit_code(task).to_string();
+        let may_run =
+            status == "running" || (task.is_standalone() && show::is_up(&self.state, task));
+
         !id(task).is_empty()
             && (self.all || may_run)
-            && filters.allows("status", word)
+            && filters.allows("status", status)
             && any(&self.is_task, |wanted| *wanted != task.is_standalone())
             && any(&self.nodes, |node| task.node_id == Some(*node))
             && any(filters.get("id"), |prefix| id(task).starts_with(prefix))
             && any(filters.get("exited"), has_ended_with)
-            && any(filters.get("ancestor"), |i| is_image(show::image(task), i))
-            && any(filters.get("network"), is_on)
+            && any(filters.get("ancestor"), |image| is_image(show::image(task), image))
+            && any(filters.get("network"), is_on_network)
             && any(&self.names, is_named)
             && (self.labels.is_empty()
                 || has_labels(&show::labels(&self.state, task), &self.labels))

@@ -75,22 +75,24 @@ fn networks(task: &Task) -> Value {
 /// A row of `docker ps`.
 pub(super) fn row(state: &State, task: &Task, now: Timestamp) -> Value {
     let since = duration(now.since(task.status.timestamp));
-    let word = container_state(state, task);
-    let status = match word {
+    let phase = container_state(state, task);
+    let status = match phase {
         "running" => format!("Up {since}"),
         "exited" => format!("Exited ({}) {since} ago", exit_code(task)),
         "dead" if is_up(state, task) => "Node does not answer".to_owned(),
         "dead" => "Node down".to_owned(),
         _ => "Created".to_owned(),
     };
+
     let ip = node(state, task).and_then(|node| node.status.ip());
-    let ports = task.status.ports.iter().filter(|_| word == "running");
-    let ports = ports.map(|port| {
+    let published = if phase == "running" { &task.status.ports[..] } else { &[] };
+    let ports = published.iter().map(|port| {
         json!({
             "IP": ip, "PrivatePort": port.target_port, "PublicPort": port.published_port,
             "Type": port.protocol.name(),
         })
     });
+
     json!({
         "Id": id(task),
         "Names": [format!("/{}", task_name(task))],
@@ -100,7 +102,7 @@ pub(super) fn row(state: &State, task: &Task, now: Timestamp) -> Value {
         "Created": task.meta.created_at.secs(),
         "Ports": ports.collect::<Value>(),
         "Labels": labels(state, task),
-        "State": word,
+        "State": phase,
         "Status": status,
         "HostConfig": {"NetworkMode": "default"},
         "NetworkSettings": {"Networks": networks(task)},
@@ -111,20 +113,21 @@ pub(super) fn row(state: &State, task: &Task, now: Timestamp) -> Value {
 /// Returns the fallback inspect response for an unreachable engine, with `why` as the node's error.
 pub fn inspection(state: &State, task: &Task, why: &str) -> Value {
     let spec = task.spec().container().cloned().unwrap_or_default();
-    let word = container_state(state, task);
-    let at = |holds: bool| {
+    let phase = container_state(state, task);
+    let time_if = |holds: bool| {
         if holds { task.status.timestamp.to_string() } else { "0001-01-01T00:00:00Z".to_owned() }
     };
+
     let mut shown = json!({
         "Id": id(task),
         "Created": task.meta.created_at.to_string(),
         "Path": command(task).next().unwrap_or_default(),
         "Args": command(task).skip(1).collect::<Value>(),
         "State": {
-            "Status": word, "Running": word == "running", "Paused": false, "Restarting": false,
-            "Dead": word == "dead", "Pid": task.status.container.as_ref().map(|c| c.pid),
+            "Status": phase, "Running": phase == "running", "Paused": false, "Restarting": false,
+            "Dead": phase == "dead", "Pid": task.status.container.as_ref().map(|c| c.pid),
             "ExitCode": exit_code(task), "Error": task.status.err,
-            "StartedAt": at(word == "running"), "FinishedAt": at(word == "exited"),
+            "StartedAt": time_if(phase == "running"), "FinishedAt": time_if(phase == "exited"),
         },
         "Name": format!("/{}", task_name(task)),
         "HostConfig": {},
@@ -135,6 +138,7 @@ pub fn inspection(state: &State, task: &Task, why: &str) -> Value {
         },
         "NetworkSettings": {"Networks": networks(task)},
     });
+
     add_to_inspection(state, task, &mut shown);
     shown["Node"]["Error"] = why.into();
     shown
@@ -143,20 +147,22 @@ pub fn inspection(state: &State, task: &Task, why: &str) -> Value {
 /// Adds the node, as classic Swarm did, and gives networks the names that the cluster has for them.
 pub fn add_to_inspection(state: &State, task: &Task, shown: &mut Value) {
     rename_networks(task, shown);
-    if let Some(node) = node(state, task).filter(|_| task.is_standalone())
+    if task.is_standalone()
+        && let Some(node) = node(state, task)
         && let Some(Value::Object(ports)) = shown.pointer_mut("/NetworkSettings/Ports")
     {
         ports.values_mut().for_each(|bound| set_host_ip(node, bound, "HostIp"));
     }
+
     if let (Some(node), Some(shown)) = (node(state, task), shown.as_object_mut()) {
-        let resources = node.description.as_ref().map(|d| &d.resources);
+        let resources = node.description.as_ref().map(|description| &description.resources);
         let node = json!({
             "ID": node.id.to_string(),
             "Name": node.name(),
             "IP": node.status.ip(),
             "Addr": node.status.addr,
-            "Cpus": resources.map(|r| r.nano_cpus / NANOS),
-            "Memory": resources.map(|r| r.memory_bytes),
+            "Cpus": resources.map(|resources| resources.nano_cpus / NANOS),
+            "Memory": resources.map(|resources| resources.memory_bytes),
             "Labels": node.spec.annotations.labels,
         });
         shown.insert("Node".into(), node);
@@ -216,22 +222,32 @@ pub fn add_to_info(state: &State, local_node: Option<NodeId>, info: &mut Value) 
     let mut add = |key: &str, more: i64| {
         info[key] = (info[key].as_i64().unwrap_or(0).saturating_add(more)).into();
     };
-    let others = state.tasks().iter().filter(|task| task.node_id != local_node);
-    let others = others.filter(|task| !id(task).is_empty());
-    let (standalone, others): (Vec<_>, Vec<_>) = others.partition(|task| task.is_standalone());
+    let (standalone, others): (Vec<_>, Vec<_>) = state
+        .tasks()
+        .iter()
+        .filter(|task| task.node_id != local_node && !id(task).is_empty())
+        .partition(|task| task.is_standalone());
     add("Containers", standalone.len().try_into().unwrap_or(i64::MAX));
-    let (running, all) = others.into_iter().fold((0, 0), |(running, all), task| {
-        (running + i64::from(container_state(state, task) == "running"), all + 1)
-    });
-    add("Containers", all);
+
+    let mut total = 0;
+    let mut running = 0;
+    for task in others {
+        total += 1;
+        running += i64::from(container_state(state, task) == "running");
+    }
+    add("Containers", total);
     add("ContainersRunning", running);
-    add("ContainersStopped", all - running);
+    add("ContainersStopped", total - running);
+
     let mut nodes: Vec<_> = state.nodes().iter().collect();
     nodes.sort_by_key(|node| node.name());
-    let up = nodes.iter().filter(|n| n.status.state != NodeState::Down);
-    let (cpus, memory) = sum(up.filter_map(|node| Some(&node.description.as_ref()?.resources)));
-    (info["NCPU"], info["MemTotal"]) = ((cpus / NANOS).into(), memory.into());
-    let strategy = state.cluster().map(|c| c.spec.options.strategy);
+    let live_nodes = nodes.iter().filter(|node| node.status.state != NodeState::Down);
+    let (cpus, memory) =
+        sum(live_nodes.filter_map(|node| Some(&node.description.as_ref()?.resources)));
+    info["NCPU"] = (cpus / NANOS).into();
+    info["MemTotal"] = memory.into();
+
+    let strategy = state.cluster().map(|cluster| cluster.spec.options.strategy);
     let mut lines = info["DriverStatus"].as_array().cloned().unwrap_or_default();
     lines.push(json!(["Strategy", strategy.unwrap_or_default().to_string()]));
     lines.extend(nodes.iter().map(|node| node_line(state, node)));

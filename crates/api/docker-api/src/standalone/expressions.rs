@@ -109,21 +109,24 @@ fn add_constraint(placement: &mut PlacementRequest, state: &State, text: &str) -
 fn add_affinity(placement: &mut PlacementRequest, state: &State, text: &str) -> Result<()> {
     let keys = (&["service.", "container."][..], "container.labels.");
     let affinity = parse(text, keys, affinity::parse)?;
+    if *affinity.key() == affinity::Key::Image {
+        placement.image_affinities.push(affinity);
+        return Ok(());
+    }
+
     let (_, operator, value) = split(text);
-    let is_one = *affinity.key() == affinity::Key::Task && !value.contains(['*', '/']);
+    let names_one_task = *affinity.key() == affinity::Key::Task && !value.contains(['*', '/']);
+    if names_one_task && operator == "==" {
+        placement.colocate_with.push(value.to_owned());
+        return Ok(());
+    }
+
     // The scheduler knows tasks by their names, and not by the ids of their containers.
     let expression = match containers::candidates(state, value)[..] {
-        _ if *affinity.key() == affinity::Key::Image => {
-            placement.image_affinities.push(affinity);
-            return Ok(());
-        }
-        _ if is_one && operator == "==" => {
-            placement.colocate_with.push(value.to_owned());
-            return Ok(());
-        }
-        [task] if is_one => format!("task{operator}{}", task.id),
+        [task] if names_one_task => format!("task{operator}{}", task.id),
         _ => affinity.to_string(),
     };
+
     if !affinity.is_soft() {
         placement.requirements.push(format!("affinity:{text}"));
     }

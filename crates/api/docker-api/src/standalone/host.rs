@@ -59,6 +59,7 @@ fn read_ports(
         let given: Vec<Binding> = bindings.get(key)?;
         fixed.extend(given.iter().filter_map(|Binding(number)| port(number, key)));
     }
+
     let named = |(number, protocol): &(u16, Protocol)| format!("port {number}/{}", protocol.name());
     placement.requirements.extend(fixed.iter().take(3).map(named));
     let config = |(number, protocol): (u16, _)| PortConfig {
@@ -110,14 +111,18 @@ fn read_mounts(placement: &mut PlacementRequest, host: &Json<'_>) -> Result<()> 
     };
     let binds: Vec<String> = host.get("Binds")?;
     let mounts: Vec<Mount> = host.get("Mounts")?;
+
     for Mount(kind, source) in binds.iter().filter_map(bind).chain(mounts) {
         let list = match kind.as_str() {
             "bind" => &mut placement.paths,
             "volume" => &mut placement.volumes,
             _ => continue,
         };
-        list.extend(Some(source).filter(|source| !source.is_empty()));
+        if !source.is_empty() {
+            list.push(source);
+        }
     }
+
     placement.volumes.sort();
     placement.volumes.dedup();
     Ok(())

@@ -27,6 +27,7 @@ const INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) async fn list(cx: &Context) -> Result<Response> {
     let engines = Engines::of(cx).await?;
     let listing = Listing::new(engines.state.clone(), &cx.query)?;
+
     let mut local = None;
     if let Some((engine, local_node)) = cx.engine().zip(cx.local_node())
         && let Some(path) = listing.engine_path(local_node)
@@ -37,9 +38,11 @@ pub(crate) async fn list(cx: &Context) -> Result<Response> {
             _ => tracing::warn!("cannot list the engine's containers; using the cluster state"),
         }
     }
+
     let (path, nodes) = listing.remote_query(local.as_ref().map(|(local_node, _)| *local_node));
-    let others = engines.get_each(nodes, &path).await.found.into_iter();
-    let others = others.filter_map(|(node, rows)| Some((node, serde_json::from_value(rows).ok()?)));
+    let answers = engines.get_each(nodes, &path).await.found.into_iter();
+    let others =
+        answers.filter_map(|(node, rows)| Some((node, serde_json::from_value(rows).ok()?)));
     let rows = listing.rows(local, others.collect(), manager::clock::now());
     Ok(body::typed(JSON, body::streamed(body::array(rows))))
 }
@@ -52,14 +55,17 @@ pub(crate) async fn handle(
 ) -> Result<Response> {
     // `DELETE /containers/web/alias?link=1` names a link, which only its engine knows.
     let is_link = request.method() == Method::DELETE && cx.query.flag("link");
-    let Some((state, task)) = find(cx, name).await?.filter(|_| !is_link) else {
-        return cx.forward(request).await;
+    let (state, task) = match find(cx, name).await? {
+        Some(found) if !is_link => found,
+        _ => return cx.forward(request).await,
     };
+
     let operation = containers::operation(&task, request.method(), operation)?;
     let method = request.method().clone();
-    if task.is_standalone() && (&method, operation) == (&Method::POST, "rename") {
+    if task.is_standalone() && method == Method::POST && operation == "rename" {
         return standalone::rename(cx, state, task, request).await;
     }
+
     let response = send(cx, &state, &task, operation, request);
     match (method, operation) {
         (Method::GET, "json") => Ok(inspect(&state, &task, response).await),

@@ -100,11 +100,13 @@ async fn pull_on(
         out.line(&json!({"id": name, "status": "Left out: the node is down"})).await;
         return Ok(None);
     }
+
     let mut request = engines::request(Method::POST, path, &Value::Null)?;
     if let Some(login) = login {
         request.headers_mut().insert(REGISTRY_AUTH, login.clone());
     }
     let response = error_for_status(Box::pin(engines.send(node, request)).await?).await?;
+
     let mut lines = pin!(body::response_lines(response));
     while let Some(line) = lines.next().await {
         if let Some(line) = images::progress(&name, line?).map_err(ApiError::unavailable)? {
@@ -118,25 +120,29 @@ async fn pull_on(
 /// and the node lacks the image, its engine reports that and the client pulls it.
 pub(crate) async fn provide(engines: &Engines, node: NodeId, name: &str) -> Result<()> {
     let path = format!("/images/{}/json", escape(name));
-    let own = engines.get(node, &path).await?;
+    let present = engines.get(node, &path).await?;
+
     let described = engines.state.nodes().get(node);
     // Never copy an image that is requested by digest, because a loaded copy lacks the repository
     // digest.
     let is_better = |(_, image): &(NodeId, Value)| {
-        !name.contains('@') && described.is_some_and(|n| images::supersedes(image, own.as_ref(), n))
+        !name.contains('@')
+            && described.is_some_and(|node| images::supersedes(image, present.as_ref(), node))
     };
     let best = find_on_managers(engines, &path).await.ok().flatten();
     let Some((source, image)) = best.filter(is_better) else {
         // If only other nodes have the image, pull it for the client. Compose would not pull it,
         // because the cluster view lists the image as present.
-        if own.is_none() && !engines.get_all(&path).await.found.is_empty() {
+        if present.is_none() && !engines.get_all(&path).await.found.is_empty() {
             let _reported_on_create = pull_quietly(engines, node, name).await;
         }
         return Ok(());
     };
+
     let copied = copy(engines, &images::tagged(name, &image), source, node).await;
     copied.map_err(|why| {
-        let (from, to) = (engines.name(source), engines.name(node));
+        let from = engines.name(source);
+        let to = engines.name(node);
         ApiError::unavailable(format!("cannot copy image {name} from {from} to {to}: {why}"))
     })
 }

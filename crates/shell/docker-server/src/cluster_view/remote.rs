@@ -48,7 +48,9 @@ pub(crate) async fn forward(
 ) -> Result<Response> {
     let exec = executor::check_container_request(request.method().as_str(), operation);
     let mut head = head(cx, operation, &request);
-    if let Some(node) = task.node_id.filter(|_| task.is_standalone()) {
+    if task.is_standalone()
+        && let Some(node) = task.node_id
+    {
         head.node_id = node.to_string();
         if !matches!(exec, Ok(Some(_))) {
             let path = format!("containers/{}/{operation}", containers::id(task));
@@ -60,6 +62,7 @@ pub(crate) async fn forward(
         exec.as_ref().map_err(ApiError::unsupported)?;
         head.task_id = task.id.to_string();
     }
+
     let node = containers::reachable(state, task.node_id)?;
     let exec = exec.ok().flatten().map(str::to_owned);
     exchange(cx, node, head, exec, request).await
@@ -182,6 +185,7 @@ impl Call {
             broken: CancellationToken::new(),
         });
         feed.send_input(Input::Request(head)).await;
+
         let mut client = ExecClient::new(cx.channel()?);
         let received = match client.run(ReceiverStream::new(inputs)).await {
             Err(status) if status.code() == Code::InvalidArgument => {
@@ -190,6 +194,7 @@ impl Call {
             }
             received => received?.into_inner(),
         };
+
         let sender = feed.clone();
         let upload = tokio::spawn(async move { sender.send(body.into_data_stream()).await });
         Ok(Self {
@@ -203,11 +208,14 @@ impl Call {
     /// Returns the next part of the response.
     async fn next(&mut self) -> Result<Output> {
         loop {
-            let received = self.feed.broken.run_until_cancelled(self.received.message());
-            let received = received.await;
-            let received =
-                received.ok_or_else(|| ApiError::invalid("the request's body broke off"))?;
-            let received = received.map_err(|status| self.failed(status.message()))?;
+            let received = self
+                .feed
+                .broken
+                .run_until_cancelled(self.received.message())
+                .await
+                .ok_or_else(|| ApiError::invalid("the request's body broke off"))?
+                .map_err(|status| self.failed(status.message()))?;
+
             match received.and_then(|received| received.output) {
                 // Excess acknowledgements must not grow the window.
                 Some(Output::Taken(_)) => {
@@ -256,11 +264,14 @@ impl Call {
         let Ok(client) = client.await else { return };
         let (near, far) = tokio::io::duplex(CHUNK_BYTES_MAX);
         let (reader, mut writer) = tokio::io::split(far);
-        let (feed, upload) = (self.feed.clone(), self.upload.take());
+
+        let feed = self.feed.clone();
+        let upload = self.upload.take();
         let input = async move {
             upload?.await.ok()??;
             feed.send(ReaderStream::with_capacity(reader, CHUNK_BYTES_MAX)).await
         };
+
         let output = async move {
             loop {
                 match self.data().await {
@@ -271,6 +282,7 @@ impl Call {
             }
             let _gone = writer.shutdown().await;
         };
+
         // The call ends with its output, but the connection stays open until the client closes it.
         let call = async move {
             let mut output = pin!(output);

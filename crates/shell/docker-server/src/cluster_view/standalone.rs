@@ -54,6 +54,7 @@ async fn run_to_completion<T: Send + 'static>(
 
 async fn place_and_create(engines: Engines, mut placement: PlacementRequest) -> Result<Value> {
     free_name(&engines, &placement.name).await?;
+
     // Hold a lock while placing a container with a new volume. Compose creates containers
     // concurrently, and two that share such a volume must be placed on the same node.
     let mut guard = None;
@@ -61,11 +62,16 @@ async fn place_and_create(engines: Engines, mut placement: PlacementRequest) -> 
         guard = Some(engines.cx.shared.new_volumes.lock().await);
     }
     let volumes = constrain_by_volumes(&engines, &mut placement).await?;
-    let _guard = guard.filter(|_| volumes.iter().any(|volume| volume.placed.found.is_empty()));
+    let has_new_volume = volumes.iter().any(|volume| volume.placed.found.is_empty());
+    if !has_new_volume {
+        drop(guard.take());
+    }
     constrain_by_references(&engines, &mut placement).await?;
+
     let mut cluster = ClusterClient::new(engines.cx.channel()?);
     let placed = cluster.place_container(placement.request(&engines.state)).await?;
     let task = placed.into_inner().task_id.parse().map_err(ApiError::unavailable)?;
+
     let cx = &engines.cx;
     let prepared =
         timeout(PREPARE_TIMEOUT, Box::pin(prepare(cx, &placement, task, &volumes))).await;
@@ -78,11 +84,14 @@ async fn place_and_create(engines: Engines, mut placement: PlacementRequest) -> 
             return Err(error);
         }
     };
+
     let mut created = create_on_node(&engines, &placement, task, node).await?;
     let name = engines.name(node);
     let mut warnings = created["Warnings"].as_array().cloned().unwrap_or_default();
     warnings.extend(volumes.iter().filter_map(|volume| volume.warning(&name)).map(Value::from));
-    if let Some(path) = placement.paths.first().filter(|_| Some(node) != cx.local_node()) {
+    if let Some(path) = placement.paths.first()
+        && Some(node) != cx.local_node()
+    {
         warnings.push(format!("the container is on node {name}, and mounts {path} of that").into());
     }
     created["Warnings"] = warnings.into();
@@ -96,7 +105,8 @@ async fn free_name(engines: &Engines, name: &str) -> Result<()> {
     let path = |name: &str| format!("/containers/{}/json", escape(name));
     if let Some(task) = control::task::standalone::named(&engines.state, name) {
         let id = containers::id(task);
-        if let Some(node) = task.node_id.filter(|_| !id.is_empty())
+        if !id.is_empty()
+            && let Some(node) = task.node_id
             && let Ok(None) = engines.get(node, &path(id)).await
         {
             release(&engines.cx, task.id).await;
@@ -142,7 +152,8 @@ async fn constrain_by_references(
     engines: &Engines,
     placement: &mut PlacementRequest,
 ) -> Result<()> {
-    let (cx, state) = (&engines.cx, &engines.state);
+    let Engines { cx, state } = engines;
+
     for name in placement.colocate_with.clone() {
         let path = format!("/containers/{}/json", escape(&name));
         let nodes = match super::containers::find(cx, &name).await? {
@@ -154,6 +165,7 @@ async fn constrain_by_references(
         }
         placement.restrict_to(state, &nodes, &format!("container {name}"));
     }
+
     for name in placement.engine_networks.clone() {
         let nodes = engines.get_all(&format!("/networks/{}", escape(&name))).await.nodes();
         if nodes.is_empty() {
@@ -161,10 +173,13 @@ async fn constrain_by_references(
         }
         placement.restrict_to(state, &nodes, &format!("network {name}"));
     }
+
     constrain_by_images(engines, placement).await;
     // Bind-mounted files are most likely on the previous container's node, or on the client's.
     let home = placement.predecessor(state).and_then(|old| old.node_id).or(cx.local_node());
-    if let Some(home) = home.filter(|_| !placement.paths.is_empty()) {
+    if !placement.paths.is_empty()
+        && let Some(home) = home
+    {
         placement.prefer(state, &[home].into());
     }
     Ok(())
@@ -211,21 +226,24 @@ async fn create_on_node(
     node: NodeId,
 ) -> Result<Value> {
     let cx = &engines.cx;
-    let (name, platform) = (escape(&placement.name), escape(cx.query.text("platform")));
+    let name = escape(&placement.name);
+    let platform = escape(cx.query.text("platform"));
     let path = format!("/containers/create?name={name}&platform={platform}");
     let unclear = |why: &str| ApiError::unavailable(format!("{why}; the container may exist"));
     let body = placement.body(task);
-    let created = timeout(CREATE_TIMEOUT, engines.call(node, Method::POST, &path, &body)).await;
-    let created = match created.map_err(|_| unclear("the engine does not answer"))? {
+
+    let answer = timeout(CREATE_TIMEOUT, engines.call(node, Method::POST, &path, &body)).await;
+    let created = match answer.map_err(|_| unclear("the engine does not answer"))? {
+        Ok(created) => created,
         Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE => {
-            Err(unclear(&error.message))
+            return Err(unclear(&error.message));
         }
         Err(refusal) => {
             release(cx, task).await;
-            Err(refusal)
+            return Err(refusal);
         }
-        created => created,
-    }?;
+    };
+
     // Once the task has the container's ID, every manager can resolve it.
     let is_known =
         |task: &Task| created["Id"].as_str().is_some_and(|id| id == containers::id(task));
