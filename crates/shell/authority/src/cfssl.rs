@@ -35,14 +35,11 @@ pub(crate) async fn sign(
 ) -> Result<String, String> {
     let deadline = Instant::now() + TOTAL_TIMEOUT;
     let mut failures = Vec::new();
+
     for (authority, left) in authorities.iter().zip((1..=authorities.len() as u32).rev()) {
         let share = deadline.saturating_duration_since(Instant::now()) / left;
-        let why = match timeout(
-            share,
-            Box::pin(request_certificate(authority, client_credentials, request)),
-        )
-        .await
-        {
+        let call = Box::pin(request_certificate(authority, client_credentials, request));
+        let why = match timeout(share, call).await {
             Ok(Ok(answer)) => match check(&answer) {
                 Ok(certificate) => return Ok(certificate),
                 Err(why) => format!("signed something else than it was asked for: {why}"),
@@ -52,6 +49,7 @@ pub(crate) async fn sign(
         };
         failures.push(format!("the external authority at {} {why}", authority.url));
     }
+
     Err(failures.join("; "))
 }
 

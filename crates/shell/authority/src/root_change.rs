@@ -23,7 +23,8 @@ pub async fn prepare_root_change(
     now: Timestamp,
     entropy: &mut (dyn Entropy + Send),
 ) -> Result<Option<Roots>, ControlError> {
-    let Some(old) = state.cluster().filter(|c| affects_root(&c.spec.ca, &spec.ca)) else {
+    let Some(old) = state.cluster().filter(|cluster| affects_root(&cluster.spec.ca, &spec.ca))
+    else {
         return Ok(None);
     };
     if old.meta.version != version {
@@ -37,11 +38,12 @@ pub async fn prepare_root_change(
     }
     validate::counts(&*spec, Some(&old.spec))?;
     validate::cluster(spec)?;
-    let wish = requested_change(state, old, &mut spec.ca, now)?;
+
+    let change = requested_change(state, old, &mut spec.ca, now)?;
     let mut new = Cluster::clone(old);
     new.spec.ca = spec.ca.clone();
     let signing = Signing { cluster: &new, client_credentials, now, serial: Serial::draw(entropy) };
-    new.root_ca = match wish {
+    new.root_ca = match change {
         RootChange::Roots(roots) => roots,
         RootChange::Successor(certificate, key) => rotate(signing, old, certificate, key).await?,
         RootChange::Fresh => {
@@ -50,6 +52,7 @@ pub async fn prepare_root_change(
             rotate(signing, old, root.certificate_pem().to_vec(), key).await?
         }
     };
+
     let trial = Signing { cluster: &new, client_credentials, now, serial: Serial::draw(entropy) };
     // A failure rejects the update, so it is not reported as a retryable error.
     trial.manager(NodeId::random(entropy)).await.map_err(precondition_error)?;

@@ -139,6 +139,7 @@ impl<H: Host> rpc::v1::authority_server::Authority for Authority<H> {
         let state = self.host.state();
         let who = certificate::authenticate_expired(&state, &cluster, &chain, &csr, H::now());
         let (id, role) = who.map_err(H::error_status)?;
+
         let mut signed = self.sign(&cluster, id, role, csr.into_bytes()).await?;
         // Do not store the CSR. It proves possession of the node's key, and anyone could read a
         // stored CSR and replay it.
@@ -148,6 +149,7 @@ impl<H: Host> rpc::v1::authority_server::Authority for Authority<H> {
         if record == Some(IssuanceState::Rotate) {
             signed.state = IssuanceState::Rotate;
         }
+
         let store = |draft: &mut Draft| {
             certificate::check_signer(draft.state(), &cluster)?;
             certificate::store(draft, id, signed)

@@ -43,8 +43,10 @@ impl Signing<'_> {
         role: NodeRole,
         csr: &[u8],
     ) -> Result<String, ControlError> {
-        let checked = CheckedCsr::parse(csr).map_err(|e| ControlError::Argument(e.to_string()))?;
-        let (config, signer) = (&self.cluster.spec.ca, Signer::of(&self.cluster.root_ca));
+        let checked =
+            CheckedCsr::parse(csr).map_err(|error| ControlError::Argument(error.to_string()))?;
+        let config = &self.cluster.spec.ca;
+        let signer = Signer::of(&self.cluster.root_ca);
         let order = CertificateOrder {
             csr: &checked,
             node_id: id,
@@ -54,10 +56,12 @@ impl Signing<'_> {
             validity: config.node_cert_expiry.unwrap_or(defaults::NODE_CERT_EXPIRY),
             serial: self.serial,
         };
+
         let external = authorities(config, signer.certificate);
         if external.is_empty() {
             return pki::issue(&load(signer)?, &order).map_err(precondition_error);
         }
+
         let names = json!([{"O": order.cluster_id.to_string(), "OU": pki::ou_of(role)}]);
         let request = json!({
             "certificate_request": String::from_utf8_lossy(csr),
@@ -91,16 +95,19 @@ impl Signing<'_> {
             let signed = load(trusted)?.cross_sign(successor.certificate, self.serial);
             return signed.map_err(precondition_error);
         }
+
         if successor.key.is_empty() {
             return Err(precondition_error(
                 "one external root cannot follow another, since a request to cross-sign needs the \
                  key; rotate to a root of the cluster's own first",
             ));
         }
+
         let csr = load(successor)?.request().map_err(precondition_error)?;
         let request = json!({"certificate_request": csr.pem(), "profile": CA_PROFILE});
-        let (new, old) = (successor.certificate, trusted.certificate);
-        let check = |answer: &str| check_cross_signed(answer, new, old, self.now);
+        let check = |answer: &str| {
+            check_cross_signed(answer, successor.certificate, trusted.certificate, self.now)
+        };
         let signed = cfssl::sign(&external, self.client_credentials, &request, check).await;
         signed.map_err(precondition_error)
     }
