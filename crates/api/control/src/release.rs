@@ -18,6 +18,7 @@ mod tags;
 #[cfg(test)]
 mod tests;
 mod undo;
+mod watch;
 
 use std::sync::Arc;
 

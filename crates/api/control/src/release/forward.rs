@@ -7,8 +7,8 @@ use types::release::{Member, MemberAction, MemberState, Origin, Release, Release
 use types::{Service, UpdateOrigin};
 
 use super::editor::{Edit, Editor, MemberEdit};
-use super::keeper::Verdicts;
 use super::monitor::Verdict;
+use super::watch::Verdicts;
 use super::{close, data, order, service_named, tags};
 
 /// Returns the change that a waiting member needs.

@@ -34,11 +34,13 @@ impl Leases {
         now: Timestamp,
     ) -> pb::ReleaseLeaseResponse {
         // The second condition ends the leases from before the clock was set back.
-        (self.0).retain(|_, lease| now < lease.until && lease.until <= now.plus(LEASE_TIME * 2));
+        self.0.retain(|_, lease| now < lease.until && lease.until <= now.plus(LEASE_TIME * 2));
+
         let stack = printable(&request.stack);
-        if let Some(other) = self.0.get(&stack).filter(|l| l.token != request.token) {
+        if let Some(other) = self.0.get(&stack).filter(|lease| lease.token != request.token) {
             return pb::ReleaseLeaseResponse { granted: false, holder: other.holder.clone() };
         }
+
         let holder = printable(user);
         if request.give_up {
             self.0.remove(&stack);

@@ -41,8 +41,15 @@ pub(super) struct Monitor {
     /// Whether the service was not changed and has run without a failure. It needs no monitoring.
     is_undisturbed: bool,
     stable_since: Option<Timestamp>,
-    /// The IDs of the latest tasks, by slot or node. The task history is too short to count them.
-    attempts: BTreeMap<(u64, String), BTreeSet<String>>,
+    /// The IDs of the latest tasks of each replica. The task history is too short to count them.
+    attempts: BTreeMap<Replica, BTreeSet<String>>,
+}
+
+/// Identifies a replica by its slot or, in a global service, by its node.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Replica {
+    slot: u64,
+    node_id: String,
 }
 
 impl Monitor {
@@ -71,27 +78,34 @@ impl Monitor {
     ) -> Verdict {
         if self.progress.has_changes() {
             let progress = self.progress.message(view, TASKS_MAX);
-            self.take(progress, service, now);
+            self.record_progress(progress, service, now);
         }
         self.progress.release_old_state(view);
+
+        // A release starts no run of a scheduled job, and may restart what a run needs.
+        if service.spec.options.schedule.is_some() {
+            return Verdict::Converged;
+        }
+
         let latest = &self.latest;
         let update = service.update_status.as_ref().map(|status| status.state);
         // A rolling update monitors its own tasks.
         let was_monitored =
             matches!(update, Some(UpdateState::Completed | UpdateState::RollbackCompleted))
                 && latest.tasks_failed == 0;
-        let has_all = latest.tasks_up_to_date >= latest.tasks_desired;
+        let are_all_replaced = latest.tasks_up_to_date >= latest.tasks_desired;
+        let is_stable = self.stable_at().is_some_and(|time| time <= now);
+
         match latest.phase() {
-            // A release starts no run of a scheduled job, and may restart what a run needs.
-            _ if service.spec.options.schedule.is_some() => Verdict::Converged,
             Phase::Converged if !latest.failure.is_empty() => {
                 Verdict::Failed(latest.failure.clone())
             }
-            Phase::Converged if was_monitored || self.is_undisturbed => Verdict::Converged,
-            Phase::Converged if self.stable_at().is_some_and(|at| at <= now) => Verdict::Converged,
+            Phase::Converged if was_monitored || self.is_undisturbed || is_stable => {
+                Verdict::Converged
+            }
             Phase::Converged => Verdict::Ready,
             Phase::Updating if latest.canary_held => Verdict::Converged,
-            Phase::Updating if has_all => Verdict::Ready,
+            Phase::Updating if are_all_replaced => Verdict::Ready,
             Phase::Failed | Phase::Paused | Phase::Removed if latest.failure.is_empty() => {
                 Verdict::Failed("its tasks failed".to_owned())
             }
@@ -104,7 +118,12 @@ impl Monitor {
         }
     }
 
-    fn take(&mut self, progress: pb::ServiceProgress, service: &Service, now: Timestamp) {
+    fn record_progress(
+        &mut self,
+        progress: pb::ServiceProgress,
+        service: &Service,
+        now: Timestamp,
+    ) {
         if !progress.converged || progress.tasks_failed > self.latest.tasks_failed {
             self.stable_since = None;
         }
@@ -112,16 +131,17 @@ impl Monitor {
             self.stable_since.get_or_insert(now);
         }
         self.is_undisturbed &= progress.converged && progress.tasks_failed == 0;
-        let mode = service.spec.mode;
+
         // A job's tasks succeed each other normally, so only its restarts count.
-        let tasks = progress.tasks.iter();
-        for task in tasks.filter(|task| !mode.is_job() || task.restarts > 0) {
-            let node = if mode.is_global() { &*task.node_id } else { "" };
-            let seen = self.attempts.entry((task.slot, node.to_owned())).or_default();
+        let mode = service.spec.mode;
+        for task in progress.tasks.iter().filter(|task| !mode.is_job() || task.restarts > 0) {
+            let node_id = if mode.is_global() { task.node_id.clone() } else { String::new() };
+            let seen = self.attempts.entry(Replica { slot: task.slot, node_id }).or_default();
             if seen.len() <= EXITS_MAX {
                 seen.insert(task.task_id.clone());
             }
         }
+
         self.latest = progress;
     }
 
@@ -146,7 +166,7 @@ impl Monitor {
     }
 
     /// Allows each slot a few more attempts.
-    pub(super) fn forgive(&mut self) {
+    pub(super) fn allow_more_attempts(&mut self) {
         for seen in self.attempts.values_mut() {
             while seen.len() > EXITS_MAX / 2 {
                 seen.pop_first();
@@ -164,7 +184,8 @@ impl Monitor {
 
     /// Describes how many tasks run, and what blocks the others.
     pub(super) fn describe(&self) -> String {
-        let (running, desired) = (self.latest.tasks_running, self.latest.tasks_desired);
+        let running = self.latest.tasks_running;
+        let desired = self.latest.tasks_desired;
         match self.latest.blocked_by.as_str() {
             "" => format!("{running}/{desired} running"),
             why => format!("{running}/{desired} running: {why}"),

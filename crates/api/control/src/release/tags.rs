@@ -25,12 +25,15 @@ pub(super) fn restore(
     let specs = releases.iter().flat_map(|release| release.specs());
     let mut movable: BTreeSet<_> = specs.map(|spec| image_of(spec)).collect();
     movable.retain(|image| !kept.iter().any(|spec| image_of(spec) == *image));
+
     let wanted: BTreeSet<_> = wanted.into_iter().map(image_of).collect();
-    for reference in wanted.iter().filter(|r| types::image::is_stored(r)) {
+    for reference in wanted.iter().filter(|reference| types::image::is_stored(reference)) {
         let state = editor.draft.state().clone();
         let Some(old) = image::named(&state, reference) else {
             continue;
         };
+
+        // The image that has the tag now hands it back.
         if let Some(new) = image::named(&state, &old.manifest.name)
             && !wanted.contains(new.reference().as_str())
             && movable.contains(new.reference().as_str())

@@ -5,8 +5,8 @@ use types::release::{Member, MemberAction, MemberState, Release, ReleaseState};
 use types::{Service, UpdateOrigin};
 
 use super::editor::{Edit, Editor};
-use super::keeper::Verdicts;
 use super::monitor::Verdict;
+use super::watch::Verdicts;
 use super::{close, data, image_of, service_named, tags};
 
 /// What the rollback does with a service.
