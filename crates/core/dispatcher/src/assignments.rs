@@ -15,6 +15,7 @@ use types::claim::MUST_EXIST_LABEL;
 use types::task::{ResourceKind, Task};
 use types::{NodeId, TaskId, TaskState, Timestamp};
 
+use crate::first_start::mark_first_start;
 use crate::input::{AssignmentChange, AssignmentKind, Assignments, Item, ItemId, StreamId};
 use crate::limits::ASSIGNMENTS_TASKS_MAX;
 
@@ -281,6 +282,7 @@ fn prepare_for_agent(view: &State, task: &Arc<Task>) -> Arc<Task> {
     update_stop_grace_period(view, task, &mut sent);
     mark_required_volumes(view, task, &mut sent);
     restore_binds(view, task, &mut sent);
+    mark_first_start(view, &mut sent);
     sent
 }
 

@@ -12,6 +12,7 @@ mod assignments;
 mod batch;
 mod dispatcher;
 mod error;
+mod first_start;
 mod input;
 mod labels;
 pub mod limits;

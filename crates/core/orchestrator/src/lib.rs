@@ -67,7 +67,7 @@ pub use inspector::TaskInspector;
 pub use job_deadline::exceeded_deadline;
 pub use job_schedule::{ON_TIME_MAX, job_after_update, next_run, runs_only_when_due};
 pub use orchestrator::Orchestrator;
-pub use policies::PLACED_DEADLINE;
+pub use policies::{PLACED_DEADLINE, placed_deadline};
 pub use reaper::Reaper;
 pub use rebalance::{REQUEST_IDLE_MAX, Rebalancer};
 pub use restart::delayed_until;

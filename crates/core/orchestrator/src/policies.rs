@@ -6,7 +6,7 @@ use cluster_state::State;
 use types::defaults::{TASK_HISTORY_RETENTION_LIMIT, UPDATE_MONITOR};
 use types::options::{Concurrency, Schedule};
 use types::service::{CanaryPhase, FailureAction, UpdateConfig, UpdateState};
-use types::{Service, Task, TaskState};
+use types::{Service, ServiceSpec, Task, TaskState};
 
 use crate::spec_diff::Difference;
 
@@ -51,6 +51,11 @@ pub(crate) fn monitored(config: &UpdateConfig) -> Duration {
 
 /// How long an update's assigned task may take to start. Image pulls and health checks can be slow.
 pub const PLACED_DEADLINE: Duration = Duration::from_secs(3600);
+
+/// Returns [`PLACED_DEADLINE`], plus the time that a spec allows for converting its data.
+pub fn placed_deadline(spec: &ServiceSpec) -> Duration {
+    PLACED_DEADLINE.saturating_add(spec.options.first_start_deadline.unwrap_or_default())
+}
 
 /// Whether a task was stopped or orphaned, and its record does not show that it ran.
 pub(crate) fn was_stopped(task: &Task) -> bool {

@@ -25,7 +25,7 @@ use crate::budget::ACTIONS_PER_PLAN_MAX;
 use crate::canary;
 use crate::dependencies;
 use crate::job_schedule::{self, RunState};
-use crate::policies::{PLACED_DEADLINE, canary_limit, monitored};
+use crate::policies::{canary_limit, monitored, placed_deadline};
 use crate::restart::wait_max;
 use crate::service_view::ServiceView;
 use crate::slot::{Slot, is_unschedulable};
@@ -66,7 +66,7 @@ pub(crate) fn progress_timeout(
     let default = if converts_volume(service_view.service) {
         CONVERSION_DEADLINE
     } else if is_placed {
-        PLACED_DEADLINE
+        placed_deadline(&service_view.service.spec)
     } else {
         UNPLACED_DEADLINE
     };

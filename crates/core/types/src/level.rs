@@ -143,6 +143,9 @@ pub const ONE_OFFS: u32 = 4;
 /// The cluster stores mirrors, which keep replicated volumes on two nodes.
 pub const REPLICATED_VOLUMES: u32 = 4;
 
+/// A service may set the deadline for the first start of another image on its data.
+pub const FIRST_START_DEADLINES: u32 = 5;
+
 /// The leader checks what each change does to the data of an application, and stores the answer.
 pub const ADMISSION: u32 = 5;
 

@@ -16,6 +16,7 @@ pub mod defaults;
 pub mod dual_stack;
 pub mod entropy;
 mod extension;
+pub mod first_start;
 pub mod hash;
 pub mod id;
 pub mod image;

@@ -45,6 +45,9 @@ pub struct ServiceOptions {
     pub rebalance: Rebalance,
     /// How long an update may make no progress; `None` for the default, zero for no limit.
     pub progress_deadline: Option<Duration>,
+    /// How long another image may fail its checks when it first starts on the service's data;
+    /// `None` for the default, zero for no protection.
+    pub first_start_deadline: Option<Duration>,
     /// How long a run of the job may take, including retries; `None` for no limit.
     pub job_deadline: Option<Duration>,
     /// Routes, by the names that their labels give them.

@@ -107,6 +107,13 @@ impl TaskStatus {
         stated.or_else(|| TaskReason::from_message(self))
     }
 
+    /// Returns whether the task's container runs, but fails the check of one of its routes. Nodes
+    /// report that only as a message.
+    pub fn fails_route_check(&self) -> bool {
+        let prefixes = ["waiting for the check ", "waiting for port "];
+        self.state == TaskState::Starting && prefixes.iter().any(|text| self.err.starts_with(text))
+    }
+
     /// Returns whether the task completed successfully.
     pub fn has_finished(&self) -> bool {
         self.reason() == Some(TaskReason::Finished)

@@ -26,6 +26,7 @@ mod keeper;
 mod mounts;
 mod replicated;
 mod unpinned;
+pub mod upgrades;
 
 #[cfg(test)]
 mod tests;

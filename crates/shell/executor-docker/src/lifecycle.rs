@@ -1,6 +1,7 @@
 //! Creates, starts, watches, stops and removes the containers of tasks.
 
 mod exit_cause;
+mod first_start;
 mod leftovers;
 mod one_off;
 mod shared_network;
@@ -343,6 +344,9 @@ impl Lifecycle {
             let phase = self.phase(run.id()).await?.ok_or(ExecError::NotFound(run.id()))?;
             match phase {
                 Phase::Running(started) => {
+                    if Box::pin(self.stop_if_never_ready(run, &started.container)).await? {
+                        continue;
+                    }
                     self.record_process(&entry, &started.container);
                     let process = (started.container.pid, ProcessStage::Listening);
                     self.networks.set_process(run.id(), Some(process));
@@ -355,16 +359,22 @@ impl Lifecycle {
                     return Ok(Started { container: exit.container, ports: Vec::new() });
                 }
                 Phase::Ended { exit, .. } => {
+                    let exit = first_start::without_health_status(run, exit);
                     let exit = self.with_exit_cause(run.id(), exit).await?;
                     self.mark_terminated(run.id(), &changes);
                     return Err(ExecError::Exited(exit));
                 }
-                Phase::Unhealthy(_, grace) => {
-                    self.stop_unhealthy(run.id(), grace).await?;
+                Phase::Starting(_) | Phase::Unhealthy(..) if self.has_lost_owner(&entry).await => {
+                    self.stop_member(run.id()).await?;
                     continue;
                 }
-                Phase::Starting(_) if self.has_lost_owner(&entry).await => {
-                    self.stop_member(run.id()).await?;
+                Phase::Unhealthy(early, grace) => {
+                    let handled = self.handle_failing_start(run, &early.container, grace);
+                    if let Some(pause) = Box::pin(handled).await? {
+                        let process = (early.container.pid, ProcessStage::Starting);
+                        self.networks.set_process(run.id(), Some(process));
+                        wait_for_change(&mut changes, pause).await;
+                    }
                     continue;
                 }
                 // Set up the network path before other nodes learn that the task is ready.

@@ -23,6 +23,8 @@ pub(crate) struct Observed {
     pub(crate) never_ran: bool,
     /// The container was seen running, and the engine has been reachable since.
     pub(crate) is_watched: bool,
+    /// A start has already returned it as running.
+    pub(crate) was_reported_started: bool,
     /// It was sent a signal through the engine.
     pub(crate) is_signalled: bool,
     /// When the engine last finished stopping it.

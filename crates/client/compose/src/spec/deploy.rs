@@ -118,11 +118,14 @@ fn policy(b: &mut Builder<'_>, prefix: &str, field: &Field<'_>) -> Result<Policy
     Ok(policy)
 }
 
-/// Reads the canary and error rate extensions of `update_config`.
+/// Reads the extensions of `update_config`.
 fn update_extensions(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
     for (key, value) in field.map()?.iter().filter(|(_, value)| !value.is_empty()) {
         match *key {
             "x-canary" => b.args.options.canary = b.value("canary", value)?,
+            "x-first-start-deadline" => {
+                b.args.options.first_start_deadline = b.duration("first-start-deadline", value)?;
+            }
             "x-rollback-on-errors" => {
                 let margin = b.parsed("rollback-on-errors", value, types::settings::percent)?;
                 b.args.options.rollback_on_errors = margin;

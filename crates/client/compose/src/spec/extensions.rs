@@ -18,12 +18,13 @@ const OF_DATA: &str = "on a volume or a mount";
 const OF_PROJECT_DATA: &str = "on a volume or a mount, or at the top level";
 
 /// Each key, the mappings in which it is read, and how to tell the user.
-const KEYS: [(&str, &[&str], &str); 13] = [
+const KEYS: [(&str, &[&str], &str); 14] = [
     ("x-backup", &[TOP, MOUNT, VOLUME], OF_PROJECT_DATA),
     ("x-canary", &[UPDATE], "in deploy.update_config"),
     ("x-constraints", &[PORT], "on a port"),
     ("x-copies", &[TOP, MOUNT, VOLUME], OF_PROJECT_DATA),
     ("x-exclusive", &[MOUNT, VOLUME], OF_DATA),
+    ("x-first-start-deadline", &[UPDATE], "in deploy.update_config"),
     ("x-interface", &[PORT], "on a port"),
     ("x-job-deadline", &[DEPLOY], "in deploy"),
     ("x-pin", &[MOUNT, VOLUME], OF_DATA),

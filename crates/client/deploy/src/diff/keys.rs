@@ -81,6 +81,7 @@ const LABELS: &[(&str, &str)] = &[
     ("swarm.schedule.time-zone", "deploy.x-schedule.timezone"),
     ("swarm.schedule.", "deploy.x-schedule."),
     ("swarm.update.canary", "deploy.update_config.x-canary"),
+    ("swarm.update.first-start-deadline", "deploy.update_config.x-first-start-deadline"),
     ("swarm.update.rollback-on-errors", "deploy.update_config.x-rollback-on-errors"),
     ("swarm.strategy.autoscale", "x-scale"),
     ("swarm.volume.external", "external"),

@@ -25,7 +25,7 @@ const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 const UNHEALTHY: &str = "its health check failed";
 
 const UNHEALTHY_REMEDY: &str = "an unhealthy task gets no traffic and is replaced; correct the \
-    check, or turn it off with `healthcheck: {disable: true}`";
+    check, raise its `start_period`, or turn it off with `healthcheck: {disable: true}`";
 
 /// A task that has failed, or that does not become healthy.
 #[derive(Debug, Clone, PartialEq, Eq)]

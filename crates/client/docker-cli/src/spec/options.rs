@@ -63,6 +63,10 @@ pub struct OptionArgs {
     #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
     #[arg(help_heading = "Update and rollback")]
     pub update_progress_deadline: Option<Duration>,
+    /// Let a new image fail its checks for this long when it first starts on the service's data
+    #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
+    #[arg(help_heading = "Update and rollback")]
+    pub first_start_deadline: Option<Duration>,
     /// Replace this many tasks in an update, then wait for `service promote` (0 for no canary)
     #[arg(long, value_name = "N", help_heading = "Update and rollback")]
     pub canary: Option<u32>,
@@ -97,6 +101,9 @@ pub fn apply(spec: &mut ServiceSpec, args: &OptionArgs, edits: &Edits) -> Result
     }
     if let Some(deadline) = args.update_progress_deadline {
         options.progress_deadline = Some(deadline);
+    }
+    if let Some(deadline) = args.first_start_deadline {
+        options.first_start_deadline = Some(deadline);
     }
     if let Some(deadline) = args.job_deadline {
         options.job_deadline = job_deadline(deadline, is_job)?;

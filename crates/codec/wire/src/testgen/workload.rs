@@ -124,6 +124,7 @@ impl Gen {
                 .into_iter()
                 .collect(),
             progress_deadline: self.maybe(|g| Duration::from_millis(u64::from(g.number_u32()))),
+            first_start_deadline: self.maybe(|g| Duration::from_millis(g.number_u32().into())),
             job_deadline: self.maybe(|g| Duration::from_millis(1 + u64::from(g.number_u32()))),
             canary: self.number_u32(),
             error_margin: self.pick(&[0, 5]),

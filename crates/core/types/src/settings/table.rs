@@ -168,6 +168,17 @@ pub static SETTINGS: &[Setting] = &[
             inspect: |o| ("ProgressDeadline", Duration(o.progress_deadline)),
         }),
     },
+    Setting {
+        key: "swarm.update.first-start-deadline",
+        carrier: Carrier::ServiceLabel,
+        level: Level::UnreadableBelow(level::FIRST_START_DEADLINES, "a deadline for a first start"),
+        role: Access::Deployer,
+        codec: Codec::Service(Field {
+            parse: |o, text| parse::millis(text).map(|v| o.first_start_deadline = Some(v)),
+            format: |o| o.first_start_deadline.map(millis),
+            inspect: |o| ("FirstStartDeadline", Duration(o.first_start_deadline)),
+        }),
+    },
     // Also applies to jobs without a schedule.
     Setting {
         key: "swarm.schedule.deadline",
