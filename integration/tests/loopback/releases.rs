@@ -271,3 +271,23 @@ fn a_deployer_rolls_back_and_a_viewer_reads_no_value() -> Result<()> {
     assert_has(site.ok("as eye compose -p shop history")?, "deployed (rollback to 1, current)");
     site.eventually("grep Releases/Start audit | grep -q app:2 && grep -q Releases/Rollback audit")
 }
+
+#[test]
+fn a_renamed_database_replaces_its_orphan_but_a_worker_does_not() -> Result<()> {
+    let file = |name: &str, command: &str| {
+        format!(
+            "services: {{{name}: {{image: 'db:1', command: {command}, volumes: ['data:/data'],
+  deploy: {{update_config: {{monitor: 1ms}}}}}}}}\nvolumes: {{data: {{}}}}\n"
+        )
+    };
+    let shop = Shop::new(1)?;
+    let services = || shop.run(0, "service ls --format {{.Name}}")?.ok();
+    shop.up(&file("db", "serve"), "")?.ok()?;
+
+    shop.up(&file("postgres", "serve"), "")?.ok()?;
+    assert_eq!(services()?, "shop_postgres\n");
+
+    shop.up(&file("worker", "work"), "")?.ok()?;
+    assert_eq!(services()?, "shop_postgres\nshop_worker\n");
+    Ok(())
+}

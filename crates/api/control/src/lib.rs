@@ -18,6 +18,7 @@
 //! [`crud`], [`filter`] and [`watch`] apply to all kinds of object.
 
 pub mod access;
+pub mod admission;
 pub mod ca;
 pub mod cluster;
 pub mod config;

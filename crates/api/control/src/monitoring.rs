@@ -3,6 +3,7 @@
 mod causes;
 mod census;
 pub mod counters;
+mod downgrades;
 pub mod events;
 pub mod observed;
 pub mod overview;

@@ -3,21 +3,27 @@
 //! [`start`] and [`roll_back`] only check and record a release. [`ReleaseKeeper`], a stage of the
 //! leader's pipeline, then changes the services, judges the result, and undoes a failed release.
 
+mod checks;
 mod compare;
 mod data;
 mod editor;
 mod forward;
+mod handover;
+mod jobs;
 mod keeper;
 mod lease;
 mod monitor;
+mod notes;
 mod order;
 mod rollback;
+mod routes;
 mod start;
 mod summary;
 mod tags;
 #[cfg(test)]
 mod tests;
 mod undo;
+mod upgrade;
 mod watch;
 
 use std::sync::Arc;

@@ -45,7 +45,7 @@ impl Plan {
     /// Sends the services one by one. This serves clusters without releases, and deploys that only
     /// run jobs again.
     async fn apply_in_waves(&self, client: &Client, wait: &WaitArgs) -> Result<()> {
-        let orphans: Vec<_> = self.orphans().filter(|_| self.options.prune).cloned().collect();
+        let orphans: Vec<_> = self.removed_orphans().cloned().collect();
         // Do not wait for the tasks of pruned services.
         let detached = WaitArgs { detach: true, ..WaitArgs::default() };
         let pruned = service::remove_all(client, &orphans, &detached).await;

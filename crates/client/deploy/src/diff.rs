@@ -24,7 +24,7 @@ impl Plan {
     /// # Errors
     /// If registry credentials cannot be read.
     pub async fn diff(&self, client: Option<&Client>) -> Result<Vec<String>> {
-        let pruned = self.orphans().filter(|_| self.options.prune);
+        let pruned = self.removed_orphans();
         let mut lines: Vec<_> = pruned.map(|name| format!("- service {name}")).collect();
         let replaced = self.replaced.iter().map(Named::name);
         lines.extend(replaced.map(|name| format!("- service {name} (its mode changes)")));

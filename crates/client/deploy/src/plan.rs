@@ -287,7 +287,7 @@ impl Plan {
 
     /// Returns the changes in order, for validation, which finds secrets and configs by name.
     pub(crate) fn changes(&self) -> Result<Vec<Change>> {
-        let pruned = self.orphans().filter(|_| self.options.prune);
+        let pruned = self.removed_orphans();
         let pruned = pruned.map(|name| &self.services[name]).chain(&self.replaced);
         let pruned = pruned.map(|service| Change::RemoveServiceId(service.id.clone()));
         let networks = self.stack.networks.iter().map(|n| Change::Network(n.spec.clone()));

@@ -3,6 +3,7 @@
 mod follow;
 mod lease;
 mod lines;
+mod renames;
 mod revision;
 
 use control::release::{encoded_bytes, is_same};
@@ -94,6 +95,7 @@ impl Plan {
     /// Starts a release and waits as `wait` specifies. Returns its number, or `None` if the
     /// services must be sent one by one instead.
     pub(crate) async fn release(&self, client: &Client, wait: &WaitArgs) -> Result<Option<u64>> {
+        self.warn_of_renames();
         if feature_level(client).await? < RELEASES {
             return Ok(None);
         }
@@ -101,7 +103,7 @@ impl Plan {
         let Some((release, steps)) = retry_on_conflict(start).await? else {
             return Ok(None);
         };
-        let pruned = self.orphans().filter(|_| self.options.prune);
+        let pruned = self.removed_orphans();
         let removals =
             pruned.map(|name| Line { service: name.clone(), text: name.clone(), is_change: true });
         let lines = removals.chain(steps.iter().map(Step::line)).collect();
@@ -117,7 +119,7 @@ impl Plan {
     ) -> Result<Option<(Release, Vec<Step>)>> {
         let history = list(client, &self.stack.name).await?;
         let steps = Box::pin(self.steps(client)).await?;
-        let pruned = self.orphans().filter(|_| self.options.prune);
+        let pruned = self.removed_orphans();
         let remove: Vec<_> = pruned.cloned().collect();
         let is_settled = history.first().is_none_or(|newest| {
             [ReleaseState::Deployed, ReleaseState::RolledBack].contains(&newest.state())

@@ -1,7 +1,7 @@
 //! Start order (`depends_on`): holds back a service's tasks until its dependencies are met.
 //!
 //! Only the first start of a slot is held back, regardless of what happens to the dependencies
-//! later. A job waits again in each run.
+//! later. A job waits again in each run. A job that a rollback has cancelled holds nothing back.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use cluster_state::State;
 use types::options::{Dependency, DependencyCondition};
+use types::service::UpdateState;
 use types::{Service, ServiceMode, ServiceSpec, SlotKey, Task, TaskState};
 
 /// A dependency that is not met.
@@ -67,6 +68,9 @@ fn missing(view: &State, dependency: &Dependency) -> Option<UnmetReason> {
     match dependency.condition {
         DependencyCondition::Healthy if is_job => Some(UnmetReason::OtherMode),
         DependencyCondition::Completed if !is_job => Some(UnmetReason::OtherMode),
+        DependencyCondition::Completed | DependencyCondition::Started if is_cancelled(service) => {
+            None
+        }
         DependencyCondition::Started if is_for_no_node(view, &service.spec) => None,
         DependencyCondition::Healthy => {
             missing_tasks(view, service, TaskState::Running..=TaskState::Running)
@@ -84,6 +88,18 @@ fn missing(view: &State, dependency: &Dependency) -> Option<UnmetReason> {
             missing_tasks(view, service, first..=TaskState::Complete)
         }
     }
+}
+
+/// Whether a rollback has stopped a one-time job. The restored version of the application ran
+/// without that run, and must not wait for it. A stop by hand leaves no rollback status.
+fn is_cancelled(service: &Service) -> bool {
+    let spec = &service.spec;
+    let update = service.update_status.as_ref().map(|status| status.state);
+
+    spec.mode.is_job()
+        && spec.options.schedule.is_none()
+        && spec.options.stopped.is_some()
+        && matches!(update, Some(UpdateState::RollbackStarted | UpdateState::RollbackCompleted))
 }
 
 /// Whether no node satisfies the constraints of a global service. It then counts as a service with

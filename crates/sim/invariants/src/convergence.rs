@@ -146,6 +146,12 @@ fn service(state: &State, service: &Arc<Service>) -> Verdict {
             slots.entry(SlotKey::of(task)).or_default().push(task);
         }
     }
+    if service.spec.options.stopped.is_some() {
+        let is_idle = slots.values().flatten().all(|task| !task.is_runnable());
+        must!(is_idle, "L1", "service {} is stopped, and still has a task", service.id);
+        return check_update_ended(state, service);
+    }
+
     let (mut taken, mut waiting) = (0, 0u64);
     let mut free = BTreeSet::new();
     for (key, tasks) in &slots {

@@ -89,7 +89,10 @@ impl Interference {
             let holds = match (new.state, member.state) {
                 _ if member.action == MemberAction::Keep => true,
                 (_, MemberState::KeptJob) => member.runs_once,
-                (_, MemberState::KeptForData) => member.spec.as_ref().is_some_and(has_volume),
+                (ReleaseState::RolledBack, MemberState::KeptForData) if has_cause(member) => false,
+                (_, MemberState::KeptForData) => {
+                    member.spec.as_ref().is_some_and(has_volume) || is_needed_by_kept(new, name)
+                }
                 _ if self.0.contains(&(new.id, name.clone())) => true,
                 (ReleaseState::Deployed, _) => runs(after, name, member.spec.as_deref()),
                 (ReleaseState::RolledBack, MemberState::Waiting) if member.runs_once => true,
@@ -108,6 +111,15 @@ impl Interference {
     }
 }
 
+fn is_needed_by_kept(release: &Release, name: &str) -> bool {
+    release
+        .members
+        .iter()
+        .filter(|member| member.state == MemberState::KeptForData)
+        .flat_map(|member| &member.spec)
+        .any(|spec| spec.options.depends_on.iter().any(|dependency| dependency.service == name))
+}
+
 /// D2: only the newest release of a stack is under way.
 fn is_alone(after: &State, release: &Release) -> Verdict {
     let stack = release.stack();
@@ -120,15 +132,17 @@ fn is_alone(after: &State, release: &Release) -> Verdict {
     Ok(())
 }
 
-/// D3: a rollback starts no run of a job.
+/// D3: a rollback starts no run of a job. A job that it leaves stopped gets no tasks.
 fn runs_no_job((before, after): (&State, &State), old: &Release) -> Verdict {
     let is_rollback =
         old.state == ReleaseState::RollingBack || matches!(old.origin, Origin::Rollback(_));
     for member in &old.members {
         let run = |state| Some(named(state, &member.name)?.job_status?.iteration);
         let is_deployed_now = !is_rollback && member.state == MemberState::Waiting;
+        let is_cancelled =
+            named(after, &member.name).is_some_and(|job| job.spec.options.stopped.is_some());
         must!(
-            is_deployed_now || run(after).is_none() || run(after) == run(before),
+            is_deployed_now || is_cancelled || run(after).is_none() || run(after) == run(before),
             "D3",
             "release {} of {} runs job {} again",
             old.number,

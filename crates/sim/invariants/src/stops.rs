@@ -131,7 +131,7 @@ fn service_justifies_stop(state: &State, service: &Service, task: &Task) -> bool
         }
         _ => true,
     };
-    outdated || too_many || is_overdue(state, task)
+    outdated || too_many || service.spec.options.stopped.is_some() || is_overdue(state, task)
 }
 
 /// Whether any task of this task's job run has exceeded the job deadline.

@@ -82,6 +82,7 @@ pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> 
     all.extend(of_data(state, now));
     all.extend(of_ingress(state, now));
     all.extend(of_addresses(state));
+    all.extend(super::downgrades::problems(state, now));
     let violations = crate::access::violations::list(state).into_iter();
     all.extend(violations.map(|found| problem(found.kind, false, found.object, &found.text)));
     all.sort_by_cached_key(|problem| (!problem.critical, key(problem)));

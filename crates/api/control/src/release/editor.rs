@@ -5,14 +5,16 @@
 
 use std::sync::Arc;
 
-use cluster_state::{Draft, Kind};
+use cluster_state::{Draft, Kind, State};
 use types::entropy::SeededEntropy;
-use types::options::DependencyCondition;
+use types::options::{DependencyCondition, Stopped};
 use types::release::Release;
-use types::{Entropy, ServiceSpec, UpdateOrigin};
+use types::{Entropy, Service, ServiceSpec, UpdateOrigin};
 
+use super::routes::Routes;
 use super::{Result, service_named};
 use crate::access::{self, EditOutcome, Principal};
+use crate::crud;
 use crate::error::ControlError;
 use crate::service::{self, ServiceUpdate};
 
@@ -27,6 +29,12 @@ pub(super) enum Edit {
     /// Creates the service, or rolls it back.
     Restore(Arc<ServiceSpec>, UpdateOrigin),
     Remove,
+    /// Stops the service, so that another one can have its data.
+    Stop,
+    /// Rolls a job back without running it, and leaves it stopped.
+    Cancel(Arc<ServiceSpec>),
+    /// Changes only the routes, and keeps the update status and the rollback target.
+    Routes(Routes),
 }
 
 /// A change, with the index of its service among the members of the release.
@@ -58,12 +66,14 @@ impl<'a> Editor<'a> {
     ) -> Vec<(MemberEdit, ControlError)> {
         edits.sort_by_key(|(_, edit)| !matches!(edit, Edit::Remove));
         loop {
-            let (count, mut rejected) = (edits.len(), Vec::new());
+            let count = edits.len();
+            let mut rejected = Vec::new();
             for edit in edits {
                 if let Err(error) = self.apply(release, &edit) {
                     rejected.push((edit, error));
                 }
             }
+
             if rejected.len() == count || rejected.is_empty() {
                 return rejected;
             }
@@ -71,11 +81,36 @@ impl<'a> Editor<'a> {
         }
     }
 
-    fn apply(&mut self, release: &Release, edit: &MemberEdit) -> Result<()> {
+    /// Applies all edits, or none if one is rejected. Returns whether they were applied.
+    pub(super) fn apply_all_or_none(&mut self, release: &Release, edits: Vec<MemberEdit>) -> bool {
+        let original = self.draft.clone();
+        let is_applied = self.apply_all(release, edits).is_empty();
+        if !is_applied {
+            self.draft = original;
+        }
+        is_applied
+    }
+
+    /// Applies an edit or, if it is rejected, its fallback.
+    fn apply(&mut self, release: &Release, member_edit: &MemberEdit) -> Result<()> {
+        let Err(error) = self.apply_exactly(release, member_edit) else {
+            return Ok(());
+        };
+
+        let (index, edit) = member_edit;
+        let service = service_named(self.draft.state(), &release.members[*index].name);
+        match service.and_then(|service| fallback(edit, service)) {
+            Some(fallback) => self.apply_exactly(release, &(*index, fallback)).or(Err(error)),
+            None => Err(error),
+        }
+    }
+
+    fn apply_exactly(&mut self, release: &Release, edit: &MemberEdit) -> Result<()> {
         let mut draft = self.draft.clone();
         run(&mut draft, release, edit, self.entropy)?;
-        let (before, from) = (self.draft.state(), self.draft.changes().len());
-        access::authorize(&mut draft, before, from, &self.principal)?;
+
+        let first_change = self.draft.changes().len();
+        access::authorize(&mut draft, self.draft.state(), first_change, &self.principal)?;
         self.draft = draft;
         Ok(())
     }
@@ -94,6 +129,22 @@ impl<'a> Editor<'a> {
     }
 }
 
+/// Returns the next best thing to an edit that was rejected.
+fn fallback(edit: &Edit, service: &Service) -> Option<Edit> {
+    match edit {
+        // A job must stop even if its earlier spec cannot return.
+        Edit::Cancel(_) => Some(Edit::Cancel(service.spec.clone())),
+        // After a move or a recovery, the earlier constraints may exclude the node with the data.
+        Edit::Restore(spec, origin) if volume_claims::may_have_claims(spec) => {
+            let current = service.spec.task.placement.clone().unwrap_or_default();
+            let mut spec = ServiceSpec::clone(spec);
+            spec.task.placement.as_mut()?.constraints = current.constraints;
+            Some(Edit::Restore(spec.into(), *origin))
+        }
+        _ => None,
+    }
+}
+
 /// Returns whether a service becomes a job or the reverse, which an update cannot do.
 fn changes_kind(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     old.mode.is_job() != new.mode.is_job() && old.mode.is_global() == new.mode.is_global()
@@ -102,19 +153,32 @@ fn changes_kind(old: &ServiceSpec, new: &ServiceSpec) -> bool {
 fn run(
     draft: &mut Draft,
     release: &Release,
-    (at, edit): &MemberEdit,
+    (index, edit): &MemberEdit,
     entropy: &mut dyn Entropy,
 ) -> Result<()> {
-    let (name, now) = (&release.members[*at].name, draft.state().time());
+    let name = &release.members[*index].name;
+    let now = draft.state().time();
+
     let mut old = service_named(draft.state(), name).cloned();
     if let Edit::Deploy(spec) | Edit::Restore(spec, _) = edit
         && let Some(replaced) = old.take_if(|old| changes_kind(&old.spec, spec))
     {
         service::remove(draft, &replaced.id.to_string())?;
     }
+
     match (edit, old) {
         (Edit::Remove, Some(old)) => service::remove(draft, &old.id.to_string()),
-        (Edit::Remove, None) => Err(ControlError::not_found(Kind::Service, name)),
+        (Edit::Remove | Edit::Stop | Edit::Cancel(_) | Edit::Routes(_), None) => {
+            Err(ControlError::not_found(Kind::Service, name))
+        }
+        (Edit::Stop, Some(old)) => {
+            service::update(draft, ServiceUpdate::to(&old, stopped(&old.spec)), now).map(drop)
+        }
+        (Edit::Cancel(spec), Some(old)) => {
+            let message = format!("run cancelled by the rollback in release {}", release.number);
+            service::restore(draft, &old, stopped(spec), (UpdateOrigin::Failure, &message))
+        }
+        (Edit::Routes(routes), Some(old)) => set_routes(draft, &old, routes),
         (Edit::Deploy(spec), None) => {
             service::create(draft, ServiceSpec::clone(spec), now, entropy).map(drop)
         }
@@ -144,4 +208,21 @@ fn run(
             service::restore(draft, &old, ServiceSpec::clone(spec), (*origin, &message))
         }
     }
+}
+
+fn stopped(spec: &ServiceSpec) -> ServiceSpec {
+    let mut spec = spec.clone();
+    spec.options.stopped = Some(Stopped::default());
+    spec
+}
+
+fn set_routes(draft: &mut Draft, old: &Service, routes: &Routes) -> Result<()> {
+    let mut service = old.clone();
+    Arc::make_mut(&mut service.spec).options.routes.clone_from(routes);
+    service.spec_version = old.meta.version;
+
+    let before = draft.state().clone();
+    crate::ingress::check(&before, Some(old.id), &service.spec)?;
+    crud::update(draft, service, State::services)?;
+    crate::ingress::traefik::follow(draft, &before, old.id)
 }

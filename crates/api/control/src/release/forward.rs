@@ -1,4 +1,7 @@
-//! Advances a release that is being deployed.
+//! Advances a release that is being deployed. A manual rollback is such a release too.
+//!
+//! Each member goes from `Waiting` through `Deploying` to `Deployed` or `Failed`. A deployed member
+//! can still fail until the release ends.
 
 use std::collections::BTreeSet;
 
@@ -6,85 +9,116 @@ use cluster_state::State;
 use types::release::{Member, MemberAction, MemberState, Origin, Release, ReleaseState};
 use types::{Service, UpdateOrigin};
 
-use super::editor::{Edit, Editor, MemberEdit};
+use super::editor::{Edit, Editor, MemberEdit, REJECTED};
 use super::monitor::Verdict;
+use super::order::{self, Transition};
 use super::watch::Verdicts;
-use super::{close, data, order, service_named, tags};
+use super::{close, data, handover, jobs, routes, service_named, tags};
+use crate::admission::writers::Conflict;
 
 /// Returns the change that a waiting member needs.
-pub(super) fn edit(release: &Release, at: usize) -> Option<MemberEdit> {
-    let member = &release.members[at];
+pub(super) fn edit(release: &Release, index: usize) -> Option<MemberEdit> {
+    let member = &release.members[index];
+    if member.state != MemberState::Waiting {
+        return None;
+    }
+
     let edit = match (member.spec.clone(), release.origin) {
-        _ if member.state != MemberState::Waiting => return None,
         (None, _) => Edit::Remove,
         (Some(spec), Origin::Rollback(_)) => Edit::Restore(spec, UpdateOrigin::Asked),
         (Some(spec), Origin::Deploy | Origin::Baseline) => Edit::Deploy(spec),
     };
-    Some((at, edit))
+    Some((index, edit))
 }
 
 /// Records the verdicts, makes the changes that are due, and ends the release if it is over.
 pub(super) fn advance(editor: &mut Editor<'_>, release: &mut Release, verdicts: &Verdicts) {
-    let (state, now) = (editor.draft.state().clone(), editor.draft.state().time());
+    let state = editor.draft.state().clone();
     if let Some(why) = interference(&state, release) {
         release.message = why;
-        return close(release, ReleaseState::Interrupted, now);
+        return finish(editor, release, ReleaseState::Interrupted);
     }
-    let is_new = release.meta.created_at == release.meta.updated_at;
-    if is_new && matches!(release.origin, Origin::Rollback(_)) {
-        let specs = release.members.iter().filter_map(|m| m.spec.as_deref());
-        tags::restore(editor, release, specs.collect(), &[]);
-    }
-    let ready = record_verdicts(&state, release, verdicts);
-    if after_failures(release) == ReleaseState::Deploying {
-        send(editor, release, &ready);
-    }
-    let has = |release: &Release, state| release.members.iter().any(|m| m.state == state);
-    match after_failures(release) {
-        ReleaseState::RollingBack => release.state = ReleaseState::RollingBack,
-        ReleaseState::Deploying if has(release, MemberState::Deploying) => {}
-        ReleaseState::Deploying if !has(release, MemberState::Failed) => {
-            if !has(release, MemberState::Waiting) {
-                succeed(editor.draft.state(), release);
-            }
+
+    let mut awaits_job = false;
+    if matches!(release.origin, Origin::Rollback(_)) {
+        if release.meta.created_at == release.meta.updated_at {
+            let specs = release.members.iter().filter_map(|member| member.spec.as_deref());
+            tags::restore(editor, release, specs.collect(), &[]);
         }
-        _ => close(release, ReleaseState::Failed, now),
+        awaits_job = jobs::cancel_unfinished(editor, release) && !verdicts.is_overdue;
     }
+
+    record_verdicts(&state, release, verdicts);
+    if state_after_failures(release) == ReleaseState::Deploying {
+        make_due_changes(editor, release, verdicts);
+    }
+
+    let is_under_way = awaits_job
+        || verdicts.is_any_converging()
+        || has_member(release, MemberState::Deploying)
+        || has_member(release, MemberState::Waiting);
+    match state_after_failures(release) {
+        ReleaseState::RollingBack => release.state = ReleaseState::RollingBack,
+        ReleaseState::Deploying if is_under_way => {}
+        ReleaseState::Deploying if !has_member(release, MemberState::Failed) => {
+            record_migrations(editor.draft.state(), release);
+            finish(editor, release, ReleaseState::Deployed);
+        }
+        _ => finish(editor, release, ReleaseState::Failed),
+    }
+}
+
+pub(super) fn has_member(release: &Release, state: MemberState) -> bool {
+    release.members.iter().any(|member| member.state == state)
+}
+
+/// Ends a release with this outcome.
+pub(super) fn finish(editor: &mut Editor<'_>, release: &mut Release, outcome: ReleaseState) {
+    routes::settle(editor, release);
+    close(release, outcome, editor.draft.state().time());
 }
 
 /// Returns what somebody else has done to a service that the release is changing.
 fn interference(state: &State, release: &Release) -> Option<String> {
     release.members.iter().find_map(|member| {
-        let is_sent = matches!(member.state, MemberState::Deploying | MemberState::Deployed);
-        let what = match (service_named(state, &member.name), &member.spec) {
-            (None, Some(_)) if is_sent => "removed",
-            (None, _) if member.state == MemberState::Waiting => {
-                (member.action != MemberAction::Create).then_some("removed")?
-            }
-            (Some(service), Some(spec))
-                if is_sent
-                    && member.action != MemberAction::Keep
-                    && orchestrator::replaces_tasks(spec, &service.spec)
-                    && !has_rolled_itself_back(release, service) =>
-            {
-                "changed"
-            }
-            (Some(service), _) if was_stopped(member, service) => "stopped",
+        let what = match service_named(state, &member.name) {
+            None if should_exist(member) => "removed",
+            Some(service) if was_changed(release, member, service) => "changed",
+            Some(service) if was_stopped(release, member, service) => "stopped",
             _ => return None,
         };
         Some(format!("service {} was {what} meanwhile", member.name))
     })
 }
 
+fn should_exist(member: &Member) -> bool {
+    match member.state {
+        MemberState::Deploying | MemberState::Deployed => member.spec.is_some(),
+        MemberState::Waiting => member.action != MemberAction::Create,
+        _ => false,
+    }
+}
+
+fn was_changed(release: &Release, member: &Member, service: &Service) -> bool {
+    matches!(member.state, MemberState::Deploying | MemberState::Deployed)
+        && member.action != MemberAction::Keep
+        && member.spec.iter().any(|spec| orchestrator::replaces_tasks(spec, &service.spec))
+        && !has_rolled_itself_back(release, service)
+}
+
 /// Returns whether somebody has stopped a service that the release or its rollback would start.
-fn was_stopped(member: &Member, service: &Service) -> bool {
-    let known = match member.state {
+fn was_stopped(release: &Release, member: &Member, service: &Service) -> bool {
+    if member.action == MemberAction::Keep || service.spec.options.stopped.is_none() {
+        return false;
+    }
+
+    let expected = match member.state {
+        // The release itself may have stopped it.
+        MemberState::Waiting if handover::gives_up_data(release, member) => return false,
         MemberState::Waiting => &member.before,
         _ => &member.spec,
     };
-    member.action != MemberAction::Keep
-        && service.spec.options.stopped.is_some()
-        && known.iter().any(|spec| spec.options.stopped.is_none())
+    expected.iter().any(|spec| spec.options.stopped.is_none())
 }
 
 /// Returns whether the service's own failure action has rolled it back during the release.
@@ -95,85 +129,176 @@ fn has_rolled_itself_back(release: &Release, service: &Service) -> bool {
     })
 }
 
-/// Records the verdicts, and returns the members whose tasks all run.
-fn record_verdicts(state: &State, release: &mut Release, verdicts: &Verdicts) -> BTreeSet<usize> {
-    let mut ready = BTreeSet::new();
-    for at in 0..release.members.len() {
-        let service = service_named(state, &release.members[at].name);
+fn record_verdicts(state: &State, release: &mut Release, verdicts: &Verdicts) {
+    for index in 0..release.members.len() {
+        let service = service_named(state, &release.members[index].name);
         let is_undone = service.is_some_and(|service| has_rolled_itself_back(release, service));
-        let member = &mut release.members[at];
-        match verdicts.get(&at) {
-            Some(Verdict::Failed(why)) => fail(member, why.clone()),
+        let member = &mut release.members[index];
+
+        // A canary that was held has been rolled back. The next verdict gives the reason.
+        if is_undone && member.state == MemberState::Deployed {
+            member.state = MemberState::Deploying;
+            continue;
+        }
+
+        match verdicts.of(index) {
+            Some(Verdict::Failed(why) | Verdict::Relapsed(why)) => fail(member, why.clone()),
             Some(Verdict::Converged) if member.action == MemberAction::Keep => {
                 member.state = MemberState::Unchanged;
             }
             Some(Verdict::Converged) => member.state = MemberState::Deployed,
-            Some(Verdict::Ready) => _ = ready.insert(at),
-            // A canary that was held has been rolled back. The next verdict gives the reason.
-            None if is_undone && member.state == MemberState::Deployed => {
-                member.state = MemberState::Deploying;
-            }
-            Some(Verdict::Starting) | None => {}
+            Some(Verdict::Starting | Verdict::Ready) | None => {}
         }
     }
-    ready
 }
 
 fn fail(member: &mut Member, why: String) {
-    (member.state, member.error) = (MemberState::Failed, why);
+    member.state = MemberState::Failed;
+    member.error = why;
 }
 
-/// Returns the state that the failures so far lead to.
+/// Returns the state that the failures so far lead to, and turns off the rollback if a failed
+/// service asks for that.
 ///
 /// A service that the release does not change may have been broken before. Its failure undoes the
 /// release only if another service needs it, because otherwise no deploy could succeed in fixing
 /// anything else.
-fn after_failures(release: &mut Release) -> ReleaseState {
-    let all = 0..release.members.len();
-    let failed = all.filter(|at| release.members[*at].state == MemberState::Failed);
-    let failed: Vec<_> = failed.collect();
-    let is_blocked = failed.iter().any(|at| order::is_needed(release, *at));
-    let members = || failed.iter().map(|at| &release.members[*at]);
-    let is_caused = is_blocked || members().any(|m| m.action != MemberAction::Keep);
-    let kept = members().find(|m| m.keeps_failure).map(|m| m.name.clone());
-    if let Some(name) = kept.filter(|_| release.policy.rolls_back) {
+fn state_after_failures(release: &mut Release) -> ReleaseState {
+    let failed = || release.members.iter().filter(|member| member.state == MemberState::Failed);
+    let is_blocked = failed().any(|member| order::is_needed(release, &member.name));
+    let is_at_fault = is_blocked || failed().any(|member| member.action != MemberAction::Keep);
+
+    if release.policy.rolls_back
+        && let Some(member) = failed().find(|member| member.keeps_failure)
+    {
+        release.message = format!("the failure_action of service {} says not to", member.name);
         release.policy.rolls_back = false;
-        release.message = format!("the failure_action of service {name} says not to");
     }
-    match (release.policy.rolls_back && is_caused, is_blocked) {
-        (true, _) => ReleaseState::RollingBack,
-        (false, true) => ReleaseState::Failed,
-        (false, false) => ReleaseState::Deploying,
+
+    if release.policy.rolls_back && is_at_fault {
+        ReleaseState::RollingBack
+    } else if is_blocked {
+        ReleaseState::Failed
+    } else {
+        ReleaseState::Deploying
     }
 }
 
 /// Makes the changes that wait for nothing.
-fn send(editor: &mut Editor<'_>, release: &mut Release, ready: &BTreeSet<usize>) {
-    if !(release.members.iter()).any(|member| member.state == MemberState::Waiting) {
+fn make_due_changes(editor: &mut Editor<'_>, release: &mut Release, verdicts: &Verdicts) {
+    if !has_member(release, MemberState::Waiting) {
         return;
     }
-    let held = order::held(release, ready);
-    let due = (0..release.members.len()).filter(|at| !held.contains(at));
-    let edits: Vec<_> = due.filter_map(|at| edit(release, at)).collect();
-    for (at, edit) in &edits {
-        release.members[*at].state = match edit {
+
+    let state = editor.draft.state().clone();
+    let members = release.members.iter();
+    let conflicts: Vec<_> =
+        members.map(|member| handover::conflicts_of(&state, release, member)).collect();
+    let mut held = order::held(&transitions(&state, release, verdicts, &conflicts));
+    held.retain(|index| release.members[*index].state == MemberState::Waiting);
+
+    let due = (0..release.members.len()).filter(|index| !held.contains(index));
+    let edits = due.filter_map(|index| edit(release, index)).collect();
+    apply(editor, release, edits, verdicts);
+
+    if verdicts.is_overdue {
+        for index in held {
+            let why = conflicts[index].first().map(Conflict::to_string);
+            let why = why.as_deref().unwrap_or("the services that it waits for were not changed");
+            fail(&mut release.members[index], format!("{REJECTED}: {why}"));
+        }
+    } else if !has_member(release, MemberState::Deploying) {
+        handover::stop_held_writers(editor, release, &conflicts.concat(), &held);
+    }
+}
+
+fn transitions<'a>(
+    state: &'a State,
+    release: &'a Release,
+    verdicts: &Verdicts,
+    conflicts: &[Vec<Conflict>],
+) -> Vec<Transition<'a>> {
+    let is_rollback = matches!(release.origin, Origin::Rollback(_));
+    let waits_for_health = release.policy.waits_for_health || is_rollback;
+
+    let mut transitions = Vec::new();
+    for (index, member) in release.members.iter().enumerate() {
+        let is_done = matches!(
+            member.state,
+            MemberState::Unchanged | MemberState::Deployed | MemberState::KeptJob
+        );
+        // A dependency need not have passed its monitor period, so that the periods overlap.
+        let is_up = is_done
+            || member.action == MemberAction::Keep
+            || verdicts.of(index) == Some(&Verdict::Ready);
+
+        transitions.push(Transition {
+            name: &member.name,
+            from: service_named(state, &member.name).map(|service| &*service.spec),
+            to: member.spec.as_deref(),
+            is_pending: member.state == MemberState::Waiting,
+            is_new: member.action == MemberAction::Create,
+            is_blocked: !conflicts[index].is_empty(),
+            counts_as_healthy: is_up || !waits_for_health,
+            counts_as_completed: is_done || is_rollback,
+        });
+    }
+    transitions
+}
+
+/// Applies edits so that the old routes keep working. If that is rejected, for example by a quota,
+/// applies them as the user wrote them.
+fn apply(
+    editor: &mut Editor<'_>,
+    release: &mut Release,
+    edits: Vec<MemberEdit>,
+    verdicts: &Verdicts,
+) {
+    let staying = deferred_removals(release, verdicts);
+    let first_edits = edits.iter().filter(|(index, _)| !staying.contains(index)).cloned();
+    let interim =
+        routes::with_interim_routes(editor.draft.state(), release, first_edits.collect(), &staying);
+    let is_interim_applied = editor.apply_all_or_none(release, interim);
+
+    for (index, edit) in &edits {
+        release.members[*index].state = match edit {
+            Edit::Remove if is_interim_applied && staying.contains(index) => MemberState::Waiting,
             Edit::Remove => MemberState::Deployed,
-            Edit::Deploy(_) | Edit::Restore(..) => MemberState::Deploying,
+            _ => MemberState::Deploying,
         };
     }
+    if is_interim_applied {
+        return;
+    }
+
     for (edit, _) in editor.apply_all(release, edits) {
         let why = editor.explain(release, &edit);
         fail(&mut release.members[edit.0], why);
     }
 }
 
-fn succeed(state: &State, release: &mut Release) {
+/// Returns the members that are removed only after the others have converged.
+fn deferred_removals(release: &Release, verdicts: &Verdicts) -> BTreeSet<usize> {
+    let is_unproven = |member: &Member| {
+        member.spec.is_some()
+            && matches!(member.state, MemberState::Waiting | MemberState::Deploying)
+    };
+    if !verdicts.is_any_converging() && !release.members.iter().any(is_unproven) {
+        return BTreeSet::new();
+    }
+
+    let indexes = 0..release.members.len();
+    indexes.filter(|index| routes::is_removed_last(release, &release.members[*index])).collect()
+}
+
+/// Records which services have run to completion, so that a rollback does not run them again.
+fn record_migrations(state: &State, release: &mut Release) {
     for member in &mut release.members {
         if let Some(service) = service_named(state, &member.name)
             && member.state != MemberState::KeptJob
         {
-            member.runs_once = data::runs_once(state, service);
+            let is_cancelled = member.runs_once && service.spec.options.stopped.is_some();
+            member.runs_once = is_cancelled || data::runs_once(state, service);
         }
     }
-    close(release, ReleaseState::Deployed, state.time());
 }

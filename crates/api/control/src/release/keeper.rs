@@ -153,7 +153,7 @@ fn next_step(
     if release.state == ReleaseState::RollingBack {
         undo::advance(&mut editor, &mut release, verdicts);
     }
-    if release == *old {
+    if release == *old && editor.draft.changes().is_empty() {
         return None;
     }
 

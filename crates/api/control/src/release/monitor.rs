@@ -1,7 +1,7 @@
 //! Decides whether a service of a release has converged or failed.
 //!
 //! A monitor remembers since when its service has been stable, and which tasks it has seen. A new
-//! leader starts both again, which delays a verdict but never changes it.
+//! leader starts both again, so it does not count the exits that only its predecessor has seen.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,15 +9,22 @@ use std::time::Duration;
 
 use cluster_state::{Change, State};
 use types::service::UpdateState;
-use types::{Service, ServiceId, TaskState, Timestamp};
+use types::task::RestartCondition;
+use types::{Service, ServiceId, SlotKey, Task, TaskState, Timestamp};
 use wire::swarm::v1 as pb;
 use wire::swarm::v1::service_progress::Phase;
 
+use super::CRASH_LOOP;
+use super::checks::CheckDeadlines;
 use crate::service::progress::Progress;
 
 /// The number of exits in one slot that make a crash loop. It is one more than the number of
 /// failures after which the scheduler tries another node.
 const EXITS_MAX: usize = 6;
+
+/// The number of exits in one slot that fail a service after it has converged. A single exit may be
+/// due to the restart of another service.
+const RELAPSES_MAX: usize = 2;
 
 /// The number of tasks that are examined, beginning with those that do not run.
 const TASKS_MAX: usize = 20;
@@ -31,11 +38,14 @@ pub(super) enum Verdict {
     Ready,
     Converged,
     Failed(String),
+    /// It had converged, and has failed since.
+    Relapsed(String),
 }
 
 /// Follows one service.
 #[derive(Debug)]
 pub(super) struct Monitor {
+    service_id: ServiceId,
     progress: Progress,
     latest: pb::ServiceProgress,
     /// Whether the service was not changed and has run without a failure. It needs no monitoring.
@@ -43,6 +53,9 @@ pub(super) struct Monitor {
     stable_since: Option<Timestamp>,
     /// The IDs of the latest tasks of each replica. The task history is too short to count them.
     attempts: BTreeMap<Replica, BTreeSet<String>>,
+    /// The number of exits in each slot since the service converged.
+    relapses: BTreeMap<SlotKey, usize>,
+    pub check_deadlines: CheckDeadlines,
 }
 
 /// Identifies a replica by its slot or, in a global service, by its node.
@@ -55,27 +68,81 @@ struct Replica {
 impl Monitor {
     pub(super) fn new(id: ServiceId, is_unchanged: bool) -> Self {
         Self {
+            service_id: id,
             progress: Progress::new(id),
             latest: pb::ServiceProgress::default(),
             is_undisturbed: is_unchanged,
             stable_since: None,
             attempts: BTreeMap::new(),
+            relapses: BTreeMap::new(),
+            check_deadlines: CheckDeadlines::default(),
         }
     }
 
     /// Marks what a change invalidates, and returns whether the verdict may differ now.
     pub(super) fn observe(&mut self, change: &Change) -> bool {
+        if let Change::Task(diff) = change
+            && let (Some(old), Some(new)) = (&diff.old, &diff.new)
+            && new.service_id == Some(self.service_id)
+            && old.is_runnable()
+            && has_crashed(new)
+        {
+            *self.relapses.entry(SlotKey::of(new)).or_default() += 1;
+        }
+
         self.progress.observe(change);
         self.progress.has_changes()
     }
 
-    /// Reads the service's progress, and returns the verdict.
+    /// Returns the verdict on a service that has not converged yet.
     pub(super) fn judge(
         &mut self,
         view: &Arc<State>,
         service: &Service,
         now: Timestamp,
     ) -> Verdict {
+        self.relapses.clear();
+        self.read_progress(view, service, now)
+    }
+
+    /// Returns the verdict on a service that has converged before. After an exit, it must converge
+    /// again. Exits do not add up while it `is_excused`.
+    pub(super) fn judge_again(
+        &mut self,
+        view: &Arc<State>,
+        service: &Service,
+        now: Timestamp,
+        is_excused: bool,
+    ) -> Verdict {
+        let verdict = self.read_progress(view, service, now);
+        self.attempts.clear();
+        if self.relapses.is_empty() {
+            return Verdict::Converged;
+        }
+
+        if is_excused {
+            self.relapses.values_mut().for_each(|count| *count = 0);
+        }
+        if self.relapses.values().any(|count| *count >= RELAPSES_MAX) {
+            return Verdict::Relapsed(format!("{CRASH_LOOP} ({})", self.describe_exit(view)));
+        }
+        match verdict {
+            Verdict::Failed(why) => Verdict::Relapsed(why),
+            verdict => verdict,
+        }
+    }
+
+    /// Describes the latest exit. Its task may not have been replaced yet.
+    fn describe_exit(&self, view: &State) -> String {
+        let failed =
+            view.tasks().of_service(self.service_id).filter(|task| task.status.has_failed());
+        match failed.max_by_key(|task| task.meta.created_at) {
+            Some(task) => task.status.err.to_string(),
+            None => self.describe(),
+        }
+    }
+
+    fn read_progress(&mut self, view: &Arc<State>, service: &Service, now: Timestamp) -> Verdict {
         if self.progress.has_changes() {
             let progress = self.progress.message(view, TASKS_MAX);
             self.record_progress(progress, service, now);
@@ -161,7 +228,8 @@ impl Monitor {
     /// Returns whether all tasks have a node and are on their first attempt.
     pub(super) fn is_coming_up(&self) -> bool {
         let assigned = TaskState::Assigned.number();
-        self.attempts.values().all(|seen| seen.len() <= 1)
+        self.relapses.is_empty()
+            && self.attempts.values().all(|seen| seen.len() <= 1)
             && self.latest.tasks.iter().all(|task| task.state >= assigned)
     }
 
@@ -191,4 +259,11 @@ impl Monitor {
             why => format!("{running}/{desired} running: {why}"),
         }
     }
+}
+
+/// Returns whether a task has ended by itself, although it was meant to keep running.
+fn has_crashed(task: &Task) -> bool {
+    let restart = task.spec().restart.as_ref();
+    let may_complete = restart.is_some_and(|policy| policy.condition != RestartCondition::Any);
+    task.status.has_failed() || (task.status.has_finished() && !may_complete)
 }

@@ -1,4 +1,4 @@
-//! The order in which the services of a release are changed.
+//! The order in which the services of a release are changed, in a deploy and in a rollback.
 //!
 //! The allocator enforces dependencies only for the first tasks of a service. An update that
 //! depends on a job, such as a migration, must therefore be held back until the job has completed.
@@ -6,87 +6,145 @@
 use std::collections::BTreeSet;
 
 use types::options::DependencyCondition;
-use types::release::{Member, MemberAction, MemberState, Origin, Release};
+use types::release::{MemberState, Release};
 use types::service::Protocol;
 use types::{ServiceSpec, shared_network};
 
-/// The index of a member that another one needs, and what it needs of it.
-type Edge = (usize, DependencyCondition);
+/// The change of one member. A list of them is in the order of the release's members.
+#[derive(Debug)]
+pub(super) struct Transition<'a> {
+    pub name: &'a str,
+    /// The spec that the service has now.
+    pub from: Option<&'a ServiceSpec>,
+    /// The spec that it ends with.
+    pub to: Option<&'a ServiceSpec>,
+    /// Whether the change has yet to be made.
+    pub is_pending: bool,
+    /// Whether the change creates the service.
+    pub is_new: bool,
+    /// Whether another service still has its data or its address.
+    pub is_blocked: bool,
+    /// Whether the services that need it to be healthy may be changed.
+    pub counts_as_healthy: bool,
+    /// Whether the services that need it to complete may be changed.
+    pub counts_as_completed: bool,
+}
 
-/// Returns the members that must precede one: its dependencies, the owner of its network
-/// namespace, and the services that give up a port that it takes.
-fn dependencies(release: &Release, member: &Member) -> Vec<Edge> {
-    let Some(spec) = &member.spec else {
+/// A member that must be changed before another one.
+struct Prerequisite {
+    index: usize,
+    condition: DependencyCondition,
+}
+
+/// Returns what a spec needs of the service with this name: what it declares, or that the owner of
+/// its network namespace exists.
+pub(super) fn conditions_on(spec: &ServiceSpec, name: &str) -> Vec<DependencyCondition> {
+    let declared = spec.options.depends_on.iter().filter(|dependency| dependency.service == name);
+    let mut conditions: Vec<_> = declared.map(|dependency| dependency.condition).collect();
+
+    if shared_network::joined(spec) == Some(name) {
+        // An update of its owner would interrupt a job.
+        conditions.push(if spec.mode.is_job() {
+            DependencyCondition::Healthy
+        } else {
+            DependencyCondition::Started
+        });
+    }
+    conditions
+}
+
+fn prerequisites(transitions: &[Transition<'_>], spec: Option<&ServiceSpec>) -> Vec<Prerequisite> {
+    let Some(spec) = spec else {
         return Vec::new();
     };
-    let (mut edges, wanted) = (Vec::new(), fixed_ports(Some(spec)));
-    for (at, other) in release.members.iter().enumerate() {
-        let declared = spec.options.depends_on.iter();
-        let declared = declared.filter(|wanted| wanted.service == other.name);
-        edges.extend(declared.map(|wanted| (at, wanted.condition)));
-        let is_owner = shared_network::joined(spec) == Some(&other.name);
-        let (had, has) = (other.before.as_deref(), other.spec.as_deref());
-        let is_freed = |port| fixed_ports(had).contains(port) && !fixed_ports(has).contains(port);
-        if is_owner && spec.mode.is_job() {
-            // An update of its owner would interrupt the job.
-            edges.push((at, DependencyCondition::Healthy));
-        } else if is_owner || wanted.iter().any(is_freed) {
-            edges.push((at, DependencyCondition::Started));
+
+    let mut prerequisites = Vec::new();
+    for (index, other) in transitions.iter().enumerate() {
+        let mut conditions = conditions_on(spec, other.name);
+        if other.frees_address_for(spec) {
+            conditions.push(DependencyCondition::Started);
+        }
+        prerequisites
+            .extend(conditions.into_iter().map(|condition| Prerequisite { index, condition }));
+    }
+    prerequisites
+}
+
+impl Transition<'_> {
+    /// Returns whether the change gives up a port or a route that `taker` has.
+    pub(super) fn frees_address_for(&self, taker: &ServiceSpec) -> bool {
+        self.frees_port_for(taker) || self.frees_route_for(taker)
+    }
+
+    fn frees_port_for(&self, taker: &ServiceSpec) -> bool {
+        fixed_ports(Some(taker)).iter().any(|port| {
+            fixed_ports(self.from).contains(port) && !fixed_ports(self.to).contains(port)
+        })
+    }
+
+    fn frees_route_for(&self, taker: &ServiceSpec) -> bool {
+        taker.options.routes.values().any(|wanted| {
+            let has_route = |spec: &ServiceSpec| {
+                spec.options.routes.values().any(|route| route.collides_with(wanted))
+            };
+            self.from.is_some_and(has_route) && !self.to.is_some_and(has_route)
+        })
+    }
+
+    fn waits_for(&self, other: &Self, condition: DependencyCondition) -> bool {
+        // If both services are new, the allocator enforces the dependency.
+        if !self.is_pending || (self.is_new && other.is_new) {
+            return false;
+        }
+        match condition {
+            DependencyCondition::Completed => !other.counts_as_completed,
+            DependencyCondition::Healthy => !other.counts_as_healthy,
+            DependencyCondition::Started => false,
         }
     }
-    edges
 }
 
 fn fixed_ports(spec: Option<&ServiceSpec>) -> BTreeSet<(u32, Protocol)> {
-    let endpoint = spec.and_then(|spec| spec.endpoint.as_ref());
-    let ports = endpoint.into_iter().flat_map(|endpoint| &endpoint.ports);
-    let fixed = ports.filter(|port| port.published_port != 0);
-    fixed.map(|p| (p.published_port, p.protocol)).collect()
+    spec.and_then(|spec| spec.endpoint.as_ref())
+        .into_iter()
+        .flat_map(|endpoint| &endpoint.ports)
+        .filter(|port| port.published_port != 0)
+        .map(|port| (port.published_port, port.protocol))
+        .collect()
 }
 
-/// Returns the members whose change must wait. `ready` has those whose new tasks all run. They need
-/// not have passed their monitor period, so that the periods of a release overlap.
-pub(super) fn held(release: &Release, ready: &BTreeSet<usize>) -> BTreeSet<usize> {
+/// Returns the indexes of the changes that must wait.
+pub(super) fn held(transitions: &[Transition<'_>]) -> BTreeSet<usize> {
+    let all_prerequisites: Vec<_> =
+        transitions.iter().map(|transition| prerequisites(transitions, transition.to)).collect();
+
+    // A change that waits holds back those that follow it, so repeat until no more are found.
     let mut held = BTreeSet::new();
-    if release.origin != Origin::Deploy {
-        return held;
-    }
-    let is_gate = |member: &Member, (at, condition): Edge| {
-        let other = &release.members[at];
-        let is_done = matches!(other.state, MemberState::Unchanged | MemberState::Deployed);
-        // If both services are new, the allocator enforces the dependency.
-        let are_new = member.action == MemberAction::Create && other.action == MemberAction::Create;
-        let is_awaited = match condition {
-            DependencyCondition::Completed => true,
-            DependencyCondition::Healthy => {
-                release.policy.waits_for_health
-                    && other.action != MemberAction::Keep
-                    && !ready.contains(&at)
-            }
-            DependencyCondition::Started => false,
-        };
-        member.state == MemberState::Waiting && is_awaited && !is_done && !are_new
-    };
-    let members = release.members.iter();
-    let edges: Vec<_> = members.map(|member| dependencies(release, member)).collect();
     loop {
-        let must_wait = |at: &usize| {
-            let member = &release.members[*at];
-            let mut edges = edges[*at].iter().copied();
-            edges.any(|edge| is_gate(member, edge) || held.contains(&edge.0))
-        };
-        let found: BTreeSet<_> = (0..release.members.len()).filter(must_wait).collect();
-        if found == held {
+        let count = held.len();
+        for (index, transition) in transitions.iter().enumerate() {
+            let is_unmet = |prerequisite: &Prerequisite| {
+                held.contains(&prerequisite.index)
+                    || transition
+                        .waits_for(&transitions[prerequisite.index], prerequisite.condition)
+            };
+            if transition.is_blocked || all_prerequisites[index].iter().any(is_unmet) {
+                held.insert(index);
+            }
+        }
+        if held.len() == count {
             return held;
         }
-        held = found;
     }
 }
 
-/// Returns whether a service that has not converged needs the one at index `at` to work.
-pub(super) fn is_needed(release: &Release, at: usize) -> bool {
-    let is_open = |m: &&Member| matches!(m.state, MemberState::Waiting | MemberState::Deploying);
-    let open = release.members.iter().filter(is_open);
-    open.flat_map(|member| dependencies(release, member))
-        .any(|edge| edge.0 == at && edge.1 != DependencyCondition::Started)
+/// Returns whether a service that has not converged needs the one with this name to work.
+pub(super) fn is_needed(release: &Release, name: &str) -> bool {
+    release
+        .members
+        .iter()
+        .filter(|member| matches!(member.state, MemberState::Waiting | MemberState::Deploying))
+        .filter_map(|member| member.spec.as_deref())
+        .flat_map(|spec| conditions_on(spec, name))
+        .any(|condition| condition != DependencyCondition::Started)
 }

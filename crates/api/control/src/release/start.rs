@@ -192,7 +192,22 @@ fn members(state: &State, request: &pb::StartReleaseRequest) -> Result<Vec<Membe
         }
         members.push(member);
     }
+    inherit_removals(state, superseded, &mut members);
     Ok(members)
+}
+
+/// Adds the services that a superseded deploy has removed, so that a rollback creates them again.
+fn inherit_removals(state: &State, superseded: Option<&Release>, members: &mut Vec<Member>) {
+    let deploy = superseded.filter(|release| release.origin == Origin::Deploy);
+    for removed in deploy.iter().flat_map(|release| &release.members) {
+        if removed.action == MemberAction::Remove
+            && removed.state == MemberState::Deployed
+            && service_named(state, &removed.name).is_none()
+            && members.iter().all(|member| member.name != removed.name)
+        {
+            members.push(removed.clone());
+        }
+    }
 }
 
 /// Returns the change that a superseded release has made to a service, unless it has been undone.
@@ -220,7 +235,7 @@ fn restore_point(
         (None, Some(previous)) if is_unproven => Some(previous.clone()),
         (None, _) => return Some(service.spec.clone()),
     };
-    if data::may_have_upgraded(state, service, earlier.as_deref()) {
+    if data::may_have_upgraded(state, service, earlier.as_deref(), superseded) {
         Some(service.spec.clone())
     } else {
         earlier
@@ -301,6 +316,7 @@ pub(super) fn record(
     entropy: &mut dyn Entropy,
 ) -> Result<pb::Release> {
     check(draft.state(), &mut release, entropy)?;
+    super::handover::check(draft.state(), &release)?;
     let stack = release.stack().to_owned();
     let why = format!("release {} superseded it", release.number);
     interrupt(draft, &stack, &why)?;

@@ -79,6 +79,7 @@ fn failure(release: &Release) -> String {
 
 /// Says which services are not where the outcome suggests, and why.
 fn notes(release: &Release) -> Vec<String> {
+    let note = |member| super::notes::of_member(release, member);
     let mut notes: Vec<_> = release.members.iter().filter_map(note).collect();
     if release.is_active() {
         return notes;
@@ -101,23 +102,4 @@ fn notes(release: &Release) -> Vec<String> {
     let waiting = [MemberState::Waiting];
     list("not deployed, and left as they were", &waiting);
     notes
-}
-
-fn note(member: &Member) -> Option<String> {
-    let name = &member.name;
-    Some(match (member.state, member.action) {
-        (MemberState::KeptForData, _) => format!(
-            "service {name} was not rolled back: its new image has started on its data, which the \
-             earlier image may not be able to read"
-        ),
-        (MemberState::KeptJob, MemberAction::Remove) => {
-            format!("job {name} stays removed, because creating it would run it")
-        }
-        (MemberState::KeptJob, _) => format!(
-            "job {name} has run in its later version; what it did, such as a migration, is not \
-             undone, and it is not run again"
-        ),
-        (MemberState::RollbackFailed, _) => format!("service {name} could not be rolled back"),
-        _ => return None,
-    })
 }

@@ -2,7 +2,10 @@
 
 mod access;
 mod failures;
+mod first_starts;
 mod history;
+mod working;
+mod writers;
 
 use std::time::Duration;
 
@@ -112,7 +115,7 @@ impl Shop {
             cluster.agents.set_behaviour(image, Behaviour::Completes);
         }
         let mut description = types::node::NodeDescription::default();
-        description.engine.plugins.push(types::image::plugin());
+        description.engine.plugins.extend([types::image::plugin(), types::ingress::plugin()]);
         let node = ready_node(NodeId::MIN, description);
         for object in [cluster_object(ClusterId::MIN).into(), node.into()] {
             cluster.act(Action::Create(object)).unwrap();

@@ -1,85 +1,95 @@
 //! Undoes a release that has failed.
+//!
+//! Each step plans the rest of the rollback from the current state (see [`plan`]), and makes the
+//! changes that are due in the order of a deploy. The release ends as `RolledBack` only if the old
+//! version can work. See `design/releases.md`.
+
+mod plan;
+
+use std::collections::BTreeSet;
 
 use cluster_state::State;
-use types::release::{Member, MemberAction, MemberState, Release, ReleaseState};
+use types::release::{Member, MemberState, Release, ReleaseState};
 use types::{Service, UpdateOrigin};
 
+use self::plan::{Fate, Plan};
 use super::editor::{Edit, Editor};
+use super::forward::{finish, has_member};
 use super::monitor::Verdict;
+use super::order::{self, Transition};
 use super::watch::Verdicts;
-use super::{close, data, image_of, service_named, tags};
-
-/// What the rollback does with a service.
-enum Decision {
-    /// Nothing, or nothing yet.
-    Leave,
-    Mark(MemberState),
-    Undo(Edit),
-}
+use super::{handover, image_of, service_named, tags};
 
 /// Records the verdicts, restores the services that are due, and ends the release if it is over.
 pub(super) fn advance(editor: &mut Editor<'_>, release: &mut Release, verdicts: &Verdicts) {
-    let (state, now) = (editor.draft.state().clone(), editor.draft.state().time());
-    let had: Vec<_> = release.members.iter().map(|member| member.state).collect();
-    for (at, member) in release.members.iter_mut().enumerate() {
-        record_verdict(&state, member, verdicts.get(&at));
+    let state = editor.draft.state().clone();
+    for (index, member) in release.members.iter_mut().enumerate() {
+        record_verdict(&state, member, verdicts.of(index));
     }
-    let mut edits = Vec::new();
-    for at in 0..release.members.len() {
-        let next = match decide(&state, release, &release.members[at]) {
-            Decision::Leave => continue,
-            Decision::Mark(next) => next,
-            Decision::Undo(edit) => {
-                let is_removal = matches!(edit, Edit::Remove);
-                edits.push((at, edit));
-                if is_removal { MemberState::RolledBack } else { MemberState::RollingBack }
-            }
-        };
-        release.members[at].state = next;
+
+    let plan = Plan::new(&state, release, verdicts);
+    let held = held_members(&state, release, &plan, verdicts);
+    let is_undecided = plan.fates.iter().any(|fate| matches!(fate, Fate::Undecided));
+
+    restore_tags(editor, release, &plan);
+    handover::stop_held_writers(editor, release, &plan.conflicts.concat(), &held);
+    carry_out(editor, release, plan.fates, &held);
+
+    if held.is_empty() && !is_undecided && !has_member(release, MemberState::RollingBack) {
+        finish(editor, release, outcome(release));
     }
-    for (edit, _) in editor.apply_all(release, edits) {
-        let why = editor.explain(release, &edit);
-        fail(&mut release.members[edit.0], &why);
-    }
-    let is_decided = |state| matches!(state, MemberState::Deploying | MemberState::Deployed);
-    let mut states = had.iter().zip(&release.members);
-    if states.any(|(had, m)| *had != m.state && (*had == MemberState::Failed || is_decided(*had))) {
-        restore_tags(editor, release);
-    }
-    let has = |state| release.members.iter().any(|member| member.state == state);
-    if !has(MemberState::Deploying) && !has(MemberState::RollingBack) {
-        let end = if has(MemberState::RollbackFailed) {
-            ReleaseState::Failed
-        } else {
-            ReleaseState::RolledBack
-        };
-        close(release, end, now);
+}
+
+fn outcome(release: &Release) -> ReleaseState {
+    let is_broken = |member: &Member| match member.state {
+        MemberState::RollbackFailed => true,
+        MemberState::KeptForData => !member.error.is_empty(),
+        _ => false,
+    };
+    if release.members.iter().any(is_broken) {
+        ReleaseState::Failed
+    } else {
+        ReleaseState::RolledBack
     }
 }
 
 fn record_verdict(state: &State, member: &mut Member, verdict: Option<&Verdict>) {
-    let is_gone = service_named(state, &member.name).is_none();
-    let is_restored = || {
-        let service = service_named(state, &member.name);
-        // After its own failure action, a service reports the failure of the update.
-        let update = service.and_then(|service| service.update_status.as_ref());
-        service.is_some_and(|service| service.previous_spec.is_none())
-            && update.is_some_and(|status| status.state.is_over())
+    let Some(service) = service_named(state, &member.name) else {
+        if member.state == MemberState::RollingBack {
+            fail(member, "the service was removed");
+        }
+        return;
     };
+
     match (member.state, verdict) {
         (MemberState::Deploying, Some(Verdict::Converged)) => member.state = MemberState::Deployed,
         (MemberState::Deploying, Some(Verdict::Failed(why))) => {
-            (member.state, member.error) = (MemberState::Failed, why.clone());
+            member.state = MemberState::Failed;
+            member.error.clone_from(why);
         }
-        (MemberState::RollingBack, _) if is_gone => fail(member, "the service was removed"),
-        (MemberState::RollingBack, Some(Verdict::Failed(why))) if !is_restored() => {
+        (MemberState::RollingBack, Some(Verdict::Failed(why))) if !has_restored_itself(service) => {
             fail(member, why);
         }
         (MemberState::RollingBack, Some(Verdict::Converged | Verdict::Failed(_))) => {
-            member.state = MemberState::RolledBack;
+            member.state = if has_new_image(member, service) {
+                MemberState::KeptForData
+            } else {
+                MemberState::RolledBack
+            };
         }
         _ => {}
     }
+}
+
+/// After its own failure action, a service still reports the failure of the update.
+fn has_restored_itself(service: &Service) -> bool {
+    service.previous_spec.is_none()
+        && service.update_status.as_ref().is_some_and(|status| status.state.is_over())
+}
+
+fn has_new_image(member: &Member, service: &Service) -> bool {
+    let image = Some(image_of(&service.spec));
+    member.spec.as_deref().map(image_of) == image && member.before.as_deref().map(image_of) != image
 }
 
 fn fail(member: &mut Member, why: &str) {
@@ -88,71 +98,107 @@ fn fail(member: &mut Member, why: &str) {
     member.state = MemberState::RollbackFailed;
 }
 
-fn decide(state: &State, release: &Release, member: &Member) -> Decision {
-    use MemberState::{Deployed, Deploying, Failed, Waiting};
-    if !matches!(member.state, Waiting | Deploying | Deployed | Failed) {
-        return Decision::Leave;
-    }
-    if member.action == MemberAction::Keep {
-        return Decision::Mark(MemberState::Unchanged);
-    }
-    let is_sent = member.state != Waiting;
-    let restore = |spec| Decision::Undo(Edit::Restore(spec, UpdateOrigin::Failure));
-    match (service_named(state, &member.name), member.before.clone()) {
-        _ if member.runs_once && !is_sent => Decision::Leave,
-        (Some(new), None) if member.runs_once && !data::has_begun(state, new) => {
-            Decision::Undo(Edit::Remove)
-        }
-        (Some(_), _) | (_, Some(_)) if member.runs_once => Decision::Mark(MemberState::KeptJob),
-        (None, Some(before)) if member.action == MemberAction::Remove => restore(before),
-        (None, Some(_)) if is_sent => Decision::Mark(MemberState::RollbackFailed),
-        (None, None) if is_sent => Decision::Mark(MemberState::RolledBack),
-        (None, _) => Decision::Leave,
-        // Somebody else has created a service of that name.
-        (Some(_), None) if !is_sent && member.action == MemberAction::Create => Decision::Leave,
-        (Some(service), Some(before))
-            if !is_sent && !orchestrator::replaces_tasks(&before, &service.spec) =>
-        {
-            Decision::Leave
-        }
-        (Some(service), Some(before)) if service.spec == before && !is_paused(service) => {
-            Decision::Mark(MemberState::RollingBack)
-        }
-        (Some(service), before) => protect_data(state, release, member, service)
-            .unwrap_or_else(|| before.map_or(Decision::Undo(Edit::Remove), restore)),
-    }
-}
-
-fn is_paused(service: &Service) -> bool {
-    let update = service.update_status.as_ref();
-    update.is_some_and(|status| status.state == types::service::UpdateState::Paused)
-}
-
-/// Leaves a service alone if a new image has run on its own data. One that is still starting may be
-/// converting that data, so it is not stopped before its verdict.
-fn protect_data(
+/// Returns the members that get their spec in a later step.
+fn held_members(
     state: &State,
     release: &Release,
-    member: &Member,
-    service: &Service,
-) -> Option<Decision> {
-    let is_new_image = member.before.as_deref().map(image_of) != Some(image_of(&service.spec));
-    if !is_new_image || !data::has_own_data(state, release, member) {
-        return None;
+    plan: &Plan,
+    verdicts: &Verdicts,
+) -> BTreeSet<usize> {
+    let mut transitions = Vec::new();
+    for (index, (member, fate)) in release.members.iter().zip(&plan.fates).enumerate() {
+        let current = service_named(state, &member.name).map(|service| &*service.spec);
+        let is_undecided = matches!(fate, Fate::Undecided);
+        let is_starting = (member.state == MemberState::RollingBack || is_undecided)
+            && verdicts.of(index) == Some(&Verdict::Starting);
+
+        transitions.push(Transition {
+            name: &member.name,
+            from: current,
+            to: match fate {
+                Fate::Remove | Fate::Undecided => member.before.as_deref(),
+                _ => fate.spec().or(current),
+            },
+            is_pending: fate.spec().is_some(),
+            is_new: current.is_none(),
+            is_blocked: !plan.conflicts[index].is_empty(),
+            counts_as_healthy: fate.spec().is_none() && !is_starting,
+            counts_as_completed: true,
+        });
     }
-    if member.state == MemberState::Deployed || data::has_run_steadily(state, service, state.time())
-    {
-        return Some(Decision::Mark(MemberState::KeptForData));
+
+    // A member that is undecided still has the ports and routes that it has taken from others.
+    let is_undecided = |index: &usize| matches!(plan.fates[*index], Fate::Undecided);
+    let undecided: Vec<_> = (0..transitions.len()).filter(is_undecided).collect();
+    for (index, fate) in plan.fates.iter().enumerate() {
+        let Some(spec) = fate.spec() else { continue };
+        transitions[index].is_blocked |=
+            undecided.iter().any(|other| transitions[*other].frees_address_for(spec));
     }
-    let is_starting = member.state == MemberState::Deploying;
-    (is_starting && data::may_have_started(state, service)).then_some(Decision::Leave)
+
+    let mut held = order::held(&transitions);
+    held.retain(|index| transitions[*index].is_pending);
+
+    // Changes that wait only for each other are made together.
+    let can_advance = transitions.iter().enumerate().any(|(index, transition)| {
+        transition.is_blocked || (!transition.counts_as_healthy && !held.contains(&index))
+    });
+    if can_advance { held } else { BTreeSet::new() }
+}
+
+fn carry_out(
+    editor: &mut Editor<'_>,
+    release: &mut Release,
+    fates: Vec<Fate>,
+    held: &BTreeSet<usize>,
+) {
+    let mut edits = Vec::new();
+    for (index, fate) in fates.into_iter().enumerate().filter(|(index, _)| !held.contains(index)) {
+        let member = &mut release.members[index];
+        match fate {
+            Fate::Settled | Fate::Undecided => {}
+            Fate::Mark(state) => member.state = state,
+            Fate::Keep(None) => member.state = MemberState::KeptForData,
+            Fate::Impossible(why) => fail(member, &why),
+            Fate::Remove => {
+                edits.push((index, Edit::Remove));
+                member.state = MemberState::RolledBack;
+            }
+            Fate::Restore(spec) | Fate::Keep(Some(spec)) => {
+                edits.push((index, Edit::Restore(spec, UpdateOrigin::Failure)));
+                member.state = MemberState::RollingBack;
+            }
+            Fate::CancelJob(edit, state) => {
+                edits.push((index, edit));
+                member.state = state;
+            }
+        }
+    }
+
+    for (edit, _) in editor.apply_all(release, edits) {
+        let why = editor.explain(release, &edit);
+        fail(&mut release.members[edit.0], &why);
+    }
 }
 
 /// Points the tags of the release's images back, except those that a remaining service needs.
-fn restore_tags(editor: &mut Editor<'_>, release: &Release) {
-    let stays = |m: &&Member| matches!(m.state, MemberState::KeptForData | MemberState::Deploying);
-    let (kept, undone): (Vec<_>, Vec<_>) = release.members.iter().partition(stays);
-    let kept: Vec<_> = kept.iter().filter_map(|m| m.spec.as_deref()).collect();
-    let wanted = undone.iter().filter_map(|member| member.before.as_deref());
-    tags::restore(editor, release, wanted.collect(), &kept);
+fn restore_tags(editor: &mut Editor<'_>, release: &Release, plan: &Plan) {
+    if plan.fates.iter().all(|fate| matches!(fate, Fate::Settled | Fate::Undecided)) {
+        return;
+    }
+
+    let mut wanted = Vec::new();
+    let mut kept = Vec::new();
+    for (member, fate) in release.members.iter().zip(&plan.fates) {
+        let service = service_named(editor.draft.state(), &member.name);
+        let is_kept = matches!(member.state, MemberState::KeptForData | MemberState::RollingBack)
+            && service.is_some_and(|service| has_new_image(member, service));
+
+        if is_kept || matches!(fate, Fate::Keep(_) | Fate::Undecided) {
+            kept.extend(member.spec.as_deref());
+        } else {
+            wanted.extend(member.before.as_deref());
+        }
+    }
+    tags::restore(editor, release, wanted, &kept);
 }

@@ -501,7 +501,8 @@ fn routes_become_labels_and_a_stateless_service_updates_start_first() {
     assert_eq!(spec(&format!("{routes}, x-scale: {{max: 3}}")), None);
     let keys = "x-routes: [{host: a.test, port: 80, weight: 1, sticky: true}], \
         x-scale: {min: 0, max: 3, cpu: 0.5}, \
-        deploy: {update_config: {x-canary: 2, x-first-start-deadline: 1m, x-rollback-on-errors: 5%}}";
+        deploy: {update_config: {x-canary: 2, x-first-start-deadline: 1m, \
+          x-rollback-on-errors: 5%}}";
     let labels = spec(keys).unwrap().annotations.unwrap().labels;
     assert!(labels["swarm.route.a.test"].ends_with("weight=1,sticky=true"));
     assert_eq!(labels["swarm.strategy.autoscale"], "min=0,max=3,cpu=0.5");

@@ -1,0 +1,3 @@
+//! The rules that protect the data of an application from its own changes.
+
+pub(crate) mod writers;

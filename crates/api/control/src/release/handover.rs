@@ -1,0 +1,71 @@
+//! Passes a volume from one service to another, under the rule of [`writers`].
+//!
+//! Normally the release removes or updates the old writer, and the new one waits for its tasks to
+//! end. If the change of the old writer waits too, as when two services swap their volumes, the old
+//! writer is stopped until its turn.
+
+use std::collections::BTreeSet;
+
+use cluster_state::State;
+use types::release::{Member, MemberState, Release};
+use volume_claims::upgrades::{writes, written_places};
+
+use super::Result;
+use super::editor::{Edit, Editor};
+use crate::admission::writers::{self, Conflict};
+use crate::error::ControlError;
+
+/// Refuses a release that would add a second writer to a volume, beside one that it leaves there.
+pub(super) fn check(state: &State, release: &Release) -> Result<()> {
+    let is_lasting = |conflict: &Conflict| {
+        let spec = release.member(&conflict.writer).and_then(|writer| writer.spec.as_deref());
+        !conflict.is_stopping && spec.is_some_and(|spec| writes(spec, &conflict.place))
+    };
+
+    for member in &release.members {
+        if let Some(conflict) = conflicts_of(state, release, member).into_iter().find(is_lasting) {
+            return Err(ControlError::Precondition(format!(
+                "service {}: {conflict}\nhint: remove service {} first; its volumes stay",
+                member.name, conflict.writer
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the writers that a member waits for before it gets its spec.
+pub(super) fn conflicts_of(state: &State, release: &Release, member: &Member) -> Vec<Conflict> {
+    match &member.spec {
+        Some(spec) if member.state == MemberState::Waiting => {
+            writers::conflicts(state, release, spec)
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Returns whether a release takes a volume from a member that another member writes to afterwards.
+pub(super) fn gives_up_data(release: &Release, member: &Member) -> bool {
+    let has_place = |member: &Member, place: &str| {
+        member.spec.as_deref().is_some_and(|spec| writes(spec, place))
+    };
+    member.before.iter().flat_map(|before| written_places(before)).any(|place| {
+        !has_place(member, place) && release.members.iter().any(|other| has_place(other, place))
+    })
+}
+
+/// Stops the writers in `conflicts` whose own changes are among those that are `held`.
+pub(super) fn stop_held_writers(
+    editor: &mut Editor<'_>,
+    release: &Release,
+    conflicts: &[Conflict],
+    held: &BTreeSet<usize>,
+) {
+    let is_in_the_way = |index: &usize| {
+        let name = &release.members[*index].name;
+        conflicts.iter().any(|conflict| !conflict.is_stopping && conflict.writer == *name)
+    };
+    let stops = held.iter().copied().filter(is_in_the_way).map(|index| (index, Edit::Stop));
+
+    // If a stop is rejected, the new writer keeps waiting until the release's deadline.
+    editor.apply_all(release, stops.collect());
+}

@@ -1,0 +1,148 @@
+//! New tasks that do not pass their checks. The tests report the states of the image `slow`.
+
+use test_cluster::status_report;
+use types::container::Healthcheck;
+use volume_claims::upgrades::is_first_start;
+
+use super::*;
+use crate::monitoring::problems::{self, Managers};
+
+const ANSWERS_500: &str = "waiting for the check /, which answers 500 Internal Server Error";
+
+fn database(image: &str) -> ServiceSpec {
+    with_volume(spec("db", image), "data")
+}
+
+fn shop_with(specs: &[ServiceSpec]) -> Shop {
+    let mut shop = Shop::new();
+    shop.0.agents.set_behaviour("slow", Behaviour::Slow);
+    shop.deploy(specs);
+    shop
+}
+
+impl Shop {
+    fn report_slow_tasks(&mut self, state: TaskState, error: &str) {
+        self.0.run(10 * SECOND).unwrap();
+        for task in self.0.state.clone().tasks().iter() {
+            if image_of(&task.service_spec) == "slow" && task.is_runnable() {
+                self.0.act(status_report(task, state, Some(error), self.0.now)).unwrap();
+            }
+        }
+    }
+
+    fn outcome_after(&mut self, seconds: u32) -> String {
+        self.0.run(seconds * SECOND).unwrap();
+        self.history().remove(0).outcome
+    }
+
+    fn is_first_start(&self, name: &str) -> bool {
+        is_first_start(&self.0.state, &self.service(name).unwrap())
+    }
+
+    fn reports_downgrade(&self) -> bool {
+        let problems = problems::list(&self.0.state, &Managers::default(), self.0.now);
+        problems.iter().any(|problem| problem.kind == "image-downgraded")
+    }
+}
+
+#[test]
+fn failing_checks_undo_a_release_two_minutes_after_the_start_period() {
+    for (test, error) in [("NONE", ANSWERS_500), ("CMD check", "")] {
+        let mut shop = shop_with(&[spec("web", "app:1")]);
+        let mut web = spec("web", "slow");
+        web.task.container_mut().unwrap().healthcheck = Some(Healthcheck {
+            test: test.split(' ').map(str::to_owned).collect(),
+            start_period: Some(60 * SECOND),
+            ..Healthcheck::default()
+        });
+        shop.start(&[web]);
+        shop.report_slow_tasks(TaskState::Starting, error);
+
+        assert_eq!(shop.outcome_after(175), "deploying");
+        assert_eq!(shop.outcome_after(20), "rolled back");
+        assert!(shop.history()[0].failure.contains("its checks keep failing"));
+    }
+}
+
+#[test]
+fn a_release_that_is_not_undone_or_waits_for_something_else_keeps_its_hour() {
+    for (rolls_back, keeps_failure, error) in [
+        (false, false, ANSWERS_500),
+        (true, true, ANSWERS_500),
+        (true, false, "the engine is away"),
+    ] {
+        let mut shop = shop_with(&[spec("web", "app:1")]);
+        let mut request = shop.request(&[spec("web", "slow")]);
+        request.policy.as_mut().unwrap().rolls_back = rolls_back;
+        request.services[0].keeps_failure = keeps_failure;
+        shop.send(&ADMIN, &request).unwrap();
+        shop.report_slow_tasks(TaskState::Starting, error);
+        assert_eq!(shop.outcome_after(3_000), "deploying");
+    }
+}
+
+#[test]
+fn the_release_waits_while_a_database_converts_its_data() {
+    let mut shop = shop_with(&[database("db:1"), spec("web", "app:1")]);
+    shop.start(&[database("slow"), spec("web", "slow")]);
+    shop.report_slow_tasks(TaskState::Starting, ANSWERS_500);
+    assert!(shop.is_first_start("db") && !shop.is_first_start("web"));
+    assert_eq!(shop.outcome_after(3_000), "deploying");
+
+    shop.report_slow_tasks(TaskState::Running, "");
+    assert_eq!(shop.finish().outcome, "deployed");
+    assert!(!shop.is_first_start("db"));
+}
+
+#[test]
+fn a_conversion_that_outlasts_its_release_is_not_interrupted() {
+    let mut shop = shop_with(&[database("db:1")]);
+    shop.start(&[database("slow")]);
+    shop.report_slow_tasks(TaskState::Starting, "");
+
+    assert_eq!(shop.outcome_after(4_000), "failed");
+    assert_eq!(shop.0.state.tasks().count(TaskState::Starting), 1);
+}
+
+#[test]
+fn half_converted_data_is_not_downgraded_by_this_release_or_the_next() {
+    let mut shop = shop_with(&[database("db:1"), spec("web", "app:1")]);
+    shop.start(&[database("slow"), spec("web", "app:2")]);
+    shop.report_slow_tasks(TaskState::Failed, "its health check failed");
+
+    let release = shop.finish();
+    assert_eq!((&*release.outcome, state_of(&release, "db")), ("failed", MemberState::KeptForData));
+    assert_eq!(shop.image("web"), "app:1");
+
+    let mut corrected = database("slow");
+    corrected.task.force_update = 1;
+    shop.start(&[corrected]);
+    shop.report_slow_tasks(TaskState::Starting, "");
+    assert!(shop.is_first_start("db"));
+    shop.report_slow_tasks(TaskState::Failed, "task: non-zero exit (1)");
+    shop.finish();
+    assert_eq!(image_of(&shop.service("db").unwrap().spec), "slow");
+}
+
+#[test]
+fn a_renamed_database_has_a_first_start_too() {
+    let mut shop = shop_with(&[database("db:1")]);
+    shop.start_and_remove(&[with_volume(spec("postgres", "slow"), "data")], "db");
+    shop.report_slow_tasks(TaskState::Starting, "");
+    assert!(shop.is_first_start("postgres"));
+
+    shop.report_slow_tasks(TaskState::Failed, "its health check failed");
+    assert_eq!((&*shop.outcome_after(10), shop.service("db")), ("failed", None));
+}
+
+#[test]
+fn a_downgrade_is_a_problem_for_a_day() {
+    let mut shop = shop_with(&[database("db:1"), spec("web", "app:1")]);
+    shop.deploy(&[spec("web", "broken")]);
+    assert!(!shop.reports_downgrade());
+
+    assert_eq!(shop.deploy(&[database("broken")]).outcome, "rolled back");
+    assert!(shop.reports_downgrade());
+    shop.0.run(25 * 3_600 * SECOND).unwrap();
+    assert!(!shop.reports_downgrade());
+}

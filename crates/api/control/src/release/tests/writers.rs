@@ -1,0 +1,161 @@
+//! A volume that changes hands never has two writers.
+
+use std::collections::BTreeSet;
+
+use super::*;
+
+fn database(name: &str, image: &str) -> ServiceSpec {
+    with_volume(spec(name, image), "data")
+}
+
+/// Returns a cluster on which tasks take long to stop.
+fn slow_shop() -> Shop {
+    let mut shop = Shop::new();
+    shop.0.agents.timing.stop = 8 * SECOND;
+    shop
+}
+
+fn writers(state: &State, volume: &str) -> BTreeSet<String> {
+    state
+        .tasks()
+        .iter()
+        .filter(|task| task.status.state == TaskState::Running)
+        .filter(|task| task.spec().container().unwrap().mounts.iter().any(|m| m.source == volume))
+        .map(|task| task.service_annotations().name.clone())
+        .collect()
+}
+
+impl Shop {
+    pub(super) fn start_and_remove(&mut self, specs: &[ServiceSpec], removed: &str) {
+        let mut request = self.request(specs);
+        request.remove.push(format!("shop_{removed}"));
+        self.send(&ADMIN, &request).unwrap();
+    }
+
+    /// Like `finish`, but checks the writers after every round.
+    fn finish_with_one_writer(&mut self) -> pb::Release {
+        let is_over = |state: &State| {
+            for volume in ["shop_data", "shop_other"] {
+                let writers = writers(state, volume);
+                assert!(writers.len() <= 1, "{writers:?} write to {volume}");
+            }
+            active(state, "shop").is_none()
+        };
+        self.0.run_until(is_over).unwrap();
+        self.history().remove(0)
+    }
+
+    fn writer(&self) -> String {
+        writers(&self.0.state, "shop_data").into_iter().collect()
+    }
+}
+
+#[test]
+fn a_renamed_database_stops_before_its_successor_starts_and_so_in_a_manual_rollback() {
+    let mut shop = slow_shop();
+    shop.deploy(&[database("db", "db:1")]);
+
+    shop.start_and_remove(&[database("postgres", "db:1")], "db");
+    assert_eq!(shop.finish_with_one_writer().outcome, "deployed");
+    assert_eq!(shop.writer(), "shop_postgres");
+
+    shop.roll_back(&ADMIN, 0).unwrap();
+    assert_eq!(shop.finish_with_one_writer().outcome, "deployed");
+    assert_eq!(shop.writer(), "shop_db");
+}
+
+#[test]
+fn a_failed_rename_is_undone_under_any_change_of_leader() {
+    for seconds in (0..40).step_by(3) {
+        let mut shop = slow_shop();
+        let web = |image, db| after(spec("web", image), db, DependencyCondition::Healthy);
+        shop.deploy(&[database("db", "db:1"), web("app:1", "db")]);
+
+        shop.start_and_remove(&[database("postgres", "db:1"), web("broken", "postgres")], "db");
+        shop.0.run(seconds * SECOND).unwrap();
+        shop.0.leader = AllStages::new(&shop.0.state, shop.0.now);
+
+        assert_eq!(shop.finish_with_one_writer().outcome, "rolled back");
+        assert_eq!([shop.writer(), shop.image("web")], ["shop_db", "app:1"]);
+    }
+}
+
+#[test]
+fn the_rename_of_a_superseded_release_is_undone_too() {
+    for seconds in [1, 11] {
+        let mut shop = slow_shop();
+        shop.deploy(&[database("db", "db:1"), spec("web", "app:1")]);
+        shop.start_and_remove(&[database("postgres", "db:1"), spec("web", "app:2")], "db");
+        shop.0.run(seconds * SECOND).unwrap();
+
+        shop.start(&[database("postgres", "db:1"), spec("web", "broken")]);
+        assert_eq!(shop.finish_with_one_writer().outcome, "rolled back");
+        assert_eq!(shop.writer(), "shop_db");
+    }
+}
+
+#[test]
+fn a_database_that_was_renamed_and_upgraded_stays_alone_and_the_release_says_so() {
+    let mut shop = slow_shop();
+    shop.deploy(&[database("db", "db:1"), spec("web", "app:1")]);
+    let web = after(spec("web", "broken"), "postgres", DependencyCondition::Healthy);
+    shop.start_and_remove(&[database("postgres", "db:2"), web], "db");
+
+    let release = shop.finish_with_one_writer();
+    assert_eq!([release.outcome, shop.writer()], ["failed", "shop_postgres"]);
+    assert!(release.failure.contains("shop_postgres writes to shop_data"), "{}", release.failure);
+}
+
+#[test]
+fn two_services_swap_their_volumes_and_get_them_back() {
+    for (image, outcome, writer) in
+        [("app:2", "deployed", "shop_b"), ("broken", "rolled back", "shop_a")]
+    {
+        let mut shop = slow_shop();
+        let other = |name| with_volume(spec(name, "db:1"), "other");
+        let web = |image| after(spec("web", image), "a", DependencyCondition::Healthy);
+        shop.deploy(&[database("a", "db:1"), other("b"), web("app:1")]);
+
+        shop.start(&[other("a"), database("b", "db:1"), web(image)]);
+        assert_eq!(shop.finish_with_one_writer().outcome, outcome);
+        assert_eq!(shop.writer(), writer);
+    }
+}
+
+#[test]
+fn a_writer_that_never_stops_ends_the_release_without_a_second_one() {
+    let mut shop = Shop::new();
+    shop.deploy(&[database("db", "db:1"), spec("web", "app:1")]);
+    shop.0.agents.timing.stop = 100_000 * SECOND;
+    shop.start_and_remove(&[database("postgres", "db:1")], "db");
+
+    let release = shop.finish_with_one_writer();
+    assert!(release.failure.contains("may still be writing"), "{}", release.failure);
+    assert_eq!((shop.service("postgres"), shop.service("db")), (None, None));
+}
+
+#[test]
+fn a_backup_container_joins_a_running_database_and_goes_with_its_release() {
+    let mut shop = Shop::new();
+    shop.deploy(&[database("db", "db:1"), spec("web", "app:1")]);
+
+    let release = shop.deploy(&[database("backup", "tools"), spec("web", "broken")]);
+    assert_eq!((&*release.outcome, shop.service("backup")), ("rolled back", None));
+
+    assert_eq!(shop.deploy(&[database("backup", "tools")]).outcome, "deployed");
+    assert_eq!(shop.runs_of("db"), 1);
+}
+
+#[test]
+fn a_manual_rollback_is_refused_if_a_service_of_no_release_has_the_volume() {
+    let mut shop = Shop::new();
+    shop.deploy(&[database("db", "db:1"), spec("web", "app:1")]);
+    shop.start_and_remove(&[], "db");
+    shop.finish();
+    let now = shop.0.now;
+    let by_hand = database("postgres", "db:1");
+    shop.0.write(|draft, entropy| service::create(draft, by_hand, now, entropy)).unwrap();
+
+    let refused = shop.roll_back(&ADMIN, 1).unwrap_err().to_string();
+    assert!(refused.contains("service shop_postgres writes to shop_data"), "{refused}");
+}
