@@ -67,7 +67,7 @@ impl State {
                 TYPED_EVICTIONS..=NEWEST
             }
             Action::Create(Object::Service(service)) | Action::Update(Object::Service(service))
-                if let Some(level) = types::settings::storage_level(&service.spec) =>
+                if let Some(level) = service_level(service) =>
             {
                 level..=NEWEST
             }
@@ -134,6 +134,11 @@ impl State {
     }
 }
 
+fn service_level(service: &types::Service) -> Option<u32> {
+    let guards_level = (!service.guards.is_empty()).then_some(types::level::LOGINS);
+    types::settings::storage_level(&service.spec).max(guards_level)
+}
+
 /// Returns the level of the fields that an object has gained after its kind was introduced.
 fn fields_level(object: &Object) -> Option<u32> {
     match object {
@@ -143,6 +148,7 @@ fn fields_level(object: &Object) -> Option<u32> {
             Some(types::level::REPLICATED_VOLUMES)
         }
         _ if has_floating_addresses(object) => Some(types::level::FLOATING_ADDRESSES),
+        Object::Stack(stack) if !stack.logins.is_empty() => Some(types::level::LOGINS),
         Object::Stack(stack) if stack.quota.is_set() => Some(types::level::QUOTAS),
         Object::Webhook(webhook) if webhook.is_text_only || webhook.is_failing => {
             Some(types::level::WEBHOOK_DELIVERY)

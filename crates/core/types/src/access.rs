@@ -136,6 +136,8 @@ pub struct Stack {
     pub hosts: BTreeSet<String>,
     /// The ports that it may publish.
     pub ports: BTreeSet<u32>,
+    /// The names of the services outside it that its routes may use for logins.
+    pub logins: BTreeSet<String>,
     /// What its services may use together.
     pub quota: Quota,
     /// Its objects.

@@ -2,6 +2,7 @@
 
 pub mod address;
 pub mod dns;
+pub mod guards;
 pub mod route;
 
 use std::net::SocketAddr;

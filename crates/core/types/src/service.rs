@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::id::{NetworkId, ServiceId};
+use crate::ingress::guards::Guards;
 use crate::meta::{Annotations, Meta};
 use crate::network::NetworkAttachmentConfig;
 use crate::options::ServiceOptions;
@@ -253,6 +254,8 @@ pub struct Service {
     pub update_status: Option<UpdateStatus>,
     /// Progress of a job.
     pub job_status: Option<JobStatus>,
+    /// What keeps its routes protected across changes.
+    pub guards: Guards,
 }
 
 impl Service {
@@ -268,6 +271,7 @@ impl Service {
             endpoint: None,
             update_status: None,
             job_status: None,
+            guards: Guards::default(),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use types::ingress::guards::Guards;
 use types::options::ServiceOptions;
 use types::service::{
     Endpoint, EndpointSpec, FailureAction, JobStatus, PortConfig, Protocol, PublishMode,
@@ -236,6 +237,7 @@ impl TryFrom<api::Service> for Service {
             spec_version: index(service.spec_version).unwrap_or_default(),
             previous_spec: previous_spec.map(Arc::new),
             previous_spec_version: index(service.previous_spec_version),
+            guards: Guards::default(),
             endpoint: endpoint.map(Arc::new),
             update_status: optional("update_status", service.update_status)?,
             job_status: service.job_status.map(Into::into),

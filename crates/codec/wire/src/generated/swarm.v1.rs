@@ -787,6 +787,9 @@ pub struct ObjectRecord {
     /// Likewise.
     #[prost(enumeration = "CanaryPhase", tag = "120")]
     pub canary_phase: i32,
+    /// Of a service, unless it would be empty.
+    #[prost(message, optional, tag = "550")]
+    pub guards: ::core::option::Option<GuardsRecord>,
     #[prost(
         oneof = "object_record::Object",
         tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 40, 41, 42, 45, 140, 141, 142, 143, 300, 55, 56, 480, 75, 76, 77"
@@ -861,6 +864,45 @@ pub mod object_record {
         #[prost(message, tag = "77")]
         HostCertificate(super::HostCertificateRecord),
     }
+}
+/// What keeps the routes of a service protected across changes.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GuardsRecord {
+    #[prost(message, repeated, tag = "1")]
+    pub bindings: ::prost::alloc::vec::Vec<LoginBindingRecord>,
+    #[prost(message, repeated, tag = "2")]
+    pub task_routes: ::prost::alloc::vec::Vec<TaskRoutesRecord>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LoginBindingRecord {
+    #[prost(string, tag = "1")]
+    pub host: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "3")]
+    pub since_ns: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TaskRoutesRecord {
+    #[prost(uint64, repeated, tag = "1")]
+    pub spec_versions: ::prost::alloc::vec::Vec<u64>,
+    #[prost(message, repeated, tag = "2")]
+    pub routes: ::prost::alloc::vec::Vec<ResolvedRouteRecord>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ResolvedRouteRecord {
+    /// As in a route's label.
+    #[prost(string, tag = "1")]
+    pub route: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub logins: ::prost::alloc::vec::Vec<RouteLoginRecord>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RouteLoginRecord {
+    #[prost(string, tag = "1")]
+    pub host: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub service: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ObjectKey {
@@ -1534,6 +1576,9 @@ pub struct StackRecord {
     pub quota_nano_cpus: u64,
     #[prost(uint64, tag = "262")]
     pub quota_memory_bytes: u64,
+    /// Names of services.
+    #[prost(string, repeated, tag = "550")]
+    pub logins: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UserAuthorityRecord {
@@ -6266,6 +6311,15 @@ pub struct GrantRequest {
     pub quota_nano_cpus: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "262")]
     pub quota_memory_bytes: ::core::option::Option<u64>,
+    /// The names of services that the stack's routes may use for logins. They need feature level 5.
+    #[prost(string, repeated, tag = "550")]
+    pub add_logins: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "551")]
+    pub remove_logins: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Returns all objects of a stack without deployers to the admins, and drops its grants. No other
+    /// change may be requested with it.
+    #[prost(bool, tag = "552")]
+    pub disown: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StackGrants {
@@ -6287,6 +6341,8 @@ pub struct StackGrants {
     /// What the request did to services, and its effects that may be unintended.
     #[prost(string, repeated, tag = "262")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "550")]
+    pub logins: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StackResources {

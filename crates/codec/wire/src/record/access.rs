@@ -69,6 +69,7 @@ pub(crate) fn stack(stack: &Stack) -> v1::StackRecord {
         name: stack.annotations.name.clone(),
         hosts: stack.hosts.iter().cloned().collect(),
         ports: stack.ports.iter().copied().collect(),
+        logins: stack.logins.iter().cloned().collect(),
         services: column(owned.services.iter().map(|id| id.to_bytes())),
         networks: column(owned.networks.iter().map(|id| id.to_bytes())),
         secrets: column(owned.secrets.iter().map(|id| id.to_bytes())),
@@ -97,6 +98,7 @@ pub(crate) fn read_stack(record: v1::StackRecord) -> Result<Stack> {
         annotations: Annotations::named(record.name),
         hosts: record.hosts.into_iter().collect(),
         ports: record.ports.into_iter().collect(),
+        logins: record.logins.into_iter().collect(),
         quota: Quota {
             tasks: record.quota_tasks,
             nano_cpus: record.quota_nano_cpus,

@@ -6,6 +6,7 @@
 mod access;
 mod dns_zone;
 mod field;
+mod guards;
 mod image;
 mod ingress;
 mod ingress_address;

@@ -6,6 +6,7 @@ use types::service::CanaryPhase;
 use types::{Cluster, NodeId, Task, TaskId};
 
 use super::field::{RecordError, Result, id, id_bytes, known};
+use super::guards::{guards, read_guards};
 use super::task::{Shared, read_task, task};
 use super::volumes::{claim, operation};
 use super::{access, image, ingress};
@@ -61,6 +62,10 @@ pub(crate) fn object_with(object: &Object, known: impl Fn(&Task) -> bool) -> v1:
         object: Some(record),
         update_origin: origin.map(reason::origin).unwrap_or_default().into(),
         canary_phase: canary.into(),
+        guards: match object {
+            Object::Service(row) if !row.guards.is_empty() => Some(guards(&row.guards)),
+            _ => None,
+        },
     }
 }
 
@@ -71,7 +76,8 @@ pub(crate) fn read_object(record: v1::ObjectRecord, shared: &mut dyn Shared) -> 
     let origin = known("update_origin", record.update_origin, reason::origin_of_number)?;
     let canary = known("canary_phase", record.canary_phase, canary_of_number)?;
     Ok(match record.object.ok_or(RecordError::Unknown("object"))? {
-        Record::Service(row) => read_service(*row, origin, canary)?.into(),
+        Record::Service(row) => read_service(*row, origin, canary, record.guards)?.into(),
+        _ if record.guards.is_some() => return Err(RecordError::Unknown("guards")),
         _ if canary.is_some() => return Err(RecordError::Unknown("canary_phase")),
         _ if origin.is_some() => return Err(RecordError::Unknown("update_origin")),
         Record::Cluster(row) => read_cluster(*row)?.into(),
@@ -113,8 +119,10 @@ fn read_service(
     row: api::Service,
     origin: Option<types::UpdateOrigin>,
     canary: Option<CanaryPhase>,
+    guards: Option<v1::GuardsRecord>,
 ) -> Result<types::Service> {
     let mut service = types::Service::try_from(row)?;
+    service.guards = read_guards(guards.unwrap_or_default())?;
     match &mut service.update_status {
         Some(status) => {
             (status.stated_origin, status.canary) = (origin, canary.unwrap_or_default())

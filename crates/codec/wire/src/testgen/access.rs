@@ -42,6 +42,7 @@ impl Gen {
             annotations: Annotations::named(self.text()),
             hosts: self.ordered(|g| g.text()),
             ports: self.ordered(|g| g.pick(&[80, 443, 65_535])),
+            logins: self.ordered(|g| g.text()),
             quota: Quota {
                 tasks: self.pick(&[0, 20]),
                 nano_cpus: self.pick(&[0, 1_500_000_000]),

@@ -8,6 +8,7 @@ use types::container::{
     Isolation, Mount, MountKind, Privileges, Propagation, PullOptions, Seccomp, SecretReference,
     SelinuxContext, TmpfsOptions, Ulimit, VolumeOptions,
 };
+use types::ingress::guards::Guards;
 use types::options::{
     Concurrency, Dependency, DependencyCondition, MissedRuns, Rebalance, Schedule,
 };
@@ -39,6 +40,7 @@ impl Gen {
             spec_version: self.number(),
             previous_spec: self.maybe(Self::service_spec).map(Arc::new),
             previous_spec_version: self.maybe(Self::number),
+            guards: Guards::default(),
             endpoint: self.maybe(Self::endpoint).map(Arc::new),
             update_status: self.maybe(|g| UpdateStatus {
                 stated_origin: None,

@@ -7,6 +7,7 @@ use prost::Message;
 use types::claim::VolumePolicy;
 use types::data_path::TrafficEncryption::{Off, On, Preparing};
 use types::data_path::{DataPath, PublicKey, Tunnel};
+use types::ingress::guards::{Binding, Guards, ResolvedRoute, TaskRoutes};
 use types::service::CanaryPhase;
 use types::task::Eviction;
 use types::{ClusterId, NetworkId, NodeId, ServiceId, TaskId, TaskState, TaskStatus, Timestamp};
@@ -37,7 +38,7 @@ fn object(g: &mut Gen) -> Object {
             node.data_path = g.maybe(data_path).unwrap_or_default();
             node.into()
         }
-        2 => g.service().into(),
+        2 => types::Service { guards: g.maybe(guards).unwrap_or_default(), ..g.service() }.into(),
         3 => g.task().into(),
         4 => g.network().into(),
         5 => g.secret().into(),
@@ -59,6 +60,21 @@ fn object(g: &mut Gen) -> Object {
         76 => g.proxy().into(),
         77 => g.host_certificate().into(),
         _ => g.resource().into(),
+    }
+}
+
+fn guards(g: &mut Gen) -> Guards {
+    let binding = Binding { service: g.text(), since: types::Timestamp(g.number()) };
+    let route = ResolvedRoute {
+        route: "a.test/admin:80,forward-auth=http://auth/".parse().unwrap(),
+        logins: [(g.text(), g.text())].into(),
+    };
+    Guards {
+        bindings: [(g.text(), binding)].into(),
+        task_routes: vec![TaskRoutes {
+            spec_versions: [0, g.number()].into(),
+            routes: vec![route],
+        }],
     }
 }
 
