@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use types::Timestamp;
-use types::level::QUOTAS;
+use types::level::{LOGINS, QUOTAS};
 use wire::swarm::v1 as pb;
 
 use crate::client::{Client, call};
@@ -87,6 +87,12 @@ pub(crate) struct GrantArgs {
     /// Withdraw a port, and remove it from the stack's services (may be repeated)
     #[arg(long, value_name = "PORT")]
     port_rm: Vec<u32>,
+    /// Allow routes to use a login service and its middlewares (may be repeated)
+    #[arg(long = "login", value_name = "SERVICE")]
+    logins: Vec<String>,
+    /// Withdraw a login service, which closes the routes that use it (may be repeated)
+    #[arg(long, value_name = "SERVICE")]
+    login_rm: Vec<String>,
     /// Limit the number of tasks; 0 removes the limit
     #[arg(long, value_name = "NUMBER")]
     quota_tasks: Option<u64>,
@@ -99,6 +105,9 @@ pub(crate) struct GrantArgs {
     /// Hand over what was deployed under the stack's name before it had deployers
     #[arg(long)]
     adopt: bool,
+    /// Return a stack without deployers to the admins, and drop its grants
+    #[arg(long, conflicts_with = "adopt")]
+    disown: bool,
     /// Name of the stack
     stack: String,
 }
@@ -260,12 +269,12 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
     out::list(&listing, args)
 }
 
-/// Rejects a quota below its feature level. An earlier leader would ignore it.
-async fn require_quotas(client: &Client, attempt: &str) -> Result<()> {
+/// Rejects a feature below its level. An earlier leader would ignore it.
+async fn require_level(client: &Client, attempt: &str, feature: &str, level: u32) -> Result<()> {
     let status = call(attempt, client.cluster().status(pb::StatusRequest {})).await?;
-    if status.feature_level < QUOTAS {
+    if status.feature_level < level {
         Err(CliError::Failed(format!(
-            "cannot {attempt}: a quota needs feature level {QUOTAS}, not {}",
+            "cannot {attempt}: {feature} needs feature level {level}, not {}",
             status.feature_level
         )))
     } else {
@@ -296,8 +305,15 @@ fn quota_lines(grants: &pb::StackGrants) -> Vec<String> {
 pub(crate) async fn grant(client: &Client, args: GrantArgs) -> Result<()> {
     let attempt = format!("change the grants of stack {}", args.stack);
     if args.quota_tasks.max(args.quota_cpus).max(args.quota_memory) > Some(0) {
-        require_quotas(client, &attempt).await?;
+        require_level(client, &attempt, "a quota", QUOTAS).await?;
     }
+    if !args.logins.is_empty() {
+        require_level(client, &attempt, "--login", LOGINS).await?;
+    }
+    if args.disown {
+        require_level(client, &attempt, "--disown", LOGINS).await?;
+    }
+
     let request = pb::GrantRequest {
         stack: args.stack,
         add_hosts: args.hosts,
@@ -305,6 +321,9 @@ pub(crate) async fn grant(client: &Client, args: GrantArgs) -> Result<()> {
         add_ports: args.ports,
         remove_ports: args.port_rm,
         adopt: args.adopt,
+        disown: args.disown,
+        add_logins: args.logins,
+        remove_logins: args.login_rm,
         quota_tasks: args.quota_tasks,
         quota_nano_cpus: args.quota_cpus,
         quota_memory_bytes: args.quota_memory,
@@ -316,6 +335,7 @@ pub(crate) async fn grant(client: &Client, args: GrantArgs) -> Result<()> {
     let quota = quota_lines(&grants);
     let hosts = grants.hosts.iter().map(|host| format!("host {host}"));
     let ports = grants.ports.iter().map(|port| format!("port {port}"));
-    let mut lines = hosts.chain(ports).chain(quota).chain(grants.objects);
+    let logins = grants.logins.iter().map(|service| format!("login {service}"));
+    let mut lines = hosts.chain(ports).chain(logins).chain(quota).chain(grants.objects);
     lines.try_for_each(|line| out::print(&out::escape::line(&line)))
 }

@@ -58,6 +58,23 @@ fn a_protection_that_an_update_drops_stays_until_the_old_task_is_gone() -> Resul
 }
 
 #[test]
+fn a_new_login_names_the_entry_node_whose_daemon_is_gone() -> Result<()> {
+    let Some(mut cluster) = cluster(1, "")? else {
+        return Ok(());
+    };
+    let port = reserve_port()?.local_addr()?.port();
+    create_web(&cluster, port, "--constraint node.role==manager")?;
+    wait_printed(&cluster, &curl(&cluster, 1, PAGE), "for=127.")?;
+    cluster.kill(1)?;
+
+    let update = format!("service update --route-add web.localhost:{port},basic-auth={USER} web");
+    let warnings = ctl(&cluster, &update)?.err;
+    assert_has(&warnings, &format!("entry node {} is not connected", cluster.node(1).name));
+    assert_eq!(warnings.matches("is not connected").count(), 1, "{warnings}");
+    Ok(())
+}
+
+#[test]
 fn forward_authentication_finds_a_later_service_on_another_node() -> Result<()> {
     let Some(cluster) = cluster(1, "")? else {
         return Ok(());

@@ -60,6 +60,7 @@ mod secrecy;
 mod seed;
 mod services;
 mod settings;
+mod shared_logins;
 mod shortages;
 mod shutdown;
 mod single_copy;

@@ -107,7 +107,8 @@ fn describe(grants: &pb::StackGrants) -> String {
     });
     let hosts = grants.hosts.iter().map(|host| format!("host {host}"));
     let ports = grants.ports.iter().map(|port| format!("port {port}"));
-    let all: Vec<_> = objects.chain(hosts).chain(ports).collect();
+    let logins = grants.logins.iter().map(|service| format!("login {service}"));
+    let all: Vec<_> = objects.chain(hosts).chain(ports).chain(logins).collect();
     if all.is_empty() {
         format!("stack {} has no objects, hosts or ports", grants.stack)
     } else {

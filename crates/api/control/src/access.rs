@@ -21,6 +21,8 @@ mod objects;
 mod ownership;
 mod push;
 mod quota;
+mod route_changes;
+mod shared_logins;
 pub(crate) mod shared_network;
 mod spec;
 #[cfg(test)]
@@ -43,7 +45,7 @@ pub(crate) use self::endpoints::{may_route, owning_stack, warnings};
 pub use self::errors::mask_event;
 pub(crate) use self::files::is_redundant_update;
 pub use self::images::is_name_exposed;
-pub use self::mask::{Masked, masked, masked_commit};
+pub use self::mask::{Masked, mask_routes, masked, masked_commit};
 pub use self::ownership::authorize;
 use crate::error::ControlError;
 use crate::{crud, task};

@@ -5,11 +5,14 @@ pub(crate) mod auth_service;
 pub mod certificates;
 pub mod console;
 pub mod credentials;
+pub(crate) mod delivery;
 pub mod dns;
+mod protection;
 mod routes;
 mod served;
 pub mod status;
 pub mod table;
+pub(crate) mod task_routes;
 #[cfg(test)]
 mod tests;
 pub(crate) mod traefik;

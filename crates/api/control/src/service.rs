@@ -27,7 +27,8 @@ use crate::crud;
 use crate::error::ControlError;
 use crate::filter::{CommonFilters, any, runtime_name};
 use crate::image::registry_login;
-use crate::ingress::traefik;
+use crate::ingress::auth_service::bindings;
+use crate::ingress::{task_routes, traefik};
 use crate::volume;
 
 type Result<T> = std::result::Result<T, ControlError>;
@@ -78,6 +79,7 @@ pub fn create(
         Service { job_status: spec.mode.is_job().then_some(job), ..Service::new(id, spec) };
     let before = draft.state().clone();
     let created = crud::create(draft, service, State::services)?;
+    bindings::follow(draft, &before, created.id)?;
     traefik::follow(draft, &before, created.id)?;
     Ok(created)
 }
@@ -168,7 +170,9 @@ fn apply_update(
 fn store(draft: &mut Draft, mut service: Service) -> Result<Arc<Service>> {
     let before = draft.state().clone();
     traefik::refresh(&before, &mut service);
+    task_routes::remember(&before, &mut service);
     let updated = crud::update(draft, service, State::services)?;
+    bindings::follow(draft, &before, updated.id)?;
     traefik::follow(draft, &before, updated.id)?;
     Ok(updated)
 }
@@ -282,6 +286,7 @@ pub fn remove(draft: &mut Draft, id: &str) -> Result<()> {
     let id = crud::find(draft.state().services(), id)?.id;
     let before = draft.state().clone();
     crud::remove(draft, Key::Service(id))?;
+    bindings::follow(draft, &before, id)?;
     traefik::follow(draft, &before, id)
 }
 

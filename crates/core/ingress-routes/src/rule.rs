@@ -1,6 +1,7 @@
 //! The `match` key of a route: a condition in the rule syntax of Traefik 2 or 3, such as
 //! ``PathPrefix(`/api`) && !Method(`DELETE`)``.
 
+mod keys;
 mod parse;
 #[cfg(test)]
 mod tests;
@@ -10,6 +11,7 @@ use std::fmt;
 
 use percent_encoding::percent_decode_str;
 
+pub use self::keys::hide_keys;
 use crate::network::{self, Network};
 use crate::path;
 use crate::pattern::{Pattern, TooLong};

@@ -4,6 +4,7 @@
 //! requests, so that they do not reach the tasks through another router.
 
 mod labels;
+mod logins;
 mod middlewares;
 mod router;
 mod settings;
@@ -15,6 +16,7 @@ use std::fmt;
 use types::route::Route;
 
 pub use labels::{Labels, PORT_LABEL, PROXIES_LABEL, is_sensitive};
+pub use logins::{LoginSource, is_login_url, login_sources};
 pub use settings::{Published, Settings, below_mount, is_traefik, static_file_names};
 
 /// A service with its labels.

@@ -5,6 +5,7 @@ use ingress_routes::network::{self, Network};
 use types::route::middleware::MiddlewareKey;
 
 use crate::labels::{Options, boolean, list};
+use crate::logins::{LoginSource, URL_OPTION};
 use crate::{Context, Service};
 
 /// Bounds the work for chains that repeat other chains.
@@ -78,6 +79,7 @@ pub(crate) struct Chain<'a> {
     open: Vec<String>,
     count: usize,
     keys: Vec<MiddlewareKey>,
+    pub(crate) login_sources: Vec<LoginSource>,
 }
 
 impl<'a> Chain<'a> {
@@ -87,42 +89,55 @@ impl<'a> Chain<'a> {
         context: Context<'a>,
         names: &str,
     ) -> Result<Vec<MiddlewareKey>, Failure> {
-        let mut chain = Self { service, context, open: Vec::new(), count: 0, keys: Vec::new() };
-        list(names).try_for_each(|name| chain.add(name))?;
-        Ok(chain.keys)
+        Ok(Self::expand(service, context, names)?.keys)
     }
 
-    /// Finds a definition in the service's own labels, then in its stack, then anywhere.
-    fn definition(&self, name: &str) -> Result<&'a Options, Failure> {
-        if let Some(own) = self.service.labels.middlewares.get(name) {
-            return Ok(own);
-        }
-        for is_near in [true, false] {
-            let others = self.context.neighbors.iter().copied().filter(|other| {
-                (other.stack == self.service.stack) == is_near
-                    && other.labels.is_enabled() != Some(false)
-            });
-            let mut found = others.filter_map(|other| other.labels.middlewares.get(name));
-            match found.next() {
-                Some(first) if found.all(|other| other == first) => return Ok(first),
-                Some(_) => {
-                    return Err(Failure {
-                        cause: format!(
-                            "several services define the middleware {name:?} differently"
-                        ),
-                        is_pending: true,
-                    });
-                }
-                None => {}
-            }
-        }
-        Err(Failure {
-            cause: format!("no service defines the middleware {name:?}"),
-            is_pending: true,
-        })
+    /// Follows a list of middleware names to their definitions.
+    pub(crate) fn expand(
+        service: &'a Service,
+        context: Context<'a>,
+        names: &str,
+    ) -> Result<Self, Failure> {
+        let mut chain = Self {
+            service,
+            context,
+            open: Vec::new(),
+            count: 0,
+            keys: Vec::new(),
+            login_sources: Vec::new(),
+        };
+        list(names).try_for_each(|name| chain.add(name, service))?;
+        Ok(chain)
     }
 
-    fn add(&mut self, reference: &str) -> Result<(), Failure> {
+    /// Returns the nearest services that define a middleware: the one that refers to it, or else
+    /// those of its stack, or else all others.
+    fn definers(&self, name: &str, referrer: &'a Service) -> Vec<&'a Service> {
+        let defines = |service: &Service| service.labels.middlewares.contains_key(name);
+        if defines(referrer) {
+            return vec![referrer];
+        }
+
+        let candidates = self.context.neighbors.iter().copied().chain([self.service]);
+        let (near, far): (Vec<_>, Vec<_>) = candidates
+            .filter(|other| defines(other) && other.labels.is_enabled() != Some(false))
+            .partition(|other| other.stack == referrer.stack);
+        if near.is_empty() { far } else { near }
+    }
+
+    /// Returns the definition on which all definers agree.
+    fn definition(name: &str, definers: &[&'a Service]) -> Result<&'a Options, Failure> {
+        let mut found = definers.iter().filter_map(|definer| definer.labels.middlewares.get(name));
+        let cause = match found.next() {
+            Some(first) if found.all(|other| other == first) => return Ok(first),
+            Some(_) => format!("several services define the middleware {name:?} differently"),
+            None => format!("no service defines the middleware {name:?}"),
+        };
+        Err(Failure { cause, is_pending: true })
+    }
+
+    /// Adds a middleware that a router or a chain of `referrer` names.
+    fn add(&mut self, reference: &str, referrer: &'a Service) -> Result<(), Failure> {
         let lower = reference.to_ascii_lowercase();
         let (name, provider) = lower.split_once('@').unwrap_or((&lower, "docker"));
         self.count += 1;
@@ -134,13 +149,23 @@ impl<'a> Chain<'a> {
         } else if self.count > MIDDLEWARES_MAX {
             return Err(format!("it has more than {MIDDLEWARES_MAX} middlewares").into());
         }
-        let options = self.definition(name)?;
+
+        let definers = self.definers(name, referrer);
+        let options = Self::definition(name, &definers)?;
         if let Some(names) = options.get("chain.middlewares").filter(|_| options.len() == 1) {
             self.open.push(name.to_owned());
-            list(names).try_for_each(|name| self.add(name))?;
+            list(names).try_for_each(|name| self.add(name, definers[0]))?;
             self.open.pop();
             return Ok(());
         }
+
+        if let Some(url) = options.get(URL_OPTION) {
+            for definer in definers {
+                self.login_sources
+                    .push(LoginSource { url: url.clone(), definer: definer.name.clone() });
+            }
+        }
+
         let keys = Definition::translate(options).and_then(|keys| self.append(keys));
         keys.map_err(|why| format!("the middleware {name:?} {why}").into())
     }

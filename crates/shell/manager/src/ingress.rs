@@ -5,3 +5,4 @@ pub(crate) mod addresses;
 pub(crate) mod certificates;
 pub(crate) mod dns;
 pub(crate) mod service;
+pub(crate) mod watchers;

@@ -1,25 +1,109 @@
-//! Hands a stack the objects that admins deployed under its name before it had deployers.
+//! Hands a stack the objects that admins deployed under its name before it had deployers, and
+//! takes them back.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster_state::{Draft, Record, State, Table};
+use cluster_state::{Action, Draft, Key, Record, State, Table};
 use types::access::{Owned, Stack};
 use types::route::ANY_HOST;
-use types::{Service, ServiceSpec};
+use types::{Service, ServiceSpec, level};
 use wire::swarm::v1 as pb;
 
 use super::escalation::{privilege, privileged_users};
 use super::files::{self, File};
 use super::images::{self, image_of};
 use super::ownership::{plain_volumes, record};
+use super::route_changes::{self, WorkingRoute};
 use super::users::change_grants;
-use super::{Result, endpoints, label_of, owner, runs_host_processes, services_of, spec};
+use super::{
+    Result, endpoints, label_of, owner, runs_host_processes, services_of, shared_logins, spec,
+};
+use crate::crud;
+use crate::error::ControlError;
+use crate::ingress::traefik;
 
-/// Gives a stack its objects, but no hosts or ports.
-pub(super) fn adopt(draft: &mut Draft, name: &str) -> Result<()> {
+/// Hands a stack over at an admin's request.
+///
+/// # Errors
+/// If that breaks a route. One that only lacks the grant of its host is left to [`obstacles`].
+pub(super) fn adopt_on_request(draft: &mut Draft, name: &str) -> Result<()> {
+    let before = draft.state().clone();
+    adopt(draft, name)?;
+    traefik::follow_all(draft)?;
+
+    let after = draft.state();
+    let lacks_host = |broken: &WorkingRoute<'_>| {
+        after.stack(name).is_some_and(|stack| {
+            stack.owned.services.contains(&broken.service.id)
+                && broken.route.router.is_some()
+                && !endpoints::has_host(stack, &broken.route.host)
+        })
+    };
+    match route_changes::only_in(&before, after).iter().find(|broken| !lacks_host(broken)) {
+        Some(broken) => Err(ControlError::Precondition(describe_breakage(name, broken))),
+        None => Ok(()),
+    }
+}
+
+fn describe_breakage(stack: &str, broken: &WorkingRoute<'_>) -> String {
+    format!(
+        "stack {stack} was not handed over, because {broken} would stop working: it shares a \
+         middleware, a login service or a host with a service that would have a different owner"
+    )
+}
+
+/// Returns all objects of a stack to the admins, and drops its grants. Returns warnings.
+///
+/// # Errors
+/// If the stack still has a deployer, or a route would break.
+pub(super) fn disown(draft: &mut Draft, stack: &Stack) -> Result<Vec<String>> {
+    let before = draft.state().clone();
+    let name = stack.name();
+    if let Some(user) = before.users().iter().find(|user| user.stacks.contains(name)) {
+        return Err(ControlError::Precondition(format!(
+            "stack {name} still has the deployer {}; remove that user first",
+            user.name()
+        )));
+    }
+
+    crate::release::interrupt(draft, name, "the stack was returned to the admins")?;
+    crud::remove(draft, Key::Stack(stack.id))?;
+    traefik::follow_all(draft)?;
+
+    let after = draft.state();
+    if let Some(broken) = route_changes::only_in(&before, after).first() {
+        return Err(ControlError::Precondition(format!(
+            "{broken} would stop working, because a middleware or an alias of stack {name} has \
+             the same name as one outside it; rename one of them first"
+        )));
+    }
+
+    let opened = route_changes::only_in(after, &before);
+    let mut warnings: Vec<_> =
+        opened.iter().map(|route| format!("{route} is now served")).collect();
+    warnings.push(format!(
+        "what deployers have stored in stack {name} now counts as an admin's; check its images, \
+         secrets and configs before you give them to a privileged service"
+    ));
+    Ok(warnings)
+}
+
+/// Gives a stack its objects and the login services that they use, but no hosts or ports.
+fn adopt(draft: &mut Draft, name: &str) -> Result<()> {
     let before = draft.state().clone();
     record(draft, name, |owned| take_objects(&before, name, owned))?;
+
+    if before.feature_level() >= level::LOGINS
+        && let Some(old) = draft.state().stack(name)
+    {
+        let mut stack = Stack::clone(old);
+        stack.logins.extend(shared_logins::in_use(&before, old));
+        if stack != **old {
+            crud::run(draft, Action::Update(stack.into()))?;
+        }
+    }
+
     // Which services are privileged depends on what the stack has just adopted.
     let state = draft.state();
     let images = state.stack(name).map(|s| adoptable_images(state, s));
@@ -31,11 +115,11 @@ pub(super) fn adopt(draft: &mut Draft, name: &str) -> Result<()> {
 /// Gives a stack its objects, and the hosts and ports that its services use. Returns warnings.
 ///
 /// Nothing is adopted if a service is privileged: its volumes, secrets and networks could give a
-/// deployer its privileges, so an admin must decide that.
+/// deployer its privileges, so an admin must decide that. Neither is it if a route would break.
 pub(super) fn adopt_if_safe(draft: &mut Draft, name: &str) -> Result<Vec<String>> {
-    let mut trial = Draft::new(draft.state(), draft.state().time());
+    let mut trial = draft.clone();
     adopt(&mut trial, name)?;
-    let adopted = trial.state();
+    let adopted = &trial.state().clone();
     let Some(stack) = adopted.stack(name) else {
         return Ok(Vec::new());
     };
@@ -48,7 +132,7 @@ pub(super) fn adopt_if_safe(draft: &mut Draft, name: &str) -> Result<Vec<String>
             )]);
         }
     }
-    adopt(draft, name)?;
+
     let mut warnings = used_outside(adopted, stack);
     // One request each, so that a host that is shared with another service blocks only itself.
     let (hosts, ports) = ungranted(stack, services_of(adopted, stack));
@@ -59,8 +143,17 @@ pub(super) fn adopt_if_safe(draft: &mut Draft, name: &str) -> Result<Vec<String>
     for (add_hosts, add_ports) in hosts.chain(ports) {
         let request =
             pb::GrantRequest { stack: name.to_owned(), add_hosts, add_ports, ..<_>::default() };
-        warnings.extend(change_grants(draft, &request).unwrap_or_else(|why| vec![why.to_string()]));
+        warnings.extend(
+            change_grants(&mut trial, &request).unwrap_or_else(|why| vec![why.to_string()]),
+        );
     }
+
+    traefik::follow_all(&mut trial)?;
+    if let Some(broken) = route_changes::only_in(draft.state(), trial.state()).first() {
+        return Ok(vec![describe_breakage(name, broken)]);
+    }
+
+    *draft = trial;
     Ok(warnings)
 }
 

@@ -7,9 +7,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster_state::{Action, Draft, Record, State};
+use cluster_state::{Action, Draft, Key, Record, State};
 use types::access::Stack;
 use types::naming::STACK_LABEL;
+use types::release::{RELEASE_BYTES_MAX, Release};
 use types::route::Route;
 use types::service::{PortConfig, Protocol, PublishMode};
 use types::{Service, ServiceId, ServiceSpec, Task};
@@ -18,6 +19,10 @@ use super::spec::{Verdict, covers};
 use super::{Result, is_within, label_of, owner, services_of};
 use crate::crud;
 use crate::error::ControlError;
+use crate::release::encoded_bytes;
+
+/// How much of a transaction a withdrawal may use for the history. The newest release always fits.
+const AMENDED_BYTES_MAX: usize = RELEASE_BYTES_MAX * 3 / 2;
 
 /// The default ports of SSH and of the daemon.
 const NODE_PORTS: [u32; 6] = [22, 2376, 2377, 2378, 4789, 4790];
@@ -308,7 +313,43 @@ pub(super) fn withdraw(
         }
         close_mesh_ports(draft, before.id, is_lost_port)?;
     }
+    if !named_hosts.is_empty() || !named_ports.is_empty() {
+        removed.extend(amend_releases(draft, new.name(), edit)?);
+    }
     Ok(removed)
+}
+
+/// Edits the specs in a stack's releases, because grants do not limit an admin's rollback.
+///
+/// A withdrawal must not fail for its size, so the older releases that do not fit into the
+/// transaction are removed instead. Returns a warning for each of those.
+fn amend_releases(
+    draft: &mut Draft,
+    stack: &str,
+    edit: impl Fn(&mut ServiceSpec),
+) -> Result<Vec<String>> {
+    let state = draft.state().clone();
+    let mut written_bytes = 0;
+    let mut warnings = Vec::new();
+
+    for old in state.releases_of(stack) {
+        let mut release = Release::clone(old);
+        for spec in release.members.iter_mut().filter_map(|member| member.spec.as_mut()) {
+            edit(Arc::make_mut(spec));
+        }
+        if release == **old {
+            continue;
+        }
+
+        written_bytes += release.specs().map(|spec| encoded_bytes(spec)).sum::<usize>();
+        if written_bytes <= AMENDED_BYTES_MAX {
+            crud::run(draft, Action::Update(release.into()))?;
+        } else {
+            crud::remove(draft, Key::Release(release.id))?;
+            warnings.push(format!("removed release {} from the history", release.number));
+        }
+    }
+    Ok(warnings)
 }
 
 fn describe_removal(old: &ServiceSpec, new: &ServiceSpec) -> Option<String> {

@@ -6,15 +6,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster_state::{Change, Commit, Diff, Object, SnapshotItem, State, StateBuilder, TaskTable};
+use ingress_routes::rule::hide_keys;
 use types::access::Stack;
 use types::release::Release;
 use types::settings::escaped;
 use types::{
     Config, Labels, Operation, Secret, SecretBytes, Service, ServiceId, ServiceSpec, Task,
 };
+use wire::swarm::v1 as pb;
 
 use super::files::{self, File};
-use super::{Principal, errors};
+use super::{Principal, errors, shared_logins};
 use crate::image::registry_login;
 use crate::release::REJECTED;
 
@@ -89,6 +91,20 @@ pub fn masked_commit(commit: &Commit, state: &State, principal: &Principal) -> C
         })
     });
     Commit { changes: changes.collect(), ..*commit }
+}
+
+/// Hides the keys in the rules of other stacks. The route list is built from the unmasked state,
+/// because it describes certificates.
+pub fn mask_routes(state: &State, principal: &Principal, routes: &mut [pb::RouteStatus]) {
+    if !principal.is_confined() {
+        return;
+    }
+
+    let mask = Mask::new(state, principal);
+    for status in routes.iter_mut().filter(|status| !mask.owns_service_named(&status.service)) {
+        status.route = hide_keys(&status.route);
+        status.problem = hide_keys(&status.problem);
+    }
 }
 
 struct Mask<'a> {
@@ -205,6 +221,13 @@ impl<'a> Mask<'a> {
         let (id, mut service) = (Some(row.id), Service::clone(row));
         service.spec = self.spec(id, &row.spec);
         service.previous_spec = row.previous_spec.as_ref().map(|s| self.spec(id, s));
+        service.guards.task_routes.clear();
+
+        // A deployer's changes are checked on this state, and may use a granted middleware.
+        if self.own.iter().any(|stack| shared_logins::is_granted(self.state, stack, row)) {
+            reveal_login_urls(Arc::make_mut(&mut service.spec), &row.spec);
+        }
+
         if let Some(status) = &mut service.update_status {
             let owns = |name: &str| self.owns_service_named(name);
             status.message = errors::message(&status.message, self.is_own(id), owns);
@@ -299,8 +322,26 @@ fn hide_options(options: &mut Labels) {
 }
 
 fn hide_traefik_labels(labels: &mut Labels) {
-    let sensitive = labels.iter_mut().filter(|(key, _)| traefik_labels::is_sensitive(key));
-    sensitive.for_each(|(_, value)| HIDDEN.clone_into(value));
+    for (key, value) in labels {
+        let key = key.trim().to_ascii_lowercase();
+        if traefik_labels::is_sensitive(&key) {
+            HIDDEN.clone_into(value);
+        } else if key.starts_with("traefik.") && key.ends_with(".rule") {
+            *value = hide_keys(value);
+        }
+    }
+}
+
+fn reveal_login_urls(masked: &mut ServiceSpec, original: &ServiceSpec) {
+    let reveal = |masked: &mut Labels, original: &Labels| {
+        let urls = original.iter().filter(|(key, _)| traefik_labels::is_login_url(key));
+        masked.extend(urls.map(|(key, url)| (key.clone(), url.clone())));
+    };
+
+    reveal(&mut masked.annotations.labels, &original.annotations.labels);
+    if let Some((masked, original)) = masked.task.container_mut().zip(original.task.container()) {
+        reveal(&mut masked.labels, &original.labels);
+    }
 }
 
 /// Hides the fields of a spec that commonly contain passwords.
@@ -308,6 +349,9 @@ fn without_values(spec: &ServiceSpec) -> ServiceSpec {
     let hide = |value: &mut String| HIDDEN.clone_into(value);
     let mut spec = spec.clone();
     hide_traefik_labels(&mut spec.annotations.labels);
+    for route in spec.options.routes.values_mut() {
+        route.rule = route.rule.as_deref().map(hide_keys);
+    }
     let routes = spec.options.routes.values_mut();
     for (key, value) in routes.flat_map(|route| &mut route.middlewares) {
         if ["basic-auth", "request-header"].contains(&key.as_str()) {

@@ -23,6 +23,7 @@ use super::{
 };
 use crate::crud;
 use crate::error::ControlError;
+use crate::ingress::auth_service::bindings;
 
 /// Maximum number of objects in one stack. Each new one rewrites the whole record.
 const OBJECTS_MAX: usize = 5_000;
@@ -207,6 +208,13 @@ impl Authorizer<'_> {
     }
 
     fn service(&mut self, diff: &Diff<Service>) -> Result<()> {
+        // The leader binds login services by itself, also for the routes of other owners.
+        if let (Some(old), Some(new)) = (&diff.old, &diff.new)
+            && bindings::is_only_change(old, new)
+        {
+            return Ok(());
+        }
+
         let before = self.before;
         let stack = self.assign_stack(diff, |o| &o.services, |o| &mut o.services)?;
         self.keep_repository(diff)?;

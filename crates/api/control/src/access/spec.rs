@@ -4,7 +4,6 @@
 //! Use `_` only for a field that gives no access to a node or to another stack.
 
 use cluster_state::{State, Table};
-use ingress_routes::middleware::ForwardAuth;
 use run_options::RunOptions;
 use types::access::Stack;
 use types::backup::label as backup;
@@ -21,8 +20,7 @@ use types::settings::{self, Carrier, escaped};
 use types::{ContainerSpec, Driver, Labels, Runtime, ServiceSpec, TaskSpec};
 
 use super::files::{self, File};
-use super::images;
-use crate::ingress::auth_service;
+use super::{images, shared_logins};
 
 /// Why a spec is not for deployers.
 pub(crate) type Verdict = Result<(), String>;
@@ -212,35 +210,13 @@ pub(super) fn route(state: &State, stack: &Stack, route: &Route) -> Verdict {
             !stack.owned.services.contains(&other.id) && routes.any(|route| route.host == *host)
         });
     owned(!is_taken, "host", host, stack)?;
-    let mut asked = auth_service::settings(route).into_iter();
-    asked.try_for_each(|settings| forward_auth(state, stack, &settings))?;
+    shared_logins::check_route(state, stack, route)?;
     let is_secret = |name: &&String| !crate::ingress::names_local_ca(state, name);
     certificate.iter().filter(is_secret).try_for_each(|name| {
         let secret = state.secrets().by_name(name).next();
         let is_owned = secret.is_some_and(|secret| files::belongs_to(state, stack, &**secret));
         owned(is_owned, "secret", name, stack)
     })
-}
-
-/// Keeps forward authentication within the stack. A name that means no service yet is accepted,
-/// because it is looked up only among the stack's services.
-fn forward_auth(state: &State, stack: &Stack, settings: &ForwardAuth) -> Verdict {
-    let (own, host) = (&stack.annotations.name, &settings.host);
-    let Some(name) = settings.service() else {
-        let what = format!("forward authentication by {host}, which is not a service of the stack");
-        return admin_only(true, &what);
-    };
-    let is_own = |name: &str| {
-        let service = state.services().by_name(name).next();
-        service.map(|service| stack.owned.services.contains(&service.id))
-    };
-    match is_own(&format!("{own}_{name}")).or_else(|| is_own(name)) {
-        Some(false) => Err(format!(
-            "service {name:?} for forward authentication is not in stack {own}; write \
-             {own}_{name} for one of the stack"
-        )),
-        _ => Ok(()),
-    }
 }
 
 fn container(state: &State, stack: &Stack, service: &str, spec: &ContainerSpec) -> Verdict {

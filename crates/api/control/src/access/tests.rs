@@ -11,6 +11,7 @@ mod inside_tasks;
 mod middleware;
 mod nodes;
 mod project_data;
+mod protection;
 mod quota;
 mod refusals;
 mod registry_logins;
@@ -84,9 +85,13 @@ fn manifest(name: &str, content: u8) -> Manifest {
 
 impl World {
     fn new() -> Self {
+        Self::at_level(types::level::NEWEST)
+    }
+
+    fn at_level(feature_level: u32) -> Self {
         let cluster = api::Cluster { id: types::ClusterId::MIN.to_string(), ..<_>::default() };
         let mut cluster = types::Cluster::try_from(cluster).unwrap();
-        cluster.feature_level = types::level::NEWEST;
+        cluster.feature_level = feature_level;
         let state =
             crate::testing::state_with(Timestamp::from_secs(1 << 30), [Object::from(cluster)]);
         let mut world = Self { state, entropy: SeededEntropy::new(1) };

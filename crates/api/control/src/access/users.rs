@@ -17,7 +17,9 @@ use wire::swarm::v1 as pb;
 use super::adoption::{self, repositories};
 use super::files::{self, File};
 use super::spec::covers;
-use super::{Result, endpoints, images, is_within, label_of, logins, quota};
+use super::{
+    Result, endpoints, images, is_within, label_of, logins, quota, route_changes, shared_logins,
+};
 use crate::crud;
 use crate::error::ControlError;
 
@@ -175,6 +177,7 @@ fn ensure_stack(draft: &mut Draft, name: &str, entropy: &mut dyn Entropy) -> Res
         annotations: Annotations::named(name),
         hosts: BTreeSet::new(),
         ports: BTreeSet::new(),
+        logins: BTreeSet::new(),
         quota: Quota::default(),
         owned: Owned::default(),
     };
@@ -261,6 +264,10 @@ pub fn revoke(draft: &mut Draft, request: &pb::RevokeCredentialRequest) -> Resul
 
 /// Changes the grants of a stack, and returns them. An empty request only reads them.
 pub fn grant(draft: &mut Draft, request: &pb::GrantRequest) -> Result<pb::StackGrants> {
+    if request.disown {
+        return disown(draft, request);
+    }
+
     let mut warnings = change_grants(draft, request)?;
     if request.adopt {
         warnings.extend(adoption::obstacles(draft.state(), &request.stack));
@@ -269,6 +276,18 @@ pub fn grant(draft: &mut Draft, request: &pb::GrantRequest) -> Result<pb::StackG
     let missing = || ControlError::not_found(Kind::Stack, &request.stack);
     let stack = state.stack(&request.stack).ok_or_else(missing)?;
     Ok(grants(state, stack, warnings))
+}
+
+fn disown(draft: &mut Draft, request: &pb::GrantRequest) -> Result<pb::StackGrants> {
+    let name = &request.stack;
+    if *request != (pb::GrantRequest { stack: name.clone(), disown: true, ..Default::default() }) {
+        return invalid("a stack cannot be disowned and changed in one request".into());
+    }
+
+    let missing = || ControlError::not_found(Kind::Stack, name);
+    let stack = draft.state().stack(name).ok_or_else(missing)?.clone();
+    let warnings = adoption::disown(draft, &stack)?;
+    Ok(pb::StackGrants { stack: name.clone(), warnings, ..Default::default() })
 }
 
 /// Makes the changes of a request, and returns warnings.
@@ -283,19 +302,24 @@ pub(super) fn change_grants(draft: &mut Draft, request: &pb::GrantRequest) -> Re
     let stack = granted(&state, old, request)?;
     let mut warnings = endpoints::grant(draft, old, &stack)?;
     let named = (&request.remove_hosts[..], &request.remove_ports[..]);
-    warnings.extend(endpoints::withdraw(draft, (old, &stack), named)?);
     if !named.0.is_empty() || !named.1.is_empty() {
         // Its rollback would restore what has just been withdrawn.
         crate::release::interrupt(draft, &request.stack, "a host or port was withdrawn")?;
     }
+    warnings.extend(endpoints::withdraw(draft, (old, &stack), named)?);
+    let changes_logins = stack.logins != old.logins;
     if stack != **old {
         crud::run(draft, Action::Update(stack.into()))?;
     }
     if request.adopt {
-        adoption::adopt(draft, &request.stack)?;
+        adoption::adopt_on_request(draft, &request.stack)?;
     }
-    if request.adopt || !request.add_hosts.is_empty() {
+    if changes_logins || !request.add_hosts.is_empty() {
         crate::ingress::traefik::follow_all(draft)?;
+    }
+    if changes_logins {
+        let broken = route_changes::only_in(&state, draft.state());
+        warnings.extend(broken.iter().map(|route| format!("{route} is no longer served")));
     }
     let state = draft.state();
     let stack = state.stack(&request.stack).unwrap_or(old);
@@ -339,6 +363,7 @@ fn granted(state: &State, old: &Stack, request: &pb::GrantRequest) -> Result<Sta
     if stack.hosts.len().max(stack.ports.len()) > GRANTS_MAX {
         return invalid(format!("a stack can have {GRANTS_MAX} hosts and as many ports"));
     }
+    shared_logins::change(state, &mut stack, request)?;
     stack.quota = Quota {
         tasks: request.quota_tasks.unwrap_or(old.quota.tasks),
         nano_cpus: request.quota_nano_cpus.unwrap_or(old.quota.nano_cpus),
@@ -385,6 +410,7 @@ fn grants(state: &State, stack: &Stack, warnings: Vec<String>) -> pb::StackGrant
         stack: stack.name().to_owned(),
         hosts: stack.hosts.iter().cloned().collect(),
         ports: stack.ports.iter().copied().collect(),
+        logins: stack.logins.iter().cloned().collect(),
         objects,
         quota: stack.quota.is_set().then(|| resources(stack.quota)),
         used: (stack.quota.is_set()).then(|| resources(quota::used(state, stack))),

@@ -7,6 +7,7 @@ use types::route::Route;
 use types::service::{PortConfig, Protocol, PublishMode};
 use types::{NodeState, ServiceId, ServiceSpec};
 
+use super::auth_service::{Resolver, Scope};
 use super::table::is_entry;
 use super::{Result, all_routes, auth_service, check_certificate, console, invalid, traefik};
 use crate::error::ControlError;
@@ -185,7 +186,7 @@ pub(crate) fn missing(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) 
         let problem = problem(state, id, spec, route)?;
         Some(format!("route {}: {problem}", route.address()))
     });
-    problems.collect()
+    problems.chain(auth_service::bindings::warnings(state, Scope { id, spec })).collect()
 }
 
 /// Returns why a route refuses all requests.
@@ -196,12 +197,5 @@ pub(super) fn problem(
     route: &Route,
 ) -> Option<String> {
     let refusal = traefik_labels::refusal_of(route).map(|refusal| refusal.to_string());
-    refusal.or_else(|| {
-        let mut wanted = auth_service::of_route(route).into_iter();
-        let lost = wanted.find(|(name, _)| auth_service::find(state, id, spec, name).is_none())?;
-        Some(format!(
-            "there is no service {:?} for forward authentication, so all requests are refused",
-            lost.0
-        ))
-    })
+    refusal.or_else(|| Resolver::new(state).problem(Scope { id, spec }, route))
 }

@@ -1,93 +1,160 @@
 //! The routes as entry nodes serve them. They differ from those in the specs where a task would
-//! otherwise be reached without its protection.
+//! otherwise be reached without its protection:
+//!
+//! - While an outdated task serves, a host keeps the protections that the update has dropped.
+//! - A route that could still lead around them, such as one with a new host, omits that task.
+//! - Routes that share their requests by weight get the same middleware.
 
-use std::borrow::Cow;
-use std::sync::Arc;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::State;
+use orchestrator::replaces_tasks;
+use types::ingress::guards::{Logins, ResolvedRoute};
 use types::route::Route;
 use types::{Service, ServiceSpec, Task};
 
+use super::auth_service::Resolver;
+use super::protection::{self, Transition};
 use super::table::serving;
+use super::task_routes;
 
 /// A route of a service.
+#[derive(Clone)]
 pub(super) struct Served<'a> {
-    pub(super) service: &'a Arc<Service>,
-    pub(super) route: Cow<'a, Route>,
-    /// The service whose middleware the route has, in whose stack names are looked up.
-    pub(super) guard: &'a Arc<Service>,
-    /// Whether its tasks get no requests, because they would not pass their own protection.
-    pub(super) is_withheld: bool,
+    pub(super) service: &'a Service,
+    pub(super) route: Route,
+    pub(super) logins: Logins,
+    withheld: Withheld,
+}
+
+/// The tasks that get no requests from a route, because those would not pass their protection.
+#[derive(Clone)]
+enum Withheld {
+    SpecVersions(BTreeSet<Option<u64>>),
+    All,
+}
+
+impl Served<'_> {
+    /// Returns whether a task of the service may get the route's requests.
+    pub(super) fn leads_to(&self, task: &Task) -> bool {
+        match &self.withheld {
+            Withheld::SpecVersions(versions) => {
+                self.route.has_tasks() && !versions.contains(&task.spec_version)
+            }
+            Withheld::All => false,
+        }
+    }
 }
 
 /// Returns the newest spec that a task needs no replacement for.
 pub(super) fn spec_of<'a>(service: &'a Service, task: &'a Task) -> &'a ServiceSpec {
-    let own = &*task.service_spec;
+    let original = &*task.service_spec;
     let mut newest_first = std::iter::once(&*service.spec).chain(service.previous_spec.as_deref());
-    let found = newest_first.find(|spec| !orchestrator::replaces_tasks(own, spec));
-    found.unwrap_or(own)
+    newest_first.find(|spec| !replaces_tasks(original, spec)).unwrap_or(original)
 }
 
-/// Returns the routes of a service. If an update both replaces the tasks and drops a protection,
-/// the protection stays until the last of the old tasks takes no more requests.
-fn of_service<'a>(state: &'a State, service: &'a Service) -> Vec<Cow<'a, Route>> {
-    let current = service.spec.options.routes.values();
-    let mut routes: Vec<_> = current.clone().map(Cow::Borrowed).collect();
-    let is_dropped = |old: &&Route| {
-        old.is_protected()
-            && traefik_labels::refusal_of(old).is_none()
-            && current.clone().any(|new| new.host == old.host)
-            && !(current.clone()).any(|new| new.is_protected() && new.address() == old.address())
-    };
-    let has_dropped = |spec: &ServiceSpec| spec.options.routes.values().any(|r| is_dropped(&r));
-    let previous_has = service.previous_spec.as_deref().is_some_and(has_dropped);
-    let mut seen = Vec::new();
-    for (task, _) in serving(state, service.id) {
-        // Comparing whole specs is slow, and the tasks of one version share theirs.
-        let own = Arc::as_ptr(&task.service_spec);
-        if seen.contains(&own) {
-            continue;
-        }
-        seen.push(own);
-        if !previous_has && !has_dropped(&task.service_spec) {
-            continue;
-        }
-        for old in spec_of(service, task).options.routes.values().filter(is_dropped) {
-            match routes.iter_mut().find(|new| new.address() == old.address()) {
-                Some(new) => new.to_mut().middlewares.clone_from(&old.middlewares),
-                None => routes.push(Cow::Borrowed(old)),
-            }
-        }
-    }
+/// Returns the routes of all services.
+pub(super) fn all(state: &State) -> Vec<Served<'_>> {
+    let resolver = Resolver::new(state);
+    let services = state.services().iter();
+    let mut routes: Vec<_> = services
+        .filter(|service| !service.spec.options.routes.is_empty())
+        .flat_map(|service| of_service(state, &resolver, service))
+        .collect();
+
+    unify_shared_routes(&mut routes);
     routes
 }
 
-/// Returns all routes. Those that share their requests get the same middleware, because a request
-/// passes it before its service is chosen.
-pub(super) fn all(state: &State) -> Vec<Served<'_>> {
-    let routed = state.services().iter();
-    let routed = routed.filter(|service| !service.spec.options.routes.is_empty());
-    let all = routed.flat_map(|service| {
-        of_service(state, service).into_iter().map(move |route| Served {
-            service,
-            route,
-            guard: service,
-            is_withheld: false,
-        })
-    });
-    let mut all: Vec<_> = all.collect();
-    let with_middleware = all.iter().filter(|one| !one.route.middlewares.is_empty());
-    let mut leads: Vec<_> = with_middleware.map(|one| (one.route.clone(), one.service)).collect();
-    leads.sort_by_key(|(route, _)| std::cmp::Reverse((route.is_protected(), route.weight)));
-    for one in &mut all {
-        let lead = leads.iter().find(|(lead, _)| lead.collides_with(&one.route));
-        let Some((lead, guard)) = lead else { continue };
-        one.guard = guard;
-        if lead.middlewares != one.route.middlewares {
-            let own = &one.route;
-            one.is_withheld = own.is_protected() && !own.protections().eq(lead.protections());
-            one.route.to_mut().middlewares.clone_from(&lead.middlewares);
-        }
+fn of_service<'a>(state: &State, resolver: &Resolver<'_>, service: &'a Service) -> Vec<Served<'a>> {
+    let tasks_by_version: BTreeMap<_, _> =
+        serving(state, service.id).map(|(task, _)| (task.spec_version, task)).collect();
+    let outdated: BTreeMap<_, _> = tasks_by_version
+        .into_iter()
+        .filter(|(_, task)| task_routes::may_be_protected(service, task))
+        .filter(|(_, task)| replaces_tasks(&task.service_spec, &service.spec))
+        .map(|(version, task)| (version, task_routes::of_task(resolver, service, task)))
+        .collect();
+
+    // If several versions had a protection, the newest one supplies it.
+    let mut routes = task_routes::resolve(resolver, service, &service.spec);
+    for old in outdated.values().rev().flatten() {
+        keep_protection(&mut routes, old);
     }
-    all
+
+    let unsafe_versions = |route: &Route| {
+        let versions = outdated.iter().filter(|(_, old)| {
+            !Transition { old: without_logins(old), served: without_logins(&routes) }.is_safe(route)
+        });
+        versions.map(|(version, _)| *version).collect()
+    };
+    let served = routes.iter().cloned().map(|ResolvedRoute { route, logins }| {
+        let withheld = Withheld::SpecVersions(unsafe_versions(&route));
+        Served { service, route, logins, withheld }
+    });
+    served.collect()
+}
+
+fn without_logins(routes: &[ResolvedRoute]) -> Vec<&Route> {
+    routes.iter().map(|resolved| &resolved.route).collect()
+}
+
+/// Restores the protection of an outdated task's route, if the service still has its host.
+fn keep_protection(routes: &mut Vec<ResolvedRoute>, old: &ResolvedRoute) {
+    let has_host = routes.iter().any(|new| new.route.host == old.route.host);
+    if !has_host || !old.route.is_protected() || protection::is_refusal(&old.route) {
+        return;
+    }
+
+    let address = old.route.address();
+    let Some(new) = routes.iter_mut().find(|new| new.route.address() == address) else {
+        routes.push(restored(routes, old));
+        return;
+    };
+    strengthen(new, old);
+}
+
+/// Returns a dropped route with the protections of the routes whose requests it takes back.
+fn restored(routes: &[ResolvedRoute], old: &ResolvedRoute) -> ResolvedRoute {
+    let mut restored = old.clone();
+    for other in routes.iter().filter(|other| protection::takes_from(&old.route, &other.route)) {
+        if !protection::has_login(&restored.route) {
+            restored.logins.clone_from(&other.logins);
+        }
+        protection::add_missing(&mut restored.route, &other.route);
+    }
+    restored
+}
+
+/// Gives a route the protections that an earlier route with its address had.
+fn strengthen(new: &mut ResolvedRoute, old: &ResolvedRoute) {
+    if protection::covers(&new.route, &old.route) {
+        return;
+    }
+
+    if !protection::has_login(&new.route) {
+        new.logins.clone_from(&old.logins);
+    }
+    new.route.middlewares = protection::combine(&new.route, &old.route);
+}
+
+/// Gives routes that share their requests the same middleware, because a request passes it before
+/// its service is chosen.
+fn unify_shared_routes(routes: &mut [Served<'_>]) {
+    let mut leads: Vec<_> =
+        routes.iter().filter(|served| !served.route.middlewares.is_empty()).cloned().collect();
+    leads.sort_by_key(|lead| Reverse((lead.route.is_protected(), lead.route.weight)));
+
+    for served in routes {
+        let Some(lead) = leads.iter().find(|lead| lead.route.collides_with(&served.route)) else {
+            continue;
+        };
+
+        if served.route.is_protected() && !served.route.protections().eq(lead.route.protections()) {
+            served.withheld = Withheld::All;
+        }
+        served.route.middlewares.clone_from(&lead.route.middlewares);
+        served.logins.clone_from(&lead.logins);
+    }
 }

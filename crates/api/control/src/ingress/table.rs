@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use cluster_state::{Change, State};
+use cluster_state::{Change, Diff, State};
 pub(crate) use ingress_entry::eligibility::is_entry;
 use ingress_routes::{
     AuthService, Backend, Entry, KeyedChain, Owner, Peer, RouteOptions, Table, Target, Upstream,
@@ -15,7 +15,7 @@ use types::service::{UpdateOrder, UpdateState};
 use types::{NodeId, SecretBytes, Service, ServiceId, ServiceSpec, Task, TaskState};
 
 use super::served::{self, Served};
-use super::{all_routes, auth_service, console, hosts};
+use super::{all_routes, auth_service, console, hosts, traefik};
 
 /// Whether a change may alter a routing table. `routed` lists the services that had routes before
 /// the change.
@@ -26,15 +26,25 @@ pub fn is_affected_by(change: &Change, routed: &[ServiceId]) -> bool {
         }
         Change::Service(diff) => {
             let service = diff.latest();
-            // A route may wait for a service with this name or alias, to authenticate its requests.
-            let old = diff.old.as_ref().map(|old| old.spec.attachments());
             !service.spec.options.routes.is_empty()
                 || routed.contains(&service.id)
-                || (!routed.is_empty() && old != Some(service.spec.attachments()))
+                || (!routed.is_empty() && may_change_logins(diff))
         }
+        // Owners, grants and the names of networks decide which login service a route finds.
+        Change::Stack(_) | Change::Network(_) => !routed.is_empty(),
         Change::Task(diff) => diff.latest().service_id.is_some_and(|id| routed.contains(&id)),
         _ => false,
     }
+}
+
+/// Returns whether a change of a service may alter the login services of other services' routes.
+fn may_change_logins(diff: &Diff<Service>) -> bool {
+    let (Some(old), Some(new)) = (&diff.old, &diff.new) else {
+        return true;
+    };
+    old.spec.attachments() != new.spec.attachments()
+        || old.guards.bindings != new.guards.bindings
+        || traefik::labels_of(&old.spec) != traefik::labels_of(&new.spec)
 }
 
 /// The services that have routes, or authenticate the requests of routes.
@@ -42,7 +52,7 @@ pub fn routed(state: &State) -> Vec<ServiceId> {
     let mut all: Vec<_> = all_routes(state).map(|(service, _)| service.id).collect();
     all.dedup();
     for one in served::all(state) {
-        all.extend(auth_services(state, &one).map(|(_, service, _)| service.id));
+        all.extend(auth_services(state, &one).map(|login| login.service.id));
     }
     all
 }
@@ -75,15 +85,21 @@ fn upstream(route: &Route) -> Upstream {
     Upstream { port, h2c, tls }
 }
 
-/// Returns the services that a route asks for authentication, with their names and ports in it.
+/// A service that a route asks for forward authentication.
+struct LoginTarget<'a> {
+    /// The host in the route's URL.
+    host: String,
+    port: u16,
+    service: &'a Service,
+}
+
 fn auth_services<'a>(
     state: &'a State,
-    one: &Served<'a>,
-) -> impl Iterator<Item = (String, &'a Service, u16)> + use<'a> {
-    let (guard, wanted) = (one.guard, auth_service::of_route(&one.route));
-    wanted.into_iter().filter_map(move |(name, port)| {
-        let service = auth_service::find(state, Some(guard.id), &guard.spec, &name)?;
-        Some((name, &**service, port))
+    served: &Served<'_>,
+) -> impl Iterator<Item = LoginTarget<'a>> {
+    auth_service::settings(&served.route).into_iter().filter_map(|login| {
+        let service = state.services().by_name(served.logins.get(&login.host)?).next()?;
+        Some(LoginTarget { host: login.host, port: login.port, service })
     })
 }
 
@@ -120,8 +136,8 @@ fn ends_idle_streams(spec: &ServiceSpec) -> bool {
 }
 
 fn target(state: &State, one: &Served<'_>) -> Target {
-    let (service, route) = (one.service, &*one.route);
-    let tasks = serving(state, service.id).filter(|_| route.has_tasks() && !one.is_withheld);
+    let (service, route) = (one.service, &one.route);
+    let tasks = serving(state, service.id).filter(|(task, _)| one.leads_to(task));
     let backend = |(task, node): (&Task, NodeId)| Backend {
         task: task.id.to_string(),
         node: node.to_string(),
@@ -167,17 +183,20 @@ fn console_route(state: &State) -> Option<ingress_routes::Route> {
 }
 
 fn entry_route(state: &State, one: &Served<'_>) -> ingress_routes::Route {
-    let (service, route) = (one.service, &*one.route);
+    let (service, route) = (one.service, &one.route);
     let backend = |(task, node): (&Task, NodeId)| Backend {
         task: task.id.to_string(),
         node: node.to_string(),
         upstream: None,
     };
-    let asked = auth_services(state, one).map(|(name, service, _)| {
+    let asked = auth_services(state, one).map(|LoginTarget { host, service, .. }| {
         let backends = serving(state, service.id).map(backend).collect();
         let id = service.id.to_string();
-        (name, AuthService { id, backends })
+        (auth_service::name_for_proxy(&host), AuthService { id, backends })
     });
+    let mut options = RouteOptions { auth_services: asked.collect(), ..RouteOptions::of(route) };
+    auth_service::rename_for_proxy(&mut options.middlewares, &one.logins);
+
     ingress_routes::Route {
         host: route.host.clone(),
         path: route.path.clone(),
@@ -191,7 +210,7 @@ fn entry_route(state: &State, one: &Served<'_>) -> ingress_routes::Route {
             may_sleep: (service.spec.options.autoscale).is_some_and(|policy| policy.min == 0),
             is_updating: is_updating(service),
         },
-        options: RouteOptions { auth_services: asked.collect(), ..RouteOptions::of(route) },
+        options,
     }
 }
 
@@ -244,15 +263,15 @@ pub fn of_node(state: &State, id: NodeId) -> Option<Table> {
         entry: is_entry(ingress, node).then(|| entry(state, ingress, &served)),
     };
     for one in &served {
-        let (service, route) = (one.service, &*one.route);
+        let (service, route) = (one.service, &one.route);
         if route.has_tasks() {
             // Proxies of release 0.3.0 ask for the route's port in any case.
             let former = |task: &Task| former_upstream(service, route, task);
             let ports = |task: &Task| [Some(route.port), former(task).map(|old| old.port)];
             add_local_tasks(&mut table, (state, id), service, ports);
         }
-        for (_, asked, port) in auth_services(state, one) {
-            add_local_tasks(&mut table, (state, id), asked, |_| [Some(port), None]);
+        for login in auth_services(state, one) {
+            add_local_tasks(&mut table, (state, id), login.service, |_| [Some(login.port), None]);
         }
     }
     if ingress.console.is_some() && console::servers(state).any(|server| server == id) {

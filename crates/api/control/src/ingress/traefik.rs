@@ -3,10 +3,13 @@
 //! Such a route is stored like any other, so readiness, draining, certificates and grants apply to
 //! it. Its key `router` marks it as the leader's: what a client sends there is discarded.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use cluster_state::{Action, Draft, State};
-use traefik_labels::{Context, Labels, PROXIES_LABEL, Published, Refusal, Settings, Translation};
+use traefik_labels::{
+    Context, Labels, LoginSource, PROXIES_LABEL, Published, Refusal, Settings, Translation,
+};
 use types::access::Stack;
 use types::container::ConfigTarget;
 use types::id::StackId;
@@ -14,13 +17,14 @@ use types::naming::STACK_LABEL;
 use types::route::{Route, Scheme};
 use types::{ContainerSpec, Service, ServiceId, ServiceSpec};
 
+use super::auth_service::Scope;
 use super::routes::{ROUTES_MAX, check_route};
 use super::{Result, has_traefik_labels, invalid};
 use crate::access::{self, owning_stack};
 use crate::crud;
 
 /// The services that have labels of Traefik or are Traefik, each with the stack that owns it.
-struct Catalog {
+pub(super) struct Catalog {
     services: Vec<(ServiceId, Option<StackId>, traefik_labels::Service)>,
     /// A service of this transaction, which the record of its stack does not list yet.
     newcomer: Option<(StackId, ServiceId)>,
@@ -55,6 +59,19 @@ fn settings(spec: &ServiceSpec, container: &ContainerSpec) -> Option<Settings> {
     Some(settings)
 }
 
+/// Returns the Traefik labels of a service and of its containers.
+pub(crate) fn labels_of(spec: &ServiceSpec) -> Labels {
+    let container_labels =
+        spec.task.container().into_iter().flat_map(|container| &container.labels);
+    let labels = container_labels.chain(&spec.annotations.labels);
+    Labels::new(labels.map(|(key, value)| (key.as_str(), value.as_str())))
+}
+
+/// Returns whether a service is Traefik itself.
+pub(super) fn is_proxy(spec: &ServiceSpec) -> bool {
+    describe(spec).is_some_and(|service| service.settings.is_some())
+}
+
 /// Returns `None` for a service that has nothing to do with Traefik.
 fn describe(spec: &ServiceSpec) -> Option<traefik_labels::Service> {
     // A one-off command has the labels of its service, but must not get its requests.
@@ -62,9 +79,7 @@ fn describe(spec: &ServiceSpec) -> Option<traefik_labels::Service> {
         return None;
     }
     let container = spec.task.container();
-    let labels = container.into_iter().flat_map(|c| &c.labels);
-    let labels = labels.chain(&spec.annotations.labels);
-    let labels = Labels::new(labels.map(|(key, value)| (key.as_str(), value.as_str())));
+    let labels = labels_of(spec);
     let settings = container.and_then(|container| settings(spec, container));
     let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     let ports = ports.filter(|port| port.protocol == types::service::Protocol::Tcp);
@@ -78,7 +93,7 @@ fn describe(spec: &ServiceSpec) -> Option<traefik_labels::Service> {
 }
 
 impl Catalog {
-    fn of(state: &State) -> Self {
+    pub(super) fn of(state: &State) -> Self {
         let services = state.services().iter().filter_map(|service| {
             let described = describe(&service.spec)?;
             let owner = owning_stack(state, Some(service.id), &service.spec);
@@ -87,10 +102,48 @@ impl Catalog {
         Self { services: services.collect(), newcomer: None, removed_proxy: None }
     }
 
-    /// Translates the labels of a spec, and drops the routes that it may not have.
+    /// Returns the other services whose middlewares a service of `stack` may use.
     ///
-    /// A service uses only middlewares of its own owner: a deployer must neither read an admin's
-    /// password hashes, nor define what protects another's site.
+    /// They are those of the same owner, and the stack's granted login services: a deployer must
+    /// neither read an admin's password hashes, nor define what protects another's site.
+    fn neighbors(
+        &self,
+        id: Option<ServiceId>,
+        stack: Option<&Stack>,
+    ) -> Vec<Cow<'_, traefik_labels::Service>> {
+        let mut neighbors = Vec::new();
+        for (_, owner, other) in self.services.iter().filter(|(other, ..)| Some(*other) != id) {
+            if *owner == stack.map(|stack| stack.id) {
+                neighbors.push(Cow::Borrowed(other));
+            } else if owner.is_none()
+                && stack.is_some_and(|stack| stack.logins.contains(&other.name))
+            {
+                let labels = other.labels.shareable();
+                neighbors.push(Cow::Owned(traefik_labels::Service { labels, ..other.clone() }));
+            }
+        }
+        neighbors
+    }
+
+    /// Returns the forward authentications of a router, with the services that define them.
+    pub(super) fn login_sources(
+        &self,
+        state: &State,
+        user: Scope<'_>,
+        router: &str,
+    ) -> Vec<LoginSource> {
+        let Some(service) = describe(user.spec) else {
+            return Vec::new();
+        };
+
+        let stack = owning_stack(state, user.id, user.spec);
+        let visible = self.neighbors(user.id, stack.map(AsRef::as_ref));
+        let neighbors: Vec<_> = visible.iter().map(AsRef::as_ref).collect();
+        let context = Context { neighbors: &neighbors, ..Context::default() };
+        traefik_labels::login_sources(&service, context, router)
+    }
+
+    /// Translates the labels of a spec, and drops the routes that it may not have.
     fn translate(&self, state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Translation {
         let Some(service) = describe(spec).filter(|_| has_traefik_labels(state)) else {
             return Translation::default();
@@ -103,9 +156,9 @@ impl Catalog {
             stack.owned.services.insert(newcomer);
         }
         let others = self.services.iter().filter(|(other, ..)| Some(*other) != id);
-        let neighbors = others.clone().filter(|(_, its, _)| *its == owner);
+        let visible = self.neighbors(id, stack.as_ref());
         let proxies = others.filter(|(_, its, _)| *its == owner || its.is_none());
-        let neighbors: Vec<_> = neighbors.map(|(.., other)| other).collect();
+        let neighbors: Vec<_> = visible.iter().map(AsRef::as_ref).collect();
         let proxies: Vec<_> = proxies.map(|(.., other)| other).collect();
         let context = Context { neighbors: &neighbors, proxies: &proxies };
         let mut result = traefik_labels::translate(&service, context);
@@ -276,6 +329,7 @@ fn update(draft: &mut Draft, catalog: &Catalog, ids: Vec<ServiceId>) -> Result<(
             continue;
         };
         if catalog.refresh(draft.state(), &mut service) {
+            super::task_routes::remember(draft.state(), &mut service);
             crud::run(draft, Action::Update(service.into()))?;
         }
     }

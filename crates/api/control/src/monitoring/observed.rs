@@ -31,6 +31,9 @@ pub fn route(state: &State, failing: &FailingRoute) -> Option<Problem> {
     if state.enabled_ingress().is_none() || !routes.any(|own| own.address() == *route) {
         return None;
     }
+
+    // All users can read problems.
+    let route = &ingress_routes::rule::hide_keys(route);
     let service = &spec.annotations.name;
     let why = Cause::from_code(cause).map_or("it answers with server errors", Cause::describe);
     let text = format!(

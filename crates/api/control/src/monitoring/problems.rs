@@ -300,8 +300,11 @@ fn of_ingress(state: &State, now: Timestamp) -> Vec<Problem> {
             format!("DNS zone {zone}: {why}\nhint: `swarmctl ingress dns ls` shows every name");
         all.push(problem("dns-zone", false, ("dns", zone), &text));
     }
-    for route in crate::ingress::status::routes(state, now, |_, _| <_>::default()) {
+    for mut route in crate::ingress::status::routes(state, now, |_, _| <_>::default()) {
         if !route.problem.is_empty() {
+            // All users can read problems.
+            route.route = ingress_routes::rule::hide_keys(&route.route);
+            route.problem = ingress_routes::rule::hide_keys(&route.problem);
             let is_expired = (1..=now.0).contains(&route.not_after_ns);
             let text = format!(
                 "route {}: {}\nhint: `swarmctl route ls` shows the certificate of every route",

@@ -3,12 +3,13 @@
 //! The changes are drafted in order by the functions that apply them. That finds conflicts between
 //! them, such as a duplicate port or a dependency cycle. The draft is then discarded.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster_state::{Draft, Record, State, Table};
 use prost::Message;
 use types::entropy::SeededEntropy;
-use types::{ConfigSpec, NetworkSpec, SecretSpec, ServiceId, ServiceSpec, Timestamp};
+use types::{ConfigSpec, NetworkSpec, NodeId, SecretSpec, ServiceId, ServiceSpec, Timestamp};
 use wire::swarm::v1::proposed_change::Change;
 use wire::{api, swarm::v1 as pb};
 
@@ -39,6 +40,7 @@ pub struct Checker {
     services: Vec<ServiceId>,
     later: Vec<(ServiceId, Arc<ServiceSpec>)>,
     principal: Principal,
+    disconnected_nodes: BTreeSet<NodeId>,
     answer: pb::CheckChangesResponse,
 }
 
@@ -54,6 +56,7 @@ impl Checker {
             services: Vec::new(),
             later: Vec::new(),
             principal: Principal::Unrestricted,
+            disconnected_nodes: BTreeSet::new(),
             answer: <_>::default(),
         }
     }
@@ -62,6 +65,12 @@ impl Checker {
     #[must_use]
     pub fn on_behalf_of(self, principal: Principal) -> Self {
         Self { principal, ..self }
+    }
+
+    /// Also warns if a protection cannot reach these nodes, which get no routing tables.
+    #[must_use]
+    pub fn with_disconnected_nodes(self, disconnected_nodes: BTreeSet<NodeId>) -> Self {
+        Self { disconnected_nodes, ..self }
     }
 
     /// Starts from the objects that a client has listed, for managers that cannot run the check.
@@ -153,7 +162,11 @@ impl Checker {
             for refusal in &refusals {
                 push_message(&mut self.answer.refusals, &subject, &refusal.to_string());
             }
-            for text in crate::ingress::missing(state, Some(service.id), &service.spec) {
+
+            let missing = crate::ingress::missing(state, Some(service.id), &service.spec);
+            let undelivered =
+                crate::ingress::delivery::warnings(state, &service.spec, &self.disconnected_nodes);
+            for text in missing.into_iter().chain(undelivered) {
                 push_message(&mut self.answer.warnings, &subject, &text);
             }
         }

@@ -20,8 +20,8 @@ use wire::swarm::v1 as pb;
 
 use super::certificates::external_account;
 use super::dns;
-use crate::services::control_api::ControlApi;
 use crate::services::control_api::status::error_status;
+use crate::services::control_api::{ControlApi, access};
 use crate::services::scaling::{Scaling, ScalingApi};
 
 /// Changes within this interval are sent as one routing table.
@@ -207,9 +207,10 @@ impl rpc::v1::ingress_server::Ingress for IngressApi {
     ) -> Reply<Self::ListRoutesStream> {
         let state = self.control.read_unmasked().await?;
         let traffic = |service, route: &str| self.scaling.of_route(service, route);
-        let all = blocking_if_large(state.tasks().len(), || {
+        let mut all = blocking_if_large(state.tasks().len(), || {
             status::routes(&state, clock::now(), traffic)
         });
+        control::access::mask_routes(&state, &access::principal(&state)?, &mut all);
         Ok(Response::new(Box::pin(tokio_stream::iter(all.into_iter().map(Ok)))))
     }
 
@@ -222,6 +223,7 @@ impl rpc::v1::ingress_server::Ingress for IngressApi {
         // already has.
         self.control.read().await?;
         let (out, stream) = mpsc::channel(1);
+        self.control.table_watchers.register(node, &out);
         tokio::spawn(stream_tables(node, self.store.subscribe(), out));
         Ok(Response::new(ReceiverStream::new(stream)))
     }

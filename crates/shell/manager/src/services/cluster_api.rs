@@ -61,10 +61,10 @@ impl ClusterApi {
     pub fn new(
         store: Arc<ReplicatedStore>,
         quorum: Arc<dyn Quorum>,
+        control: ControlApi,
         observations: Arc<Observations>,
         node_id: NodeId,
     ) -> Self {
-        let control = ControlApi::new(store.clone(), quorum.clone());
         Self { store, quorum, control, dry_runs: DryRuns::default(), observations, node_id }
     }
 }

@@ -52,6 +52,9 @@ impl Words {
             .each("host-rm", &request.remove_hosts)
             .each("port", &request.add_ports)
             .each("port-rm", &request.remove_ports)
+            .each("login", &request.add_logins)
+            .each("login-rm", &request.remove_logins)
+            .flag("disown", request.disown)
     }
 
     fn credential(&mut self, request: &pb::IssueCredentialRequest) -> &mut Self {

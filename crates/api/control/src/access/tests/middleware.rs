@@ -3,9 +3,10 @@
 use types::ingress::IngressSettings;
 
 use super::*;
-use crate::ingress::{self, auth_service};
+use crate::ingress;
+use crate::ingress::auth_service::{Resolver, Scope};
 
-const USER: &str = "ann:$apr1$Zx81.q/k$XWiqDdqs7hoDBkYeNEPuV0";
+pub(super) const USER: &str = "ann:$apr1$Zx81.q/k$XWiqDdqs7hoDBkYeNEPuV0";
 
 fn routed(name: &str, text: &str) -> ServiceSpec {
     let mut spec = in_shop(name, "busybox:latest");
@@ -14,7 +15,7 @@ fn routed(name: &str, text: &str) -> ServiceSpec {
     spec
 }
 
-fn with_labels(name: &str, lines: &[&str]) -> ServiceSpec {
+pub(super) fn with_labels(name: &str, lines: &[&str]) -> ServiceSpec {
     let mut spec = plain(name);
     let labels = &mut container_mut(&mut spec).labels;
     labels.insert("traefik.enable".to_owned(), "true".to_owned());
@@ -31,7 +32,7 @@ impl World {
         world
     }
 
-    fn serve_labels(&mut self) {
+    pub(super) fn serve_labels(&mut self) {
         let settings = IngressSettings {
             http_port: 80,
             https_port: 443,
@@ -60,8 +61,8 @@ fn a_deployers_forward_authentication_stays_in_the_stack() {
     // A name that is free now must not lead to another's service later.
     let web = world.create(&shop, asking("http://later")).unwrap();
     let found = |world: &World| {
-        let found = auth_service::find(&world.state, Some(web.id), &web.spec, "later");
-        found.map(|service| service.spec.annotations.name.clone())
+        let route = &web.spec.options.routes["r"];
+        Resolver::new(&world.state).logins(Scope::of(&web), route).remove("later")
     };
     world.create(&ADMIN, plain("later")).unwrap();
     assert_eq!(found(&world), None);
@@ -163,7 +164,7 @@ fn in_stack(mut spec: ServiceSpec, proxies: Option<&str>) -> ServiceSpec {
     spec
 }
 
-fn traefik(name: &str, flag: &str) -> ServiceSpec {
+pub(super) fn traefik(name: &str, flag: &str) -> ServiceSpec {
     let mut spec = plain(name);
     let flags = ["--entrypoints.websecure.address=:443", flag];
     container_mut(&mut spec).args = flags.map(str::to_owned).into();
@@ -179,7 +180,7 @@ impl World {
         service.spec.options.routes.values().any(|r| r.has_tasks())
     }
 
-    fn remove_service(&mut self, name: &str) {
+    pub(super) fn remove_service(&mut self, name: &str) {
         let id = self.service(name).id.to_string();
         self.edit(&ADMIN, |d, _| service::remove(d, &id)).unwrap();
     }

@@ -148,6 +148,29 @@ fn no_rollback_restores_a_withdrawn_port() {
     shop.0.run(SECOND / 2).unwrap();
     shop.grant(|request| request.remove_ports = vec![8080]);
     assert_eq!(shop.finish().failure, "a host or port was withdrawn");
-    let refused = shop.roll_back(&deployer(), 1).unwrap_err().to_string();
-    assert!(refused.contains("8080"), "{refused}");
+    shop.roll_back(&deployer(), 1).unwrap();
+    shop.finish();
+    assert_eq!(shop.image("web"), "app:1");
+    assert_eq!(shop.service("web").unwrap().spec.endpoint.as_ref().unwrap().ports, []);
+}
+
+#[test]
+fn an_admins_rollback_does_not_restore_a_withdrawn_host() {
+    let mut shop = Shop::new();
+    shop.add_deployer();
+    shop.grant(|request| request.add_hosts = vec!["a.test".into(), "b.test".into()]);
+    let mut routed = spec("web", "app:1");
+    routed.mode = types::ServiceMode::Replicated { replicas: 0 };
+    for name in ["a", "b"] {
+        routed.options.routes.insert(name.into(), format!("{name}.test:80").parse().unwrap());
+    }
+    shop.deploy(&[routed]);
+    shop.deploy(&[spec("web", "app:2")]);
+
+    shop.grant(|request| request.remove_hosts = vec!["b.test".into()]);
+    shop.roll_back(&ADMIN, 1).unwrap();
+    shop.finish();
+
+    let web = shop.service("web").unwrap();
+    assert_eq!(Vec::from_iter(web.spec.options.routes.keys()), ["a"]);
 }

@@ -23,6 +23,7 @@ use replicated_store::{Leadership, ProposeFailure, ReplicatedStore, WriteError};
 use tonic::{Response, Status};
 use types::cluster::{ClusterSpec, RootCa};
 
+use crate::ingress::watchers::Watchers;
 use status::{error_status, write_status};
 
 /// The response metadata key for the version of the state that was read.
@@ -53,6 +54,7 @@ pub struct ControlApi {
     store: Arc<ReplicatedStore>,
     pub(crate) quorum: Arc<dyn Quorum>,
     pub(crate) masks: access::Masks,
+    pub(crate) table_watchers: Watchers,
     /// The client certificate for testing external CAs.
     pub(crate) credentials: Option<Arc<transport::Credentials>>,
     /// Knows which managers have which images.
@@ -62,7 +64,14 @@ pub struct ControlApi {
 impl ControlApi {
     /// Creates the service.
     pub fn new(store: Arc<ReplicatedStore>, quorum: Arc<dyn Quorum>) -> Self {
-        Self { store, quorum, masks: access::Masks::default(), credentials: None, images: None }
+        Self {
+            store,
+            quorum,
+            masks: access::Masks::default(),
+            table_watchers: Watchers::default(),
+            credentials: None,
+            images: None,
+        }
     }
 
     /// Performs a linearizable read, and masks the state for the caller.

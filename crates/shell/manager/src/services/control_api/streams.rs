@@ -25,8 +25,9 @@ impl ControlApi {
     ) -> Result<Response<pb::CheckChangesResponse>, Status> {
         let state = self.read().await?;
         let principal = super::access::principal(&self.store.state())?;
-        let mut checker =
-            Checker::new(&state, replicated_store::clock::now()).on_behalf_of(principal);
+        let mut checker = Checker::new(&state, replicated_store::clock::now())
+            .on_behalf_of(principal)
+            .with_disconnected_nodes(self.table_watchers.disconnected(&state));
         let stalled = |_| Status::deadline_exceeded("the client stopped sending changes");
         while let Some(change) =
             (tokio::time::timeout(CHANGE_WAIT_MAX, changes.message()).await).map_err(stalled)??

@@ -1,0 +1,148 @@
+//! Decides whether a route may lead to a task that was deployed with different routes.
+//!
+//! Rules cannot be compared in general, so the answer is yes only where that is easy to prove.
+
+use std::cmp::Reverse;
+
+use ingress_routes::{path, wildcard_of};
+use types::route::middleware::{MiddlewareKey, kind};
+use types::route::{ANY_HOST, Route, Scheme};
+
+const LOGINS: &[&str] = &["basic-auth", "forward-auth"];
+const REWRITES: &[&str] = &["add-prefix", "rewrite", "strip-prefix", "strip-regex"];
+
+/// The groups of middleware within which an update may exchange one protection for another.
+const EQUIVALENT_KINDS: [&[&str]; 3] = [LOGINS, &["allow"], &["deny"]];
+
+fn keys_of<'a>(route: &'a Route, kinds: &'a [&str]) -> impl Iterator<Item = &'a MiddlewareKey> {
+    route.middlewares.iter().filter(|(key, _)| kinds.contains(&kind(key)))
+}
+
+fn has_any(route: &Route, kinds: &[&str]) -> bool {
+    keys_of(route, kinds).next().is_some()
+}
+
+/// Returns whether a route stands for a Traefik router that is not served.
+pub(super) fn is_refusal(route: &Route) -> bool {
+    traefik_labels::refusal_of(route).is_some()
+}
+
+/// Returns whether `new` has every kind of protection that `old` has.
+pub(super) fn covers(new: &Route, old: &Route) -> bool {
+    // It is unknown what a refused router was meant to have.
+    if is_refusal(old) {
+        return new.is_protected();
+    }
+    has_any(new, &["deny"])
+        || EQUIVALENT_KINDS.iter().all(|kinds| has_any(new, kinds) || !has_any(old, kinds))
+}
+
+/// Returns the protections of `new`, followed by the middleware of `old`. If both have a kind of
+/// protection, only the newer one applies, so that a removed user or network stays out.
+pub(super) fn combine(new: &Route, old: &Route) -> Vec<MiddlewareKey> {
+    let is_superseded = |key: &str| {
+        EQUIVALENT_KINDS.iter().any(|kinds| kinds.contains(&kind(key)) && has_any(new, kinds))
+    };
+    let kept = old.middlewares.iter().filter(|(key, _)| !is_superseded(key));
+    new.protections().chain(kept).cloned().collect()
+}
+
+/// Puts the kinds of protection that only `other` has in front of a route's middleware.
+pub(super) fn add_missing(route: &mut Route, other: &Route) {
+    for kinds in EQUIVALENT_KINDS {
+        if !has_any(route, kinds) {
+            route.middlewares.splice(..0, keys_of(other, kinds).cloned());
+        }
+    }
+}
+
+/// Returns whether a route may get requests that would otherwise go to `other`.
+pub(super) fn takes_from(route: &Route, other: &Route) -> bool {
+    route.host == other.host && paths_overlap(route, other) && rank(route) > rank(other)
+}
+
+pub(super) fn has_login(route: &Route) -> bool {
+    has_any(route, LOGINS)
+}
+
+/// The routes that a task was deployed with, and those that its service has on the entry nodes.
+pub(super) struct Transition<'a> {
+    pub(super) old: Vec<&'a Route>,
+    pub(super) served: Vec<&'a Route>,
+}
+
+impl Transition<'_> {
+    /// Returns whether every request of a served route passes the protection that the task expects.
+    pub(super) fn is_safe(&self, route: &Route) -> bool {
+        let is_known_host = self.old.iter().any(|old| old.host == route.host);
+
+        // A new host may be the new name of any old one.
+        self.stricter_than(route).all(|stricter| {
+            let host = if is_known_host { &route.host } else { &stricter.host };
+            self.old.iter().any(|old| old.host == *host && self.continues(route, old))
+        })
+    }
+
+    fn stricter_than(&self, route: &Route) -> impl Iterator<Item = &Route> {
+        self.old.iter().copied().filter(move |old| !covers(route, old))
+    }
+
+    /// Returns whether `route` gets only requests that `predecessor` got, with its protection.
+    fn continues(&self, route: &Route, predecessor: &Route) -> bool {
+        if !predecessor.has_tasks() || !covers(route, predecessor) || !includes(predecessor, route)
+        {
+            return false;
+        }
+
+        // The stricter routes that took requests from the predecessor must still take them.
+        self.stricter_than(route).filter(|stricter| paths_overlap(stricter, route)).all(
+            |stricter| {
+                let mut successors = self.served.iter().filter(|served| {
+                    served.path == stricter.path
+                        && served.rule == stricter.rule
+                        && covers(served, stricter)
+                });
+                if stricter.host == predecessor.host {
+                    rank(stricter) <= rank(predecessor)
+                        || successors
+                            .any(|next| next.host == route.host && rank(next) > rank(route))
+                } else {
+                    // Between a wildcard and a named host, priorities may decide.
+                    !hosts_overlap(&stricter.host, &route.host)
+                        || (route.priority <= predecessor.priority
+                            && successors.any(|next| {
+                                next.host == stricter.host && next.priority >= stricter.priority
+                            }))
+                }
+            },
+        )
+    }
+}
+
+/// Returns whether `wide` matches all requests of `narrow` apart from their host, and forwards them
+/// with the same path.
+fn includes(wide: &Route, narrow: &Route) -> bool {
+    let strips_the_same = wide.strip == narrow.strip && (!wide.strip || wide.path == narrow.path);
+    strips_the_same
+        && keys_of(wide, REWRITES).eq(keys_of(narrow, REWRITES))
+        && path::below(&wide.path, &narrow.path).is_some()
+        && (wide.rule.is_none() || wide.rule == narrow.rule)
+        && [narrow.scheme, Scheme::Both].contains(&wide.scheme)
+}
+
+fn paths_overlap(first: &Route, second: &Route) -> bool {
+    path::below(&first.path, &second.path).or(path::below(&second.path, &first.path)).is_some()
+}
+
+fn hosts_overlap(first: &str, second: &str) -> bool {
+    let stands_for = |pattern: &str, host: &str| {
+        pattern == ANY_HOST || wildcard_of(host).is_some_and(|wildcard| wildcard == pattern)
+    };
+    stands_for(first, second) || stands_for(second, first)
+}
+
+/// Orders the routes of one host as [`ingress_routes::Matcher`] does. The greatest is tried first.
+fn rank(route: &Route) -> impl Ord {
+    let rule = route.rule.as_deref();
+    (route.path.len(), route.priority.unwrap_or(0), rule.map(str::len), Reverse(rule))
+}
