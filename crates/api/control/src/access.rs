@@ -6,6 +6,8 @@
 //! - [`masked`] returns the cluster state as a viewer or a deployer may read it.
 //! - [`Principal`] authorizes the calls that neither write nor read the state, such as `exec`.
 //! - [`users`] manages users and grants, and [`logins`] their sessions in the published console.
+//!
+//! See `design/security.md`.
 
 mod adoption;
 mod attempt;
@@ -13,6 +15,7 @@ mod endpoints;
 mod errors;
 mod escalation;
 mod files;
+mod grants;
 mod image_volumes;
 mod images;
 pub mod logins;
@@ -29,6 +32,7 @@ mod spec;
 mod tests;
 pub mod users;
 pub(crate) mod violations;
+mod withdrawal;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -51,6 +55,10 @@ use crate::error::ControlError;
 use crate::{crud, task};
 
 type Result<T> = std::result::Result<T, ControlError>;
+
+fn invalid<T>(text: String) -> Result<T> {
+    Err(ControlError::Argument(text))
+}
 
 fn forbid<T>(text: String) -> Result<T> {
     Err(ControlError::Forbidden(text))
@@ -101,7 +109,8 @@ impl Principal {
     fn require(
         &self,
         state: &State,
-        (kind, name): (&str, &str),
+        kind: &str,
+        name: &str,
         is_in: impl Fn(&Owned) -> bool,
     ) -> Result<()> {
         if !self.is_confined() || owner(state, is_in).is_some_and(|stack| self.has(stack)) {
@@ -116,8 +125,7 @@ impl Principal {
     /// # Errors
     /// If none of a confined principal's stacks owns the service.
     pub fn require_service(&self, state: &State, service: &Service) -> Result<()> {
-        let what = ("service", service.spec.annotations.name.as_str());
-        self.require(state, what, |owned| owned.services.contains(&service.id))
+        self.require(state, "service", service.name(), |owned| owned.services.contains(&service.id))
     }
 
     /// Refuses a stack that is not one of a deployer's.
@@ -134,7 +142,7 @@ impl Principal {
 
     fn require_task(&self, state: &State, task: &Task) -> Result<()> {
         let name = types::naming::task_name(task);
-        self.require(state, ("task", &name), |owned| has_task(owned, task))
+        self.require(state, "task", &name, |owned| has_task(owned, task))
     }
 
     fn require_volume(&self, state: &State, name: &str) -> Result<()> {
@@ -142,7 +150,7 @@ impl Principal {
         if stacks.any(|stack| self.has(stack) && image_volumes::is_owned(state, stack, name)) {
             return Ok(());
         }
-        self.require(state, ("volume", name), |owned| owned.volumes.contains(name))
+        self.require(state, "volume", name, |owned| owned.volumes.contains(name))
     }
 
     /// Refuses to show the logs of other stacks.
@@ -153,10 +161,12 @@ impl Principal {
         if !self.is_confined() {
             return Ok(());
         }
+
         let api::LogSelector { service_ids, node_ids, task_ids } = selector;
         if !node_ids.is_empty() {
             return forbid("only an admin may select logs by node".to_owned());
         }
+
         for id in service_ids {
             self.require_service(state, crud::find(state.services(), id)?)?;
         }
@@ -170,8 +180,11 @@ impl Principal {
     /// Unless it is a command, an attachment, a connection or a copy of files in a confined task of
     /// the deployer, or deletes one of their volumes.
     pub fn may_run(&self, state: &State, first: &pb::ExecInput) -> Result<()> {
+        if !self.is_confined() {
+            return Ok(());
+        }
+
         match &first.input {
-            _ if !self.is_confined() => Ok(()),
             Some(Input::Command(command)) if command.privileged => {
                 forbid("only an admin may run a privileged command".to_owned())
             }
@@ -193,18 +206,21 @@ impl Principal {
     fn may_enter(&self, state: &State, task_id: &str) -> Result<()> {
         let task = task::find(state, task_id)?;
         self.require_task(state, task)?;
+
         let node = task.node_id.and_then(|id| state.nodes().get(id));
         if node.is_some_and(|node| runs_host_processes(node)) {
             return forbid("only an admin may run commands as host processes".to_owned());
         }
-        let stack = owner(state, |owned| has_task(owned, task));
+        let Some(stack) = owner(state, |owned| has_task(owned, task)) else {
+            return Ok(());
+        };
+
         // Routes belong to the service: changing them does not replace its tasks.
         let mut spec = types::ServiceSpec::clone(&task.service_spec);
         if let Some(service) = task.service_id.and_then(|id| state.services().get(id)) {
             spec.options.routes.clone_from(&service.spec.options.routes);
         }
-        let mut checked = stack.iter();
-        checked.try_for_each(|stack| ownership::confined(state, stack, &spec))
+        ownership::confined(state, stack, &spec)
     }
 
     /// Refuses a push before its blobs are sent.
@@ -255,6 +271,7 @@ fn copies_files(request: &pb::EngineRequest) -> bool {
         query: _,
         api_minor: _,
     } = request;
+
     let is_plain = !task_id.is_empty() && node_id.is_empty() && headers.is_empty();
     is_plain && operation == "archive" && matches!(method.as_str(), "HEAD" | "GET" | "PUT")
 }

@@ -12,10 +12,10 @@ use wire::swarm::v1 as pb;
 
 use super::escalation::{privilege, privileged_users};
 use super::files::{self, File};
+use super::grants::change_grants;
 use super::images::{self, image_of};
 use super::ownership::{plain_volumes, record};
 use super::route_changes::{self, WorkingRoute};
-use super::users::change_grants;
 use super::{
     Result, endpoints, label_of, owner, runs_host_processes, services_of, shared_logins, spec,
 };
@@ -123,6 +123,7 @@ pub(super) fn adopt_if_safe(draft: &mut Draft, name: &str) -> Result<Vec<String>
     let Some(stack) = adopted.stack(name) else {
         return Ok(Vec::new());
     };
+
     for service in services_of(adopted, stack) {
         if let Some(why) = running_specs(service).find_map(|s| privilege(adopted, stack, s)) {
             return Ok(vec![format!(
@@ -134,19 +135,7 @@ pub(super) fn adopt_if_safe(draft: &mut Draft, name: &str) -> Result<Vec<String>
     }
 
     let mut warnings = used_outside(adopted, stack);
-    // One request each, so that a host that is shared with another service blocks only itself.
-    let (hosts, ports) = ungranted(stack, services_of(adopted, stack));
-    // A grant of the catch-all host would cover every host name that is not in use yet.
-    let hosts = hosts.into_iter().filter(|host| host != ANY_HOST);
-    let hosts = hosts.map(|host| (vec![host], Vec::new()));
-    let ports = ports.into_iter().map(|port| (Vec::new(), vec![port]));
-    for (add_hosts, add_ports) in hosts.chain(ports) {
-        let request =
-            pb::GrantRequest { stack: name.to_owned(), add_hosts, add_ports, ..<_>::default() };
-        warnings.extend(
-            change_grants(&mut trial, &request).unwrap_or_else(|why| vec![why.to_string()]),
-        );
-    }
+    warnings.extend(grant_used_endpoints(&mut trial, adopted, stack));
 
     traefik::follow_all(&mut trial)?;
     if let Some(broken) = route_changes::only_in(draft.state(), trial.state()).first() {
@@ -157,6 +146,27 @@ pub(super) fn adopt_if_safe(draft: &mut Draft, name: &str) -> Result<Vec<String>
     Ok(warnings)
 }
 
+/// Grants a stack the hosts and ports that its services use. Returns warnings.
+fn grant_used_endpoints(draft: &mut Draft, state: &State, stack: &Stack) -> Vec<String> {
+    let Ungranted { hosts, ports } = ungranted(stack, services_of(state, stack));
+    let empty = || pb::GrantRequest { stack: stack.name().to_owned(), ..Default::default() };
+
+    // A grant of the catch-all host would cover every host name that is not in use yet.
+    let host_requests = hosts
+        .into_iter()
+        .filter(|host| host != ANY_HOST)
+        .map(|host| pb::GrantRequest { add_hosts: vec![host], ..empty() });
+    let port_requests =
+        ports.into_iter().map(|port| pb::GrantRequest { add_ports: vec![port], ..empty() });
+
+    // With one request each, a host that is shared with another service blocks only itself.
+    let mut warnings = Vec::new();
+    for request in host_requests.chain(port_requests) {
+        warnings.extend(change_grants(draft, &request).unwrap_or_else(|why| vec![why.to_string()]));
+    }
+    warnings
+}
+
 /// Returns the specs that the tasks of a service may run without a further request.
 fn running_specs(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
     let is_settled = service.update_status.iter().all(|s| s.state.is_over());
@@ -164,25 +174,31 @@ fn running_specs(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
     std::iter::once(&*service.spec).chain(previous)
 }
 
-/// Returns the hosts and ports that services use although the stack has no grant for them.
-fn ungranted<'a>(
-    stack: &Stack,
-    services: impl Iterator<Item = &'a Arc<Service>>,
-) -> (BTreeSet<String>, BTreeSet<u32>) {
-    let (mut hosts, mut ports) = (BTreeSet::new(), BTreeSet::new());
+/// The hosts and ports that services use although their stack has no grant for them.
+struct Ungranted {
+    hosts: BTreeSet<String>,
+    ports: BTreeSet<u32>,
+}
+
+fn ungranted<'a>(stack: &Stack, services: impl Iterator<Item = &'a Arc<Service>>) -> Ungranted {
+    let mut hosts = BTreeSet::new();
+    let mut ports = BTreeSet::new();
     for service in services {
         let used = endpoints::hosts(&service.spec).into_iter();
         let missing = used.filter(|host| !endpoints::has_host(stack, host));
         hosts.extend(missing.map(str::to_owned));
         ports.extend(endpoints::ports(&service.spec));
     }
+
     ports.retain(|port| *port != 0 && !stack.ports.contains(port));
-    (hosts, ports)
+    Ungranted { hosts, ports }
 }
 
 /// Warns of the services outside a stack that use its networks or secrets.
 fn used_outside(state: &State, stack: &Stack) -> Vec<String> {
-    let (owned, mut warnings) = (&stack.owned, Vec::new());
+    let owned = &stack.owned;
+    let mut warnings = Vec::new();
+
     let others = state.services().iter();
     for service in others.filter(|service| !owned.services.contains(&service.id)) {
         let spec = &service.spec;
@@ -193,6 +209,7 @@ fn used_outside(state: &State, stack: &Stack) -> Vec<String> {
         let secrets = (spec.task.container().into_iter().flat_map(|c| &c.secrets))
             .filter(|secret| owned.secrets.contains(&secret.secret_id))
             .map(|secret| format!("secret {}", secret.secret_name));
+
         warnings.extend(networks.chain(secrets).map(|object| {
             format!(
                 "the deployers of stack {} can use {object}, which service {} also uses",
@@ -210,79 +227,101 @@ pub(super) fn obstacles(state: &State, name: &str) -> Vec<String> {
     let Some(stack) = state.stack(name) else {
         return Vec::new();
     };
+
     let is_unowned = |service: &&Arc<Service>| {
         label_of(&***service) == Some(name)
             && owner(state, |owned| owned.services.contains(&service.id)).is_none()
     };
     let unowned: Vec<_> = state.services().iter().filter(is_unowned).collect();
-    let all = services_of(state, stack).chain(unowned.iter().copied());
-    let (hosts, ports) = ungranted(stack, all);
-    let mut flags = String::from(if unowned.is_empty() { "" } else { " --adopt" });
-    flags.extend(hosts.iter().map(|host| {
-        if host.starts_with('*') { format!(" --host '{host}'") } else { format!(" --host {host}") }
-    }));
-    flags.extend(ports.iter().map(|port| format!(" --port {port}")));
-    let mut found = Vec::new();
-    if let Some(flags) = flags.strip_prefix(' ') {
-        let what = if unowned.is_empty() {
-            "may not use all hosts and ports of its services"
-        } else {
-            "does not own all of its services"
-        };
-        found.push(format!(
-            "stack {name} {what}, so deployers cannot update them\n\
-             hint: to allow that, run `swarmctl stack grant {name} {flags}`"
-        ));
-    }
+    let missing = ungranted(stack, services_of(state, stack).chain(unowned.iter().copied()));
+    let mut obstacles = Vec::from_iter(suggest_grant(name, &missing, !unowned.is_empty()));
+
+    // These would remain after that grant.
     let mut granted = Stack::clone(stack);
-    granted.hosts.extend(hosts);
-    granted.ports.extend(ports);
-    found.extend(services_of(state, stack).filter_map(|service| {
-        let why = spec::service(state, &granted, &service.spec).err()?;
-        Some(format!("deployers cannot update service {}: {why}", service.name()))
-    }));
-    let node = state.nodes().iter().find(|node| runs_host_processes(node));
-    found.extend(node.map(|node| {
+    granted.hosts.extend(missing.hosts);
+    granted.ports.extend(missing.ports);
+    for service in services_of(state, stack) {
+        if let Err(why) = spec::service(state, &granted, &service.spec) {
+            obstacles.push(format!("deployers cannot update service {}: {why}", service.name()));
+        }
+    }
+
+    if let Some(node) = state.nodes().iter().find(|node| runs_host_processes(node)) {
         let node = state.node_name(node.id);
-        format!("node {node} runs tasks as host processes, so only an admin may deploy")
+        obstacles
+            .push(format!("node {node} runs tasks as host processes, so only an admin may deploy"));
+    }
+    obstacles
+}
+
+/// Returns a warning with the command that gives a stack what it lacks, if it lacks anything.
+fn suggest_grant(name: &str, missing: &Ungranted, needs_adoption: bool) -> Option<String> {
+    let mut arguments = Vec::new();
+    if needs_adoption {
+        arguments.push("--adopt".to_owned());
+    }
+    arguments.extend(missing.hosts.iter().map(|host| {
+        if host.starts_with('*') { format!("--host '{host}'") } else { format!("--host {host}") }
     }));
-    found
+    arguments.extend(missing.ports.iter().map(|port| format!("--port {port}")));
+    if arguments.is_empty() {
+        return None;
+    }
+
+    let flags = arguments.join(" ");
+    let what = if needs_adoption {
+        "does not own all of its services"
+    } else {
+        "may not use all hosts and ports of its services"
+    };
+    Some(format!(
+        "stack {name} {what}, so deployers cannot update them\n\
+         hint: to allow that, run `swarmctl stack grant {name} {flags}`"
+    ))
 }
 
 /// Adopts the unowned objects with the stack's label, and the volumes that only the stack uses.
 fn take_objects(state: &State, stack: &str, owned: &mut Owned) {
-    fn free<T: Record>(
-        state: &State,
-        stack: &str,
-        table: &Table<T>,
-        ids: fn(&Owned) -> &BTreeSet<T::Id>,
-    ) -> Vec<T::Id> {
-        let labelled = table.iter().filter(|row| label_of(&***row) == Some(stack));
-        let all = labelled.map(|row| row.id());
-        all.filter(|id| owner(state, |o| ids(o).contains(id)).is_none()).collect()
-    }
-    fn free_files<T: File>(state: &State, stack: &str, table: &Table<T>) -> Vec<T::Id> {
-        let mut ids = free(state, stack, table, T::ids);
-        ids.retain(|id| {
-            table.get(*id).is_some_and(|file| files::shared_with(state, &**file).is_none())
-        });
-        ids
-    }
-    owned.services.extend(free(state, stack, state.services(), |o| &o.services));
-    owned.networks.extend(free(state, stack, state.networks(), |o| &o.networks));
-    owned.secrets.extend(free_files(state, stack, state.secrets()));
-    owned.configs.extend(free_files(state, stack, state.configs()));
-    let (own, others): (Vec<_>, Vec<_>) =
-        state.services().iter().partition(|s| owned.services.contains(&s.id));
-    for service in own {
-        for name in plain_volumes(&service.spec) {
-            let mut mounts = others.iter().flat_map(|s| volume_claims::named_volumes(&s.spec));
-            let is_shared = mounts.any(|mount| mount.source == *name);
-            if !is_shared && owner(state, |o| o.volumes.contains(name)).is_none() {
-                owned.volumes.insert(name.clone());
-            }
+    owned.services.extend(unowned_ids(state, stack, state.services(), |owned| &owned.services));
+    owned.networks.extend(unowned_ids(state, stack, state.networks(), |owned| &owned.networks));
+    owned.secrets.extend(unowned_files(state, stack, state.secrets()));
+    owned.configs.extend(unowned_files(state, stack, state.configs()));
+
+    let (members, outsiders): (Vec<_>, Vec<_>) =
+        state.services().iter().partition(|service| owned.services.contains(&service.id));
+    for name in members.iter().flat_map(|service| plain_volumes(&service.spec)) {
+        let is_shared = outsiders
+            .iter()
+            .flat_map(|service| volume_claims::named_volumes(&service.spec))
+            .any(|mount| mount.source == *name);
+        if !is_shared && owner(state, |other| other.volumes.contains(name)).is_none() {
+            owned.volumes.insert(name.clone());
         }
     }
+}
+
+/// Returns the objects that have the stack's label and no owner.
+fn unowned_ids<T: Record>(
+    state: &State,
+    stack: &str,
+    table: &Table<T>,
+    ids: fn(&Owned) -> &BTreeSet<T::Id>,
+) -> Vec<T::Id> {
+    table
+        .iter()
+        .filter(|row| label_of(&***row) == Some(stack))
+        .map(|row| row.id())
+        .filter(|id| owner(state, |owned| ids(owned).contains(id)).is_none())
+        .collect()
+}
+
+/// Like [`unowned_ids`], without the files that an admin has shared with a stack.
+fn unowned_files<T: File>(state: &State, stack: &str, table: &Table<T>) -> Vec<T::Id> {
+    let mut ids = unowned_ids(state, stack, table, T::ids);
+    ids.retain(|id| {
+        table.get(*id).is_some_and(|file| files::shared_with(state, &**file).is_none())
+    });
+    ids
 }
 
 /// Returns the repositories of the stored images that the services of a stack run.
@@ -290,8 +329,7 @@ pub(super) fn repositories<'a>(
     state: &'a State,
     stack: &'a Stack,
 ) -> impl Iterator<Item = &'a str> {
-    let ids = stack.owned.services.iter();
-    ids.filter_map(|id| state.services().get(*id))
+    services_of(state, stack)
         .map(|service| types::image::repository(image_of(&service.spec)))
         .filter(|name| types::image::is_stored(name))
 }

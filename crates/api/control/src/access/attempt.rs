@@ -33,6 +33,7 @@ where
     if !principal.is_confined() {
         return EditOutcome::Visible(run_authorized(draft, &before, &principal, edit));
     }
+
     match run_authorized(draft, &before, &principal, edit.clone()) {
         Ok(answer) if !draft.changes().is_empty() => EditOutcome::Visible(Ok(answer)),
         other => EditOutcome::Withheld(Box::new(Replay {
@@ -67,6 +68,7 @@ impl<F> Replay<F> {
         let visible = masked(&self.before, &self.principal);
         let mut draft = Draft::new(&visible, self.before.time());
         let answer = run_authorized(&mut draft, &visible, &self.principal, self.edit)?;
+
         if self.was_refused || !draft.changes().is_empty() {
             forbid("the change is refused for a cause that only an admin may see".into())
         } else {

@@ -12,7 +12,7 @@ use super::Principal;
 use super::mask::HIDDEN;
 
 /// The openings of errors that quote nothing hidden before their first colon and space.
-const KNOWN: [&str; 17] = [
+const PUBLIC_OPENINGS: [&str; 17] = [
     "task: non-zero exit (",
     "killed for using more memory",
     "its health check failed",
@@ -36,8 +36,8 @@ const KNOWN: [&str; 17] = [
 const DEPENDENCY: &str = "waits for service ";
 
 /// Returns the part of a node's error that everybody may see.
-fn summary(error: &str) -> &str {
-    match KNOWN.iter().find(|opening| error.starts_with(**opening)) {
+fn public_part(error: &str) -> &str {
+    match PUBLIC_OPENINGS.iter().find(|opening| error.starts_with(**opening)) {
         Some(opening) => {
             let end = error[opening.len()..].find(": ");
             end.map_or(error, |end| &error[..opening.len() + end])
@@ -54,15 +54,17 @@ fn summary(error: &str) -> &str {
 pub(super) fn message(text: &str, mut is_own: bool, owns: impl Fn(&str) -> bool) -> String {
     let mut start = 0;
     for (colon, _) in text.match_indices(": ") {
-        let (clause, rest) = (&text[start..colon], colon + 2);
+        let clause = &text[start..colon];
+        let rest = colon + ": ".len();
         start = rest;
         if let Some((_, named)) = clause.split_once(DEPENDENCY) {
             is_own = owns(named.split(' ').next().unwrap_or_default());
         }
-        let state = clause.rsplit_once(" is ");
-        let state = state.and_then(|(_, word)| TaskState::from_name(word));
+
+        // Until a task is assigned, its error comes from a manager, not from a node.
+        let state = clause.rsplit_once(" is ").and_then(|(_, word)| TaskState::from_name(word));
         if !is_own && state.is_some_and(|state| state > TaskState::Pending) {
-            return format!("{}{}", &text[..rest], summary(&text[rest..]));
+            return format!("{}{}", &text[..rest], public_part(&text[rest..]));
         }
     }
     text.to_owned()
@@ -73,7 +75,7 @@ pub(super) fn of_task(task: &Task, is_own: bool, owns: impl Fn(&str) -> bool) ->
     if is_own || task.status.state <= TaskState::Pending {
         message(&task.status.err, is_own, owns)
     } else {
-        summary(&task.status.err).to_owned()
+        public_part(&task.status.err).to_owned()
     }
 }
 
@@ -83,9 +85,12 @@ pub(super) fn without_location(text: &str, location: &str) -> String {
     let address = url.split_once("://").map_or(url, |(_, address)| address);
     let (authority, path) = address.split_at(address.find('/').unwrap_or(address.len()));
     let host = authority.rsplit_once(':').map_or(authority, |(host, _)| host);
-    let parts = [location, url, address, authority, host, path].into_iter();
-    let parts = parts.filter(|part| part.len() > 1);
-    parts.fold(text.to_owned(), |text, part| text.replace(part, HIDDEN))
+
+    // Longer parts come first, because they contain the shorter ones.
+    [location, url, address, authority, host, path]
+        .into_iter()
+        .filter(|part| part.len() > 1)
+        .fold(text.to_owned(), |text, part| text.replace(part, HIDDEN))
 }
 
 /// Removes from an event what a viewer or a deployer may not see.
@@ -97,10 +102,12 @@ pub fn mask_event(event: &mut Event, state: &State, principal: &Principal) {
                 && principal.require_service(state, service).is_ok()
         })
     };
-    let (text, is_own) = (&event.message, owns(&event.service));
+    let is_own = owns(&event.service);
+
+    let text = &event.message;
     let masked = match (event.kind.as_str(), event.action.as_str()) {
         ("task", "started") => return,
-        ("task", action) if action != "waiting" && !is_own => summary(text).to_owned(),
+        ("task", action) if action != "waiting" && !is_own => public_part(text).to_owned(),
         ("task" | "service", _) => message(text, is_own, owns),
         // The cause may quote the output of a dump command, or the location of a target.
         (_, "failed") => text.split(": ").next().unwrap_or_default().to_owned(),

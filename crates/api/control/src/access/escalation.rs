@@ -33,11 +33,14 @@ struct Content<'a> {
 pub(super) fn privilege(state: &State, stack: &Stack, spec: &ServiceSpec) -> Option<String> {
     // These parts give a task no access to its node or to the data of other stacks.
     let mut spec = spec.clone();
-    (spec.annotations.labels, spec.endpoint, spec.options) = <_>::default();
+    spec.annotations.labels.clear();
+    spec.endpoint = None;
+    spec.options = Default::default();
     if let Some(container) = spec.task.container_mut() {
         "scratch".clone_into(&mut container.image);
         container.labels.remove(STACK_LABEL);
     }
+
     spec::service(state, stack, &spec).err()
 }
 
@@ -72,6 +75,7 @@ fn deployer_content<'a>(state: &'a State, spec: &'a ServiceSpec) -> Vec<Content<
     let Some(container) = spec.task.container() else {
         return Vec::new();
     };
+
     let repository = image::repository(&container.image);
     let image = images::recorded_in(state, repository).map(|stack| Content {
         stack,
@@ -79,6 +83,7 @@ fn deployer_content<'a>(state: &'a State, spec: &'a ServiceSpec) -> Vec<Content<
         name: repository.trim_start_matches(image::PREFIX),
         id: container.image.clone(),
     });
+
     let secrets = container.secrets.iter().map(|secret| secret.secret_id);
     let configs = container.configs.iter().map(|config| config.config_id);
     image
@@ -90,9 +95,11 @@ fn deployer_content<'a>(state: &'a State, spec: &'a ServiceSpec) -> Vec<Content<
 
 /// Describes the first content of a deployer that a spec runs with privileges.
 pub(super) fn violation(state: &State, spec: &ServiceSpec) -> Option<String> {
-    let mut all = deployer_content(state, spec).into_iter();
-    let found = all.find(|content| privilege(state, content.stack, spec).is_some())?;
-    let (kind, name, stack) = (found.kind, found.name, found.stack.name());
+    let Content { stack, kind, name, .. } = deployer_content(state, spec)
+        .into_iter()
+        .find(|content| privilege(state, content.stack, spec).is_some())?;
+
+    let stack = stack.name();
     Some(format!(
         "has settings that are for admins, and its {kind} {name:?} may come from a deployer of \
          stack {stack}\nhint: as an admin, give the service its own {kind} under a new name"
@@ -109,6 +116,8 @@ pub(super) fn check(state: &State, old: Option<&Service>, service: &Service) -> 
     if old.is_some_and(is_rollback) {
         return Ok(());
     }
+
+    // Content that the service already runs with privileges is not checked again.
     let kept = old.map_or(Vec::new(), |old| deployer_content(state, &old.spec));
     for Content { stack, kind, name, id } in deployer_content(state, new) {
         let is_kept = kept.iter().any(|kept| kept.kind == kind && kept.id == id)
@@ -123,6 +132,7 @@ pub(super) fn check(state: &State, old: Option<&Service>, service: &Service) -> 
             )));
         }
     }
+
     old.map_or(Ok(()), |old| check_kept_image(state, old, new))
 }
 
@@ -153,7 +163,7 @@ fn check_kept_image(state: &State, old: &Service, new: &ServiceSpec) -> Result<(
 fn resolves_to(declared: &str, pinned: &str) -> bool {
     let normalize = if image::is_stored(pinned) { image::qualified } else { image::short_name };
     match declared.split_once('@') {
-        Some((_, digest)) => pinned.split_once('@').is_some_and(|(_, own)| own == digest),
+        Some((_, digest)) => pinned.split_once('@').is_some_and(|(_, actual)| actual == digest),
         None => normalize(declared) == normalize(pinned),
     }
 }

@@ -34,7 +34,9 @@ pub(super) fn pushed_to<'a>(
     repository: &'a str,
 ) -> impl Iterator<Item = &'a Arc<StoredImage>> {
     let images = state.stored_images().iter();
-    images.filter(move |i| i.kind != ImageKind::Copy && repository_of(&i.manifest) == repository)
+    images.filter(move |image| {
+        image.kind != ImageKind::Copy && repository_of(&image.manifest) == repository
+    })
 }
 
 /// Returns the stack whose deployers may have pushed to a repository.
@@ -62,13 +64,13 @@ fn shareable_with<'a>(state: &'a State, repository: &str) -> Option<&'a Arc<Stac
 
 /// Returns the stack whose deployers may run the images of a repository.
 pub(super) fn stack_of<'a>(state: &'a State, repository: &str) -> Option<&'a Arc<Stack>> {
-    let runs_it = |stack: &&Arc<Stack>| {
-        let ids = stack.owned.services.iter();
-        let services = ids.filter_map(|id| state.services().get(*id));
-        let mut specs = services.flat_map(|s| std::iter::once(&s.spec).chain(&s.previous_spec));
+    let runs_repository = |stack: &&Arc<Stack>| {
+        let mut specs = services_of(state, stack)
+            .flat_map(|service| std::iter::once(&service.spec).chain(&service.previous_spec));
         specs.any(|spec| image::repository(image_of(spec)) == repository)
     };
-    recorded_in(state, repository).or_else(|| shareable_with(state, repository).filter(runs_it))
+    recorded_in(state, repository)
+        .or_else(|| shareable_with(state, repository).filter(runs_repository))
 }
 
 /// Returns whether the deployers of a stack may run the images of a repository.
@@ -79,20 +81,24 @@ pub(super) fn belongs_to(state: &State, stack: &Stack, repository: &str) -> bool
 /// Returns whether a service outside the stack refers to a repository.
 pub(super) fn is_used_outside(state: &State, stack: &Stack, repository: &str) -> bool {
     let mut services = state.services().iter();
-    services.any(|s| !stack.owned.services.contains(&s.id) && refers_to(&s.spec, repository))
+    services.any(|service| {
+        !stack.owned.services.contains(&service.id) && refers_to(&service.spec, repository)
+    })
 }
 
 /// Returns whether a stack that may not run a stored image has a service with its plain name. Such
 /// a service is older than the image, because the name is refused once the image is stored.
 pub fn is_name_exposed(state: &State, reference: &str) -> bool {
-    let (name, repository) = (image::qualified(reference), image::repository(reference));
+    let name = image::qualified(reference);
+    let repository = image::repository(reference);
     let has_name = |spec: &Arc<ServiceSpec>| {
         let plain = image_of(spec);
         let spellings = [plain, plain.trim_start_matches("library/")];
-        !image::is_stored(plain) && spellings.iter().any(|it| image::qualified(it) == name)
+        !image::is_stored(plain)
+            && spellings.iter().any(|spelling| image::qualified(spelling) == name)
     };
-    let stacks = state.stacks().iter();
-    let others = stacks.filter(|stack| !belongs_to(state, stack, repository));
+
+    let others = state.stacks().iter().filter(|stack| !belongs_to(state, stack, repository));
     others.flat_map(|stack| services_of(state, stack)).any(|service| {
         // A rollback returns to the previous spec, and a task restarts with its own.
         let tasks = state.tasks().of_service(service.id);
@@ -107,6 +113,7 @@ pub(super) fn sharing_hint(state: &State, stack: &Stack, repository: &str) -> Op
     let is_unused = shareable_with(state, repository)?.id == stack.id
         && stack_of(state, repository).is_none()
         && !is_used_outside(state, stack, repository);
+
     let stack = stack.name();
     is_unused.then(|| format!("hint: ask an admin to deploy the image to stack {stack} once"))
 }

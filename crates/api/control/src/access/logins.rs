@@ -9,7 +9,7 @@ use types::access::{Credential, CredentialKind, User};
 use types::image::Sha256;
 use wire::swarm::v1 as pb;
 
-use super::users::secret;
+use super::users::random_secret;
 use super::{Result, forbid};
 use crate::crud;
 use crate::error::ControlError;
@@ -18,7 +18,7 @@ const LINK_LIFETIME: Duration = Duration::from_secs(15 * 60);
 const SESSION_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3_600);
 
 /// Issues a login link, and writes it to `url`.
-pub(super) fn link(
+pub(super) fn issue_link(
     state: &State,
     url: &mut String,
     entropy: &mut dyn Entropy,
@@ -27,7 +27,8 @@ pub(super) fn link(
         let text = "the console is not published\nhint: run `swarmctl console publish HOST` first";
         return Err(ControlError::Precondition(text.to_owned()));
     };
-    let secret = Sha256(secret(entropy)).hex();
+
+    let secret = Sha256(random_secret(entropy)).hex();
     *url = format!("{console}/login?token={secret}");
     Ok(Credential {
         login: login_of_link(&secret),
@@ -42,11 +43,14 @@ pub fn log_in(
     request: &pb::LogInRequest,
     entropy: &mut dyn Entropy,
 ) -> Result<pb::LogInResponse> {
-    let (link, now) = (login_of_link(&request.secret), draft.state().time());
+    let link = login_of_link(&request.secret);
+    let now = draft.state().time();
     let Some(user) = draft.state().user_of(link, now) else {
         return forbid("the link has been used, or has expired".to_owned());
     };
-    let (mut user, secret) = (User::clone(user), Sha256(secret(entropy)).hex());
+
+    let mut user = User::clone(user);
+    let secret = Sha256(random_secret(entropy)).hex();
     user.credentials.retain(|known| known.login != link);
     user.credentials.push(Credential {
         login: login_of_session(&secret),
@@ -54,5 +58,6 @@ pub fn log_in(
         expires_at: now.plus(SESSION_LIFETIME),
     });
     crud::run(draft, Action::Update(user.into()))?;
+
     Ok(pb::LogInResponse { secret, lifetime_secs: SESSION_LIFETIME.as_secs() })
 }

@@ -2,6 +2,8 @@
 //!
 //! Viewers and deployers read only this copy, so no response can leak what it omits.
 
+mod values;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -9,12 +11,10 @@ use cluster_state::{Change, Commit, Diff, Object, SnapshotItem, State, StateBuil
 use ingress_routes::rule::hide_keys;
 use types::access::Stack;
 use types::release::Release;
-use types::settings::escaped;
-use types::{
-    Config, Labels, Operation, Secret, SecretBytes, Service, ServiceId, ServiceSpec, Task,
-};
+use types::{Config, Operation, Secret, SecretBytes, Service, ServiceId, ServiceSpec, Task};
 use wire::swarm::v1 as pb;
 
+use self::values::{hide, hide_options, reveal_login_urls, without_values};
 use super::files::{self, File};
 use super::{Principal, errors, shared_logins};
 use crate::image::registry_login;
@@ -23,9 +23,23 @@ use crate::release::REJECTED;
 /// Stands for a value that the reader may not see.
 pub(super) const HIDDEN: &str = "<hidden>";
 
-/// Masked specs by the address of the original, which all tasks of one version share, and by
-/// whether the reader owns it. The original is kept too, so that no other spec gets its address.
-type Specs = BTreeMap<(usize, bool), (Arc<ServiceSpec>, Arc<ServiceSpec>)>;
+/// The specs that have been masked. All tasks of one version share theirs.
+type Specs = BTreeMap<SpecKey, MaskedSpec>;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct SpecKey {
+    /// The address of the original in memory.
+    address: usize,
+    /// Whether the reader owns the spec.
+    is_own: bool,
+}
+
+#[derive(Clone)]
+struct MaskedSpec {
+    /// It is kept alive so that no other spec gets its address.
+    _original: Arc<ServiceSpec>,
+    masked: Arc<ServiceSpec>,
+}
 
 /// A masked state, with what is needed to mask another version of the state at less cost.
 #[derive(Default)]
@@ -50,7 +64,8 @@ impl Masked {
     pub fn follow(&self, state: &State, principal: &Principal) -> Self {
         let mut mask = Mask::new(state, principal);
         mask.earlier_specs = Some(&self.specs);
-        let image = mask.image_without_tasks(state);
+        let builder = mask.objects_without_tasks(state);
+
         let empty = TaskTable::default();
         let earlier = if mask.own_services == self.own_services {
             (&self.source, self.state.tasks())
@@ -58,8 +73,9 @@ impl Masked {
             (&empty, &empty)
         };
         let tasks = state.tasks().map(earlier, |task| mask.task(task));
+
         Self {
-            state: Arc::new(image.finish_as(state, tasks)),
+            state: Arc::new(builder.finish_as(state, tasks)),
             source: state.tasks().clone(),
             own_services: mask.own_services,
             specs: mask.specs,
@@ -75,18 +91,17 @@ pub fn masked(state: &State, principal: &Principal) -> State {
 /// The changes of nodes, networks, services, secrets and configs as a principal may read them.
 /// `state` tells what the stacks own.
 pub fn masked_commit(commit: &Commit, state: &State, principal: &Principal) -> Commit {
-    fn both<T>(diff: &Diff<T>, mut mask: impl FnMut(&Arc<T>) -> Arc<T>) -> Diff<T> {
-        let (old, new) = (diff.old.as_ref(), diff.new.as_ref());
-        let (old, new) = (old.map(&mut mask), new.map(&mut mask));
-        Diff { old, new }
+    fn mask_diff<T>(diff: &Diff<T>, mut mask: impl FnMut(&Arc<T>) -> Arc<T>) -> Diff<T> {
+        Diff { old: diff.old.as_ref().map(&mut mask), new: diff.new.as_ref().map(&mut mask) }
     }
+
     let mut mask = Mask::new(state, principal);
     let changes = commit.changes.iter().filter_map(|change| {
         Some(match change {
             Change::Node(_) | Change::Network(_) => change.clone(),
-            Change::Service(diff) => Change::Service(both(diff, |row| mask.service(row))),
-            Change::Secret(diff) => Change::Secret(both(diff, |row| mask.secret(row))),
-            Change::Config(diff) => Change::Config(both(diff, |row| mask.config(row))),
+            Change::Service(diff) => Change::Service(mask_diff(diff, |row| mask.service(row))),
+            Change::Secret(diff) => Change::Secret(mask_diff(diff, |row| mask.secret(row))),
+            Change::Config(diff) => Change::Config(mask_diff(diff, |row| mask.config(row))),
             _ => return None,
         })
     });
@@ -109,7 +124,7 @@ pub fn mask_routes(state: &State, principal: &Principal, routes: &mut [pb::Route
 
 struct Mask<'a> {
     state: &'a State,
-    own: Vec<&'a Arc<Stack>>,
+    own_stacks: Vec<&'a Arc<Stack>>,
     own_services: BTreeSet<ServiceId>,
     specs: Specs,
     /// Those of an earlier mask: tasks that are masked at different times still share their spec.
@@ -119,11 +134,11 @@ struct Mask<'a> {
 impl<'a> Mask<'a> {
     fn new(state: &'a State, principal: &Principal) -> Self {
         let stacks = state.stacks().iter().filter(|stack| principal.has(stack));
-        let own: Vec<_> = stacks.collect();
+        let own_stacks: Vec<_> = stacks.collect();
         Self {
-            own_services: own.iter().flat_map(|s| &s.owned.services).copied().collect(),
+            own_services: own_stacks.iter().flat_map(|s| &s.owned.services).copied().collect(),
             state,
-            own,
+            own_stacks,
             specs: Specs::new(),
             earlier_specs: None,
         }
@@ -139,11 +154,11 @@ impl<'a> Mask<'a> {
     }
 
     fn is_own_file(&self, file: &impl File) -> bool {
-        self.own.iter().any(|stack| files::belongs_to(self.state, stack, file))
+        self.own_stacks.iter().any(|stack| files::belongs_to(self.state, stack, file))
     }
 
-    fn image_without_tasks(&mut self, state: &State) -> StateBuilder {
-        let mut image = StateBuilder::new();
+    fn objects_without_tasks(&mut self, state: &State) -> StateBuilder {
+        let mut builder = StateBuilder::new();
         for item in state.snapshot_items_without_tasks() {
             let item = match item {
                 SnapshotItem::Revision { service, version, spec } => Some(SnapshotItem::Revision {
@@ -154,9 +169,9 @@ impl<'a> Mask<'a> {
                 SnapshotItem::Object(object) => self.object(object).map(SnapshotItem::Object),
             };
             // A state holds no object twice.
-            let _added = item.map(|item| image.add(item));
+            let _added = item.map(|item| builder.add(item));
         }
-        image
+        builder
     }
 
     fn spec(&mut self, service: Option<ServiceId>, spec: &Arc<ServiceSpec>) -> Arc<ServiceSpec> {
@@ -167,19 +182,17 @@ impl<'a> Mask<'a> {
         if is_own && registry_login::of(spec).is_none() {
             return spec.clone();
         }
-        let key = (Arc::as_ptr(spec).addr(), is_own);
-        let (_, masked) = self.specs.entry(key).or_insert_with(|| {
-            let known = self.earlier_specs.and_then(|specs| specs.get(&key));
-            let fresh = || {
-                if is_own {
-                    (spec.clone(), registry_login::hidden(spec))
-                } else {
-                    (spec.clone(), Arc::new(without_values(spec)))
-                }
-            };
-            known.cloned().unwrap_or_else(fresh)
+
+        let key = SpecKey { address: Arc::as_ptr(spec).addr(), is_own };
+        let entry = self.specs.entry(key).or_insert_with(|| {
+            if let Some(known) = self.earlier_specs.and_then(|specs| specs.get(&key)) {
+                return known.clone();
+            }
+            let masked =
+                if is_own { registry_login::hidden(spec) } else { Arc::new(without_values(spec)) };
+            MaskedSpec { _original: spec.clone(), masked }
         });
-        masked.clone()
+        entry.masked.clone()
     }
 
     fn task(&mut self, row: &Arc<Task>) -> Arc<Task> {
@@ -189,8 +202,10 @@ impl<'a> Mask<'a> {
         if is_own && *error == *row.status.err && Arc::ptr_eq(&spec, &row.service_spec) {
             return row.clone();
         }
+
         let mut task = Task::clone(row);
-        (task.service_spec, task.status.err) = (spec, error.into());
+        task.service_spec = spec;
+        task.status.err = error.into();
         if !is_own {
             task.log_driver = None;
         }
@@ -203,28 +218,32 @@ impl<'a> Mask<'a> {
 
     fn operation(&self, row: &Operation) -> Operation {
         let mut operation = row.clone();
-        let is_own = self.own.iter().any(|s| s.owned.volumes.contains(&row.volume));
+        let is_own = self.own_stacks.iter().any(|s| s.owned.volumes.contains(&row.volume));
         let message = &mut operation.outcome.message;
+        if message.is_empty() {
+            return operation;
+        }
+
         match self.state.target(&row.target) {
-            _ if message.is_empty() => {}
             Some(target) if is_own => {
                 *message = errors::without_location(message, &target.location)
             }
             None if is_own && row.target.is_empty() => {}
             // It may quote a dump command, or the location of a target.
-            _ => HIDDEN.clone_into(message),
+            _ => hide(message),
         }
         operation
     }
 
     fn service(&mut self, row: &Arc<Service>) -> Arc<Service> {
-        let (id, mut service) = (Some(row.id), Service::clone(row));
+        let id = Some(row.id);
+        let mut service = Service::clone(row);
         service.spec = self.spec(id, &row.spec);
         service.previous_spec = row.previous_spec.as_ref().map(|s| self.spec(id, s));
         service.guards.task_routes.clear();
 
         // A deployer's changes are checked on this state, and may use a granted middleware.
-        if self.own.iter().any(|stack| shared_logins::is_granted(self.state, stack, row)) {
+        if self.own_stacks.iter().any(|stack| shared_logins::is_granted(self.state, stack, row)) {
             reveal_login_urls(Arc::make_mut(&mut service.spec), &row.spec);
         }
 
@@ -238,18 +257,20 @@ impl<'a> Mask<'a> {
     /// Masks the specs of other stacks, and those from before a service belonged to its stack.
     fn release(&mut self, row: &Release) -> Release {
         let mut release = row.clone();
-        let has_stack = self.own.iter().any(|s| s.annotations.name == row.stack());
+        let has_stack = self.own_stacks.iter().any(|s| s.annotations.name == row.stack());
         for member in &mut release.members {
             let is_own = has_stack && member.is_owned;
             member.spec = member.spec.as_ref().map(|s| self.spec_as(is_own, s));
             member.before = member.before.as_ref().map(|s| self.spec_as(is_own, s));
+
             // The cause of a rejection was written for the user who started the release.
             let is_for_admins = !row.is_confined && member.error.contains(REJECTED);
-            member.error = match is_own && !is_for_admins {
-                true => errors::message(&member.error, true, |n| self.owns_service_named(n)),
-                false if member.error.is_empty() => String::new(),
-                false => HIDDEN.to_owned(),
-            };
+            if is_own && !is_for_admins {
+                member.error =
+                    errors::message(&member.error, true, |name| self.owns_service_named(name));
+            } else if !member.error.is_empty() {
+                hide(&mut member.error);
+            }
         }
         release
     }
@@ -259,7 +280,8 @@ impl<'a> Mask<'a> {
             return row.clone();
         }
         let mut secret = Secret::clone(row);
-        (secret.spec.data, secret.spec.driver) = (SecretBytes::default(), None);
+        secret.spec.data = SecretBytes::default();
+        secret.spec.driver = None;
         Arc::new(secret)
     }
 
@@ -282,7 +304,8 @@ impl<'a> Mask<'a> {
             Object::Release(row) => self.release(&row).into(),
             Object::Cluster(row) => {
                 let mut cluster = types::Cluster::clone(&row);
-                (cluster.root_ca, cluster.spec.ca) = <_>::default();
+                cluster.root_ca = Default::default();
+                cluster.spec.ca = Default::default();
                 cluster.spec.default_log_driver = None;
                 cluster.unlock_keys.clear();
                 cluster.network_bootstrap_keys.clear();
@@ -290,7 +313,9 @@ impl<'a> Mask<'a> {
             }
             Object::Target(row) => {
                 let mut target = types::Target::clone(&row);
-                (target.location, target.credentials, target.password) = <_>::default();
+                target.location.clear();
+                target.credentials = Default::default();
+                target.password = Default::default();
                 target.into()
             }
             Object::Mirror(row) => {
@@ -300,7 +325,8 @@ impl<'a> Mask<'a> {
             }
             Object::Ingress(row) => {
                 let mut ingress = types::ingress::Ingress::clone(&row);
-                (ingress.account, ingress.local_ca_key) = <_>::default();
+                ingress.account = SecretBytes::default();
+                ingress.local_ca_key = SecretBytes::default();
                 let providers = ingress.addresses.iter_mut().flat_map(|a| &mut a.provider);
                 providers.for_each(|provider| provider.url.clear());
                 ingress.into()
@@ -315,78 +341,4 @@ impl<'a> Mask<'a> {
             _ => return None,
         })
     }
-}
-
-fn hide_options(options: &mut Labels) {
-    options.values_mut().for_each(|value| HIDDEN.clone_into(value));
-}
-
-fn hide_traefik_labels(labels: &mut Labels) {
-    for (key, value) in labels {
-        let key = key.trim().to_ascii_lowercase();
-        if traefik_labels::is_sensitive(&key) {
-            HIDDEN.clone_into(value);
-        } else if key.starts_with("traefik.") && key.ends_with(".rule") {
-            *value = hide_keys(value);
-        }
-    }
-}
-
-fn reveal_login_urls(masked: &mut ServiceSpec, original: &ServiceSpec) {
-    let reveal = |masked: &mut Labels, original: &Labels| {
-        let urls = original.iter().filter(|(key, _)| traefik_labels::is_login_url(key));
-        masked.extend(urls.map(|(key, url)| (key.clone(), url.clone())));
-    };
-
-    reveal(&mut masked.annotations.labels, &original.annotations.labels);
-    if let Some((masked, original)) = masked.task.container_mut().zip(original.task.container()) {
-        reveal(&mut masked.labels, &original.labels);
-    }
-}
-
-/// Hides the fields of a spec that commonly contain passwords.
-fn without_values(spec: &ServiceSpec) -> ServiceSpec {
-    let hide = |value: &mut String| HIDDEN.clone_into(value);
-    let mut spec = spec.clone();
-    hide_traefik_labels(&mut spec.annotations.labels);
-    for route in spec.options.routes.values_mut() {
-        route.rule = route.rule.as_deref().map(hide_keys);
-    }
-    let routes = spec.options.routes.values_mut();
-    for (key, value) in routes.flat_map(|route| &mut route.middlewares) {
-        if ["basic-auth", "request-header"].contains(&key.as_str()) {
-            hide(value);
-        } else if let Some((url, _)) = value.split_once('?').filter(|_| key == "forward-auth") {
-            *value = format!("{url}?{HIDDEN}");
-        }
-    }
-    let drivers = spec.task.log_driver.iter_mut();
-    drivers.flat_map(|d| d.options.values_mut()).for_each(hide);
-    let attachments = spec.networks.iter_mut().chain(&mut spec.task.networks);
-    attachments.for_each(|attachment| hide_options(&mut attachment.driver_attachment_opts));
-    let Some(container) = spec.task.container_mut() else {
-        if let types::Runtime::Generic { payload, .. } = &mut spec.task.runtime {
-            payload.clear();
-        }
-        return spec;
-    };
-    container.pull_options = None;
-    hide_traefik_labels(&mut container.labels);
-    for variable in &mut container.env {
-        if let Some((name, _)) = variable.split_once('=') {
-            *variable = format!("{name}={HIDDEN}");
-        }
-    }
-    let checks = container.healthcheck.iter_mut();
-    let checks = checks.flat_map(|check| check.test.iter_mut().skip(1));
-    let words = container.command.iter_mut().chain(&mut container.args);
-    words.chain(checks).for_each(hide);
-    for volume in container.mounts.iter_mut().flat_map(|m| &mut m.volume) {
-        let options = volume.driver.iter_mut().flat_map(|d| d.options.values_mut());
-        let command = volume.labels.get_mut(types::backup::label::COMMAND);
-        options.chain(command).for_each(hide);
-        let escaped = format!("{}{}", escaped::PREFIX, types::backup::label::COMMAND);
-        volume.labels.get_mut(&escaped).into_iter().for_each(hide);
-    }
-    spec
 }

@@ -20,9 +20,11 @@ pub(super) fn network(stack: &Stack, spec: &NetworkSpec) -> Verdict {
         internal: _,
         attachable: _,
     } = spec;
+
     labels(&annotations.labels, stack, |_| false)?;
     admin_only(*ingress, "the routing mesh's network")?;
     admin_only(config_from.is_some(), "the configuration of a node's network")?;
+
     if let Some(Driver { name, options }) = driver {
         admin_only(
             !["", OVERLAY].contains(&name.as_str()),
@@ -33,11 +35,13 @@ pub(super) fn network(stack: &Stack, spec: &NetworkSpec) -> Verdict {
             admin_only(!is_known, &format!("the network option {key:?}"))?;
         }
     }
+
     let Some(IpamOptions { driver, configs }) = ipam else {
         return Ok(());
     };
-    let is_default =
-        |d: &Driver| ["", "default"].contains(&d.name.as_str()) && d.options.is_empty();
+    let is_default = |driver: &Driver| {
+        ["", "default"].contains(&driver.name.as_str()) && driver.options.is_empty()
+    };
     admin_only(!driver.iter().all(is_default), "an IPAM driver")?;
     // A node may route the subnet, which could then hide one of its own.
     admin_only(!configs.is_empty(), "a fixed subnet")

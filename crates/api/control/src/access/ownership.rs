@@ -70,12 +70,13 @@ fn is_new_volume(state: &State, name: &str) -> bool {
 
 /// Whether a claim, a node, an operation or a service has a volume of this name.
 fn is_in_use(state: &State, name: &str) -> bool {
-    let mounts_it =
-        |s: &Arc<Service>| volume_claims::named_volumes(&s.spec).any(|m| m.source == name);
+    let mounts_volume = |service: &Arc<Service>| {
+        volume_claims::named_volumes(&service.spec).any(|mount| mount.source == name)
+    };
     state.claims_of(name).next().is_some()
-        || state.inventories().iter().any(|i| i.contains(name))
-        || state.operations().iter().any(|o| o.volume == name)
-        || state.services().iter().any(mounts_it)
+        || state.inventories().iter().any(|inventory| inventory.contains(name))
+        || state.operations().iter().any(|operation| operation.volume == name)
+        || state.services().iter().any(mounts_volume)
 }
 
 /// Changes what a stack owns, and forgets its objects that are gone.
@@ -83,16 +84,19 @@ pub(super) fn record(draft: &mut Draft, stack: &str, edit: impl FnOnce(&mut Owne
     let state = draft.state();
     let missing = || ControlError::not_found(cluster_state::Kind::Stack, stack);
     let old = state.stack(stack).ok_or_else(missing)?;
+
     let mut new = Stack::clone(old);
     edit(&mut new.owned);
     if new == **old {
         return Ok(());
     }
+
     let Owned { services, networks, secrets, configs, volumes, images } = &mut new.owned;
     services.retain(|id| state.services().contains(*id));
     networks.retain(|id| state.networks().contains(*id));
     secrets.retain(|id| state.secrets().contains(*id));
     configs.retain(|id| state.configs().contains(*id));
+
     let named = volumes.len() + images.len();
     if services.len() + networks.len() + secrets.len() + configs.len() + named > OBJECTS_MAX {
         let text = format!("stack {stack} has {OBJECTS_MAX} objects, which is the limit");
@@ -107,13 +111,14 @@ struct Authorizer<'a> {
     principal: &'a Principal,
 }
 
-impl Authorizer<'_> {
+impl<'a> Authorizer<'a> {
     fn change(&mut self, change: &Change) -> Result<()> {
-        let (before, principal) = (self.before, self.principal);
+        let Self { before, principal, .. } = *self;
         match change {
-            Change::Service(diff) => self.service(diff),
+            Change::Service(diff) => self.authorize_service(diff),
             Change::Network(diff) => {
-                let stack = self.assign_stack(diff, |o| &o.networks, |o| &mut o.networks)?;
+                let stack =
+                    self.assign_stack(diff, |owned| &owned.networks, |owned| &mut owned.networks)?;
                 self.check(stack, diff, |stack, new| objects::network(stack, &new.spec))
             }
             Change::Secret(diff) => {
@@ -124,15 +129,15 @@ impl Authorizer<'_> {
                 let stack = self.assign_file_stack(diff)?;
                 self.check(stack, diff, |stack, new| objects::config(stack, &new.spec))
             }
-            Change::StoredImage(diff) => self.image(diff),
+            Change::StoredImage(diff) => self.authorize_image(diff),
             _ if !principal.is_confined() => Ok(()),
             // The release keeper authorizes the changes of services as the record says.
             Change::Release(diff) if !diff.latest().is_active() || diff.latest().is_confined => {
                 principal.require_stack(before, diff.latest().stack())
             }
-            Change::Operation(diff) => self.operation(diff),
+            Change::Operation(diff) => self.authorize_operation(diff),
             Change::Claim(diff) => principal.require_volume(before, &diff.latest().volume),
-            Change::Inventory(diff) => self.inventory(diff),
+            Change::Inventory(diff) => self.authorize_inventory(diff),
             Change::Task(diff) => principal.require_task(before, diff.latest()),
             other => forbid(format!("only an admin may change a {}", other.kind())),
         }
@@ -145,43 +150,58 @@ impl Authorizer<'_> {
         ids: fn(&Owned) -> &BTreeSet<T::Id>,
         ids_mut: fn(&mut Owned) -> &mut BTreeSet<T::Id>,
     ) -> Result<Option<String>> {
-        let (row, principal) = (diff.latest(), self.principal);
-        let (kind, name, id) = (T::KIND.name(), row.name(), row.id());
+        let row = diff.latest();
+        let kind = T::KIND.name();
+        let name = row.name();
+        let id = row.id();
+
         if diff.old.is_some() {
-            principal.require(self.before, (kind, name), |o| ids(o).contains(&id))?;
-            let stack = owner(self.before, |o| ids(o).contains(&id));
+            self.principal.require(self.before, kind, name, |owned| ids(owned).contains(&id))?;
+            let stack = owner(self.before, |owned| ids(owned).contains(&id));
             return Ok(stack.map(|stack| stack.name().to_owned()));
         }
-        // Without a label, the name of a deployer's object selects its stack.
-        let mut stacks = self.before.stacks().iter().filter(|s| principal.has(s));
-        let stack = match label_of(&**row) {
-            Some(label) => stacks.find(|stack| stack.name() == label),
-            None => stacks.find(|s| principal.is_confined() && is_within(s.name(), name)),
-        };
-        let stack = stack.filter(|s| !principal.is_confined() || is_within(s.name(), name));
-        match stack.map(|stack| stack.name()) {
+
+        match self.stack_for_new(name, label_of(&**row)).map(Record::name) {
             Some(stack) => {
                 record(self.draft, stack, |owned| _ = ids_mut(owned).insert(id))?;
                 Ok(Some(stack.to_owned()))
             }
-            None if principal.is_confined() => {
+            None if self.principal.is_confined() => {
                 forbid(format!("{kind} {name:?} is not in any of your stacks; name it STACK_NAME"))
             }
             None => Ok(None),
         }
     }
 
+    /// Returns the stack that a new object joins. Without a label, the name of a deployer's object
+    /// selects it.
+    fn stack_for_new(&self, name: &str, label: Option<&str>) -> Option<&'a Stack> {
+        let is_deployer = self.principal.is_confined();
+        let mut stacks = self.before.stacks().iter().filter(|stack| self.principal.has(stack));
+        let stack = match label {
+            Some(label) => stacks.find(|stack| stack.name() == label),
+            None => stacks.find(|stack| is_deployer && is_within(stack.name(), name)),
+        }?;
+
+        if is_deployer && !is_within(stack.name(), name) {
+            return None;
+        }
+        Some(stack)
+    }
+
     /// Like [`Self::assign_stack`], but leaves the files that admins share out of the record.
     fn assign_file_stack<T: File>(&mut self, diff: &Diff<T>) -> Result<Option<String>> {
-        let (before, file) = (self.before, diff.latest());
+        let before = self.before;
+        let file = diff.latest();
         let shared = |file: &Option<Arc<T>>| files::shared_with(before, file.as_deref()?);
+
         let stack = match (shared(&diff.old), shared(&diff.new)) {
             (Some(stack), _) if !self.principal.has(stack) => {
                 return not_yours(T::KIND.name(), file.name());
             }
             // A relabeled file is no longer shared, and must not lose its stack.
             (Some(stack), None) if diff.new.is_some() => {
-                record(self.draft, stack.name(), |o| _ = T::ids_mut(o).insert(file.id()))?;
+                record(self.draft, stack.name(), |owned| _ = T::ids_mut(owned).insert(file.id()))?;
                 stack
             }
             (Some(stack), _) => stack,
@@ -198,16 +218,18 @@ impl Authorizer<'_> {
         diff: &Diff<T>,
         rule: impl FnOnce(&Stack, &T) -> Verdict,
     ) -> Result<()> {
-        let Some(new) = diff.new.as_ref().filter(|_| self.principal.is_confined()) else {
+        let Some(new) = &diff.new else { return Ok(()) };
+        if !self.principal.is_confined() {
             return Ok(());
-        };
+        }
+
         match stack.and_then(|name| self.draft.state().stack(&name)) {
             Some(stack) => rule(stack, new).or_else(forbid),
             None => not_yours(T::KIND.name(), new.name()),
         }
     }
 
-    fn service(&mut self, diff: &Diff<Service>) -> Result<()> {
+    fn authorize_service(&mut self, diff: &Diff<Service>) -> Result<()> {
         // The leader binds login services by itself, also for the routes of other owners.
         if let (Some(old), Some(new)) = (&diff.old, &diff.new)
             && bindings::is_only_change(old, new)
@@ -216,7 +238,8 @@ impl Authorizer<'_> {
         }
 
         let before = self.before;
-        let stack = self.assign_stack(diff, |o| &o.services, |o| &mut o.services)?;
+        let stack =
+            self.assign_stack(diff, |owned| &owned.services, |owned| &mut owned.services)?;
         self.keep_repository(diff)?;
         if let Some((stack, old)) = stack.as_ref().zip(diff.old.as_ref())
             && types::image_volume::are_kept(&old.spec)
@@ -224,16 +247,18 @@ impl Authorizer<'_> {
             let entry = image_volumes::record_entry(&old.spec.annotations.name);
             record(self.draft, stack, |owned| _ = owned.volumes.insert(entry))?;
         }
+
         let Some(new) = &diff.new else { return Ok(()) };
         if let Some(stack) = &stack {
             let is_claimed = |name: &&String| is_within(stack, name) && is_new_volume(before, name);
             for name in plain_volumes(&new.spec).filter(is_claimed) {
-                self.claim(stack, name)?;
+                self.claim_volume(stack, name)?;
             }
         }
+
         let old = diff.old.as_deref();
         if self.principal.is_confined() {
-            self.deployer_service(stack.clone(), diff)?;
+            self.check_deployer_service(stack.clone(), diff)?;
         } else {
             let state = self.draft.state();
             if old.is_none() {
@@ -244,38 +269,44 @@ impl Authorizer<'_> {
             super::shared_network::admit(before, state, new)?;
             endpoints::admit(self.draft, old, new)?;
         }
+
         let state = self.draft.state();
         match stack.and_then(|name| state.stack(&name)) {
-            Some(stack) => quota::check(state, stack, self.principal, (old, new)),
+            Some(stack) => quota::check(state, stack, self.principal, old, new),
             None => Ok(()),
         }
     }
 
     /// Checks a service that a deployer creates or updates.
-    fn deployer_service(&self, stack: Option<String>, diff: &Diff<Service>) -> Result<()> {
-        let (before, state) = (self.before, self.draft.state());
+    fn check_deployer_service(&self, stack: Option<String>, diff: &Diff<Service>) -> Result<()> {
+        let before = self.before;
+        let state = self.draft.state();
         if let Some(node) = state.nodes().iter().find(|node| runs_host_processes(node)) {
             return forbid(format!(
                 "node {} runs tasks as host processes, so only an admin may deploy",
                 state.node_name(node.id)
             ));
         }
+
         // Otherwise the deployer could trigger a rollback to the admin's spec, with their own data.
-        if let Some((old, stack)) =
-            diff.old.as_ref().zip(stack.as_ref().and_then(|s| state.stack(s)))
+        if let Some(old) = &diff.old
+            && let Some(stack) = stack.as_ref().and_then(|name| state.stack(name))
         {
             confined(before, stack, &old.spec)?;
         }
+
         let known = stack.as_ref().and_then(|name| before.stack(name));
         if let Some((stack, new)) = known.zip(diff.new.as_ref()) {
             image_volumes::check_deployer(before, stack, new)?;
         }
+
         self.check(stack, diff, |stack, new| {
             // In the new state, the service itself would make its image count as shared.
             spec::service(before, stack, &new.spec)?;
-            let (old, image) = (diff.old.as_deref(), image_of(&new.spec));
+            let old = diff.old.as_deref();
+            let image = image_of(&new.spec);
             spec::cpu_weight(old.map(|old| &*old.spec), &new.spec)?;
-            endpoints::check_deployer(before, stack, (old, &new.spec))?;
+            endpoints::check_deployer(before, stack, old, &new.spec)?;
             if old.is_some_and(|old| image_of(&old.spec) == image) {
                 Ok(())
             } else {
@@ -285,7 +316,7 @@ impl Authorizer<'_> {
     }
 
     /// Gives an unknown volume to a stack. If a node may have it unreported, only an admin can.
-    fn claim(&mut self, stack: &str, volume: &str) -> Result<()> {
+    fn claim_volume(&mut self, stack: &str, volume: &str) -> Result<()> {
         let before = self.before;
         let mut nodes = before.nodes().iter();
         match nodes.find(|node| self.principal.is_confined() && hides_volumes(before, node)) {
@@ -294,37 +325,46 @@ impl Authorizer<'_> {
                  there\nhint: ask an admin to deploy the new volume once",
                 before.node_name(node.id)
             )),
-            None => record(self.draft, stack, |o| _ = o.volumes.insert(volume.into())),
+            None => record(self.draft, stack, |owned| _ = owned.volumes.insert(volume.into())),
         }
     }
 
-    fn image(&mut self, diff: &Diff<StoredImage>) -> Result<()> {
-        let (image, principal) = (diff.latest(), self.principal);
+    fn authorize_image(&mut self, diff: &Diff<StoredImage>) -> Result<()> {
+        let image = diff.latest();
+        let principal = self.principal;
         let repository = repository_of(&image.manifest);
+
         match (&diff.new, image.kind) {
             // Every push deletes the images that have no name and that no service needs.
             (None, ImageKind::Untagged | ImageKind::Copy) => Ok(()),
             (Some(_), ImageKind::Tagged) if principal.is_confined() => {
                 let stack = push::authorize(self.before, principal, &image.manifest)?;
-                record(self.draft, stack.name(), |o| _ = o.images.insert(repository))
+                record(self.draft, stack.name(), |owned| _ = owned.images.insert(repository))
             }
             (Some(_), ImageKind::Tagged) => {
                 match push::reclaimed_from(self.draft.state(), &image.manifest).cloned() {
-                    Some(stack) => {
-                        record(self.draft, stack.name(), |o| _ = o.images.remove(&repository))
-                    }
+                    Some(stack) => record(self.draft, stack.name(), |owned| {
+                        _ = owned.images.remove(&repository)
+                    }),
                     None => Ok(()),
                 }
             }
-            _ if !principal.is_confined() => Ok(()),
-            _ if images::recorded_in(self.before, &repository)
-                .or_else(|| images::named_after(self.before, &repository))
-                .is_some_and(|s| principal.has(s)) =>
-            {
-                push::require_writable(self.before, principal, &repository).map(drop)
-            }
-            _ => not_yours("image", &image.manifest.name),
+            _ => self.check_image_change(image, &repository),
         }
+    }
+
+    /// Authorizes a change other than a push, such as the removal of a tag.
+    fn check_image_change(&self, image: &StoredImage, repository: &str) -> Result<()> {
+        if !self.principal.is_confined() {
+            return Ok(());
+        }
+
+        let stack = images::recorded_in(self.before, repository)
+            .or_else(|| images::named_after(self.before, repository));
+        if !stack.is_some_and(|stack| self.principal.has(stack)) {
+            return not_yours("image", &image.manifest.name);
+        }
+        push::require_writable(self.before, self.principal, repository).map(drop)
     }
 
     /// Records a shared repository that a deployer's service stops using, so the stack keeps it.
@@ -336,14 +376,16 @@ impl Authorizer<'_> {
             && image::is_stored(old)
             && let Ok(stack) = push::require_writable(self.before, self.principal, old)
         {
-            record(self.draft, stack.name(), |o| _ = o.images.insert(old.into()))?;
+            record(self.draft, stack.name(), |owned| _ = owned.images.insert(old.into()))?;
         }
         Ok(())
     }
 
-    fn operation(&mut self, diff: &Diff<Operation>) -> Result<()> {
-        let (before, operation) = (self.before, diff.latest());
+    fn authorize_operation(&mut self, diff: &Diff<Operation>) -> Result<()> {
+        let before = self.before;
+        let operation = diff.latest();
         let volume = &operation.volume;
+
         // Other work may involve more volumes than the one that it names.
         let work = &operation.work;
         if !matches!(
@@ -355,19 +397,21 @@ impl Authorizer<'_> {
         ) {
             return forbid(format!("only an admin may start a {}", work.name()));
         }
+
         if let OperationKind::Restore(restore) = &operation.work {
             self.require_plain_volume(&restore.source)?;
             let stack = owner(before, |owned| owned.volumes.contains(&restore.source));
             if let Some(stack) =
                 stack.filter(|s| is_within(s.name(), volume) && is_new_volume(before, volume))
             {
-                return self.claim(stack.name(), volume);
+                return self.claim_volume(stack.name(), volume);
             }
             if diff.old.is_none() {
                 self.require_plain_volume(volume)?;
                 return self.record_spare(operation);
             }
         }
+
         // A backup of the cluster state has an empty volume name, which no stack owns.
         self.require_plain_volume(volume)
     }
@@ -376,6 +420,7 @@ impl Authorizer<'_> {
     fn require_plain_volume(&self, name: &str) -> Result<()> {
         let before = self.before;
         self.principal.require_volume(before, name)?;
+
         let mut inventories = before.inventories().iter();
         let has_options = inventories.any(|inventory| inventory.shared.contains(name))
             || volume_operations::host_paths::definition(before, name).is_some();
@@ -386,16 +431,19 @@ impl Authorizer<'_> {
     /// Gives the volume that will keep the data from before a restore to the stack of that data,
     /// and forgets those of its earlier restores that are gone.
     fn record_spare(&mut self, restore: &Operation) -> Result<()> {
-        let (before, spare) = (self.before, restore.spare_volume());
+        let before = self.before;
+        let spare = restore.spare_volume();
         let stack = owner(before, |owned| owned.volumes.contains(&restore.volume));
-        let Some(stack) = stack.filter(|_| is_new_volume(before, &spare)) else {
+        let Some(stack) = stack else { return Ok(()) };
+        if !is_new_volume(before, &spare) {
             return Ok(());
-        };
+        }
+
         let prefix = spare.rsplit_once('-').map_or(&*spare, |(prefix, _)| prefix);
         let is_gone = |name: &String| {
             name.starts_with(prefix)
                 && !is_in_use(before, name)
-                && !before.operations().iter().any(|o| o.spare_volume() == *name)
+                && !before.operations().iter().any(|operation| operation.spare_volume() == *name)
         };
         record(self.draft, stack.name(), |owned| {
             owned.volumes.retain(|name| !is_gone(name));
@@ -403,12 +451,16 @@ impl Authorizer<'_> {
         })
     }
 
-    fn inventory(&self, diff: &Diff<Inventory>) -> Result<()> {
+    fn authorize_inventory(&self, diff: &Diff<Inventory>) -> Result<()> {
         let names = |row: &Option<Arc<Inventory>>| -> BTreeSet<String> {
-            let all = row.iter().flat_map(|i| i.local.iter().chain(&i.shared));
-            all.cloned().collect()
+            row.iter()
+                .flat_map(|inventory| inventory.local.iter().chain(&inventory.shared))
+                .cloned()
+                .collect()
         };
-        let (old, new) = (names(&diff.old), names(&diff.new));
+        let old = names(&diff.old);
+        let new = names(&diff.new);
+
         let mut changed = old.symmetric_difference(&new);
         changed.try_for_each(|name| self.principal.require_volume(self.before, name))
     }
@@ -418,7 +470,9 @@ impl Authorizer<'_> {
 /// volumes, and only its version is a number.
 fn hides_volumes(state: &State, node: &types::Node) -> bool {
     let mut versions = node.description.iter().map(|d| &d.engine.version);
-    let is_complete = |i: &Arc<Inventory>| i.local.len() + i.shared.len() < INVENTORY_NAMES_MAX;
+    let is_complete = |inventory: &Arc<Inventory>| {
+        inventory.local.len() + inventory.shared.len() < INVENTORY_NAMES_MAX
+    };
     versions.any(|version| version.starts_with(|c: char| c.is_ascii_digit()))
         && !state.inventories().get(node.id).is_some_and(is_complete)
 }
@@ -443,6 +497,7 @@ fn check_foreign_image(state: &State, stack: Option<&str>, diff: &Diff<Service>)
     };
     let new = image_of(&diff.new).filter(|new| Some(new) != image_of(&diff.old).as_ref());
     let repository = image::repository(new.as_deref().unwrap_or_default());
+
     match owner(state, |owned| owned.images.contains(repository)) {
         Some(other) if Some(other.name()) != stack => Err(ControlError::Precondition(format!(
             "image {repository} belongs to stack {}, whose deployers can replace it; push it \

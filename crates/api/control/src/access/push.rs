@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster_state::{Record, State};
+use types::ServiceSpec;
 use types::access::Stack;
 use types::image::{self, ImageKind, Manifest};
 
@@ -21,14 +22,18 @@ pub(super) fn authorize<'a>(
     manifest: &Manifest,
 ) -> Result<&'a Arc<Stack>> {
     let stack = require_writable(state, principal, &repository_of(manifest))?;
-    // An engine that has an image does not read its layers again, so its ID would be enough.
+
+    // An engine that has an image does not read its layers again. A deployer who knows only the ID
+    // of another stack's image could otherwise run it.
     let stored = state.stored_images().iter().map(|image| &image.manifest);
     let mut copies = stored.filter(|other| other.config.digest == manifest.config.digest);
-    if copies
-        .all(|copy| images::stack_of(state, &repository_of(copy)).is_some_and(|s| principal.has(s)))
-    {
+    let is_own = |copy: &Manifest| {
+        images::stack_of(state, &repository_of(copy)).is_some_and(|stack| principal.has(stack))
+    };
+    if copies.all(is_own) {
         return Ok(stack);
     }
+
     let repository = repository_of(manifest);
     let name = repository.trim_start_matches(image::PREFIX);
     forbid(format!("image {name:?} is an image of another stack under a new name"))
@@ -43,14 +48,16 @@ pub(super) fn require_writable<'a>(
     let name = repository.trim_start_matches(image::PREFIX);
     let stack = images::recorded_in(state, repository).or_else(|| claimant(state, repository));
     let Some(stack) = stack.filter(|stack| principal.has(stack)) else {
-        let own = images::named_after(state, repository).filter(|stack| principal.has(stack));
-        let hint = own.and_then(|stack| images::sharing_hint(state, stack, repository));
+        let named_stack =
+            images::named_after(state, repository).filter(|stack| principal.has(stack));
+        let hint = named_stack.and_then(|stack| images::sharing_hint(state, stack, repository));
         let hint = hint.as_deref().unwrap_or(ADOPT_HINT);
         return forbid(format!(
             "image {name:?} does not belong to any of your stacks; name a new image STACK-NAME\n\
              {hint}"
         ));
     };
+
     match privileged_users(state, stack, repository).next() {
         Some(service) => forbid(format!(
             "only an admin may change image {name:?}: service {:?} uses it with settings that are \
@@ -79,16 +86,21 @@ fn claimant<'a>(state: &'a State, repository: &str) -> Option<&'a Arc<Stack>> {
 pub(super) fn reclaimed_from<'a>(state: &'a State, pushed: &Manifest) -> Option<&'a Arc<Stack>> {
     let repository = repository_of(pushed);
     let stack = images::recorded_in(state, &repository)?;
-    let services = privileged_users(state, stack, &repository);
-    let specs = services.flat_map(|s| std::iter::once(&s.spec).chain(&s.previous_spec));
+
     // A previous spec without privileges may be a deployer's, and its tag would become trusted.
-    let specs = specs.filter(|spec| {
+    let is_from_admin = |spec: &ServiceSpec| {
         let stored = crate::image::named(state, image_of(spec));
         stored.is_none_or(|image| image.kind != ImageKind::Tagged)
             || privilege(state, stack, spec).is_some()
-    });
-    let in_use: BTreeSet<_> = specs.map(|spec| image_of(spec)).collect();
+    };
+    let in_use: BTreeSet<_> = privileged_users(state, stack, &repository)
+        .flat_map(|service| std::iter::once(&service.spec).chain(&service.previous_spec))
+        .filter(|spec| is_from_admin(spec))
+        .map(|spec| image_of(spec))
+        .collect();
+
     let mut references = images::pushed_to(state, &repository).map(|image| image.reference());
-    let is_clean = references.all(|r| r == pushed.reference() || in_use.contains(r.as_str()));
-    (is_clean && !in_use.is_empty()).then_some(stack)
+    let has_only_admin_images = references
+        .all(|reference| reference == pushed.reference() || in_use.contains(reference.as_str()));
+    (has_only_admin_images && !in_use.is_empty()).then_some(stack)
 }

@@ -54,13 +54,14 @@ impl Resource {
     }
 
     /// Returns why a spec could use any amount, if it could.
-    fn unbounded(self, spec: &ServiceSpec) -> Option<&'static str> {
-        let has_limit = self.amount(spec.task.resources.limits.as_ref()) > 0;
+    fn unbounded_reason(self, spec: &ServiceSpec) -> Option<&'static str> {
         let schedule = spec.options.schedule.as_ref();
+        if schedule.is_some_and(|schedule| schedule.concurrency == Concurrency::Allow) {
+            return Some("must not allow concurrent runs");
+        }
+
+        let has_limit = self.amount(spec.task.resources.limits.as_ref()) > 0;
         match self {
-            _ if schedule.is_some_and(|s| s.concurrency == Concurrency::Allow) => {
-                Some("must not allow concurrent runs")
-            }
             Self::Cpu if !has_limit => Some("needs a CPU limit"),
             Self::Memory if !has_limit => Some("needs a memory limit"),
             _ => None,
@@ -74,6 +75,14 @@ impl Resource {
             Self::Memory => format!("{} MiB of memory", amount.div_ceil(1 << 20)),
         }
     }
+}
+
+/// The tasks that one spec can have at a time. Groups are ordered by their count.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct TaskGroup {
+    count: u64,
+    /// How much of a resource each task may use.
+    size: u64,
 }
 
 /// Returns the most tasks that a spec has at a time.
@@ -99,48 +108,60 @@ fn task_count(state: &State, spec: &ServiceSpec) -> u64 {
 
 /// Returns the number and the size of the tasks that the leader may still create from the previous
 /// spec: in an automatic rollback, or for the new replicas of a canary update.
-fn previous_tasks(state: &State, service: &Service, resource: Resource) -> Option<(u64, u64)> {
-    let (spec, previous) = (&service.spec, service.previous_spec.as_deref()?);
-    let has_canary = spec.options.canary > 0;
+fn previous_tasks(state: &State, service: &Service, resource: Resource) -> Option<TaskGroup> {
+    let spec = &service.spec;
+    let previous = service.previous_spec.as_deref()?;
+
     let action = spec.update.map(|policy| policy.failure_action);
     let rolls_back = spec.options.error_margin > 0 || action == Some(FailureAction::Rollback);
-    let in_rollback = rolls_back.then(|| task_count(state, previous));
-    let count = in_rollback.max(has_canary.then(|| task_count(state, spec)))?;
-    let is_unfinished = match service.update_status.as_ref().map(|status| status.state) {
+    let rollback_count = rolls_back.then(|| task_count(state, previous));
+    let canary_count = (spec.options.canary > 0).then(|| task_count(state, spec));
+    let count = rollback_count.max(canary_count)?;
+
+    if !is_update_unfinished(state, service) || spec.mode.is_job() {
+        return None;
+    }
+    Some(TaskGroup { count, size: resource.per_task(previous) })
+}
+
+fn is_update_unfinished(state: &State, service: &Service) -> bool {
+    match service.update_status.as_ref().map(|status| status.state) {
         Some(UpdateState::Updating) => true,
-        Some(UpdateState::Paused) => has_canary,
+        Some(UpdateState::Paused) => service.spec.options.canary > 0,
         Some(_) => false,
         // Scaling clears the status too. An update starts only if a task is outdated.
         None => state.tasks().of_service(service.id).any(|task| {
-            task.is_runnable() && orchestrator::replaces_tasks(&task.service_spec, spec)
+            task.is_runnable() && orchestrator::replaces_tasks(&task.service_spec, &service.spec)
         }),
-    };
-    (is_unfinished && !spec.mode.is_job()).then(|| (count, resource.per_task(previous)))
+    }
 }
 
 /// Returns what a service counts against a quota: each slot counts with its largest possible task.
 fn demand(state: &State, service: &Service, resource: Resource) -> u64 {
     let spec = &service.spec;
-    let mut specs = [
-        (task_count(state, spec), resource.per_task(spec)),
-        previous_tasks(state, service, resource).unwrap_or_default(),
-    ];
-    specs.sort_unstable();
-    let [(fewer, of_fewer), (slots, of_all)] = specs;
-    let largest = of_fewer.max(of_all);
-    let mut sum =
-        (fewer.saturating_mul(largest)).saturating_add((slots - fewer).saturating_mul(of_all));
+    let current = TaskGroup { count: task_count(state, spec), size: resource.per_task(spec) };
+    let previous = previous_tasks(state, service, resource).unwrap_or_default();
+    let smaller = current.min(previous);
+    let larger = current.max(previous);
+
+    // A slot that both specs have may hold a task of either.
+    let shared_slot_size = smaller.size.max(larger.size);
+    let in_shared_slots = smaller.count.saturating_mul(shared_slot_size);
+    let in_other_slots = (larger.count - smaller.count).saturating_mul(larger.size);
+    let mut sum = in_shared_slots.saturating_add(in_other_slots);
     if resource == Resource::Tasks {
         return sum;
     }
+
+    // Tasks of still earlier specs may be larger than both.
     let tasks = state.tasks().of_service(service.id);
     let mut running: Vec<_> = tasks
         .filter(|task| task.is_runnable())
         .map(|task| resource.per_task(&task.service_spec))
         .collect();
     running.sort_unstable_by_key(|size| Reverse(*size));
-    for (slot, size) in (0..slots).zip(running) {
-        let counted = if slot < fewer { largest } else { of_all };
+    for (slot, size) in (0..larger.count).zip(running) {
+        let counted = if slot < smaller.count { shared_slot_size } else { larger.size };
         sum = sum.saturating_add(size.saturating_sub(counted));
     }
     sum
@@ -163,19 +184,25 @@ pub(super) fn check(
     state: &State,
     stack: &Stack,
     principal: &Principal,
-    (old, new): (Option<&Service>, &Service),
+    old: Option<&Service>,
+    new: &Service,
 ) -> Result<()> {
     let refuse = |text| Err(ControlError::Precondition(text));
-    let grows = |r| demand(state, new, r) > old.map_or(0, |old| demand(state, old, r));
+    let grows =
+        |resource| demand(state, new, resource) > old.map_or(0, |old| demand(state, old, resource));
+
     for resource in Resource::ALL {
         let is_capped = resource == Resource::Tasks && principal.is_confined();
         let quota = resource.limit(stack.quota);
         let Some(limit) = quota.or(is_capped.then_some(DEPLOYER_TASKS_MAX)) else {
             continue;
         };
-        let (name, limit_text) = (stack.name(), resource.format(limit));
-        if let Some(why) = resource.unbounded(&new.spec).filter(|_| quota.is_some())
-            && (old.is_none_or(|old| resource.unbounded(&old.spec) != Some(why))
+        let name = stack.name();
+        let limit_text = resource.format(limit);
+
+        if quota.is_some()
+            && let Some(why) = resource.unbounded_reason(&new.spec)
+            && (old.is_none_or(|old| resource.unbounded_reason(&old.spec) != Some(why))
                 || grows(Resource::Tasks))
         {
             return refuse(format!(
@@ -183,6 +210,7 @@ pub(super) fn check(
                 new.name()
             ));
         }
+
         if grows(resource)
             && let needed = total(state, stack, resource)
             && needed > limit
@@ -201,7 +229,8 @@ pub(super) fn check(
 pub(super) fn violation(state: &State, stack: &Stack) -> Option<String> {
     Resource::ALL.into_iter().find_map(|resource| {
         let limit = resource.limit(stack.quota)?;
-        let (needed, quota) = (total(state, stack, resource), resource.format(limit));
+        let needed = total(state, stack, resource);
+        let quota = resource.format(limit);
         if needed > limit {
             return Some(format!(
                 "needs {}, and has a quota of {quota}\nhint: reduce its replicas or limits, or \
@@ -209,8 +238,10 @@ pub(super) fn violation(state: &State, stack: &Stack) -> Option<String> {
                 resource.format(needed)
             ));
         }
+
         services_of(state, stack).find_map(|service| {
-            let (name, why) = (service.name(), resource.unbounded(&service.spec)?);
+            let why = resource.unbounded_reason(&service.spec)?;
+            let name = service.name();
             Some(format!(
                 "has a quota of {quota}, so service {name} {why}\nhint: update the service"
             ))

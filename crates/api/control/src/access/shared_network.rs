@@ -19,7 +19,7 @@ use crate::error::ControlError;
 fn possible_specs(service: &Service) -> impl Iterator<Item = &Arc<ServiceSpec>> {
     let status = service.update_status.as_ref();
     let may_roll_back = status.is_some_and(|status| !status.state.is_over());
-    let previous = service.previous_spec.iter().filter(move |_| may_roll_back);
+    let previous = if may_roll_back { service.previous_spec.as_ref() } else { None };
     [&service.spec].into_iter().chain(previous)
 }
 
@@ -42,15 +42,17 @@ pub(super) fn stays_in_stack(state: &State, stack: &Stack, spec: &ServiceSpec) -
     let Some(name) = namespace(spec) else {
         return Ok(());
     };
-    let foreign = |service: &str| {
+
+    let refuse_foreign = |service: &str| {
         Err(format!(
             "service {service:?}, whose network namespace it shares, does not belong to stack {}",
             stack.name()
         ))
     };
     if !is_owner(spec) && services_of(state, stack).all(|service| service.name() != name) {
-        return foreign(name);
+        return refuse_foreign(name);
     }
+
     let is_peer = |other: &&Arc<ServiceSpec>| {
         namespace(other) == Some(name) && other.annotations.name != spec.annotations.name
     };
@@ -59,18 +61,21 @@ pub(super) fn stays_in_stack(state: &State, stack: &Stack, spec: &ServiceSpec) -
     for service in state.services().iter() {
         for peer in possible_specs(service).filter(is_peer) {
             if !stack.owned.services.contains(&service.id) {
-                return foreign(service.name());
+                return refuse_foreign(service.name());
             }
             peers.push(peer);
         }
     }
-    peers.into_iter().try_for_each(|peer| match own_privilege(state, stack, peer) {
-        None => Ok(()),
-        Some(why) => Err(format!(
-            "only an admin may share the network namespace of service {:?}: {why}",
-            peer.annotations.name
-        )),
-    })
+
+    for peer in peers {
+        if let Some(why) = own_privilege(state, stack, peer) {
+            return Err(format!(
+                "only an admin may share the network namespace of service {:?}: {why}",
+                peer.annotations.name
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Warns if a member brings privileges into a namespace that has been open to deployers.
@@ -78,8 +83,13 @@ pub(crate) fn warning(state: &State, spec: &ServiceSpec) -> Option<String> {
     let name = joined(spec)?;
     let service = state.services().by_name(name).next()?;
     let stack = owner(state, |owned| owned.services.contains(&service.id))?;
+
     let is_open = own_privilege(state, stack, &service.spec).is_none();
-    own_privilege(state, stack, spec).filter(|_| is_open)?;
+    let is_privileged = own_privilege(state, stack, spec).is_some();
+    if !is_open || !is_privileged {
+        return None;
+    }
+
     Some(format!(
         "it has settings that are for admins, and shares them with {name} and its other members; \
          make sure that no deployer of stack {} wrote those",
@@ -87,12 +97,15 @@ pub(crate) fn warning(state: &State, spec: &ServiceSpec) -> Option<String> {
     ))
 }
 
-/// Rejects an admin's owner that would take a member of a deployer into a privileged namespace.
+/// Rejects an admin's service that would own a privileged namespace which a deployer's service has
+/// already asked to join.
 pub(super) fn admit(before: &State, state: &State, service: &Service) -> Result<()> {
-    let (name, spec) = (service.name(), &*service.spec);
+    let name = service.name();
+    let spec = &*service.spec;
     if !is_owner(spec) {
         return Ok(());
     }
+
     let old = before.services().get(service.id);
     for stack in state.stacks().iter() {
         // Only an admin can have written the members of a namespace that was already closed.
@@ -102,9 +115,11 @@ pub(super) fn admit(before: &State, state: &State, service: &Service) -> Result<
         if is_open(spec) || old.is_some_and(|old| is_owner(&old.spec) && !is_open(&old.spec)) {
             continue;
         }
+
         let stored = services_of(state, stack).flat_map(|member| possible_specs(member));
-        let running = running_specs(state).filter(|s| is_within(stack.name(), &s.annotations.name));
-        if let Some(member) = stored.chain(running).find(|s| joined(s) == Some(name)) {
+        let running =
+            running_specs(state).filter(|member| is_within(stack.name(), &member.annotations.name));
+        if let Some(member) = stored.chain(running).find(|member| joined(member) == Some(name)) {
             let member = &member.annotations.name;
             return Err(ControlError::Precondition(format!(
                 "service {member:?} may come from a deployer of stack {}, and would join the \

@@ -22,7 +22,7 @@ use types::{ContainerSpec, Driver, Labels, Runtime, ServiceSpec, TaskSpec};
 use super::files::{self, File};
 use super::{images, shared_logins};
 
-/// Why a spec is not for deployers.
+/// The result of a check. The error says why a deployer may not use the spec.
 pub(crate) type Verdict = Result<(), String>;
 
 /// Label prefixes that managers, nodes or engines interpret.
@@ -59,15 +59,15 @@ pub(super) fn admin_only(is_used: bool, what: &str) -> Verdict {
     if is_used { Err(format!("only an admin may use {what}")) } else { Ok(()) }
 }
 
-fn owned(is_owned: bool, kind: &str, name: &str, stack: &Stack) -> Verdict {
+fn require_owned(is_owned: bool, kind: &str, name: &str, stack: &Stack) -> Verdict {
     let stack = &stack.annotations.name;
     let refusal = || format!("{kind} {name:?} does not belong to stack {stack}");
     is_owned.then_some(()).ok_or_else(refusal)
 }
 
 /// Refuses reserved labels that are not `known`, and the name of another stack.
-pub(super) fn labels(all: &Labels, stack: &Stack, known: impl Fn(&str) -> bool) -> Verdict {
-    for (key, value) in all {
+pub(super) fn labels(given: &Labels, stack: &Stack, known: impl Fn(&str) -> bool) -> Verdict {
+    for (key, value) in given {
         let lower = key.to_lowercase();
         let is_reserved = RESERVED.iter().any(|prefix| lower.starts_with(prefix));
         let is_foreign = key == STACK_LABEL && *value != stack.annotations.name;
@@ -77,14 +77,14 @@ pub(super) fn labels(all: &Labels, stack: &Stack, known: impl Fn(&str) -> bool) 
     Ok(())
 }
 
-/// Whether a service stays within its stack.
+/// Checks that a service stays within its stack.
 pub(super) fn service(state: &State, stack: &Stack, spec: &ServiceSpec) -> Verdict {
-    own_settings(state, stack, spec)?;
+    check_own_settings(state, stack, spec)?;
     super::shared_network::stays_in_stack(state, stack, spec)
 }
 
 /// Like [`service`], without what the service gets by sharing a network namespace.
-fn own_settings(state: &State, stack: &Stack, spec: &ServiceSpec) -> Verdict {
+fn check_own_settings(state: &State, stack: &Stack, spec: &ServiceSpec) -> Verdict {
     let ServiceSpec {
         annotations,
         task,
@@ -98,6 +98,7 @@ fn own_settings(state: &State, stack: &Stack, spec: &ServiceSpec) -> Verdict {
     labels(&annotations.labels, stack, |key| {
         escaped::original(Carrier::ServiceLabel, key).is_some()
     })?;
+
     let TaskSpec {
         runtime,
         resources,
@@ -111,28 +112,31 @@ fn own_settings(state: &State, stack: &Stack, spec: &ServiceSpec) -> Verdict {
     let Runtime::Container(container_spec) = runtime else {
         return admin_only(true, "a runtime other than containers");
     };
-    container(state, stack, &annotations.name, container_spec)?;
+    check_container(state, stack, &annotations.name, container_spec)?;
+
     let ResourceRequirements { limits, reservations, swap_bytes: _, memory_swappiness: _ } =
         resources;
     let has_generic = limits.iter().chain(reservations).any(|r| !r.generic.is_empty());
     admin_only(has_generic, "generic resources")?;
     admin_only(!resource_references.is_empty(), "resource references")?;
-    log_driver.iter().try_for_each(logging)?;
+
+    log_driver.iter().try_for_each(check_log_driver)?;
     for attachment in networks.iter().chain(task_networks) {
-        network(state, stack, attachment)?;
+        check_attachment(state, stack, attachment)?;
     }
     if let Some(EndpointSpec { mode: _, ports }) = endpoint {
-        ports.iter().try_for_each(|one| port(stack, one))?;
+        ports.iter().try_for_each(|port| check_port(stack, port))?;
     }
+
     // The settings table declares the role of each option.
     if let Some(setting) = settings::admin_only(spec) {
         return admin_only(true, setting);
     }
     let mut routes = options.routes.values();
-    routes.try_for_each(|one| route(state, stack, one))
+    routes.try_for_each(|declared| route(state, stack, declared))
 }
 
-fn logging(Driver { name, options }: &Driver) -> Verdict {
+fn check_log_driver(Driver { name, options }: &Driver) -> Verdict {
     admin_only(!LOG_DRIVERS.contains(&name.as_str()), &format!("the log driver {name:?}"))?;
     let mut keys = options.keys();
     keys.try_for_each(|key| {
@@ -140,16 +144,16 @@ fn logging(Driver { name, options }: &Driver) -> Verdict {
     })
 }
 
-fn network(state: &State, stack: &Stack, attachment: &NetworkAttachmentConfig) -> Verdict {
+fn check_attachment(state: &State, stack: &Stack, attachment: &NetworkAttachmentConfig) -> Verdict {
     let NetworkAttachmentConfig { target, driver_attachment_opts, aliases: _, addresses: _ } =
         attachment;
     admin_only(!driver_attachment_opts.is_empty(), "driver options of a network attachment")?;
     match state.attached_network(target) {
         Some(found) => {
             let is_owned = stack.owned.networks.contains(&found.id);
-            owned(is_owned, "network", &found.spec.annotations.name, stack)
+            require_owned(is_owned, "network", &found.spec.annotations.name, stack)
         }
-        None => owned(target == "none", "network", target, stack),
+        None => require_owned(target == "none", "network", target, stack),
     }
 }
 
@@ -161,7 +165,7 @@ fn not_granted(stack: &Stack, what: &str, value: &dyn std::fmt::Display) -> Verd
     ))
 }
 
-fn port(stack: &Stack, port: &PortConfig) -> Verdict {
+fn check_port(stack: &Stack, port: &PortConfig) -> Verdict {
     let PortConfig { published_port, name: _, protocol: _, target_port: _, publish_mode: _ } = port;
     admin_only(*published_port == 0, "a published port that the cluster chooses")?;
     if stack.ports.contains(published_port) {
@@ -199,9 +203,11 @@ pub(super) fn route(state: &State, stack: &Stack, route: &Route) -> Verdict {
         // Only forward authentication reaches beyond the route's own requests.
         middlewares: _,
     } = route;
+
     if !stack.hosts.iter().any(|granted| covers(granted, host)) {
         return not_granted(stack, "host", host);
     }
+
     // A wildcard does not give away the paths of a host that another stack serves.
     let mut services = state.services().iter();
     let is_taken = !stack.hosts.contains(host)
@@ -209,17 +215,19 @@ pub(super) fn route(state: &State, stack: &Stack, route: &Route) -> Verdict {
             let mut routes = other.spec.options.routes.values();
             !stack.owned.services.contains(&other.id) && routes.any(|route| route.host == *host)
         });
-    owned(!is_taken, "host", host, stack)?;
+    require_owned(!is_taken, "host", host, stack)?;
+
     shared_logins::check_route(state, stack, route)?;
+
     let is_secret = |name: &&String| !crate::ingress::names_local_ca(state, name);
     certificate.iter().filter(is_secret).try_for_each(|name| {
         let secret = state.secrets().by_name(name).next();
         let is_owned = secret.is_some_and(|secret| files::belongs_to(state, stack, &**secret));
-        owned(is_owned, "secret", name, stack)
+        require_owned(is_owned, "secret", name, stack)
     })
 }
 
-fn container(state: &State, stack: &Stack, service: &str, spec: &ContainerSpec) -> Verdict {
+fn check_container(state: &State, stack: &Stack, service: &str, spec: &ContainerSpec) -> Verdict {
     #[rustfmt::skip]
     let ContainerSpec {
         image: reference, labels: given, sysctls, capability_add, ulimits, oom_score_adj,
@@ -230,33 +238,50 @@ fn container(state: &State, stack: &Stack, service: &str, spec: &ContainerSpec) 
         // These only restrict the container. `registry_login` protects the login.
         pids_limit: _, capability_drop: _, read_only: _, isolation: _, pull_options: _,
     } = spec;
-    image(state, stack, reference)?;
+
+    check_image(state, stack, reference)?;
     labels(given, stack, |key| settings::deployers_may_set(Carrier::ContainerLabel, key))?;
     let options = RunOptions::read(given).map_err(|error| error.to_string())?;
-    options.iter().try_for_each(run)?;
-    for key in sysctls.keys() {
-        let is_safe = SYSCTLS.iter().any(|safe| key.starts_with(safe)) && !key.contains("..");
-        admin_only(!is_safe || key.contains('/'), &format!("the sysctl {key:?}"))?;
-    }
-    for added in capability_add {
-        let name = added.to_ascii_uppercase();
-        let name = name.strip_prefix("CAP_").unwrap_or(&name);
-        let is_default = DEFAULT_CAPABILITIES.split(' ').any(|known| known == name);
-        admin_only(!is_default, &format!("the capability {added:?}"))?;
-    }
+    options.iter().try_for_each(check_run_options)?;
+
+    sysctls.keys().try_for_each(|key| check_sysctl(key))?;
+    capability_add.iter().try_for_each(|added| check_capability(added))?;
     for name in ulimits.iter().map(|ulimit| ulimit.name.as_str()) {
         admin_only(!ULIMITS.contains(&name), &format!("the ulimit {name:?}"))?;
     }
     admin_only(*oom_score_adj < 0, "a negative OOM score adjustment")?;
-    privileges.iter().try_for_each(security)?;
-    mounts.iter().try_for_each(|one| mount(state, stack, service, one))?;
+    privileges.iter().try_for_each(check_privileges)?;
+
+    mounts.iter().try_for_each(|mount| check_mount(state, stack, service, mount))?;
     for SecretReference { secret_id, secret_name, file: _ } in secrets {
-        owned(has_file(state, stack, state.secrets(), *secret_id), "secret", secret_name, stack)?;
+        require_owned(
+            has_file(state, stack, state.secrets(), *secret_id),
+            "secret",
+            secret_name,
+            stack,
+        )?;
     }
     for ConfigReference { config_id, config_name, target: _ } in configs {
-        owned(has_file(state, stack, state.configs(), *config_id), "config", config_name, stack)?;
+        require_owned(
+            has_file(state, stack, state.configs(), *config_id),
+            "config",
+            config_name,
+            stack,
+        )?;
     }
     Ok(())
+}
+
+fn check_sysctl(key: &str) -> Verdict {
+    let is_safe = SYSCTLS.iter().any(|safe| key.starts_with(safe)) && !key.contains("..");
+    admin_only(!is_safe || key.contains('/'), &format!("the sysctl {key:?}"))
+}
+
+fn check_capability(added: &str) -> Verdict {
+    let upper_case = added.to_ascii_uppercase();
+    let name = upper_case.strip_prefix("CAP_").unwrap_or(&upper_case);
+    let is_default = DEFAULT_CAPABILITIES.split(' ').any(|known| known == name);
+    admin_only(!is_default, &format!("the capability {added:?}"))
 }
 
 fn has_file<T: File>(state: &State, stack: &Stack, table: &Table<T>, id: T::Id) -> bool {
@@ -272,23 +297,29 @@ fn has_file<T: File>(state: &State, stack: &Stack, table: &Table<T>, id: T::Id) 
 pub(super) fn local_tag(state: &State, stack: &Stack, reference: &str) -> Verdict {
     let names = [reference, reference.trim_start_matches("library/")].into_iter();
     let mut stored = names.filter_map(|name| crate::image::named(state, name));
-    stored.try_for_each(|stored| image(state, stack, &stored.reference()))
+    stored.try_for_each(|stored| check_image(state, stack, &stored.reference()))
 }
 
-fn image(state: &State, stack: &Stack, reference: &str) -> Verdict {
+fn check_image(state: &State, stack: &Stack, reference: &str) -> Verdict {
     let repository = types::image::repository(reference);
     // An engine also finds an image by a prefix of its ID, whoever brought it there.
     let is_id = repository == "sha256" || reference.bytes().all(|b| b.is_ascii_hexdigit());
     admin_only(is_id, "the ID of an image instead of its name")?;
+
     let is_stored = reference.to_lowercase().contains(types::image::PREFIX);
-    owned(!is_stored || images::belongs_to(state, stack, repository), "image", repository, stack)
-        .map_err(|why| match images::sharing_hint(state, stack, repository) {
-            Some(hint) => format!("{why}\n{hint}"),
-            None => why,
-        })
+    require_owned(
+        !is_stored || images::belongs_to(state, stack, repository),
+        "image",
+        repository,
+        stack,
+    )
+    .map_err(|why| match images::sharing_hint(state, stack, repository) {
+        Some(hint) => format!("{why}\n{hint}"),
+        None => why,
+    })
 }
 
-fn run(options: &RunOptions) -> Verdict {
+fn check_run_options(options: &RunOptions) -> Verdict {
     #[rustfmt::skip]
     let RunOptions {
         // Checked through `permissions` below.
@@ -301,6 +332,7 @@ fn run(options: &RunOptions) -> Verdict {
         cpu_shares: _,
         shm_bytes: _, cpuset: _, domainname: _, platform: _, pull: _,
     } = options;
+
     admin_only(runtime.is_some(), "another container runtime")?;
     let what = "privileged mode, devices, GPUs, host namespaces or weaker security options";
     admin_only(!options.permissions().is_empty(), what)
@@ -315,7 +347,7 @@ pub(super) fn cpu_weight(old: Option<&ServiceSpec>, new: &ServiceSpec) -> Verdic
     admin_only(shares(new) > allowed, &what)
 }
 
-fn security(privileges: &Privileges) -> Verdict {
+fn check_privileges(privileges: &Privileges) -> Verdict {
     let Privileges {
         credential_spec,
         selinux_context,
@@ -323,14 +355,16 @@ fn security(privileges: &Privileges) -> Verdict {
         apparmor_disabled,
         no_new_privileges: _,
     } = privileges;
+
     admin_only(credential_spec.is_some(), "a credential spec")?;
     admin_only(selinux_context.is_some(), "an SELinux context")?;
     admin_only(!matches!(seccomp, None | Some(Seccomp::Default)), "a seccomp profile")?;
     admin_only(*apparmor_disabled == Some(true), "a container without AppArmor")
 }
 
-fn mount(state: &State, stack: &Stack, service: &str, mount: &Mount) -> Verdict {
+fn check_mount(state: &State, stack: &Stack, service: &str, mount: &Mount) -> Verdict {
     let Mount { kind, source, bind, volume, tmpfs, target: _, readonly: _, consistency: _ } = mount;
+
     if let Some(bind) = mount.original_bind() {
         return admin_only(true, &format!("a bind mount ({:?})", bind.source));
     }
@@ -343,30 +377,41 @@ fn mount(state: &State, stack: &Stack, service: &str, mount: &Mount) -> Verdict 
         MountKind::Volume => Ok(()),
     }?;
     admin_only(bind.is_some(), "bind options")?;
+
     if let Some(TmpfsOptions { options, size_bytes: _, mode: _ }) = tmpfs {
         for option in options.split(',').filter(|option| !option.is_empty()) {
             let name = option.split('=').next().unwrap_or_default();
             admin_only(!TMPFS_OPTIONS.contains(&name), &format!("the tmpfs option {option:?}"))?;
         }
     }
-    volume.iter().try_for_each(|options| volume_options(stack, service, options))?;
+
+    volume.iter().try_for_each(|options| check_volume_options(stack, service, options))?;
+    check_volume_name(state, stack, source)
+}
+
+fn check_volume_name(state: &State, stack: &Stack, source: &str) -> Verdict {
+    // An anonymous volume or a tmpfs belongs to its task.
     if source.is_empty() {
         return Ok(());
     }
+
     admin_only(source.contains("{{"), "a template in the name of a volume")?;
-    owned(stack.owned.volumes.contains(source), "volume", source, stack)?;
+    require_owned(stack.owned.volumes.contains(source), "volume", source, stack)?;
+
     // Such a volume may be a directory of the node, whatever this mount says.
-    let has_options = state.inventories().iter().any(|i| i.shared.contains(source));
+    let has_options = state.inventories().iter().any(|inventory| inventory.shared.contains(source));
     admin_only(has_options, "a volume that was created with driver options")
 }
 
 /// Whether a volume is more than a directory that the engine manages.
 pub(super) fn has_driver(options: &VolumeOptions) -> bool {
-    let is_special = |d: &Driver| !matches!(d.name.as_str(), "" | "local") || !d.options.is_empty();
+    let is_special = |driver: &Driver| {
+        !matches!(driver.name.as_str(), "" | "local") || !driver.options.is_empty()
+    };
     options.driver.as_ref().is_some_and(is_special)
 }
 
-fn volume_options(stack: &Stack, service: &str, options: &VolumeOptions) -> Verdict {
+fn check_volume_options(stack: &Stack, service: &str, options: &VolumeOptions) -> Verdict {
     // The engine resolves a subpath inside the volume.
     let VolumeOptions { labels: given, driver: _, nocopy: _, subpath: _ } = options;
     admin_only(has_driver(options), "a volume driver or driver options")?;
@@ -374,6 +419,7 @@ fn volume_options(stack: &Stack, service: &str, options: &VolumeOptions) -> Verd
         settings::deployers_may_set(Carrier::VolumeLabel, key)
             || escaped::original(Carrier::VolumeLabel, key).is_some()
     })?;
+
     let is_elsewhere = given.get(backup::SERVICE).is_some_and(|name| name != service);
     admin_only(is_elsewhere, "a backup command that runs in another service")
 }

@@ -4,6 +4,7 @@
 //! have changed around it. It keeps getting tasks, and is reported as a problem.
 
 use cluster_state::{Record, State};
+use types::access::Stack;
 
 use super::images::image_of;
 use super::{endpoints, escalation, quota, services_of, spec};
@@ -20,37 +21,44 @@ pub(crate) struct Violation<'a> {
 
 /// Returns all violations.
 pub(crate) fn list(state: &State) -> Vec<Violation<'_>> {
-    let mut all = Vec::new();
+    let mut violations = Vec::new();
     if state.stacks().is_empty() {
-        return all;
+        return violations;
     }
-    let mut add = |kind, object @ (object_kind, name), what: Option<String>| {
-        let text = what.map(|what| format!("{object_kind} {name} {what}"));
-        all.extend(text.map(|text| Violation { kind, object, text }));
+
+    let mut report = |kind, object @ (object_kind, name), finding: Option<String>| {
+        if let Some(finding) = finding {
+            let text = format!("{object_kind} {name} {finding}");
+            violations.push(Violation { kind, object, text });
+        }
     };
+
     for service in state.services().iter() {
-        let what = escalation::violation(state, &service.spec);
-        add("access-privileged", ("service", service.name()), what);
+        let object = ("service", service.name());
+        report("access-privileged", object, escalation::violation(state, &service.spec));
     }
+
     for stack in state.stacks().iter() {
         for service in services_of(state, stack) {
-            let (object, image) = (("service", service.name()), image_of(&service.spec));
-            let is_foreign =
-                !types::image::is_stored(image) && spec::local_tag(state, stack, image).is_err();
-            let what = is_foreign.then(|| {
-                format!(
-                    "names image {image}, so a node may run a stored image that does not belong \
-                     to stack {}\nhint: give the service a different image, or remove that tag \
-                     from the node that built it and push the image under a different name",
-                    stack.name()
-                )
-            });
-            add("access-image", object, what);
-            let what = endpoints::violation(state, stack, &service.spec);
-            add("access-grant", object, what);
+            let object = ("service", service.name());
+            report("access-image", object, image_violation(state, stack, image_of(&service.spec)));
+            report("access-grant", object, endpoints::violation(state, stack, &service.spec));
         }
-        let what = quota::violation(state, stack);
-        add("access-quota", ("stack", stack.name()), what);
+        report("access-quota", ("stack", stack.name()), quota::violation(state, stack));
     }
-    all
+    violations
+}
+
+/// Describes a plain image name that is also the tag of another owner's stored image.
+fn image_violation(state: &State, stack: &Stack, image: &str) -> Option<String> {
+    if types::image::is_stored(image) || spec::local_tag(state, stack, image).is_ok() {
+        return None;
+    }
+
+    Some(format!(
+        "names image {image}, so a node may run a stored image that does not belong to stack \
+         {}\nhint: give the service a different image, or remove that tag from the node that \
+         built it and push the image under a different name",
+        stack.name()
+    ))
 }
