@@ -1,5 +1,5 @@
 //! Adds and removes floating addresses, and stores what nodes and providers say about them.
-//! `ingress_entry::floating` chooses their holders.
+//! `ingress_entry::floating` chooses their holders. See `design/floating-addresses.md`.
 
 pub mod status;
 #[cfg(test)]
@@ -53,9 +53,14 @@ fn read_provider(given: pb::AddressProvider) -> Result<Provider> {
     let Some(kind) = ProviderKind::from_name(&name) else {
         return invalid(format!("unknown provider {name:?}; use hetzner-cloud or webhook"));
     };
-    let (credentials, url) = (given.credentials.trim(), given.url.trim());
+
+    let credentials = given.credentials.trim();
+    let url = given.url.trim();
+    if url.len() > URL_BYTES_MAX {
+        return invalid(format!("the URL exceeds {URL_BYTES_MAX} bytes"));
+    }
+
     match kind {
-        _ if url.len() > URL_BYTES_MAX => invalid(format!("the URL exceeds {URL_BYTES_MAX} bytes")),
         ProviderKind::HetznerCloud if credentials.is_empty() => invalid(
             "hetzner-cloud needs --credentials, the name of a secret with an API token".to_owned(),
         ),
@@ -78,10 +83,12 @@ pub fn token(state: &State, provider: &Provider) -> Result<Option<String>> {
 
 /// Returns every address by which the cluster knows a node's machine.
 pub fn addresses_of(node: &Node) -> Vec<IpAddr> {
-    let links = node.data_path.links.iter().flat_map(|l| &l.addresses);
+    let links = node.data_path.links.iter().flat_map(|links| &links.addresses);
     let seen = node.status.ip().into_iter().chain(node.data_path.addr);
-    let all = seen.chain(links.copied()).chain(public_addresses(node));
-    all.map(|address| address.to_canonical()).collect()
+    seen.chain(links.copied())
+        .chain(public_addresses(node))
+        .map(|address| address.to_canonical())
+        .collect()
 }
 
 fn find(ingress: &Ingress, address: IpAddr) -> Option<&FloatingAddress> {
@@ -92,6 +99,7 @@ fn find(ingress: &Ingress, address: IpAddr) -> Option<&FloatingAddress> {
 pub fn check<'a>(state: &'a State, new: &NewAddress) -> Result<&'a Ingress> {
     let refuse = |text: String| Err(ControlError::Precondition(text));
     let address = new.address;
+
     crud::require_level(state, FLOATING_ADDRESSES, "a floating address")?;
     let Some(ingress) = state.enabled_ingress() else {
         let text = "the ingress is disabled\nhint: `swarmctl ingress enable` turns it on";
@@ -100,38 +108,44 @@ pub fn check<'a>(state: &'a State, new: &NewAddress) -> Result<&'a Ingress> {
     if let Some(provider) = &new.provider {
         token(state, provider)?;
     }
-    let kind = |provider: &Option<Provider>| provider.as_ref().map(|provider| provider.kind);
-    let mut nodes = state.nodes().iter();
-    match find(ingress, address).filter(|old| old.phase != Phase::Refused) {
-        Some(old) if kind(&old.provider) == kind(&new.provider) => Ok(ingress),
-        Some(old) => refuse(format!(
+
+    // Adding an address again changes its provider's settings, but not the provider.
+    let existing = find(ingress, address);
+    if let Some(old) = existing.filter(|old| old.phase != Phase::Refused) {
+        let old_kind = old.provider.as_ref().map(|provider| provider.kind);
+        if old_kind == new.provider.as_ref().map(|provider| provider.kind) {
+            return Ok(ingress);
+        }
+        return refuse(format!(
             "{address} is already a floating address, with the provider {}\nhint: remove it first",
-            kind(&old.provider).map_or("none", ProviderKind::name)
-        )),
-        None if let Some(node) = nodes.find(|n| addresses_of(n).contains(&address)) => {
-            refuse(format!(
-                "{address} is an address of node {}\nhint: choose an address that no machine has",
-                state.node_name(node.id)
-            ))
-        }
-        None if ingress.addresses.len() >= ADDRESSES_MAX && find(ingress, address).is_none() => {
-            refuse(format!("a cluster can have {ADDRESSES_MAX} floating addresses"))
-        }
-        None => Ok(ingress),
+            old_kind.map_or("none", ProviderKind::name)
+        ));
     }
+
+    if let Some(node) = state.nodes().iter().find(|node| addresses_of(node).contains(&address)) {
+        return refuse(format!(
+            "{address} is an address of node {}\nhint: choose an address that no machine has",
+            state.node_name(node.id)
+        ));
+    }
+    if existing.is_none() && ingress.addresses.len() >= ADDRESSES_MAX {
+        return refuse(format!("a cluster can have {ADDRESSES_MAX} floating addresses"));
+    }
+    Ok(ingress)
 }
 
 /// Adds an address, resumes a paused one, or changes the provider's settings of one in service.
 pub fn add(draft: &mut Draft, new: NewAddress, now: Timestamp) -> Result<()> {
     let mut ingress = check(draft.state(), &new)?.clone();
     let NewAddress { address, provider } = new;
-    if let Some(provider) = provider.as_ref().filter(|p| !p.credentials.is_empty()) {
+    if let Some(provider) = provider.as_ref().filter(|provider| !provider.credentials.is_empty()) {
         credentials::reserve(draft, &provider.credentials)?;
     }
+
     // The version grows faster than any generation, so old reports cannot match.
     let generation = draft.state().version().saturating_add(1);
     let fresh = floating::probing(address, provider.clone(), generation, now);
-    match ingress.addresses.iter_mut().find(|a| a.address == address) {
+    match ingress.addresses.iter_mut().find(|row| row.address == address) {
         None => ingress.addresses.push(fresh),
         Some(old) => match old.phase {
             // The nodes must keep the address, because the provider may still send them traffic.
@@ -167,6 +181,7 @@ pub fn remove(draft: &mut Draft, text: &str) -> Result<()> {
         let text = format!("{address} is not a floating address");
         return Err(ControlError::Precondition(text));
     };
+
     let mut ingress = Ingress::clone(ingress);
     ingress.addresses.retain(|row| row.address != address);
     store(draft, ingress)
@@ -182,8 +197,10 @@ pub fn record_routing(draft: &mut Draft, seen: &FloatingAddress, new: Routing) -
     let Some(mut ingress) = draft.state().ingress().map(|row| Ingress::clone(row)) else {
         return Ok(());
     };
-    let mut all = ingress.addresses.iter_mut();
-    if let Some(row) = all.find(|a| a.address == seen.address && a.generation == seen.generation) {
+
+    let is_seen =
+        |row: &FloatingAddress| row.address == seen.address && row.generation == seen.generation;
+    if let Some(row) = ingress.addresses.iter_mut().find(|row| is_seen(row)) {
         row.routing = Routing { error: printable(&new.error), ..new };
     }
     store(draft, ingress)
@@ -202,10 +219,11 @@ pub fn pause_all(draft: &mut Draft, now: Timestamp) -> Result<()> {
 
 /// Returns what to store of a node's reports: at most one for each address of the cluster.
 pub(super) fn read_reports(state: &State, given: Vec<pb::AddressReport>) -> Vec<AddressReport> {
-    let given = given.into_iter().take(ADDRESSES_MAX);
-    let given: Vec<AddressReport> = given.filter_map(|report| report.try_into().ok()).collect();
-    let known = state.ingress().into_iter().flat_map(|i| &i.addresses);
-    let reports = known.filter_map(|row| given.iter().find(|r| r.address == row.address));
+    let valid: Vec<AddressReport> =
+        given.into_iter().take(ADDRESSES_MAX).filter_map(|report| report.try_into().ok()).collect();
+    let known = state.ingress().into_iter().flat_map(|ingress| &ingress.addresses);
+    let reports = known.filter_map(|row| valid.iter().find(|report| report.address == row.address));
+
     let cleaned = reports.map(|report| AddressReport {
         error: printable(&report.error),
         rival: printable(&report.rival),
@@ -217,7 +235,11 @@ pub(super) fn read_reports(state: &State, given: Vec<pb::AddressReport>) -> Vec<
 /// Rejects an invalid label with public addresses, unless the node has it already.
 pub(crate) fn check_label(new: &NodeSpec, old: &NodeSpec) -> Result<()> {
     let [new, old] = [new, old].map(|spec| spec.annotations.labels.get(PUBLIC_ADDRESS_LABEL));
-    match new.filter(|_| new != old).map(|text| parse_public_addresses(text)) {
+    if new == old {
+        return Ok(());
+    }
+
+    match new.map(|text| parse_public_addresses(text)) {
         Some(Err(entry)) => {
             invalid(format!("label {PUBLIC_ADDRESS_LABEL}: {entry:?} is not an IP address"))
         }

@@ -3,6 +3,13 @@
 //! The caller takes a step from [`schedule`], performs it, and commits its result before it takes
 //! the next. So an order and its key are committed before the CA issues anything, and a new leader
 //! completes the same order.
+//!
+//! ```text
+//! ACME:      Register ─> Place ─> Complete ─> AskForAdvice (until renewal) ─> Place …
+//! local CA:  IssueLocally
+//! ```
+//!
+//! See `design/ingress.md`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -90,8 +97,11 @@ pub(super) struct Wish {
 
 /// Returns the wishes of the hosts that have any.
 pub(super) fn wishes(state: &State) -> BTreeMap<&str, Wish> {
-    let routes = all_routes(state).map(|(_, r)| (&r.host, &r.certificate, r.challenge));
-    let console = console::published(state).map(|c| (&c.host, &c.certificate, None));
+    let routes =
+        all_routes(state).map(|(_, route)| (&route.host, &route.certificate, route.challenge));
+    let console =
+        console::published(state).map(|console| (&console.host, &console.certificate, None));
+
     let mut wishes = BTreeMap::<_, Wish>::new();
     for (host, certificate, challenge) in routes.chain(console) {
         let is_local = certificate.iter().any(|name| names_local_ca(state, name));
@@ -114,13 +124,10 @@ pub(super) fn source(
     wish: Wish,
 ) -> std::result::Result<Source, &'static str> {
     let is_wildcard = host.starts_with('*');
-    let is_preferred = ingress.zone_of(host).is_some_and(|z| z.prefers_dns_challenge);
-    let challenge = match wish.challenge {
-        _ if is_wildcard => Challenge::Dns,
-        Some(challenge) => challenge,
-        None if is_preferred => Challenge::Dns,
-        None => Challenge::Http,
-    };
+    let is_preferred = ingress.zone_of(host).is_some_and(|zone| zone.prefers_dns_challenge);
+    let default = if is_preferred { Challenge::Dns } else { Challenge::Http };
+    let challenge = if is_wildcard { Challenge::Dns } else { wish.challenge.unwrap_or(default) };
+
     // A host outside the zones may have a CNAME record that leads into one.
     let lacks_zone = challenge == Challenge::Dns && ingress.dns_zones.is_empty();
     if is_private(host) || wish.is_local {
@@ -145,7 +152,7 @@ pub fn row<'a>(state: &'a State, host: &str) -> Option<&'a HostCertificate> {
 
 /// When a certificate is to be replaced: when the CA advises it, or after two thirds of its life.
 /// It is replaced at once if the CA has changed.
-fn renewal(issued: &IssuedCertificate, directory: &str, now: Timestamp) -> Timestamp {
+fn renewal_time(issued: &IssuedCertificate, directory: &str, now: Timestamp) -> Timestamp {
     // The local CA takes its dates from the leader's clock, which may have been ahead.
     let is_from_future = directory.is_empty() && issued.at.since(now) > CLOCK_SKEW_MAX;
     if issued.directory != directory || is_from_future {
@@ -157,15 +164,19 @@ fn renewal(issued: &IssuedCertificate, directory: &str, now: Timestamp) -> Times
     }
 }
 
-fn step(ingress: &Ingress, source: Source, row: Option<&HostCertificate>) -> Step {
-    let attempts = row.map(|row| &row.attempts);
-    match (source, attempts.filter(|a| !a.order_url.is_empty())) {
-        (Source::Local, _) => Step::IssueLocally,
-        _ if ingress.account.is_empty() => Step::Register,
-        (Source::Acme(challenge), None) => Step::Place(challenge),
-        (Source::Acme(challenge), Some(begun)) => {
+fn next_order_step(ingress: &Ingress, source: Source, row: Option<&HostCertificate>) -> Step {
+    let Source::Acme(challenge) = source else {
+        return Step::IssueLocally;
+    };
+    if ingress.account.is_empty() {
+        return Step::Register;
+    }
+
+    match row.map(|row| &row.attempts).filter(|attempts| !attempts.order_url.is_empty()) {
+        Some(begun) => {
             Step::Complete { url: begun.order_url.clone(), key: begun.order_key.clone(), challenge }
         }
+        None => Step::Place(challenge),
     }
 }
 
@@ -177,10 +188,15 @@ fn resolvable_at(
     host: &str,
     now: Timestamp,
 ) -> Option<Timestamp> {
-    let changed_at = ingress.managed_name(host).map(|name| name.changed_at);
-    let changed_at = changed_at.filter(|at| at.since(now) <= CLOCK_SKEW_MAX);
-    let at = changed_at.map_or(Timestamp::ZERO, |at| at.plus(DNS_PROPAGATION_TIME));
-    (!records::is_pending(state, host)).then_some(at)
+    if records::is_pending(state, host) {
+        return None;
+    }
+
+    let changed_at = ingress
+        .managed_name(host)
+        .map(|name| name.changed_at)
+        .filter(|time| time.since(now) <= CLOCK_SKEW_MAX);
+    Some(changed_at.map_or(Timestamp::ZERO, |time| time.plus(DNS_PROPAGATION_TIME)))
 }
 
 /// The hosts with an automatic certificate, each with its next step and the time from which to take
@@ -189,40 +205,77 @@ pub fn schedule(state: &State, now: Timestamp) -> Vec<(Timestamp, String, Step)>
     let Some(ingress) = state.enabled_ingress() else {
         return Vec::new();
     };
+
     // Use HTTP-01 only while an entry node has a proxy. An unanswered challenge would count against
     // the CA's limit on failures.
     let can_answer = state.proxies().iter().any(|proxy| {
         let node = state.nodes().get(proxy.id);
         !proxy.fingerprint.is_empty() && node.is_some_and(|node| is_entry(ingress, node))
     });
+
     let wishes = wishes(state);
     let plain = super::plain_hosts(state);
     let automatic =
         hosts(state).into_iter().filter(|(host, secret)| secret.is_none() && !plain.contains(host));
-    let due = automatic.filter_map(|(host, _)| {
-        let source = source(ingress, host, wishes.get(host).copied().unwrap_or_default()).ok()?;
-        let acme = ingress.settings.acme_directory.as_str();
-        let (directory, earliest) = match source {
-            Source::Local => ("", Timestamp::ZERO),
-            Source::Acme(Challenge::Dns) => (acme, Timestamp::ZERO),
-            Source::Acme(_) if can_answer => (acme, resolvable_at(state, ingress, host, now)?),
-            Source::Acme(_) => return None,
+
+    let planner = Planner { state, ingress, can_answer, now };
+    let mut steps = Vec::new();
+    for (host, _) in automatic {
+        if let Some(planned) = planner.plan(host, wishes.get(host).copied().unwrap_or_default()) {
+            steps.push((planned.due, host.to_owned(), planned.step));
+        }
+    }
+    steps.sort_by_key(|(due, ..)| *due);
+    steps
+}
+
+struct PlannedStep {
+    due: Timestamp,
+    step: Step,
+}
+
+struct Planner<'a> {
+    state: &'a State,
+    ingress: &'a Ingress,
+    /// Whether an entry node can answer an HTTP-01 challenge.
+    can_answer: bool,
+    now: Timestamp,
+}
+
+impl Planner<'_> {
+    /// Returns the next step for a host, or `None` while it cannot get a certificate.
+    fn plan(&self, host: &str, wish: Wish) -> Option<PlannedStep> {
+        let Self { state, ingress, can_answer, now } = *self;
+        let source = source(ingress, host, wish).ok()?;
+        let earliest = match source {
+            Source::Local | Source::Acme(Challenge::Dns) => Timestamp::ZERO,
+            Source::Acme(Challenge::Http) if can_answer => {
+                resolvable_at(state, ingress, host, now)?
+            }
+            Source::Acme(Challenge::Http) => return None,
         };
+
+        let is_acme = source != Source::Local;
+        let directory = if is_acme { ingress.settings.acme_directory.as_str() } else { "" };
         let row = row(state, host);
         let issued = row.and_then(|row| row.issued.as_ref());
-        let renewal = issued.map_or(Timestamp::ZERO, |issued| renewal(issued, directory, now));
-        let takes_advice = source != Source::Local && state.feature_level() >= DNS_ZONES;
-        let next_check = issued.filter(|_| takes_advice).map(|i| i.advice.next_check);
-        if let Some(at) = next_check.filter(|at| now.max(*at) < renewal) {
-            return Some((at, host.to_owned(), Step::AskForAdvice));
+        let renewal = issued.map_or(Timestamp::ZERO, |issued| renewal_time(issued, directory, now));
+
+        // Until the renewal is due, the CA may advise a different time for it.
+        if is_acme
+            && state.feature_level() >= DNS_ZONES
+            && let Some(issued) = issued
+            && now.max(issued.advice.next_check) < renewal
+        {
+            return Some(PlannedStep { due: issued.advice.next_check, step: Step::AskForAdvice });
         }
+
         let retry = row.map_or(Timestamp::ZERO, |row| row.attempts.next);
-        let at = renewal.max(retry).max(earliest);
-        Some((at, host.to_owned(), step(ingress, source, row)))
-    });
-    let mut due: Vec<_> = due.collect();
-    due.sort_by_key(|(at, ..)| *at);
-    due
+        Some(PlannedStep {
+            due: renewal.max(retry).max(earliest),
+            step: next_order_step(ingress, source, row),
+        })
+    }
 }
 
 /// Returns the records to delete: unused proxies, and expired certificates without a route.
@@ -232,20 +285,25 @@ pub fn obsolete(state: &State, now: Timestamp) -> Vec<Key> {
         let is_valid = row.issued.as_ref().is_some_and(|issued| issued.not_after > now);
         !is_valid && !hosts.contains_key(row.annotations.name.as_str())
     });
-    let is_on = state.enabled_ingress().is_some();
-    let proxies = state.proxies().iter().filter(|p| !is_on || !state.nodes().contains(p.id));
+
+    let is_enabled = state.enabled_ingress().is_some();
+    let proxies =
+        state.proxies().iter().filter(|proxy| !is_enabled || !state.nodes().contains(proxy.id));
+
     let keys = certificates.map(|row| Key::HostCertificate(row.id));
     keys.chain(proxies.map(|proxy| Key::Proxy(proxy.id))).collect()
 }
 
 /// Stores the result of [`Step::Place`].
 pub fn placed(row: &mut HostCertificate, url: String, key: SecretBytes) {
-    (row.attempts.order_url, row.attempts.order_key) = (url, key);
+    row.attempts.order_url = url;
+    row.attempts.order_key = key;
 }
 
 /// Stores a new certificate, and clears the host's order and failure count.
 pub fn obtained(row: &mut HostCertificate, issued: IssuedCertificate) {
-    (row.issued, row.attempts) = (Some(issued), Attempts::default());
+    row.issued = Some(issued);
+    row.attempts = Attempts::default();
 }
 
 /// Stores the result of [`Step::AskForAdvice`]: the CA's window for the renewal, if it named one,
@@ -260,10 +318,12 @@ pub fn advised(
         return;
     };
     issued.advice.next_check = now.plus(pause.clamp(ADVICE_PAUSE_MIN, ADVICE_PAUSE_MAX));
+
     if let Some((start, end)) = window {
         // The random ID spreads the renewals over the window, and picks the same time each time.
         let share = u32::from(row.id.to_bytes()[15]);
         let chosen = start.plus(end.since(start) / 256 * share);
+
         let life = issued.not_after.since(issued.at);
         let earliest = issued.at.plus(KEPT_TIME.min(life / 10));
         // A renewal counts as overdue in the last sixth of a certificate's life.
@@ -303,16 +363,21 @@ pub fn failed(
 ) -> Attempts {
     let step = (before.failures as usize).min(BACKOFF_MINUTES.len() - 1);
     let backoff = Duration::from_secs(60 * BACKOFF_MINUTES[step]);
-    let pause = match is_transient {
-        true => TRANSIENT_PAUSE.saturating_mul(1 << before.failures.min(8)).min(backoff),
-        false if before.failures >= HOURLY_FAILURES_MAX => SLOW_PAUSE,
-        false => backoff,
+    let pause = if is_transient {
+        TRANSIENT_PAUSE.saturating_mul(1 << before.failures.min(8)).min(backoff)
+    } else if before.failures >= HOURLY_FAILURES_MAX {
+        SLOW_PAUSE
+    } else {
+        backoff
     };
+
+    let order =
+        if keeps_order(before, is_transient) { before.clone() } else { Attempts::default() };
     Attempts {
         failures: before.failures.saturating_add(1),
         error,
         next: now.plus(pause.max(retry_after.unwrap_or_default()).min(PAUSE_MAX)),
-        ..if keeps_order(before, is_transient) { before.clone() } else { Attempts::default() }
+        ..order
     }
 }
 
@@ -322,7 +387,7 @@ pub fn edit_ingress(
     seen: &Ingress,
     edit: impl FnOnce(&mut Ingress),
 ) -> Result<()> {
-    let mut ingress = unchanged(draft.state(), seen)?.clone();
+    let mut ingress = require_same_settings(draft.state(), seen)?.clone();
     edit(&mut ingress);
     crud::run(draft, Action::Update(ingress.into()))
 }
@@ -335,11 +400,12 @@ pub fn edit_host(
     entropy: &mut dyn Entropy,
     edit: impl FnOnce(&mut HostCertificate),
 ) -> Result<()> {
-    unchanged(draft.state(), seen)?;
+    require_same_settings(draft.state(), seen)?;
     if let Some(mut known) = row(draft.state(), host).cloned() {
         edit(&mut known);
         return crud::run(draft, Action::Update(known.into()));
     }
+
     let mut new = HostCertificate {
         id: CertificateId::random(entropy),
         meta: Meta::default(),
@@ -351,8 +417,8 @@ pub fn edit_host(
     crud::run(draft, Action::Create(new.into()))
 }
 
-fn unchanged<'a>(state: &'a State, seen: &Ingress) -> Result<&'a Ingress> {
-    let same = state.ingress().filter(|now| now.settings == seen.settings);
+fn require_same_settings<'a>(state: &'a State, seen: &Ingress) -> Result<&'a Ingress> {
+    let same = state.ingress().filter(|current| current.settings == seen.settings);
     let changed = || ControlError::Precondition("the ingress has changed".to_owned());
     same.map(AsRef::as_ref).ok_or_else(changed)
 }

@@ -33,10 +33,12 @@ pub(crate) fn url(state: &State) -> Option<String> {
 
 /// Returns the managers that serve the console.
 pub(super) fn servers(state: &State) -> impl Iterator<Item = NodeId> {
-    let nodes = state.proxies().iter().flat_map(|p| state.nodes().get(p.id));
-    let managers = nodes.filter(|node| node.role == NodeRole::Manager);
-    let alive = managers.filter(|node| node.status.state != NodeState::Down);
-    alive.map(|node| node.id)
+    state
+        .proxies()
+        .iter()
+        .filter_map(|proxy| state.nodes().get(proxy.id))
+        .filter(|node| node.role == NodeRole::Manager && node.status.state != NodeState::Down)
+        .map(|node| node.id)
 }
 
 /// Publishes the console, or withdraws it.
@@ -47,11 +49,13 @@ pub fn publish(draft: &mut Draft, wanted: Option<Console>) -> Result<pb::Publish
         let url = url(state).unwrap_or_default();
         return Ok(pb::PublishConsoleResponse { url });
     };
+
     // Revoke all logins when the host changes. Browsers would send their session cookies to any
     // service that later takes over the old host.
-    if old.console.as_ref().map(|c| &c.host) != console.as_ref().map(|c| &c.host) {
+    if old.console.as_ref().map(|old| &old.host) != console.as_ref().map(|new| &new.host) {
         revoke_logins(draft)?;
     }
+
     let ingress = Ingress { console, ..Ingress::clone(&old) };
     crud::run(draft, Action::Update(ingress.into()))?;
     let url = url(draft.state()).unwrap_or_default();
@@ -65,6 +69,7 @@ fn validate_console(state: &State, mut console: Console) -> Result<Console> {
     if !route.is_ok_and(|route| route.host == *host) || host.starts_with('*') {
         return invalid(format!("{host:?} is not a host name"));
     }
+
     // Browsers send even secure cookies to every plain HTTP port of a loopback host.
     if host.parse::<IpAddr>().is_ok() || host.rsplit('.').next() == Some("localhost") {
         return invalid(format!(
@@ -72,6 +77,7 @@ fn validate_console(state: &State, mut console: Console) -> Result<Console> {
              choose a name such as console.internal"
         ));
     }
+
     let refuse = |text: String| Err(ControlError::Precondition(text));
     if state.enabled_ingress().is_none() {
         return refuse("the console needs the ingress\nhint: run `swarmctl ingress enable`".into());
@@ -82,6 +88,7 @@ fn validate_console(state: &State, mut console: Console) -> Result<Console> {
             service.spec.annotations.name
         ));
     }
+
     if let Some(name) = &console.certificate {
         check_replacement(state, name, host).or_else(invalid)?;
     }
@@ -99,15 +106,14 @@ pub(super) fn check_route(state: &State, route: &Route) -> Result<()> {
 
 /// Rejects the removal of the secret that holds the console's certificate.
 pub(crate) fn check_removal(state: &State, secret: &str) -> Result<()> {
-    match published(state).and_then(|console| console.certificate.as_deref()) {
-        Some(name) if name.eq_ignore_ascii_case(secret) => {
-            Err(ControlError::Precondition(format!(
-                "secret {secret} holds the certificate of the web console; publish it with another \
+    let certificate = published(state).and_then(|console| console.certificate.as_deref());
+    if certificate.is_some_and(|name| name.eq_ignore_ascii_case(secret)) {
+        return Err(ControlError::Precondition(format!(
+            "secret {secret} holds the certificate of the web console; publish it with another \
              one first"
-            )))
-        }
-        _ => Ok(()),
+        )));
     }
+    Ok(())
 }
 
 /// Revokes the links and sessions of all users.

@@ -26,7 +26,7 @@ fn find<'a>(state: &'a State, name: &str) -> Result<&'a Secret> {
 /// Returns the content of a secret that is, or may become, reserved for the managers.
 pub fn read<'a>(state: &'a State, name: &str) -> Result<&'a SecretBytes> {
     let secret = find(state, name)?;
-    match other_user(state, secret) {
+    match workload_using(state, secret) {
         None => Ok(&secret.spec.data),
         Some(user) => Err(ControlError::Precondition(format!(
             "secret {name:?} is used by {user}, but only managers may read credentials\nhint: \
@@ -42,26 +42,30 @@ pub fn reserve(draft: &mut Draft, name: &str) -> Result<()> {
     if secret.internal {
         return Ok(());
     }
+
     secret.internal = true;
     crud::run(draft, Action::Update(secret.into()))
 }
 
-fn other_user(state: &State, secret: &Secret) -> Option<String> {
+/// Names a stack or a service through which a node or a deployer could get the secret.
+fn workload_using(state: &State, secret: &Secret) -> Option<String> {
     if secret.internal {
         return None;
     }
     if let Some(stack) = secret.spec.annotations.labels.get(STACK_LABEL) {
         return Some(format!("stack {stack:?}"));
     }
-    let mounts = |spec: &&ServiceSpec| {
+
+    let mounts_secret = |spec: &&ServiceSpec| {
         let mut references = spec.task.container().into_iter().flat_map(|c| &c.secrets);
         references.any(|reference| reference.secret_id == secret.id)
     };
+
     // A rollback, or a task that has not ended, would still receive the secret.
     let services = state.services().iter();
-    let specs = services.flat_map(|s| s.previous_spec.iter().chain([&s.spec]));
-    let of_tasks = state.tasks().iter().map(|task| &task.service_spec);
-    let spec = specs.chain(of_tasks).map(AsRef::as_ref).find(mounts)?;
+    let specs = services.flat_map(|service| service.previous_spec.iter().chain([&service.spec]));
+    let task_specs = state.tasks().iter().map(|task| &task.service_spec);
+    let spec = specs.chain(task_specs).map(AsRef::as_ref).find(mounts_secret)?;
     Some(format!("service {:?}", spec.annotations.name))
 }
 
@@ -78,23 +82,28 @@ pub fn token(content: &[u8]) -> std::result::Result<String, String> {
 }
 
 /// Names what logs in with a secret.
-fn user(state: &State, secret: &str) -> Option<String> {
+fn account_using(state: &State, secret: &str) -> Option<String> {
     let ingress = state.ingress()?;
-    let is_it = |name: &str| name.eq_ignore_ascii_case(secret);
+    let is_secret = |name: &str| name.eq_ignore_ascii_case(secret);
+
     let mut addresses = ingress.addresses.iter();
-    if let Some(row) = addresses.find(|a| a.provider.iter().any(|p| is_it(&p.credentials))) {
+    if let Some(row) =
+        addresses.find(|row| row.provider.iter().any(|provider| is_secret(&provider.credentials)))
+    {
         return Some(format!("floating address {}", row.address));
     }
+
     let mut zones = ingress.dns_zones.iter();
-    if let Some(zone) = zones.find(|zone| is_it(&zone.access.credentials)) {
+    if let Some(zone) = zones.find(|zone| is_secret(&zone.access.credentials)) {
         return Some(format!("DNS zone {}", zone.name));
     }
-    is_it(&ingress.settings.acme_eab_secret).then(|| "the ACME account".to_owned())
+
+    is_secret(&ingress.settings.acme_eab_secret).then(|| "the ACME account".to_owned())
 }
 
 /// Rejects the removal of a secret that the leader logs in with.
 pub(crate) fn check_removal(state: &State, secret: &str) -> Result<()> {
-    user(state, secret).map_or(Ok(()), |user| {
+    account_using(state, secret).map_or(Ok(()), |user| {
         Err(ControlError::Precondition(format!(
             "secret {secret:?} holds the credentials of {user}"
         )))

@@ -1,5 +1,5 @@
 //! DNS zones: adding and removing them, and adopting names. `ingress_entry::records` decides what
-//! is written.
+//! is written. See `design/dns-records.md`.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -23,7 +23,7 @@ fn refuse<T>(text: String) -> Result<T> {
     Err(ControlError::Precondition(text))
 }
 
-fn enabled(state: &State) -> Result<&Ingress> {
+fn require_ingress(state: &State) -> Result<&Ingress> {
     crud::require_level(state, DNS_ZONES, "a DNS zone")?;
     match state.enabled_ingress() {
         Some(ingress) => Ok(ingress),
@@ -32,7 +32,7 @@ fn enabled(state: &State) -> Result<&Ingress> {
 }
 
 /// Reads a host as a route does: in any case, and with or without a final dot.
-fn host(text: &str) -> Result<String> {
+fn parse_host(text: &str) -> Result<String> {
     let text = text.trim();
     if text.contains([',', '/', ':']) {
         return invalid(format!("{text:?} is not a name such as example.com"));
@@ -41,8 +41,8 @@ fn host(text: &str) -> Result<String> {
     route.map(|route| route.host).or_else(invalid)
 }
 
-fn zone_name(text: &str) -> Result<String> {
-    let name = host(text)?;
+fn parse_zone(text: &str) -> Result<String> {
+    let name = parse_host(text)?;
     if name.starts_with('*') || name.parse::<IpAddr>().is_ok() {
         invalid(format!("{name:?} is not a zone such as example.com"))
     } else {
@@ -51,21 +51,18 @@ fn zone_name(text: &str) -> Result<String> {
 }
 
 /// Returns the server in the form in which it is stored.
-fn server(provider: Provider, text: &str) -> Result<String> {
+fn parse_server(provider: Provider, text: &str) -> Result<String> {
     let text = text.trim().trim_end_matches('/');
     if text.len() > SERVER_BYTES_MAX || text.contains(['@', '?', '#']) {
         // It is not quoted, because it may hold a password.
         return invalid("--server takes only an address or a URL, without a login".to_owned());
     }
     if provider == Provider::Rfc2136 {
-        return name_server(text);
+        return parse_name_server(text);
     }
-    let local = text.strip_prefix("http://").and_then(|rest| {
-        let address = rest.split('/').next()?.parse::<SocketAddr>().ok()?;
-        Some(address.ip().is_loopback())
-    });
+
     let is_url = text.bytes().all(|byte| byte.is_ascii_graphic())
-        && (text.starts_with("https://") || local == Some(true));
+        && (text.starts_with("https://") || is_loopback_url(text));
     if text.is_empty() || is_url {
         Ok(text.to_owned())
     } else {
@@ -73,18 +70,27 @@ fn server(provider: Provider, text: &str) -> Result<String> {
     }
 }
 
-fn name_server(text: &str) -> Result<String> {
+/// Returns whether a plain HTTP URL stays on this machine, so that a token may be sent to it.
+fn is_loopback_url(text: &str) -> bool {
+    let authority = text.strip_prefix("http://").and_then(|rest| rest.split('/').next());
+    let address = authority.and_then(|authority| authority.parse::<SocketAddr>().ok());
+    address.is_some_and(|address| address.ip().is_loopback())
+}
+
+fn parse_name_server(text: &str) -> Result<String> {
     if text.is_empty() {
         return invalid("rfc2136 needs the zone's primary name server as --server".to_owned());
     }
+
     if let Ok(address) = text.trim_matches(['[', ']']).parse::<IpAddr>() {
         return Ok(SocketAddr::new(address, 53).to_string());
     }
     if let Ok(address) = text.parse::<SocketAddr>() {
         return Ok(address.to_string());
     }
+
     let (name, port) = text.rsplit_once(':').unwrap_or((text, "53"));
-    match (zone_name(name), port.parse::<u16>()) {
+    match (parse_zone(name), port.parse::<u16>()) {
         (Ok(name), Ok(port @ 1..)) => Ok(format!("{name}:{port}")),
         _ => invalid(format!("server {text:?} is not HOST or HOST:PORT")),
     }
@@ -92,32 +98,20 @@ fn name_server(text: &str) -> Result<String> {
 
 /// Returns the zone as a request leaves it. The leader tests it before it calls [`set`].
 pub fn requested(state: &State, request: &pb::SetDnsZoneRequest) -> Result<Zone> {
-    let (ingress, name) = (enabled(state)?, zone_name(&request.zone)?);
+    let ingress = require_ingress(state)?;
+    let name = parse_zone(&request.zone)?;
     let old = ingress.dns_zones.iter().find(|zone| zone.name == name);
     if old.is_none() && ingress.dns_zones.len() >= ZONES_MAX {
         return refuse(format!("a cluster can have {ZONES_MAX} DNS zones"));
     }
-    let provider = match (&request.provider, old) {
-        (Some(text), _) => text.parse::<Provider>().or_else(invalid)?,
-        (None, Some(old)) => old.access.provider,
-        (None, None) => return invalid("a new zone needs --provider".to_owned()),
-    };
-    // One provider must not be sent the token of another.
-    let kept = old.map(|old| &old.access).filter(|a| a.provider == provider);
-    let Some(secret) = (request.credentials.as_ref()).or(kept.map(|a| &a.credentials)) else {
-        return invalid(format!("{provider} needs --credentials with the name of a secret"));
-    };
-    let given = request.server.as_ref().or(kept.map(|a| &a.server));
-    let mut zone = old.cloned().unwrap_or_default();
-    zone.name = name;
-    zone.access = ZoneAccess {
-        provider,
-        server: server(provider, given.map_or("", String::as_str))?,
-        credentials: secret.trim().to_owned(),
-    };
+
+    let access = requested_access(request, old.map(|old| &old.access))?;
+    let mut zone = Zone { name, access, ..old.cloned().unwrap_or_default() };
     credentials::read(state, &zone.access.credentials)?;
+
     if let Some(manages) = request.manage_records {
-        (zone.manages_records, zone.is_paused) = (manages, false);
+        zone.manages_records = manages;
+        zone.is_paused = false;
     }
     if let Some(prefers) = request.prefer_dns_challenge {
         zone.prefers_dns_challenge = prefers;
@@ -128,7 +122,33 @@ pub fn requested(state: &State, request: &pb::SetDnsZoneRequest) -> Result<Zone>
     Ok(zone)
 }
 
-/// Puts this copy of the cluster above all that an operator has chosen before.
+/// Returns the provider, server and credentials of a request. Those that it omits stay as they are.
+fn requested_access(
+    request: &pb::SetDnsZoneRequest,
+    old: Option<&ZoneAccess>,
+) -> Result<ZoneAccess> {
+    let provider = match (&request.provider, old) {
+        (Some(text), _) => text.parse::<Provider>().or_else(invalid)?,
+        (None, Some(old)) => old.provider,
+        (None, None) => return invalid("a new zone needs --provider".to_owned()),
+    };
+
+    // One provider must not be sent the token of another.
+    let kept = old.filter(|old| old.provider == provider);
+    let Some(secret) = request.credentials.as_ref().or(kept.map(|kept| &kept.credentials)) else {
+        return invalid(format!("{provider} needs --credentials with the name of a secret"));
+    };
+
+    let server = request.server.as_ref().or(kept.map(|kept| &kept.server));
+    Ok(ZoneAccess {
+        provider,
+        server: parse_server(provider, server.map_or("", String::as_str))?,
+        credentials: secret.trim().to_owned(),
+    })
+}
+
+/// Gives this cluster precedence over earlier copies of it, such as the original of a restored one,
+/// which may still write to the zone.
 fn raise_epoch(zone: &mut Zone, now: Timestamp) {
     zone.epoch = now.secs().max(zone.epoch.saturating_add(1));
 }
@@ -144,16 +164,21 @@ pub fn set(
     if zone.access != *tested {
         return refuse("the zone was changed meanwhile; try again".to_owned());
     }
+
     credentials::reserve(draft, &zone.access.credentials)?;
-    (zone.checked_at, zone.problem) = (now, String::new());
+    zone.checked_at = now;
+    zone.problem.clear();
     if request.manage_records == Some(true) {
         raise_epoch(&mut zone, now);
     }
-    let (mut ingress, name) = (enabled(draft.state())?.clone(), zone.name.clone());
+
+    let mut ingress = require_ingress(draft.state())?.clone();
+    let name = zone.name.clone();
     ingress.dns_zones.retain(|other| other.name != name);
     ingress.dns_zones.push(zone);
     ingress.dns_zones.sort_by(|a, b| a.name.cmp(&b.name));
     crud::run(draft, Action::Update(ingress.into()))?;
+
     store_routed_names(draft, now)?;
     super::certificates::retry_now(draft)?;
     Ok(pb::SetDnsZoneResponse { zone: name })
@@ -161,25 +186,29 @@ pub fn set(
 
 /// Forgets a zone. Its records stay at the provider.
 pub fn remove(draft: &mut Draft, zone: &str) -> Result<()> {
-    let name = zone_name(zone)?;
-    let has_it = |ingress: &Ingress| ingress.dns_zones.iter().any(|zone| zone.name == name);
+    let name = parse_zone(zone)?;
+    let has_zone = |ingress: &Ingress| ingress.dns_zones.iter().any(|zone| zone.name == name);
     let stored = draft.state().ingress().map(|row| Ingress::clone(row));
-    let Some(mut ingress) = stored.filter(has_it) else {
+    let Some(mut ingress) = stored.filter(has_zone) else {
         return refuse(format!("the cluster has no DNS zone {name}"));
     };
+
     ingress.dns_zones.retain(|zone| zone.name != name);
     crud::run(draft, Action::Update(ingress.into()))
 }
 
 /// Returns a host as it is stored, and its zone, if the host can be adopted.
 pub fn adoptable<'a>(state: &'a State, text: &str) -> Result<(String, &'a Zone)> {
-    let (ingress, host) = (enabled(state)?, host(text)?);
+    let ingress = require_ingress(state)?;
+    let host = parse_host(text)?;
+
     let Some(zone) = ingress.zone_of(&host).filter(|zone| zone.manages_records) else {
         return refuse(format!("{host} is not in a zone that was added with --manage-records"));
     };
     if !records::routed_hosts(state).contains(host.as_str()) {
         return refuse(format!("no route has the host {host}; deploy it first"));
     }
+
     // An adoption that cannot be carried out now would surprise the operator later.
     match records::zone_problem(state, zone) {
         Some(problem) => refuse(format!("zone {}: {problem}", zone.name)),
@@ -189,13 +218,15 @@ pub fn adoptable<'a>(state: &'a State, text: &str) -> Result<(String, &'a Zone)>
 
 /// Lets the next write of a host replace its foreign records.
 pub fn adopt(draft: &mut Draft, host: &str, now: Timestamp) -> Result<()> {
-    let (host, of) = adoptable(draft.state(), host)?;
-    let mut ingress = enabled(draft.state())?.clone();
-    for zone in ingress.dns_zones.iter_mut().filter(|z| z.name == of.name) {
+    let (host, host_zone) = adoptable(draft.state(), host)?;
+    let mut ingress = require_ingress(draft.state())?.clone();
+    for zone in ingress.dns_zones.iter_mut().filter(|zone| zone.name == host_zone.name) {
         raise_epoch(zone, now);
         let name = zone.names.entry(host.clone()).or_default();
-        (name.is_adopting, name.problem) = (true, String::new());
+        name.is_adopting = true;
+        name.problem.clear();
     }
+
     crud::run(draft, Action::Update(ingress.into()))?;
     super::certificates::retry_now(draft)
 }
@@ -204,6 +235,7 @@ fn edit_managed_zones(draft: &mut Draft, edit: impl FnMut(&mut Zone)) -> Result<
     let Some(old) = draft.state().ingress() else {
         return Ok(());
     };
+
     let mut new = Ingress::clone(old);
     let zones = new.dns_zones.iter_mut();
     zones.filter(|zone| zone.is_managed()).for_each(edit);
@@ -253,15 +285,17 @@ pub(super) fn status(state: &State) -> Vec<pb::DnsZone> {
     zones.map(describe).collect()
 }
 
-/// Returns the first problem of each zone that has one. A foreign name is none, because an operator
-/// may keep it elsewhere on purpose.
+/// Returns the first problem of each zone that has one. A name with foreign records is not a
+/// problem, because an operator may point it elsewhere on purpose.
 pub(crate) fn problems(state: &State) -> impl Iterator<Item = (&str, String)> {
     let ingress = state.enabled_ingress();
     let zones = ingress.into_iter().flat_map(|row| &row.dns_zones);
     zones.filter_map(move |zone| {
-        let mut own = zone.names.iter().filter(|(_, n)| !n.addresses.is_empty());
-        let of_name = own.find(|(_, name)| !name.problem.is_empty());
-        let of_name = of_name.map(|(host, name)| format!("{host}: {}", name.problem));
-        Some((zone.name.as_str(), records::zone_problem(state, zone).or(of_name)?))
+        let name_problem = zone
+            .names
+            .iter()
+            .find(|(_, name)| !name.addresses.is_empty() && !name.problem.is_empty())
+            .map(|(host, name)| format!("{host}: {}", name.problem));
+        Some((zone.name.as_str(), records::zone_problem(state, zone).or(name_problem)?))
     })
 }

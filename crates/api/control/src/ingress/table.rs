@@ -1,4 +1,8 @@
 //! Builds the routing table for the proxy of each node.
+//!
+//! Every table lists the other proxies and the node's own tasks. That of an entry node also has the
+//! routes, as [`served`] adjusts them, and the certificates. The leader rebuilds each table
+//! after each change for which [`is_affected_by`] holds. See `design/ingress.md`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -49,12 +53,13 @@ fn may_change_logins(diff: &Diff<Service>) -> bool {
 
 /// The services that have routes, or authenticate the requests of routes.
 pub fn routed(state: &State) -> Vec<ServiceId> {
-    let mut all: Vec<_> = all_routes(state).map(|(service, _)| service.id).collect();
-    all.dedup();
-    for one in served::all(state) {
-        all.extend(auth_services(state, &one).map(|login| login.service.id));
+    let mut ids: Vec<_> = all_routes(state).map(|(service, _)| service.id).collect();
+    ids.dedup();
+
+    for served in served::all(state) {
+        ids.extend(auth_services(state, &served).map(|login| login.service.id));
     }
-    all
+    ids
 }
 
 /// The tasks of a service that are to get requests, each with its node.
@@ -69,9 +74,12 @@ pub(super) fn serving(state: &State, service: ServiceId) -> impl Iterator<Item =
 fn peers(state: &State, ingress: &Ingress) -> BTreeMap<String, Peer> {
     let peers = state.proxies().iter().filter_map(|proxy| {
         let node = state.nodes().get(proxy.id)?;
-        let given = Some(proxy.address.ip()).filter(|ip| !ip.is_unspecified());
+        let reported_ip = Some(proxy.address.ip()).filter(|ip| !ip.is_unspecified());
         let peer = Peer {
-            address: SocketAddr::new(given.or_else(|| node.status.ip())?, proxy.address.port()),
+            address: SocketAddr::new(
+                reported_ip.or_else(|| node.status.ip())?,
+                proxy.address.port(),
+            ),
             fingerprint: proxy.fingerprint.clone(),
             is_entry: is_entry(ingress, node),
         };
@@ -81,8 +89,7 @@ fn peers(state: &State, ingress: &Ingress) -> BTreeMap<String, Peer> {
 }
 
 fn upstream(route: &Route) -> Upstream {
-    let (port, h2c, tls) = (route.port, route.h2c, route.tls);
-    Upstream { port, h2c, tls }
+    Upstream { port: route.port, h2c: route.h2c, tls: route.tls }
 }
 
 /// A service that a route asks for forward authentication.
@@ -106,21 +113,23 @@ fn auth_services<'a>(
 /// Returns how a task is reached, if the route does not say so. A task that an update is about to
 /// replace keeps the port and protocol that it had. Any other task follows a changed route.
 fn former_upstream(service: &Service, route: &Route, task: &Task) -> Option<Upstream> {
-    let in_spec = |spec: &ServiceSpec| {
-        let mut routes = spec.options.routes.values();
-        let same = routes.find(|r| {
-            r.host == route.host
-                && r.path == route.path
-                && r.rule == route.rule
-                && r.scheme.overlaps(route.scheme)
-        });
-        let former = same.filter(|same| same.has_tasks()).map(upstream);
-        former.filter(|former| *former != upstream(route))
+    let is_same_route = |old: &&Route| {
+        old.host == route.host
+            && old.path == route.path
+            && old.rule == route.rule
+            && old.scheme.overlaps(route.scheme)
     };
-    let (own, previous) = (&*task.service_spec, service.previous_spec.as_deref());
-    // Comparing whole specs is slow, and rarely needed.
-    in_spec(own).or_else(|| in_spec(previous?))?;
-    in_spec(served::spec_of(service, task))
+    let differing_upstream = |spec: &ServiceSpec| {
+        let old = spec.options.routes.values().find(is_same_route)?;
+        (old.has_tasks() && upstream(old) != upstream(route)).then(|| upstream(old))
+    };
+
+    // `spec_of` compares whole specs, which is slow and rarely needed.
+    let mut earlier_specs = std::iter::once(&task.service_spec).chain(&service.previous_spec);
+    if earlier_specs.all(|spec| differing_upstream(spec).is_none()) {
+        return None;
+    }
+    differing_upstream(served::spec_of(service, task))
 }
 
 fn is_updating(service: &Service) -> bool {
@@ -132,17 +141,18 @@ fn is_updating(service: &Service) -> bool {
 fn ends_idle_streams(spec: &ServiceSpec) -> bool {
     let order = spec.update.as_ref().map(|update| update.order);
     let mut routes = spec.options.routes.values();
-    order.unwrap_or_default() == UpdateOrder::StopFirst && routes.all(|r| r.drain.is_none())
+    order.unwrap_or_default() == UpdateOrder::StopFirst && routes.all(|route| route.drain.is_none())
 }
 
-fn target(state: &State, one: &Served<'_>) -> Target {
-    let (service, route) = (one.service, &one.route);
-    let tasks = serving(state, service.id).filter(|(task, _)| one.leads_to(task));
+fn target(state: &State, served: &Served<'_>) -> Target {
+    let Served { service, route, .. } = served;
+    let tasks = serving(state, service.id).filter(|(task, _)| served.leads_to(task));
     let backend = |(task, node): (&Task, NodeId)| Backend {
         task: task.id.to_string(),
         node: node.to_string(),
         upstream: former_upstream(service, route, task),
     };
+
     match &route.redirect {
         Some(host) => Target::Redirect(host.clone()),
         None => Target::Tasks {
@@ -168,6 +178,7 @@ fn console_route(state: &State) -> Option<ingress_routes::Route> {
         node: node.to_string(),
         upstream: None,
     };
+
     Some(ingress_routes::Route {
         host: console::published(state)?.host.clone(),
         path: String::new(),
@@ -182,26 +193,27 @@ fn console_route(state: &State) -> Option<ingress_routes::Route> {
     })
 }
 
-fn entry_route(state: &State, one: &Served<'_>) -> ingress_routes::Route {
-    let (service, route) = (one.service, &one.route);
+fn entry_route(state: &State, served: &Served<'_>) -> ingress_routes::Route {
+    let Served { service, route, .. } = served;
     let backend = |(task, node): (&Task, NodeId)| Backend {
         task: task.id.to_string(),
         node: node.to_string(),
         upstream: None,
     };
-    let asked = auth_services(state, one).map(|LoginTarget { host, service, .. }| {
+    let asked = auth_services(state, served).map(|LoginTarget { host, service, .. }| {
         let backends = serving(state, service.id).map(backend).collect();
         let id = service.id.to_string();
         (auth_service::name_for_proxy(&host), AuthService { id, backends })
     });
+
     let mut options = RouteOptions { auth_services: asked.collect(), ..RouteOptions::of(route) };
-    auth_service::rename_for_proxy(&mut options.middlewares, &one.logins);
+    auth_service::rename_for_proxy(&mut options.middlewares, &served.logins);
 
     ingress_routes::Route {
         host: route.host.clone(),
         path: route.path.clone(),
         strip: route.strip,
-        target: target(state, one),
+        target: target(state, served),
         owner: Owner {
             id: service.id.to_string(),
             name: service.spec.annotations.name.clone(),
@@ -214,12 +226,13 @@ fn entry_route(state: &State, one: &Served<'_>) -> ingress_routes::Route {
     }
 }
 
-fn entry(state: &State, ingress: &Ingress, served: &[Served<'_>]) -> Entry {
-    let routes = served.iter().map(|one| entry_route(state, one));
+fn entry(state: &State, ingress: &Ingress, all_served: &[Served<'_>]) -> Entry {
+    let routes = all_served.iter().map(|served| entry_route(state, served));
     let certificates = hosts(state).into_iter().filter_map(|(host, secret)| {
         let pem = String::from_utf8_lossy(certificate(state, host, secret)?.expose());
         Some((host.to_owned(), KeyedChain(pem.into_owned())))
     });
+
     let trusted = ingress.settings.trusted_proxies.iter();
     Entry {
         http_port: ingress.settings.http_port,
@@ -236,17 +249,19 @@ fn entry(state: &State, ingress: &Ingress, served: &[Served<'_>]) -> Entry {
 /// Lets other proxies reach the tasks of a service on one node, on the ports that `ports` returns.
 fn add_local_tasks(
     table: &mut Table,
-    (state, node): (&State, NodeId),
+    state: &State,
+    node: NodeId,
     service: &Service,
     ports: impl Fn(&Task) -> [Option<u16>; 2],
 ) {
     let ends_idle_streams = ends_idle_streams(&service.spec);
-    for (task, _) in serving(state, service.id).filter(|(_, its)| *its == node) {
+    for (task, _) in serving(state, service.id).filter(|(_, task_node)| *task_node == node) {
         let local = table.tasks.entry(task.id.to_string()).or_default();
         local.ports.extend(ports(task).into_iter().flatten());
         local.ends_idle_streams = ends_idle_streams;
         if let Some(container) = &task.status.container {
-            (local.container, local.pid) = (container.container_id.clone(), container.pid);
+            local.container.clone_from(&container.container_id);
+            local.pid = container.pid;
         }
     }
 }
@@ -254,26 +269,30 @@ fn add_local_tasks(
 /// Returns a node's routing table, or `None` if the node should run no proxy. Only entry nodes,
 /// which accept the connections of clients, get certificates and their private keys.
 pub fn of_node(state: &State, id: NodeId) -> Option<Table> {
-    let (ingress, node) = (state.enabled_ingress()?, state.nodes().get(id)?);
-    let served = served::all(state);
+    let ingress = state.enabled_ingress()?;
+    let node = state.nodes().get(id)?;
+
+    let all_served = served::all(state);
     let mut table = Table {
         node: id.to_string(),
         peers: peers(state, ingress),
         tasks: BTreeMap::new(),
-        entry: is_entry(ingress, node).then(|| entry(state, ingress, &served)),
+        entry: is_entry(ingress, node).then(|| entry(state, ingress, &all_served)),
     };
-    for one in &served {
-        let (service, route) = (one.service, &one.route);
+
+    for served in &all_served {
+        let Served { service, route, .. } = served;
         if route.has_tasks() {
             // Proxies of release 0.3.0 ask for the route's port in any case.
             let former = |task: &Task| former_upstream(service, route, task);
             let ports = |task: &Task| [Some(route.port), former(task).map(|old| old.port)];
-            add_local_tasks(&mut table, (state, id), service, ports);
+            add_local_tasks(&mut table, state, id, service, ports);
         }
-        for login in auth_services(state, one) {
-            add_local_tasks(&mut table, (state, id), login.service, |_| [Some(login.port), None]);
+        for login in auth_services(state, served) {
+            add_local_tasks(&mut table, state, id, login.service, |_| [Some(login.port), None]);
         }
     }
+
     if ingress.console.is_some() && console::servers(state).any(|server| server == id) {
         let local = table.tasks.entry(ingress_routes::console::task(&table.node));
         local.or_default().ports.insert(ingress_routes::console::PORT);

@@ -7,7 +7,6 @@ use cluster_state::State;
 use ingress_entry::eligibility::{self, public_addresses};
 use ingress_entry::floating::{self, Unfit};
 use ingress_entry::records;
-use types::ingress::Ingress;
 use types::ingress::address::{FloatingAddress, Phase};
 use types::{Node, NodeId};
 use wire::swarm::v1 as pb;
@@ -20,31 +19,38 @@ pub(crate) const UNAVAILABLE: &str = "unavailable";
 
 const ADD_NODE: &str = "bring up another entry node that can hold it";
 
-/// The status of each floating address.
-pub fn list(state: &State) -> Vec<pb::AddressStatus> {
-    let all = state.ingress().into_iter().flat_map(|i| &i.addresses);
-    all.map(|address| of_address(state, address)).collect()
+const PAUSED: &str = "it does not move, because the cluster was restored and the original may \
+                      still use it\nhint: once the original cluster is gone, add the address again";
+
+/// How an address is doing.
+struct Condition {
+    state: &'static str,
+    /// The problem followed by its hint, or nothing.
+    problem: String,
 }
 
-fn of_address(state: &State, address: &FloatingAddress) -> pb::AddressStatus {
-    let standby = floating::standby(state, address).map(|node| state.node_name(node.id));
-    let mut standby: Vec<_> = standby.collect();
+/// The status of each floating address.
+pub fn list(state: &State) -> Vec<pb::AddressStatus> {
+    let addresses = state.ingress().into_iter().flat_map(|ingress| &ingress.addresses);
+    addresses.map(|address| describe(state, address)).collect()
+}
+
+fn describe(state: &State, address: &FloatingAddress) -> pb::AddressStatus {
+    let mut standby: Vec<_> =
+        floating::standby(state, address).map(|node| state.node_name(node.id)).collect();
     standby.sort();
     standby.truncate(STANDBY_MAX);
-    let (name, problem) = match address.phase {
-        _ if state.enabled_ingress().is_none() => ("disabled", String::new()),
-        Phase::Active => in_service(state, address, standby.is_empty()),
-        Phase::Paused => (address.phase.name(), PAUSED.to_owned()),
-        Phase::Refused => (address.phase.name(), address.reason.clone()),
-        Phase::Probing | Phase::Verifying => (address.phase.name(), String::new()),
-    };
-    let (problem, hint) = problem.split_once("\nhint: ").unwrap_or((&problem, ""));
+
+    let condition = condition_of(state, address, standby.is_empty());
+    let (problem, hint) =
+        condition.problem.split_once("\nhint: ").unwrap_or((&condition.problem, ""));
+
     let provider = address.provider.as_ref();
     let holder = address.holder.filter(|id| state.nodes().contains(*id));
     pb::AddressStatus {
         address: address.address.to_string(),
-        provider: provider.map_or("", |p| p.kind.name()).to_owned(),
-        state: name.to_owned(),
+        provider: provider.map_or("", |provider| provider.kind.name()).to_owned(),
+        state: condition.state.to_owned(),
         holder: holder.map(|id| state.node_name(id)).unwrap_or_default(),
         standby,
         changed_at_ns: address.changed_at.0,
@@ -54,55 +60,72 @@ fn of_address(state: &State, address: &FloatingAddress) -> pb::AddressStatus {
     }
 }
 
-const PAUSED: &str = "it does not move, because the cluster was restored and the original may \
-                      still use it\nhint: once the original cluster is gone, add the address again";
+/// `is_alone` tells whether no other node could take the address.
+fn condition_of(state: &State, address: &FloatingAddress, is_alone: bool) -> Condition {
+    if state.enabled_ingress().is_none() {
+        return Condition { state: "disabled", problem: String::new() };
+    }
 
-/// Returns the state of an active address, and its problem with a hint.
-fn in_service(state: &State, address: &FloatingAddress, is_alone: bool) -> (&'static str, String) {
-    let Some(holder) = address.holder.and_then(|id| state.nodes().get(id)) else {
-        return (UNAVAILABLE, format!("its holder was removed\nhint: {ADD_NODE}"));
+    let problem = match address.phase {
+        Phase::Active => return condition_in_service(state, address, is_alone),
+        Phase::Paused => PAUSED.to_owned(),
+        Phase::Refused => address.reason.clone(),
+        Phase::Probing | Phase::Verifying => String::new(),
     };
-    let (name, error) = (state.node_name(holder.id), &address.routing.error);
-    let is_served = floating::is_served(state, address);
-    let report = floating::report_of(state, address, holder.id);
-    let rival = report.map_or("", |report| &report.rival);
-    let verdict = floating::check(state, address, holder);
-    let problem = match verdict {
-        Err(why) if is_alone => {
-            format!("its holder {name} {why}, and no other node can take over\nhint: {ADD_NODE}")
-        }
-        _ if !error.is_empty() => format!(
+    Condition { state: address.phase.name(), problem }
+}
+
+fn condition_in_service(state: &State, address: &FloatingAddress, is_alone: bool) -> Condition {
+    let Some(holder) = address.holder.and_then(|id| state.nodes().get(id)) else {
+        return Condition {
+            state: UNAVAILABLE,
+            problem: format!("its holder was removed\nhint: {ADD_NODE}"),
+        };
+    };
+
+    let name = state.node_name(holder.id);
+    let error = &address.routing.error;
+    let rival = floating::report_of(state, address, holder.id).map_or("", |report| &report.rival);
+    let fitness = floating::check(state, address, holder);
+
+    let problem = if is_alone && let Err(why) = fitness {
+        format!("its holder {name} {why}, and no other node can take over\nhint: {ADD_NODE}")
+    } else if !error.is_empty() {
+        format!(
             "{error}\nhint: the leader keeps trying; to change the credentials, add the address \
              again"
-        ),
-        _ if !rival.is_empty() => format!(
+        )
+    } else if !rival.is_empty() {
+        format!(
             "another machine ({rival}) also answers for it\nhint: if that is a node whose swarmd \
              is stopped, start swarmd there; otherwise, give that machine a different address"
-        ),
-        _ if is_alone && state.nodes().len() > 1 => {
-            format!("only node {name} can hold it\nhint: {ADD_NODE}")
-        }
-        _ => String::new(),
+        )
+    } else if is_alone && state.nodes().len() > 1 {
+        format!("only node {name} can hold it\nhint: {ADD_NODE}")
+    } else {
+        String::new()
     };
-    let is_stuck = match verdict {
+
+    if floating::is_served(state, address) {
+        return Condition { state: "active", problem };
+    }
+    let is_stuck = match fitness {
         Err(why) => is_alone || matches!(why, Unfit::UnknownToProvider),
         Ok(()) => !error.is_empty(),
     };
-    let name = match (is_served, is_stuck) {
-        (true, _) => "active",
-        (false, true) => UNAVAILABLE,
-        (false, false) => "moving",
-    };
-    (name, problem)
+    Condition { state: if is_stuck { UNAVAILABLE } else { "moving" }, problem }
 }
 
 /// Returns the public addresses of each node that managed DNS records can list. Nodes behind one
 /// router have the same addresses, and count once.
-fn listable(state: &State) -> BTreeSet<Vec<IpAddr>> {
-    let nodes = state.nodes().iter();
-    let eligible = nodes.filter(|node| eligibility::check(state, node).is_ok());
-    let all = eligible.map(|node| public_addresses(node));
-    all.filter(|addresses| !addresses.is_empty()).collect()
+fn listable_addresses(state: &State) -> BTreeSet<Vec<IpAddr>> {
+    state
+        .nodes()
+        .iter()
+        .filter(|node| eligibility::check(state, node).is_ok())
+        .map(|node| public_addresses(node))
+        .filter(|addresses| !addresses.is_empty())
+        .collect()
 }
 
 /// Returns the routed hosts that fail with the machine at which their names point.
@@ -110,13 +133,16 @@ fn listable(state: &State) -> BTreeSet<Vec<IpAddr>> {
 /// The cluster does not resolve names. It assumes that they point at a floating address or at a
 /// trusted load balancer if there is one.
 pub fn unprotected_hosts(state: &State) -> Vec<&str> {
-    let floats = |ingress: &Ingress| ingress.addresses.iter().any(|a| a.phase == Phase::Active);
-    let ingress = state.enabled_ingress().filter(|_| state.nodes().len() > 1);
-    let ingress = ingress.filter(|i| i.settings.trusted_proxies.is_empty() && !floats(i));
-    if ingress.is_none() {
+    let Some(ingress) = state.enabled_ingress() else {
+        return Vec::new();
+    };
+    let has_floating_address = ingress.addresses.iter().any(|row| row.phase == Phase::Active);
+    let has_load_balancer = !ingress.settings.trusted_proxies.is_empty();
+    if state.nodes().len() <= 1 || has_floating_address || has_load_balancer {
         return Vec::new();
     }
-    let has_alternative = listable(state).len() > 1;
+
+    let has_alternative = listable_addresses(state).len() > 1;
     let is_protected = |host: &str| {
         let is_local = host == "localhost" || host.ends_with(".localhost");
         let is_managed = records::manages(state, host) || records::is_pending(state, host);
@@ -128,11 +154,13 @@ pub fn unprotected_hosts(state: &State) -> Vec<&str> {
 
 /// Returns whether managed DNS records list a node, and could list another one instead.
 pub(crate) fn can_leave_records(state: &State, node: &Node) -> bool {
-    let (own, hosts) = (public_addresses(node), records::routed_hosts(state));
-    let hosts = hosts.into_iter();
-    let mut names = hosts.filter_map(|host| state.enabled_ingress()?.managed_name(host));
-    names.any(|name| own.iter().any(|address| name.addresses.contains(address)))
-        && listable(state).iter().any(|other| *other != own)
+    let addresses = public_addresses(node);
+    let is_listed = records::routed_hosts(state)
+        .into_iter()
+        .filter_map(|host| state.enabled_ingress()?.managed_name(host))
+        .any(|name| addresses.iter().any(|address| name.addresses.contains(address)));
+
+    is_listed && listable_addresses(state).iter().any(|other| *other != addresses)
 }
 
 /// Predicts where the addresses of a node go. `after` is the state in which that node is down.
@@ -140,24 +168,39 @@ pub(crate) fn impacts(after: &State, lost: NodeId, has_leader: bool) -> Vec<pb::
     let Some(before) = after.enabled_ingress() else {
         return Vec::new();
     };
-    let planned = floating::plan(after, after.time()).filter(|_| has_leader);
-    let planned = planned.as_ref().unwrap_or(before);
-    let pairs = before.addresses.iter().zip(&planned.addresses);
-    let held = pairs.filter(|(old, _)| old.holder == Some(lost));
-    let impact = |(_, new): (_, &FloatingAddress)| {
-        let successor = new.holder.filter(|id| *id != lost);
-        let (successor, reason) = match successor {
-            _ if !has_leader => (None, "the cluster has no quorum"),
-            _ if new.phase == Phase::Paused => (None, "it is paused since a restore"),
-            None => (None, "no other node can hold it"),
-            Some(_) if !new.routing.error.is_empty() => (None, "calls to its provider fail"),
-            Some(id) => (Some(after.node_name(id)), ""),
-        };
-        pb::AddressImpact {
-            address: new.address.to_string(),
-            successor: successor.unwrap_or_default(),
-            reason: reason.to_owned(),
+    let plan = if has_leader { floating::plan(after, after.time()) } else { None };
+    let planned = plan.as_ref().unwrap_or(before);
+
+    let mut impacts = Vec::new();
+    for (old, new) in before.addresses.iter().zip(&planned.addresses) {
+        if old.holder == Some(lost) {
+            let successor = find_successor(new, lost, has_leader);
+            impacts.push(pb::AddressImpact {
+                address: new.address.to_string(),
+                successor: successor.map(|id| after.node_name(id)).unwrap_or_default(),
+                reason: successor.err().unwrap_or_default().to_owned(),
+            });
         }
-    };
-    held.map(impact).collect()
+    }
+    impacts
+}
+
+/// Returns the node that takes over a planned address, or why none does.
+fn find_successor(
+    planned: &FloatingAddress,
+    lost: NodeId,
+    has_leader: bool,
+) -> Result<NodeId, &'static str> {
+    if !has_leader {
+        return Err("the cluster has no quorum");
+    }
+    if planned.phase == Phase::Paused {
+        return Err("it is paused since a restore");
+    }
+
+    let successor = planned.holder.filter(|id| *id != lost).ok_or("no other node can hold it")?;
+    if !planned.routing.error.is_empty() {
+        return Err("calls to its provider fail");
+    }
+    Ok(successor)
 }
