@@ -1,11 +1,12 @@
 //! The status of the ingress and its routes.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use autoscale::{ResponseCounts, RouteResponses};
 use cluster_state::State;
 use ingress_routes::Cause;
-use types::ingress::{IngressSettings, IssuedCertificate, PLUGIN_KIND};
+use types::ingress::{Attempts, IngressSettings, IssuedCertificate, PLUGIN_KIND};
 use types::route::{ANY_HOST, Route};
 use types::{Node, NodeState, Service, ServiceId, Timestamp};
 use wire::swarm::v1 as pb;
@@ -23,9 +24,12 @@ const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 const UNPROTECTED_HOSTS_MAX: usize = 10;
 
 fn node_state(state: &State, node: &Node) -> &'static str {
-    let mut plugins = node.description.iter().flat_map(|d| &d.engine.plugins);
+    if node.status.state == NodeState::Down {
+        return "down";
+    }
+
+    let mut plugins = node.description.iter().flat_map(|description| &description.engine.plugins);
     match state.proxies().get(node.id) {
-        _ if node.status.state == NodeState::Down => "down",
         Some(proxy) if proxy.problems.is_empty() => "ready",
         Some(_) => "failing",
         None if plugins.any(|plugin| plugin.kind == PLUGIN_KIND) => "starting",
@@ -35,7 +39,7 @@ fn node_state(state: &State, node: &Node) -> &'static str {
 
 /// The settings, and the proxy of each node.
 pub fn ingress(state: &State) -> pb::IngressStatus {
-    let unset = IngressSettings { http_port: 80, https_port: 443, ..IngressSettings::default() };
+    let defaults = IngressSettings { http_port: 80, https_port: 443, ..IngressSettings::default() };
     let nodes = state.enabled_ingress().into_iter().flat_map(|ingress| {
         state.nodes().iter().map(move |node| {
             let proxy = state.proxies().get(node.id);
@@ -47,6 +51,7 @@ pub fn ingress(state: &State) -> pb::IngressStatus {
             }
         })
     });
+
     let stored = state.ingress();
     let unprotected = super::address::status::unprotected_hosts(state);
     let named = unprotected.iter().take(UNPROTECTED_HOSTS_MAX);
@@ -55,7 +60,7 @@ pub fn ingress(state: &State) -> pb::IngressStatus {
         unprotected_hosts: named.map(|host| (*host).to_owned()).collect(),
         unprotected_count: u32::try_from(unprotected.len()).unwrap_or(u32::MAX),
         enabled: state.enabled_ingress().is_some(),
-        settings: Some(stored.map_or(&unset, |ingress| &ingress.settings).into()),
+        settings: Some(stored.map_or(&defaults, |ingress| &ingress.settings).into()),
         local_ca: stored.map(|ingress| ingress.local_ca.clone()).unwrap_or_default(),
         nodes: nodes.collect(),
         dns_zones: dns::status(state),
@@ -70,13 +75,14 @@ struct CertificateStatus {
     problem: String,
 }
 
-fn of_secret(state: &State, name: &str, host: &str, now: Timestamp) -> CertificateStatus {
-    let (not_after, untimely) = match examine_secret(state, (name, host), now) {
+fn secret_certificate(state: &State, name: &str, host: &str, now: Timestamp) -> CertificateStatus {
+    let (not_after, untimely) = match examine_secret(state, name, host, now) {
         Ok(examined) => examined,
         Err(problem) => {
             return CertificateStatus { problem, ..CertificateStatus::default() };
         }
     };
+
     let problem = match untimely {
         Some(Untimely::ExpiredAt(_)) => "the certificate has expired",
         Some(Untimely::NotBefore(_)) => "the certificate is not valid yet",
@@ -94,13 +100,16 @@ fn automatic_certificate(
 ) -> CertificateStatus {
     let row = row(state, host);
     let issued = row.and_then(|row| row.issued.as_ref());
+
     let failure = row.map(|row| &row.attempts).filter(|attempts| attempts.failures > 0);
-    let nobody = state.ingress().and_then(|ingress| source(ingress, host, wish).err());
-    let cause = nobody.map(str::to_owned).or_else(|| {
-        let (error, next) = failure.map(|attempts| (&attempts.error, attempts.next))?;
+    let no_issuer = state.ingress().and_then(|ingress| source(ingress, host, wish).err());
+    let cause = no_issuer.map(str::to_owned).or_else(|| {
+        let Attempts { error, next, .. } = failure?;
         Some(format!("{error}; next attempt at {:.19}Z", next.to_string()))
     });
-    let issuer = issued.map_or("", |i| if i.directory.is_empty() { "local CA" } else { "ACME" });
+
+    let issuer =
+        issued.map_or("", |issued| if issued.directory.is_empty() { "local CA" } else { "ACME" });
     CertificateStatus {
         issuer: issuer.to_owned(),
         not_after: issued.map(|issued| issued.not_after).unwrap_or_default(),
@@ -119,6 +128,7 @@ pub(super) fn problem(
         let none_yet = || "no certificate yet".to_owned();
         return cause.map_or_else(none_yet, |cause| format!("no certificate: {cause}"));
     };
+
     match (issued.not_after.since(now), cause) {
         (Duration::ZERO, cause) => {
             let cause = cause.unwrap_or_else(|| "it is being renewed".to_owned());
@@ -134,6 +144,73 @@ pub(super) fn problem(
     }
 }
 
+/// Describes the certificates and DNS records of the routed hosts.
+struct Hosts<'a> {
+    state: &'a State,
+    now: Timestamp,
+    /// All hosts, each with the name of its certificate secret, if it has one.
+    secrets: BTreeMap<&'a str, Option<&'a str>>,
+    wishes: BTreeMap<&'a str, Wish>,
+    without_https: BTreeSet<&'a str>,
+}
+
+impl<'a> Hosts<'a> {
+    fn new(state: &'a State, now: Timestamp) -> Self {
+        Self {
+            state,
+            now,
+            secrets: hosts(state),
+            wishes: wishes(state),
+            without_https: super::plain_hosts(state),
+        }
+    }
+
+    /// Returns the fields that all routes of a host share.
+    fn status(&self, host: &str) -> pb::RouteStatus {
+        let ingress = self.state.enabled_ingress();
+        let mut certificate = self.served_certificate(host);
+        if ingress.is_none() {
+            "the ingress is disabled".clone_into(&mut certificate.problem);
+        }
+
+        let managed = ingress.and_then(|ingress| ingress.managed_name(host));
+        let addresses = managed.into_iter().flat_map(|name| &name.addresses);
+        pb::RouteStatus {
+            dns_addresses: addresses.map(ToString::to_string).collect(),
+            issuer: certificate.issuer,
+            not_after_ns: certificate.not_after.0,
+            problem: certificate.problem,
+            ..pb::RouteStatus::default()
+        }
+    }
+
+    fn served_certificate(&self, host: &str) -> CertificateStatus {
+        let certificate = if host == ANY_HOST || self.without_https.contains(host) {
+            CertificateStatus::default()
+        } else {
+            self.own_certificate(host)
+        };
+        if !certificate.issuer.is_empty() {
+            return certificate;
+        }
+
+        // A host without a certificate of its own is served with that of a wildcard.
+        ingress_routes::wildcard_of(host)
+            .filter(|wildcard| self.secrets.contains_key(wildcard.as_str()))
+            .map(|wildcard| self.own_certificate(&wildcard))
+            .filter(|fallback| !fallback.issuer.is_empty())
+            .unwrap_or(certificate)
+    }
+
+    fn own_certificate(&self, host: &str) -> CertificateStatus {
+        if let Some(name) = self.secrets.get(host).copied().flatten() {
+            return secret_certificate(self.state, name, host, self.now);
+        }
+        let wish = self.wishes.get(host).copied().unwrap_or_default();
+        automatic_certificate(self.state, host, wish, self.now)
+    }
+}
+
 fn of_route(
     state: &State,
     (service, route): (&Service, &Route),
@@ -142,9 +219,11 @@ fn of_route(
 ) -> pb::RouteStatus {
     let ResponseCounts { responses, errors } = recent.counts;
     let port = route.has_tasks().then(|| format!(":{}", route.port));
+
     let keys = route.middlewares.iter().map(|(key, _)| key);
     let mut middlewares: Vec<_> = keys.filter(|key| !key.contains('.')).cloned().collect();
     middlewares.dedup();
+
     pb::RouteStatus {
         route: route.address(),
         service: service.spec.annotations.name.clone(),
@@ -185,38 +264,9 @@ pub fn routes(
     now: Timestamp,
     traffic: impl Fn(ServiceId, &str) -> RouteResponses,
 ) -> Vec<pb::RouteStatus> {
-    let (hosts, wishes) = (hosts(state), wishes(state));
-    let plain = super::plain_hosts(state);
-    let wish = |host: &str| wishes.get(host).copied().unwrap_or_default();
-    let served = |host: &str| match hosts.get(host).copied().flatten() {
-        Some(name) => of_secret(state, name, host, now),
-        None => automatic_certificate(state, host, wish(host), now),
-    };
-    let of_host = |host: &str| {
-        let mut certificate = if host == ANY_HOST || plain.contains(host) {
-            CertificateStatus::default()
-        } else {
-            served(host)
-        };
-        // A host without a certificate of its own is served with that of a wildcard.
-        let wildcard = ingress_routes::wildcard_of(host).filter(|_| certificate.issuer.is_empty());
-        let wildcard = wildcard.filter(|wildcard| hosts.contains_key(wildcard.as_str()));
-        if let Some(other) = wildcard.map(|host| served(&host)).filter(|s| !s.issuer.is_empty()) {
-            certificate = other;
-        }
-        if state.enabled_ingress().is_none() {
-            "the ingress is disabled".clone_into(&mut certificate.problem);
-        }
-        let managed = state.enabled_ingress().and_then(|i| i.managed_name(host));
-        let addresses = managed.into_iter().flat_map(|name| &name.addresses);
-        pb::RouteStatus {
-            dns_addresses: addresses.map(ToString::to_string).collect(),
-            issuer: certificate.issuer,
-            not_after_ns: certificate.not_after.0,
-            problem: certificate.problem,
-            ..<_>::default()
-        }
-    };
+    let hosts = Hosts::new(state, now);
+    let of_host = |host: &str| hosts.status(host);
+
     let older = older_entry_node(state);
     let all = all_routes(state).map(|(service, route)| {
         let mut status = of_host(&route.host);
@@ -230,12 +280,14 @@ pub fn routes(
         let recent = traffic(service.id, &route.address());
         of_route(state, (service, route), recent, status)
     });
+
     let console = console::published(state).map(|published| pb::RouteStatus {
         route: published.host.clone(),
         target: console::NAME.to_owned(),
         ready_tasks: console::servers(state).count() as u32,
         ..of_host(&published.host)
     });
+
     let mut all: Vec<_> = all.chain(console).chain(refused_routers(state)).collect();
     all.sort_by(|a, b| a.route.cmp(&b.route));
     all
