@@ -20,5 +20,6 @@ pub use host::Host;
 pub use load::{Dialect, Options, Overrides, Project};
 pub use spec::{
     Build, DIRECTORY_LABEL, EXTERNAL_LABEL, FILES_BYTES_MAX, File, FileKind, IMAGE_LABEL, Network,
-    PLATFORM_LABEL, Pull, STACK_LABEL, Seed, SeedSize, Service, Stack, VolumeName, key_table,
+    PLATFORM_LABEL, Pull, SOURCES_LABEL, STACK_LABEL, Seed, SeedSize, Service, Stack, VolumeName,
+    key_table,
 };

@@ -36,4 +36,4 @@ pub use preserve::names_same_image;
 pub use remove::{remove, remove_in_order, services, stop_order};
 pub use report::{Report, Subject};
 pub use take_over::TakeOver;
-pub use volumes::feature_level;
+pub use volumes::{feature_level, volume_names};

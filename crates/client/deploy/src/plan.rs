@@ -26,7 +26,7 @@ use wire::swarm::v1::{ServiceProgress, WatchServiceRequest};
 use crate::files::{self, File};
 use crate::image_volumes::Unnamed;
 use crate::preserve::{
-    Kept, is_up_to_date, keep, keep_resolution, names_same_image, refreshes_login,
+    Kept, defer_new_labels, is_up_to_date, keep, names_same_image, refreshes_login,
 };
 use crate::volumes::{Volumes, feature_level};
 use crate::{check, conflicts, host_paths, remove, replication};
@@ -333,6 +333,12 @@ impl Plan {
             container_mut(task)?.labels.remove(&run_options::label("pull"));
         }
         self.label_image_volumes(deployed, &mut spec, false)?;
+        if self.options.dialect == Dialect::Compose
+            && let Some(sources) = self.stack.sources_label(&service.spec)
+        {
+            let labels = &mut spec.annotations.get_or_insert_default().labels;
+            labels.insert(compose::SOURCES_LABEL.to_owned(), sources);
+        }
         if let Some(before) = deployed {
             let kept = Kept {
                 image: !self.resolves(service, Some(before)) && !self.images[at].is_stored(),
@@ -341,7 +347,7 @@ impl Plan {
             keep(kept, before, &mut spec)?;
             self.label_image_volumes(deployed, &mut spec, true)?;
             if !self.options.force {
-                keep_resolution(before, &mut spec);
+                defer_new_labels(before, &mut spec);
             }
         }
         if self.options.dialect == Dialect::Compose {

@@ -64,13 +64,16 @@ pub(crate) fn keep(kept: Kept, before: &ServiceSpec, spec: &mut ServiceSpec) -> 
     Ok(())
 }
 
-/// Leaves out the label that earlier releases did not set, until the tasks are replaced anyway.
-pub(crate) fn keep_resolution(before: &ServiceSpec, spec: &mut ServiceSpec) {
-    let mut labels = before.annotations.iter().map(|a| &a.labels);
-    let had_it = labels.any(|labels| labels.contains_key(RESOLVE_STARTING_LABEL));
-    if !had_it && normalized(spec).map(|spec| spec.task) == normalized(before).map(|old| old.task) {
-        let labels = &mut spec.annotations.get_or_insert_default().labels;
-        labels.remove(RESOLVE_STARTING_LABEL);
+/// Leaves out the labels that earlier releases did not set, until the tasks are replaced anyway.
+pub(crate) fn defer_new_labels(before: &ServiceSpec, spec: &mut ServiceSpec) {
+    if normalized(spec).map(|spec| spec.task) != normalized(before).map(|old| old.task) {
+        return;
+    }
+
+    for key in [RESOLVE_STARTING_LABEL, compose::SOURCES_LABEL] {
+        if !before.annotations.iter().any(|old| old.labels.contains_key(key)) {
+            spec.annotations.get_or_insert_default().labels.remove(key);
+        }
     }
 }
 

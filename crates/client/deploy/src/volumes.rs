@@ -1,5 +1,7 @@
 //! What a deploy needs to know of the cluster's volumes.
 
+use std::collections::BTreeSet;
+
 use manager_client::client::{Client, call};
 use manager_client::error::{CliError, Result};
 use wire::swarm::v1::volume_location::Status;
@@ -40,6 +42,15 @@ impl Volumes {
         all.sort_by_key(|at| at.slots.is_empty());
         all
     }
+}
+
+/// Returns the names of the volumes that the cluster knows.
+///
+/// # Errors
+/// If the request fails.
+pub async fn volume_names(client: &Client) -> Result<BTreeSet<String>> {
+    let Volumes(volumes) = Volumes::list(client).await?;
+    Ok(volumes.into_iter().map(|volume| volume.name).collect())
 }
 
 /// The feature level of the cluster.

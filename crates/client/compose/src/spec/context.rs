@@ -6,6 +6,7 @@ use std::fmt::Display;
 
 use super::files::File;
 use super::network_mode::Modes;
+use super::volumes::remembered::{self, Meanings};
 use super::{Seed, binds, health, networks};
 use crate::error::{Problem, Result};
 use crate::field::Field;
@@ -22,6 +23,8 @@ pub(super) struct Notes {
     pub files: BTreeMap<String, File>,
     /// The sources that volumes begin with, by volume name.
     pub seeds: BTreeMap<String, Seed>,
+    /// What the sources that must be remembered stand for.
+    pub meanings: Meanings,
 }
 
 /// The project, and the settings of one service that affect other services. These settings are
@@ -36,6 +39,8 @@ pub(super) struct Context<'a> {
     pub network_modes: Modes,
     /// The bound paths inside the project.
     pub sources: binds::Sources,
+    /// The paths on the nodes that sources such as `~/db` already stand for.
+    pub deployed_paths: Meanings,
     pub notes: RefCell<Notes>,
 }
 
@@ -51,6 +56,7 @@ impl<'a> Context<'a> {
                 Dialect::Stack => Modes::default(),
             },
             sources: binds::Sources::default(),
+            deployed_paths: Meanings::new(),
             notes: RefCell::default(),
         };
         for (_, service) in project.part("services").map()? {
@@ -61,6 +67,9 @@ impl<'a> Context<'a> {
                     context.link_aliases.entry(other).or_default().insert(alias);
                 }
             }
+        }
+        if context.is_compose() {
+            context.deployed_paths = remembered::deployed_paths(project)?;
         }
         Ok(context)
     }

@@ -34,6 +34,8 @@ pub use self::volumes::VolumeName;
 pub(crate) use self::volumes::deployed::Deployed;
 use self::volumes::placement::Placed;
 use self::volumes::places::Defaults;
+use self::volumes::remembered::Meanings;
+pub use self::volumes::remembered::SOURCES_LABEL;
 use self::volumes::settings::Settings;
 pub use self::volumes::{FILES_BYTES_MAX, Seed, SeedSize};
 use self::volumes::{binds, mounts};
@@ -73,6 +75,7 @@ pub struct Stack {
     pub unselected: Vec<Service>,
     /// What applies to all volumes and host paths.
     pub(crate) defaults: Defaults,
+    pub(crate) meanings: Meanings,
     /// The names in the cluster of all services in the files, whether selected or not.
     pub declared: BTreeSet<String>,
     /// The keys that the stack dialect leaves out.
@@ -191,6 +194,7 @@ impl Stack {
             services,
             unselected: unselected::convert(project, host)?,
             defaults,
+            meanings: notes.meanings,
             declared,
             ignored: notes.ignored,
             warnings: notes.warnings,

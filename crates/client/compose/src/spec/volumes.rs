@@ -9,7 +9,9 @@ pub(super) mod mounts;
 mod owned;
 pub(super) mod placement;
 pub(super) mod places;
+pub(super) mod remembered;
 mod replication;
+mod roots;
 mod seed;
 pub(super) mod settings;
 

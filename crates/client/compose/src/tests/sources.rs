@@ -22,7 +22,34 @@ fn convert_again(dir: &Dir, before: &Stack, volumes: &[&str]) -> Stack {
     let mut project = dir.load(&Options::default()).unwrap();
     let specs: Vec<_> = before.services.iter().map(|s| &s.spec).collect();
     project.set_deployed(&specs, types::level::NEWEST);
+    project.set_volumes(before.seeds.iter().map(|seed| seed.volume.clone()).collect());
     Stack::of(&project, &dir.host()).unwrap()
+}
+
+/// Adds the labels that a deploy of this release gives the services.
+fn labelled(mut stack: Stack) -> Stack {
+    for index in 0..stack.services.len() {
+        let sources = stack.sources_label(&stack.services[index].spec);
+        let spec = &mut stack.services[index].spec;
+        let labels = &mut spec.annotations.as_mut().unwrap().labels;
+        labels.extend(sources.map(|json| (crate::SOURCES_LABEL.to_owned(), json)));
+
+        let container =
+            docker_cli::spec::build::container_mut(spec.task.as_mut().unwrap()).unwrap();
+        container.labels.insert(types::image_volume::LABEL.to_owned(), true.to_string());
+    }
+    stack
+}
+
+/// Returns what `compose down` leaves of a stack.
+fn volumes_only(mut stack: Stack) -> Stack {
+    stack.services.clear();
+    stack
+}
+
+fn first_host_path(stack: &Stack, index: usize) -> String {
+    let mount = types::container::Mount::try_from(parts(stack, index).1.mounts[0].clone()).unwrap();
+    mount.host_path().unwrap().to_owned()
 }
 
 /// The mounts of a service's seeds, as `TARGET=SOURCE[SUBPATH]:MODE`.
@@ -192,4 +219,87 @@ fn the_secrets_of_a_seed_depend_only_on_its_files() {
     large.set_len(1 << 40).unwrap();
     let said = seed.size().unwrap_err().to_string();
     assert_eq!(said, "large: all files together may have 1024 GiB");
+}
+
+const DB: &str = "./data/db:/db";
+const DB_AND_BACKUP: [&str; 2] = [DB, "./data:/backup"];
+
+#[test]
+fn a_directory_keeps_its_volume_when_its_parent_is_bound_later() {
+    let dir = Dir::with(&[("data/db/rows", "a")]);
+
+    let added = convert_again(&dir, &convert(&dir, &[DB]), &DB_AND_BACKUP);
+    assert_eq!(mounts(&added, 0), ["/db=./data/db[]:rw"]);
+    assert_eq!(mounts(&added, 1), ["/backup=./data[]:rw", "/backup/db=./data/db[]:rw"]);
+
+    for before in [added.clone(), volumes_only(added.clone())] {
+        assert_eq!(convert_again(&dir, &before, &DB_AND_BACKUP).services, added.services);
+    }
+    let without_db = convert_again(&dir, &added, &["", DB_AND_BACKUP[1]]);
+    assert_eq!(mounts(&without_db, 1), mounts(&added, 1));
+}
+
+#[test]
+fn a_directory_stays_in_the_volume_of_a_parent_that_is_no_longer_written() {
+    let dir = Dir::with(&[("data/db/rows", "a")]);
+    let both = convert(&dir, &DB_AND_BACKUP);
+
+    for before in [both.clone(), volumes_only(both)] {
+        let after = convert_again(&dir, &before, &[DB, "./data:/backup:ro"]);
+        assert_eq!(mounts(&after, 0), ["/db=./data[db]:rw"]);
+        assert_eq!(mounts(&after, 1), ["/backup/db=./data[db]:ro"]);
+    }
+}
+
+#[test]
+fn a_volume_that_an_earlier_release_has_abandoned_is_not_used_again() {
+    let dir = Dir::with(&[]);
+    let mut both = convert(&dir, &DB_AND_BACKUP);
+    both.seeds.extend(convert(&dir, &[DB]).seeds);
+
+    for before in [both.clone(), volumes_only(both)] {
+        assert_eq!(mounts(&convert_again(&dir, &before, &DB_AND_BACKUP), 0), ["/db=./data[db]:rw"]);
+    }
+}
+
+#[test]
+fn a_host_path_stays_where_it_is_for_another_account_and_checkout() {
+    let ann = Dir::with(&[]).set("HOME", "/home/ann");
+    let bob = Dir::with(&[]).set("HOME", "/home/bob");
+    let volumes = ["'~/db:/db'", "../files:/files", "'~/db/wal:/wal'"];
+    let first = convert(&ann, &volumes[..2]);
+
+    for before in [first.clone(), labelled(first)] {
+        let second = convert_again(&bob, &before, &volumes);
+        assert_eq!(first_host_path(&second, 0), "/home/ann/db");
+        assert_eq!(first_host_path(&second, 1), first_host_path(&before, 1));
+        assert_eq!(first_host_path(&second, 2), "/home/ann/db/wal");
+        assert!(second.warnings[0].contains("~/db stays /home/ann/db"), "{:?}", second.warnings);
+    }
+}
+
+#[test]
+fn an_edited_host_path_is_followed_even_if_it_ends_like_the_old_one() {
+    let dir = Dir::with(&[]).set("HOME", "/home/ann");
+    for old in ["/srv/db:/db", "../db:/db"] {
+        let edited = convert_again(&dir, &labelled(convert(&dir, &[old])), &["'~/db:/db'"]);
+        assert_eq!(first_host_path(&edited, 0), "/home/ann/db");
+    }
+}
+
+#[test]
+fn a_writable_file_that_an_earlier_release_has_deployed_as_a_config_stays_one() {
+    let dir = Dir::with(&[("app.ini", "a")]);
+    let writable = ["./app.ini:/app.ini:rw"];
+    let as_config = convert(&dir, &["./app.ini:/app.ini"]);
+
+    let upgraded = labelled(convert_again(&dir, &as_config, &writable));
+    let again = convert_again(&dir, &upgraded, &writable);
+    assert_eq!(parts(&again, 0).1, parts(&as_config, 0).1);
+
+    // Both warnings name a way to a volume.
+    let volume = ["/app.ini=./app.ini[project-file]:rw"];
+    let with_key = ["{type: bind, source: ./app.ini, target: /app.ini, x-copies: one}"];
+    assert_eq!(mounts(&convert_again(&dir, &upgraded, &with_key), 0), volume);
+    assert_eq!(mounts(&convert_again(&dir, &labelled(as_config), &writable), 0), volume);
 }

@@ -34,9 +34,9 @@ pub(in crate::spec) struct Bind<'a> {
 /// The paths inside the project that its services bind.
 #[derive(Debug, Default)]
 pub(in crate::spec) struct Sources {
-    all: BTreeSet<PathBuf>,
+    pub(super) all: BTreeSet<PathBuf>,
     /// Those that a service may write to.
-    written: BTreeSet<PathBuf>,
+    pub(super) written: BTreeSet<PathBuf>,
 }
 
 impl Sources {
@@ -48,25 +48,12 @@ impl Sources {
             };
             // Most files without `:ro` are configuration, whose edits must be deployed.
             let is_file = project.dir.join(&bind.source).is_file();
-            if !bind.is_read_only && (!is_file || asks_to_write(&item)?) {
+            if !bind.is_read_only && (!is_file || asks_to_write(project, &bind)?) {
                 self.written.insert(bind.source.clone());
             }
             self.all.insert(bind.source);
         }
         Ok(())
-    }
-
-    /// The outermost written path that is or contains `source`. Its volume holds the source.
-    fn root_of<'a>(&self, source: &'a Path) -> Option<&'a Path> {
-        let above = source.ancestors();
-        above.filter(|path| self.written.contains(*path)).last()
-    }
-
-    /// The written paths below a directory that have volumes of their own, relative to it.
-    pub(super) fn volumes_in(&self, dir: &Path) -> BTreeSet<PathBuf> {
-        let roots = self.written.iter().filter_map(|path| self.root_of(path));
-        let inside = roots.filter_map(|root| root.strip_prefix(dir).ok());
-        inside.map(Path::to_owned).collect()
     }
 
     /// The directories below `dir` that Docker would create for mounts, relative to it.
@@ -83,10 +70,16 @@ impl Sources {
 }
 
 /// Whether an entry of `volumes` says that it holds data, as opposed to merely lacking `:ro`.
-fn asks_to_write(item: &Field<'_>) -> Result<bool> {
+fn asks_to_write(project: &Project, bind: &Bind<'_>) -> Result<bool> {
     let keys = ["x-backup", "x-copies", "x-exclusive", "x-pin"];
-    let has_key = keys.iter().any(|key| item.value.get(key).is_some());
-    Ok(has_key || !item.boolean_of("read_only", true)?)
+    let has_key = keys.iter().any(|key| bind.field.value.get(key).is_some());
+    let stays_copy = project.deployed.is_lasting_copy(&name_of(project, &bind.source));
+
+    Ok(has_key || (says_rw(bind)? && !stays_copy))
+}
+
+fn says_rw(bind: &Bind<'_>) -> Result<bool> {
+    Ok(!bind.is_read_only && !bind.field.boolean_of("read_only", true)?)
 }
 
 /// The name in the cluster of the volume, config or secret for a source.
@@ -156,7 +149,7 @@ pub(in crate::spec) fn convert(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<b
         return Ok(false);
     }
     let unreadable = |why: io::Error| bind.field.fail(format!("cannot read {shown}: {why}"));
-    let root = context.sources.root_of(&bind.source);
+    let root = context.sources.root_of(context.project, &bind.source);
     match (fs::metadata(&path), root) {
         (Ok(metadata), _) if !metadata.is_file() && !metadata.is_dir() => {
             let why = format!("{shown} is not a file or directory");
@@ -165,9 +158,14 @@ pub(in crate::spec) fn convert(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<b
         (Err(why), _) if why.kind() == io::ErrorKind::NotFound && !may_create(&bind.field)? => {
             unreadable(why)?;
         }
-        (_, Some(root)) if !is_outdated_copy(context, bind) => volume(b, bind, root)?,
+        (_, Some(root)) if !is_outdated_copy(context, bind) => {
+            volume(b, bind, root)?;
+            mount_inner_volumes(b, bind)?;
+        }
         (Ok(metadata), _) if metadata.is_file() => {
-            if root.is_some() || !bind.is_read_only {
+            if says_rw(bind)? {
+                keep_as_copy(context, bind);
+            } else if root.is_some() || !bind.is_read_only {
                 context.warn(&bind.field, why_read_only(bind, &shown));
             }
             copies::file(b, bind, &metadata)?;
@@ -194,6 +192,55 @@ fn is_outdated_copy(context: &Context<'_>, bind: &Bind<'_>) -> bool {
         && project.dir.join(source).is_file()
 }
 
+/// Notes that a file with `:rw` stays the read-only copy that an earlier release has made of it.
+fn keep_as_copy(context: &Context<'_>, bind: &Bind<'_>) {
+    let shown = shown(&bind.source);
+    context.warn(
+        &bind.field,
+        format_args!(
+            "{shown} stays read-only, and its edits are deployed; write :ro to confirm, or set \
+             x-copies: one on the mount to keep it in a volume"
+        ),
+    );
+    context.notes.borrow_mut().meanings.insert(shown, name_of(context.project, &bind.source));
+}
+
+/// Mounts the paths in a bound directory that have other volumes on top of it.
+pub(super) fn mount_inner_volumes(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<()> {
+    let context = b.context;
+    for inside in context.sources.volumes_in(context.project, &bind.source) {
+        let source = bind.source.join(&inside);
+        if let Some(target) = visible_target(&b.field, bind, &inside)?
+            && let Some(root) = context.sources.root_of(context.project, &source)
+        {
+            let field = bind.field.clone();
+            let inner =
+                Bind { field, source: source.clone(), target, is_read_only: bind.is_read_only };
+            volume(b, &inner, root)?;
+        }
+    }
+
+    Ok(())
+}
+
+/// Returns where a path in a bound directory is in the container, unless another mount of the
+/// service hides it.
+pub(super) fn visible_target(
+    service: &Field<'_>,
+    bind: &Bind<'_>,
+    inside: &Path,
+) -> Result<Option<String>> {
+    let outer = Path::new(&bind.target);
+    let target = outer.join(inside);
+    let is_hidden = service
+        .items_of("volumes")?
+        .iter()
+        .filter_map(|item| item.value["target"].as_str())
+        .any(|other| target.starts_with(other) && !outer.starts_with(other));
+
+    Ok((!is_hidden).then(|| target.display().to_string()))
+}
+
 fn why_read_only(bind: &Bind<'_>, shown: &str) -> String {
     if bind.is_read_only {
         format!(
@@ -210,17 +257,17 @@ fn may_create(field: &Field<'_>) -> Result<bool> {
 }
 
 /// Mounts a source from the volume of the written path `root`, which is the source or contains it.
-pub(super) fn volume(b: &mut Builder<'_>, bind: &Bind<'_>, root: &Path) -> Result<()> {
+fn volume(b: &mut Builder<'_>, bind: &Bind<'_>, root: &Path) -> Result<()> {
     let context = b.context;
     let project = context.project;
     let seed = Seed {
-        volume: name_of(project, root),
+        volume: context.sources.volume_name(project, root),
         field: bind.field.path.clone(),
         shown: shown(root),
         is_copy: false,
         path: project.dir.join(root),
         missing: context.sources.missing_in(project, root),
-        mount_points: BTreeSet::new(),
+        mount_points: context.sources.volumes_in(project, root),
     };
     let label = context.literal(&format!("{DIRECTORY_LABEL}={}", seed.shown));
     let inside = bind.source.strip_prefix(root).unwrap_or(&bind.source);
@@ -237,7 +284,7 @@ pub(super) fn copy(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<()> {
         is_copy: true,
         path: project.dir.join(&bind.source),
         missing: sources.missing_in(project, &bind.source),
-        mount_points: sources.volumes_in(&bind.source),
+        mount_points: sources.volumes_in(project, &bind.source),
     };
     mount(b, bind, seed, (Path::new(""), format!("{COPY_LABEL}=true")))
 }

@@ -47,7 +47,8 @@ pub(super) fn file(b: &mut Builder<'_>, bind: &Bind<'_>, metadata: &Metadata) ->
 /// Mounts a directory, and on top of it the volumes of the paths in it that a service writes to.
 pub(super) fn directory(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<()> {
     let context = b.context;
-    let (project, written) = (context.project, context.sources.volumes_in(&bind.source));
+    let project = context.project;
+    let written = context.sources.volumes_in(project, &bind.source);
     let entries = match walk(&project.dir, &project.dir.join(&bind.source), &written) {
         Ok(entries) => entries,
         Err(why) => {
@@ -55,15 +56,6 @@ pub(super) fn directory(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<()> {
             context.refuse_because(&bind.field, why, NODE_HINT);
             return Ok(());
         }
-    };
-    // Skip entries that another mount of the service would hide.
-    let volumes = b.field.items_of("volumes")?;
-    let targets = volumes.iter().filter_map(|item| item.value["target"].as_str().map(Path::new));
-    let covered: Vec<_> = targets.filter(|t| !Path::new(&bind.target).starts_with(t)).collect();
-    let target_of = |inside: &Path| {
-        let target = Path::new(&bind.target).join(inside);
-        let is_hidden = covered.iter().any(|other| target.starts_with(other));
-        (!is_hidden).then(|| target.display().to_string())
     };
     let is_small = |entries: &Entries| {
         let files = entries.iter().filter(|(_, metadata)| metadata.is_file());
@@ -74,7 +66,7 @@ pub(super) fn directory(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<()> {
             // An empty tmpfs hides the image's content.
             empty_directory(b, bind, &bind.target)?;
             for (inside, metadata) in entries {
-                match target_of(&inside) {
+                match binds::visible_target(&b.field, bind, &inside)? {
                     Some(target) if metadata.is_dir() => empty_directory(b, bind, &target)?,
                     Some(target) => config(b, (&bind.source.join(inside), &metadata), &target)?,
                     None => {}
@@ -83,16 +75,7 @@ pub(super) fn directory(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<()> {
         }
         None => binds::copy(b, bind)?,
     }
-    for (inside, target) in written.iter().filter_map(|p| Some((p, target_of(p)?))) {
-        let inner = Bind {
-            field: bind.field.clone(),
-            source: bind.source.join(inside),
-            target,
-            is_read_only: true,
-        };
-        binds::volume(b, &inner, &inner.source)?;
-    }
-    Ok(())
+    binds::mount_inner_volumes(b, bind)
 }
 
 /// Whether these files can be configs and secrets, beside those that the project has already.

@@ -5,15 +5,20 @@
 //! file even from a directory that a service writes to, and took every absolute path for a path
 //! of the node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use types::container::{Mount, MountKind};
-use types::shared_network;
-use wire::api::ServiceSpec;
+use types::seed::DIRECTORY_LABEL;
+use types::{image_volume, shared_network};
 use wire::api::task_spec::Runtime;
+use wire::api::{ContainerSpec, ServiceSpec};
 
+use super::remembered::{Meanings, SOURCES_LABEL};
 use crate::load::Project;
+
+/// Paths of a node, by their paths in a container.
+type PathsByTarget = BTreeMap<String, PathBuf>;
 
 /// The mounts and network modes of a project's deployed services.
 #[derive(Debug, Clone, Default)]
@@ -22,6 +27,16 @@ pub(crate) struct Deployed {
     written: BTreeSet<PathBuf>,
     /// The names of the secrets and configs that services use, without their versions.
     files: BTreeSet<String>,
+    /// Those of them that stay copies even if their mount has `:rw`.
+    lasting_copies: BTreeSet<String>,
+    /// The volumes of project paths that services mount, with those paths.
+    roots: BTreeMap<String, PathBuf>,
+    /// The names of the volumes that nodes have.
+    volumes: BTreeSet<String>,
+    /// The content of the services' [`SOURCES_LABEL`].
+    meanings: Meanings,
+    /// The host paths of the services without that label, by the names of the services.
+    unlabelled: BTreeMap<String, PathsByTarget>,
     /// The services that have joined another's network namespace.
     members: BTreeSet<String>,
     /// Whether the feature level predates shared network namespaces.
@@ -39,24 +54,47 @@ impl Project {
             ..Deployed::default()
         };
         for spec in services {
-            let runtime = spec.task.as_ref().and_then(|task| task.runtime.as_ref());
-            let Some(Runtime::Container(container)) = runtime else {
+            let Some(container) = container_of(spec) else {
                 continue;
             };
             let mode = container.labels.get(shared_network::LABEL);
             if mode.is_some_and(|mode| mode != shared_network::SHAREABLE) {
                 deployed.members.extend(spec.annotations.iter().map(|a| a.name.clone()));
             }
-            let secrets = container.secrets.iter().map(|secret| &secret.secret_name);
-            let names = secrets.chain(container.configs.iter().map(|config| &config.config_name));
-            let unversioned = names.map(|name| name.split_once(".v").map_or(&**name, |n| n.0));
-            deployed.files.extend(unversioned.map(str::to_owned));
-            let mounts = container.mounts.iter().filter(|mount| !mount.readonly);
-            let mounts = mounts.filter_map(|mount| Mount::try_from(mount.clone()).ok());
-            deployed.written.extend(mounts.filter_map(node_path));
+            deployed.add_sources(spec, container);
         }
         self.deployed = deployed;
     }
+
+    /// Tells the conversion which volumes the nodes have. It must follow [`Self::set_deployed`].
+    pub fn set_volumes(&mut self, names: BTreeSet<String>) {
+        self.deployed.volumes = names;
+    }
+}
+
+pub(super) fn container_of(spec: &ServiceSpec) -> Option<&ContainerSpec> {
+    match spec.task.as_ref()?.runtime.as_ref()? {
+        Runtime::Container(container) => Some(container),
+        _ => None,
+    }
+}
+
+/// Returns the names of a container's secrets and configs, without their versions.
+pub(super) fn file_names(container: &ContainerSpec) -> impl Iterator<Item = &str> {
+    let secrets = container.secrets.iter().map(|secret| secret.secret_name.as_str());
+    let configs = container.configs.iter().map(|config| config.config_name.as_str());
+    secrets.chain(configs).map(|name| name.split_once(".v").map_or(name, |(stem, _)| stem))
+}
+
+/// Returns the paths of its node that a container writes to.
+pub(super) fn written_paths(container: &ContainerSpec) -> PathsByTarget {
+    container
+        .mounts
+        .iter()
+        .filter(|mount| !mount.readonly)
+        .filter_map(|mount| Mount::try_from(mount.clone()).ok())
+        .filter_map(|mount| Some((mount.target.clone(), node_path(mount)?)))
+        .collect()
 }
 
 fn node_path(mount: Mount) -> Option<PathBuf> {
@@ -67,6 +105,69 @@ fn node_path(mount: Mount) -> Option<PathBuf> {
 }
 
 impl Deployed {
+    fn add_sources(&mut self, spec: &ServiceSpec, container: &ContainerSpec) {
+        let annotations = spec.annotations.clone().unwrap_or_default();
+        let label = annotations.labels.get(SOURCES_LABEL);
+        let meanings: Meanings =
+            label.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
+
+        // A release that sets this label has made a copy only of a file that lacked `:rw`.
+        let predates_written_files = !container.labels.contains_key(image_volume::LABEL);
+        for name in file_names(container) {
+            self.files.insert(name.to_owned());
+            if predates_written_files || meanings.values().any(|meaning| meaning == name) {
+                self.lasting_copies.insert(name.to_owned());
+            }
+        }
+
+        for mount in &container.mounts {
+            let shown =
+                mount.volume_options.as_ref().and_then(|volume| volume.labels.get(DIRECTORY_LABEL));
+            if let Some(root) = shown.and_then(|shown| shown.strip_prefix("./")) {
+                self.roots.insert(mount.source.clone(), root.into());
+            }
+        }
+
+        let paths = written_paths(container);
+        self.written.extend(paths.values().cloned());
+        self.meanings.extend(meanings);
+        if label.is_none() {
+            self.unlabelled.insert(annotations.name, paths);
+        }
+    }
+
+    /// Returns the project paths whose volumes a service mounts.
+    pub(super) fn roots(&self) -> impl Iterator<Item = &PathBuf> {
+        self.roots.values()
+    }
+
+    /// Returns whether a service mounts the volume of a project path.
+    pub(super) fn mounts_volume(&self, name: &str) -> bool {
+        self.roots.contains_key(name)
+    }
+
+    /// Returns whether the volume of a project path is mounted, or exists on a node.
+    pub(super) fn has_volume(&self, name: &str) -> bool {
+        self.mounts_volume(name) || self.volumes.contains(name)
+    }
+
+    /// Returns the remembered sources whose host paths a service still writes to.
+    pub(super) fn labelled_paths(&self) -> Meanings {
+        let mut meanings = self.meanings.clone();
+        meanings.retain(|_, path| self.written.contains(Path::new(path)));
+        meanings
+    }
+
+    /// Returns the host path that a service without remembered sources writes to at `target`.
+    pub(super) fn unlabelled_path(&self, service: &str, target: &str) -> Option<&PathBuf> {
+        self.unlabelled.get(service)?.get(target)
+    }
+
+    /// Returns whether the file with this name in the cluster stays a copy although it has `:rw`.
+    pub(super) fn is_lasting_copy(&self, name: &str) -> bool {
+        self.lasting_copies.contains(name) && !self.mounts_volume(name)
+    }
+
     /// Whether the cluster lets services share a network namespace.
     pub(crate) fn can_share(&self) -> bool {
         !self.shares_no_networks

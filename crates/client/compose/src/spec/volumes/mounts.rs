@@ -3,10 +3,9 @@
 use docker_cli::parse::mount;
 use types::claim::{COPIES_LABEL, EXCLUSIVE_LABEL, PIN_LABEL};
 
-use super::{binds, placement, replication, settings};
+use super::{binds, placement, remembered, replication, settings};
 use crate::error::Result;
 use crate::field::{Field, keyed};
-use crate::host::clean;
 use crate::load::Project;
 use crate::load::short::{checked_volume_parts, is_path, is_propagation, volume_parts};
 use crate::spec::context::{Context, is_external};
@@ -203,7 +202,7 @@ fn options(context: &Context<'_>, field: &Field<'_>, pairs: &mut Pairs) -> Resul
 
 /// Converts a bind mount of a path on the node. Relative paths start at the project directory.
 fn bind(context: &Context<'_>, field: &Field<'_>, source: &str) -> Result<Pairs> {
-    let path = clean(&context.project.path(field, source)?);
+    let path = remembered::node_path(context, field, source)?;
     let source = context.literal(&path.display().to_string());
     Ok(vec![("type", "bind".to_owned()), ("source", source)])
 }
