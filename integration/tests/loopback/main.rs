@@ -35,6 +35,7 @@ mod ingress;
 mod ingress_middleware;
 mod ingress_updates;
 mod install;
+mod kept_data;
 mod leaving;
 mod locks;
 mod managers;

@@ -61,8 +61,15 @@ pub(crate) async fn send(client: &Client, update: Update) -> Result<Target> {
         Rollback::Previous => "roll back",
     };
     let attempt = format!("{verb} service {}", update.name);
-    let updated = manager_client::service::update(client, &attempt, update.request).await;
-    Ok(Target::of(&updated.map_err(hints::with_flags)?))
+    let updated =
+        manager_client::service::update_with_consequences(client, &attempt, update.request)
+            .await
+            .map_err(hints::with_flags)?;
+
+    for consequence in &updated.consequences {
+        out::note(&format!("warning: {consequence}"));
+    }
+    Ok(Target::of(&updated.service))
 }
 
 /// Prints the warnings for services that were just changed, and waits for them to converge.

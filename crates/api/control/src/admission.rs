@@ -1,3 +1,136 @@
-//! The rules that protect the data of an application from its own changes.
+//! The check that every change of a service passes, whichever command or client it comes from.
+//!
+//! ```text
+//! wanted spec ──admit──> stored spec ──review──> consequences
+//! ```
+//!
+//! [`admit`] puts back the data and the protection that a spec lacks only because of its
+//! [`Author`]. [`review`] compares the application before and after all changes, and returns each
+//! [`Consequence`] for its data and its logins. Both are pure. An entrance wraps its edits in a
+//! [`Review`], and shows the answer. See `design/admission.md`.
 
+mod consequence;
+mod data;
+pub(crate) mod left_data;
+mod logins;
+#[cfg(test)]
+pub(crate) mod tests;
 pub(crate) mod writers;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cluster_state::{Change, Draft, Record, State};
+use types::ServiceSpec;
+pub use volume_claims::continuity::{Author, Protection, admit};
+
+pub use self::consequence::{Consequence, Data, Effect, sentences};
+
+/// What happens to one service.
+#[derive(Debug, Clone, Copy)]
+pub struct ServiceChange<'a> {
+    /// The name of the service.
+    pub name: &'a str,
+    /// Its spec before the change, unless it is new.
+    pub old: Option<&'a ServiceSpec>,
+    /// The spec that was asked for, if that is known.
+    pub wanted: Option<&'a ServiceSpec>,
+    /// Its spec after the change, unless it is removed.
+    pub new: Option<&'a ServiceSpec>,
+}
+
+/// Returns the consequences of the changes that lead from one state to the other, losses first.
+pub fn review(before: &State, after: &State, changes: &[ServiceChange<'_>]) -> Vec<Consequence> {
+    let mut consequences = Vec::new();
+    for change in changes {
+        let mut effects = data::left(before, after, change);
+        effects.extend(data::unprotected(after, change));
+        effects.extend(logins::weakened(before, after, change));
+        effects.extend(data::kept(before, change));
+
+        for effect in effects {
+            let consequence = Consequence { service: change.name.to_owned(), effect };
+            if !consequences.contains(&consequence) {
+                consequences.push(consequence);
+            }
+        }
+    }
+
+    consequences.sort_by_key(|consequence| !consequence.effect.is_loss());
+    consequences
+}
+
+/// Returns the spec that a service gets if it is rolled back from `current` to `wanted`.
+pub fn restored(state: &State, current: &ServiceSpec, wanted: &ServiceSpec) -> ServiceSpec {
+    let returned = crate::release::returned_mounts(state, current);
+    admit(state, current, wanted.clone(), Author::Rollback { returned: &returned })
+}
+
+/// Reviews the edits that a draft gets between [`Self::begin`] and [`Self::finish`].
+pub struct Review {
+    before: State,
+    first_change: usize,
+    /// The specs that were asked for, by the names of their services.
+    wanted: BTreeMap<String, ServiceSpec>,
+}
+
+impl Review {
+    /// Starts from the draft as it is now.
+    pub fn begin(draft: &Draft) -> Self {
+        Self {
+            before: draft.state().clone(),
+            first_change: draft.changes().len(),
+            wanted: BTreeMap::new(),
+        }
+    }
+
+    /// Notes the spec that was asked for, so that the answer can say what the service has kept.
+    pub fn note_wanted(&mut self, spec: &ServiceSpec) {
+        self.wanted.insert(spec.annotations.name.clone(), spec.clone());
+    }
+
+    /// Returns the consequences of the edits.
+    pub fn finish(&self, draft: &Draft) -> Vec<Consequence> {
+        review(&self.before, draft.state(), &self.changes(draft))
+    }
+
+    /// Like [`Self::finish`], for the dry run of an earlier client, which may send its specs as
+    /// either kind of [`Author`]. Returns only the consequences that follow in both cases.
+    pub(crate) fn finish_for_unknown_author(&self, draft: &Draft) -> Vec<Consequence> {
+        let mut if_limited = Vec::new();
+        for change in self.changes(draft) {
+            let admitted = change.old.zip(change.new).map(|(old, new)| {
+                let mut sent = new.clone();
+                sent.task.clone_from(&change.wanted.unwrap_or(new).task);
+                admit(&self.before, old, sent, Author::LimitedClient)
+            });
+            let limited = ServiceChange { new: admitted.as_ref().or(change.new), ..change };
+            if_limited.extend(review(&self.before, draft.state(), &[limited]));
+        }
+
+        let mut consequences = self.finish(draft);
+        consequences.retain(|consequence| if_limited.contains(consequence));
+        consequences
+    }
+
+    fn changes<'a>(&'a self, draft: &'a Draft) -> Vec<ServiceChange<'a>> {
+        let mut names: BTreeSet<&str> = self.wanted.keys().map(String::as_str).collect();
+        for change in &draft.changes()[self.first_change..] {
+            if let Change::Service(diff) = change {
+                names.insert(diff.latest().name());
+            }
+        }
+
+        let to_change = |name| ServiceChange {
+            name,
+            old: spec_named(&self.before, name),
+            wanted: self.wanted.get(name),
+            new: spec_named(draft.state(), name),
+        };
+        names.into_iter().map(to_change).collect()
+    }
+}
+
+fn spec_named<'a>(state: &'a State, name: &str) -> Option<&'a ServiceSpec> {
+    let service = state.services().by_name(name).find(|service| service.name() == name)?;
+    Some(&service.spec)
+}

@@ -5,6 +5,7 @@
 //!
 //! - [`service`]: services, dry runs, progress, scaling and rebalancing.
 //! - [`release`]: the numbered deploys of stacks, and the stage that carries them out.
+//! - [`admission`]: what a change does to the data and the logins of an application.
 //! - [`task`]: tasks and standalone containers. [`explain`] tells why a task is not running.
 //! - [`node`], [`cluster`], [`ca`], [`recovery`]: membership, settings, certificates and restores.
 //! - [`network`], [`ingress`]: networks, traffic encryption and HTTP routes.

@@ -5,6 +5,7 @@
 
 mod checks;
 mod compare;
+mod consequences;
 mod data;
 mod editor;
 mod forward;
@@ -34,6 +35,7 @@ use types::release::{Member, Release, ReleaseState};
 use types::{Service, ServiceSpec, Timestamp};
 
 pub use self::compare::compare;
+pub(crate) use self::consequences::returned_mounts;
 pub use self::editor::REJECTED;
 pub use self::keeper::{CRASH_LOOP, ReleaseKeeper, stages};
 pub use self::lease::{LEASE_TIME, Leases};

@@ -23,6 +23,7 @@ use types::{Entropy, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskSta
 use wire::api;
 
 pub(crate) use self::restore::restore;
+use crate::admission::{self, Author, Review, left_data};
 use crate::crud;
 use crate::error::ControlError;
 use crate::filter::{CommonFilters, any, runtime_name};
@@ -81,6 +82,7 @@ pub fn create(
     let created = crud::create(draft, service, State::services)?;
     bindings::follow(draft, &before, created.id)?;
     traefik::follow(draft, &before, created.id)?;
+    left_data::record(draft, None, Some(&created.spec))?;
     Ok(created)
 }
 
@@ -95,17 +97,39 @@ pub struct ServiceUpdate {
     pub spec: ServiceSpec,
     /// Whether to roll back to the previous spec.
     pub rollback: bool,
+    /// The kind of client that has sent the spec.
+    pub author: Author<'static>,
 }
 
 impl ServiceUpdate {
     /// Returns an update of the service's current version to a new spec.
     pub fn to(service: &Service, spec: ServiceSpec) -> Self {
-        Self { id: service.id.to_string(), version: service.meta.version, spec, rollback: false }
+        Self {
+            id: service.id.to_string(),
+            version: service.meta.version,
+            spec,
+            rollback: false,
+            author: Author::FullClient,
+        }
     }
 
     /// Returns a rollback of the service's current version.
     pub fn roll_back(service: &Service) -> Self {
         Self { rollback: true, ..Self::to(service, ServiceSpec::clone(&service.spec)) }
+    }
+
+    /// Begins the review of this update, which is about to be applied to the draft.
+    pub fn begin_review(&self, draft: &Draft) -> Review {
+        let mut review = Review::begin(draft);
+        if !self.rollback {
+            review.note_wanted(&self.spec);
+        } else if let Ok(service) = crud::find(draft.state().services(), &self.id)
+            && let Some(previous) = &service.previous_spec
+        {
+            review.note_wanted(previous);
+        }
+
+        review
     }
 }
 
@@ -156,6 +180,9 @@ fn apply_update(
         scaling::keep_replicas(Some(&old.spec), &mut update.spec);
         registry_login::resolve(Some(&old), &mut update.spec);
         escaped::keep(&old.spec, &mut update.spec);
+        // The limits come first, because admission compares every mount with every other.
+        validate::counts(&update.spec, Some(&old.spec))?;
+        update.spec = admission::admit(draft.state(), &old.spec, update.spec, update.author);
         traefik::derive(draft.state(), Some(&old), &mut update.spec)?;
         check_update(draft.state(), &old, &update.spec)?;
         volume::mirrors::check_size(draft.state(), &old, &update.spec)?;
@@ -174,6 +201,9 @@ fn store(draft: &mut Draft, mut service: Service) -> Result<Arc<Service>> {
     let updated = crud::update(draft, service, State::services)?;
     bindings::follow(draft, &before, updated.id)?;
     traefik::follow(draft, &before, updated.id)?;
+
+    let old_spec = before.services().get(updated.id).map(|old| &*old.spec);
+    left_data::record(draft, old_spec, Some(&updated.spec))?;
     Ok(updated)
 }
 
@@ -251,8 +281,7 @@ fn warn(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) {
 }
 
 fn roll_back(state: &State, service: &mut Service, now: Timestamp) -> Result<()> {
-    let (Some(previous), Some(version)) =
-        (service.previous_spec.take(), service.previous_spec_version)
+    let (Some(previous), Some(_)) = (service.previous_spec.take(), service.previous_spec_version)
     else {
         return Err(ControlError::Precondition(format!(
             "service {} does not have a previous spec",
@@ -268,8 +297,11 @@ fn roll_back(state: &State, service: &mut Service, now: Timestamp) -> Result<()>
         ))
     })?;
     crate::ingress::check(state, Some(service.id), &previous)?;
-    service.previous_spec = Some(std::mem::replace(&mut service.spec, previous));
-    service.previous_spec_version = Some(std::mem::replace(&mut service.spec_version, version));
+
+    let replaced_version = service.spec_version;
+    service.previous_spec = Some(service.spec.clone());
+    orchestrator::return_to_previous(state, service, previous);
+    service.previous_spec_version = Some(replaced_version);
     service.update_status = Some(UpdateStatus {
         state: UpdateState::RollbackStarted,
         started_at: now,
@@ -287,6 +319,7 @@ pub fn remove(draft: &mut Draft, id: &str) -> Result<()> {
     let before = draft.state().clone();
     crud::remove(draft, Key::Service(id))?;
     bindings::follow(draft, &before, id)?;
+    left_data::record(draft, before.services().get(id).map(|old| &*old.spec), None)?;
     traefik::follow(draft, &before, id)
 }
 

@@ -13,5 +13,6 @@ use crate::error::Result;
 pub async fn check(client: &Client, changes: Vec<Change>) -> Result<CheckChangesResponse> {
     let proposed: Vec<_> =
         changes.into_iter().map(|change| ProposedChange { change: Some(change) }).collect();
-    call("check the changes", client.cluster().check_changes(tokio_stream::iter(proposed))).await
+    let request = rpc::admission::from_full_client(tokio_stream::iter(proposed));
+    call("check the changes", client.cluster().check_changes(request)).await
 }

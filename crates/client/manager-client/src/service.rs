@@ -30,9 +30,36 @@ pub async fn update(
     attempt: &str,
     request: api::UpdateServiceRequest,
 ) -> Result<Service> {
+    Ok(update_with_consequences(client, attempt, request).await?.service)
+}
+
+/// The result of an update.
+pub struct Updated {
+    /// The service as it is stored.
+    pub service: Service,
+    /// What the update does to its data and logins.
+    pub consequences: Vec<String>,
+}
+
+/// Like [`update`], for a caller that has not shown the consequences beforehand.
+///
+/// # Errors
+/// If the cluster refuses.
+pub async fn update_with_consequences(
+    client: &Client,
+    attempt: &str,
+    request: api::UpdateServiceRequest,
+) -> Result<Updated> {
     level::check(client, attempt, request.spec.as_ref()).await?;
-    let updated = call(attempt, client.control().update_service(request)).await?;
-    Ok(updated.service.unwrap_or_default())
+
+    let send = async {
+        let request = rpc::admission::from_full_client(request);
+        let response = client.control().update_service(request).await?;
+        let consequences = rpc::admission::consequences(response.metadata());
+        Ok(response
+            .map(|answer| Updated { service: answer.service.unwrap_or_default(), consequences }))
+    };
+    call(attempt, Box::pin(send)).await
 }
 
 /// Removes the services that can be removed, prints their names, then waits for their tasks.

@@ -142,6 +142,10 @@ fn service_level(service: &types::Service) -> Option<u32> {
 /// Returns the level of the fields that an object has gained after its kind was introduced.
 fn fields_level(object: &Object) -> Option<u32> {
     match object {
+        Object::Claim(claim) if claim.left_by.is_some() => Some(types::level::ADMISSION),
+        Object::Release(release) if !release.consequences.is_empty() => {
+            Some(types::level::ADMISSION)
+        }
         _ if has_generations(object) => Some(types::level::COPY_GENERATIONS),
         Object::Mirror(_) => Some(types::level::REPLICATED_VOLUMES),
         Object::Inventory(inventory) if inventory.mirrors != <_>::default() => {

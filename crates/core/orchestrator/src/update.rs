@@ -302,8 +302,8 @@ fn apply_failure_action(
     }
 
     let mut service = Service::clone(service_view.service);
-    service.spec = previous_spec.clone();
-    service.spec_version = service.previous_spec_version.take().unwrap_or_default();
+    crate::return_to_previous(service_view.view, &mut service, previous_spec.clone());
+    service.previous_spec_version = None;
     service.previous_spec = None;
 
     let status = service.update_status.get_or_insert_default();

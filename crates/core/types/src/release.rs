@@ -44,6 +44,8 @@ pub struct Release {
     pub finished_at: Timestamp,
     /// The services of the stack.
     pub members: Vec<Member>,
+    /// What the admission check has said about it and its rollback, as sentences.
+    pub consequences: Vec<String>,
 }
 
 impl Release {

@@ -12,11 +12,13 @@
 //!   dispatcher need to know about a task that has a node.
 //! - [`ClaimKeeper`]: the pipeline stage that updates claims from what nodes report.
 //! - [`next_generation`], [`obstacle`], [`GenerationKeeper`]: which copy is the current one.
+//! - [`continuity`]: the mounts and the protection that a service keeps when its spec changes.
 //!
 //! Nothing here copies or deletes data.
 
 mod assignment;
 mod binding;
+pub mod continuity;
 mod copies;
 mod fence;
 mod generations;

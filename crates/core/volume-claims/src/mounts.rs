@@ -82,7 +82,7 @@ fn has_driver(mount: &Mount) -> bool {
     driver.is_some_and(|d| !matches!(d.name.as_str(), "" | "local") || !d.options.is_empty())
 }
 
-fn is_claimable(mount: &Mount) -> bool {
+pub(crate) fn is_claimable(mount: &Mount) -> bool {
     match (mount.volume_flag(PIN_LABEL), mount.copies()) {
         (Some(false), _) | (_, Some(Copies::Shared)) => false,
         (Some(true), _) | (_, Some(Copies::One | Copies::PerNode)) => true,

@@ -55,9 +55,11 @@ async fn call(
             Ok(body::json(StatusCode::CREATED, &shown.done()))
         }
         Call::UpdateService(request) => {
-            let response = control.update_service(*request).await?.into_inner();
-            let warnings = response.service.map(|service| change::warnings(state, service));
-            Ok(body::ok(&json!({"Warnings": warnings.filter(|all| !all.is_empty())})))
+            let response = control.update_service(*request).await?;
+            let mut warnings = rpc::admission::consequences(response.metadata());
+            warnings
+                .extend(change::warnings(state, response.into_inner().service.unwrap_or_default()));
+            Ok(body::ok(&json!({"Warnings": (!warnings.is_empty()).then_some(warnings)})))
         }
         Call::CreateSecret(request) => {
             let response = control.create_secret(request).await?.into_inner();

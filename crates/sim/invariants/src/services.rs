@@ -48,7 +48,7 @@ fn rollback_restores_spec(old: &Service, new: &Service) -> Verdict {
     let is_other = old.spec_version != new.spec_version;
     let continues = (rolls_back(old) || paused) && (!is_other || asks_the_same());
     let begins = rolls_back(new) && !continues;
-    if !begins {
+    if !begins || restores_all_but_mounts(old, new) {
         return Ok(());
     }
     must!(
@@ -66,6 +66,26 @@ fn rollback_restores_spec(old: &Service, new: &Service) -> Verdict {
         old.previous_spec_version
     );
     Ok(())
+}
+
+/// Returns whether a rollback differs from the previous task spec only in mounts that it has kept.
+fn restores_all_but_mounts(old: &Service, new: &Service) -> bool {
+    let Some(previous) = &old.previous_spec else {
+        return false;
+    };
+    let mounts = |spec: &ServiceSpec| {
+        spec.task.container().map(|container| container.mounts.clone()).unwrap_or_default()
+    };
+    let known = [mounts(previous), mounts(&old.spec)].concat();
+
+    let mut expected = previous.task.clone();
+    if let Some(container) = expected.container_mut() {
+        container.mounts = mounts(&new.spec);
+        container.mounts.retain(|mount| known.contains(mount));
+    }
+    expected != previous.task
+        && expected == new.spec.task
+        && old.previous_spec_version != Some(new.spec_version)
 }
 
 /// O13: an update's start time is after the service's previous write, and not after the current

@@ -152,6 +152,7 @@ fn next_step(
     }
     if release.state == ReleaseState::RollingBack {
         undo::advance(&mut editor, &mut release, verdicts);
+        super::consequences::store_undone(view, &editor.draft, old, &mut release);
     }
     if release == *old && editor.draft.changes().is_empty() {
         return None;

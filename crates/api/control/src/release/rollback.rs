@@ -7,7 +7,8 @@ use types::release::{Member, MemberAction, MemberState, Origin, Release, Release
 use types::{Entropy, ServiceSpec};
 use wire::swarm::v1 as pb;
 
-use super::start::{self, Caller};
+use super::consequences::admit_restored;
+use super::start::{self, Caller, Recorded};
 use super::{Result, data, find, image_of, is_same, last_good, service_named};
 use crate::error::ControlError;
 use crate::image::registry_login;
@@ -51,11 +52,12 @@ pub fn roll_back(
         return Ok(nothing(format!("the stack already runs release {number}")));
     }
     let changed = release.members.iter().filter(|member| is_waiting(member));
-    let warnings = changed.filter_map(|member| data_warning(&state, member));
-    Ok(pb::RollbackReleaseResponse {
-        warnings: warnings.collect(),
-        release: Some(start::record(draft, release, entropy)?),
-    })
+    let mut warnings: Vec<_> = changed.filter_map(|member| data_warning(&state, member)).collect();
+
+    // Clients print both the warnings and the notes.
+    let Recorded { release, consequences } = start::record(draft, release, target, entropy)?;
+    warnings.extend(consequences.into_iter().filter(|text| !release.notes.contains(text)));
+    Ok(pb::RollbackReleaseResponse { warnings, release: Some(release) })
 }
 
 /// Returns the last good release before the one that the stack runs. Repeated rollbacks go further
@@ -121,7 +123,8 @@ fn members(state: &State, target: &Release, is_confined: bool) -> Result<Vec<Mem
     let mut members = Vec::new();
     for wanted in &target.members {
         let Some(spec) = &wanted.spec else { continue };
-        let member = restored(state, (wanted, spec), current.remove(&wanted.name));
+        let admitted = admit_restored(state, target, spec);
+        let member = restored(state, wanted, admitted, current.remove(&wanted.name));
         // The spec would show the deployer what an admin has kept from them.
         if is_confined && !wanted.is_owned && member.state != MemberState::Unchanged {
             return Err(ControlError::Forbidden(format!(
@@ -155,11 +158,11 @@ fn members(state: &State, target: &Release, is_confined: bool) -> Result<Vec<Mem
 /// Returns the member that gives a service the spec that it had in an earlier release.
 fn restored(
     state: &State,
-    (wanted, spec): (&Member, &Arc<ServiceSpec>),
+    wanted: &Member,
+    mut spec: ServiceSpec,
     current: Option<Member>,
 ) -> Member {
     let service = service_named(state, &wanted.name);
-    let mut spec = ServiceSpec::clone(spec);
     keep_replicas(service.map(|service| &*service.spec), &mut spec);
     // A rollback neither stops nor starts a service.
     spec.options.stopped = service.and_then(|service| service.spec.options.stopped);

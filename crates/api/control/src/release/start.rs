@@ -18,10 +18,11 @@ use wire::swarm::v1 as pb;
 
 use super::editor::Editor;
 use super::{
-    Result, active, close, data, encoded_bytes, forward, interrupt, last_good, service_named,
-    summary,
+    Result, active, close, consequences, data, encoded_bytes, forward, interrupt, last_good,
+    service_named, summary,
 };
 use crate::access::Principal;
+use crate::admission::{self, Review};
 use crate::error::ControlError;
 use crate::image::registry_login;
 use crate::{crud, service};
@@ -66,7 +67,10 @@ pub fn start(
     release.policy.rolls_back &= last_good(draft.state(), stack).is_some();
     match active(&state, stack).filter(|active| repeats(&release, active)) {
         Some(active) => Ok(summary::of(&state, active)),
-        None => record(draft, release, entropy),
+        None => {
+            let wanted = release.clone();
+            Ok(record(draft, release, &wanted, entropy)?.release)
+        }
     }
 }
 
@@ -97,6 +101,7 @@ pub(super) fn new_release(
         message: String::new(),
         finished_at: Timestamp::ZERO,
         members: Vec::new(),
+        consequences: Vec::new(),
     })
 }
 
@@ -284,8 +289,8 @@ fn check_size(bytes: usize) -> Result<()> {
 }
 
 /// Tries all changes of a release on a copy of the state, and gives it the specs as they would be
-/// stored.
-fn check(state: &State, release: &mut Release, entropy: &mut dyn Entropy) -> Result<()> {
+/// stored. Returns the draft with the changes.
+fn check(state: &State, release: &mut Release, entropy: &mut dyn Entropy) -> Result<Draft> {
     check_size(release.specs().map(|spec| encoded_bytes(spec)).sum())?;
     let mut editor = Editor::new(Draft::new(state, state.time()), release, entropy);
     let all = 0..release.members.len();
@@ -306,17 +311,34 @@ fn check(state: &State, release: &mut Release, entropy: &mut dyn Entropy) -> Res
             member.is_owned = is_owned(after, &stack, service);
         }
     }
-    Ok(())
+    Ok(editor.draft)
 }
 
-/// Checks and records a release, and deletes those that are no longer kept.
+/// A release that has been recorded.
+pub(super) struct Recorded {
+    pub release: pb::Release,
+    /// The answer of the admission check. From feature level 5, the release's notes have it too.
+    pub consequences: Vec<String>,
+}
+
+/// Checks and records a release, and deletes those that are no longer kept. `wanted` has the specs
+/// as they were asked for.
 pub(super) fn record(
     draft: &mut Draft,
     mut release: Release,
+    wanted: &Release,
     entropy: &mut dyn Entropy,
-) -> Result<pb::Release> {
-    check(draft.state(), &mut release, entropy)?;
+) -> Result<Recorded> {
+    let mut review = Review::begin(&Draft::new(draft.state(), draft.state().time()));
+    for spec in wanted.members.iter().filter_map(|member| member.spec.as_ref()) {
+        review.note_wanted(spec);
+    }
+    let trial = check(draft.state(), &mut release, entropy)?;
     super::handover::check(draft.state(), &release)?;
+
+    let sentences = admission::sentences(&review.finish(&trial));
+    consequences::store(draft.state(), &mut release, &sentences);
+
     let stack = release.stack().to_owned();
     let why = format!("release {} superseded it", release.number);
     interrupt(draft, &stack, &why)?;
@@ -328,5 +350,5 @@ pub(super) fn record(
             crud::remove(draft, Key::Release(old.id))?;
         }
     }
-    Ok(summary::of(draft.state(), &release))
+    Ok(Recorded { release: summary::of(draft.state(), &release), consequences: sentences })
 }

@@ -49,7 +49,7 @@ pub(super) fn of(state: &State, release: &Release) -> pb::Release {
         state: pb::ReleaseState::from(release.state).into(),
         outcome: outcome(release).to_owned(),
         failure: failure(release),
-        notes: notes(release),
+        notes: [notes(release), release.consequences.clone()].concat(),
         services: release.members.iter().map(service).collect(),
         is_current: last_good(state, release.stack()).is_some_and(|good| good.id == release.id),
         obstacle: rollback::obstacle(state, release).unwrap_or_default(),

@@ -1,6 +1,7 @@
 //! Tests of releases, on a cluster in memory with all stages.
 
 mod access;
+mod admission;
 mod failures;
 mod first_starts;
 mod history;

@@ -14,6 +14,7 @@ use wire::swarm::v1::proposed_change::Change;
 use wire::{api, swarm::v1 as pb};
 
 use crate::access::{self, Principal};
+use crate::admission::{self, Author, Review};
 use crate::error::ControlError;
 use crate::{config, crud, network, secret, service, volume};
 
@@ -41,14 +42,20 @@ pub struct Checker {
     later: Vec<(ServiceId, Arc<ServiceSpec>)>,
     principal: Principal,
     disconnected_nodes: BTreeSet<NodeId>,
+    review: Review,
+    /// Whether the client has said that it can express every setting.
+    is_full_client: bool,
     answer: pb::CheckChangesResponse,
 }
 
 impl Checker {
     /// Starts from the given cluster state.
     pub fn new(state: &State, now: Timestamp) -> Self {
+        let draft = Draft::new(state, now);
         Self {
-            draft: Draft::new(state, now),
+            review: Review::begin(&draft),
+            is_full_client: true,
+            draft,
             entropy: SeededEntropy::new(now.0),
             changes: 0,
             bytes: 0,
@@ -71,6 +78,12 @@ impl Checker {
     #[must_use]
     pub fn with_disconnected_nodes(self, disconnected_nodes: BTreeSet<NodeId>) -> Self {
         Self { disconnected_nodes, ..self }
+    }
+
+    /// Sets whether the client has said that it can express every setting.
+    #[must_use]
+    pub fn with_full_client(self, is_full_client: bool) -> Self {
+        Self { is_full_client, ..self }
     }
 
     /// Starts from the objects that a client has listed, for managers that cannot run the check.
@@ -138,6 +151,7 @@ impl Checker {
             return self.answer;
         }
         self.check_routes();
+        self.report_consequences();
         let state = self.draft.state();
         match volume::first_nodes(state, &self.services, &self.later) {
             Ok(nodes) => {
@@ -150,6 +164,15 @@ impl Checker {
             Err((cause, hint)) => self.answer.refusals.push(format!("{cause}\nhint: {hint}")),
         }
         self.answer
+    }
+
+    fn report_consequences(&mut self) {
+        let consequences = if self.is_full_client {
+            self.review.finish(&self.draft)
+        } else {
+            self.review.finish_for_unknown_author(&self.draft)
+        };
+        self.answer.warnings.extend(admission::sentences(&consequences));
     }
 
     /// Reports what the routes of the services still lack, now that all of them exist.
@@ -215,7 +238,9 @@ impl Checker {
         let (spec, now) = (service::spec(Some(spec))?, state.time());
         let stored = match named(state.services(), &spec.annotations.name) {
             Some((id, version)) => {
-                let update = service::ServiceUpdate { id, version, spec, rollback: false };
+                self.review.note_wanted(&spec);
+                let author = Author::FullClient;
+                let update = service::ServiceUpdate { id, version, spec, rollback: false, author };
                 service::update(&mut self.draft, update, now)?
             }
             None => service::create(&mut self.draft, spec, now, &mut self.entropy)?,

@@ -13,6 +13,7 @@ use types::{Node, NodeId, Service, ServiceId, ServiceSpec, TaskId, Timestamp};
 use wire::{api, swarm::v1 as pb};
 
 use crate::access::{self, Principal};
+use crate::admission::{self, Consequence, Review};
 use crate::error::ControlError;
 use crate::{crud, service};
 
@@ -61,7 +62,7 @@ pub fn of(
     now: Timestamp,
     is_canceled: &dyn Fn() -> bool,
 ) -> Result<pb::PlanServiceResponse, ControlError> {
-    let Drafted { old, new, impossible } = draft(state, change, principal, now)?;
+    let Drafted { old, new, impossible, consequences } = draft(state, change, principal, now)?;
     let simulation = scheduler::simulate_until(state, &new, now, is_canceled)
         .ok_or_else(|| ControlError::Unavailable("the dry run was canceled".to_owned()))?;
     let mut reply = pb::PlanServiceResponse {
@@ -76,6 +77,7 @@ pub fn of(
     };
     let missing = crate::ingress::missing(state, old.map(|s| s.id), &new);
     reply.warnings.extend(missing);
+    reply.warnings.extend(admission::sentences(&consequences));
     count(&mut reply, &simulation);
     place(&mut reply, state, old.map(|s| s.id), &simulation);
     displace(&mut reply, state, &simulation.displaced);
@@ -90,6 +92,7 @@ struct Drafted<'a> {
     new: Arc<ServiceSpec>,
     /// Why the nodes can never run the spec. The real change would be rejected for these reasons.
     impossible: Vec<String>,
+    consequences: Vec<Consequence>,
 }
 
 /// Drafts a change. A spec that the nodes can never run is not an error here, because the preview
@@ -109,6 +112,7 @@ fn draft<'a>(
             (Some(old), ServiceSpec::clone(&old.spec), true)
         }
     };
+    let mut review = Review::begin(&draft);
     let drafted = match old {
         // The ID is discarded with the draft.
         None => service::create(&mut draft, spec.clone(), now, &mut SeededEntropy::new(now.0)),
@@ -118,6 +122,7 @@ fn draft<'a>(
             } else {
                 service::ServiceUpdate::to(old, spec.clone())
             };
+            review = update.begin_review(&draft);
             service::update(&mut draft, update, now)
         }
     };
@@ -127,11 +132,12 @@ fn draft<'a>(
             old,
             new: service.spec.clone(),
             impossible: Vec::new(),
+            consequences: review.finish(&draft),
         }),
         Err(refusal) => {
             let impossible = only_impossible(state, old.map(|s| s.id), &spec);
             let impossible = impossible.filter(|_| !rollback).ok_or(refusal)?;
-            Ok(Drafted { old, new: Arc::new(spec), impossible })
+            Ok(Drafted { old, new: Arc::new(spec), impossible, consequences: Vec::new() })
         }
     }
 }

@@ -5,6 +5,7 @@ use types::service::{UpdateState, UpdateStatus};
 use types::{Service, ServiceSpec, Timestamp, UpdateOrigin};
 
 use super::{Result, check_update, scaling};
+use crate::admission::{self, Author};
 use crate::image::registry_login;
 
 /// Starts a rollback to `spec`, which follows the rollback policy and has no canaries.
@@ -24,13 +25,11 @@ pub(crate) fn restore(
         // A different number would run the job out of turn.
         spec.task.force_update = old.spec.task.force_update;
     }
-    // Without the label, the tasks would start on empty volumes.
-    if volume_claims::has_image_volumes(draft.state(), &old.spec)
-        && let Some(container) = spec.task.container_mut()
-    {
-        let label = types::image_volume::LABEL.to_owned();
-        container.labels.insert(label, true.to_string());
-    }
+    spec = match origin {
+        UpdateOrigin::Failure => admission::restored(draft.state(), &old.spec, &spec),
+        // A rollback that a user asks for was admitted as a whole when its release began.
+        _ => admission::admit(draft.state(), &old.spec, spec, Author::FullClient),
+    };
     crate::ingress::traefik::derive(draft.state(), Some(old), &mut spec)?;
     check_update(draft.state(), old, &spec)?;
     let mut service = old.clone();

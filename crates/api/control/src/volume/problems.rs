@@ -33,7 +33,8 @@ pub(super) fn of(state: &State, volume: &str, users: &Users) -> Vec<pb::VolumePr
     });
     let of_claims = of_claims.chain(super::copies::split(state, volume, users));
     let of_mirror = super::mirrors::problem(state, volume);
-    let all = of_mirror.into_iter().chain(of_tasks).chain(of_claims);
+    let of_mounts = state.claims_of(volume).filter_map(|claim| unmounted(state, claim, users));
+    let all = of_mirror.into_iter().chain(of_tasks).chain(of_claims).chain(of_mounts);
     all.take(PROBLEMS_MAX).collect()
 }
 
@@ -182,6 +183,24 @@ fn left_behind(state: &State, claim: &Claim) -> Option<pb::VolumeProblem> {
         )
     };
     Some(problem("left-behind", message, hint))
+}
+
+/// Reports data that a changed mount has left behind.
+fn unmounted(state: &State, claim: &Claim, users: &Users) -> Option<pb::VolumeProblem> {
+    // The failure action of a service returns it to its data without clearing the mark.
+    let service = claim.left_by.as_deref().filter(|service| !users.services.contains(service))?;
+
+    let volume = &claim.volume;
+    let message = format!(
+        "service {service} no longer mounts volume {volume:?}, whose data is on node {}",
+        host(state, claim.node)
+    );
+    let mut hint = format!("mount it again, or delete it with `swarmctl volume rm {volume}`");
+    if state.mirror_of(volume).is_none() {
+        let pin = generations::pin(state, claim, claim.node);
+        hint = format!("{hint}; to keep it and end this warning, run {pin}");
+    }
+    Some(problem("unmounted", message, hint))
 }
 
 /// Reports a task that runs on a node other than the one that its volume is claimed on. The task's

@@ -56,7 +56,12 @@ impl ServiceAction {
             (button, text) = ("Run", "A new run of the job starts now.");
         }
         let sign = if self == Self::Scale { "=" } else { "" };
+        let warnings = match self {
+            Self::RollBack => optional(snapshot, rollback_warnings(client, &service.id)).await,
+            _ => None,
+        };
         let form = Form {
+            warnings: warnings.unwrap_or_default(),
             text: text.into(),
             hidden: vec![("id", service.id.clone()), ("version", service.version.to_string())],
             replicas: (self == Self::Scale).then_some(service.desired),
@@ -112,4 +117,12 @@ impl ServiceAction {
             rollback: rollback.into(),
         })
     }
+}
+
+/// Asks the leader what a rollback would do to the data and the logins of a service.
+async fn rollback_warnings(client: &Client, id: &str) -> Result<Vec<String>> {
+    let request = pb::PlanServiceRequest { service_id: id.into(), spec: None, rollback: true };
+    let mut cluster = client.cluster();
+    let plan = call("preview the rollback", Box::pin(cluster.plan_service(request))).await?;
+    Ok(plan.warnings)
 }

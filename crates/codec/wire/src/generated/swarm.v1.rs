@@ -964,6 +964,9 @@ pub struct ClaimRecord {
     /// Nodes that hold earlier data, one ID after the other.
     #[prost(bytes = "bytes", tag = "8")]
     pub left_on_ids: ::prost::bytes::Bytes,
+    /// The service that wrote the data until its mount was changed; empty if there is none.
+    #[prost(string, tag = "30")]
+    pub left_by: ::prost::alloc::string::String,
     #[prost(uint64, tag = "230")]
     pub generation: u64,
     /// The tag of the backups of its data; empty for the claim's ID.
@@ -1273,6 +1276,9 @@ pub struct ReleaseRecord {
     pub finished_at_ns: u64,
     #[prost(message, repeated, tag = "14")]
     pub members: ::prost::alloc::vec::Vec<ReleaseMemberRecord>,
+    /// The answer of the admission check, as sentences.
+    #[prost(string, repeated, tag = "30")]
+    pub consequences: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The HTTP ingress of the cluster.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -82,6 +82,7 @@ pub(crate) fn release(release: &Release) -> v1::ReleaseRecord {
         message: release.message.clone(),
         finished_at_ns: release.finished_at.0,
         members: release.members.iter().map(member).collect(),
+        consequences: release.consequences.clone(),
     }
 }
 
@@ -123,6 +124,7 @@ pub(crate) fn read_release(record: v1::ReleaseRecord) -> Result<Release> {
         message: record.message,
         finished_at: Timestamp(record.finished_at_ns),
         members: members.collect::<Result<_>>()?,
+        consequences: record.consequences,
     })
 }
 

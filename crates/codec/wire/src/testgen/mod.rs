@@ -304,6 +304,7 @@ impl Gen {
             node: NodeId::random(&mut self.0),
             pinned: self.flip(),
             created: self.flip(),
+            left_by: Some(self.text()).filter(|service| !service.is_empty()),
             left_on: self.list(|g| NodeId::random(&mut g.0)),
             generation: types::generation::Generation {
                 number: self.number(),

@@ -37,6 +37,7 @@ impl Gen {
             message: self.text(),
             finished_at: self.timestamp(),
             members: self.list(Self::release_member),
+            consequences: self.list(Self::text),
         }
     }
 

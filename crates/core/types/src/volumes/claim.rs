@@ -89,6 +89,8 @@ pub struct Claim {
     pub created: bool,
     /// Nodes that still hold earlier data, because the task failed over while pinning was off.
     pub left_on: Vec<NodeId>,
+    /// The service that wrote this data until its mount was changed. Pinning clears it.
+    pub left_by: Option<String>,
     /// Tells the claimed copy from older and newer ones.
     pub generation: Generation,
 }
@@ -142,6 +144,7 @@ impl Claim {
             pinned: false,
             created: false,
             left_on: Vec::new(),
+            left_by: None,
             generation: Generation::default(),
         }
     }

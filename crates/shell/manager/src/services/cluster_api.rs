@@ -416,7 +416,7 @@ impl rpc::v1::cluster_server::Cluster for ClusterApi {
         request: Request<tonic::Streaming<pb::ProposedChange>>,
     ) -> Result<Response<pb::CheckChangesResponse>, Status> {
         let _permit = self.dry_runs.admit().await?;
-        self.control.check_changes(request.into_inner()).await
+        self.control.check_changes(request).await
     }
 
     type StreamConfigsStream = BoxStream<api::Config>;

@@ -19,7 +19,7 @@ fn with_password(mut spec: ServiceSpec, password: &str) -> ServiceSpec {
 }
 
 impl Shop {
-    fn add_deployer(&mut self) {
+    pub(super) fn add_deployer(&mut self) {
         let user = pb::AddUserRequest {
             name: "ci".to_owned(),
             role: "deployer".to_owned(),
@@ -35,7 +35,7 @@ impl Shop {
         (self.edit(&ADMIN, |draft, _| users::grant(draft, &request))).unwrap();
     }
 
-    fn deploy_as_deployer(&mut self, specs: &[ServiceSpec]) -> Result<pb::Release> {
+    pub(super) fn deploy_as_deployer(&mut self, specs: &[ServiceSpec]) -> Result<pb::Release> {
         self.send(&deployer(), &self.request(specs))?;
         Ok(self.finish())
     }

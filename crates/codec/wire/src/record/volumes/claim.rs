@@ -19,6 +19,7 @@ pub(crate) fn claim(claim: &Claim) -> v1::ClaimRecord {
         pinned: claim.pinned,
         created: claim.created,
         left_on_ids: column(claim.left_on.iter().map(|node| node.to_bytes())),
+        left_by: claim.left_by.clone().unwrap_or_default(),
         generation: claim.generation.number,
         origin: claim.generation.origin.clone(),
         epoch: claim.generation.epoch,
@@ -35,6 +36,7 @@ pub(crate) fn read_claim(record: v1::ClaimRecord) -> Result<Claim> {
         pinned: record.pinned,
         created: record.created,
         left_on: ids("left_on_ids", &record.left_on_ids, NodeId::from_bytes)?,
+        left_by: Some(record.left_by).filter(|service| !service.is_empty()),
         generation: Generation {
             number: record.generation,
             origin: record.origin,

@@ -11,6 +11,7 @@ use types::{Annotations, Secret};
 use wire::api;
 
 use control::access::Principal;
+use control::admission::{self, Author};
 use control::filter::CommonFilters;
 use control::{
     ControlError, cluster, config, crud, extension, network, node, secret, service, task,
@@ -180,14 +181,18 @@ impl Control for ControlApi {
         &self,
         request: Request<api::UpdateServiceRequest>,
     ) -> Reply<api::UpdateServiceResponse> {
+        let is_full_client = rpc::admission::is_from_full_client(&request);
+        let author = if is_full_client { Author::FullClient } else { Author::LimitedClient };
         let request = request.into_inner();
         let version = crud::version(request.service_version).or_status()?;
         let rollback = request.rollback() == api::update_service_request::Rollback::Previous;
         let id = request.service_id;
         let spec = service::spec(request.spec).or_status()?;
         let login = transport::current_login()?;
-        self.edit(|draft| {
-            let update = service::ServiceUpdate { id, version, spec, rollback };
+
+        let edited = self.edit(|draft| {
+            let update = service::ServiceUpdate { id, version, spec, rollback, author };
+            let review = update.begin_review(draft);
             let now = draft.state().time();
             let principal = Principal::of(draft.state(), login, replicated_store::clock::now());
             let updated = match principal {
@@ -195,9 +200,13 @@ impl Control for ControlApi {
                 // The masked state, on which a rejected edit is replayed, has no users.
                 _ => service::update_as_deployer(draft, update, now)?,
             };
-            Ok(api::UpdateServiceResponse { service: Some(service::to_api(&updated)) })
-        })
-        .await
+            Ok((service::to_api(&updated), review.finish(draft)))
+        });
+        let (mut metadata, (service, consequences), extensions) = edited.await?.into_parts();
+
+        rpc::admission::attach_consequences(&mut metadata, &admission::sentences(&consequences));
+        let answer = api::UpdateServiceResponse { service: Some(service) };
+        Ok(Response::from_parts(metadata, answer, extensions))
     }
 
     async fn remove_service(

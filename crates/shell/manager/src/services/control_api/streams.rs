@@ -21,13 +21,17 @@ impl ControlApi {
     /// Validates changes as they arrive, on a copy of the state and without the store's lock.
     pub(crate) async fn check_changes(
         &self,
-        mut changes: Streaming<pb::ProposedChange>,
+        request: tonic::Request<Streaming<pb::ProposedChange>>,
     ) -> Result<Response<pb::CheckChangesResponse>, Status> {
+        let is_full_client = rpc::admission::is_from_full_client(&request);
+        let mut changes = request.into_inner();
+
         let state = self.read().await?;
         let principal = super::access::principal(&self.store.state())?;
         let mut checker = Checker::new(&state, replicated_store::clock::now())
             .on_behalf_of(principal)
-            .with_disconnected_nodes(self.table_watchers.disconnected(&state));
+            .with_disconnected_nodes(self.table_watchers.disconnected(&state))
+            .with_full_client(is_full_client);
         let stalled = |_| Status::deadline_exceeded("the client stopped sending changes");
         while let Some(change) =
             (tokio::time::timeout(CHANGE_WAIT_MAX, changes.message()).await).map_err(stalled)??

@@ -1,0 +1,143 @@
+//! Finds what a change does to the data of a service.
+
+use cluster_state::{Record, State};
+use types::container::Mount;
+use types::{ServiceSpec, image_volume};
+use volume_claims::continuity::{holds_data, is_same_data, mount_at, mounts_data, mounts_of};
+
+use super::{Data, Effect, Protection, ServiceChange};
+
+/// Returns the data that the service has written and no longer mounts.
+pub(super) fn left(before: &State, after: &State, change: &ServiceChange<'_>) -> Vec<Effect> {
+    let mut effects = Vec::new();
+    for mount in left_mounts(after, change) {
+        effects.push(Effect::DataLeft {
+            data: Data::of(mount),
+            target: mount.target.clone(),
+            successor: successor_at(change, &mount.target).map(Data::of),
+        });
+    }
+    for ImageVolume { name, target } in left_image_volumes(before, change) {
+        let successor = successor_at(change, &target).map(Data::of);
+        effects.push(Effect::DataLeft { data: Data::whole_volume(&name), target, successor });
+    }
+
+    effects
+}
+
+/// Returns the writable mounts that get other data, or whose data no service mounts any more.
+pub(super) fn left_mounts<'a>(after: &State, change: &ServiceChange<'a>) -> Vec<&'a Mount> {
+    let is_left = |mount: &&Mount| match successor_at(change, &mount.target) {
+        Some(successor) => !is_same_data(mount, successor),
+        None => !mounts_after(after, change).any(|other| is_same_data(mount, other)),
+    };
+
+    data_mounts(change.old).filter(|mount| !mount.readonly).filter(is_left).collect()
+}
+
+/// Returns the protections that end, because no service of the application states them any more.
+pub(super) fn unprotected(after: &State, change: &ServiceChange<'_>) -> Vec<Effect> {
+    let mut effects = Vec::new();
+    for mount in data_mounts(change.old) {
+        let is_same_place =
+            |other: &&Mount| other.source == mount.source || is_same_data(mount, other);
+
+        for protection in Protection::ALL.into_iter().filter(|kind| kind.covers(mount)) {
+            let mut remaining = mounts_after(after, change).filter(is_same_place).peekable();
+            // Data that nobody mounts needs no rules for its tasks, but it still loses its backups.
+            let is_needed = remaining.peek().is_some() || protection == Protection::Backups;
+            if is_needed && !remaining.any(|other| protection.covers(other)) {
+                effects.push(Effect::ProtectionEnded(Data::of(mount), protection));
+            }
+        }
+    }
+
+    effects
+}
+
+/// Returns what the service keeps although the wanted spec lacks it.
+pub(super) fn kept(before: &State, change: &ServiceChange<'_>) -> Vec<Effect> {
+    let Some(wanted) = change.wanted else {
+        return Vec::new();
+    };
+
+    let mut effects = Vec::new();
+    for mount in data_mounts(change.new) {
+        if !mounts_data(wanted, mount) {
+            effects.push(Effect::MountKept { data: Data::of(mount), target: mount.target.clone() });
+            continue;
+        }
+        for protection in Protection::ALL.into_iter().filter(|kind| kind.covers(mount)) {
+            let asks_for_it =
+                |other: &Mount| is_same_data(mount, other) && protection.covers(other);
+            if !mounts_of(wanted).iter().any(asks_for_it) {
+                effects.push(Effect::ProtectionKept(Data::of(mount), protection));
+            }
+        }
+    }
+
+    if !image_volume::are_kept(wanted) {
+        for ImageVolume { name, target } in image_volumes(before, change.new) {
+            effects.push(Effect::MountKept { data: Data::whole_volume(&name), target });
+        }
+    }
+    effects
+}
+
+/// A claimed volume that only the image of a service declares.
+#[derive(PartialEq)]
+pub(super) struct ImageVolume {
+    pub name: String,
+    target: String,
+}
+
+/// Returns the image volumes that the service no longer uses.
+pub(super) fn left_image_volumes(state: &State, change: &ServiceChange<'_>) -> Vec<ImageVolume> {
+    let remaining = image_volumes(state, change.new);
+
+    let mut volumes = image_volumes(state, change.old);
+    volumes.retain(|volume| !remaining.contains(volume));
+    volumes
+}
+
+/// Returns the image volumes that the tasks of a spec use.
+pub(super) fn image_volumes(state: &State, spec: Option<&ServiceSpec>) -> Vec<ImageVolume> {
+    let Some(spec) = spec.filter(|spec| image_volume::are_kept(spec)) else {
+        return Vec::new();
+    };
+
+    let prefix = image_volume::service_prefix(&spec.annotations.name);
+    let mut volumes = Vec::new();
+    for claim in state.claims_with_prefix(&prefix) {
+        let Some(name) = image_volume::parse(&claim.volume) else {
+            continue;
+        };
+        // An anonymous volume of the file continues under the name of the image's volume.
+        let hides_it =
+            |mount: &Mount| name.is_at(&mount.target) && !mount.source.starts_with(&prefix);
+        if !mounts_of(spec).iter().any(hides_it) {
+            let target = name.target().unwrap_or_else(|| "a path of the image".to_owned());
+            volumes.push(ImageVolume { name: claim.volume.clone(), target });
+        }
+    }
+
+    volumes
+}
+
+pub(super) fn data_mounts(spec: Option<&ServiceSpec>) -> impl Iterator<Item = &Mount> {
+    spec.into_iter().flat_map(mounts_of).filter(|mount| holds_data(mount))
+}
+
+fn successor_at<'a>(change: &ServiceChange<'a>, target: &str) -> Option<&'a Mount> {
+    mount_at(change.new?, target).filter(|mount| holds_data(mount))
+}
+
+/// Returns the mounts of all services. Those of the changed one come first, so that a search for
+/// something that has not changed ends before it reaches the rest of the cluster.
+fn mounts_after<'a>(
+    after: &'a State,
+    change: &'a ServiceChange<'a>,
+) -> impl Iterator<Item = &'a Mount> {
+    let others = after.services().iter().filter(|service| service.name() != change.name);
+    change.new.into_iter().chain(others.map(|service| &*service.spec)).flat_map(mounts_of)
+}

@@ -1,0 +1,91 @@
+//! Carries the data of a service, and its protection, from one spec to the next.
+//!
+//! A new spec can lack something although nobody has asked for its removal: the spec is an old one
+//! that a rollback restores, or its client cannot express the setting. [`admit`] puts that back.
+//!
+//! This is the first step of `control::admission`. It is in this crate because the orchestrator
+//! also rolls services back. See `design/admission.md`.
+
+mod data;
+mod mounts;
+mod protection;
+
+use cluster_state::State;
+use types::container::Mount;
+use types::{ServiceSpec, image_volume};
+
+pub use self::data::{holds_data, is_same_data, mount_at, mounts_data, mounts_of, node_path};
+pub use self::protection::{Protection, keep_protection};
+
+/// Where a spec comes from, which decides what its omissions mean.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Author<'a> {
+    /// A client that can express every setting. What it leaves out is meant to end.
+    FullClient,
+    /// Any other client, such as the Docker CLI. It ends a setting only by turning it off.
+    LimitedClient,
+    /// A rollback, which is meant to restore the program and not its data.
+    Rollback {
+        /// The mounts that the same rollback gives back to the services that had them before.
+        returned: &'a [Mount],
+    },
+}
+
+impl Author<'_> {
+    /// The rollback of a single service.
+    pub const ROLLBACK: Self = Self::Rollback { returned: &[] };
+}
+
+/// Returns the spec that a service gets if `author` asks to replace `current` with `wanted`.
+/// Admitting the result again does not change it.
+pub fn admit(
+    state: &State,
+    current: &ServiceSpec,
+    mut wanted: ServiceSpec,
+    author: Author<'_>,
+) -> ServiceSpec {
+    mounts::keep_unchanged(current, &mut wanted, author);
+    keep_image_volumes(state, current, &mut wanted, author);
+    if let Author::Rollback { returned } = author {
+        mounts::keep_used(state, current, &mut wanted, returned);
+    }
+    keep_protection(current, &mut wanted, author);
+
+    wanted
+}
+
+/// Keeps the label without which the tasks would start on empty image volumes.
+fn keep_image_volumes(
+    state: &State,
+    current: &ServiceSpec,
+    wanted: &mut ServiceSpec,
+    author: Author<'_>,
+) {
+    let Some(container) = wanted.task.container_mut() else {
+        return;
+    };
+
+    let is_stated = container.labels.contains_key(image_volume::LABEL);
+    let keeps_label = match author {
+        Author::FullClient => !is_stated && crate::has_image_volumes(state, current),
+        // A node may not have reported its volumes yet.
+        Author::LimitedClient => !is_stated && image_volume::are_kept(current),
+        Author::Rollback { .. } => crate::has_image_volumes(state, current),
+    };
+    if keeps_label {
+        container.labels.insert(image_volume::LABEL.to_owned(), true.to_string());
+    }
+}
+
+/// Keeps old and new tasks from overlapping, unless the current spec lets them. `wanted` has chosen
+/// its order without knowing of the data that it keeps.
+fn keep_stop_first(current: &ServiceSpec, wanted: &mut ServiceSpec) {
+    let policies = [(current.update, &mut wanted.update), (current.rollback, &mut wanted.rollback)];
+    for (current_policy, wanted_policy) in policies {
+        if let Some(policy) = wanted_policy
+            && policy.order == types::service::UpdateOrder::StartFirst
+        {
+            policy.order = current_policy.unwrap_or_default().order;
+        }
+    }
+}

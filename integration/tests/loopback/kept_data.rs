@@ -1,0 +1,161 @@
+//! No entrance separates a service from its data or its protection without saying so.
+
+use anyhow::Result;
+use integration::{Binaries, Cluster, Docker, Output, Release};
+
+use crate::advice::advice;
+use crate::commands::{assert_has, ctl};
+
+const PROJECT: &str = "
+version: '3.8'
+services:
+  db:
+    image: a
+    volumes: ['data:/data', './files/db:/files', '/srv/db:/srv']
+    deploy: {update_config: {monitor: 1ms}, rollback_config: {monitor: 1ms}}
+volumes: {data: {x-exclusive: true}, other: {}}";
+
+fn cluster_with(managers: usize) -> Result<Cluster> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(managers, 0)?;
+    Ok(cluster)
+}
+
+/// Writes the file of project `shop`, and returns its path.
+fn write(cluster: &Cluster, content: &str) -> Result<String> {
+    let dir = cluster.dir().join("shop");
+    std::fs::create_dir_all(&dir)?;
+    std::fs::write(dir.join("compose.yaml"), content)?;
+    Ok(dir.join("compose.yaml").display().to_string())
+}
+
+fn up(cluster: &Cluster, content: &str, flags: &str) -> Result<String> {
+    let file = write(cluster, content)?;
+    printed(ctl(
+        cluster,
+        &format!("compose -f {file} up -d --pull never --wait-timeout 90 {flags}"),
+    )?)
+}
+
+/// Returns both streams of a command that must succeed.
+fn printed(output: Output) -> Result<String> {
+    let warnings = output.err.clone();
+    Ok(output.ok()? + &warnings)
+}
+
+/// Returns the mounts of the database, in the order of their targets.
+fn mounts(cluster: &Cluster) -> Result<Vec<serde_json::Value>> {
+    let format = "{{json .Spec.TaskTemplate.ContainerSpec.Mounts}}";
+    let json = cluster.ctl(0, &["service", "inspect", "--format", format, "shop_db"])?.ok()?;
+
+    let mut mounts: Vec<serde_json::Value> = serde_json::from_str(&json)?;
+    mounts.sort_by_key(|mount| mount["Target"].to_string());
+    Ok(mounts)
+}
+
+fn alerts(cluster: &Cluster) -> Result<String> {
+    let output = ctl(cluster, "alert ls")?;
+    Ok(output.out + &output.err)
+}
+
+#[test]
+fn data_that_stays_behind_is_named_until_the_user_accepts_that() -> Result<()> {
+    let cluster = &mut cluster_with(1)?;
+    up(cluster, PROJECT, "")?;
+
+    let renamed = PROJECT.replace("data:/data", "other:/data");
+    let left = "/data changes to volume shop_other; its data stays behind in volume shop_data";
+    assert_has(up(cluster, &renamed, "--dry-run")?, left);
+    assert!(!alerts(cluster)?.contains("volume-unmounted"));
+    assert_has(up(cluster, &renamed, "")?, left);
+    assert_has(ctl(cluster, "compose -p shop history 2")?.ok()?, left);
+    assert_has(alerts(cluster)?, "volume-unmounted");
+
+    advice("end this warning, run `swarmctl volume pin {volume} {node}`")
+        .printed_in(&ctl(cluster, "volume inspect shop_data")?.ok()?)?
+        .run(cluster, 0)?;
+    assert!(!alerts(cluster)?.contains("volume-unmounted"));
+
+    for line in [
+        "compose -p shop rollback --dry-run",
+        "service rollback --dry-run shop_db",
+        "service rollback shop_db",
+    ] {
+        let said = printed(ctl(cluster, line)?)?;
+        assert_eq!(said.matches("stays behind in volume shop_other").count(), 1, "{line}: {said}");
+    }
+    advice("or delete it with `swarmctl volume rm {volume}`")
+        .printed_in(&ctl(cluster, "volume inspect shop_other")?.ok()?)?
+        .run(cluster, 0)?;
+    assert!(!alerts(cluster)?.contains("volume-unmounted"));
+    Ok(())
+}
+
+#[test]
+fn a_parent_directory_in_an_inactive_profile_changes_no_mount() -> Result<()> {
+    let cluster = &cluster_with(1)?;
+    up(cluster, PROJECT, "")?;
+    let volume = mounts(cluster)?[1]["Source"].clone();
+
+    let tool = "services:\n  tool: {image: a, profiles: [dev], volumes: ['.:/src']}";
+    let with_tool = PROJECT.replace("services:", tool);
+    assert_has(up(cluster, &with_tool, "")?, "unchanged service shop_db");
+
+    ctl(cluster, "service rm shop_db")?.ok()?;
+    up(cluster, &with_tool, "")?;
+    assert_eq!(mounts(cluster)?[1]["Source"], volume);
+    Ok(())
+}
+
+#[test]
+fn the_docker_cli_keeps_what_it_cannot_express_and_swarmctl_can_end_it() -> Result<()> {
+    if !Docker::is_installed()? {
+        return Ok(());
+    }
+    let cluster = &cluster_with(2)?;
+    up(cluster, PROJECT, "")?;
+    let before = mounts(cluster)?;
+
+    // The metadata of both the request and the answer must survive forwarding.
+    let follower = 1 - cluster.leader(0)?;
+    let file = write(cluster, PROJECT)?;
+    let deploy = format!("docker stack deploy --resolve-image never -c {file} shop 2>&1");
+    assert_has(cluster.docker(follower).ok(&deploy)?, "shop_data keeps its limit of one writer");
+    let after = mounts(cluster)?;
+    assert_eq!(after[..2], before[..2]);
+    assert_eq!(after[2]["Source"], before[2]["Source"]);
+
+    let update = ["service", "update", "-d", "--mount-add", "src=shop_data,dst=/data", "shop_db"];
+    assert_has(
+        printed(cluster.ctl(follower, &update)?)?,
+        "shop_data loses its limit of one writer",
+    );
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: needs the programs of a release"]
+fn earlier_clients_change_no_mount_that_the_file_has_not_changed() -> Result<()> {
+    let project = PROJECT.replace("'data:/data'", "'data:/data', './app.db:/app.db:rw'");
+    let backup = "services:\n  backup: {image: a, volumes: ['./files:/backup']}";
+
+    for release in [Release::V0_3_0, Release::V0_4_0] {
+        let Some(old) = release.programs()? else {
+            return Ok(());
+        };
+        let cluster = &mut cluster_with(1)?;
+        write(cluster, &project)?;
+        std::fs::write(cluster.dir().join("shop/app.db"), "rows")?;
+        up(cluster, &project, "")?;
+        let before = mounts(cluster)?;
+
+        cluster.install(&old);
+        let said = up(cluster, &project.replace("services:", backup), "")?;
+        assert!(!said.contains("stays behind") && !said.contains("loses"), "{said}");
+
+        cluster.install(&Binaries::built()?);
+        assert_eq!(mounts(cluster)?, before);
+        assert_has(ctl(cluster, "service inspect shop_db")?.ok()?, "swarm.volume.image");
+    }
+    Ok(())
+}
