@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use cluster_state::State;
 use types::mirror::MemberStage;
-use types::release::Release;
+use types::naming::STACK_LABEL;
+use types::release::{MemberState, Release};
 use types::task::RestartCondition;
 use types::{Service, ServiceSpec, Task, TaskState};
 use volume_claims::upgrades::{is_upgrade, written_places};
@@ -73,5 +74,20 @@ pub(super) fn may_have_upgraded(
     };
 
     let runs = tasks_on_image(state, service).any(|task| task.status.state == TaskState::Running);
-    changes_image && (runs || upgrade::may_be_half_converted(state, service))
+    changes_image
+        && (runs || was_kept(state, spec) || upgrade::may_be_half_converted(state, service))
+}
+
+/// Returns whether a rollback has left a service on this image. The record of the task that changed
+/// the data may have been deleted since.
+fn was_kept(state: &State, spec: &ServiceSpec) -> bool {
+    let Some(stack) = spec.annotations.labels.get(STACK_LABEL) else {
+        return false;
+    };
+    state
+        .releases_of(stack)
+        .iter()
+        .filter_map(|release| release.member(&spec.annotations.name))
+        .filter(|member| member.state == MemberState::KeptForData)
+        .any(|member| member.spec.as_deref().map(image_of) == Some(image_of(spec)))
 }

@@ -114,6 +114,11 @@ fn half_converted_data_is_not_downgraded_by_this_release_or_the_next() {
     assert_eq!((&*release.outcome, state_of(&release, "db")), ("failed", MemberState::KeptForData));
     assert_eq!(shop.image("web"), "app:1");
 
+    // Crashes push the first attempt out of the task history.
+    for _ in 0..12 {
+        shop.report_slow_tasks(TaskState::Failed, "task: non-zero exit (1)");
+    }
+
     let mut corrected = database("slow");
     corrected.task.force_update = 1;
     shop.start(&[corrected]);
