@@ -1,4 +1,8 @@
-//! Which mounts need a claim, and which claim.
+//! Decides which mounts need a claim, and which claim.
+//!
+//! A claim is identified by a volume name and a slot. A volume with one copy uses the first slot.
+//! If each replica has its own copy under the same name, the slot is that of the replica. Storage
+//! that every node can reach gets no claim. See `design/volumes.md`.
 
 use cluster_state::State;
 use template::spec::{TemplateContext, expand_text};
@@ -8,6 +12,7 @@ use types::level::VOLUME_CLAIMS;
 use types::node::Platform;
 use types::{ServiceMode, ServiceSpec, Task};
 
+use crate::copies::FIRST_COPY;
 use crate::unpinned::unpinned_paths;
 
 /// One named volume of a task.
@@ -38,7 +43,7 @@ impl VolumeUse<'_> {
 
 /// The mounts of named volumes in a spec.
 pub fn named_volumes(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
-    let mounts = spec.task.container().into_iter().flat_map(|c| &c.mounts);
+    let mounts = spec.task.container().into_iter().flat_map(|container| &container.mounts);
     mounts.filter(|mount| mount.kind == MountKind::Volume && !mount.source.is_empty())
 }
 
@@ -54,20 +59,21 @@ pub fn follows_data(spec: &ServiceSpec) -> bool {
 
 /// Whether a spec mounts a volume as one copy.
 pub fn has_single_copy(spec: &ServiceSpec) -> bool {
-    !spec.mode.is_global() && named_volumes(spec).any(|m| m.copies() == Some(Copies::One))
+    !spec.mode.is_global() && named_volumes(spec).any(|mount| mount.copies() == Some(Copies::One))
 }
 
 /// Whether its data, or that of the members of its network namespace, may decide the node of a
 /// task.
 pub fn needs_review(task: &Task) -> bool {
     let spec = &task.service_spec;
-    let has_data = || {
-        named_volumes(spec).next().is_some()
-            || unpinned_paths(spec).next().is_some()
-            || types::image_volume::are_kept(spec)
-            || types::shared_network::is_owner(spec)
-    };
-    task.service_id.is_some() && !spec.mode.is_global() && has_data()
+    if task.service_id.is_none() || spec.mode.is_global() {
+        return false;
+    }
+
+    named_volumes(spec).next().is_some()
+        || unpinned_paths(spec).next().is_some()
+        || types::image_volume::are_kept(spec)
+        || types::shared_network::is_owner(spec)
 }
 
 /// Whether a mount allows only one writer at a time.
@@ -78,8 +84,10 @@ pub fn is_exclusive(mount: &Mount) -> bool {
 /// Whether the mount declares a plugin or options. Unless the mount says otherwise, such a volume
 /// counts as storage that other nodes can reach.
 fn has_driver(mount: &Mount) -> bool {
-    let driver = mount.volume.as_ref().and_then(|v| v.driver.as_ref());
-    driver.is_some_and(|d| !matches!(d.name.as_str(), "" | "local") || !d.options.is_empty())
+    let driver = mount.volume.as_ref().and_then(|volume| volume.driver.as_ref());
+    driver.is_some_and(|driver| {
+        !matches!(driver.name.as_str(), "" | "local") || !driver.options.is_empty()
+    })
 }
 
 pub(crate) fn is_claimable(mount: &Mount) -> bool {
@@ -95,6 +103,7 @@ pub fn uses<'a>(view: &State, task: &'a Task) -> Vec<VolumeUse<'a>> {
     if !needs_review(task) || view.feature_level() < VOLUME_CLAIMS {
         return Vec::new();
     }
+
     let service = task.service_id.and_then(|id| view.services().get(id));
     let mode = service.map_or(task.service_spec.mode, |service| service.spec.mode);
     uses_under(view, task, mode)
@@ -102,25 +111,31 @@ pub fn uses<'a>(view: &State, task: &'a Task) -> Vec<VolumeUse<'a>> {
 
 /// The named volumes of a task if its service had this mode.
 pub fn uses_under<'a>(view: &State, task: &'a Task, mode: ServiceMode) -> Vec<VolumeUse<'a>> {
+    if mode.is_global() {
+        return crate::image::uses(view, task);
+    }
+
     let has_replicas = matches!(mode, ServiceMode::Replicated { replicas } if replicas > 1);
-    let mut all: Vec<VolumeUse<'a>> = Vec::new();
-    for mount in named_volumes(&task.service_spec).filter(|_| !mode.is_global()) {
+    let mut volumes: Vec<VolumeUse<'a>> = Vec::new();
+    for mount in named_volumes(&task.service_spec) {
         let Some(new) = use_of(view, task, mount, has_replicas) else {
             continue;
         };
+
         // A volume that is mounted twice follows the stricter of its mounts.
-        let strictness = |one: &VolumeUse<'_>| {
-            let is_claimed = one.slot.is_some();
-            (one.waits, is_claimed, one.is_sole, one.is_external)
+        let strictness = |used: &VolumeUse<'_>| {
+            let is_claimed = used.slot.is_some();
+            (used.waits, is_claimed, used.is_sole, used.is_external)
         };
-        match all.iter_mut().find(|known| known.volume == new.volume) {
+        match volumes.iter_mut().find(|known| known.volume == new.volume) {
             Some(known) if strictness(&new) > strictness(known) => *known = new,
             Some(_) => {}
-            None => all.push(new),
+            None => volumes.push(new),
         }
     }
-    all.extend(crate::image::uses(view, task));
-    all
+
+    volumes.extend(crate::image::uses(view, task));
+    volumes
 }
 
 fn use_of<'a>(
@@ -129,15 +144,20 @@ fn use_of<'a>(
     mount: &'a Mount,
     has_replicas: bool,
 ) -> Option<VolumeUse<'a>> {
-    let (volume, is_per_slot) = name_of(task, &mount.source)?;
-    let (pin, copies) = (mount.volume_flag(PIN_LABEL), mount.copies());
-    let is_single = copies == Some(Copies::One) || is_exclusive(mount);
-    let is_sole = is_per_slot || !has_replicas || is_single;
-    let slot = if is_sole { 1 } else { task.slot };
+    let ExpandedName { volume, is_per_slot } = expand_name(task, &mount.source)?;
+    let pin = mount.volume_flag(PIN_LABEL);
+    let copies = mount.copies();
+
+    let asks_for_one_copy = copies == Some(Copies::One) || is_exclusive(mount);
+    let is_sole = is_per_slot || !has_replicas || asks_for_one_copy;
+    let slot = if is_sole { FIRST_COPY } else { task.slot };
+
+    // If the mount says nothing about its storage, the nodes' reports decide.
     let is_plain = pin.is_none() && is_claimable(mount) && !has_driver(mount);
     let is_shared = is_plain && is_reported_shared(view, &volume, slot);
     let is_claimed = is_claimable(mount) && !is_shared;
-    let needs_its_copy = is_single || (is_sole && copies != Some(Copies::PerNode));
+    let needs_its_copy = asks_for_one_copy || (is_sole && copies != Some(Copies::PerNode));
+
     Some(VolumeUse {
         mount,
         volume,
@@ -155,21 +175,33 @@ fn use_of<'a>(
 fn is_reported_shared(view: &State, volume: &str, slot: u64) -> bool {
     let inventories = view.inventories();
     match view.claim(volume, slot) {
-        Some(claim) => (inventories.get(claim.node)).is_some_and(|i| i.shared.contains(volume)),
-        None => inventories.iter().any(|i| i.shared.contains(volume)),
+        Some(claim) => {
+            inventories.get(claim.node).is_some_and(|inventory| inventory.shared.contains(volume))
+        }
+        None => inventories.iter().any(|inventory| inventory.shared.contains(volume)),
     }
 }
 
-/// Expands a mount source to the volume's name, and returns whether each slot has its own name.
+struct ExpandedName {
+    volume: String,
+    /// Whether each slot has its own name.
+    is_per_slot: bool,
+}
+
+/// Expands the templates in a mount source to the volume's name.
 ///
 /// Returns `None` if the name depends on the node or the task, because no later task can need that
 /// data. Also returns `None` for an invalid name, which the node rejects.
-fn name_of(task: &Task, source: &str) -> Option<(String, bool)> {
+fn expand_name(task: &Task, source: &str) -> Option<ExpandedName> {
     if !source.contains("{{") {
-        return is_volume_name(source).then(|| (source.to_owned(), false));
+        return is_volume_name(source)
+            .then(|| ExpandedName { volume: source.to_owned(), is_per_slot: false });
     }
+
     let here = TemplateContext::of(task, None, "", &Platform::default());
     let name = expand_text(source, &here).ok()?;
+
+    // Expand it again with other values, to find out what the name depends on.
     let other = || "other".to_owned();
     let elsewhere = TemplateContext {
         node_id: other(),
@@ -183,5 +215,9 @@ fn name_of(task: &Task, source: &str) -> Option<(String, bool)> {
     let next_slot = TemplateContext { task_slot: task.slot.wrapping_add(1).to_string(), ..here };
     let is_same = |facts| expand_text(source, facts).is_ok_and(|text| text == name);
     let is_per_slot = !is_same(&next_slot);
-    (is_same(&elsewhere) && is_volume_name(&name)).then_some((name, is_per_slot))
+    if !is_same(&elsewhere) || !is_volume_name(&name) {
+        return None;
+    }
+
+    Some(ExpandedName { volume: name, is_per_slot })
 }
