@@ -56,7 +56,17 @@ pub fn to_api(service: &Service) -> api::Service {
 /// Creates a service.
 pub fn create(
     draft: &mut Draft,
+    spec: ServiceSpec,
+    now: Timestamp,
+    entropy: &mut dyn Entropy,
+) -> Result<Arc<Service>> {
+    create_in_mode(draft, spec, volume::CheckMode::Online, now, entropy)
+}
+
+fn create_in_mode(
+    draft: &mut Draft,
     mut spec: ServiceSpec,
+    mode: volume::CheckMode,
     now: Timestamp,
     entropy: &mut dyn Entropy,
 ) -> Result<Arc<Service>> {
@@ -68,7 +78,7 @@ pub fn create(
     check_level(draft.state(), &spec)?;
     validate::service_refs(draft.state(), None, &spec)?;
     validate::service_policies(draft.state(), None, &spec)?;
-    volume::check(draft.state(), None, &spec)?;
+    volume::check(draft.state(), None, &spec, mode)?;
     crate::image::check(draft.state(), &spec)?;
     crate::ingress::check(draft.state(), None, &spec)?;
     scaling::check(&spec)?;
@@ -215,7 +225,7 @@ fn check_update(state: &State, old: &Service, spec: &ServiceSpec) -> Result<()> 
     validate::service_update(&old.spec, spec)
         .map_err(|e| ControlError::Unsupported(e.to_string()))?;
     validate::service_refs(state, Some(old.id), spec)?;
-    volume::check(state, Some(old), spec)?;
+    volume::check(state, Some(old), spec, volume::CheckMode::Online)?;
     crate::image::check(state, spec)?;
     crate::ingress::check(state, Some(old.id), spec)?;
     scaling::check(spec)?;

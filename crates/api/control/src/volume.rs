@@ -35,6 +35,15 @@ use crate::error::ControlError;
 
 type Result<T> = std::result::Result<T, ControlError>;
 
+/// What the cluster state that a spec is checked against stands for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CheckMode {
+    /// A real cluster. What the state lacks does not exist.
+    Online,
+    /// A cluster that a dry run has not reached. Its nodes and backup targets are unknown.
+    Offline,
+}
+
 fn refuse<T>(cause: &str, hint: &str) -> Result<T> {
     Err(ControlError::Precondition(format!("{cause}\nhint: {hint}")))
 }

@@ -1,7 +1,6 @@
 //! Validates a whole stack before the first change. If the leader does not support that, the client
 //! applies the same rules to the objects that it can list.
 
-use cluster_state::{Action, Draft, State};
 use compose::Dialect;
 use control::service::check::{Checker, ListedObjects};
 use manager_client::client::{Client, call};
@@ -11,12 +10,12 @@ use manager_client::secret_config::NewEntry;
 use manager_client::{list, out};
 use types::level::{SEEDED_VOLUMES, SHARED_NETWORKS};
 use types::seed::PARTS_LABEL;
-use wire::api::{self, Annotations, NetworkSpec};
+use wire::api::{Annotations, NetworkSpec};
 use wire::swarm::v1::proposed_change::Change;
 use wire::swarm::v1::{CheckChangesResponse, ProposedChange, StatusRequest};
 
 use crate::files;
-use crate::plan::{PLACEHOLDER_ID, Plan, container};
+use crate::plan::{Plan, container};
 
 /// Validates the plan against the cluster. Fails if the cluster would reject any of its changes.
 pub(crate) async fn with_cluster(client: &Client, plan: &mut Plan) -> Result<()> {
@@ -78,14 +77,9 @@ fn require_shared_networks(plan: &Plan) -> Result<()> {
 /// Validates the stack against an empty cluster of this release, assuming that external objects
 /// exist.
 pub(crate) fn without_cluster(plan: &Plan) -> Result<()> {
-    let failed = |error: &dyn std::fmt::Display| CliError::Failed(error.to_string());
-    let cluster = api::Cluster { id: PLACEHOLDER_ID.to_owned(), ..<_>::default() };
-    let mut cluster = types::Cluster::try_from(cluster).map_err(|e| failed(&e))?;
-    cluster.feature_level = types::level::NEWEST;
-    let now = out::human::now();
-    let mut draft = Draft::new(&State::default(), now);
-    control::crud::run(&mut draft, Action::Create(cluster.into())).map_err(|e| failed(&e))?;
-    locally(Checker::new(draft.state(), now), plan)
+    let checker =
+        Checker::offline(out::human::now()).map_err(|error| CliError::Failed(error.to_string()))?;
+    locally(checker, plan)
 }
 
 fn locally(mut checker: Checker, plan: &Plan) -> Result<()> {

@@ -3,6 +3,8 @@
 //! The changes are drafted in order by the functions that apply them. That finds conflicts between
 //! them, such as a duplicate port or a dependency cycle. The draft is then discarded.
 
+mod offline;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -34,6 +36,7 @@ pub struct Checker {
     entropy: SeededEntropy,
     changes: usize,
     bytes: usize,
+    mode: volume::CheckMode,
     /// Whether a network, secret or config was rejected. Later services are then skipped, because
     /// they might fail only for lack of that object.
     has_rejected_dependency: bool,
@@ -59,6 +62,7 @@ impl Checker {
             entropy: SeededEntropy::new(now.0),
             changes: 0,
             bytes: 0,
+            mode: volume::CheckMode::Online,
             has_rejected_dependency: false,
             services: Vec::new(),
             later: Vec::new(),
@@ -153,7 +157,7 @@ impl Checker {
         self.check_routes();
         self.report_consequences();
         let state = self.draft.state();
-        match volume::first_nodes(state, &self.services, &self.later) {
+        match volume::first_nodes(state, &self.services, &self.later, self.mode) {
             Ok(nodes) => {
                 let named = nodes.into_iter().filter_map(|(service, node)| {
                     let service = state.services().get(service)?;
@@ -243,7 +247,9 @@ impl Checker {
                 let update = service::ServiceUpdate { id, version, spec, rollback: false, author };
                 service::update(&mut self.draft, update, now)?
             }
-            None => service::create(&mut self.draft, spec, now, &mut self.entropy)?,
+            None => {
+                service::create_in_mode(&mut self.draft, spec, self.mode, now, &mut self.entropy)?
+            }
         };
         self.services.push(stored.id);
         for warning in service::warnings(self.draft.state(), Some(stored.id), &stored.spec) {

@@ -24,6 +24,7 @@ use wire::swarm::v1::start_operation_request::Kind as WireKind;
 
 pub use self::order::{arriving, orders};
 pub use self::target::{add_target, list_targets, remove_target, repository, update_target};
+use super::CheckMode;
 use crate::crud;
 use crate::error::ControlError;
 
@@ -52,7 +53,7 @@ fn invalid<T>(text: String) -> Result<T> {
 
 /// Rejects a spec whose backup labels are invalid, are on an unpinned volume, or name an unknown
 /// backup target.
-pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<()> {
+pub(crate) fn check(state: &State, spec: &ServiceSpec, mode: CheckMode) -> Result<()> {
     for mount in volume_claims::named_volumes(spec) {
         let volume = &mount.source;
         let settings = BackupSettings::of(&spec.annotations.name, mount)
@@ -67,9 +68,9 @@ pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<()> {
             return refuse(cause, "use a replicated service, and leave out x-pin: false");
         }
 
-        // Skip the check of the target in a dry run without a cluster, whose state has no nodes.
-        let knows_targets = !state.nodes().is_empty();
-        if knows_targets && !state.target(&target).is_some_and(|target| target.is_confirmed) {
+        if mode == CheckMode::Online
+            && !state.target(&target).is_some_and(|target| target.is_confirmed)
+        {
             let cause = format!("backup target {target:?} of volume {volume:?} does not exist");
             return refuse(cause, "add the target first, or correct its name");
         }

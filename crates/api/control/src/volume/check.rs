@@ -14,11 +14,16 @@ use types::{Claim, Node, Service, ServiceId, ServiceMode, ServiceSpec, Task, Tas
 use volume_claims::{RequiredNodes, VolumeConflict, VolumeUse};
 use volume_operations::Refusal;
 
-use super::{Result, copies, groups, mirrors, refuse};
+use super::{CheckMode, Result, copies, groups, mirrors, refuse};
 use crate::error::ControlError;
 
 /// Refuses a spec that would put the data of a volume at risk, or could never reach it.
-pub(crate) fn check(state: &State, old: Option<&Service>, spec: &ServiceSpec) -> Result<()> {
+pub(crate) fn check(
+    state: &State,
+    old: Option<&Service>,
+    spec: &ServiceSpec,
+    mode: CheckMode,
+) -> Result<()> {
     if volume_claims::named_volumes(spec).next().is_none() && !types::image_volume::are_kept(spec) {
         return Ok(());
     }
@@ -32,8 +37,8 @@ pub(crate) fn check(state: &State, old: Option<&Service>, spec: &ServiceSpec) ->
         !volume_claims::named_volumes(&old.spec).eq(volume_claims::named_volumes(spec))
     });
     if have_mounts_changed {
-        crate::volume::backup::check(state, spec)?;
-        mirrors::check(state, &task)?;
+        crate::volume::backup::check(state, spec, mode)?;
+        mirrors::check(state, &task, mode)?;
     }
 
     for volume in &uses(state, &task) {

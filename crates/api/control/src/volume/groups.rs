@@ -10,6 +10,7 @@ use types::{NodeId, ServiceId, ServiceSpec};
 use volume_claims::{Group, Groups, VolumeConflict, has_single_copy};
 use volume_operations::Refusal;
 
+use super::CheckMode;
 use super::problems::on_conflict;
 
 /// Maximum number of names of one kind in a message.
@@ -68,9 +69,9 @@ pub(crate) fn first_nodes(
     state: &State,
     deployed: &[ServiceId],
     later: &[(ServiceId, Arc<ServiceSpec>)],
+    mode: CheckMode,
 ) -> Result<BTreeMap<ServiceId, NodeId>, (String, String)> {
-    // A dry run without a cluster has no nodes.
-    if !state.pins_volumes() || state.nodes().is_empty() {
+    if !state.pins_volumes() || mode == CheckMode::Offline {
         return Ok(BTreeMap::new());
     }
 

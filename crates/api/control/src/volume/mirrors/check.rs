@@ -14,9 +14,10 @@ use super::super::check::{first_task, uses};
 use super::{Result, refuse, refused};
 use crate::crud;
 use crate::error::ControlError;
+use crate::volume::CheckMode;
 
 /// Checks a spec whose mounts are new or have changed.
-pub(in crate::volume) fn check(state: &State, task: &Task) -> Result<()> {
+pub(in crate::volume) fn check(state: &State, task: &Task, mode: CheckMode) -> Result<()> {
     let spec = &task.service_spec;
     volume_claims::named_volumes(spec).try_for_each(|mount| check_mount(state, spec, mount))?;
 
@@ -50,7 +51,10 @@ pub(in crate::volume) fn check(state: &State, task: &Task) -> Result<()> {
         );
     }
 
-    check_cluster(state, task, &volumes)
+    match mode {
+        CheckMode::Online => check_cluster(state, task, &volumes),
+        CheckMode::Offline => Ok(()),
+    }
 }
 
 /// Whether a task needs a volume that will be on only one node.
@@ -128,9 +132,7 @@ fn check_use(state: &State, used: &VolumeUse<'_>) -> Result<()> {
 /// Refuses new replicated volumes, and larger ones, for which the cluster has no nodes.
 fn check_cluster(state: &State, task: &Task, volumes: &[VolumeUse<'_>]) -> Result<()> {
     let growth: u64 = volumes.iter().map(|used| growth_bytes(state, used)).sum();
-
-    // A dry run without a cluster has no nodes.
-    if growth == 0 || state.nodes().is_empty() {
+    if growth == 0 {
         return Ok(());
     }
 
