@@ -112,6 +112,9 @@ impl Tool {
 
     /// Runs the program with `input` on its standard input, and returns its standard output.
     pub(crate) fn feed(self, args: &[&str], input: &str) -> Result<String, CommandError> {
+        // The input is not logged, because it may be a private key.
+        tracing::debug!(program = self.name(), ?args, "running a program");
+
         let mut command = Command::new(self.name());
         if self == Self::Ip6 {
             command.arg("-6");

@@ -35,6 +35,8 @@ pub(crate) async fn login(file: &Path, image: &str) -> Result<Option<PullOptions
 }
 
 async fn ask(program: &str, registry: &str) -> Result<Option<String>, String> {
+    tracing::debug!(program, registry, "running a program");
+
     let run = async {
         let mut command = Command::new(program);
         command.arg("get").kill_on_drop(true).stderr(Stdio::piped());

@@ -105,6 +105,11 @@ impl Programs {
         let lock = self.lock.as_ref().map(File::try_clone).transpose();
         let lock = lock.map_err(|error| format!("cannot run {name}: {error}"))?;
         let program = find_program(name).ok_or_else(|| format!("{name} is not installed"))?;
+
+        // Later arguments may hold the secret of a connection.
+        let action = args.first().map(|arg| arg.as_ref());
+        tracing::debug!(program = name, ?action, "running a program");
+
         let mut command = Command::new(program);
         command.args(args.iter().map(|arg| arg.as_ref()));
         command.env_clear().env("PATH", search_path());

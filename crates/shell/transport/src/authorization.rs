@@ -183,7 +183,8 @@ where
         let admitted = match self.shared.admit(&mut request) {
             Ok(admitted) => admitted,
             Err(status) => {
-                tracing::debug!(method = request.uri().path(), code = ?status.code(), "refused a call");
+                let method = request.uri().path();
+                tracing::debug!(method, code = ?status.code(), "refused a call");
                 return Box::pin(async move { Ok(status.into_http()) });
             }
         };

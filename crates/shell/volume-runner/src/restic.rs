@@ -221,6 +221,8 @@ impl Restic<'_> {
     }
 
     fn command(&self, args: &[&str]) -> Command {
+        tracing::debug!(program = "restic", ?args, "running a program");
+
         let mut command = Command::new("restic");
         command.args(["--no-cache", "--quiet"]).args(args).env_clear();
         for name in INHERITED.split_whitespace() {

@@ -79,6 +79,8 @@ impl Process {
 }
 
 fn command(program: &str) -> Command {
+    tracing::debug!(program, "running a program");
+
     let mut command = Command::new(program);
     command.env_clear().env("PATH", PATH);
     command.stdin(Stdio::null()).stderr(Stdio::null());
