@@ -102,6 +102,8 @@ impl FirstMessage {
             | "Ingress/AdoptDnsName"
             | "Ingress/AddAddress"
             | "Ingress/RemoveAddress"
+            | "Mirrors/Promote"
+            | "Mirrors/Verify"
             | "NodeLoss/Abandon"
             | "NodeLoss/Recover"
             | "Releases/Start"
@@ -130,5 +132,20 @@ impl FirstMessage {
         };
 
         Some(object).filter(|object| !object.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_promotion_names_its_volume() {
+        let request = pb::PromoteMirrorRequest { volume: "rows".into(), ..Default::default() };
+        let mut message = FirstMessage::default();
+        message.feed(&[0, 0, 0, 0, u8::try_from(request.encoded_len()).unwrap()]);
+        message.feed(&request.encode_to_vec());
+
+        assert_eq!(message.object("/swarm.v1.Mirrors/Promote").as_deref(), Some("rows"));
     }
 }
