@@ -1,4 +1,8 @@
 //! Turns data that is already on a node into volumes of the cluster, without copying it.
+//!
+//! An [`Adoption`] has three steps: [`Node::create`] makes the volume, [`Node::fill`] gives it the
+//! data, and [`Node::pin`] claims it for the node. [`Node::give_back`] and [`Node::discard`] undo
+//! them. A take-over adopts data in this way, and so does a deploy that names anonymous volumes.
 
 use std::time::Duration;
 
@@ -98,11 +102,14 @@ impl<'a> Node<'a> {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let mut request = node_engine::request(&self.id, method, path);
         query.clone_into(&mut request.query);
+
         // The engine refuses to start a container if the request may have a body.
-        request.headers.extend(
-            body.is_none()
-                .then(|| Header { name: "Content-Length".to_owned(), value: "0".to_owned() }),
-        );
+        if body.is_none() {
+            request
+                .headers
+                .push(Header { name: "Content-Length".to_owned(), value: "0".to_owned() });
+        }
+
         let sent = Box::pin(node_engine::send(self.client, request, body));
         let status = match timeout(REQUEST_TIMEOUT, sent).await {
             Ok(Ok(answer)) if answer.get_ref().status < 400 => return Ok(answer.into_inner()),
@@ -110,6 +117,7 @@ impl<'a> Node<'a> {
             Ok(Err(status)) => Status::unavailable(status.message()),
             Err(_) => Status::unavailable("it does not answer"),
         };
+
         let attempt = format!("{attempt} on node {}", self.name);
         Err(CliError::call(&attempt, &status))
     }
@@ -117,7 +125,8 @@ impl<'a> Node<'a> {
     /// Whether the node's volume was created for this data by an earlier attempt.
     pub(crate) async fn has_begun(&self, adoption: &Adoption) -> Result<bool> {
         let name = &adoption.volume;
-        let (attempt, path) = (format!("inspect volume {name}"), format!("volumes/{name}"));
+        let attempt = format!("inspect volume {name}");
+        let path = format!("volumes/{name}");
         let found = self.ask(&attempt, ("GET", &path), None).await?.json();
         Ok(found["Labels"][ORIGIN_LABEL].as_str() == adoption.origin.source())
     }
@@ -130,12 +139,15 @@ impl<'a> Node<'a> {
             Origin::Directory(path) => types::host_path::driver_options(path),
             Origin::Volume(_) | Origin::File(_) => Labels::new(),
         };
-        let labels = adoption.origin.source();
-        let labels = labels.map(|from| json!({compose::STACK_LABEL: stack, ORIGIN_LABEL: from}));
+
+        let labels = adoption
+            .origin
+            .source()
+            .map(|source| json!({compose::STACK_LABEL: stack, ORIGIN_LABEL: source}));
         let body = json!({"Name": adoption.volume, "DriverOpts": options, "Labels": labels});
+
         let attempt = format!("create volume {}", adoption.volume);
-        let created = self.ask(&attempt, ("POST", "volumes/create"), Some(body));
-        created.await.map(drop)
+        self.ask(&attempt, ("POST", "volumes/create"), Some(body)).await.map(drop)
     }
 
     /// Claims the volume for this node, as soon as the node has reported it.
@@ -143,13 +155,16 @@ impl<'a> Node<'a> {
         if !adoption.is_pinned {
             return Ok(());
         }
+
         let request = PinVolumeRequest {
             name: adoption.volume.clone(),
             node_id: self.id.clone(),
             slot: 1,
             ..PinVolumeRequest::default()
         };
-        let (attempt, began) = (format!("pin volume {}", adoption.volume), Instant::now());
+
+        let attempt = format!("pin volume {}", adoption.volume);
+        let began = Instant::now();
         loop {
             match call(&attempt, self.client.volumes().pin(request.clone())).await {
                 Err(error) if is_refusal(&error) && began.elapsed() < SETTLE_TIMEOUT => {
@@ -163,8 +178,8 @@ impl<'a> Node<'a> {
     /// Puts the data into the volume.
     pub(crate) async fn fill(&self, adoption: &Adoption) -> Result<()> {
         match &adoption.origin {
-            Origin::Volume(other) => self.adopt(&adoption.volume, ("volume", other)).await,
-            Origin::File(path) => self.adopt(&adoption.volume, ("file", path)).await,
+            Origin::Volume(other) => self.adopt(&adoption.volume, "volume", other).await,
+            Origin::File(path) => self.adopt(&adoption.volume, "file", path).await,
             Origin::Itself(_) | Origin::Directory(_) => Ok(()),
         }
     }
@@ -172,12 +187,12 @@ impl<'a> Node<'a> {
     /// Returns the data to where it was. This changes nothing if it never left.
     pub(crate) async fn give_back(&self, adoption: &Adoption) -> Result<()> {
         match &adoption.origin {
-            Origin::Volume(other) => self.adopt(other, ("volume", &adoption.volume)).await,
+            Origin::Volume(other) => self.adopt(other, "volume", &adoption.volume).await,
             Origin::Itself(_) | Origin::Directory(_) | Origin::File(_) => Ok(()),
         }
     }
 
-    async fn adopt(&self, volume: &str, (kind, source): (&str, &str)) -> Result<()> {
+    async fn adopt(&self, volume: &str, kind: &str, source: &str) -> Result<()> {
         let target = format!("volumes/{volume}/adopt?{}", parameter(kind, source));
         let attempt = format!("adopt {kind} {source}");
         self.ask(&attempt, ("POST", &target), None).await.map(drop)
@@ -186,7 +201,9 @@ impl<'a> Node<'a> {
     /// Deletes a volume that has given its data back, and its claim.
     pub(crate) async fn discard(&self, adoption: &Adoption) -> Result<()> {
         let name = &adoption.volume;
-        let (attempt, path) = (format!("remove volume {name}"), format!("volumes/{name}"));
+        let attempt = format!("remove volume {name}");
+        let path = format!("volumes/{name}");
+
         let began = Instant::now();
         // The containers of a removed service exist for a short time after they have stopped.
         while let Err(error) = self.ask(&attempt, ("DELETE", &path), None).await {
@@ -195,6 +212,7 @@ impl<'a> Node<'a> {
             }
             sleep(SETTLE_POLL_PERIOD).await;
         }
+
         let request = ReleaseVolumeRequest {
             name: name.clone(),
             node_id: self.id.clone(),

@@ -40,19 +40,27 @@ pub(crate) async fn survey(client: &Client, plan: &Plan) -> Result<Vec<Record>> 
     if plan.options.dialect != Dialect::Compose {
         return Ok(Vec::new());
     }
-    let specs = plan.stack.services.iter().map(|s| decode_declared(&s.spec));
-    let specs = specs.collect::<Result<Vec<_>>>()?;
+
+    let specs = plan
+        .stack
+        .services
+        .iter()
+        .map(|service| decode_declared(&service.spec))
+        .collect::<Result<Vec<_>>>()?;
     if !survey::has_paths(&specs) {
         return Ok(Vec::new());
     }
-    let nodes = list::nodes(client, Vec::new()).await?.into_iter();
-    let nodes: Vec<_> = nodes.flat_map(Node::try_from).collect();
+
+    let listed_nodes = list::nodes(client, Vec::new()).await?;
+    let nodes: Vec<_> = listed_nodes.into_iter().flat_map(Node::try_from).collect();
     let volumes = Volumes::list(client).await?.0;
     let survey = Survey::new(&specs, &nodes, &volumes);
-    let paths = survey.questions();
-    let asked = nodes.iter().map(|node| ask(client, node, &paths));
-    let asked = futures_util::stream::iter(asked).buffer_unordered(NODES_IN_FLIGHT_MAX);
-    let answers: Answers = asked.collect().await;
+
+    let paths = survey.paths_to_probe();
+    let probes = nodes.iter().map(|node| probe_node(client, node, &paths));
+    let answers: Answers =
+        futures_util::stream::iter(probes).buffer_unordered(NODES_IN_FLIGHT_MAX).collect().await;
+
     let (records, warnings) = survey.conclude(&answers, &is_data_here);
     for warning in warnings {
         out::note_with_hints(&format!("warning: {warning}"));
@@ -63,24 +71,33 @@ pub(crate) async fn survey(client: &Client, plan: &Plan) -> Result<Vec<Record>> 
 /// Whether the machine that deploys has a file, or a directory with content, at a path.
 fn is_data_here(path: &str) -> bool {
     let path = Path::new(path);
-    path.is_file() || path.read_dir().is_ok_and(|mut all| all.next().is_some())
+    path.is_file() || path.read_dir().is_ok_and(|mut entries| entries.next().is_some())
 }
 
 /// Returns what a node has at each path for which it gives an answer.
-async fn ask(client: &Client, node: &Node, paths: &[&str]) -> (NodeId, BTreeMap<String, Content>) {
+async fn probe_node(
+    client: &Client,
+    node: &Node,
+    paths: &[&str],
+) -> (NodeId, BTreeMap<String, Content>) {
     let mut answers = BTreeMap::new();
-    let can_answer = node.status.state != NodeState::Down && host_path::is_supported(node);
-    for &path in paths.iter().filter(|_| can_answer) {
+    if node.status.state == NodeState::Down || !host_path::is_supported(node) {
+        return (node.id, answers);
+    }
+
+    for &path in paths {
         let mut request = node_engine::request(&node.id.to_string(), "GET", probe::OPERATION);
         path.clone_into(&mut request.query);
         let sent = Box::pin(node_engine::send(client, request, None));
         let Ok(response) = timeout(PROBE_TIMEOUT, sent).await else {
             break;
         };
+
         let mut headers = response.into_iter().flat_map(|r| r.into_inner().headers);
         let header = headers.find(|header| header.name == probe::HEADER);
-        let content = header.and_then(|header| Content::from_name(&header.value));
-        answers.extend(content.map(|content| (path.to_owned(), content)));
+        if let Some(content) = header.and_then(|header| Content::from_name(&header.value)) {
+            answers.insert(path.to_owned(), content);
+        }
     }
     (node.id, answers)
 }
@@ -88,11 +105,12 @@ async fn ask(client: &Client, node: &Node, paths: &[&str]) -> (NodeId, BTreeMap<
 /// Has nodes record their copies, and waits until the managers know of all of them.
 pub(crate) async fn record(client: &Client, records: &[Record]) -> Result<()> {
     for record in records {
-        create(client, record).await?;
+        record_copy(client, record).await?;
     }
-    let mut open: Vec<_> = records.iter().collect();
+
+    let mut unreported: Vec<_> = records.iter().collect();
     let began = tokio::time::Instant::now();
-    while let Some(first) = open.first() {
+    while let Some(first) = unreported.first() {
         if began.elapsed() > REPORT_TIMEOUT {
             return Err(CliError::Failed(format!(
                 "node {} has not reported its copy of {}, so no service was changed\nhint: deploy \
@@ -100,24 +118,27 @@ pub(crate) async fn record(client: &Client, records: &[Record]) -> Result<()> {
                 first.hostname, first.path
             )));
         }
+
         sleep(REPORT_POLL_PERIOD).await;
         let volumes = Volumes::list(client).await?.0;
-        open.retain(|record| !record.is_in(&volumes));
+        unreported.retain(|record| !record.is_in(&volumes));
     }
     Ok(())
 }
 
-async fn create(client: &Client, record: &Record) -> Result<()> {
-    let (path, node) = (&record.path, &record.hostname);
+async fn record_copy(client: &Client, record: &Record) -> Result<()> {
+    let Record { path, hostname: node, .. } = record;
     let attempt = format!("record {path} on node {node}");
     let request = node_engine::request(&record.node.to_string(), "POST", "volumes/create");
     let body =
         json!({"Name": record.volume, "DriverOpts": record.options, "Labels": record.labels});
+
     let response = call(&attempt, node_engine::send(client, request, Some(body))).await?;
     if response.status >= 300 {
         let why = response.message();
         return Err(CliError::Failed(format!("cannot {attempt}: {why}")));
     }
+
     out::note(&format!("found {path} on node {node}"));
     Ok(())
 }

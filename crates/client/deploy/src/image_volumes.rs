@@ -1,4 +1,9 @@
 //! Keeps the volumes that only a service's image declares (see [`types::image_volume`]).
+//!
+//! The engine makes such a volume anonymous, so the next task would start without its data.
+//! `compose up` adds a label that makes nodes give the volume a lasting name. If a service already
+//! runs without the label, its anonymous volumes are found while planning, and adopted under their
+//! new names just before its tasks are replaced. See `design/volumes.md`.
 
 use std::collections::BTreeMap;
 
@@ -23,15 +28,29 @@ use crate::volumes::Volumes;
 const SLOT: &str = "{{.Task.Slot}}";
 
 /// The anonymous volumes in the tasks of services that an earlier release deployed, by service.
-/// Each comes with the ID of its node.
-pub(crate) type Unnamed = BTreeMap<String, Vec<(String, Adoption)>>;
+pub(crate) type Unnamed = BTreeMap<String, Vec<UnnamedVolume>>;
+
+/// An anonymous volume on a node, and how it gets its name.
+pub(crate) struct UnnamedVolume {
+    node_id: String,
+    adoption: Adoption,
+}
+
+/// An anonymous volume in a container.
+struct AnonymousMount {
+    /// The name that the engine has generated.
+    name: String,
+    target: String,
+}
 
 /// The volume that holds what Docker keeps in an anonymous volume at `target`, if there is one.
 pub(crate) fn volume_at(spec: &ServiceSpec, slot: u64, target: &str) -> Option<String> {
-    let (name, container) = (&spec.annotations.as_ref()?.name, container(spec)?);
+    let name = &spec.annotations.as_ref()?.name;
+    let container = container(spec)?;
+
     match container.mounts.iter().find(|mount| mount.target == target) {
         Some(mount) => {
-            (mount.source.contains(SLOT)).then(|| mount.source.replace(SLOT, &slot.to_string()))
+            mount.source.contains(SLOT).then(|| mount.source.replace(SLOT, &slot.to_string()))
         }
         None => wants_label(spec).then(|| image_volume::name(name, slot, target)),
     }
@@ -50,16 +69,18 @@ fn has_label(spec: &ServiceSpec) -> bool {
 
 /// Lets an anonymous volume of the file continue with the data that the image's volume had at that
 /// path, as it does under Docker Compose.
-fn inherit(service: &str, container: &mut ContainerSpec, volumes: &Volumes) {
+fn inherit_image_volumes(service: &str, container: &mut ContainerSpec, volumes: &Volumes) {
     let names = || volumes.0.iter().map(|volume| volume.name.as_str());
     for mount in &mut container.mounts {
         let Some(prefix) = mount.source.strip_suffix(SLOT) else {
             continue;
         };
-        let mut images = names().filter_map(image_volume::parse);
-        if images.any(|name| name.service == service && name.is_at(&mount.target))
-            && !names().any(|name| name.starts_with(prefix))
-        {
+
+        let has_image_volume = names()
+            .filter_map(image_volume::parse)
+            .any(|name| name.service == service && name.is_at(&mount.target));
+        let has_own_volume = names().any(|name| name.starts_with(prefix));
+        if has_image_volume && !has_own_volume {
             mount.source = image_volume::name(service, SLOT, &mount.target);
         }
     }
@@ -79,12 +100,15 @@ impl Plan {
         if !self.keeps_image_volumes() {
             return Ok(());
         }
+
         for service in &mut self.stack.services {
             let task = service.spec.task.get_or_insert_default();
-            inherit(&service.name, container_mut(task)?, volumes);
-            let before = self.services.get(&service.name);
-            if let Some(before) = before.filter(|s| !s.spec.as_ref().is_some_and(has_label)) {
-                let found = Box::pin(unnamed(client, before, &service.spec)).await?;
+            inherit_image_volumes(&service.name, container_mut(task)?, volumes);
+
+            if let Some(before) = self.services.get(&service.name)
+                && !before.spec.as_ref().is_some_and(has_label)
+            {
+                let found = Box::pin(find_unnamed_volumes(client, before, &service.spec)).await?;
                 self.unnamed.insert(service.name.clone(), found);
             }
         }
@@ -103,6 +127,7 @@ impl Plan {
         let is_due = |before| {
             has_label(before) || (is_final && (self.options.force || task(before) != task(spec)))
         };
+
         if self.keeps_image_volumes() && wants_label(spec) && before.is_none_or(is_due) {
             let labels = &mut container_mut(spec.task.get_or_insert_default())?.labels;
             labels.insert(LABEL.to_owned(), true.to_string());
@@ -112,7 +137,7 @@ impl Plan {
 
     /// Returns whether [`Self::name_image_volumes`] moves data for this spec.
     pub(crate) fn adopts_volumes(&self, service: &str, spec: &ServiceSpec) -> bool {
-        has_label(spec) && self.unnamed.get(service).is_some_and(|all| !all.is_empty())
+        has_label(spec) && self.unnamed.get(service).is_some_and(|volumes| !volumes.is_empty())
     }
 
     /// Gives names to the anonymous volumes of a service's tasks, just before `spec` replaces them.
@@ -123,15 +148,16 @@ impl Plan {
         service: &str,
         spec: &ServiceSpec,
     ) {
-        let unnamed = self.unnamed.get(service).map_or(&[][..], |all| all);
+        let unnamed = self.unnamed.get(service).map(Vec::as_slice).unwrap_or_default();
         if !unnamed.is_empty() && !has_label(spec) {
             return out::note_with_hints(&format!(
                 "warning: service {service} has data in a volume that only its image declares, and \
                  loses it when a task is restarted\nhint: deploy with --force-recreate to keep it"
             ));
         }
-        for (id, adoption) in unnamed {
-            if let Err(why) = Box::pin(adopt(client, &self.stack.name, id, adoption)).await {
+
+        for UnnamedVolume { node_id, adoption } in unnamed {
+            if let Err(why) = Box::pin(adopt(client, &self.stack.name, node_id, adoption)).await {
                 out::note(&format!(
                     "warning: service {service} may start without the data in its image's volume: \
                      {why}"
@@ -145,9 +171,10 @@ impl Plan {
         if !self.keeps_image_volumes() {
             return;
         }
+
         let volumes = Volumes::list(client).await.unwrap_or_default();
         for service in self.stack.services.iter().filter(|s| wants_label(&s.spec)) {
-            for warning in warnings(service, &volumes) {
+            for warning in data_loss_warnings(service, &volumes) {
                 out::note_with_hints(&warning);
             }
         }
@@ -162,6 +189,7 @@ async fn adopt(client: &Client, stack: &str, node_id: &str, adoption: &Adoption)
         let why = "its node needs swarmd 0.4.0 and a local Docker Engine that is not rootless";
         return Err(CliError::Failed(why.to_owned()));
     };
+
     let node = Node::of(client, &known);
     node.create(stack, adoption).await?;
     node.fill(adoption).await?;
@@ -169,18 +197,24 @@ async fn adopt(client: &Client, stack: &str, node_id: &str, adoption: &Adoption)
 }
 
 /// One warning for each path of a service that is in an image volume.
-fn warnings(service: &compose::Service, volumes: &Volumes) -> Vec<String> {
+fn data_loss_warnings(service: &compose::Service, volumes: &Volumes) -> Vec<String> {
     let mounts = container(&service.spec).map_or(&[][..], |container| &container.mounts);
-    let mut paths = BTreeMap::<String, Vec<&str>>::new();
+    let mut nodes_by_path = BTreeMap::<String, Vec<&str>>::new();
     for volume in &volumes.0 {
-        let name = image_volume::parse(&volume.name).filter(|n| n.service == service.name);
-        if let Some(name) = name.filter(|name| !mounts.iter().any(|m| name.is_at(&m.target))) {
+        let Some(name) = image_volume::parse(&volume.name) else {
+            continue;
+        };
+        let is_declared = mounts.iter().any(|mount| name.is_at(&mount.target));
+        if name.service != service.name || is_declared {
+            continue;
+        }
+
+        if let Some(copy) = volumes.copies(&volume.name).first().copied() {
             let path = name.target().unwrap_or_else(|| volume.name.clone());
-            let copy = volumes.copies(&volume.name).first().copied();
-            let nodes = paths.entry(path).or_default();
-            nodes.extend(copy.map(|at| at.hostname.as_str()));
+            nodes_by_path.entry(path).or_default().push(&copy.hostname);
         }
     }
+
     let warning = |(path, mut nodes): (String, Vec<&str>)| {
         nodes.sort_unstable();
         nodes.dedup();
@@ -192,24 +226,29 @@ fn warnings(service: &compose::Service, volumes: &Volumes) -> Vec<String> {
             nodes.join(" or ")
         )
     };
-    paths.retain(|_, nodes| !nodes.is_empty());
-    paths.into_iter().map(warning).collect()
+    nodes_by_path.into_iter().map(warning).collect()
 }
 
-/// Asks the nodes for the anonymous volumes of a service's tasks. Only an admin gets answers.
-async fn unnamed(
-    client: &Client,
-    deployed: &Service,
-    spec: &ServiceSpec,
-) -> Result<Vec<(String, Adoption)>> {
+/// Lists the tasks of a service that are meant to run.
+async fn desired_tasks(client: &Client, service: &Service) -> Result<Vec<Task>> {
     let filters = Filters {
-        service_ids: vec![deployed.id.clone()],
+        service_ids: vec![service.id.clone()],
         desired_states: vec![TaskState::Running.into()],
         ..Filters::default()
     };
+    list::tasks(client, &filters, true).await
+}
+
+/// Asks the nodes for the anonymous volumes of a service's tasks. Only an admin gets answers.
+async fn find_unnamed_volumes(
+    client: &Client,
+    deployed: &Service,
+    spec: &ServiceSpec,
+) -> Result<Vec<UnnamedVolume>> {
     let is_global = decode_declared(spec)?.mode.is_global();
+
     let mut found = Vec::new();
-    for task in list::tasks(client, &filters, true).await? {
+    for task in desired_tasks(client, deployed).await? {
         let Some(mounts) = anonymous_mounts(client, &task).await else {
             continue;
         };
@@ -217,11 +256,13 @@ async fn unnamed(
         if mounts.is_empty() {
             break;
         }
-        for (name, target) in mounts {
-            let adoption =
-                |volume| Adoption { volume, origin: Origin::Volume(name), is_pinned: !is_global };
-            let volume = volume_at(spec, task.slot, &target);
-            found.extend(volume.map(|volume| (task.node_id.clone(), adoption(volume))));
+
+        for AnonymousMount { name, target } in mounts {
+            if let Some(volume) = volume_at(spec, task.slot, &target) {
+                let adoption =
+                    Adoption { volume, origin: Origin::Volume(name), is_pinned: !is_global };
+                found.push(UnnamedVolume { node_id: task.node_id.clone(), adoption });
+            }
         }
     }
     Ok(found)
@@ -236,26 +277,25 @@ pub async fn require_named_volumes(client: &Client, service: &Service) -> Result
     let Some(spec) = service.spec.as_ref().and_then(normalized) else {
         return Ok(());
     };
-    let is_unnamed = |m: &Mount| m.kind == MountKind::Volume && m.source.is_empty();
-    let is_safe =
-        |c: &types::ContainerSpec| c.labels.contains_key(LABEL) && !c.mounts.iter().any(is_unnamed);
+
+    let is_unnamed = |mount: &Mount| mount.kind == MountKind::Volume && mount.source.is_empty();
+    let is_safe = |container: &types::ContainerSpec| {
+        container.labels.contains_key(LABEL) && !container.mounts.iter().any(is_unnamed)
+    };
     if spec.mode.is_job() || spec.task.container().is_none_or(is_safe) {
         return Ok(());
     }
-    let filters = Filters {
-        service_ids: vec![service.id.clone()],
-        desired_states: vec![TaskState::Running.into()],
-        ..Filters::default()
-    };
-    let tasks = list::tasks(client, &filters, true).await?;
-    let runs = |task: &&Task| task.status.iter().any(|s| s.state() == TaskState::Running);
-    let Some(task) = tasks.iter().find(runs) else {
+
+    let tasks = desired_tasks(client, service).await?;
+    let is_running = |task: &&Task| task.status.iter().any(|s| s.state() == TaskState::Running);
+    let Some(task) = tasks.iter().find(is_running) else {
         return Ok(());
     };
+
     let name = &spec.annotations.name;
     match anonymous_mounts(client, task).await.as_deref() {
         Some([]) => {}
-        Some([(_, target), ..]) => {
+        Some([AnonymousMount { target, .. }, ..]) => {
             return Err(CliError::Failed(format!(
                 "service {name} would lose its data in {target}, which is in a volume without a \
                  name; nothing was changed\nhint: deploy the service with --force-recreate once, \
@@ -270,15 +310,17 @@ pub async fn require_named_volumes(client: &Client, service: &Service) -> Result
     Ok(())
 }
 
-/// The names and targets of the anonymous volumes in a task's container.
-async fn anonymous_mounts(client: &Client, task: &Task) -> Option<Vec<(String, String)>> {
+/// Returns the anonymous volumes in a task's container, or `None` if its node does not tell.
+async fn anonymous_mounts(client: &Client, task: &Task) -> Option<Vec<AnonymousMount>> {
     let request =
         EngineRequest { task_id: task.id.clone(), ..node_engine::request("", "GET", "json") };
     let sent = node_engine::send(client, request, None);
     let container = call("inspect the task", sent).await.ok()?.json();
+
     let anonymous = |mount: &serde_json::Value| {
         let name = mount["Name"].as_str().filter(|name| is_anonymous(name))?;
-        Some((name.to_owned(), mount["Destination"].as_str()?.to_owned()))
+        let target = mount["Destination"].as_str()?;
+        Some(AnonymousMount { name: name.to_owned(), target: target.to_owned() })
     };
     let mounts = container["Mounts"].as_array()?.iter();
     Some(mounts.filter_map(anonymous).collect())

@@ -55,12 +55,12 @@ pub(crate) fn is_one_off(service: &api::Service) -> bool {
 /// # Errors
 /// If the request fails.
 pub async fn one_offs(client: &Client, stack: &str) -> Result<Vec<(String, api::Service)>> {
-    let all = crate::remove::with_one_offs(client, Some(stack)).await?;
+    let services = crate::remove::with_one_offs(client, Some(stack)).await?;
     let with_origin = |job: api::Service| {
-        let mut labels = options::read(job.spec.as_ref()?).1;
+        let (_, mut labels) = options::read(job.spec.as_ref()?);
         Some((labels.remove(ORIGIN_LABEL).unwrap_or_default(), job))
     };
-    let jobs = all.into_iter().filter(is_one_off);
+    let jobs = services.into_iter().filter(is_one_off);
     Ok(jobs.filter_map(with_origin).collect())
 }
 
@@ -70,64 +70,83 @@ impl Plan {
     ///
     /// # Errors
     /// If a volume allows no second writer, or the cluster refuses a change.
-    pub async fn run_once(mut self, client: &Client, how: &OneOffOptions) -> Result<api::Service> {
+    pub async fn run_once(
+        mut self,
+        client: &Client,
+        options: &OneOffOptions,
+    ) -> Result<api::Service> {
         Box::pin(crate::host_paths::record(client, &self.host_paths)).await?;
         if !self.host_paths.is_empty() {
             Box::pin(self.choose_nodes_again(client)).await?;
         }
-        let orphans = self.orphans().filter(|_| self.options.prune);
-        let orphans: Vec<_> = orphans.cloned().collect();
+
+        let orphans: Vec<_> =
+            if self.options.prune { self.orphans().cloned().collect() } else { Vec::new() };
         service::remove_all(client, &orphans, &WaitArgs::default()).await?;
         Box::pin(self.create_resources(client)).await?;
+
         let name = self.stack.services.first().map_or("", |first| &first.name);
         let deployed = self.services.get(name);
-        let spec = control::service::spec(Some(self.spec(0, deployed, &self.file_ids)?));
-        let mut spec = job(spec.map_err(|e| CliError::Failed(e.to_string()))?, how);
+        let service_spec = control::service::spec(Some(self.spec(0, deployed, &self.file_ids)?))
+            .map_err(|error| CliError::Failed(error.to_string()))?;
+        let mut spec = to_job(service_spec, options);
+
         let volumes = Volumes::list(client).await?;
         Box::pin(refuse_second_writer(client, &spec, &volumes)).await?;
         let tasks = tasks_of(client, deployed.map(|service| &service.id)).await?;
         follow_data(&mut spec, &volumes, &tasks);
+
         service::create(client, (&spec).into()).await
     }
 }
 
 /// Turns the spec of a service into that of a job that runs once, gets no requests, and owns
 /// neither the data nor the backups of the service's replicas.
-fn job(mut spec: ServiceSpec, how: &OneOffOptions) -> ServiceSpec {
-    let origin = std::mem::replace(&mut spec.annotations.name, how.name.clone());
+fn to_job(mut spec: ServiceSpec, options: &OneOffOptions) -> ServiceSpec {
+    let origin = std::mem::replace(&mut spec.annotations.name, options.name.clone());
+
     // Labels make other tools, such as proxies, treat the job as the service.
     spec.annotations.labels.retain(|key, _| key == STACK_LABEL);
-    (spec.annotations.labels).insert(ORIGIN_LABEL.to_owned(), origin);
+    spec.annotations.labels.insert(ORIGIN_LABEL.to_owned(), origin);
+
     spec.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
-    (spec.update, spec.rollback) = (None, None);
-    let mut had = std::mem::take(&mut spec.options);
+    spec.update = None;
+    spec.rollback = None;
+    spec.task.restart =
+        Some(RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() });
+
+    let ServiceOptions { mut affinities, mut depends_on, .. } = std::mem::take(&mut spec.options);
     // A service that keeps its own replicas apart would leave the job no node.
     let is_positive =
         |text: &String| constraint::affinity::parse(text).is_ok_and(|a| a.is_positive());
-    had.affinities.retain(is_positive);
-    had.depends_on.retain(|_| how.waits_for_dependencies);
-    spec.options = ServiceOptions {
-        affinities: had.affinities,
-        depends_on: had.depends_on,
-        ..ServiceOptions::default()
-    };
-    spec.task.restart =
-        Some(RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() });
-    for network in spec.task.networks.iter_mut() {
-        let has_names = !network.aliases.is_empty();
-        network.aliases.retain(|_| how.keeps_aliases);
-        network.aliases.extend(how.alias.clone().filter(|_| has_names));
+    affinities.retain(is_positive);
+    if !options.waits_for_dependencies {
+        depends_on.clear();
     }
+    spec.options = ServiceOptions { affinities, depends_on, ..ServiceOptions::default() };
+
+    for network in spec.task.networks.iter_mut() {
+        if network.aliases.is_empty() {
+            continue;
+        }
+        if !options.keeps_aliases {
+            network.aliases.clear();
+        }
+        network.aliases.extend(options.alias.clone());
+    }
+
     let is_owner = shared_network::is_owner(&spec);
     if let Some(container) = spec.task.container_mut() {
-        (container.tty, container.open_stdin) = (how.tty, how.takes_input);
+        container.tty = options.tty;
+        container.open_stdin = options.takes_input;
         container.healthcheck =
             Some(Healthcheck { test: vec!["NONE".to_owned()], ..Healthcheck::default() });
+
         container.labels.remove(image_volume::LABEL);
         if is_owner {
             container.labels.remove(shared_network::LABEL);
         }
-        (container.labels).insert(one_off::LABEL.to_owned(), how.kind.as_str().to_owned());
+        container.labels.insert(one_off::LABEL.to_owned(), options.kind.as_str().to_owned());
         container.mounts.iter_mut().for_each(detach_from_replicas);
     }
     spec
@@ -147,8 +166,11 @@ fn detach_from_replicas(mount: &mut Mount) {
 }
 
 fn mounts(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
-    let all = spec.task.container().into_iter().flat_map(|c| &c.mounts);
-    all.filter(|mount| !mount.source.is_empty())
+    spec.task
+        .container()
+        .into_iter()
+        .flat_map(|container| &container.mounts)
+        .filter(|mount| !mount.source.is_empty())
 }
 
 async fn tasks_of(client: &Client, service: Option<&String>) -> Result<Vec<api::Task>> {
@@ -166,9 +188,13 @@ async fn refuse_second_writer(client: &Client, job: &ServiceSpec, volumes: &Volu
         let known = volumes.0.iter().filter(|volume| volume.name == *source);
         for user in known.flat_map(|volume| &volume.services) {
             let user = manager_client::resolve::service(client, user).await?;
-            let mut own = user.spec.iter().filter_map(container).flat_map(|c| &c.mounts);
-            let writes = own.any(|mount| mount.source == *source && !mount.readonly);
-            let tasks = tasks_of(client, Some(&user.id).filter(|_| writes)).await?;
+            let mut user_mounts = user.spec.iter().filter_map(container).flat_map(|c| &c.mounts);
+            let writes = user_mounts.any(|mount| mount.source == *source && !mount.readonly);
+            if !writes {
+                continue;
+            }
+
+            let tasks = tasks_of(client, Some(&user.id)).await?;
             if tasks.iter().any(is_wanted) {
                 return Err(CliError::Failed(format!(
                     "volume {source} is exclusive, and service {} writes to it\nhint: stop that \
@@ -187,27 +213,35 @@ fn is_wanted(task: &api::Task) -> bool {
     task.desired_state() <= TaskState::Complete && state <= Some(TaskState::Running)
 }
 
+/// Returns the newest placed task of the lowest slot, preferring tasks that are meant to run.
+fn first_replica(tasks: &[api::Task]) -> Option<&api::Task> {
+    tasks.iter().filter(|task| !task.node_id.is_empty()).min_by_key(|task| {
+        let created = task.meta.as_ref().and_then(|meta| meta.created_at);
+        let age = std::cmp::Reverse(created.map(|time| (time.seconds, time.nanos)));
+        (!is_wanted(task), task.slot, age)
+    })
+}
+
 /// Constrains a job to the node on which the first replica of its service has its data.
 ///
 /// Claims alone do not suffice: a volume or host path may have none, or one that a task only
 /// prefers. The job then must neither move that claim nor turn it into a pin.
 fn follow_data(job: &mut ServiceSpec, volumes: &Volumes, tasks: &[api::Task]) {
-    let first_copy = |mount: &Mount| {
-        let mut copies = volumes.copies(&mount.source).into_iter();
-        copies.find(|at| at.slots.contains(&1))
-    };
-    let placed = tasks.iter().filter(|task| !task.node_id.is_empty());
-    let first_task = placed.min_by_key(|task| {
-        let created = task.meta.as_ref().and_then(|meta| meta.created_at);
-        let age = std::cmp::Reverse(created.map(|at| (at.seconds, at.nanos)));
-        (!is_wanted(task), task.slot, age)
-    });
     // A login that the user may not read cannot be copied, but the service's node has the image.
     let is_bound = mounts(job).next().is_some() || control::image::registry_login::is_hidden(job);
-    let claimed = mounts(job).filter_map(first_copy);
-    let claimed = claimed.min_by_key(|at| at.status() != Status::Pinned);
-    let node = claimed.map(|at| &at.node_id);
-    let Some(node) = node.or(first_task.map(|task| &task.node_id)).filter(|_| is_bound) else {
+    if !is_bound {
+        return;
+    }
+
+    // A pinned copy decides before a preferred one, and both before the node of a task.
+    let first_copy = |mount: &Mount| {
+        volumes.copies(&mount.source).into_iter().find(|copy| copy.slots.contains(&1))
+    };
+    let claimed_node = mounts(job)
+        .filter_map(first_copy)
+        .min_by_key(|copy| copy.status() != Status::Pinned)
+        .map(|copy| &copy.node_id);
+    let Some(node) = claimed_node.or(first_replica(tasks).map(|task| &task.node_id)) else {
         return;
     };
     // The job follows the primary anyway, and a constraint would prevent a failover.
@@ -215,13 +249,15 @@ fn follow_data(job: &mut ServiceSpec, volumes: &Volumes, tasks: &[api::Task]) {
         let placement = job.task.placement.get_or_insert_default();
         placement.constraints.push(format!("node.id=={node}"));
     }
+
     for mount in job.task.container_mut().into_iter().flat_map(|c| &mut c.mounts) {
         let mut copies = volumes.copies(&mount.source).into_iter();
-        let is_loose = copies.any(|at| {
-            at.node_id == *node && matches!(at.status(), Status::Preferred | Status::Unclaimed)
+        let is_unpinned_there = copies.any(|copy| {
+            copy.node_id == *node && matches!(copy.status(), Status::Preferred | Status::Unclaimed)
         });
         let is_plain = mount.kind == MountKind::Volume && mount.host_path().is_none();
-        if is_loose && is_plain && mount.copies() != Some(Copies::One) {
+
+        if is_unpinned_there && is_plain && mount.copies() != Some(Copies::One) {
             let labels = &mut mount.volume.get_or_insert_default().labels;
             labels.remove(COPIES_LABEL);
             labels.insert(PIN_LABEL.to_owned(), false.to_string());

@@ -31,70 +31,82 @@ pub(crate) fn waves(nodes: &[Node], waits_for_health: bool) -> Vec<Wave> {
     let mut unsent: BTreeSet<_> = (0..nodes.len()).collect();
     let mut converged = BTreeSet::new();
     let mut waves = Vec::new();
+
     while !unsent.is_empty() {
-        let is_gate = |(other, condition): (usize, DependencyCondition)| {
-            !converged.contains(&other)
-                && match condition {
-                    DependencyCondition::Completed => true,
-                    DependencyCondition::Healthy => {
-                        waits_for_health && nodes[other].action != Action::Keep
-                    }
-                    DependencyCondition::Started => false,
+        // A gate is a dependency that must converge before its dependent is sent.
+        let is_gate = |dependency: usize, condition: DependencyCondition| {
+            let is_awaited = match condition {
+                DependencyCondition::Completed => true,
+                DependencyCondition::Healthy => {
+                    waits_for_health && nodes[dependency].action != Action::Keep
                 }
+                DependencyCondition::Started => false,
+            };
+            is_awaited && !converged.contains(&dependency)
         };
-        let held = blocked_services(nodes, &unsent, is_gate);
-        let mut send: Vec<_> = unsent.difference(&held).copied().collect();
-        let gates = held.iter().flat_map(|at| &nodes[*at].dependencies);
-        let gates = gates.filter(|edge| is_gate(**edge) && !held.contains(&edge.0));
+
+        let blocked = blocked_services(nodes, &unsent, is_gate);
+        let mut send: Vec<_> = unsent.difference(&blocked).copied().collect();
+
+        let gates = blocked
+            .iter()
+            .flat_map(|index| &nodes[*index].dependencies)
+            .filter(|(dependency, condition)| is_gate(*dependency, *condition))
+            .map(|(dependency, _)| *dependency)
+            .filter(|dependency| !blocked.contains(dependency));
         // Also watch transitive dependencies, or their failure would go unnoticed.
-        let mut wait = with_dependencies(nodes, gates.map(|edge| edge.0).collect());
-        wait.retain(|at| !held.contains(at) && !converged.contains(at));
+        let mut wait = with_dependencies(nodes, gates.collect());
+        wait.retain(|index| !blocked.contains(index) && !converged.contains(index));
+
         if send.is_empty() && wait.is_empty() {
             // The dependencies form a cycle. Send the remaining services, so the cluster rejects
             // it.
-            send.extend(held);
+            send.extend(blocked);
         }
-        unsent.retain(|at| !send.contains(at));
+
+        unsent.retain(|index| !send.contains(index));
         converged.extend(wait.iter().copied());
         waves.push(Wave { send, wait: wait.into_iter().collect() });
     }
     waves
 }
 
-/// The services that cannot be sent yet.
+/// Returns the services that cannot be sent yet: those behind a gate, and all that depend on them.
 fn blocked_services(
     nodes: &[Node],
     unsent: &BTreeSet<usize>,
-    is_gate: impl Fn((usize, DependencyCondition)) -> bool,
+    is_gate: impl Fn(usize, DependencyCondition) -> bool,
 ) -> BTreeSet<usize> {
-    let mut held = BTreeSet::new();
+    let mut blocked = BTreeSet::new();
     loop {
-        let must_wait = |at: &usize| {
-            let node = &nodes[*at];
-            node.dependencies.iter().any(|edge| {
+        let must_wait = |index: &usize| {
+            let node = &nodes[*index];
+            node.dependencies.iter().any(|&(dependency, condition)| {
                 // If both services are new, the cluster enforces the dependency itself.
                 let both_are_new =
-                    node.action == Action::Create && nodes[edge.0].action == Action::Create;
-                let is_gated = node.action != Action::Keep && !both_are_new && is_gate(*edge);
-                is_gated || held.contains(&edge.0)
+                    node.action == Action::Create && nodes[dependency].action == Action::Create;
+                let is_gated =
+                    node.action != Action::Keep && !both_are_new && is_gate(dependency, condition);
+                is_gated || blocked.contains(&dependency)
             })
         };
+
         let found: BTreeSet<_> = unsent.iter().copied().filter(must_wait).collect();
-        if found == held {
-            return held;
+        if found == blocked {
+            return blocked;
         }
-        held = found;
+        blocked = found;
     }
 }
 
-fn with_dependencies(nodes: &[Node], mut open: Vec<usize>) -> BTreeSet<usize> {
-    let mut all = BTreeSet::new();
-    while let Some(at) = open.pop() {
-        if all.insert(at) {
-            open.extend(nodes[at].dependencies.iter().map(|edge| edge.0));
+fn with_dependencies(nodes: &[Node], mut unvisited: Vec<usize>) -> BTreeSet<usize> {
+    let mut reached = BTreeSet::new();
+    while let Some(index) = unvisited.pop() {
+        if reached.insert(index) {
+            unvisited.extend(nodes[index].dependencies.iter().map(|(dependency, _)| *dependency));
         }
     }
-    all
+    reached
 }
 
 #[cfg(test)]

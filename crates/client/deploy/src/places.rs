@@ -32,9 +32,11 @@ impl Plan {
         if self.level < SINGLE_COPIES || !self.stack.has_places() {
             return check(client, changes).await;
         }
+
         for service in &self.stack.unselected {
             changes.push(Change::LaterService(without_references(&service.spec)?));
         }
+
         let answer = check(client, changes).await?;
         self.first_nodes = answer.first_nodes.clone().into_iter().collect();
         Ok(answer)
@@ -43,7 +45,7 @@ impl Plan {
     /// Repeats the choice after the leader has learned of more copies.
     pub(crate) async fn choose_nodes_again(&mut self, client: &Client) -> Result<()> {
         let mut answer = self.ask_leader(client).await?;
-        // The first check has printed them.
+        // The first check has already printed the warnings.
         answer.warnings.clear();
         crate::check::report_result(&answer)
     }
@@ -56,19 +58,22 @@ impl Plan {
         before: Option<&ServiceSpec>,
         mounts: &mut [Mount],
     ) {
-        let old = before.and_then(container).map_or(&[][..], |c| &c.mounts);
+        let old_mounts = before.and_then(container).map_or(&[][..], |container| &container.mounts);
         let is_compose = self.options.dialect == Dialect::Compose;
+
         for mount in mounts {
-            let waits = label(mount, COPIES_LABEL) == Some(Copies::One.name())
-                || (is_compose && label(mount, PIN_LABEL) == Some("true"));
-            let node = match old.iter().find(|old| old.source == mount.source) {
-                Some(old) => label(old, FIRST_NODE_LABEL),
-                None if waits => self.first_nodes.get(service).map(String::as_str),
+            let waits_for_node = volume_label(mount, COPIES_LABEL) == Some(Copies::One.name())
+                || (is_compose && volume_label(mount, PIN_LABEL) == Some("true"));
+            let node = match old_mounts.iter().find(|old| old.source == mount.source) {
+                Some(old) => volume_label(old, FIRST_NODE_LABEL),
+                None if waits_for_node => self.first_nodes.get(service).map(String::as_str),
                 None => None,
             };
-            if let Some((options, node)) = mount.volume_options.as_mut().zip(node) {
-                let labels = &mut options.labels;
-                labels.insert(FIRST_NODE_LABEL.to_owned(), node.to_owned());
+
+            if let Some(node) = node
+                && let Some(options) = &mut mount.volume_options
+            {
+                options.labels.insert(FIRST_NODE_LABEL.to_owned(), node.to_owned());
             }
         }
     }
@@ -81,7 +86,7 @@ fn with_hint(error: &ComposeError) -> CliError {
     })
 }
 
-fn label<'a>(mount: &'a Mount, key: &str) -> Option<&'a str> {
+fn volume_label<'a>(mount: &'a Mount, key: &str) -> Option<&'a str> {
     let labels = &mount.volume_options.as_ref()?.labels;
     labels.get(key).map(String::as_str)
 }
@@ -91,6 +96,7 @@ fn without_references(spec: &ServiceSpec) -> Result<ServiceSpec> {
     let mut spec = spec.clone();
     let task = spec.task.get_or_insert_default();
     task.networks.clear();
+
     let container = container_mut(task)?;
     container.secrets.clear();
     container.configs.clear();

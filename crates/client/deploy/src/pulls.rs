@@ -21,7 +21,7 @@ fn record_name(stack: &str) -> String {
     format!("{stack}_.pulled")
 }
 
-async fn find(client: &Client, stack: &str) -> Result<Option<Entry>> {
+async fn find_record(client: &Client, stack: &str) -> Result<Option<Entry>> {
     let name = record_name(stack);
     let filters = Filters::parse(&[format!("name={name}")], &["name"])?;
     let mut listed = Kind::Config.list(client, &filters).await?.into_iter();
@@ -36,7 +36,7 @@ fn services_in(record: Option<&Entry>) -> BTreeSet<String> {
 
 /// Returns the services whose tags the next deploy resolves again.
 pub(crate) async fn pending(client: &Client, stack: &str) -> Result<BTreeSet<String>> {
-    Ok(services_in(find(client, stack).await?.as_ref()))
+    Ok(services_in(find_record(client, stack).await?.as_ref()))
 }
 
 impl Plan {
@@ -45,6 +45,7 @@ impl Plan {
         if self.pulled.is_empty() || self.options.pull == Some(Pull::Never) {
             return Ok(());
         }
+
         let is_deployed = |name: &String| self.stack.services.iter().any(|s| s.name == *name);
         let forget = |names: &mut BTreeSet<String>| names.retain(|name| !is_deployed(name));
         edit(client, &self.stack.name, forget).await
@@ -60,19 +61,22 @@ pub async fn edit(
     stack: &str,
     change: impl FnOnce(&mut BTreeSet<String>),
 ) -> Result<()> {
-    let record = find(client, stack).await?;
+    let record = find_record(client, stack).await?;
     let before = services_in(record.as_ref());
     let mut services = before.clone();
     change(&mut services);
     if services == before {
         return Ok(());
     }
+
+    // A config cannot be changed, so the record is replaced.
     if let Some(record) = record {
         Kind::Config.remove(client, &record.name).await?;
     }
     if services.is_empty() {
         return Ok(());
     }
+
     let names = Vec::from_iter(services).join(",");
     let labels = [(STACK_LABEL, stack), (LABEL, names.as_str())];
     let record = NewEntry {

@@ -29,9 +29,9 @@ const NETWORK_RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// # Errors
 /// If the request fails.
 pub async fn services(client: &Client, stack: Option<&str>) -> Result<Vec<api::Service>> {
-    let mut all = with_one_offs(client, stack).await?;
-    all.retain(|service| !crate::one_off::is_one_off(service));
-    Ok(all)
+    let mut services = with_one_offs(client, stack).await?;
+    services.retain(|service| !crate::one_off::is_one_off(service));
+    Ok(services)
 }
 
 /// Like [`services`], but includes the jobs of one-off commands.
@@ -48,7 +48,7 @@ pub(crate) async fn with_one_offs(
 }
 
 /// The networks of a stack, by name.
-async fn networks(client: &Client, stack: &str) -> Result<Vec<String>> {
+async fn network_names(client: &Client, stack: &str) -> Result<Vec<String>> {
     let filters = api::list_networks_request::Filters {
         labels: [(STACK_LABEL.to_owned(), stack.to_owned())].into(),
         ..Default::default()
@@ -60,25 +60,36 @@ async fn networks(client: &Client, stack: &str) -> Result<Vec<String>> {
 /// Sorts the names of services into groups that stop one after the other. A service stops after all
 /// that depend on it.
 pub fn stop_order(services: &[api::Service]) -> Vec<Vec<String>> {
-    let needs = |service: &api::Service| {
-        let spec = service.spec.clone().unwrap_or_default();
-        let dependencies = options::read(&spec).0.depends_on.into_iter();
-        let owner = joined(&spec).map(str::to_owned);
-        let needed = dependencies.map(|one| one.service).chain(owner);
-        (service.name().to_owned(), needed.collect())
-    };
-    dependents_first(services.iter().map(needs).collect())
+    dependents_first(services.iter().map(Dependent::of).collect())
 }
 
-fn dependents_first(mut rest: Vec<(String, Vec<String>)>) -> Vec<Vec<String>> {
+/// A service, with the names of the services that must outlive it.
+struct Dependent {
+    name: String,
+    needs: Vec<String>,
+}
+
+impl Dependent {
+    fn of(service: &api::Service) -> Self {
+        let spec = service.spec.clone().unwrap_or_default();
+        let (options, _) = options::read(&spec);
+        let dependencies = options.depends_on.into_iter().map(|dependency| dependency.service);
+        let network_owner = joined(&spec).map(str::to_owned);
+
+        Self { name: service.name().to_owned(), needs: dependencies.chain(network_owner).collect() }
+    }
+}
+
+fn dependents_first(mut remaining: Vec<Dependent>) -> Vec<Vec<String>> {
     let mut groups = Vec::new();
-    while !rest.is_empty() {
-        let is_needed = |name: &String| rest.iter().any(|(_, needed)| needed.contains(name));
-        let names = rest.iter().map(|(name, _)| name.clone());
+    while !remaining.is_empty() {
+        let is_needed = |name: &String| remaining.iter().any(|other| other.needs.contains(name));
+        let names = remaining.iter().map(|service| service.name.clone());
         let (needed, free): (Vec<_>, Vec<_>) = names.partition(is_needed);
+
         // The cluster rejects cycles, but one must not keep a service from stopping.
         let group = if free.is_empty() { needed } else { free };
-        rest.retain(|(name, _)| !group.contains(name));
+        remaining.retain(|service| !group.contains(&service.name));
         groups.push(group);
     }
     groups
@@ -93,23 +104,25 @@ pub async fn remove_in_order(
     services: &[api::Service],
     wait: &WaitArgs,
 ) -> Result<()> {
-    let (began, mut errors) = (Instant::now(), Vec::new());
+    let began = Instant::now();
+    let mut errors = Vec::new();
     let groups = if wait.detach {
         vec![services.iter().map(|s| s.name().to_owned()).collect()]
     } else {
         stop_order(services)
     };
+
     for group in groups {
         // The timeout is for all groups together.
         let waited = Duration::from_secs(began.elapsed().as_secs());
         // After a timeout or Ctrl+C, the other groups are removed without waiting.
         let has_given_up = |error: &CliError| matches!(error, CliError::NotConverged(_));
-        let rest = WaitArgs {
+        let group_wait = WaitArgs {
             detach: wait.detach || errors.iter().any(has_given_up),
             timeout: wait.timeout.map(|timeout| timeout.saturating_sub(waited)),
             ..*wait
         };
-        errors.extend(service::remove_all(client, &group, &rest).await.err());
+        errors.extend(service::remove_all(client, &group, &group_wait).await.err());
     }
     combine_errors(errors)
 }
@@ -120,7 +133,7 @@ pub async fn remove_in_order(
 /// If the stack does not exist, or an object cannot be removed.
 pub async fn remove(client: &Client, stack: &str, wait: &WaitArgs) -> Result<()> {
     let services = with_one_offs(client, Some(stack)).await?;
-    let networks = networks(client, stack).await?;
+    let networks = network_names(client, stack).await?;
     let filter = [format!("label={STACK_LABEL}={stack}")];
     let filters = Filters::parse(&filter, &["label"])?;
     let mut files = Vec::new();
@@ -128,9 +141,11 @@ pub async fn remove(client: &Client, stack: &str, wait: &WaitArgs) -> Result<()>
         let found = kind.list(client, &filters).await?;
         files.extend(found.into_iter().map(|entry| (kind, entry.name)));
     }
+
     if services.is_empty() && networks.is_empty() && files.is_empty() {
         return Err(CliError::NoSuch { kind: "stack", wanted: stack.to_owned() });
     }
+
     let mut errors = Vec::from_iter(remove_in_order(client, &services, wait).await.err());
     for (kind, name) in files {
         match kind.remove(client, &name).await {
@@ -167,7 +182,7 @@ mod tests {
     fn order(services: &[(&str, &str)]) -> Vec<String> {
         let needs = |(name, needed): &(&str, &str)| {
             let needed = needed.split_whitespace().map(str::to_owned);
-            ((*name).to_owned(), needed.collect())
+            Dependent { name: (*name).to_owned(), needs: needed.collect() }
         };
         let groups = dependents_first(services.iter().map(needs).collect());
         groups.iter().map(|group| group.join(" ")).collect()

@@ -13,25 +13,31 @@ use crate::volumes::Volumes;
 
 /// What the selected services ask for, by volume name.
 pub(crate) fn requested(stack: &Stack) -> BTreeMap<String, Replication> {
-    let containers = stack.services.iter().filter_map(|s| container(&s.spec));
-    let mounts = containers.flat_map(|container| container.mounts.iter().cloned());
-    let mounts = mounts.filter_map(|mount| Mount::try_from(mount).ok());
-    let asking = mounts.filter_map(|mount| Some((mount.source.clone(), mount.replication()?)));
-    asking.collect()
+    stack
+        .services
+        .iter()
+        .filter_map(|service| container(&service.spec))
+        .flat_map(|container| container.mounts.iter().cloned())
+        .filter_map(|mount| Mount::try_from(mount).ok())
+        .filter_map(|mount| Some((mount.source.clone(), mount.replication()?)))
+        .collect()
 }
 
 /// Keeps the volumes replicated whose key is gone from the files, and announces conversions.
 pub(crate) fn reconcile(stack: &mut Stack, volumes: &Volumes) {
-    for note in notes(stack, volumes) {
+    for note in keep_replication(stack, volumes) {
         out::note_with_hints(&note);
     }
 }
 
-fn notes(stack: &mut Stack, volumes: &Volumes) -> Vec<String> {
+/// Adds the missing keys to `stack`, and returns the notes for the user.
+fn keep_replication(stack: &mut Stack, volumes: &Volumes) -> Vec<String> {
     let requested = requested(stack);
+
     let note = |volume: &LocalVolume| {
         let name = &volume.name;
         let has_data = !volumes.copies(name).is_empty();
+
         match (requested.get(name), replicated_size(volume)) {
             (None, Some(size)) if stack.keep_replicated(name, size) => Some(format!(
                 "warning: volume {name} stays replicated, although it has no x-replicated\nhint: \
@@ -51,16 +57,18 @@ fn notes(stack: &mut Stack, volumes: &Volumes) -> Vec<String> {
             _ => None,
         }
     };
+
     volumes.0.iter().filter_map(note).collect()
 }
 
 /// The size of a volume that is replicated, or is becoming so.
 fn replicated_size(volume: &LocalVolume) -> Option<u64> {
     use MemberStage::{Active, Importing, Joining};
-    let is_it = |member: &&MirrorMember| {
+
+    let is_replicated_member = |member: &&MirrorMember| {
         member.volume == volume.name && matches!(member.stage(), Joining | Importing | Active)
     };
-    let member = volume.mirror.as_ref()?.volumes.iter().find(is_it)?;
+    let member = volume.mirror.as_ref()?.volumes.iter().find(is_replicated_member)?;
     Some(member.size_bytes)
 }
 
@@ -92,7 +100,7 @@ mod tests {
                 .map(|stage| MirrorStatus { volumes: vec![member(stage)], ..<_>::default() }),
             ..<_>::default()
         };
-        let notes = notes(&mut stack, &Volumes(vec![volume])).concat();
+        let notes = keep_replication(&mut stack, &Volumes(vec![volume])).concat();
         stack.place(&[], types::level::NEWEST).unwrap();
         (notes, requested(&stack).remove("shop_v"))
     }

@@ -50,17 +50,23 @@ impl Plan {
     /// Returns the services of the plan, for [`Report::follow`].
     pub async fn subject(&self, client: &Client) -> Subject {
         let mut rows = Vec::new();
-        for (at, service) in self.stack.services.iter().enumerate() {
+        for (index, service) in self.stack.services.iter().enumerate() {
             let before = self.services.get(&service.name);
-            let decided = Box::pin(self.decide(Some(client), at, before)).await;
+            let decided = Box::pin(self.decide(Some(client), index, before)).await;
             let replaced = self.replaced.iter().find(|old| old.name() == service.name);
+
             let mut row = Row::new(&self.stack.name, &service.name, before.or(replaced));
             row.planned = decided.ok().map(|(action, _)| action);
-            let all = options::read(&service.spec).0.depends_on.into_iter();
-            let awaited = all.filter(|one| one.condition != DependencyCondition::Started);
-            row.awaits = awaited.map(|one| one.service).collect();
+            let (options, _) = options::read(&service.spec);
+            row.awaits = options
+                .depends_on
+                .into_iter()
+                .filter(|dependency| dependency.condition != DependencyCondition::Started)
+                .map(|dependency| dependency.service)
+                .collect();
             rows.push(row);
         }
+
         Subject { stack: self.stack.name.clone(), rows: Some(rows) }
     }
 }
@@ -91,7 +97,8 @@ impl Report {
         wait: &WaitArgs,
         change: impl Future<Output = Result<Option<u64>>>,
     ) -> Result<()> {
-        let (screen, stack) = (&*self.screen, subject.stack.clone());
+        let screen = &*self.screen;
+        let stack = subject.stack.clone();
         let mut observer = Box::pin(Observer::begin(client, subject)).await;
         let is_shown = !self.is_quiet && !wait.detach;
         if is_shown {
@@ -99,11 +106,13 @@ impl Report {
         } else {
             screen.stop_holding()
         }
+
         let mut change = Box::pin(change);
         let outcome = tokio::select! {
             outcome = &mut change => outcome,
             never = Box::pin(observer.run(screen)) => match never {},
         };
+
         let is_interrupted = matches!(&outcome, Err(CliError::NotConverged(why))
             if why.starts_with("interrupted"));
         if !is_interrupted && (is_shown || outcome.is_err()) {
@@ -113,21 +122,22 @@ impl Report {
             Err(error) if !is_interrupted => Box::pin(observer.failures(&error.to_string())).await,
             _ => Vec::new(),
         };
+
         screen.close(&observer.final_statuses(outcome.is_ok()));
         match &outcome {
             Ok(release) if is_shown => {
                 let found = timeout(LOOKUP_TIMEOUT, Box::pin(observer.addresses())).await;
-                screen.addresses(&found.unwrap_or_default());
-                screen.warnings();
-                screen.conclusion(&observer.conclusion(*release));
+                screen.print_addresses(&found.unwrap_or_default());
+                screen.print_warnings();
+                screen.print_conclusion(&observer.conclusion(*release));
             }
             Ok(Some(release)) if !self.is_quiet => {
-                screen.conclusion(&format!("Release {release} of {stack} has started."));
+                screen.print_conclusion(&format!("Release {release} of {stack} has started."));
             }
             Ok(_) => {}
             Err(_) => {
-                screen.warnings();
-                failures.iter().for_each(|failure| screen.failure(failure));
+                screen.print_warnings();
+                failures.iter().for_each(|failure| screen.print_failure(failure));
             }
         }
         outcome.map(drop)

@@ -23,15 +23,17 @@ fn may_surge(spec: &ServiceSpec) -> bool {
     let (Some(task), Some(container)) = (&spec.task, container(spec)) else {
         return false;
     };
+
     let has_option = |flag| container.labels.contains_key(&run_options::label(flag));
     let is_on_host = task.networks.iter().any(|network| network.target == "host");
-    let reserves = task.resources.iter().any(|r| r.reservations.is_some());
+    let has_reservations = task.resources.iter().any(|r| r.reservations.is_some());
+
     matches!(&spec.mode, Some(Mode::Replicated(mode)) if mode.replicas > 1)
         && docker_json::order::may_overlap(spec)
         && decode_declared(spec).is_ok_and(|spec| spec.options.affinities.is_empty())
         && !EXCLUSIVE_OPTIONS.into_iter().any(has_option)
         && !is_on_host
-        && !reserves
+        && !has_reservations
 }
 
 /// Lets the replicas of a service without a policy be replaced together. A service that updates
@@ -45,22 +47,26 @@ pub(crate) fn set_defaults(
     deployed: Option<&ServiceSpec>,
 ) {
     let mut policy = Policy { order: Some("start-first".to_owned()), ..Policy::default() };
-    let mut new = spec.clone();
-    let starts_first = spec.update.iter().any(|own| own.order() == UpdateOrder::StartFirst);
+    let mut with_defaults = spec.clone();
+    let starts_first = spec.update.iter().any(|update| update.order() == UpdateOrder::StartFirst);
+
     if !has_policy && may_surge(spec) {
         policy.parallelism = Some(PARALLELISM);
-        policy.apply(&mut new.update);
+        policy.apply(&mut with_defaults.update);
     } else if !starts_first || spec.rollback.is_some() {
         return;
     }
-    policy.apply(&mut new.rollback);
-    let is_due = |deployed| {
-        let specs = normalized(deployed).zip(normalized(&new));
-        specs.is_none_or(|(old, new)| {
-            (old.update, old.rollback) == (new.update, new.rollback) || old.task != new.task
-        })
-    };
-    if deployed.is_none_or(is_due) {
-        *spec = new;
+    policy.apply(&mut with_defaults.rollback);
+
+    if deployed.is_none_or(|deployed| !only_policies_differ(deployed, &with_defaults)) {
+        *spec = with_defaults;
     }
+}
+
+/// Returns whether `new` changes the update or rollback policy, but keeps the tasks.
+fn only_policies_differ(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let (Some(old), Some(new)) = (normalized(old), normalized(new)) else {
+        return false;
+    };
+    (old.update != new.update || old.rollback != new.rollback) && old.task == new.task
 }

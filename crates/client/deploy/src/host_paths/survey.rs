@@ -1,4 +1,8 @@
 //! Decides from the nodes' answers which copies of host paths count, and what to warn of.
+//!
+//! A [`Survey`] looks for two kinds of paths. An *unclaimed* path is about to be pinned, so every
+//! node that has data there records its copy. An *unpinned* path is used wherever its tasks run,
+//! so the user gets a warning if only some nodes have it. See `design/volumes.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,12 +34,15 @@ pub(crate) struct Record {
 
 impl Record {
     pub(super) fn is_in(&self, volumes: &[LocalVolume]) -> bool {
-        locations(volumes, &self.volume).any(|at| at.node_id == self.node.to_string())
+        locations(volumes, &self.volume).any(|location| location.node_id == self.node.to_string())
     }
 }
 
-fn locations<'a>(all: &'a [LocalVolume], name: &str) -> impl Iterator<Item = &'a VolumeLocation> {
-    let found = all.iter().find(|volume| volume.name == name);
+fn locations<'a>(
+    volumes: &'a [LocalVolume],
+    name: &str,
+) -> impl Iterator<Item = &'a VolumeLocation> {
+    let found = volumes.iter().find(|volume| volume.name == name);
     found.into_iter().flat_map(|volume| &volume.locations)
 }
 
@@ -61,8 +68,7 @@ fn may_differ(mount: &Mount) -> bool {
 }
 
 pub(super) fn has_paths(specs: &[ServiceSpec]) -> bool {
-    let mut all = specs.iter().flat_map(mounts);
-    all.any(|mount| path_of(mount).is_some())
+    specs.iter().flat_map(mounts).any(|mount| path_of(mount).is_some())
 }
 
 fn may_run(spec: &ServiceSpec, node: &Node) -> bool {
@@ -70,15 +76,26 @@ fn may_run(spec: &ServiceSpec, node: &Node) -> bool {
     node.accepts_tasks() && placement.all(|p| constraint::check_all(&p.constraints, node))
 }
 
-fn named(nodes: &[&Node]) -> String {
+fn describe_nodes(nodes: &[&Node]) -> String {
     let mut names: Vec<_> = nodes.iter().map(|node| node.hostname()).collect();
     names.sort_unstable();
     let first = names[..names.len().min(NAMED_MAX)].join(", ");
     match names.len() {
         1 => format!("node {first}"),
         ..=NAMED_MAX => format!("nodes {first}"),
-        all => format!("{all} nodes, including {first}"),
+        count => format!("{count} nodes, including {first}"),
     }
+}
+
+struct UnclaimedPath<'a> {
+    path: &'a str,
+    mount: &'a Mount,
+}
+
+/// The directory or file that one node has for a volume.
+struct NodeCopy<'a> {
+    volume: &'a str,
+    node: &'a Node,
 }
 
 /// The host paths of a project, and what the cluster knows about them.
@@ -87,7 +104,7 @@ pub(super) struct Survey<'a> {
     nodes: &'a [Node],
     volumes: &'a [LocalVolume],
     /// The paths that will be pinned and have no claim yet, by the names of their volumes.
-    unclaimed: BTreeMap<&'a str, (&'a str, &'a Mount)>,
+    unclaimed: BTreeMap<&'a str, UnclaimedPath<'a>>,
     /// The paths that tasks use wherever they run, with their services.
     unpinned: BTreeMap<&'a str, Vec<&'a ServiceSpec>>,
 }
@@ -98,26 +115,34 @@ impl<'a> Survey<'a> {
         nodes: &'a [Node],
         volumes: &'a [LocalVolume],
     ) -> Self {
-        let (mut unclaimed, mut unpinned) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
+        let mut unclaimed = BTreeMap::new();
+        let mut unpinned = BTreeMap::<_, Vec<_>>::new();
         for spec in specs {
-            for (path, mount) in mounts(spec).filter_map(|m| Some((path_of(m)?, m))) {
-                let is_claimed = locations(volumes, &mount.source).any(|at| !at.slots.is_empty());
-                match is_pinned(spec, mount) {
-                    true if is_claimed => {}
-                    true => _ = unclaimed.insert(mount.source.as_str(), (path, mount)),
-                    false if may_differ(mount) || nodes.len() > NODES_TO_COMPARE_MAX => {}
-                    false => unpinned.entry(path).or_default().push(spec),
+            for mount in mounts(spec) {
+                let Some(path) = path_of(mount) else {
+                    continue;
+                };
+
+                if is_pinned(spec, mount) {
+                    let is_claimed =
+                        locations(volumes, &mount.source).any(|copy| !copy.slots.is_empty());
+                    if !is_claimed {
+                        unclaimed.insert(mount.source.as_str(), UnclaimedPath { path, mount });
+                    }
+                } else if !may_differ(mount) && nodes.len() <= NODES_TO_COMPARE_MAX {
+                    unpinned.entry(path).or_default().push(spec);
                 }
             }
         }
+
         Self { specs, nodes, volumes, unclaimed, unpinned }
     }
 
     /// The paths to ask each node about.
-    pub(super) fn questions(&self) -> Vec<&'a str> {
-        let unclaimed = self.unclaimed.values().map(|(path, _)| *path);
-        let all: BTreeSet<_> = unclaimed.chain(self.unpinned.keys().copied()).collect();
-        all.into_iter().collect()
+    pub(super) fn paths_to_probe(&self) -> Vec<&'a str> {
+        let unclaimed = self.unclaimed.values().map(|unclaimed| unclaimed.path);
+        let paths: BTreeSet<_> = unclaimed.chain(self.unpinned.keys().copied()).collect();
+        paths.into_iter().collect()
     }
 
     /// Returns the copies to record, and warnings. `is_here` says whether the machine that deploys
@@ -128,46 +153,60 @@ impl<'a> Survey<'a> {
         is_here: &dyn Fn(&str) -> bool,
     ) -> (Vec<Record>, Vec<String>) {
         let mut warnings = Vec::new();
-        let (mut copies, mut prepared) = (Vec::new(), Vec::new());
-        for (&volume, &(path, _)) in &self.unclaimed {
-            let found = Found::at(path, self.nodes.iter(), answers);
-            warnings.extend(found.before_pinning(volume, is_here(path)));
-            copies.extend(found.data.iter().map(|node| (volume, *node)));
-            if let ([], [only]) = (&found.data[..], &found.empty[..]) {
-                prepared.push((volume, *only));
+        let mut copies = Vec::new();
+        let mut prepared = Vec::new();
+
+        for (&volume, &UnclaimedPath { path, .. }) in &self.unclaimed {
+            let found = NodesByContent::at_path(path, self.nodes.iter(), answers);
+            warnings.extend(found.first_claim_warning(volume, is_here(path)));
+            copies.extend(found.data.iter().map(|&node| NodeCopy { volume, node }));
+            if found.data.is_empty()
+                && let [node] = found.empty[..]
+            {
+                prepared.push(NodeCopy { volume, node });
             }
         }
-        if self.can_follow(&prepared, &copies) {
+        if self.can_use_prepared(&prepared, &copies) {
             copies.extend(prepared);
         }
+
         for (path, specs) in &self.unpinned {
             let is_eligible = |node: &&Node| specs.iter().any(|spec| may_run(spec, node));
-            let found = Found::at(path, self.nodes.iter().filter(is_eligible), answers);
-            warnings.extend(found.without_pinning(is_here(path)));
+            let found =
+                NodesByContent::at_path(path, self.nodes.iter().filter(is_eligible), answers);
+            warnings.extend(found.unpinned_warning(is_here(path)));
         }
-        let records = copies.into_iter().map(|(v, node)| self.record(v, node));
-        let records = records.filter(|record| !record.is_in(self.volumes));
-        (records.collect(), warnings)
+
+        let records = copies
+            .into_iter()
+            .map(|copy| self.record(copy.volume, copy.node))
+            .filter(|record| !record.is_in(self.volumes))
+            .collect();
+        (records, warnings)
     }
 
     /// Whether tasks should go to the only node that has an empty directory for them, which someone
     /// probably prepared. It holds no data, so it yields to any other reason for a node.
-    fn can_follow(&self, prepared: &[(&str, &Node)], copies: &[(&str, &Node)]) -> bool {
-        let Some((_, node)) = prepared.first() else {
+    fn can_use_prepared(&self, prepared: &[NodeCopy<'_>], copies: &[NodeCopy<'_>]) -> bool {
+        let Some(&NodeCopy { node, .. }) = prepared.first() else {
             return false;
         };
-        let agrees = |spec: &ServiceSpec| {
-            let pinned: Vec<_> = mounts(spec).filter(|m| is_pinned(spec, m)).collect();
-            let mut known = pinned.iter().flat_map(|m| locations(self.volumes, &m.source));
+
+        let can_run_there = |spec: &ServiceSpec| {
+            let pinned: Vec<_> = mounts(spec).filter(|mount| is_pinned(spec, mount)).collect();
+            let mut known_copies =
+                pinned.iter().flat_map(|mount| locations(self.volumes, &mount.source));
             pinned.is_empty()
-                || (may_run(spec, node) && known.all(|at| at.node_id == node.id.to_string()))
+                || (may_run(spec, node)
+                    && known_copies.all(|copy| copy.node_id == node.id.to_string()))
         };
-        let mut others = prepared.iter().chain(copies);
-        others.all(|(_, other)| other.id == node.id) && self.specs.iter().all(agrees)
+
+        let is_only_node = prepared.iter().chain(copies).all(|copy| copy.node.id == node.id);
+        is_only_node && self.specs.iter().all(can_run_there)
     }
 
     fn record(&self, volume: &str, node: &Node) -> Record {
-        let (path, mount) = self.unclaimed[volume];
+        let UnclaimedPath { path, mount } = self.unclaimed[volume];
         Record {
             node: node.id,
             hostname: node.hostname().to_owned(),
@@ -181,7 +220,7 @@ impl<'a> Survey<'a> {
 
 /// Some nodes, sorted by what they have at one path.
 #[derive(Default)]
-struct Found<'a> {
+struct NodesByContent<'a> {
     path: &'a str,
     data: Vec<&'a Node>,
     empty: Vec<&'a Node>,
@@ -189,11 +228,11 @@ struct Found<'a> {
     silent: Vec<&'a Node>,
 }
 
-impl<'a> Found<'a> {
-    fn at(path: &'a str, nodes: impl Iterator<Item = &'a Node>, answers: &Answers) -> Self {
+impl<'a> NodesByContent<'a> {
+    fn at_path(path: &'a str, nodes: impl Iterator<Item = &'a Node>, answers: &Answers) -> Self {
         let mut found = Self { path, ..Self::default() };
         for node in nodes {
-            match answers.get(&node.id).and_then(|all| all.get(path)) {
+            match answers.get(&node.id).and_then(|contents| contents.get(path)) {
                 Some(Content::Directory | Content::File) => found.data.push(node),
                 Some(Content::Empty) => found.empty.push(node),
                 Some(Content::Missing) => found.missing.push(node),
@@ -205,13 +244,13 @@ impl<'a> Found<'a> {
     }
 
     /// Warns about a path that gets its first claim.
-    fn before_pinning(&self, volume: &str, is_here: bool) -> Option<String> {
+    fn first_claim_warning(&self, volume: &str, is_here: bool) -> Option<String> {
         let path = self.path;
         match self.data.len() {
             0 if !self.silent.is_empty() => Some(format!(
                 "cannot tell whether {path} has data on {}, so its tasks may start without that \
                  data\nhint: if it is there, run swarmctl volume pin --allow-empty {volume} NODE",
-                named(&self.silent)
+                describe_nodes(&self.silent)
             )),
             0 if is_here => Some(format!(
                 "{path} exists only on this machine, so its tasks get an empty directory\nhint: \
@@ -221,29 +260,36 @@ impl<'a> Found<'a> {
             _ => Some(format!(
                 "{path} has data on {}\nhint: select a copy with swarmctl volume pin {volume} \
                  NODE, or set x-copies: shared on the mount if all nodes share this storage",
-                named(&self.data)
+                describe_nodes(&self.data)
             )),
         }
     }
 
     /// Warns about a path whose tasks may run on any of the nodes.
-    fn without_pinning(&self, is_here: bool) -> Option<String> {
-        let (path, lacking) = (self.path, [&self.empty[..], &self.missing].concat());
-        let source = match (&self.data[..], is_here) {
-            ([], false) => return None,
-            ([], true) => "this machine".to_owned(),
-            (nodes, _) => named(nodes),
+    fn unpinned_warning(&self, is_here: bool) -> Option<String> {
+        let path = self.path;
+        let source = if !self.data.is_empty() {
+            describe_nodes(&self.data)
+        } else if is_here {
+            "this machine".to_owned()
+        } else {
+            return None;
         };
-        let (verb, others) = match (lacking.is_empty(), self.silent.len()) {
-            (false, _) => ("but not", lacking),
+
+        let lacking = [&self.empty[..], &self.missing].concat();
+        let (contrast, others) = if !lacking.is_empty() {
+            ("but not", lacking)
+        } else if self.data.is_empty() && self.silent.len() > 1 {
             // A single node that cannot be asked is most likely this machine.
-            (true, 2..) if self.data.is_empty() => ("but perhaps not", self.silent.clone()),
-            (true, _) => return None,
+            ("but perhaps not", self.silent.clone())
+        } else {
+            return None;
         };
+
         Some(format!(
-            "{path} exists on {source}, {verb} on {}, where a task gets an empty directory\nhint: \
-             move it into the project, copy it to every node, or add a placement constraint",
-            named(&others)
+            "{path} exists on {source}, {contrast} on {}, where a task gets an empty directory\n\
+             hint: move it into the project, copy it to every node, or add a placement constraint",
+            describe_nodes(&others)
         ))
     }
 }

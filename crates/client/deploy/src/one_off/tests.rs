@@ -40,7 +40,7 @@ fn job_with(mounts: Vec<Mount>) -> ServiceSpec {
         keeps_aliases: false,
         alias: None,
     };
-    job(spec, &how)
+    to_job(spec, &how)
 }
 
 fn copies(name: &str, all: &[(&str, Status, u64)]) -> Volumes {

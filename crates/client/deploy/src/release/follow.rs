@@ -31,7 +31,8 @@ pub async fn follow(
     wait: &WaitArgs,
 ) -> Result<()> {
     let mut follower =
-        Follower { release, lines, is_detached: wait.detach, contact: Instant::now() };
+        Follower { release, lines, is_detached: wait.detach, last_contact: Instant::now() };
+
     let timeout = wait.timeout.unwrap_or_default();
     let has_timed_out = tokio::select! {
         ended = Box::pin(follower.run(client)) => ended.map(|()| false)?,
@@ -41,16 +42,28 @@ pub async fn follow(
     if has_timed_out {
         follower.refresh(client).await?;
     }
+
     let release = &follower.release;
+    if wait.detach && is_sent(release) {
+        return Ok(());
+    }
+
     match release.state() {
         ReleaseState::Deployed => Ok(()),
-        _ if wait.detach && is_sent(release) => Ok(()),
         ReleaseState::Deploying => {
             let timeout = has_timed_out.then_some(timeout);
-            Err(CliError::NotConverged(unfinished(client, release, timeout).await))
+            Err(CliError::NotConverged(describe_unfinished(client, release, timeout).await))
         }
-        _ => Err(CliError::Failed(failure(client, release).await)),
+        _ => Err(CliError::Failed(describe_failure(client, release).await)),
     }
+}
+
+/// Why a stream of reports is no longer read.
+enum WatchEnd {
+    /// The wait is over.
+    Finished,
+    /// The manager has closed the stream early.
+    Disconnected,
 }
 
 struct Follower {
@@ -58,19 +71,20 @@ struct Follower {
     release: Release,
     lines: Vec<Line>,
     is_detached: bool,
-    contact: Instant,
+    last_contact: Instant,
 }
 
 impl Follower {
     async fn run(&mut self, client: &Client) -> Result<()> {
         loop {
             match self.watch(client).await {
-                Ok(true) => return Ok(()),
-                Ok(false) => {}
+                Ok(WatchEnd::Finished) => return Ok(()),
+                Ok(WatchEnd::Disconnected) => {}
                 Err(error) if error.is_transient() || matches!(error, CliError::Failed(_)) => {}
                 Err(error) => return Err(error),
             }
-            if self.contact.elapsed() > OUTAGE_TIMEOUT {
+
+            if self.last_contact.elapsed() > OUTAGE_TIMEOUT {
                 return Err(CliError::Failed(format!(
                     "the cluster has not answered for {} seconds; it continues with release {} \
                      when it has a leader",
@@ -84,39 +98,41 @@ impl Follower {
 
     /// Reads the release once more. A short timeout may expire before the first report.
     async fn refresh(&mut self, client: &Client) -> Result<()> {
-        let all = super::list(client, &self.release.stack).await;
-        let mut all = all.into_iter().flatten();
-        if let Some(release) = all.find(|release| release.number == self.release.number) {
+        let releases = super::list(client, &self.release.stack).await.unwrap_or_default();
+        let number = self.release.number;
+        if let Some(release) = releases.into_iter().find(|release| release.number == number) {
             self.release = release;
         }
-        self.print()
+        self.print_due_lines()
     }
 
-    /// Reads one stream. Returns whether the wait is over.
-    async fn watch(&mut self, client: &Client) -> Result<bool> {
+    /// Reads one stream of reports.
+    async fn watch(&mut self, client: &Client) -> Result<WatchEnd> {
         const ATTEMPT: &str = "watch the release";
         let request =
             WatchReleaseRequest { stack: self.release.stack.clone(), number: self.release.number };
         let mut releases = client.reconnect().await?.releases();
         let mut stream = call(ATTEMPT, releases.watch(request)).await?;
+
         loop {
             let message = stream.message().await;
             // A manager sends nothing while nothing changes, so an open stream counts as contact.
-            self.contact = Instant::now();
+            self.last_contact = Instant::now();
             let failed = |status| CliError::call(ATTEMPT, &map_transport_error(status));
             let Some(release) = message.map_err(failed)? else {
-                return Ok(false);
+                return Ok(WatchEnd::Disconnected);
             };
+
             self.release = release;
-            self.print()?;
+            self.print_due_lines()?;
             if self.release.finished_at_ns != 0 || (self.is_detached && is_sent(&self.release)) {
-                return Ok(true);
+                return Ok(WatchEnd::Finished);
             }
         }
     }
 
     /// Prints the lines of the services that the release has reached.
-    fn print(&mut self) -> Result<()> {
+    fn print_due_lines(&mut self) -> Result<()> {
         let due = take_due(&mut self.lines, &self.release);
         due.iter().try_for_each(|line| out::print(&line.text))
     }
@@ -127,22 +143,26 @@ fn is_sent(release: &Release) -> bool {
     !release.services.iter().any(is_pending)
 }
 
-fn names(release: &Release, state: ReleaseServiceState) -> Vec<&str> {
+fn services_in_state(release: &Release, state: ReleaseServiceState) -> Vec<&str> {
     let services = release.services.iter().filter(|s| s.state() == state);
     services.map(|service| service.name.as_str()).collect()
 }
 
 /// Describes a release that continues after a timeout or an interruption.
-async fn unfinished(client: &Client, release: &Release, timeout: Option<Duration>) -> String {
-    let (open, waiting) = (
-        names(release, ReleaseServiceState::Deploying),
-        names(release, ReleaseServiceState::Waiting),
-    );
-    let shown = if open.is_empty() { &waiting } else { &open };
+async fn describe_unfinished(
+    client: &Client,
+    release: &Release,
+    timeout: Option<Duration>,
+) -> String {
+    let deploying = services_in_state(release, ReleaseServiceState::Deploying);
+    let waiting = services_in_state(release, ReleaseServiceState::Waiting);
+
+    let shown = if deploying.is_empty() { &waiting } else { &deploying };
     let mut text = match timeout {
         Some(timeout) => snapshot::timeout_message(client, shown, timeout).await,
         None => interrupted_message(shown),
     };
+
     text += &format!("; the cluster completes release {}", release.number);
     if !waiting.is_empty() {
         text += &format!(", and has not deployed these yet: {}", waiting.join(", "));
@@ -151,19 +171,24 @@ async fn unfinished(client: &Client, release: &Release, timeout: Option<Duration
 }
 
 /// Describes a release that has not succeeded: the causes, and where its services are now.
-async fn failure(client: &Client, release: &Release) -> String {
+async fn describe_failure(client: &Client, release: &Release) -> String {
     let mut causes = Vec::new();
     for service in release.services.iter().filter(|s| !s.error.is_empty()) {
         let why = match service.state() {
-            ReleaseServiceState::Failed if !is_rejected(service) => advised(client, service).await,
+            ReleaseServiceState::Failed if !is_rejected(service) => {
+                error_with_advice(client, service).await
+            }
             _ => crate::report::undone_cause(&service.error),
         };
         causes.push(format!("service {}: {why}", service.name));
     }
-    let (number, state) = (release.number, release.state());
+
+    let number = release.number;
+    let state = release.state();
     if state == ReleaseState::Interrupted {
         causes = vec![release.failure.clone()];
     }
+
     let outcome = match state {
         ReleaseState::RolledBack => "failed, and was rolled back",
         ReleaseState::RollingBack => "failed, and the cluster is rolling it back",
@@ -172,15 +197,17 @@ async fn failure(client: &Client, release: &Release) -> String {
     };
     let mut text = format!("{}\nnote: release {number} {outcome}", causes.join("; "));
     text.extend(release.notes.iter().map(|note| format!("\nnote: {note}")));
-    if state == ReleaseState::Failed && !names(release, ReleaseServiceState::Waiting).is_empty() {
+    if state == ReleaseState::Failed
+        && !services_in_state(release, ReleaseServiceState::Waiting).is_empty()
+    {
         text += "\nhint: deploy again to continue";
     }
     text
 }
 
 /// Adds the commands that help with a service that stays as it failed.
-async fn advised(client: &Client, service: &ReleaseService) -> String {
-    let (name, error) = (&service.name, &service.error);
+async fn error_with_advice(client: &Client, service: &ReleaseService) -> String {
+    let ReleaseService { name, error, .. } = service;
     match snapshot::failure(client, name).await {
         Some(why) => why,
         None if error.starts_with(control::release::CRASH_LOOP) => {

@@ -39,16 +39,21 @@ pub async fn with_lease<T>(
     if !acquire(client, &request, wait_max).await? {
         return deploy.await;
     }
+
     let result = tokio::select! {
         result = deploy => result,
         never = renew(client, &request) => match never {},
     };
+
     request.give_up = true;
-    let _expires = timeout(GIVE_UP_TIMEOUT, ask(client, &request)).await;
+    let _expires = timeout(GIVE_UP_TIMEOUT, request_lease(client, &request)).await;
     result
 }
 
-async fn ask(client: &Client, request: &ReleaseLeaseRequest) -> Result<ReleaseLeaseResponse> {
+async fn request_lease(
+    client: &Client,
+    request: &ReleaseLeaseRequest,
+) -> Result<ReleaseLeaseResponse> {
     let mut releases = client.releases();
     call("wait for other deploys", releases.lease(request.clone())).await
 }
@@ -59,21 +64,27 @@ async fn acquire(
     request: &ReleaseLeaseRequest,
     wait_max: Option<Duration>,
 ) -> Result<bool> {
-    let (began, stack, mut has_said) = (Instant::now(), &request.stack, false);
+    let began = Instant::now();
+    let stack = &request.stack;
+    let mut is_waiting = false;
+
     loop {
-        let holder = match ask(client, request).await {
+        let holder = match request_lease(client, request).await {
             Ok(answer) if answer.granted => return Ok(true),
             Ok(answer) if answer.holder.is_empty() => String::new(),
             Ok(answer) => format!(" by {}", answer.holder),
-            Err(error) if has_said && error.is_transient() => String::new(),
+            Err(error) if is_waiting && error.is_transient() => String::new(),
             Err(_) => return Ok(false),
         };
+
         if wait_max.is_some_and(|limit| began.elapsed() >= limit) {
             return Err(CliError::NotConverged(format!(
                 "stack {stack} is still being deployed{holder}; nothing was changed"
             )));
         }
-        if !std::mem::replace(&mut has_said, true) {
+
+        if !is_waiting {
+            is_waiting = true;
             out::note(&format!("waiting for the deploy of stack {stack}{holder}"));
         }
         sleep(RETRY_PAUSE).await;
@@ -84,6 +95,6 @@ async fn renew(client: &Client, request: &ReleaseLeaseRequest) -> std::convert::
     loop {
         sleep(LEASE_TIME / 10).await;
         // If the lease is lost, the other deploy supersedes this one, which then says so.
-        let _lost = ask(client, request).await;
+        let _lost = request_lease(client, request).await;
     }
 }

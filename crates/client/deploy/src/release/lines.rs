@@ -20,11 +20,15 @@ pub(super) fn take_due(lines: &mut Vec<Line>, release: &Release) -> Vec<Line> {
         let mut named = release.services.iter().filter(|s| s.name == line.service);
         !named.any(is_pending)
     };
+
     // The lines keep their order if the unchanged services wait for the next change.
-    let mut changes = lines.iter().filter(|line| line.is_change).peekable();
-    if release.finished_at_ns == 0 && changes.peek().is_some() && !changes.any(is_due) {
+    let has_changes = lines.iter().any(|line| line.is_change);
+    let has_due_change = lines.iter().any(|line| line.is_change && is_due(line));
+    let is_running = release.finished_at_ns == 0;
+    if is_running && has_changes && !has_due_change {
         return Vec::new();
     }
+
     lines.extract_if(.., |line| is_due(line)).collect()
 }
 

@@ -1,4 +1,8 @@
 //! Follows the services of a deploy in the cluster.
+//!
+//! The [`Observer`] has a [`Row`] for each service. While the deploy runs, it searches for services
+//! that do not exist yet, watches the progress of those that do, and looks up a failed task as
+//! soon as a report shows a sign of one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -27,7 +31,7 @@ use crate::remove::services;
 const REDRAW_PERIOD: Duration = Duration::from_millis(100);
 /// The pause between two searches for services that the deploy has yet to create.
 const SEARCH_PAUSE: Duration = Duration::from_millis(300);
-const QUEUE: usize = 16;
+const REPORT_QUEUE_LENGTH: usize = 16;
 /// The most tasks whose output is shown. One cause often fails several services.
 const FAILURES_MAX: usize = 3;
 
@@ -51,13 +55,15 @@ impl<'a> Observer<'a> {
         let rows = match rows {
             Some(rows) => rows,
             None => {
-                let all = services(client, Some(&stack)).await.unwrap_or_default();
+                let deployed = services(client, Some(&stack)).await.unwrap_or_default();
                 let row = |service| Row::new(&stack, Named::name(service), Some(service));
-                all.iter().map(row).collect()
+                deployed.iter().map(row).collect()
             }
         };
+
         let ids = rows.iter().filter_map(|row| row.before.as_ref());
         let ended = failure::ended_tasks(client, ids.map(|s| s.id.clone()).collect()).await;
+
         Self {
             client,
             stack,
@@ -75,54 +81,65 @@ impl<'a> Observer<'a> {
 
     /// Keeps the rows and the screen up to date until it is dropped.
     pub(super) async fn run(&mut self, screen: &Screen) -> Infallible {
-        let (sender, mut reports) = mpsc::channel::<ProgressReport>(QUEUE);
-        let (mut watchers, mut watched) = (JoinSet::new(), BTreeSet::new());
-        let (mut lookups, mut looked_up) = (FuturesUnordered::new(), BTreeSet::new());
-        let (mut search, mut redraw) = (self.search(), interval(REDRAW_PERIOD));
+        let (sender, mut reports) = mpsc::channel::<ProgressReport>(REPORT_QUEUE_LENGTH);
+        let mut watchers = JoinSet::new();
+        let mut watched_ids = BTreeSet::new();
+
+        // Each row is looked up until a failed task has been found.
+        let mut lookups = FuturesUnordered::new();
+        let mut looked_up = BTreeSet::new();
+
+        let mut search = self.search_services();
+        let mut redraw = interval(REDRAW_PERIOD);
         redraw.set_missed_tick_behavior(MissedTickBehavior::Skip);
+
         loop {
-            for (at, row) in self.rows.iter().enumerate() {
-                if let Some(service) = row.service.as_ref().filter(|s| watched.insert(s.id.clone()))
+            for (index, row) in self.rows.iter().enumerate() {
+                if let Some(service) = &row.service
+                    && watched_ids.insert(service.id.clone())
                 {
-                    let (client, id) = (self.client.clone(), service.id.clone());
-                    watchers.spawn(wait::watch_service(client, id, at, sender.clone()));
+                    let client = self.client.clone();
+                    let id = service.id.clone();
+                    watchers.spawn(wait::watch_service(client, id, index, sender.clone()));
                 }
             }
+
             let is_incomplete = !self.has_plan || self.rows.iter().any(Row::is_missing);
             tokio::select! {
                 // The change itself reports a cluster that does not answer.
-                Some((at, report)) = reports.recv() => if let Ok(progress) = report {
-                    self.rows[at].take(progress, self.began.elapsed());
-                    if self.rows[at].shows_failure() && looked_up.insert(at) {
-                        lookups.push(self.look_up(at));
+                Some((index, report)) = reports.recv() => if let Ok(progress) = report {
+                    self.rows[index].apply_report(progress, self.began.elapsed());
+                    if self.rows[index].shows_failure() && looked_up.insert(index) {
+                        lookups.push(self.look_up_failure(index));
                     }
                 },
-                Some((at, found)) = lookups.next() => match found {
-                    Some(failure) => self.record(at, failure),
-                    None => _ = looked_up.remove(&at),
+                Some((index, found)) = lookups.next() => match found {
+                    Some(failure) => self.record_failure(index, failure),
+                    None => _ = looked_up.remove(&index),
                 },
                 found = &mut search, if is_incomplete => {
-                    self.adopt(found);
-                    search = self.search();
+                    self.update_services(found);
+                    search = self.search_services();
                 }
                 _ = redraw.tick() => {
                     let now = self.began.elapsed();
-                    let all = self.rows.iter().map(|row| row.status(&self.rows, now));
-                    screen.show(&self.stack, &all.collect::<Vec<_>>(), now);
+                    let statuses = self.rows.iter().map(|row| row.status(&self.rows, now));
+                    screen.show(&self.stack, &statuses.collect::<Vec<_>>(), now);
                 }
             }
         }
     }
 
-    fn search(&self) -> LocalBoxFuture<'a, Vec<api::Service>> {
-        let (client, stack) = (self.client, self.stack.clone());
+    fn search_services(&self) -> LocalBoxFuture<'a, Vec<api::Service>> {
+        let client = self.client;
+        let stack = self.stack.clone();
         Box::pin(async move {
             sleep(SEARCH_PAUSE).await;
             services(client, Some(&stack)).await.unwrap_or_default()
         })
     }
 
-    fn adopt(&mut self, found: Vec<api::Service>) {
+    fn update_services(&mut self, found: Vec<api::Service>) {
         for service in found {
             match self.rows.iter_mut().find(|row| row.name == service.name()) {
                 Some(row) => row.set_service(service),
@@ -136,44 +153,45 @@ impl<'a> Observer<'a> {
         }
     }
 
-    fn look_up(&self, at: usize) -> LocalBoxFuture<'a, (usize, Option<Failure>)> {
-        let (client, ended) = (self.client, self.ended.clone());
-        let service = self.rows[at].service.clone();
+    fn look_up_failure(&self, index: usize) -> LocalBoxFuture<'a, (usize, Option<Failure>)> {
+        let client = self.client;
+        let ended = self.ended.clone();
+        let service = self.rows[index].service.clone();
         let found = async move {
             let service = service?;
             let found = Box::pin(failure::find(client, &service, &ended));
             timeout(LOOKUP_TIMEOUT, found).await.ok()?
         };
-        Box::pin(found.map(move |found| (at, found)))
+        Box::pin(found.map(move |found| (index, found)))
     }
 
-    fn record(&mut self, at: usize, failure: Failure) {
+    fn record_failure(&mut self, index: usize, failure: Failure) {
         if failure.has_ended {
-            self.rows[at].note_failure();
+            self.rows[index].note_failure();
         }
-        let known = self.failures.get(&at);
+        let known = self.failures.get(&index);
         if known.is_none_or(|known| failure.tells_as_much_as(known)) {
-            self.failures.insert(at, failure);
+            self.failures.insert(index, failure);
         }
     }
 
     /// Reads all services once more, because the change may have ended before their last reports.
     pub(super) async fn refresh(&mut self) {
         let found = services(self.client, Some(&self.stack)).await;
-        self.adopt(found.unwrap_or_default());
+        self.update_services(found.unwrap_or_default());
+
         let client = self.client;
-        let reports = (self.rows.iter()).map(|row| current_progress(client, row.service.as_ref()));
-        let reports = join_all(reports).await;
+        let requests = self.rows.iter().map(|row| current_progress(client, row.service.as_ref()));
+        let reports = join_all(requests).await;
         for (row, progress) in self.rows.iter_mut().zip(reports) {
             if let Some(progress) = progress {
-                row.take(progress, self.began.elapsed());
+                row.apply_report(progress, self.began.elapsed());
             }
         }
     }
 
     pub(super) fn final_statuses(&self, has_succeeded: bool) -> Vec<Status> {
-        let rows = self.rows.iter();
-        rows.map(|row| row.final_status(&self.rows, has_succeeded)).collect()
+        self.rows.iter().map(|row| row.final_status(&self.rows, has_succeeded)).collect()
     }
 
     pub(super) async fn addresses(&self) -> Vec<Address> {
@@ -182,16 +200,18 @@ impl<'a> Observer<'a> {
 
     /// Returns the last line of a deploy that has succeeded.
     pub(super) fn conclusion(&self, release: Option<u64>) -> String {
-        let (stack, all) = (&self.stack, self.final_statuses(true));
+        let stack = &self.stack;
+        let statuses = self.final_statuses(true);
         let took = human::go_duration(Duration::from_secs(self.began.elapsed().as_secs().max(1)));
-        let outcome = if all.iter().any(|status| status.verb == "canary") {
+        let outcome = if statuses.iter().any(|status| status.verb == "canary") {
             "waits for the promotion of its canary"
         } else {
             "is running"
         };
+
         match release {
             Some(number) => format!("Release {number} of {stack} {outcome} ({took})."),
-            None if all.iter().all(|status| status.verb == "unchanged") => {
+            None if statuses.iter().all(|status| status.verb == "unchanged") => {
                 format!("Stack {stack} is up to date.")
             }
             None => format!("Stack {stack} {outcome} ({took})."),
@@ -201,22 +221,27 @@ impl<'a> Observer<'a> {
     /// Returns the tasks that explain an error: those of the services that it names, or else those
     /// of all services that are not well. Many programs fail once before their database is up.
     pub(super) async fn failures(&mut self, error: &str) -> Vec<Failure> {
-        let in_name = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
-        let words: BTreeSet<_> = error.split(|c| !in_name(c)).collect();
         let statuses = self.final_statuses(false);
-        let is_suspect = |at: &usize| !matches!(statuses[*at].mark, Mark::Done | Mark::Waiting);
+        let is_suspect =
+            |index: &usize| !matches!(statuses[*index].mark, Mark::Done | Mark::Waiting);
         let suspects: Vec<_> = (0..statuses.len()).filter(is_suspect).collect();
-        for (at, found) in join_all(suspects.iter().map(|at| self.look_up(*at))).await {
+        for (index, found) in
+            join_all(suspects.iter().map(|index| self.look_up_failure(*index))).await
+        {
             if let Some(failure) = found {
-                self.record(at, failure);
+                self.record_failure(index, failure);
             }
         }
+
+        let is_name_character = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
+        let words: BTreeSet<_> = error.split(|c| !is_name_character(c)).collect();
+        let is_named = |index: &usize| words.contains(statuses[*index].name.as_str());
+
         let mut found = std::mem::take(&mut self.failures);
-        let is_named = |at: &usize| words.contains(statuses[*at].name.as_str());
         if found.keys().any(is_named) {
-            found.retain(|at, _| is_named(at))
+            found.retain(|index, _| is_named(index))
         } else {
-            found.retain(|at, _| is_suspect(at))
+            found.retain(|index, _| is_suspect(index))
         }
         found.into_values().take(FAILURES_MAX).collect()
     }

@@ -1,4 +1,10 @@
-//! What the line of one service says. No I/O: the caller supplies the reports and the time.
+//! Decides what the line of one service says.
+//!
+//! A [`Row`] collects the progress reports of a service, and [`Row::status`] turns them into the
+//! [`Status`] that is shown. The row is not told when the deploy changes its service. It infers
+//! that from the spec's version: the first new version is the update, and a second is a rollback.
+//!
+//! There is no I/O here: the caller supplies the reports and the time.
 
 use std::time::Duration;
 
@@ -12,9 +18,9 @@ use wire::swarm::v1::{ServiceProgress, TaskProgress};
 use crate::plan::{Action, is_scheduled};
 
 /// How the managers begin the reason of a task that waits for a dependency.
-const DEPENDENCY: &str = "waits for service ";
+const DEPENDENCY_PREFIX: &str = "waits for service ";
 /// How they begin the reason of a task that replaces a failed one.
-const RETRY: &str = "trying again after a failure: ";
+const RETRY_PREFIX: &str = "trying again after a failure: ";
 
 /// The symbol of a line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,7 +65,7 @@ pub(super) struct Row {
     /// How many different specs it has had in this deploy.
     revisions: usize,
     /// An update monitors its own tasks, so no further period is needed after one.
-    has_rolled: bool,
+    has_run_update: bool,
     has_failed: bool,
     stable_since: Option<Duration>,
 }
@@ -79,8 +85,10 @@ impl Row {
     /// Takes the service that now has the row's name. A change of its mode replaces a service.
     pub(super) fn set_service(&mut self, service: api::Service) {
         if self.service.as_ref().is_some_and(|old| old.id != service.id) {
+            // The first replacement clears `before`, so a further one is a rollback.
             let is_restored = self.before.take().is_none();
-            (self.revisions, self.progress) = (usize::from(is_restored), None);
+            self.revisions = usize::from(is_restored);
+            self.progress = None;
         }
         self.service = Some(service);
     }
@@ -92,48 +100,72 @@ impl Row {
     }
 
     /// Applies a progress report.
-    pub(super) fn take(&mut self, mut progress: ServiceProgress, now: Duration) {
-        if (self.service.iter()).any(|service| service.id != progress.service_id) {
+    pub(super) fn apply_report(&mut self, mut progress: ServiceProgress, now: Duration) {
+        if self.service.as_ref().is_some_and(|service| service.id != progress.service_id) {
             return;
         }
+
         // The runs of a scheduled job are not part of the deploy.
         let spec = self.service.as_ref().and_then(|s| s.spec.as_ref());
         if spec.is_some_and(is_scheduled) && progress.phase() != Phase::Removed {
             progress.set_phase(Phase::Converged);
-            (progress.converged, progress.tasks_completed) = (true, 0);
+            progress.converged = true;
+            progress.tasks_completed = 0;
         }
-        let index = |version: Option<api::Version>| version.map(|version| version.index);
-        let last = match &self.progress {
-            Some(last) if index(last.version) > index(progress.version) => return,
-            Some(last) => Some(last.spec_version),
-            None => self.before.as_ref().map(|before| before.spec_version),
-        };
-        let is_revised = last.is_none_or(|last| {
-            index(last).unwrap_or_default() != index(progress.spec_version).unwrap_or_default()
-        });
+
+        let is_outdated = self
+            .progress
+            .as_ref()
+            .is_some_and(|last| version_index(last.version) > version_index(progress.version));
+        if is_outdated {
+            return;
+        }
+
+        let is_revised = self.has_new_spec(&progress);
         let phase = progress.phase();
-        self.revisions += usize::from(is_revised && phase != Phase::Removed);
+        if is_revised && phase != Phase::Removed {
+            self.revisions += 1;
+        }
+
         if is_revised || phase != Phase::Converged {
             self.stable_since = None;
         }
         if phase == Phase::Converged {
             self.stable_since.get_or_insert(now);
         }
+
         self.progress = Some(progress);
         if self.is_changed() {
-            self.has_rolled |= matches!(phase, Phase::Updating | Phase::RollingBack);
+            self.has_run_update |= matches!(phase, Phase::Updating | Phase::RollingBack);
             self.has_failed |= matches!(phase, Phase::Paused | Phase::Failed);
         }
     }
 
+    /// Returns whether a report is about a different spec from the one that was last seen.
+    fn has_new_spec(&self, progress: &ServiceProgress) -> bool {
+        let last_seen = match (&self.progress, &self.before) {
+            (Some(last), _) => last.spec_version,
+            (None, Some(before)) => before.spec_version,
+            (None, None) => return true,
+        };
+        version_index(last_seen).unwrap_or_default()
+            != version_index(progress.spec_version).unwrap_or_default()
+    }
+
     /// Returns whether the deploy has changed the service so far.
     pub(super) fn is_changed(&self) -> bool {
-        let status = self.progress.as_ref().map(|now| &now.update_status);
-        let before = self.before.as_ref().map(|before| &before.update_status);
-        let began = |status: &Option<api::UpdateStatus>| status.as_ref()?.started_at;
-        let has_new_update = (status.zip(before))
-            .is_some_and(|(now, before)| began(now).is_some() && began(now) != began(before));
-        self.revisions > 0 || has_new_update
+        self.revisions > 0 || self.has_new_update()
+    }
+
+    /// Returns whether an update has started since the deploy began.
+    fn has_new_update(&self) -> bool {
+        let (Some(progress), Some(before)) = (&self.progress, &self.before) else {
+            return false;
+        };
+
+        let started_at = progress.update_status.as_ref().and_then(|update| update.started_at);
+        let earlier_start = before.update_status.as_ref().and_then(|update| update.started_at);
+        started_at.is_some() && started_at != earlier_start
     }
 
     /// Records that a task of this deploy has failed.
@@ -155,7 +187,7 @@ impl Row {
         mode::is_job(spec.and_then(|spec| spec.mode.as_ref()))
     }
 
-    fn is_going_back(&self, progress: &ServiceProgress) -> bool {
+    fn is_rolling_back(&self, progress: &ServiceProgress) -> bool {
         let state = progress.update_status.as_ref().map(|status| status.state());
         let is_rollback =
             matches!(state, Some(UpdateState::RollbackStarted | UpdateState::RollbackCompleted));
@@ -166,22 +198,29 @@ impl Row {
     /// Returns whether the tasks have run for the monitor period, if they need to.
     fn is_stable(&self, progress: &ServiceProgress, now: Duration) -> bool {
         let monitor = Duration::from_nanos(progress.monitor_ns.try_into().unwrap_or_default());
-        let has_lasted = self.stable_since.is_some_and(|at| at + monitor <= now);
-        !self.is_changed() || self.has_rolled || has_lasted
+        let has_lasted = self.stable_since.is_some_and(|since| since + monitor <= now);
+        !self.is_changed() || self.has_run_update || has_lasted
     }
 
     /// Returns whether the services that depend on this one still have to wait for it.
-    fn is_open(&self, now: Duration) -> bool {
+    fn blocks_dependents(&self, now: Duration) -> bool {
         let is_kept = self.planned == Some(Action::Keep);
-        self.progress.as_ref().map_or(!is_kept, |progress| {
-            !((is_kept || self.is_changed()) && progress.converged && self.is_stable(progress, now))
-        })
+        let Some(progress) = &self.progress else {
+            return !is_kept;
+        };
+
+        let has_final_spec = is_kept || self.is_changed();
+        let is_ready = has_final_spec && progress.converged && self.is_stable(progress, now);
+        !is_ready
     }
 
-    fn counts(&self, progress: &ServiceProgress) -> String {
+    fn task_counts(&self, progress: &ServiceProgress) -> String {
         let desired = progress.tasks_desired;
+        if self.is_job() {
+            return format!("{}/{desired} completed", progress.tasks_completed);
+        }
+
         match progress.phase() {
-            _ if self.is_job() => format!("{}/{desired} completed", progress.tasks_completed),
             Phase::Updating | Phase::RollingBack => {
                 format!("{}/{desired} up to date", progress.tasks_up_to_date)
             }
@@ -200,50 +239,62 @@ impl Row {
         }
     }
 
-    /// Returns the line at a time. `all` are the rows of the deploy.
-    pub(super) fn status(&self, all: &[Self], now: Duration) -> Status {
-        let is_due = matches!(self.planned, Some(Action::Create | Action::Update));
-        match &self.progress {
-            Some(progress) if self.is_changed() || !is_due => self.reported(progress, all, now),
-            _ => {
-                let is_open = |row: &&Self| self.awaits.contains(&row.name) && row.is_open(now);
-                let open: Vec<_> = all.iter().filter(is_open).map(|r| &r.short[..]).collect();
-                let detail = if open.is_empty() {
-                    String::new()
-                } else {
-                    format!("for {}", open.join(", "))
-                };
-                self.status_of(Mark::Waiting, "waiting", detail)
-            }
+    /// Returns the line at a time. `rows` are the rows of the deploy.
+    pub(super) fn status(&self, rows: &[Self], now: Duration) -> Status {
+        let expects_change = matches!(self.planned, Some(Action::Create | Action::Update));
+        if let Some(progress) = &self.progress
+            && (self.is_changed() || !expects_change)
+        {
+            return self.reported_status(progress, rows, now);
         }
+
+        // The deploy has not reached this service yet.
+        let blockers: Vec<_> = rows
+            .iter()
+            .filter(|row| self.awaits.contains(&row.name) && row.blocks_dependents(now))
+            .map(|row| row.short.as_str())
+            .collect();
+        let detail = if blockers.is_empty() {
+            String::new()
+        } else {
+            format!("for {}", blockers.join(", "))
+        };
+        self.status_of(Mark::Waiting, "waiting", detail)
     }
 
     /// Returns the line after the deploy has ended.
-    pub(super) fn final_status(&self, all: &[Self], has_succeeded: bool) -> Status {
-        let status = self.status(all, Duration::MAX);
-        let counts = self.progress.as_ref().map(|p| self.counts(p));
-        let counts = counts.unwrap_or_default();
-        match (status.mark, has_succeeded) {
-            (Mark::Undone, true) => self.status_of(Mark::Done, status.verb, status.detail),
-            (Mark::Waiting | Mark::Busy, true) => self.status_of(Mark::Done, self.done(), counts),
-            (Mark::Waiting, false) if !self.is_changed() => {
+    pub(super) fn final_status(&self, rows: &[Self], has_succeeded: bool) -> Status {
+        let status = self.status(rows, Duration::MAX);
+        let counts =
+            self.progress.as_ref().map(|progress| self.task_counts(progress)).unwrap_or_default();
+
+        match status.mark {
+            Mark::Undone if has_succeeded => self.status_of(Mark::Done, status.verb, status.detail),
+            Mark::Waiting | Mark::Busy if has_succeeded => {
+                self.status_of(Mark::Done, self.success_verb(), counts)
+            }
+            Mark::Waiting if !self.is_changed() => {
                 self.status_of(Mark::Waiting, "not deployed", counts)
             }
             _ => status,
         }
     }
 
-    fn done(&self) -> &'static str {
-        match (&self.before, self.planned) {
-            (None, _) => "created",
-            (_, Some(Action::Update)) => "updated",
-            (_, None) if self.is_changed() => "updated",
+    fn success_verb(&self) -> &'static str {
+        if self.before.is_none() {
+            return "created";
+        }
+
+        match self.planned {
+            Some(Action::Update) => "updated",
+            None if self.is_changed() => "updated",
             _ => "unchanged",
         }
     }
 
-    fn reported(&self, progress: &ServiceProgress, all: &[Self], now: Duration) -> Status {
-        let (counts, is_going_back) = (self.counts(progress), self.is_going_back(progress));
+    fn reported_status(&self, progress: &ServiceProgress, rows: &[Self], now: Duration) -> Status {
+        let counts = self.task_counts(progress);
+
         match progress.phase() {
             Phase::Removed => self.status_of(Mark::Undone, "removed", String::new()),
             Phase::Paused => {
@@ -254,38 +305,45 @@ impl Row {
             Phase::Updating if progress.canary_held => {
                 self.status_of(Mark::Done, "canary", wait::canary(&self.name, progress))
             }
-            Phase::Converged if is_going_back => {
-                if self.has_failed {
-                    self.status_of(Mark::Failed, "rolled back", counts)
-                } else {
-                    self.status_of(Mark::Undone, "rolled back", counts)
-                }
+            Phase::Converged if self.is_rolling_back(progress) => {
+                let mark = if self.has_failed { Mark::Failed } else { Mark::Undone };
+                self.status_of(mark, "rolled back", counts)
             }
             // Only a job with a schedule converges before it has run.
             Phase::Converged
                 if self.is_job() && progress.tasks_completed < progress.tasks_desired =>
             {
                 let detail = "it runs when its schedule is due".to_owned();
-                self.status_of(Mark::Done, self.done(), detail)
+                self.status_of(Mark::Done, self.success_verb(), detail)
             }
             Phase::Converged if self.is_stable(progress, now) => {
-                self.status_of(Mark::Done, self.done(), counts)
+                self.status_of(Mark::Done, self.success_verb(), counts)
             }
             Phase::Converged => self.status_of(Mark::Busy, "verifying", counts),
-            _ => self.unfinished(progress, all, counts),
+            _ => self.unfinished_status(progress, rows, counts),
         }
     }
 
-    fn unfinished(&self, progress: &ServiceProgress, all: &[Self], counts: String) -> Status {
-        if let Some(other) = awaited(&progress.blocked_by, all) {
+    fn unfinished_status(
+        &self,
+        progress: &ServiceProgress,
+        rows: &[Self],
+        counts: String,
+    ) -> Status {
+        if let Some(other) = awaited_service(&progress.blocked_by, rows) {
             return self.status_of(Mark::Waiting, "waiting", format!("for {other}"));
         }
-        let verb = match progress.phase() {
-            _ if self.is_going_back(progress) => "rolling back",
-            Phase::Updating => "updating",
-            _ if self.is_job() => "running",
-            _ => "starting",
+
+        let verb = if self.is_rolling_back(progress) {
+            "rolling back"
+        } else if progress.phase() == Phase::Updating {
+            "updating"
+        } else if self.is_job() {
+            "running"
+        } else {
+            "starting"
         };
+
         match obstacle(&progress.blocked_by) {
             Some(why) => self.status_of(Mark::Busy, verb, format!("{counts}, {why}")),
             None => Status {
@@ -296,22 +354,30 @@ impl Row {
     }
 }
 
+fn version_index(version: Option<api::Version>) -> Option<u64> {
+    version.map(|version| version.index)
+}
+
 /// Returns the service of this deploy that a task waits for. That service has a line of its own, so
 /// the rest of the reason adds nothing, unless it says that the wait will not end by itself.
-fn awaited<'a>(reason: &str, all: &'a [Row]) -> Option<&'a str> {
-    let (name, rest) = reason.strip_prefix(DEPENDENCY)?.split_once([' ', ','])?;
-    let own = rest.split(DEPENDENCY).next().unwrap_or_default();
-    let is_stuck = own.contains(", but it is ") || own.contains("its schedule");
-    let row = all.iter().find(|row| row.name == name && !is_stuck)?;
+fn awaited_service<'a>(reason: &str, rows: &'a [Row]) -> Option<&'a str> {
+    let (name, rest) = reason.strip_prefix(DEPENDENCY_PREFIX)?.split_once([' ', ','])?;
+    let first_link = rest.split(DEPENDENCY_PREFIX).next().unwrap_or_default();
+    let is_stuck = first_link.contains(", but it is ") || first_link.contains("its schedule");
+    if is_stuck {
+        return None;
+    }
+
+    let row = rows.iter().find(|row| row.name == name)?;
     Some(&row.short)
 }
 
-/// Returns the reason of a task, unless every start has such a moment.
+/// Returns why a task is blocked, unless the wait is a normal part of starting.
 fn obstacle(reason: &str) -> Option<String> {
     let is_routine = reason.is_empty()
         || reason.starts_with("waiting for its node to accept")
         || reason.starts_with("waiting for the restart delay");
-    match reason.strip_prefix(RETRY) {
+    match reason.strip_prefix(RETRY_PREFIX) {
         Some(error) => Some(format!("retrying after {}", cause(error))),
         None => (!is_routine).then(|| reason.to_owned()),
     }
@@ -328,17 +394,28 @@ pub(super) fn cause(error: &str) -> String {
 
 /// Rewords why an update was paused, for a service that has been rolled back since.
 pub(crate) fn undone_cause(error: &str) -> String {
-    let task = error.strip_prefix("update paused due to failure or early termination of task ");
-    let parts = task.and_then(|task| task.split_once(" (")?.1.split_once("): it is "));
-    match parts.and_then(|(name, status)| Some((name, status.split_once(": ")?.1))) {
+    match parse_paused_update(error) {
         Some((name, why)) => format!("task {name} failed: {}", cause(why)),
         None => error.to_owned(),
     }
 }
 
+/// Returns the name and the error of the task that has paused an update.
+fn parse_paused_update(error: &str) -> Option<(&str, &str)> {
+    // The rest has the form `ID (NAME): it is STATE: ERROR`.
+    let task = error.strip_prefix("update paused due to failure or early termination of task ")?;
+    let (_id, after_id) = task.split_once(" (")?;
+    let (name, status) = after_id.split_once("): it is ")?;
+    let (_state, task_error) = status.split_once(": ")?;
+    Some((name, task_error))
+}
+
 fn activity(task: &TaskProgress) -> Option<String> {
+    if !task.up_to_date {
+        return None;
+    }
+
     let doing = match task.state() {
-        _ if !task.up_to_date => return None,
         TaskState::Assigned | TaskState::Accepted | TaskState::Preparing => "preparing a task",
         TaskState::Ready | TaskState::Starting => "starting a task",
         _ => return None,

@@ -17,66 +17,110 @@ pub(super) struct Address {
     pub target: String,
 }
 
+/// A route, with the short name of its service.
+struct ServiceRoute<'a> {
+    route: Route,
+    service: &'a str,
+}
+
+/// The settings of the ingress, and the status of all routes.
+#[derive(Default)]
+struct Ingress {
+    settings: IngressSettings,
+    statuses: Vec<RouteStatus>,
+}
+
 /// Returns the URLs of the routes, and then the published ports.
 pub(super) async fn addresses(client: &Client, rows: &[Row]) -> Vec<Address> {
-    let (mut routes, mut ports) = (Vec::new(), Vec::new());
-    for row in rows.iter().filter(|row| !row.is_missing()) {
-        let specs = row.service.iter().flat_map(|service| &service.spec);
-        let own = specs.flat_map(|spec| options::read(spec).0.routes.into_values());
-        routes.extend(own.map(|route| (route, row)));
-        let endpoints = row.service.iter().flat_map(|service| &service.endpoint);
-        let published = endpoints.flat_map(|endpoint| &endpoint.ports);
-        ports.extend(published.map(|one| (port::shown(one), row.short.clone())));
-    }
-    routes.retain(|(route, _)| route.host != ANY_HOST);
-    let (settings, statuses) = if routes.is_empty() {
-        <_>::default()
+    let existing = rows.iter().filter(|row| !row.is_missing());
+    let mut routes: Vec<_> = existing.clone().flat_map(routes_with_host).collect();
+    routes.sort_by_key(|ServiceRoute { route, .. }| (route.redirect.is_some(), route.address()));
+
+    let ingress = if routes.is_empty() {
+        Ingress::default()
     } else {
-        Box::pin(ingress(client)).await.unwrap_or_default()
+        Box::pin(read_ingress(client)).await.unwrap_or_default()
     };
-    routes.sort_by_key(|(route, _)| (route.redirect.is_some(), route.address()));
-    let urls = routes.into_iter().map(|(route, row)| {
-        let mut target = match &route.redirect {
+
+    let mut addresses: Vec<_> = routes.iter().map(|route| route.to_address(&ingress)).collect();
+    addresses.extend(existing.flat_map(published_ports));
+    addresses.dedup();
+
+    for Address { address, target } in &mut addresses {
+        *address = escape::line(address);
+        *target = escape::line(target);
+    }
+    addresses
+}
+
+/// Returns the routes of a service, except those for any host, which have no URL.
+fn routes_with_host(row: &Row) -> Vec<ServiceRoute<'_>> {
+    let Some(spec) = row.service.as_ref().and_then(|service| service.spec.as_ref()) else {
+        return Vec::new();
+    };
+
+    let (options, _) = options::read(spec);
+    options
+        .routes
+        .into_values()
+        .filter(|route| route.host != ANY_HOST)
+        .map(|route| ServiceRoute { route, service: &row.short })
+        .collect()
+}
+
+fn published_ports(row: &Row) -> Vec<Address> {
+    let Some(endpoint) = row.service.as_ref().and_then(|service| service.endpoint.as_ref()) else {
+        return Vec::new();
+    };
+
+    endpoint
+        .ports
+        .iter()
+        .map(|published| Address { address: port::shown(published), target: row.short.clone() })
+        .collect()
+}
+
+impl ServiceRoute<'_> {
+    fn to_address(&self, ingress: &Ingress) -> Address {
+        let mut target = match &self.route.redirect {
             Some(host) => format!("redirects to {host}"),
-            None => row.short.clone(),
+            None => self.service.to_owned(),
         };
-        let status = statuses.iter().find(|one| one.route == route.address());
-        if let Some(status) = status.filter(|status| !status.problem.is_empty()) {
+
+        let status = ingress.statuses.iter().find(|status| status.route == self.route.address());
+        if let Some(status) = status
+            && !status.problem.is_empty()
+        {
             target += &format!(" ({})", status.problem);
         }
-        (url(&route, &settings), target)
-    });
-    let mut all: Vec<_> = urls.chain(ports).collect();
-    all.dedup();
-    let escaped = all.into_iter().map(|(address, target)| Address {
-        address: escape::line(&address),
-        target: escape::line(&target),
-    });
-    escaped.collect()
+
+        Address { address: url(&self.route, &ingress.settings), target }
+    }
 }
 
 fn url(route: &Route, settings: &IngressSettings) -> String {
-    let (scheme, port, usual) = match route.scheme {
+    let (scheme, port, default_port) = match route.scheme {
         Scheme::Http => ("http", settings.http_port, 80),
         Scheme::Https | Scheme::Both => ("https", settings.https_port, 443),
     };
-    if port == usual || port == 0 {
+    if port == default_port || port == 0 {
         format!("{scheme}://{}{}", route.host, route.path)
     } else {
         format!("{scheme}://{}:{port}{}", route.host, route.path)
     }
 }
 
-/// Returns the settings of the ingress, and the status of all routes.
-async fn ingress(client: &Client) -> Option<(IngressSettings, Vec<RouteStatus>)> {
+async fn read_ingress(client: &Client) -> Option<Ingress> {
     const ATTEMPT: &str = "read the ingress";
     let mut ingress = client.ingress();
     let status = call(ATTEMPT, ingress.get(GetIngressRequest {})).await;
     let settings = status.ok()?.settings?;
-    let routes = call(ATTEMPT, ingress.list_routes(ListRoutesRequest {})).await;
-    let (mut routes, mut all) = (routes.ok()?, Vec::new());
-    while let Ok(Some(route)) = routes.message().await {
-        all.push(route);
+
+    let mut stream = call(ATTEMPT, ingress.list_routes(ListRoutesRequest {})).await.ok()?;
+    let mut statuses = Vec::new();
+    while let Ok(Some(status)) = stream.message().await {
+        statuses.push(status);
     }
-    Some((settings, all))
+
+    Some(Ingress { settings, statuses })
 }

@@ -32,7 +32,7 @@ impl Plan {
         &self,
         client: &Client,
         seed: &Seed,
-        at: &VolumeLocation,
+        location: &VolumeLocation,
     ) -> Option<String> {
         let specs = self.services.values().flat_map(|service| &service.spec);
         let mounts = specs.filter_map(container).flat_map(|c| &c.mounts);
@@ -40,20 +40,22 @@ impl Plan {
             .filter(|mount| mount.source == seed.volume)
             .filter_map(|mount| mount.volume_options.as_ref()?.driver_config.as_ref())
             .find_map(|driver| host_path::device(&driver.options));
-        if declared.is_some() || !at.node_is_up {
+        if declared.is_some() || !location.node_is_up {
             return declared.map(str::to_owned);
         }
-        let (id, name) = (at.node_id.clone(), at.hostname.clone());
-        let (node, path) = (Node { client, id, name }, format!("volumes/{}", seed.volume));
-        let asked = Box::pin(node.ask("inspect the volume", ("GET", &path), None));
-        let found = timeout(CALL_TIMEOUT, asked).await.ok()?.ok()?.json();
-        let device = found["Options"]["device"].as_str()?;
+
+        let node = Node { client, id: location.node_id.clone(), name: location.hostname.clone() };
+        let path = format!("volumes/{}", seed.volume);
+        let request = Box::pin(node.ask("inspect the volume", ("GET", &path), None));
+        let volume = timeout(CALL_TIMEOUT, request).await.ok()?.ok()?.json();
+
+        let device = volume["Options"]["device"].as_str()?;
         is_plausible(&seed.shown, device).then(|| device.to_owned())
     }
 }
 
 /// Whether a path can be where a node has this source. A move writes to the same path of another
-/// node, so a node must not be able to name just any.
+/// node, so a node must not be able to name an arbitrary path.
 fn is_plausible(source: &str, path: &str) -> bool {
     let source = source.strip_prefix("./").unwrap_or(source);
     let is_clean = path.starts_with('/') && !path.split('/').any(|part| part == "..");

@@ -56,7 +56,7 @@ fn checksum(seed: &Seed) -> io::Result<Sha256> {
 /// Whether a source is the one that a ticket was made for, if that can be told.
 pub(super) async fn is_current(client: &Client, seed: &Seed, ticket: &str) -> Result<Option<bool>> {
     match checksum(seed) {
-        Ok(now) => has_value(client, &format!("{ticket}{CHECKSUM_SUFFIX}"), &now.0).await,
+        Ok(current) => has_value(client, &format!("{ticket}{CHECKSUM_SUFFIX}"), &current.0).await,
         Err(_) => Ok(None),
     }
 }
@@ -67,7 +67,11 @@ async fn secrets_with(client: &Client, label: &str, value: &str) -> Result<Vec<E
 }
 
 /// Finds the ticket of an archive with this checksum that the managers still have.
-async fn find(client: &Client, seed: &Seed, checksum: Sha256) -> Result<Option<Entry>> {
+async fn find_reusable_ticket(
+    client: &Client,
+    seed: &Seed,
+    checksum: Sha256,
+) -> Result<Option<Entry>> {
     for ticket in secrets_with(client, SOURCE_LABEL, &seed.volume).await? {
         let Some(blob) = ticket.labels.get(BLOB_LABEL).and_then(|b| parse_blob(b)) else {
             continue;
@@ -76,6 +80,7 @@ async fn find(client: &Client, seed: &Seed, checksum: Sha256) -> Result<Option<E
         if has_value(client, &name, &checksum.0).await? != Some(true) {
             continue;
         }
+
         match commit(client, seed, blob).await {
             // A restored cluster has the secrets, but not the blobs.
             Err(CliError::Call { code: Code::NotFound, .. }) => {}
@@ -95,21 +100,24 @@ impl Plan {
                 seed.field, seed.shown
             )));
         }
+
         let checksum = checksum(seed).map_err(|why| unreadable(seed, why))?;
         if let Some(client) = client
-            && let Some(ticket) = find(client, seed, checksum).await?
+            && let Some(ticket) = find_reusable_ticket(client, seed, checksum).await?
         {
             let key = (Kind::Secret, ticket.name.clone());
             self.file_ids.insert(key, ticket.id);
             return Ok(ticket.name);
         }
-        let (key, seed) = (Key::generate(), seed.clone());
+
+        let key = Key::generate();
+        let seed = seed.clone();
         let stem: String = seed.volume.chars().take(STEM_BYTES_MAX).collect();
         let name = format!("{stem}-{:012x}", u64::from_be_bytes(key.id()) >> 16);
+
         // The value is known only once the archive is encrypted.
         let mut ticket = File::new(&seed.secret(&self.stack.name, name.clone(), vec![0]));
-        let labels = &mut ticket.new.labels;
-        labels.insert(SOURCE_LABEL.to_owned(), seed.volume.clone());
+        ticket.new.labels.insert(SOURCE_LABEL.to_owned(), seed.volume.clone());
         ticket.upload = Some(Upload { seed, key, checksum });
         self.files.push(ticket);
         Ok(name)
@@ -123,16 +131,19 @@ impl Upload {
         let (mut archive, blob) = self.encrypt().map_err(|why| unreadable(seed, why))?;
         let size = human::bytes(blob.size_bytes);
         out::note(&format!("sending {} ({size})", seed.shown));
+
         let secret = |name: String, data: Vec<u8>| NewEntry {
             name,
             labels: ticket.labels.clone(),
             data,
             ..NewEntry::default()
         };
+
         let key = *self.key.expose();
-        let mut own = secret(ticket.name.clone(), Ticket { key, blob }.to_bytes());
-        own.labels.insert(BLOB_LABEL.to_owned(), blob_label(blob));
-        let id = self.put(client, (&mut archive, blob), &own).await?;
+        let mut ticket_secret = secret(ticket.name.clone(), Ticket { key, blob }.to_bytes());
+        ticket_secret.labels.insert(BLOB_LABEL.to_owned(), blob_label(blob));
+        let id = self.store_with_retries(client, &mut archive, blob, &ticket_secret).await?;
+
         // The checksum comes last, so that no deploy reuses an unfinished upload.
         let name = format!("{}{CHECKSUM_SUFFIX}", ticket.name);
         let checksum = secret(name, self.checksum.0.to_vec());
@@ -141,24 +152,29 @@ impl Upload {
     }
 
     /// Gets the archive to a majority of the managers, and returns the ID of its new ticket.
-    async fn put(
+    async fn store_with_retries(
         &self,
         client: &Client,
-        (archive, blob): (&mut std::fs::File, Blob),
+        archive: &mut std::fs::File,
+        blob: Blob,
         ticket: &NewEntry,
     ) -> Result<String> {
-        let (mut id, mut attempts) = (None, 0);
+        // The ticket is created only once, even if the upload has to be repeated.
+        let mut ticket_id = None;
+        let mut attempts = 0;
+
         loop {
             attempts += 1;
             let attempt = async {
                 upload(client, &self.seed, archive, blob).await?;
-                let created = match id.clone() {
+                let created = match ticket_id.clone() {
                     Some(created) => created,
                     None => Kind::Secret.create(client, ticket).await?,
                 };
-                id = Some(created.clone());
+                ticket_id = Some(created.clone());
                 commit(client, &self.seed, blob).await.map(|()| created)
             };
+
             match Box::pin(attempt).await {
                 Err(CliError::Call {
                     code: Code::Aborted | Code::Unavailable | Code::NotFound,
@@ -180,8 +196,10 @@ impl Upload {
             Some(_) => tempfile::tempfile(),
             None => tempfile::tempfile_in("/var/tmp").or_else(|_| tempfile::tempfile()),
         }?;
+
         let sealer = StreamSealer::new(&self.key, BufWriter::new(file));
         let mut file = self.seed.pack(sealer, true)?.finish()?.into_inner()?;
+
         file.rewind()?;
         let mut hasher = Hasher::default();
         let size_bytes = io::copy(&mut file, &mut hasher)?;
@@ -190,41 +208,45 @@ impl Upload {
     }
 }
 
-fn attempt(seed: &Seed) -> String {
+fn describe_attempt(seed: &Seed) -> String {
     format!("store {}", seed.shown)
 }
 
 /// Sends the archive unless the leader has it. There is no timeout, since the time depends on the
 /// size.
 async fn upload(client: &Client, seed: &Seed, file: &mut std::fs::File, blob: Blob) -> Result<()> {
-    let (attempt, mut store) = (attempt(seed), client.image_store());
+    let attempt = describe_attempt(seed);
+    let mut store = client.image_store();
     let missing = call(&attempt, store.prepare_content(ImageBlob::from(blob))).await?;
     if missing.blobs.is_empty() {
         return Ok(());
     }
-    let (sink, mut chunks) = mpsc::channel(4);
-    let chunks = futures_util::stream::poll_fn(move |context| chunks.poll_recv(context));
+
+    let (sink, mut receiver) = mpsc::channel(4);
+    let chunks = futures_util::stream::poll_fn(move |context| receiver.poll_recv(context));
     tokio::select! {
         stored = Box::pin(store.upload(chunks)) => {
             let failed = |status| CliError::call(&attempt, &map_transport_error(status));
             stored.map(drop).map_err(failed)
         }
-        Err(why) = read(file, blob, sink) => Err(unreadable(seed, why)),
+        Err(why) = send_chunks(file, blob, sink) => Err(unreadable(seed, why)),
     }
 }
 
-async fn read(
+async fn send_chunks(
     file: &mut std::fs::File,
     blob: Blob,
     sink: mpsc::Sender<BlobChunk>,
 ) -> io::Result<()> {
     file.rewind()?;
-    let mut first = Some(blob.into());
+
+    // Only the first chunk names the blob.
+    let mut header = Some(blob.into());
     loop {
         let mut data = Vec::new();
         let length = file.take(CHUNK_BYTES).read_to_end(&mut data)?;
-        let (blob, data) = (first.take(), data.into());
-        if length == 0 || sink.send(BlobChunk { blob, data }).await.is_err() {
+        let chunk = BlobChunk { blob: header.take(), data: data.into() };
+        if length == 0 || sink.send(chunk).await.is_err() {
             return Ok(());
         }
     }
@@ -233,7 +255,7 @@ async fn read(
 async fn commit(client: &Client, seed: &Seed, blob: Blob) -> Result<()> {
     let mut store = client.image_store();
     let committed = Box::pin(store.commit_content(ImageBlob::from(blob))).await;
-    let failed = |status| CliError::call(&attempt(seed), &map_transport_error(status));
+    let failed = |status| CliError::call(&describe_attempt(seed), &map_transport_error(status));
     committed.map(drop).map_err(failed)
 }
 
@@ -244,12 +266,18 @@ pub(crate) async fn remove_unused(client: &Client, stack: &str) -> Result<()> {
     if secrets.is_empty() {
         return Ok(());
     }
+
     let services = remove::with_one_offs(client, Some(stack)).await?;
-    let specs = services.iter().flat_map(|s| s.spec.iter().chain(&s.previous_spec));
-    let used = specs.filter_map(container).flat_map(|c| &c.secrets);
-    let mut used: BTreeSet<_> = used.map(|secret| secret.secret_name.as_str()).collect();
+    let mut used: BTreeSet<_> = services
+        .iter()
+        .flat_map(|service| service.spec.iter().chain(&service.previous_spec))
+        .filter_map(container)
+        .flat_map(|container| &container.secrets)
+        .map(|secret| secret.secret_name.as_str())
+        .collect();
     let releases = crate::release::list(client, stack).await?;
     used.extend(releases.iter().flat_map(|r| &r.secrets).map(String::as_str));
+
     for Entry { name, .. } in &secrets {
         if !used.contains(name.strip_suffix(CHECKSUM_SUFFIX).unwrap_or(name)) {
             Kind::Secret.remove(client, name).await?;

@@ -35,9 +35,9 @@ fn line(all: &[Row], at: usize, seconds: u32) -> String {
 fn a_new_service_is_done_only_after_its_monitor_period() {
     let mut all = [row("web", Action::Create)];
     assert_eq!(line(&all, 0, 0), "");
-    all[0].take(report(Phase::Converging, 1), SECOND);
+    all[0].apply_report(report(Phase::Converging, 1), SECOND);
     assert_eq!(line(&all, 0, 1), "shop_web: starting, 1/2 running");
-    all[0].take(report(Phase::Converged, 1), SECOND * 2);
+    all[0].apply_report(report(Phase::Converged, 1), SECOND * 2);
     assert_eq!(line(&all, 0, 6), "shop_web: verifying, 2/2 running");
     assert_eq!(line(&all, 0, 7), "shop_web: converged, 2/2 running");
 }
@@ -47,10 +47,10 @@ fn a_service_whose_update_is_not_sent_yet_is_never_shown_as_done() {
     let mut all = [row("migrate", Action::Update), row("web", Action::Update)];
     all[1].awaits = vec!["shop_migrate".into()];
     for row in &mut all {
-        row.take(report(Phase::Converged, 1), SECOND);
+        row.apply_report(report(Phase::Converged, 1), SECOND);
     }
     assert_eq!(line(&all, 1, 60), "shop_web: waiting for migrate");
-    all[0].take(report(Phase::Failed, 2), SECOND);
+    all[0].apply_report(report(Phase::Failed, 2), SECOND);
     let outcome = |at: usize| all[at].final_status(&all, false).verb;
     assert_eq!([outcome(0), outcome(1)], ["failed", "not deployed"]);
 }
@@ -61,7 +61,7 @@ fn a_chain_of_dependencies_is_shortened_to_its_first_link() {
     let mut shown = |reason: &str| {
         let blocked_by = reason.to_owned();
         let progress = report(Phase::Converging, 1);
-        all[1].take(ServiceProgress { blocked_by, ..progress }, SECOND);
+        all[1].apply_report(ServiceProgress { blocked_by, ..progress }, SECOND);
         line(&all, 1, 1)
     };
     for reason in [
@@ -86,12 +86,12 @@ fn a_chain_of_dependencies_is_shortened_to_its_first_link() {
 fn a_rollback_tells_the_service_that_failed_from_the_others() {
     let mut all = [row("web", Action::Update), row("worker", Action::Update)];
     for (row, phase) in all.iter_mut().zip([Phase::Paused, Phase::Converged]) {
-        row.take(report(phase, 2), SECOND);
-        row.take(report(Phase::Updating, 3), SECOND);
+        row.apply_report(report(phase, 2), SECOND);
+        row.apply_report(report(Phase::Updating, 3), SECOND);
     }
     assert_eq!(line(&all, 0, 1), "shop_web: rolling back, 0/2 up to date");
     for row in &mut all {
-        row.take(report(Phase::Converged, 3), SECOND);
+        row.apply_report(report(Phase::Converged, 3), SECOND);
     }
     let outcome = |at: usize| {
         let status = all[at].final_status(&all, false);
@@ -113,19 +113,19 @@ fn an_earlier_rollback_is_not_taken_for_one_of_this_deploy() {
         before.update_status.clone_from(&earlier);
     }
     let progress = ServiceProgress { update_status: earlier, ..report(Phase::Converged, 1) };
-    all[0].take(progress, SECOND);
+    all[0].apply_report(progress, SECOND);
     assert_eq!(all[0].final_status(&all, true).verb, "unchanged");
 }
 
 #[test]
 fn a_service_that_is_replaced_is_followed_under_its_new_id() {
     let mut all = [row("seed", Action::Update)];
-    all[0].take(report(Phase::Removed, 0), SECOND);
+    all[0].apply_report(report(Phase::Removed, 0), SECOND);
     assert!(all[0].is_missing());
     all[0].set_service(api::Service { id: "new".into(), ..<_>::default() });
     let progress = ServiceProgress { service_id: "new".into(), ..report(Phase::Converging, 1) };
-    all[0].take(progress, SECOND);
-    all[0].take(report(Phase::Removed, 0), SECOND);
+    all[0].apply_report(progress, SECOND);
+    all[0].apply_report(report(Phase::Removed, 0), SECOND);
     assert_eq!(line(&all, 0, 1), "shop_seed: starting, 1/2 running");
 }
 
