@@ -52,6 +52,7 @@ pub fn update(
 ) -> Result<Arc<Cluster>> {
     let mut cluster = Cluster::clone(find(draft.state(), id)?);
     cluster.meta.version = version;
+
     if let Some(mut spec) = spec {
         validate::counts(&spec, Some(&cluster.spec))?;
         validate::cluster(&spec)?;
@@ -62,6 +63,7 @@ pub fn update(
         cluster.spec = spec;
     }
     lock::update_unlock_key(&mut cluster, rotation.manager_unlock_key, entropy)?;
+
     let root = cluster.root_ca.ca_cert.clone();
     let tokens = &mut cluster.root_ca.join_tokens;
     if rotation.worker_join_token {
@@ -70,6 +72,7 @@ pub fn update(
     if rotation.manager_join_token {
         tokens.manager = fresh_token(&root, entropy);
     }
+
     crud::update(draft, cluster, State::clusters)
 }
 
@@ -113,7 +116,11 @@ fn check_supported(old: &ClusterSpec, new: &ClusterSpec) -> Result<()> {
 
 fn check_user_port(state: &State, old: &ClusterSpec, new: &ClusterSpec) -> Result<()> {
     let [old, new] = [old, new].map(|spec| spec.annotations.labels.get(user_port::LABEL));
-    match new.filter(|_| old != new).map(|text| text.parse()) {
+    if old == new {
+        return Ok(());
+    }
+
+    match new.map(|text| text.parse()) {
         None | Some(Ok(UserPort::Off)) => Ok(()),
         Some(Ok(UserPort::At(_))) => {
             crud::require_level(state, types::level::USER_PORT, "--user-port")
@@ -125,9 +132,10 @@ fn check_user_port(state: &State, old: &ClusterSpec, new: &ClusterSpec) -> Resul
 /// Returns the address on which the cluster's setting tells every manager to serve users.
 pub fn user_address(state: &State) -> Option<SocketAddr> {
     let cluster = state.cluster()?;
-    let is_supported = cluster.feature_level >= types::level::USER_PORT;
-    let port = UserPort::of(&cluster.spec.annotations.labels).filter(|_| is_supported);
-    port?.address()
+    if cluster.feature_level < types::level::USER_PORT {
+        return None;
+    }
+    UserPort::of(&cluster.spec.annotations.labels)?.address()
 }
 
 fn unsupported(field: &str, what: &str) -> ControlError {

@@ -16,12 +16,8 @@ const HISTORY_MAX: usize = 5;
 
 /// Explains a task.
 pub fn of(state: &State, task: &Task, examples_max: usize, now: Timestamp) -> pb::ExplainResponse {
-    // A standby shares ports and reservations with the task that it will replace. The scheduler's
-    // filters would report those as taken, so their verdict is omitted for a standby.
-    let stands_by = task.is_active() && state.predecessor(task).is_some();
-    let explanation = scheduling::task(state, task.id, now).filter(|_| !stands_by);
     let hostname = |id: NodeId| plan::hostname(state, id);
-    let until = orchestrator::delayed_until(state, task, now).filter(|at| *at > now);
+    let until = orchestrator::delayed_until(state, task, now).filter(|time| *time > now);
     let mut reply = pb::ExplainResponse {
         task_id: task.id.to_string(),
         service_id: task.service_id.map(|id| id.to_string()).unwrap_or_default(),
@@ -30,27 +26,32 @@ pub fn of(state: &State, task: &Task, examples_max: usize, now: Timestamp) -> pb
         desired_state: task.desired_state.number(),
         summary: summary(state, task, now),
         reason: wire::reason::number(task.status.reason()),
-        waiting_for: stage(state, task).into(),
+        waiting_for: awaited_stage(state, task).into(),
         node_id: task.node_id.map(|id| id.to_string()).unwrap_or_default(),
         node_hostname: task.node_id.map(hostname).unwrap_or_default(),
         requirements: requirements(task),
         history: history(state, task),
-        not_before_ns: until.map_or(0, |at| i64::try_from(at.0).unwrap_or(i64::MAX)),
+        not_before_ns: until.map_or(0, |time| i64::try_from(time.0).unwrap_or(i64::MAX)),
         version: Some(api::Version { index: state.version() }),
         ..Default::default()
     };
-    if let Some(mut explanation) = explanation {
+
+    // A standby shares ports and reservations with the task that it will replace. The scheduler's
+    // filters would report those as taken, so their verdict is omitted for a standby.
+    let is_standby = task.is_active() && state.predecessor(task).is_some();
+    if !is_standby && let Some(mut explanation) = scheduling::task(state, task.id, now) {
         let examples = if examples_max == 0 { scheduling::EXAMPLES_MAX } else { examples_max };
-        reply.nodes_total = count(explanation.evaluated);
-        reply.nodes_fit = count(explanation.suitable);
+        reply.nodes_total = saturating_u32(explanation.evaluated);
+        reply.nodes_fit = saturating_u32(explanation.suitable);
         reply.hints = advice::hints(state, task, &explanation);
         reply.strategy = explanation.strategy.to_string();
         reply.priority = u32::from(explanation.priority);
         reply.nearest = explanation.nearest.take().map(nearest);
         let strategy = explanation.strategy;
-        reply.filters = explanation.filtered.into_iter().map(|f| verdict(f, examples)).collect();
-        reply.candidates = explanation.ranked.into_iter().map(|r| score(r, strategy)).collect();
+        reply.filters = explanation.filtered.into_iter().map(|f| to_verdict(f, examples)).collect();
+        reply.candidates = explanation.ranked.into_iter().map(|r| to_score(r, strategy)).collect();
     }
+
     reply.hints.splice(..0, network_advice::hints(state, task));
     reply.hints.extend(advice::termination_hint(state, task));
     reply.hints.extend(skipped_runs(state, task));
@@ -64,32 +65,40 @@ fn skipped_runs(state: &State, task: &Task) -> Option<String> {
     if task.status.state.is_terminal() || task.job_iteration != Some(job.iteration) {
         return None;
     }
+
     let schedule = service.spec.options.schedule.as_ref()?;
     let tasks = state.tasks().of_service(service.id);
-    let of_run = tasks.filter(|t| t.job_iteration == task.job_iteration);
-    let begun = of_run.map(|t| t.meta.created_at).min()?;
-    let skipped_runs = SkippedRuns::of(schedule, begun, job.last_execution)?;
+    let tasks_of_run = tasks.filter(|t| t.job_iteration == task.job_iteration);
+    let run_started_at = tasks_of_run.map(|t| t.meta.created_at).min()?;
+    let skipped_runs = SkippedRuns::of(schedule, run_started_at, job.last_execution)?;
+
     Some(format!(
         "{skipped_runs}; --schedule-concurrency replace ends this run for the next one, allow lets \
          them overlap"
     ))
 }
 
-fn count(n: usize) -> u32 {
+fn saturating_u32(n: usize) -> u32 {
     u32::try_from(n).unwrap_or(u32::MAX)
 }
 
 fn summary(view: &State, task: &Task, now: Timestamp) -> String {
     let state = task.status.state;
-    let held = orchestrator::delayed_until(view, task, now);
-    if let Some(until) = held.filter(|_| state == TaskState::Ready && task.status.err.is_empty()) {
+    if let Some(until) = orchestrator::delayed_until(view, task, now)
+        && state == TaskState::Ready
+        && task.status.err.is_empty()
+    {
         let what = if until > now { "the restart delay" } else { "the task it replaces to stop" };
         return format!("{state}: waiting for {what}");
     }
+
     let reason = crate::task::stranded(view, task).unwrap_or_else(|| progress::reason(task));
+    if !reason.is_empty() {
+        return format!("{state}: {reason}");
+    }
+
     let node = task.node_id.and_then(|id| view.nodes().get(id));
     match state {
-        _ if !reason.is_empty() => format!("{state}: {reason}"),
         TaskState::New => "new: waiting for what its service publishes to be allocated".into(),
         TaskState::Pending => "pending: waiting to be placed on a node".into(),
         _ if state.is_active() => format!("{state} on node {}", node.map_or("", |n| n.hostname())),
@@ -97,11 +106,14 @@ fn summary(view: &State, task: &Task, now: Timestamp) -> String {
     }
 }
 
-fn stage(state: &State, task: &Task) -> pb::Stage {
-    let held = || allocator::unmet_dependency(state, &task.service_spec).is_some();
+fn awaited_stage(state: &State, task: &Task) -> pb::Stage {
+    if state.is_stranded(task) {
+        return pb::Stage::Agent;
+    }
+
+    let waits_for_dependency = || allocator::unmet_dependency(state, &task.service_spec).is_some();
     match task.status.state {
-        _ if state.is_stranded(task) => pb::Stage::Agent,
-        TaskState::New if held() => pb::Stage::Orchestrator,
+        TaskState::New if waits_for_dependency() => pb::Stage::Orchestrator,
         TaskState::New => pb::Stage::Allocator,
         TaskState::Pending => pb::Stage::Scheduler,
         TaskState::Assigned => pb::Stage::Dispatcher,
@@ -112,53 +124,60 @@ fn stage(state: &State, task: &Task) -> pb::Stage {
 }
 
 fn requirements(task: &Task) -> Vec<String> {
-    let mut all = Vec::new();
+    let mut requirements = Vec::new();
+
     if let Some(reserved) = task.spec().reservations() {
         if reserved.nano_cpus > 0 {
-            all.push(amount("cpu", reserved.nano_cpus));
+            requirements.push(amount("cpu", reserved.nano_cpus));
         }
         if reserved.memory_bytes > 0 {
-            all.push(amount("memory", reserved.memory_bytes) + " of memory");
+            requirements.push(amount("memory", reserved.memory_bytes) + " of memory");
         }
-        let generic = reserved.generic.iter();
-        all.extend(generic.map(|one| format!("{} {}", one.units(), one.kind())));
+        for resource in reserved.generic.iter() {
+            requirements.push(format!("{} {}", resource.units(), resource.kind()));
+        }
     }
+
     if let Some(placement) = &task.spec().placement {
-        all.extend(placement.constraints.iter().map(|c| format!("constraint {c}")));
+        requirements.extend(placement.constraints.iter().map(|c| format!("constraint {c}")));
         if placement.max_replicas > 0 {
-            all.push(format!("at most {} per node", placement.max_replicas));
+            requirements.push(format!("at most {} per node", placement.max_replicas));
         }
     }
+
     let options = &task.service_spec.options;
-    all.extend(options.affinities.iter().map(|a| format!("affinity {a}")));
-    let owner = types::shared_network::joined(&task.service_spec);
-    all.extend(owner.map(|owner| format!("the network namespace of service {owner}")));
-    all.extend(options.depends_on.iter().map(|d| format!("service {d} first")));
-    all
+    requirements.extend(options.affinities.iter().map(|a| format!("affinity {a}")));
+    if let Some(owner) = types::shared_network::joined(&task.service_spec) {
+        requirements.push(format!("the network namespace of service {owner}"));
+    }
+    requirements.extend(options.depends_on.iter().map(|d| format!("service {d} first")));
+    requirements
 }
 
 fn history(state: &State, task: &Task) -> Vec<pb::PastTask> {
     let Some(service) = task.service_id else {
         return Vec::new();
     };
+
     let mut past: Vec<_> = state
         .tasks()
         .of_slot(service, task.slot)
-        .filter(|t| t.id != task.id && t.status.state.is_terminal())
-        .filter(|t| SlotKey::of(t) == SlotKey::of(task))
+        .filter(|other| other.id != task.id && other.status.state.is_terminal())
+        .filter(|other| SlotKey::of(other) == SlotKey::of(task))
         .collect();
-    past.sort_by_key(|t| std::cmp::Reverse(t.status.timestamp));
-    let shown = |t: &&std::sync::Arc<Task>| pb::PastTask {
-        task_id: t.id.to_string(),
-        state: t.status.state.number(),
-        node_id: t.node_id.map(|id| id.to_string()).unwrap_or_default(),
-        message: t.status.message.to_string(),
-        err: t.status.err.to_string(),
-        reason: wire::reason::number(t.status.reason()),
-        exit_code: t.status.container.as_ref().map_or(0, |c| c.exit_code),
-        at_ns: i64::try_from(t.status.timestamp.0).unwrap_or(i64::MAX),
+    past.sort_by_key(|other| std::cmp::Reverse(other.status.timestamp));
+
+    let to_past_task = |other: &&std::sync::Arc<Task>| pb::PastTask {
+        task_id: other.id.to_string(),
+        state: other.status.state.number(),
+        node_id: other.node_id.map(|id| id.to_string()).unwrap_or_default(),
+        message: other.status.message.to_string(),
+        err: other.status.err.to_string(),
+        reason: wire::reason::number(other.status.reason()),
+        exit_code: other.status.container.as_ref().map_or(0, |c| c.exit_code),
+        at_ns: i64::try_from(other.status.timestamp.0).unwrap_or(i64::MAX),
     };
-    past.iter().take(HISTORY_MAX).map(shown).collect()
+    past.iter().take(HISTORY_MAX).map(to_past_task).collect()
 }
 
 /// Formats an amount of a resource: `0.5 CPUs`, `512MiB`, `3 gpu`.
@@ -183,7 +202,7 @@ fn memory(bytes: i64) -> String {
     format!("{rounded}{}", UNITS[unit])
 }
 
-fn verdict(filtered: scheduling::Filtered, examples_max: usize) -> pb::FilterVerdict {
+fn to_verdict(filtered: scheduling::Filtered, examples_max: usize) -> pb::FilterVerdict {
     let refusal = |e: scheduling::Example| pb::NodeRefusal {
         node_id: e.node.to_string(),
         hostname: e.hostname,
@@ -191,18 +210,20 @@ fn verdict(filtered: scheduling::Filtered, examples_max: usize) -> pb::FilterVer
     };
     pb::FilterVerdict {
         filter: filtered.filter.name().to_owned(),
-        nodes_refused: count(filtered.nodes),
+        nodes_refused: saturating_u32(filtered.nodes),
         examples: filtered.examples.into_iter().take(examples_max).map(refusal).collect(),
     }
 }
 
-fn score(ranked: scheduling::Ranked, strategy: Strategy) -> pb::NodeScore {
+fn to_score(ranked: scheduling::Ranked, strategy: Strategy) -> pb::NodeScore {
+    let mut self_reported = Vec::new();
+    if ranked.holds_image == Some(true) {
+        self_reported.push("it holds the image".to_owned());
+    }
+
     pb::NodeScore {
-        reason: ranks(&ranked, strategy),
-        self_reported: (ranked.holds_image == Some(true))
-            .then(|| "it holds the image".to_owned())
-            .into_iter()
-            .collect(),
+        reason: describe_ranking(&ranked, strategy),
+        self_reported,
         node_id: ranked.node.to_string(),
         hostname: ranked.hostname,
         service_tasks: ranked.service_tasks,
@@ -214,10 +235,9 @@ fn score(ranked: scheduling::Ranked, strategy: Strategy) -> pb::NodeScore {
 }
 
 /// Describes what ranks a node, apart from its task counts.
-fn ranks(ranked: &scheduling::Ranked, strategy: Strategy) -> String {
-    let branches = ranked.branches.iter();
+fn describe_ranking(ranked: &scheduling::Ranked, strategy: Strategy) -> String {
     let mut parts: Vec<String> =
-        branches.map(|(name, tasks)| format!("{tasks} in branch {name:?}")).collect();
+        ranked.branches.iter().map(|(name, tasks)| format!("{tasks} in branch {name:?}")).collect();
     if !ranked.missed.is_empty() {
         parts.push(format!("does not fulfil {}", ranked.missed.join(", ")));
     }

@@ -22,26 +22,31 @@ pub struct CommonFilters<'a> {
 impl CommonFilters<'_> {
     /// The objects that pass, in the order of their ids. Names and ids are looked up by index.
     pub fn select<'t, T: Record>(&self, table: &'t Table<T>) -> Vec<&'t Arc<T>> {
-        let names: BTreeSet<_> = self.names.iter().map(|n| n.to_lowercase()).collect();
-        let prefixes = Prefixes::new(self.name_prefixes.iter().map(|p| p.to_lowercase()));
+        let names: BTreeSet<_> = self.names.iter().map(|name| name.to_lowercase()).collect();
+        let prefixes = Prefixes::new(self.name_prefixes.iter().map(|prefix| prefix.to_lowercase()));
         let ids = Prefixes::new(self.id_prefixes.iter().cloned());
+
         let candidates: Box<dyn Iterator<Item = &Arc<T>>> = if !names.is_empty() {
             Box::new(names.iter().flat_map(|name| table.by_name(name)))
         } else if ids.narrows() {
             Box::new(ids.iter().flat_map(|prefix| table.by_id_prefix(prefix)))
         } else if prefixes.narrows() {
-            Box::new(prefixes.iter().flat_map(|p| table.by_name_prefix(p)))
+            Box::new(prefixes.iter().flat_map(|prefix| table.by_name_prefix(prefix)))
         } else {
             Box::new(table.iter())
         };
-        let none = Labels::new();
-        let passing = candidates.filter(|row| {
-            let labels = row.annotations().map_or(&none, |a| &a.labels);
-            ids.admit(|| row.id().to_string())
-                && prefixes.admit(|| row.name().to_lowercase())
-                && self.labels.is_none_or(|wanted| has_labels(labels, wanted))
-        });
-        let mut passing: Vec<_> = passing.collect();
+
+        let no_labels = Labels::new();
+        let mut passing: Vec<_> = candidates
+            .filter(|row| {
+                let labels = row.annotations().map_or(&no_labels, |a| &a.labels);
+                ids.admit(|| row.id().to_string())
+                    && prefixes.admit(|| row.name().to_lowercase())
+                    && self.labels.is_none_or(|wanted| has_labels(labels, wanted))
+            })
+            .collect();
+
+        // Only a scan of the whole table is in the order of IDs already.
         if !names.is_empty() || ids.narrows() || prefixes.narrows() {
             passing.sort_unstable_by_key(|row| row.id());
             passing.dedup_by_key(|row| row.id());

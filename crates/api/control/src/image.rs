@@ -39,6 +39,7 @@ impl<'a> Users<'a> {
         let services = state.services().iter();
         let specs = services.flat_map(|s| std::iter::once(&s.spec).chain(&s.previous_spec));
         let tasks = state.tasks().iter().filter(|task| task.is_runnable());
+
         let mut users = BTreeMap::<_, BTreeSet<_>>::new();
         for spec in specs.chain(tasks.map(|task| &task.service_spec)) {
             if let Some(container) = spec.task.container() {
@@ -57,15 +58,15 @@ impl<'a> Users<'a> {
 }
 
 /// Returns the images that kept releases need.
-fn released(state: &State) -> BTreeSet<&str> {
+fn images_of_releases(state: &State) -> BTreeSet<&str> {
     let specs = state.releases().iter().flat_map(|release| release.specs());
     let containers = specs.filter_map(|spec| spec.task.container());
-    containers.map(|c| c.image.as_str()).collect()
+    containers.map(|container| container.image.as_str()).collect()
 }
 
 /// Refuses a spec that names a stored image that does not exist.
 pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<()> {
-    let image = spec.task.container().map_or("", |c| c.image.as_str());
+    let image = spec.task.container().map_or("", |container| container.image.as_str());
     let mut stored = state.stored_images().iter();
     if !image::is_stored(image) || stored.any(|known| known.reference() == image) {
         return Ok(());
@@ -79,19 +80,21 @@ pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<()> {
 /// Refuses an image that could not be recorded, before its blobs are sent.
 pub fn check_manifest(state: &State, manifest: &Manifest) -> Result<()> {
     crud::require_level(state, STORED_IMAGES, "storing an image")?;
+
     let Manifest { name, platform, config, layers } = manifest;
-    let invalid = validate::parse_image(name).and(validate::parse_image(&manifest.reference()));
+    let parsed_name = validate::parse_image(name).and(validate::parse_image(&manifest.reference()));
     let is_word = |text: &str| {
         text.len() <= PLATFORM_BYTES_MAX && text.bytes().all(|b| b.is_ascii_alphanumeric())
     };
-    let why = if let Err(why) = invalid {
+
+    let why = if let Err(why) = parsed_name {
         why.to_string()
     } else if !is_word(&platform.os) || !is_word(&platform.architecture) {
         "the image has an invalid platform".to_owned()
     } else if layers.len() > LAYERS_MAX {
         format!("the image has more than {LAYERS_MAX} layers")
     } else if config.size_bytes > DOCUMENT_BYTES_MAX
-        || layers.iter().any(|l| l.size_bytes > LAYER_BYTES_MAX)
+        || layers.iter().any(|layer| layer.size_bytes > LAYER_BYTES_MAX)
     {
         "the configuration or a layer of the image is too large".to_owned()
     } else if state.stored_images().len() >= IMAGES_MAX && named(state, name).is_none() {
@@ -107,11 +110,11 @@ pub fn named<'a>(state: &'a State, name: &str) -> Option<&'a Arc<StoredImage>> {
     let wanted = image::qualified(name);
     let digest = name.split_once('@').map(|(_, digest)| digest);
     state.stored_images().iter().find(|image| {
-        let is_meant = match digest {
+        let has_version = match digest {
             Some(digest) => digest.parse() == Ok(image.manifest.config.digest),
             None => image.kind == ImageKind::Tagged,
         };
-        is_meant
+        has_version
             && image.kind != ImageKind::Copy
             && image::qualified(&image.manifest.name) == wanted
     })
@@ -126,23 +129,28 @@ pub fn commit(
 ) -> Result<String> {
     let state = draft.state().clone();
     check_manifest(&state, &manifest)?;
+
     let mut new =
         StoredImage { id: ImageId::random(entropy), meta: Meta::default(), kind, manifest };
     let reference = new.reference();
+
     if kind == ImageKind::Tagged
         && let Some(old) = named(&state, &new.manifest.name)
         && old.reference() != reference
     {
         untag(draft, old)?;
     }
+
     let mut known = state.stored_images().iter();
     match known.find(|known| known.reference() == reference) {
         Some(known) => {
-            (new.id, new.meta) = (known.id, known.meta);
+            new.id = known.id;
+            new.meta = known.meta;
             crud::run(draft, Action::Update(new.into()))?;
         }
         None => crud::run(draft, Action::Create(new.into()))?,
     }
+
     prune(draft, false)?;
     Ok(reference)
 }
@@ -156,23 +164,29 @@ fn untag(draft: &mut Draft, image: &StoredImage) -> Result<()> {
 pub fn prune(draft: &mut Draft, all: bool) -> Result<pb::RemoveImagesResponse> {
     let state = draft.state().clone();
     let users = Users::of(&state);
-    let images = state.stored_images().iter();
-    let unused = images.filter(|image| all || image.kind != ImageKind::Tagged);
-    let released = released(&state);
-    let unused = unused.filter(|image| !released.contains(image.reference().as_str()));
-    delete(draft, unused.filter(|i| users.names(i).is_empty()))
+    let released = images_of_releases(&state);
+
+    let unused = state
+        .stored_images()
+        .iter()
+        .filter(|image| all || image.kind != ImageKind::Tagged)
+        .filter(|image| !released.contains(image.reference().as_str()))
+        .filter(|image| users.names(image).is_empty());
+    delete(draft, unused)
 }
 
 fn delete<'a>(
     draft: &mut Draft,
     images: impl Iterator<Item = &'a Arc<StoredImage>>,
 ) -> Result<pb::RemoveImagesResponse> {
-    let (mut answer, mut freed) = (pb::RemoveImagesResponse::default(), BTreeSet::new());
+    let mut answer = pb::RemoveImagesResponse::default();
+    let mut freed = BTreeSet::new();
     for image in images {
         crud::run(draft, Action::Remove(Key::StoredImage(image.id)))?;
         answer.deleted.push(image.reference());
         freed.extend(image.manifest.blobs());
     }
+
     let kept = blobs(draft.state());
     answer.reclaimed_bytes = freed.difference(&kept).map(|blob| blob.size_bytes).sum();
     Ok(answer)
@@ -189,13 +203,15 @@ pub fn remove(
     if services.is_empty() {
         return delete(draft, std::iter::once(image));
     }
+
     if request.force && image.kind == ImageKind::Tagged {
         untag(draft, image)?;
         return Ok(pb::RemoveImagesResponse {
             untagged: vec![image.manifest.name.clone()],
-            ..<_>::default()
+            ..pb::RemoveImagesResponse::default()
         });
     }
+
     let hint = match image.kind {
         ImageKind::Tagged => "remove the service first, or use --force to remove only the name",
         ImageKind::Untagged | ImageKind::Copy => "remove the service first",
@@ -211,6 +227,7 @@ fn select<'a>(state: &'a State, name: &str) -> Result<&'a Arc<StoredImage>> {
     if let Some(image) = named(state, name) {
         return Ok(image);
     }
+
     let prefix = name.strip_prefix("sha256:").unwrap_or(name);
     let mut found = state.stored_images().iter().filter(|image| {
         let id = image.manifest.config.digest.hex();
@@ -219,10 +236,10 @@ fn select<'a>(state: &'a State, name: &str) -> Result<&'a Arc<StoredImage>> {
     match (found.next(), found.next()) {
         (Some(image), None) => Ok(image),
         (None, _) => Err(ControlError::not_found(Kind::StoredImage, name)),
-        (Some(one), Some(other)) => Err(ControlError::Argument(format!(
+        (Some(first), Some(second)) => Err(ControlError::Argument(format!(
             "{name} matches {} and {}\nhint: name one of them",
-            one.reference(),
-            other.reference()
+            first.reference(),
+            second.reference()
         ))),
     }
 }
@@ -230,14 +247,16 @@ fn select<'a>(state: &'a State, name: &str) -> Result<&'a Arc<StoredImage>> {
 /// Sets whether managers keep registry images. Returns whether that is a change.
 pub fn set_policy(draft: &mut Draft, keep_images: bool) -> Result<bool> {
     let state = draft.state().clone();
-    let cluster = state.cluster();
-    let cluster = cluster.ok_or_else(|| ControlError::not_found(Kind::Cluster, "default"))?;
+    let cluster =
+        state.cluster().ok_or_else(|| ControlError::not_found(Kind::Cluster, "default"))?;
     if cluster.keep_images == keep_images {
         return Ok(false);
     }
+
     crud::require_level(&state, STORED_IMAGES, "keeping registry images")?;
     let cluster = Cluster { keep_images, ..Cluster::clone(cluster) };
     crud::run(draft, Action::Update(cluster.into()))?;
+
     let images = state.stored_images().iter();
     delete(draft, images.filter(|image| image.kind == ImageKind::Copy))?;
     Ok(true)
@@ -249,12 +268,13 @@ pub fn copies_due(state: &State) -> BTreeMap<&str, &ContainerSpec> {
     if !state.cluster().is_some_and(|cluster| cluster.keep_images) {
         return BTreeMap::new();
     }
-    let images = state.stored_images().iter();
-    let copied: BTreeSet<_> = images.map(|image| image.reference()).collect();
-    let services = state.services().iter();
-    let containers = services.filter_map(|service| service.spec.task.container());
-    containers
-        .filter(|c| c.image.contains('@') && !copied.contains(&c.image))
+
+    let copied: BTreeSet<_> = state.stored_images().iter().map(|image| image.reference()).collect();
+    state
+        .services()
+        .iter()
+        .filter_map(|service| service.spec.task.container())
+        .filter(|container| container.image.contains('@') && !copied.contains(&container.image))
         .map(|container| (container.image.as_str(), container))
         .collect()
 }
@@ -270,7 +290,7 @@ pub fn of_node(state: &State, node: NodeId) -> impl Iterator<Item = &Arc<StoredI
     let tasks = state.tasks().on_node(node);
     let containers = tasks.filter_map(|task| task.spec().container());
     let containers = containers.chain(crate::volume::backup::arriving(state, node));
-    let named: BTreeSet<_> = containers.map(|c| c.image.as_str()).collect();
+    let named: BTreeSet<_> = containers.map(|container| container.image.as_str()).collect();
     let images = state.stored_images().iter();
     images.filter(move |image| named.contains(image.reference().as_str()))
 }
@@ -279,7 +299,8 @@ pub fn of_node(state: &State, node: NodeId) -> impl Iterator<Item = &Arc<StoredI
 pub fn list(state: &State, holdings: &[BTreeSet<Blob>]) -> Vec<pb::ImageSummary> {
     let users = Users::of(state);
     let summary = |image: &Arc<StoredImage>| {
-        let (manifest, blobs) = (&image.manifest, image.manifest.blobs());
+        let manifest = &image.manifest;
+        let blobs = manifest.blobs();
         let copies = holdings.iter().filter(|held| blobs.is_subset(held));
         pb::ImageSummary {
             name: manifest.name.clone(),
@@ -292,9 +313,10 @@ pub fn list(state: &State, holdings: &[BTreeSet<Blob>]) -> Vec<pb::ImageSummary>
             services: users.names(image),
         }
     };
-    let mut all: Vec<_> = state.stored_images().iter().map(summary).collect();
-    all.sort_by_key(|image| (image.name.clone(), image.kind, image.pushed_at_ns));
-    all
+
+    let mut images: Vec<_> = state.stored_images().iter().map(summary).collect();
+    images.sort_by_key(|image| (image.name.clone(), image.kind, image.pushed_at_ns));
+    images
 }
 
 #[cfg(test)]

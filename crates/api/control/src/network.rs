@@ -51,12 +51,13 @@ pub fn find<'a>(state: &'a State, id: &str, name: &str) -> Result<&'a Arc<Networ
 /// Removes a network that nothing uses.
 pub fn remove(draft: &mut Draft, id: &str, name: &str) -> Result<()> {
     let network = find(draft.state(), id, name)?.clone();
-    let publishes = |service: &&Arc<Service>| {
+
+    let uses_routing_mesh = |service: &&Arc<Service>| {
         let ports = service.spec.endpoint.iter().flat_map(|e| &e.ports);
         let mut modes = ports.map(|port| port.publish_mode);
         network.spec.ingress && modes.any(|mode| mode == PublishMode::Ingress)
     };
-    let publishing = draft.state().services().iter().filter(publishes);
+    let publishing = draft.state().services().iter().filter(uses_routing_mesh);
     let attached = draft.state().services_using_network(network.id);
     let users = crud::names(attached.chain(publishing));
     if !users.is_empty() {
@@ -67,20 +68,21 @@ pub fn remove(draft: &mut Draft, id: &str, name: &str) -> Result<()> {
         );
         return Err(ControlError::Precondition(text));
     }
+
     // Ignore the tasks of nodes that are down. Such a node stops its tasks only when it returns, so
     // they could block the removal forever.
-    let is_there = |node| {
+    let is_up = |node| {
         let node = draft.state().nodes().get(node);
         node.is_some_and(|node| node.status.state != NodeState::Down)
     };
-    let is_on_it = |task: &&Arc<Task>| {
+    let uses_network = |task: &&Arc<Task>| {
         let mut networks = task.networks.iter();
         task.is_active()
-            && task.node_id.is_some_and(is_there)
+            && task.node_id.is_some_and(is_up)
             && networks.any(|attached| attached.network.id == network.id)
     };
-    let on_it = draft.state().tasks().iter().filter(is_on_it);
-    if let Some(task) = on_it.max_by_key(|task| task.is_attachment()) {
+    let tasks = draft.state().tasks().iter().filter(uses_network);
+    if let Some(task) = tasks.max_by_key(|task| task.is_attachment()) {
         if task.is_attachment() {
             return Err(attachment::in_use(draft.state(), &network, task));
         }
@@ -91,6 +93,7 @@ pub fn remove(draft: &mut Draft, id: &str, name: &str) -> Result<()> {
         );
         return Err(ControlError::StillInUse(text));
     }
+
     crud::remove(draft, Key::Network(network.id))
 }
 

@@ -30,11 +30,11 @@ const ORPHANS_MAX: usize = 2_000;
 /// Converts a node for API clients, with its raft status.
 pub fn to_api(node: &Node, members: &[Member]) -> api::Node {
     let mut shown = api::Node::from(node);
-    shown.manager_status = member_of(members, node.id).map(|m| api::ManagerStatus {
-        raft_id: m.raft_id,
-        addr: m.addr.clone(),
-        leader: m.leader,
-        reachability: if m.reachable {
+    shown.manager_status = member_of(members, node.id).map(|member| api::ManagerStatus {
+        raft_id: member.raft_id,
+        addr: member.addr.clone(),
+        leader: member.leader,
+        reachability: if member.reachable {
             api::raft_member_status::Reachability::Reachable.into()
         } else {
             api::raft_member_status::Reachability::Unreachable.into()
@@ -54,17 +54,19 @@ pub fn list<'a>(
         id_prefixes: &filters.id_prefixes,
         labels: None,
     };
+
     let passes = |node: &Node| {
-        let engine = node.description.as_ref().map(|d| &d.engine.labels);
-        let own = &node.spec.annotations.labels;
+        let engine_labels = node.description.as_ref().map(|description| &description.engine.labels);
+        let node_labels = &node.spec.annotations.labels;
         (filters.labels.is_empty()
-            || engine.is_some_and(|labels| has_labels(labels, &filters.labels)))
-            && has_labels(own, &filters.node_labels)
+            || engine_labels.is_some_and(|labels| has_labels(labels, &filters.labels)))
+            && has_labels(node_labels, &filters.node_labels)
             && any(&filters.roles, |r| *r == api::NodeRole::from(node.role) as i32)
             && any(&filters.memberships, |m| {
                 *m == api::node_spec::Membership::from(node.spec.membership) as i32
             })
     };
+
     let mut nodes = common.select(state.nodes());
     nodes.retain(|node| passes(node));
     nodes
@@ -82,6 +84,7 @@ pub fn update(
     let mut node = Node::clone(crud::find(draft.state().nodes(), id)?);
     validate::counts(&spec.annotations, Some(&node.spec.annotations))?;
     crate::ingress::address::check_label(&spec, &node.spec)?;
+
     if node.spec.desired_role != spec.desired_role {
         match spec.desired_role {
             NodeRole::Worker => check_demotion(draft.state(), &node, members)?,
@@ -91,6 +94,7 @@ pub fn update(
     if spec.availability == Availability::Drain && node.spec.availability != Availability::Drain {
         check_drain(draft.state(), &node)?;
     }
+
     node.meta.version = version;
     node.spec = spec;
     crud::update(draft, node, State::nodes)
@@ -99,16 +103,21 @@ pub fn update(
 /// Refuses to drain the node with the only current copy of a replicated volume. A drain usually
 /// precedes a reboot, which would take the volume away.
 fn check_drain(state: &State, node: &Node) -> Result<()> {
-    let mut all = state.mirrors().iter();
-    let found = all.find(|one| one.spec.primary == node.id && one.spec.phase.is_degraded());
-    let volume = found.and_then(|mirror| mirror.spec.volumes.keys().next());
-    match volume.filter(|_| !state.is_node_lost(node.id)) {
-        None => Ok(()),
-        Some(volume) => Err(ControlError::Precondition(format!(
-            "the node has the only current copy of replicated volume {volume:?}\nhint: wait until \
-             `swarmctl volume replication ls` shows two current copies"
-        ))),
+    let degraded = state
+        .mirrors()
+        .iter()
+        .find(|mirror| mirror.spec.primary == node.id && mirror.spec.phase.is_degraded());
+    let Some(volume) = degraded.and_then(|mirror| mirror.spec.volumes.keys().next()) else {
+        return Ok(());
+    };
+    if state.is_node_lost(node.id) {
+        return Ok(());
     }
+
+    Err(ControlError::Precondition(format!(
+        "the node has the only current copy of replicated volume {volume:?}\nhint: wait until \
+         `swarmctl volume replication ls` shows two current copies"
+    )))
 }
 
 /// Asks a node to renew its certificate. It is notified in its current or next session.
@@ -127,6 +136,7 @@ pub fn apply_role(draft: &mut Draft, id: NodeId, role: NodeRole) -> Result<()> {
     if node.role == role || node.spec.desired_role != role {
         return Ok(());
     }
+
     let mut node = Node { role, ..Node::clone(node) };
     node.certificate.state = IssuanceState::Rotate;
     crud::update(draft, node, State::nodes).map(drop)
@@ -146,6 +156,7 @@ pub fn membership(state: &State, id: NodeId) -> NodeMembership {
     if is_removed(state, id) {
         return NodeMembership::Removed;
     }
+
     let node = state.nodes().get(id);
     node.map_or(NodeMembership::Unknown, |node| NodeMembership::Known(node.role))
 }
@@ -153,12 +164,14 @@ pub fn membership(state: &State, id: NodeId) -> NodeMembership {
 /// Rejects the promotion of a stock Docker Engine, whose managers use a different protocol. Its
 /// description lacks swarmd's marker.
 fn check_promotion(node: &Node) -> Result<()> {
+    if node.spec.membership != Membership::Accepted {
+        let text = "the node is not accepted into the cluster yet; accept it first";
+        return Err(ControlError::Precondition(text.into()));
+    }
+
     let text = match &node.description {
-        _ if node.spec.membership != Membership::Accepted => {
-            "the node is not accepted into the cluster yet; accept it first".to_owned()
-        }
         None => format!("node {} has not reported in yet; promote it when it is ready", node.id),
-        Some(d) if d.runs_swarmd() => return Ok(()),
+        Some(description) if description.runs_swarmd() => return Ok(()),
         Some(_) => format!(
             "node {} runs a stock Docker Engine, which can only be a worker here; run swarmd on \
              that machine and join it with the manager token",
@@ -197,6 +210,18 @@ pub fn remove(
     now: Timestamp,
 ) -> Result<bool> {
     let node = crud::find(draft.state().nodes(), id)?.clone();
+    check_removal(draft.state(), &node, force, members)?;
+
+    if !orphan_tasks(draft, &node, now)? {
+        return Ok(false);
+    }
+
+    blacklist(draft, &node, now)?;
+    crud::remove(draft, Key::Node(node.id))?;
+    Ok(true)
+}
+
+fn check_removal(state: &State, node: &Node, force: bool, members: &[Member]) -> Result<()> {
     if node.spec.desired_role == NodeRole::Manager && member_of(members, node.id).is_some() {
         let text = format!(
             "node {} is a cluster manager and is a member of the raft cluster. It must be demoted \
@@ -205,6 +230,7 @@ pub fn remove(
         );
         return Err(ControlError::Precondition(text));
     }
+
     if node.status.state == NodeState::Ready && !force {
         let text = format!(
             "node {} is not down and can't be removed; stop it or remove it by force",
@@ -221,16 +247,11 @@ pub fn remove(
         return Err(ControlError::Precondition(text));
     }
     if !force {
-        crate::volume::check_node_removal(draft.state(), &node)?;
+        crate::volume::check_node_removal(state, node)?;
     }
+
     // A manager that is being demoted votes until it has left the raft group.
-    check_quorum(&node, members)?;
-    if !orphan_tasks(draft, &node, now)? {
-        return Ok(false);
-    }
-    blacklist(draft, &node, now)?;
-    crud::remove(draft, Key::Node(node.id))?;
-    Ok(true)
+    check_quorum(node, members)
 }
 
 fn blacklist(draft: &mut Draft, node: &Node, now: Timestamp) -> Result<()> {
@@ -238,10 +259,12 @@ fn blacklist(draft: &mut Draft, node: &Node, now: Timestamp) -> Result<()> {
         return Ok(());
     };
     let mut cluster = types::Cluster::clone(&cluster);
+
     // An earlier certificate may outlast the newest one if the lifetime was shortened in between.
-    let life = cluster.spec.ca.node_cert_expiry.unwrap_or_default();
-    let longest = now.plus(life.max(types::defaults::NODE_CERT_EXPIRY));
+    let lifetime = cluster.spec.ca.node_cert_expiry.unwrap_or_default();
+    let longest = now.plus(lifetime.max(types::defaults::NODE_CERT_EXPIRY));
     let expiry = certificate_expiry(node).map_or(longest, |newest| newest.max(longest));
+
     cluster.blacklisted_certificates.retain(|_, e| e.plus(BLACKLIST_MARGIN) > now);
     cluster.blacklisted_certificates.insert(node.id.to_string(), expiry);
     crud::update(draft, cluster, State::clusters).map(drop)
@@ -259,11 +282,12 @@ fn orphan_tasks(draft: &mut Draft, node: &Node, now: Timestamp) -> Result<bool> 
         .state()
         .tasks()
         .on_node(node.id)
-        .filter(|t| t.status.state < TaskState::Complete)
-        .map(|t| (t.id, t.status.clone()))
+        .filter(|task| task.status.state < TaskState::Complete)
+        .map(|task| (task.id, task.status.clone()))
         .take(ORPHANS_MAX)
         .collect();
-    let all = live.len() < ORPHANS_MAX;
+    let is_last_batch = live.len() < ORPHANS_MAX;
+
     for (task, status) in live {
         let status = Box::new(TaskStatus {
             timestamp: now,
@@ -273,7 +297,7 @@ fn orphan_tasks(draft: &mut Draft, node: &Node, now: Timestamp) -> Result<bool> 
         });
         crud::run(draft, Action::Report { task, status })?;
     }
-    Ok(all)
+    Ok(is_last_batch)
 }
 
 #[cfg(test)]

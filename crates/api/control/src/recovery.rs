@@ -38,20 +38,24 @@ pub enum ClusterAlive {
 /// Returns whether the cluster has a quorum, as the manager on `own` sees it. The leader counts the
 /// reachable voters. A follower only checks that there is a leader, because a leader without a
 /// quorum steps down.
-pub fn has_quorum(members: &[Member], own: NodeId) -> bool {
+pub fn has_quorum(members: &[Member], own_id: NodeId) -> bool {
     let Some(leader) = members.iter().find(|m| m.leader) else {
         return false;
     };
     let voters = members.iter().filter(|m| m.voter);
     let reachable = voters.clone().filter(|m| m.reachable).count();
-    leader.node_id != own || reachable > voters.count() / 2
+    leader.node_id != own_id || reachable > voters.count() / 2
 }
 
-/// Returns why the status of the manager at `addr` forbids node `own` to force a new cluster.
-pub fn objection(status: &StatusResponse, addr: &str, own: NodeId) -> Option<ClusterAlive> {
+/// Returns why the status of the manager at `addr` forbids node `own_id` to force a new cluster.
+pub fn objection(status: &StatusResponse, addr: &str, own_id: NodeId) -> Option<ClusterAlive> {
+    if !status.has_quorum {
+        return None;
+    }
+
     let member = |id: &str| status.members.iter().find(|member| member.node_id == id);
-    let leader = member(&status.leader_node_id).filter(|_| status.has_quorum)?;
-    Some(match member(&own.to_string()) {
+    let leader = member(&status.leader_node_id)?;
+    Some(match member(&own_id.to_string()) {
         None => ClusterAlive::Excluded(addr.to_owned()),
         Some(_) => ClusterAlive::Led { name: leader.hostname.clone(), addr: leader.addr.clone() },
     })
@@ -75,6 +79,7 @@ pub fn restored(
     now: Timestamp,
 ) -> Result<State, ControlError> {
     let mut draft = Draft::new(backup, now);
+
     // Drop the volume operations that were active at the time of the backup. If a volume restore
     // resumed now, it would replace newer data.
     for operation in backup.operations().iter().filter(|o| o.is_active()) {
@@ -85,33 +90,46 @@ pub fn restored(
         let why = "the cluster state was restored from a backup";
         crate::release::interrupt(&mut draft, release.stack(), why)?;
     }
-    // A drill must not write backups that could be mistaken for those of the real cluster.
-    for target in backup.targets().iter().filter(|_| drill.is_some()) {
-        let mut target = types::Target::clone(target);
-        target.is_read_only = true;
-        crud::run(&mut draft, Action::Update(target.into()))?;
-    }
+
     if drill.is_some() {
-        crate::ingress::stop_orders(&mut draft)?;
-        // Remove the webhooks, which would report the real cluster's nodes as down.
-        for webhook in backup.webhooks().iter() {
-            crud::remove(&mut draft, Key::Webhook(webhook.id))?;
-        }
+        isolate_drill(&mut draft, backup)?;
     }
     if let Some((old, (id, root_ca))) = backup.cluster().zip(drill) {
         let cluster = Cluster { id, root_ca, ..Cluster::clone(old) };
         crud::run(&mut draft, Action::Remove(Key::Cluster(old.id)))?;
         crud::run(&mut draft, Action::Create(cluster.into()))?;
     }
+
     crate::ingress::address::pause_all(&mut draft, now)?;
     crate::volume::generations::begin_epoch(&mut draft)?;
     crate::ingress::dns::pause(&mut draft)?;
+
     let action = match backup.nodes().get(manager.id) {
         Some(known) => Action::Update(merge_manager(known, manager).into()),
         None => Action::Create(manager.into()),
     };
     crud::run(&mut draft, action)?;
-    Ok(draft.finish().2)
+
+    let (_, _, state) = draft.finish();
+    Ok(state)
+}
+
+/// Keeps a drill from acting on anything that belongs to the real cluster.
+fn isolate_drill(draft: &mut Draft, backup: &State) -> Result<(), ControlError> {
+    // A drill must not write backups that could be mistaken for those of the real cluster.
+    for target in backup.targets().iter() {
+        let mut target = types::Target::clone(target);
+        target.is_read_only = true;
+        crud::run(draft, Action::Update(target.into()))?;
+    }
+
+    crate::ingress::stop_orders(draft)?;
+
+    // Remove the webhooks, which would report the real cluster's nodes as down.
+    for webhook in backup.webhooks().iter() {
+        crud::remove(draft, Key::Webhook(webhook.id))?;
+    }
+    Ok(())
 }
 
 fn merge_manager(known: &Node, manager: Node) -> Node {

@@ -34,8 +34,11 @@ pub fn remove(draft: &mut Draft, id: &str) -> Result<()> {
 
 /// Returns why a task waits for a node that is down, if it does.
 pub fn stranded(state: &State, task: &Task) -> Option<String> {
-    let is_kept = task.service_id.is_some() && state.is_stranded(task);
-    let node = state.node_name(task.node_id.filter(|_| is_kept)?);
+    if task.service_id.is_none() || !state.is_stranded(task) {
+        return None;
+    }
+
+    let node = state.node_name(task.node_id?);
     Some(match volume_claims::pinned_volume(state, task) {
         Some(volume) => {
             format!("waiting for node {node}, which is down and holds volume {volume:?}")
@@ -75,6 +78,7 @@ impl TaskFilter {
         let known = |s: &i32| TaskState::from_number(*s);
         let desired = filters.desired_states.iter().filter_map(known).collect();
         wire::labels::escape(&mut filters.labels);
+
         Self {
             ids: Prefixes::new(filters.id_prefixes.drain(..)),
             names: filters.names.drain(..).collect(),
@@ -86,7 +90,7 @@ impl TaskFilter {
         }
     }
 
-    fn passing<'a>(
+    fn keep_matching<'a>(
         &'a self,
         state: &'a State,
         tasks: impl Iterator<Item = &'a Arc<Task>>,
@@ -100,17 +104,17 @@ impl TaskFilter {
 
     /// Applies all filters except `up_to_date`.
     fn matches(&self, task: &Task) -> bool {
-        let f = &self.filters;
+        let filters = &self.filters;
         (self.names.is_empty() || self.names.contains(&task_name(task)))
             && self.name_prefixes.admit(|| task_name(task))
             && self.ids.admit(|| task.id.to_string())
             && self.labels_match(task)
-            && one_of(&f.service_ids, &self.services, task.service_id)
-            && one_of(&f.node_ids, &self.nodes, task.node_id)
-            && (f.desired_states.is_empty() || self.desired.contains(&task.desired_state))
-            && any(&f.runtimes, |r| r == runtime_name(&task.service_spec))
+            && matches_id(&filters.service_ids, &self.services, task.service_id)
+            && matches_id(&filters.node_ids, &self.nodes, task.node_id)
+            && (filters.desired_states.is_empty() || self.desired.contains(&task.desired_state))
+            && any(&filters.runtimes, |r| r == runtime_name(&task.service_spec))
             // The containers of `docker run` are listed only by runtime or by ID.
-            && (!task.is_unmanaged() || !f.runtimes.is_empty() || self.ids.narrows())
+            && (!task.is_unmanaged() || !filters.runtimes.is_empty() || self.ids.narrows())
     }
 
     fn labels_match(&self, task: &Task) -> bool {
@@ -121,34 +125,42 @@ impl TaskFilter {
 
     /// Returns the matching tasks, using the most selective index.
     pub fn select<'a>(&'a self, state: &'a State) -> Vec<&'a Arc<Task>> {
-        if let Some(tasks) = self.of_named_slot(state) {
-            return self.passing(state, tasks.into_values()).collect();
+        if let Some(tasks) = self.tasks_of_named_slot(state) {
+            return self.keep_matching(state, tasks.into_values()).collect();
         }
+
+        let tasks = state.tasks();
         let candidates: Box<dyn Iterator<Item = &Arc<Task>>> =
-            match (&self.filters.service_ids[..], &self.filters.node_ids[..]) {
-                ([], []) if self.ids.narrows() => {
-                    Box::new(self.ids.iter().flat_map(|p| state.tasks().by_id_prefix(p)))
-                }
-                ([], []) => Box::new(state.tasks().iter()),
-                ([], _) => Box::new(self.nodes.iter().flat_map(|id| state.tasks().on_node(*id))),
-                _ => Box::new(self.services.iter().flat_map(|id| state.tasks().of_service(*id))),
+            if !self.filters.service_ids.is_empty() {
+                Box::new(self.services.iter().flat_map(|id| tasks.of_service(*id)))
+            } else if !self.filters.node_ids.is_empty() {
+                Box::new(self.nodes.iter().flat_map(|id| tasks.on_node(*id)))
+            } else if self.ids.narrows() {
+                Box::new(self.ids.iter().flat_map(|prefix| tasks.by_id_prefix(prefix)))
+            } else {
+                Box::new(tasks.iter())
             };
-        self.passing(state, candidates).collect()
+        self.keep_matching(state, candidates).collect()
     }
 
     /// Returns the candidates if the name filter selects one numbered slot of one service.
-    fn of_named_slot<'a>(&self, state: &'a State) -> Option<BTreeMap<TaskId, &'a Arc<Task>>> {
+    fn tasks_of_named_slot<'a>(&self, state: &'a State) -> Option<BTreeMap<TaskId, &'a Arc<Task>>> {
         let mut prefixes = self.name_prefixes.iter();
-        let (Some(prefix), None, 1) = (prefixes.next(), prefixes.next(), self.services.len())
-        else {
+        let prefix = prefixes.next()?;
+        if prefixes.next().is_some() || self.services.len() != 1 {
             return None;
-        };
+        }
         let service = state.services().get(*self.services.first()?)?;
-        let slot = prefix.strip_prefix(&service.spec.annotations.name)?;
-        let slot = slot.strip_prefix('.')?.strip_suffix('.')?.parse().ok();
-        let slot = slot.filter(|_| !service.spec.mode.is_global())?;
-        let own_name = state.tasks().by_name_prefix(prefix);
-        let tasks = state.tasks().of_slot(service.id, slot).chain(own_name);
+        if service.spec.mode.is_global() {
+            return None;
+        }
+
+        // The prefix must have the form `SERVICE.SLOT.`.
+        let after_name = prefix.strip_prefix(&service.spec.annotations.name)?;
+        let slot = after_name.strip_prefix('.')?.strip_suffix('.')?.parse().ok()?;
+
+        let explicitly_named = state.tasks().by_name_prefix(prefix);
+        let tasks = state.tasks().of_slot(service.id, slot).chain(explicitly_named);
         Some(tasks.map(|task| (task.id, task)).collect())
     }
 
@@ -158,8 +170,10 @@ impl TaskFilter {
     /// If they do not fit into one message.
     pub fn list(&self, state: &State) -> Result<api::ListTasksResponse> {
         let found = self.select(state);
-        let (count, mut bytes) = (found.len(), 0);
+        let count = found.len();
+        let mut bytes = 0;
         let mut tasks = Vec::with_capacity(count);
+
         for task in found {
             let task = api::Task::from(&**for_clients(state, task));
             bytes += task.encoded_len();
@@ -175,8 +189,8 @@ impl TaskFilter {
     }
 }
 
-fn one_of<T: Ord>(asked: &[String], known: &BTreeSet<T>, have: Option<T>) -> bool {
-    asked.is_empty() || have.is_some_and(|have| known.contains(&have))
+fn matches_id<T: Ord>(requested: &[String], valid_ids: &BTreeSet<T>, id: Option<T>) -> bool {
+    requested.is_empty() || id.is_some_and(|id| valid_ids.contains(&id))
 }
 
 /// Caches the spec comparison for each service and spec version.
@@ -194,9 +208,12 @@ impl<'a> SpecComparisons<'a> {
         if task.spec_version == Some(service.spec_version) {
             return true;
         }
-        let judge = self.0.entry((service.id, task.spec_version));
-        let judge = judge.or_insert_with(|| TaskInspector::new(state, service, &[task]));
-        !judge.is_outdated(task)
+
+        let inspector = self
+            .0
+            .entry((service.id, task.spec_version))
+            .or_insert_with(|| TaskInspector::new(state, service, &[task]));
+        !inspector.is_outdated(task)
     }
 }
 

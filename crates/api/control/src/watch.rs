@@ -42,12 +42,14 @@ impl WatchFilter {
         if !self.entries.is_empty() && !self.entries.iter().any(wanted) {
             return None;
         }
+
         let (old, new) = to_api(change);
         let latest = new.or_else(|| old.clone())?;
+        let old = if self.include_old { old } else { None };
         Some(api::watch_message::Event {
             action: action.into(),
             object: Some(api::Object { object: Some(latest) }),
-            old_object: old.filter(|_| self.include_old).map(|o| api::Object { object: Some(o) }),
+            old_object: old.map(|object| api::Object { object: Some(object) }),
         })
     }
 
@@ -79,6 +81,7 @@ fn batch(
             }
         }
     }
+
     if let Some(last) = messages.last_mut() {
         last.version = Some(api::Version { index: version });
     }
@@ -121,18 +124,20 @@ fn both<T, W>(diff: &Diff<T>, show: impl Fn(&T) -> W) -> (Option<W>, Option<W>) 
 /// The object before and after, as clients may see it: no secret data, no keys.
 fn to_api(change: &Change) -> (Option<ApiObject>, Option<ApiObject>) {
     match change {
-        Change::Node(d) => both(d, |n| ApiObject::Node(n.into())),
-        Change::Service(d) => both(d, |s| ApiObject::Service(s.into())),
-        Change::Network(d) => both(d, |n| ApiObject::Network(n.into())),
-        Change::Task(d) => both(d, |t| ApiObject::Task(t.into())),
-        Change::Cluster(d) => {
-            both(d, |c| ApiObject::Cluster(wire::convert::cluster_without_secrets(c)))
+        Change::Node(diff) => both(diff, |n| ApiObject::Node(n.into())),
+        Change::Service(diff) => both(diff, |s| ApiObject::Service(s.into())),
+        Change::Network(diff) => both(diff, |n| ApiObject::Network(n.into())),
+        Change::Task(diff) => both(diff, |t| ApiObject::Task(t.into())),
+        Change::Cluster(diff) => {
+            both(diff, |c| ApiObject::Cluster(wire::convert::cluster_without_secrets(c)))
         }
-        Change::Secret(d) => both(d, |s| ApiObject::Secret(wire::convert::secret_without_data(s))),
-        Change::Resource(d) => both(d, |r| ApiObject::Resource(r.into())),
-        Change::Extension(d) => both(d, |e| ApiObject::Extension(e.into())),
-        Change::Config(d) => both(d, |c| ApiObject::Config(c.into())),
-        Change::Volume(d) => both(d, |v| ApiObject::Volume(v.into())),
+        Change::Secret(diff) => {
+            both(diff, |s| ApiObject::Secret(wire::convert::secret_without_data(s)))
+        }
+        Change::Resource(diff) => both(diff, |r| ApiObject::Resource(r.into())),
+        Change::Extension(diff) => both(diff, |e| ApiObject::Extension(e.into())),
+        Change::Config(diff) => both(diff, |c| ApiObject::Config(c.into())),
+        Change::Volume(diff) => both(diff, |v| ApiObject::Volume(v.into())),
         // SwarmKit's Watch API has no messages for these kinds of object.
         Change::Claim(_) | Change::Inventory(_) | Change::StoredImage(_) => (None, None),
         Change::User(_) | Change::Stack(_) | Change::UserAuthority(_) | Change::Webhook(_) => {
@@ -161,31 +166,32 @@ fn id_and_name(change: &Change) -> (String, String) {
         let latest = diff.latest();
         (latest.id().to_string(), latest.name().to_owned())
     }
+
     match change {
-        Change::Cluster(d) => of(d),
-        Change::Node(d) => of(d),
-        Change::Service(d) => of(d),
-        Change::Task(d) => of(d),
-        Change::Network(d) => of(d),
-        Change::Secret(d) => of(d),
-        Change::Config(d) => of(d),
-        Change::Volume(d) => of(d),
-        Change::Extension(d) => of(d),
-        Change::Resource(d) => of(d),
-        Change::User(d) => of(d),
-        Change::Stack(d) => of(d),
-        Change::UserAuthority(d) => of(d),
-        Change::Webhook(d) => of(d),
-        Change::Release(d) => of(d),
-        Change::Claim(d) => of(d),
-        Change::Inventory(d) => of(d),
-        Change::Ingress(d) => of(d),
-        Change::Proxy(d) => of(d),
-        Change::HostCertificate(d) => of(d),
-        Change::StoredImage(d) => of(d),
-        Change::Target(d) => of(d),
-        Change::Operation(d) => of(d),
-        Change::Mirror(d) => of(d),
+        Change::Cluster(diff) => of(diff),
+        Change::Node(diff) => of(diff),
+        Change::Service(diff) => of(diff),
+        Change::Task(diff) => of(diff),
+        Change::Network(diff) => of(diff),
+        Change::Secret(diff) => of(diff),
+        Change::Config(diff) => of(diff),
+        Change::Volume(diff) => of(diff),
+        Change::Extension(diff) => of(diff),
+        Change::Resource(diff) => of(diff),
+        Change::User(diff) => of(diff),
+        Change::Stack(diff) => of(diff),
+        Change::UserAuthority(diff) => of(diff),
+        Change::Webhook(diff) => of(diff),
+        Change::Release(diff) => of(diff),
+        Change::Claim(diff) => of(diff),
+        Change::Inventory(diff) => of(diff),
+        Change::Ingress(diff) => of(diff),
+        Change::Proxy(diff) => of(diff),
+        Change::HostCertificate(diff) => of(diff),
+        Change::StoredImage(diff) => of(diff),
+        Change::Target(diff) => of(diff),
+        Change::Operation(diff) => of(diff),
+        Change::Mirror(diff) => of(diff),
     }
 }
 
@@ -193,30 +199,34 @@ fn id_and_name(change: &Change) -> (String, String) {
 fn selects_more(by: &api::select_by::By, change: &Change) -> bool {
     use api::select_by::By;
     match (by, change) {
-        (By::ServiceId(id), Change::Task(d)) => {
-            d.latest().service_id.is_some_and(|s| s.to_string() == *id)
+        (By::ServiceId(id), Change::Task(diff)) => {
+            diff.latest().service_id.is_some_and(|s| s.to_string() == *id)
         }
-        (By::NodeId(id), Change::Task(d)) => {
-            d.latest().node_id.is_some_and(|n| n.to_string() == *id)
+        (By::NodeId(id), Change::Task(diff)) => {
+            diff.latest().node_id.is_some_and(|n| n.to_string() == *id)
         }
-        (By::Slot(slot), Change::Task(d)) => {
-            let task = d.latest();
+        (By::Slot(slot), Change::Task(diff)) => {
+            let task = diff.latest();
             task.slot == slot.slot
                 && task.service_id.is_some_and(|s| s.to_string() == slot.service_id)
         }
-        (By::DesiredState(state), Change::Task(d)) => d.latest().desired_state.number() == *state,
-        (By::Role(role), Change::Node(d)) => api::NodeRole::from(d.latest().role) as i32 == *role,
-        (By::Membership(membership), Change::Node(d)) => {
-            let have = api::node_spec::Membership::from(d.latest().spec.membership);
+        (By::DesiredState(state), Change::Task(diff)) => {
+            diff.latest().desired_state.number() == *state
+        }
+        (By::Role(role), Change::Node(diff)) => {
+            api::NodeRole::from(diff.latest().role) as i32 == *role
+        }
+        (By::Membership(membership), Change::Node(diff)) => {
+            let have = api::node_spec::Membership::from(diff.latest().spec.membership);
             have as i32 == *membership
         }
-        (By::Kind(kind), Change::Resource(d)) => d.latest().kind == *kind,
-        (By::ReferencedSecretId(id), Change::Service(d)) => {
-            let container = d.latest().spec.task.container();
+        (By::Kind(kind), Change::Resource(diff)) => diff.latest().kind == *kind,
+        (By::ReferencedSecretId(id), Change::Service(diff)) => {
+            let container = diff.latest().spec.task.container();
             container.is_some_and(|c| c.secrets.iter().any(|r| r.secret_id.to_string() == *id))
         }
-        (By::ReferencedConfigId(id), Change::Service(d)) => {
-            let container = d.latest().spec.task.container();
+        (By::ReferencedConfigId(id), Change::Service(diff)) => {
+            let container = diff.latest().spec.task.container();
             container.is_some_and(|c| c.configs.iter().any(|r| r.config_id.to_string() == *id))
         }
         _ => false,

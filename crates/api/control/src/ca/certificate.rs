@@ -28,6 +28,7 @@ pub fn first_role(cluster: &Cluster, token: &str) -> Result<NodeRole> {
         })
     };
     let tokens = JoinTokens { worker: parse(&known.worker)?, manager: parse(&known.manager)? };
+
     pki::token_role(token, &tokens)
         .map_err(|e| ControlError::Argument(format!("a valid join token is necessary: {e}")))
 }
@@ -50,15 +51,18 @@ pub fn authenticate_expired(
     fn refused(why: impl ToString) -> ControlError {
         ControlError::Forbidden(why.to_string())
     }
+
     let roots = RootBundle::parse(&cluster.root_ca.ca_cert).map_err(refused)?;
     let chain = NodeChain::parse(chain).map_err(refused)?;
     let proof = Proof::check(&roots, &chain, csr.as_bytes()).map_err(refused)?;
     if proof.identity.cluster_id != cluster.id {
         return Err(refused("the certificate is of another cluster"));
     }
+
     let id = proof.identity.node_id;
     let role = next_role(state, id)?;
     let node = crud::find(state.nodes(), &id.to_string())?;
+
     let grace = expired_renewal::grace(&cluster.spec.annotations.labels).unwrap_or_default();
     match proof.admits(node, grace, now) {
         Ok(()) => Ok((id, role)),
@@ -71,9 +75,9 @@ pub fn authenticate_expired(
 
 /// Rejects a certificate that was signed before the latest step of a root rotation.
 pub fn check_signer(state: &State, signed_in: &Cluster) -> Result<()> {
-    let then = &signed_in.root_ca;
+    let old_root = &signed_in.root_ca;
     match state.cluster().map(|cluster| &cluster.root_ca) {
-        Some(now) if has_same_signer(then, now) => Ok(()),
+        Some(root) if has_same_signer(old_root, root) => Ok(()),
         _ => Err(ControlError::Unavailable(
             "the cluster's root changed while the certificate was signed; try again".into(),
         )),
@@ -111,7 +115,8 @@ pub fn admit(draft: &mut Draft, named: &[String], waiting: &[NodeId]) -> Result<
         }
         ids.push(id);
     }
-    let port = draft.state().cluster().map_or(0, |c| c.vxlan_udp_port);
+
+    let port = draft.state().cluster().map_or(0, |cluster| cluster.vxlan_udp_port);
     let mut admitted = Vec::new();
     for id in ids {
         if draft.state().nodes().get(id).is_none() {
@@ -129,8 +134,8 @@ pub fn admit(draft: &mut Draft, named: &[String], waiting: &[NodeId]) -> Result<
 
 /// Rejects a stock Docker Engine that joins as a manager. Its managers use a different protocol, so
 /// it would become a raft member that never responds.
-pub fn check_role_supported(role: NodeRole, is_own: bool) -> Result<()> {
-    if is_own || role == NodeRole::Worker {
+pub fn check_role_supported(role: NodeRole, runs_swarmd: bool) -> Result<()> {
+    if runs_swarmd || role == NodeRole::Worker {
         return Ok(());
     }
     let text = "a Docker Engine can only be a worker here: join it with the token that `swarmctl \
@@ -153,8 +158,11 @@ pub fn issued(id: NodeId, role: NodeRole, csr: Vec<u8>, chain: Vec<u8>) -> Certi
 
 /// Stores a node's new certificate.
 pub fn store(draft: &mut Draft, id: NodeId, certificate: Certificate) -> Result<Arc<Node>> {
-    let found = draft.state().nodes().get(id);
-    let found = found.ok_or_else(|| ControlError::not_found(cluster_state::Kind::Node, id))?;
+    let found = draft
+        .state()
+        .nodes()
+        .get(id)
+        .ok_or_else(|| ControlError::not_found(cluster_state::Kind::Node, id))?;
     let node = Node { certificate, ..Node::clone(found) };
     crud::update(draft, node, State::nodes)
 }
@@ -168,8 +176,9 @@ pub fn renew(
     now: Timestamp,
 ) -> Result<Arc<Node>> {
     let state = draft.state();
-    let node = state.nodes().get(id);
-    if let Some(node) = node.filter(|_| state.feature_level() >= PREVIOUS_KEYS) {
+    if state.feature_level() >= PREVIOUS_KEYS
+        && let Some(node) = state.nodes().get(id)
+    {
         certificate.previous_key = expired_renewal::held_key(&node.certificate, now);
     }
     store(draft, id, certificate)
@@ -179,6 +188,7 @@ pub fn renew(
 /// response leaves no unused record.
 pub fn register_node(draft: &mut Draft, mut node: Node) -> Result<Arc<Node>> {
     node.data_path.must_encrypt = crate::network::data_path::must_encrypt(draft.state());
+
     let is_same = |known: &&Arc<Node>| {
         known.description.is_none()
             && known.role == node.role
@@ -198,13 +208,15 @@ const ROUNDING: Duration = Duration::from_secs(2);
 /// Returns the maximum lifetime of new certificates. It is unbounded with an external CA, which
 /// sets its own.
 pub fn life(state: &State) -> Duration {
-    let is_external =
-        |c: &Arc<Cluster>| !authorities(&c.spec.ca, Signer::of(&c.root_ca).certificate).is_empty();
+    let is_external = |cluster: &Arc<Cluster>| {
+        !authorities(&cluster.spec.ca, Signer::of(&cluster.root_ca).certificate).is_empty()
+    };
     if state.cluster().is_some_and(is_external) {
         return Duration::MAX;
     }
-    let set = state.cluster().and_then(|c| c.spec.ca.node_cert_expiry);
-    set.unwrap_or(defaults::NODE_CERT_EXPIRY)
+
+    let configured = state.cluster().and_then(|cluster| cluster.spec.ca.node_cert_expiry);
+    configured.unwrap_or(defaults::NODE_CERT_EXPIRY)
 }
 
 /// Returns whether the total lifetime of a node's issued certificate exceeds `life`. The result
@@ -214,7 +226,7 @@ pub fn outlives(node: &Node, life: Duration) -> bool {
     let identity = chain.ok().and_then(|chain| chain.claimed_identity().ok());
     let longest = life.saturating_add(defaults::CERT_BACKDATE + ROUNDING);
     node.certificate.state == IssuanceState::Issued
-        && identity.is_some_and(|i| i.not_after.since(i.not_before) > longest)
+        && identity.is_some_and(|identity| identity.not_after.since(identity.not_before) > longest)
 }
 
 /// The nodes that a leader still has to check after the certificate lifetime was shortened.
@@ -235,7 +247,9 @@ impl LifetimeSweep {
         if self.queue.is_empty() && self.known.replace(life).is_none_or(|known| known > life) {
             self.queue.extend(state.nodes().iter().map(|node| node.id));
         }
-        let (id, limit) = (*self.queue.front()?, self.known.unwrap_or(life));
+
+        let id = *self.queue.front()?;
+        let limit = self.known.unwrap_or(life);
         let node = state.nodes().get(id);
         Some((id, node.is_some_and(|node| outlives(node, limit))))
     }
@@ -248,10 +262,13 @@ impl LifetimeSweep {
 
 /// Asks a node to renew its certificate if the certificate exceeds the configured lifetime.
 pub fn shorten(draft: &mut Draft, id: NodeId) -> Result<()> {
-    let newest = draft.state().nodes().get(id);
-    let Some(newest) = newest.filter(|node| outlives(node, life(draft.state()))) else {
+    let Some(node) = draft.state().nodes().get(id) else {
         return Ok(());
     };
-    let asked = Certificate { state: IssuanceState::Rotate, ..newest.certificate.clone() };
-    store(draft, id, asked).map(drop)
+    if !outlives(node, life(draft.state())) {
+        return Ok(());
+    }
+
+    let certificate = Certificate { state: IssuanceState::Rotate, ..node.certificate.clone() };
+    store(draft, id, certificate).map(drop)
 }

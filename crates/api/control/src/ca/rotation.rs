@@ -61,35 +61,42 @@ pub fn requested_change(
             state.feature_level()
         )));
     }
+
     let roots = &cluster.root_ca;
-    let given = std::mem::take(&mut new.signing_ca_cert);
+    let certificate = std::mem::take(&mut new.signing_ca_cert);
     let key = std::mem::take(&mut new.signing_ca_key);
+
+    // An external CA that names no root signs for the new one, or else for the current one.
     for authority in &mut new.external_cas {
-        let named = [&authority.ca_cert, &given].into_iter();
-        let root = named.into_iter().find(|pem| !pem.is_empty());
-        let root = external::normalized(root.unwrap_or(&roots.ca_cert));
-        authority.ca_cert = root.map_err(refused)?;
+        let root = [&authority.ca_cert, &certificate]
+            .into_iter()
+            .find(|pem| !pem.is_empty())
+            .unwrap_or(&roots.ca_cert);
+        authority.ca_cert = external::normalized(root).map_err(refused)?;
     }
-    if given.is_empty() {
-        return match (key.is_empty(), new.force_rotate == cluster.spec.ca.force_rotate) {
-            (false, _) => Err(refused("the key of a new root was given without its certificate")),
-            (true, false) => Ok(RootChange::Fresh),
-            (true, true) => Ok(RootChange::Roots(roots.clone())),
-        };
+
+    if certificate.is_empty() {
+        if !key.is_empty() {
+            return Err(refused("the key of a new root was given without its certificate"));
+        }
+        let is_forced = new.force_rotate != cluster.spec.ca.force_rotate;
+        return Ok(if is_forced { RootChange::Fresh } else { RootChange::Roots(roots.clone()) });
     }
-    let given = external::normalized(&given).map_err(refused)?;
+
+    let certificate = external::normalized(&certificate).map_err(refused)?;
     if !key.is_empty() {
-        let (certificate, key, bridges) = (&given[..], &key, &[][..]);
-        let signer = Signer { certificate, key, intermediates: bridges };
+        let signer = Signer { certificate: &certificate[..], key: &key, intermediates: &[] };
         signer.load().map_err(refused)?;
     }
-    let is_external = !authorities(new, &given).is_empty();
-    if let Some(roots) = with_known_root(roots, &given, &key, is_external) {
+
+    let is_external = !authorities(new, &certificate).is_empty();
+    if let Some(roots) = with_known_root(roots, &certificate, &key, is_external) {
         return Ok(RootChange::Roots(roots));
     }
-    external::check_root(&given, now).map_err(refused)?;
-    check_unused(state, roots, &given)?;
-    Ok(RootChange::Successor(given, key))
+
+    external::check_root(&certificate, now).map_err(refused)?;
+    check_unused(state, roots, &certificate)?;
+    Ok(RootChange::Successor(certificate, key))
 }
 
 /// Returns the new root CA record if `given` is the trusted root or the target of a rotation, and
@@ -169,6 +176,7 @@ pub fn advance(draft: &mut Draft, entropy: &mut dyn Entropy) -> Result<Option<Ph
     let Some(Goal { phase, .. }) = Goal::of(&old.root_ca).filter(is_reached) else {
         return Ok(None);
     };
+
     let mut cluster = Cluster::clone(&old);
     cluster.root_ca = rotation::advance(&old.root_ca, |root| JoinTokens {
         worker: fresh_token(root, entropy),
@@ -179,6 +187,7 @@ pub fn advance(draft: &mut Draft, entropy: &mut dyn Entropy) -> Result<Option<Ph
         let of_root = |authority: &ExternalCa| is_same(&authority.ca_cert, root);
         cluster.spec.ca.external_cas.retain(of_root);
     }
+
     crud::update(draft, cluster, State::clusters)?;
     Ok(Some(phase))
 }

@@ -40,25 +40,26 @@ pub(crate) fn update_unlock_key(
     rotate: bool,
     entropy: &mut dyn Entropy,
 ) -> Result<(), ControlError> {
-    let key = match (cluster.spec.auto_lock_managers, rotate) {
-        (false, false) => None,
-        (false, true) => {
+    if !cluster.spec.auto_lock_managers {
+        if rotate {
             return Err(ControlError::Argument(
                 "rotation.manager_unlock_key: there is no unlock key, since autolock is off".into(),
             ));
         }
-        (true, _) if cluster.feature_level < SEALED_STORAGE => {
-            return Err(ControlError::Unsupported(format!(
-                "spec.encryption_config.auto_lock_managers: locking managers needs feature level \
-                 {SEALED_STORAGE}; `swarmctl cluster status` shows what holds it back"
-            )));
-        }
-        (true, _) => {
-            let kept = seal::unlock_key(cluster).filter(|_| !rotate);
-            Some(kept.unwrap_or_else(|| Key::draw(entropy)))
-        }
-    };
-    seal::set_unlock_key(cluster, key.as_ref());
+        seal::set_unlock_key(cluster, None);
+        return Ok(());
+    }
+
+    if cluster.feature_level < SEALED_STORAGE {
+        return Err(ControlError::Unsupported(format!(
+            "spec.encryption_config.auto_lock_managers: locking managers needs feature level \
+             {SEALED_STORAGE}; `swarmctl cluster status` shows what holds it back"
+        )));
+    }
+
+    let kept = if rotate { None } else { seal::unlock_key(cluster) };
+    let key = kept.unwrap_or_else(|| Key::draw(entropy));
+    seal::set_unlock_key(cluster, Some(&key));
     Ok(())
 }
 

@@ -25,23 +25,23 @@ pub(crate) fn hints(view: &State, task: &Task, explanation: &Explanation) -> Vec
     if explanation.suitable > 0 {
         return Vec::new();
     }
-    if let Some(away) = unavailable_node_hint(view, task) {
-        return vec![away];
+    if let Some(hint) = unavailable_node_hint(view, task) {
+        return vec![hint];
     }
-    let short = explanation.exhausted.iter().map(shortage);
-    let nearest = explanation.nearest.as_ref();
+
+    let mut hints: Vec<_> = explanation.exhausted.iter().map(shortage).collect();
+    hints.extend(pending_preemptions(explanation));
+    hints.extend(preemption_hint(view, explanation));
+
     // A task that waits for preempted tasks to stop needs no workaround.
-    let nearest = nearest.filter(|_| explanation.preemptions.is_empty());
-    let rule = match nearest {
-        Some(nearest) => filter_hint(task, explanation, nearest),
-        None if explanation.evaluated == 0 => Some(format!("the cluster has no nodes: {JOIN}")),
-        None => None,
-    };
-    short
-        .chain(pending_preemptions(explanation))
-        .chain(preemption_hint(view, explanation))
-        .chain(rule)
-        .collect()
+    if explanation.preemptions.is_empty()
+        && let Some(nearest) = &explanation.nearest
+    {
+        hints.extend(filter_hint(task, explanation, nearest));
+    } else if explanation.evaluated == 0 {
+        hints.push(format!("the cluster has no nodes: {JOIN}"));
+    }
+    hints
 }
 
 /// Returns a hint about how a task ended or, if it has not started, how its predecessor did.
@@ -49,12 +49,13 @@ pub(crate) fn termination_hint(view: &State, task: &Task) -> Option<String> {
     let ended = match task.status.state {
         TaskState::Running => return None,
         state if state.is_terminal() => task,
-        _ => {
-            let slot = view.tasks().of_slot(task.service_id?, task.slot);
-            let slot = slot.filter(|t| t.id != task.id && SlotKey::of(t) == SlotKey::of(task));
-            slot.max_by_key(|t| t.meta.created_at)?
-        }
+        _ => view
+            .tasks()
+            .of_slot(task.service_id?, task.slot)
+            .filter(|other| other.id != task.id && SlotKey::of(other) == SlotKey::of(task))
+            .max_by_key(|other| other.meta.created_at)?,
     };
+
     let service = &task.service_annotations().name;
     Some(match ended.status.reason()? {
         TaskReason::OutOfMemory => {
@@ -76,15 +77,16 @@ pub(crate) fn termination_hint(view: &State, task: &Task) -> Option<String> {
 /// often pin a task to its data, so removing them would start it without that data.
 fn unavailable_node_hint(view: &State, task: &Task) -> Option<String> {
     let constraints = &task.spec().placement.as_ref()?.constraints;
-    let nodes = view.nodes().iter();
-    let meant: Vec<_> = nodes.filter(|node| constraint::check_all(constraints, node)).collect();
+    let matching: Vec<_> =
+        view.nodes().iter().filter(|node| constraint::check_all(constraints, node)).collect();
     let is_ready = |node: &Node| node.status.state == NodeState::Ready;
     let takes_tasks =
         |node: &Node| is_ready(node) && node.spec.availability == Availability::Active;
-    if constraints.is_empty() || meant.iter().any(|node| takes_tasks(node)) {
+    if constraints.is_empty() || matching.iter().any(|node| takes_tasks(node)) {
         return None;
     }
-    let node = meant.into_iter().max_by_key(|node| is_ready(node))?;
+
+    let node = matching.into_iter().max_by_key(|node| is_ready(node))?;
     let host = node_argument(node.hostname(), node.id);
     Some(if is_ready(node) {
         activate(&host)
@@ -94,7 +96,9 @@ fn unavailable_node_hint(view: &State, task: &Task) -> Option<String> {
 }
 
 fn dependency_hint(task: &Task, unmet: &allocator::UnmetDependency) -> Option<String> {
-    let (own, other) = (&task.service_annotations().name, &unmet.service);
+    let service = &task.service_annotations().name;
+    let other = &unmet.service;
+
     let first = match unmet.missing {
         UnmetReason::Service => format!("create service {other}"),
         // No hint is needed, because the task's error already says how to correct the dependency.
@@ -102,38 +106,39 @@ fn dependency_hint(task: &Task, unmet: &allocator::UnmetDependency) -> Option<St
         _ => format!("look at what service {other} waits for (`swarmctl service ps {other}`)"),
     };
     Some(format!(
-        "{first}, or start without it: `swarmctl service update --depends-on-rm {other} {own}`"
+        "{first}, or start without it: `swarmctl service update --depends-on-rm {other} {service}`"
     ))
 }
 
-fn shortage(short: &Exhausted) -> String {
-    let (wanted, free) =
-        (amount(&short.resource, short.wanted), amount(&short.resource, short.free_max));
-    let of = if short.resource == "memory" { " of memory" } else { "" };
+fn shortage(exhausted: &Exhausted) -> String {
+    let wanted = amount(&exhausted.resource, exhausted.wanted);
+    let free = amount(&exhausted.resource, exhausted.free_max);
+    let of = if exhausted.resource == "memory" { " of memory" } else { "" };
     format!("it reserves {wanted}{of}; the most that is free on one node is {free}")
 }
 
 fn pending_preemptions(explanation: &Explanation) -> impl Iterator<Item = String> {
-    explanation.preemptions.iter().map(|room| {
-        let tasks = match room.ending.len() {
+    explanation.preemptions.iter().map(|preemption| {
+        let tasks = match preemption.ending.len() {
             1 => "a task".to_owned(),
             n => format!("{n} tasks"),
         };
         format!(
             "{tasks} of lower priority on {} must end first, and then it is placed there",
-            room.hostname
+            preemption.hostname
         )
     })
 }
 
 fn preemption_hint(view: &State, explanation: &Explanation) -> Option<String> {
-    let preempts = |c: &types::Cluster| c.spec.options.preemption;
-    let may_displace = !explanation.exhausted.is_empty() && explanation.priority > 0;
-    let off = may_displace && !view.cluster().is_some_and(|c| preempts(c));
-    off.then(|| {
-        "`swarmctl cluster update --preemption on` lets it displace tasks of lower priority"
-            .to_owned()
-    })
+    let could_preempt = !explanation.exhausted.is_empty() && explanation.priority > 0;
+    let is_enabled = view.cluster().is_some_and(|cluster| cluster.spec.options.preemption);
+    if !could_preempt || is_enabled {
+        return None;
+    }
+
+    let hint = "`swarmctl cluster update --preemption on` lets it displace tasks of lower priority";
+    Some(hint.to_owned())
 }
 
 /// Returns how to get the task past the filter that rejects the closest node.
@@ -142,11 +147,12 @@ fn filter_hint(task: &Task, explanation: &Explanation, nearest: &Nearest) -> Opt
     let service = task.service_annotations().name.as_str();
     let update = |flags: &str| format!("`swarmctl service update {flags} {service}`");
     // More nodes do not help a task that was created for one node.
-    let join = |or: &str| match explanation.node {
+    let join = |conjunction: &str| match explanation.node {
         Some(_) => String::new(),
-        None => format!("{JOIN}{or}"),
+        None => format!("{JOIN}{conjunction}"),
     };
     let expression = || nearest.expression.as_deref().map(quoted);
+
     Some(match nearest.filter {
         Filter::Volumes => "use a mount of type volume or bind instead".to_owned(),
         // A task that waits for a pinned volume has already got the volume's hint in `hints`.
@@ -175,23 +181,23 @@ fn filter_hint(task: &Task, explanation: &Explanation, nearest: &Nearest) -> Opt
             nearest.example.detail
         ),
         Filter::Constraints => {
-            let drop = update(&format!("--constraint-rm {}", expression()?));
+            let removal = update(&format!("--constraint-rm {}", expression()?));
             match &nearest.label {
                 Some((name, value)) => {
                     let label = quoted(&format!("{name}={value}"));
                     format!(
                         "`swarmctl node update --label-add {label} {host}` makes it hold for \
-                         {host}; {drop} does without it"
+                         {host}; {removal} does without it"
                     )
                 }
-                None => format!("{drop} does without it"),
+                None => format!("{removal} does without it"),
             }
         }
         Filter::Affinity => match types::shared_network::joined(&task.service_spec) {
             Some(owner) => format!("it needs a node that suits it and runs a task of {owner}"),
             None => {
-                let drop = update(&format!("--affinity-rm {}", expression()?));
-                format!("{drop} does without it")
+                let removal = update(&format!("--affinity-rm {}", expression()?));
+                format!("{removal} does without it")
             }
         },
         Filter::Resources => format!(
@@ -217,6 +223,7 @@ fn platforms(task: &Task) -> String {
     if let Some(platform) = options.and_then(|options| options.platform) {
         return platform.to_string();
     }
+
     let listed = task.spec().placement.iter().flat_map(|p| &p.platforms);
     let names = listed.map(|platform| format!("{}/{}", platform.os, platform.architecture));
     names.collect::<Vec<_>>().join(" or ")

@@ -17,23 +17,29 @@ pub(crate) fn hints(view: &State, task: &Task) -> Vec<String> {
     if task.status.state.is_terminal() || !(is_published || is_attached) {
         return Vec::new();
     }
-    let matters = |node: &Node| match task.node_id {
-        Some(own) => node.id == own,
+
+    let is_relevant = |node: &Node| match task.node_id {
+        Some(assigned) => node.id == assigned,
         None => !carries_networks(node),
     };
-    let nodes =
-        view.nodes().iter().filter(|node| node.status.state != NodeState::Down && matters(node));
+    let nodes = view
+        .nodes()
+        .iter()
+        .filter(|node| node.status.state != NodeState::Down && is_relevant(node));
     let problems = nodes.filter_map(|node| {
-        let trouble = network_status::problem(node)?;
-        Some(format!("node {}: {trouble}", node.hostname()))
+        let problem = network_status::problem(node)?;
+        Some(format!("node {}: {problem}", node.hostname()))
     });
-    let is_inside = is_attached && task.networks.iter().all(|a| a.network.spec.internal);
-    let closed = (is_published && is_inside).then(|| {
-        "its published ports cannot be reached, since all its networks are internal: add one that \
-         is not with --network-add"
-            .to_owned()
-    });
-    problems.take(NODES_MAX).chain(closed).collect()
+    let mut hints: Vec<_> = problems.take(NODES_MAX).collect();
+
+    let has_only_internal =
+        is_attached && task.networks.iter().all(|attachment| attachment.network.spec.internal);
+    if is_published && has_only_internal {
+        let hint = "its published ports cannot be reached, since all its networks are internal: \
+                    add one that is not with --network-add";
+        hints.push(hint.to_owned());
+    }
+    hints
 }
 
 fn carries_networks(node: &Node) -> bool {

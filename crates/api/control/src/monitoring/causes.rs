@@ -15,50 +15,62 @@ const CHAIN_MAX: usize = 16;
 /// Sets the `cause` of each problem that follows from another one in the list.
 pub(super) fn link(state: &State, problems: &mut [Problem]) {
     let listed: BTreeSet<String> = problems.iter().map(key).collect();
-    let is_outage = |one: &&Problem| one.kind == "replicas-missing" && one.critical;
-    let outages = problems.iter().filter(is_outage);
-    let outages: BTreeSet<&str> = outages.map(|one| one.object_name.as_str()).collect();
+    let outages: BTreeSet<&str> = problems
+        .iter()
+        .filter(|problem| problem.kind == "replicas-missing" && problem.critical)
+        .map(|problem| problem.object_name.as_str())
+        .collect();
+
     let direct_cause = |problem: &Problem| {
-        let own = key(problem);
-        let mut found = candidates(state, problem, &outages).into_iter();
-        let cause = found.find(|cause| *cause != own && listed.contains(cause))?;
-        Some((own, cause))
+        let problem_key = key(problem);
+        let mut found = possible_causes(state, problem, &outages).into_iter();
+        let cause = found.find(|cause| *cause != problem_key && listed.contains(cause))?;
+        Some((problem_key, cause))
     };
     let direct: BTreeMap<String, String> = problems.iter().filter_map(direct_cause).collect();
+
+    // The root is the first cause in the chain that has no cause itself.
     for problem in problems {
         let chain = std::iter::successors(direct.get(&key(problem)), |cause| direct.get(*cause));
-        let root = chain.take(CHAIN_MAX).find(|one| !direct.contains_key(*one));
+        let root = chain.take(CHAIN_MAX).find(|cause| !direct.contains_key(*cause));
         problem.cause = root.cloned().unwrap_or_default();
     }
 }
 
 /// Returns the keys of the problems that would explain this one, the most direct first.
-fn candidates(state: &State, problem: &Problem, outages: &BTreeSet<&str>) -> Vec<String> {
+fn possible_causes(state: &State, problem: &Problem, outages: &BTreeSet<&str>) -> Vec<String> {
     let name = problem.object_name.as_str();
-    let holders = |volume: &str| -> Vec<String> {
+    let holders_down = |volume: &str| -> Vec<String> {
         let pinned = state.claims_of(volume).filter(|claim| claim.pinned);
         pinned.map(|claim| node_down(state, claim.node)).collect()
     };
+
     match (problem.object_kind.as_str(), problem.kind.as_str()) {
         ("node", "manager-unreachable") => {
             vec![format!("node-down node {name}"), "no-quorum cluster ".into()]
         }
         ("node", "node-unencrypted" | "proxy-failing") => vec![format!("node-down node {name}")],
-        ("volume", "volume-waiting") => holders(name),
-        ("backup", "backup-overdue") => holders(name.split_once('/').map_or("", |(_, rest)| rest)),
+        ("volume", "volume-waiting") => holders_down(name),
+        ("backup", "backup-overdue") => {
+            holders_down(name.split_once('/').map_or("", |(_, rest)| rest))
+        }
         ("service", kind @ ("replicas-missing" | "crash-loop")) => {
             let Some(service) = state.services().by_name(name).next() else {
                 return Vec::new();
             };
-            let mut all = match kind {
-                "replicas-missing" => of_waiting_tasks(state, service),
+
+            let mut causes = match kind {
+                "replicas-missing" => causes_of_waiting(state, service),
                 _ => Vec::new(),
             };
-            all.extend(["update-paused", "crash-loop"].map(|own| format!("{own} service {name}")));
-            let needed = service.spec.options.depends_on.iter();
-            let down = needed.filter(|one| outages.contains(one.service.as_str()));
-            all.extend(down.map(|one| format!("replicas-missing service {}", one.service)));
-            all
+            causes.push(format!("update-paused service {name}"));
+            causes.push(format!("crash-loop service {name}"));
+            for dependency in &service.spec.options.depends_on {
+                if outages.contains(dependency.service.as_str()) {
+                    causes.push(format!("replicas-missing service {}", dependency.service));
+                }
+            }
+            causes
         }
         _ => Vec::new(),
     }
@@ -70,21 +82,30 @@ fn node_down(state: &State, node: NodeId) -> String {
 
 /// Returns the volumes and the lost nodes that a service's tasks wait for. A lost node explains
 /// nothing once its tasks have been placed elsewhere.
-fn of_waiting_tasks(state: &State, service: &Service) -> Vec<String> {
+fn causes_of_waiting(state: &State, service: &Service) -> Vec<String> {
     let tasks = || state.tasks().of_service(service.id);
-    let (mut all, mut waits) = (Vec::new(), false);
+    let mut causes = Vec::new();
+    let mut has_waiting_task = false;
+
     for task in tasks().filter(|task| task.is_runnable()) {
         if task.status.state == TaskState::Pending || state.is_stranded(task) {
-            waits = true;
-            let binding = scheduler::pinning::binding(state, task).ok();
-            let required = binding.and_then(|binding| binding.required);
-            all.extend(required.map(|one| format!("volume-waiting volume {}", one.volume)));
+            has_waiting_task = true;
+            if let Ok(binding) = scheduler::pinning::binding(state, task)
+                && let Some(required) = binding.required
+            {
+                causes.push(format!("volume-waiting volume {}", required.volume));
+            }
         }
     }
-    let nodes = tasks().filter(|task| waits && task.is_active());
-    let lost = nodes.filter_map(|task| task.node_id.filter(|node| state.is_node_lost(*node)));
-    all.extend(lost.map(|node| node_down(state, node)));
-    all
+
+    if has_waiting_task {
+        let lost_nodes = tasks()
+            .filter(|task| task.is_active())
+            .filter_map(|task| task.node_id)
+            .filter(|node| state.is_node_lost(*node));
+        causes.extend(lost_nodes.map(|node| node_down(state, node)));
+    }
+    causes
 }
 
 #[cfg(test)]

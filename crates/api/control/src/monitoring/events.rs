@@ -20,10 +20,21 @@ const OTHER_EVENTS_MAX: usize = 2_000;
 const MESSAGE_CHARS_MAX: usize = 500;
 
 /// A version, and the index of a change in its commit.
-type Position = (u64, u32);
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Position {
+    version: u64,
+    index: u32,
+}
+
+impl Position {
+    /// Returns the position after all changes of a commit.
+    fn end_of(version: u64) -> Self {
+        Self { version, index: u32::MAX }
+    }
+}
 
 fn position_of(id: Option<pb::EventId>) -> Position {
-    id.map_or((0, 0), |id| (id.version, id.index))
+    id.map(|id| Position { version: id.version, index: id.index }).unwrap_or_default()
 }
 
 /// The latest events, in order.
@@ -45,7 +56,8 @@ impl EventLog {
     /// Notes that the commits up to a version will never be added.
     pub fn skip_to(&mut self, version: u64) {
         if version > self.version {
-            (self.version, self.lost) = (version, (version, u32::MAX));
+            self.version = version;
+            self.lost = Position::end_of(version);
         }
     }
 
@@ -56,23 +68,28 @@ impl EventLog {
         }
         self.skip_to(commit.version - 1);
         self.version = commit.version;
+
         for (index, change) in (0..).zip(&commit.changes) {
             let Some(mut event) = describe::change(state, change) else {
                 continue;
             };
-            let version = commit.version;
-            (event.id, event.at_ns) = (Some(pb::EventId { version, index }), commit.at.0);
+
+            event.id = Some(pb::EventId { version: commit.version, index });
+            event.at_ns = commit.at.0;
             if let Some((end, _)) = event.message.char_indices().nth(MESSAGE_CHARS_MAX) {
                 event.message = format!("{}…", &event.message[..end]);
             }
-            let (kept, limit) = if event.kind == "task" {
+
+            let (buffer, limit) = if event.kind == "task" {
                 (&mut self.tasks, TASK_EVENTS_MAX)
             } else {
                 (&mut self.others, OTHER_EVENTS_MAX)
             };
-            kept.push_back(event);
-            if kept.len() > limit {
-                self.lost = self.lost.max(position_of(kept.pop_front().and_then(|e| e.id)));
+            buffer.push_back(event);
+            if buffer.len() > limit
+                && let Some(evicted) = buffer.pop_front()
+            {
+                self.lost = self.lost.max(position_of(evicted.id));
             }
         }
     }
@@ -82,18 +99,20 @@ impl EventLog {
         let after = position_of(request.after);
         let is_wanted = |event: &&pb::Event| {
             let filter = request.filter.as_ref();
-            event.at_ns >= request.since_ns && filter.is_none_or(|f| matches(f, event))
+            event.at_ns >= request.since_ns && filter.is_none_or(|filter| matches(filter, event))
         };
         let tail = request.tail.map_or(usize::MAX, |tail| tail as usize);
+
         let mut events = Vec::new();
-        for kept in [&self.tasks, &self.others] {
-            let newer = kept.iter().rev().take_while(|e| position_of(e.id) > after);
+        for buffer in [&self.tasks, &self.others] {
+            let newer = buffer.iter().rev().take_while(|event| position_of(event.id) > after);
             events.extend(newer.filter(is_wanted).take(tail));
         }
         events.sort_by_key(|event| position_of(event.id));
         let first = events.len().saturating_sub(tail);
+
         // Never move the reader's position back. It may come from a manager that is further ahead.
-        let (version, index) = after.max((self.version, u32::MAX));
+        let Position { version, index } = after.max(Position::end_of(self.version));
         pb::EventBatch {
             events: events.into_iter().skip(first).cloned().collect(),
             position: Some(pb::EventId { version, index }),

@@ -19,33 +19,37 @@ const TASKS_MAX: usize = 10_000;
 /// Answers `Overview.Get`.
 pub fn get(state: &State, request: &pb::GetOverviewRequest, now: Timestamp) -> pb::ClusterOverview {
     let census = Census::of(state);
-    let with_tasks = |one: &Arc<Node>| {
-        let tasks = census.nodes.get(&one.id).copied();
-        node(state, one, tasks.unwrap_or_default())
+
+    let with_tasks = |node: &Arc<Node>| {
+        let tasks = census.nodes.get(&node.id).copied();
+        node_summary(state, node, tasks.unwrap_or_default())
     };
     let mut nodes: Vec<_> = state.nodes().iter().map(with_tasks).collect();
     nodes.sort_by(|a, b| (&a.role, &a.name).cmp(&(&b.role, &b.name)));
-    let services = census.services.values();
-    let mut services: Vec<_> = services.map(|tasks| service(state, tasks, now)).collect();
+
+    let mut services: Vec<_> =
+        census.services.values().map(|tasks| service_summary(state, tasks, now)).collect();
     services.sort_by(|a, b| a.name.cmp(&b.name));
-    let mut selected = select(state, request);
+
+    let mut selected = select_tasks(state, request);
     let limit = TASKS_MAX.min(request.tasks_max as usize);
     let omitted = selected.len().saturating_sub(limit);
     if omitted > 0 {
         // Tasks that need attention must not be the ones that are left out.
-        let rank = |t: &&Task| (t.status.state.is_terminal(), t.status.state, t.slot);
+        let rank = |task: &&Task| (task.status.state.is_terminal(), task.status.state, task.slot);
         selected.select_nth_unstable_by_key(limit, rank);
         selected.truncate(limit);
     }
     selected.sort_by_key(|&task| {
-        let (name, age) = (&task.service_annotations().name, task.meta.created_at);
-        (name, SlotKey::of(task), Reverse(age))
+        (&task.service_annotations().name, SlotKey::of(task), Reverse(task.meta.created_at))
     });
-    let failures = failures(&census);
-    let summary = |one: &Task| {
-        let restarts = failures.get(&(one.service_id, SlotKey::of(one)));
-        task(state, one, restarts.copied().unwrap_or(0))
+
+    let failures = failures_by_slot(&census);
+    let summary = |task: &Task| {
+        let restarts = failures.get(&(task.service_id, SlotKey::of(task)));
+        task_summary(state, task, restarts.copied().unwrap_or(0))
     };
+
     pb::ClusterOverview {
         nodes,
         services,
@@ -55,7 +59,7 @@ pub fn get(state: &State, request: &pb::GetOverviewRequest, now: Timestamp) -> p
 }
 
 /// The number of failed tasks in each slot that has any.
-fn failures(census: &Census<'_>) -> BTreeMap<(Option<ServiceId>, SlotKey), u32> {
+fn failures_by_slot(census: &Census<'_>) -> BTreeMap<(Option<ServiceId>, SlotKey), u32> {
     let mut counts = BTreeMap::new();
     for task in census.services.values().flat_map(|tasks| &tasks.failed) {
         let slot = (task.service_id, SlotKey::of(task));
@@ -64,7 +68,7 @@ fn failures(census: &Census<'_>) -> BTreeMap<(Option<ServiceId>, SlotKey), u32> 
     counts
 }
 
-fn select<'a>(state: &'a State, request: &pb::GetOverviewRequest) -> Vec<&'a Task> {
+fn select_tasks<'a>(state: &'a State, request: &pb::GetOverviewRequest) -> Vec<&'a Task> {
     let tasks = state.tasks();
     let found: Vec<&Arc<Task>> = if !request.task_id.is_empty() {
         let id = request.task_id.parse().ok();
@@ -79,13 +83,14 @@ fn select<'a>(state: &'a State, request: &pb::GetOverviewRequest) -> Vec<&'a Tas
     } else {
         tasks.iter().collect()
     };
+
     let is_current = |task: &Task| task.is_runnable() || task.is_active();
     let is_wanted = |task: &&Task| {
         (request.with_ended || is_current(task))
             && !task.is_attachment()
             && (request.stack.is_empty() || stack(&task.service_spec) == request.stack)
     };
-    found.into_iter().map(|t| &**t).filter(is_wanted).collect()
+    found.into_iter().map(|task| &**task).filter(is_wanted).collect()
 }
 
 /// The stack of a service; empty if there is none.
@@ -96,23 +101,28 @@ pub(crate) fn stack(spec: &ServiceSpec) -> String {
 
 /// The image without its digest.
 pub(crate) fn image(spec: &TaskSpec) -> String {
-    let image = spec.container().map(|container| container.image.as_str());
-    let image = image.or(types::standalone::image(&spec.runtime));
+    let image = spec
+        .container()
+        .map(|container| container.image.as_str())
+        .or(types::standalone::image(&spec.runtime));
     let name = image.and_then(|image| image.split('@').next());
     name.unwrap_or_default().to_owned()
 }
 
 /// The name of a task without its ID, such as `web.2`.
 pub(crate) fn task_name(state: &State, task: &Task) -> String {
+    if task.service_id.is_none() {
+        return types::naming::task_name(task);
+    }
+
     let service = &task.service_annotations().name;
     match SlotKey::of(task) {
-        _ if task.service_id.is_none() => types::naming::task_name(task),
         SlotKey::Number(slot) => format!("{service}.{slot}"),
         SlotKey::Node(node) => format!("{service}.{}", state.node_name(node)),
     }
 }
 
-fn node(state: &State, node: &Node, tasks: NodeTasks) -> pb::NodeSummary {
+fn node_summary(state: &State, node: &Node, tasks: NodeTasks) -> pb::NodeSummary {
     let mut summary = pb::NodeSummary {
         id: node.id.to_string(),
         version: node.meta.version,
@@ -126,19 +136,21 @@ fn node(state: &State, node: &Node, tasks: NodeTasks) -> pb::NodeSummary {
         tasks: tasks.count,
         reserved_nano_cpus: tasks.nano_cpus,
         reserved_memory_bytes: tasks.memory_bytes,
-        ..<_>::default()
+        ..pb::NodeSummary::default()
     };
-    if let Some(facts) = &node.description {
-        summary.platform = format!("{}/{}", facts.platform.os, facts.platform.architecture);
-        summary.engine.clone_from(&facts.engine.version);
-        summary.nano_cpus = facts.resources.nano_cpus.unsigned_abs();
-        summary.memory_bytes = facts.resources.memory_bytes.unsigned_abs();
+
+    if let Some(description) = &node.description {
+        summary.platform =
+            format!("{}/{}", description.platform.os, description.platform.architecture);
+        summary.engine.clone_from(&description.engine.version);
+        summary.nano_cpus = description.resources.nano_cpus.unsigned_abs();
+        summary.memory_bytes = description.resources.memory_bytes.unsigned_abs();
     }
     summary
 }
 
-fn service(state: &State, tasks: &ServiceTasks<'_>, now: Timestamp) -> pb::ServiceSummary {
-    let (service, counts) = (tasks.service, tasks.counts);
+fn service_summary(state: &State, tasks: &ServiceTasks<'_>, now: Timestamp) -> pb::ServiceSummary {
+    let ServiceTasks { service, counts, .. } = *tasks;
     let spec = &service.spec;
     let update = match service.update_status.as_ref().map(|status| status.state) {
         Some(UpdateState::Updating) => "updating",
@@ -147,16 +159,23 @@ fn service(state: &State, tasks: &ServiceTasks<'_>, now: Timestamp) -> pb::Servi
         Some(UpdateState::RollbackPaused) => "rollback paused",
         _ => "",
     };
-    let networks = spec.attachments().iter();
-    let networks = networks.filter_map(|one| state.attached_network(&one.target));
+
+    let networks = spec
+        .attachments()
+        .iter()
+        .filter_map(|attachment| state.attached_network(&attachment.target));
     let ports = service.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     let run = service.job_status.map(|job| job.iteration);
     let is_of_run = |task: &&&Task| run.is_some() && task.job_iteration == run;
-    let schedule = spec.options.schedule.as_ref();
-    let schedule = schedule.map(|one| format!("{} {}", one.cron, one.time_zone));
+    let schedule = spec
+        .options
+        .schedule
+        .as_ref()
+        .map(|schedule| format!("{} {}", schedule.cron, schedule.time_zone));
+
     pb::ServiceSummary {
         schedule: schedule.unwrap_or_default().trim_end().to_owned(),
-        next_run_ns: orchestrator::next_run(service, now).map_or(0, |at| at.0),
+        next_run_ns: orchestrator::next_run(service, now).map_or(0, |time| time.0),
         failed: tasks.failed.iter().filter(is_of_run).count() as u64,
         id: service.id.to_string(),
         version: service.meta.version,
@@ -176,13 +195,14 @@ fn service(state: &State, tasks: &ServiceTasks<'_>, now: Timestamp) -> pb::Servi
     }
 }
 
-fn task(state: &State, task: &Task, restarts: u32) -> pb::TaskSummary {
+fn task_summary(state: &State, task: &Task, restarts: u32) -> pb::TaskSummary {
     let service = task.service_id.and_then(|id| state.services().get(id));
     let is_replaced = |service: &Arc<Service>| {
         let update = service.update_status.as_ref();
         update.is_some_and(|update| !update.state.is_over()) && service.spec.task != *task.spec()
     };
     let node = task.node_id;
+
     pb::TaskSummary {
         id: task.id.to_string(),
         name: task_name(state, task),

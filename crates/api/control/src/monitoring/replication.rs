@@ -20,23 +20,25 @@ pub struct Figures<'a> {
 
 /// Returns the figures of all replicated volumes.
 pub fn figures(state: &State) -> Vec<Figures<'_>> {
-    let mut all = Vec::new();
+    let mut figures = Vec::new();
     let mirrors = state.mirrors().iter();
     for mirror in mirrors.filter(|mirror| mirror.spec.phase != MirrorPhase::Deleting) {
         let status = mirrors::status(state, mirror);
-        let has_standby = (mirror.spec.standby).is_some_and(|node| !state.is_node_lost(node));
+        let has_standby = mirror.spec.standby.is_some_and(|node| !state.is_node_lost(node));
         let current_copies = match status.state {
             "replicated" | "switching" => 1 + usize::from(has_standby),
             "degraded" | "syncing" => 1,
             _ => 0,
         };
-        all.extend(mirror.spec.volumes.keys().map(|volume| Figures {
+        let rebuild_percent = if status.state == "syncing" { status.percent } else { None };
+
+        figures.extend(mirror.spec.volumes.keys().map(|volume| Figures {
             volume,
             state: status.state,
             current_copies,
             can_fail_over: status.can_fail_over,
-            rebuild_percent: status.percent.filter(|_| status.state == "syncing"),
+            rebuild_percent,
         }));
     }
-    all
+    figures
 }

@@ -50,18 +50,24 @@ impl Reading {
     }
 }
 
+#[derive(Debug)]
+struct TaskUsage {
+    service: Option<ServiceId>,
+    reading: Reading,
+}
+
 #[derive(Debug, Default)]
 struct NodeUsage {
-    at: Option<Duration>,
+    reported_at: Option<Duration>,
     machine: Option<Reading>,
     disk: Option<pb::DiskUsage>,
-    tasks: BTreeMap<TaskId, (Option<ServiceId>, Reading)>,
+    tasks: BTreeMap<TaskId, TaskUsage>,
     history: History,
 }
 
 impl NodeUsage {
     fn is_current(&self, now: Duration) -> bool {
-        self.at.is_some_and(|at| now <= at + VALIDITY)
+        self.reported_at.is_some_and(|reported_at| now <= reported_at + VALIDITY)
     }
 }
 
@@ -83,57 +89,67 @@ impl Usage {
         if self.nodes.len() > state.nodes().len() {
             self.nodes.retain(|id, _| state.nodes().contains(*id));
         }
-        let known = self.nodes.entry(node).or_default();
-        let wants_history = !known.is_current(now) && report.history.is_empty();
-        known.at = Some(now);
-        known.machine = report.machine.as_ref().map(Reading::read);
-        known.disk = report.disk.as_ref().map(|disk| pb::DiskUsage {
+
+        let usage = self.nodes.entry(node).or_default();
+        let wants_history = !usage.is_current(now) && report.history.is_empty();
+
+        usage.reported_at = Some(now);
+        usage.machine = report.machine.as_ref().map(Reading::read);
+        usage.disk = report.disk.as_ref().map(|disk| pb::DiskUsage {
             node_id: node.to_string(),
             total_bytes: disk.total_bytes,
             free_bytes: disk.free_bytes,
         });
-        if let Some(reading) = known.machine {
-            known.history.add_machine(now, reading);
+        if let Some(reading) = usage.machine {
+            usage.history.add_machine(now, reading);
         }
-        known.tasks.clear();
-        for given in &report.tasks {
-            let task = given.id.parse().ok().and_then(|id| state.tasks().get(id));
+
+        usage.tasks.clear();
+        for sample in &report.tasks {
+            let task = sample.id.parse().ok().and_then(|id| state.tasks().get(id));
             if let Some(task) = task.filter(|task| task.node_id == Some(node)) {
-                let (service, reading) = (task.service_id, Reading::read(given));
-                known.tasks.insert(task.id, (service, reading));
-                known.history.add_task(now, task.id, service, reading);
+                let service = task.service_id;
+                let reading = Reading::read(sample);
+                usage.tasks.insert(task.id, TaskUsage { service, reading });
+                usage.history.add_task(now, task.id, service, reading);
             }
         }
-        known.history.import(now, &report.history);
+
+        usage.history.import(now, &report.history);
         let share = CLUSTER_SERIES_MAX / state.nodes().len().max(1);
-        known.history.trim(now, share.min(SERIES_MAX));
+        usage.history.trim(now, share.min(SERIES_MAX));
+
         pb::ReportUsageResponse { wants_history }
     }
 
     /// Returns a task's latest sample, unless its node's report has expired.
     pub fn task(&self, now: Duration, node: NodeId, task: TaskId) -> Option<Reading> {
-        let known = self.nodes.get(&node).filter(|n| n.is_current(now))?;
-        known.tasks.get(&task).map(|(_, reading)| *reading)
+        let usage = self.nodes.get(&node).filter(|usage| usage.is_current(now))?;
+        usage.tasks.get(&task).map(|task| task.reading)
     }
 
     /// Answers `Usage.Get`.
     pub fn get(&self, now: Duration, request: &pb::GetUsageRequest) -> pb::GetUsageResponse {
         let scope = Scope::of(request);
         let mut answer = pb::GetUsageResponse::default();
-        let (mut services, mut tasks) = (BTreeMap::<_, Reading>::new(), Vec::new());
-        for (node, known) in self.nodes.iter().filter(|(_, n)| n.is_current(now)) {
-            answer.nodes.extend(known.machine.map(|m| m.of(node)));
-            answer.disks.extend(known.disk.clone());
-            for (&task, &(service, reading)) in &known.tasks {
-                if let Some(sum) = service.map(|id| services.entry(id).or_default()) {
+        let mut services = BTreeMap::<_, Reading>::new();
+        let mut tasks = Vec::new();
+
+        for (node, usage) in self.nodes.iter().filter(|(_, usage)| usage.is_current(now)) {
+            answer.nodes.extend(usage.machine.map(|machine| machine.of(node)));
+            answer.disks.extend(usage.disk.clone());
+            for (&task, &TaskUsage { service, reading }) in &usage.tasks {
+                if let Some(service) = service {
+                    let sum = services.entry(service).or_default();
                     sum.nano_cpus = sum.nano_cpus.saturating_add(reading.nano_cpus);
                     sum.memory_bytes = sum.memory_bytes.saturating_add(reading.memory_bytes);
                 }
-                if request.tasks_max > 0 && scope.has(*node, task, service) {
+                if request.tasks_max > 0 && scope.includes(*node, task, service) {
                     tasks.push((task, reading));
                 }
             }
         }
+
         tasks.sort_by_key(|(_, reading)| Reverse(reading.nano_cpus));
         tasks.truncate(TASKS_MAX.min(request.tasks_max as usize));
         answer.tasks = tasks.iter().map(|(id, reading)| reading.of(id)).collect();
@@ -152,17 +168,21 @@ impl Usage {
             sum.nano_cpus += point.nano_cpus;
             sum.memory_bytes += point.memory_bytes;
         };
+
         for (&node, NodeUsage { history, .. }) in &self.nodes {
             match scope {
                 Scope::Node(id) if id != Some(node) => {}
                 Scope::Cluster | Scope::Node(_) => history.machine.points(now).for_each(&mut add),
                 Scope::Service(_) | Scope::Task(_) => {
-                    let all = history.tasks.iter();
-                    let own = all.filter(|(task, series)| scope.has(node, **task, series.service));
-                    own.flat_map(|(_, s)| s.points(now)).for_each(&mut add);
+                    for (&task, series) in &history.tasks {
+                        if scope.includes(node, task, series.service) {
+                            series.points(now).for_each(&mut add);
+                        }
+                    }
                 }
             }
         }
+
         // Drop the newest point. Its sum is too low until all nodes have reported in its interval.
         if sums.len() > 1 {
             sums.remove(&0);
@@ -190,7 +210,7 @@ impl Scope {
         }
     }
 
-    fn has(self, node: NodeId, task: TaskId, service: Option<ServiceId>) -> bool {
+    fn includes(self, node: NodeId, task: TaskId, service: Option<ServiceId>) -> bool {
         match self {
             Self::Cluster => true,
             Self::Node(id) => id == Some(node),

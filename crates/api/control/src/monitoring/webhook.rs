@@ -52,6 +52,7 @@ pub fn add(
     if request.is_text_only {
         crud::require_level(draft.state(), WEBHOOK_DELIVERY, "--payload text")?;
     }
+
     crate::access::users::check_name(Kind::Webhook, &request.name)?;
     let delay = Duration::from_secs(request.delay_secs);
     let is_full = draft.state().webhooks().len() >= WEBHOOKS_MAX;
@@ -61,6 +62,7 @@ pub fn add(
              bytes and a delay of up to 24 hours"
         )));
     }
+
     let webhook = Webhook {
         id: WebhookId::random(entropy),
         meta: Meta::default(),

@@ -32,8 +32,11 @@ const ID_LEN: usize = 64;
 /// If the network is not attachable.
 pub fn find<'a>(state: &'a State, wanted: &str) -> Result<Option<&'a Arc<Network>>> {
     let mut matching = state.networks().by_id_prefix(wanted);
-    let only = matching.next().filter(|_| matching.next().is_none());
-    let Some(network) = state.attached_network(wanted).or(only) else {
+    let by_unique_prefix = match (matching.next(), matching.next()) {
+        (Some(only), None) => Some(only),
+        _ => None,
+    };
+    let Some(network) = state.attached_network(wanted).or(by_unique_prefix) else {
         return Ok(None);
     };
     check_network(state, network)?;
@@ -87,13 +90,15 @@ pub fn attach(
     let state = draft.state();
     crud::find(state.nodes(), &node.to_string())?;
     check_network(state, crud::find(state.networks(), &wanted.network.to_string())?)?;
-    let is_it =
-        |had: &Attachment| had.container == wanted.container && had.network == wanted.network;
-    let found = of_node(state, node).find(|(_, had)| is_it(had));
-    match found.map(|(task, had)| (Task::clone(task), had)) {
-        Some((mut task, had)) if has_suitable_address(&task, &had, wanted) => {
+
+    let is_same = |existing: &Attachment| {
+        existing.container == wanted.container && existing.network == wanted.network
+    };
+    let found = of_node(state, node).find(|(_, existing)| is_same(existing));
+    match found.map(|(task, existing)| (Task::clone(task), existing)) {
+        Some((mut task, existing)) if has_suitable_address(&task, &existing, wanted) => {
             let id = task.id;
-            if had != *wanted {
+            if existing != *wanted {
                 wanted.write(&mut task);
                 crud::run(draft, Action::Update(task.into()))?;
             }
@@ -106,6 +111,7 @@ pub fn attach(
         }
         None => {}
     }
+
     let id = TaskId::random(entropy);
     let mut task = Task { node_id: Some(node), ..Task::new(id, ServiceSpec::default()) };
     wanted.write(&mut task);

@@ -98,39 +98,44 @@ pub fn report(
     now: Timestamp,
 ) -> Result<()> {
     let state = draft.state().clone();
-    let known = state.nodes().get(node);
-    let known = known.ok_or_else(|| ControlError::not_found(Kind::Node, node))?;
+    let known = state.nodes().get(node).ok_or_else(|| ControlError::not_found(Kind::Node, node))?;
     if let Some(addr) = report.addr.filter(|a| a.is_unspecified() || a.is_multicast()) {
         let why = format!("{addr} cannot be the data path address of a node");
         return Err(ControlError::Argument(why));
     }
-    let tunnel = report.tunnel.as_ref().map(|it| tunnel(&state, known, it, now));
+
+    let tunnel =
+        report.tunnel.as_ref().map(|reported| updated_tunnel(&state, known, reported, now));
     // Nodes report their interfaces and addresses at any feature level. If the level is too low to
     // store those, ignore them instead of rejecting the report.
-    let links = report.links.as_ref().filter(|_| state.feature_level() >= DATA_PATHS);
+    let links = if state.feature_level() >= DATA_PATHS { report.links.as_ref() } else { None };
     let data_path = DataPath {
         addr: report.addr,
         links: links.map(bounded).map(Box::new),
         must_encrypt: must_encrypt(&state),
         tunnel: tunnel.transpose()?.map(Box::new),
     };
+
     let mut cluster = cluster(&state)?;
-    let is_old = data_path.tunnel.as_ref().is_some_and(|tunnel| {
+    let is_key_too_old = data_path.tunnel.as_ref().is_some_and(|tunnel| {
         tunnel.generation == cluster.traffic_key_generation
             && now.since(tunnel.key_since) >= KEY_AGE_MAX
     });
+
     if data_path != known.data_path {
         crud::require_level(&state, DATA_PATHS, "a data path address")?;
         let node = Node { data_path, ..Node::clone(known) };
         crud::update(draft, node, State::nodes)?;
     }
+
     let is_ready = |node: &Node| node.data_path.tunnel.as_ref().is_some_and(|t| t.is_ready);
     if cluster.traffic_encryption == TrafficEncryption::Preparing
         && participants(draft.state()).all(is_ready)
     {
         return set_mode(draft, TrafficEncryption::On);
     }
-    if is_old {
+
+    if is_key_too_old {
         cluster.traffic_key_generation += 1;
         crud::update(draft, cluster, State::clusters)?;
     }
@@ -146,7 +151,12 @@ fn bounded(links: &Links) -> Links {
     }
 }
 
-fn tunnel(state: &State, node: &Node, report: &TunnelReport, now: Timestamp) -> Result<Tunnel> {
+fn updated_tunnel(
+    state: &State,
+    node: &Node,
+    report: &TunnelReport,
+    now: Timestamp,
+) -> Result<Tunnel> {
     let cluster = cluster(state)?;
     let stored = node.data_path.tunnel.as_deref();
     let key = published_key(state, stored, report, now);
@@ -155,6 +165,7 @@ fn tunnel(state: &State, node: &Node, report: &TunnelReport, now: Timestamp) -> 
         let why = "another node has this WireGuard key".to_owned();
         return Err(ControlError::Forbidden(why));
     }
+
     // Only a proposed key, or a node's first key, is known to be newer than the last rotation. Any
     // other key may be an old one: a daemon that restarts before it uses its proposed key reports
     // its previous key again. Such a key gets the previous generation, so it is rotated.
@@ -162,7 +173,9 @@ fn tunnel(state: &State, node: &Node, report: &TunnelReport, now: Timestamp) -> 
     // lost cluster state had asked it to replace the present one.
     let is_first = stored.is_none() && report.next_key.is_none();
     let is_new = is_first || report.next_key == Some(key);
-    let generation = cluster.traffic_key_generation.saturating_sub((!is_new).into());
+    let current_generation = cluster.traffic_key_generation;
+    let generation = if is_new { current_generation } else { current_generation.saturating_sub(1) };
+
     let answering: BTreeSet<_> = report.answering.iter().chain([&node.id]).collect();
     Ok(Tunnel {
         address: stored.map_or_else(|| free_address(state), |stored| stored.address),
@@ -189,13 +202,15 @@ fn published_key(
     let (Some(stored), Some(next)) = (stored, report.next_key) else {
         return report.key;
     };
+
     let is_its_turn = || {
         let generation = state.cluster().map_or(0, |c| c.traffic_key_generation);
-        let is_recent = |at: Timestamp| at <= now && now.since(at) < KEY_CHANGE_PAUSE;
+        let is_recent = |time: Timestamp| time <= now && now.since(time) < KEY_CHANGE_PAUSE;
         stored.generation < generation
             && participants(state).all(|node| node.status.state == NodeState::Ready)
             && !tunnels(state).any(|other| is_recent(other.key_since))
     };
+
     if stored.key == next || (stored.key == report.key && is_its_turn()) {
         next
     } else {
@@ -218,20 +233,24 @@ fn free_address(state: &State) -> Ipv4Addr {
 /// If a node cannot encrypt, or the cluster cannot use WireGuard.
 pub fn set_encryption(draft: &mut Draft, request: &pb::SetEncryptionRequest) -> Result<bool> {
     let state = draft.state().clone();
-    let present = cluster(&state)?.traffic_encryption;
-    let wanted = match (request.enabled, request.force) {
-        (false, _) => TrafficEncryption::Off,
-        (true, false) if present != TrafficEncryption::On => TrafficEncryption::Preparing,
-        (true, _) => TrafficEncryption::On,
+    let current = cluster(&state)?.traffic_encryption;
+    let wanted = if !request.enabled {
+        TrafficEncryption::Off
+    } else if request.force || current == TrafficEncryption::On {
+        TrafficEncryption::On
+    } else {
+        TrafficEncryption::Preparing
     };
-    if wanted == present {
+    if wanted == current {
         return Ok(false);
     }
+
     if request.enabled {
         check_available(&state, "encrypting traffic")?;
         check_nodes(&state, request.force)?;
     }
-    set_mode(draft, wanted).map(|()| true)
+    set_mode(draft, wanted)?;
+    Ok(true)
 }
 
 /// Rejects nodes that cannot encrypt. Force allows them only if none of their tasks would keep
@@ -245,6 +264,7 @@ fn check_nodes(state: &State, is_forced: bool) -> Result<()> {
     let Some(node) = unable.find(|node| !is_forced || is_used(node)) else {
         return Ok(());
     };
+
     let otherwise = if is_forced {
         "drain the node"
     } else {
@@ -260,6 +280,7 @@ fn set_mode(draft: &mut Draft, mode: TrafficEncryption) -> Result<()> {
     let state = draft.state().clone();
     let cluster = Cluster { traffic_encryption: mode, ..cluster(&state)? };
     crud::update(draft, cluster, State::clusters)?;
+
     for known in state.nodes().iter() {
         let mut node = Node::clone(known);
         // A node that can encrypt sets this with its next report, which confirms the switch.
@@ -283,6 +304,7 @@ pub fn rotate_keys(draft: &mut Draft) -> Result<()> {
         let why = "no traffic is encrypted, so the nodes have no WireGuard keys".to_owned();
         return Err(ControlError::Precondition(why));
     }
+
     let mut cluster = cluster(draft.state())?;
     cluster.traffic_key_generation += 1;
     crud::update(draft, cluster, State::clusters).map(drop)
@@ -302,6 +324,7 @@ pub fn status(state: &State) -> pb::EncryptionStatus {
         is_key_due: Peer::of(node, state).is_some_and(|peer| peer.is_key_due),
         data_path_addr: node.data_path_ip().map(|ip| ip.to_string()).unwrap_or_default(),
     };
+
     let nodes = state.nodes().iter().filter(|node| node.carries_networks());
     let mode = settings.map(|settings| settings.mode).unwrap_or_default();
     pb::EncryptionStatus {

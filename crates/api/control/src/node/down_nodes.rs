@@ -24,17 +24,19 @@ const OBSERVATION_TIME: Duration = Duration::from_secs(300);
 /// Sets after how long nodes are removed; zero for never. Returns whether that is a change.
 pub fn set_limit(draft: &mut Draft, limit: Duration) -> Result<bool> {
     let state = draft.state().clone();
-    let cluster = state.cluster();
-    let cluster = cluster.ok_or_else(|| ControlError::not_found(Kind::Cluster, "default"))?;
+    let cluster =
+        state.cluster().ok_or_else(|| ControlError::not_found(Kind::Cluster, "default"))?;
     let remove_down_nodes_after = Some(limit).filter(|limit| !limit.is_zero());
     if cluster.remove_down_nodes_after == remove_down_nodes_after {
         return Ok(false);
     }
+
     crud::require_level(&state, DOWN_NODE_REMOVAL, "removing nodes automatically")?;
     if remove_down_nodes_after.is_some_and(|limit| limit < LIMIT_MIN) {
         let text = "the time must be at least 1m, or 0 to keep all nodes";
         return Err(ControlError::Precondition(text.to_owned()));
     }
+
     let cluster = Cluster { remove_down_nodes_after, ..Cluster::clone(cluster) };
     crud::run(draft, Action::Update(cluster.into()))?;
     Ok(true)
@@ -50,7 +52,8 @@ pub fn is_expired(state: &State, node: &Node, now: Timestamp) -> bool {
     // Going down changes the record, so the node has been down at least since its last change.
     limit(state).is_some_and(|limit| now.since(node.meta.updated_at) >= limit)
         && node.status.state == NodeState::Down
-        && [node.role, node.spec.desired_role] == [NodeRole::Worker; 2]
+        && node.role == NodeRole::Worker
+        && node.spec.desired_role == NodeRole::Worker
         // A drained or paused node is under maintenance.
         && node.spec.availability == Availability::Active
         && holds_nothing(state, node.id)
@@ -59,7 +62,8 @@ pub fn is_expired(state: &State, node: &Node, now: Timestamp) -> bool {
 /// Removes a node if it is still expired in the draft, and returns whether it is gone. A node with
 /// very many tasks takes several calls.
 pub fn remove(draft: &mut Draft, id: NodeId, members: &[Member]) -> Result<bool> {
-    let (state, now) = (draft.state(), draft.state().time());
+    let state = draft.state();
+    let now = state.time();
     let node = state.nodes().get(id);
     if !node.is_some_and(|node| is_expired(state, node, now)) {
         return Ok(false);
@@ -79,19 +83,31 @@ fn holds_nothing(state: &State, node: NodeId) -> bool {
 
 /// Tracks how long the current leader has seen each node down.
 #[derive(Debug, Default)]
-pub struct DownNodes(BTreeMap<NodeId, (u64, Duration)>);
+pub struct DownNodes(BTreeMap<NodeId, SeenDown>);
+
+#[derive(Debug)]
+struct SeenDown {
+    /// The version of the node's record. Any change of the record restarts the observation.
+    version: u64,
+    /// The leader's uptime when it first saw that version.
+    since: Duration,
+}
 
 impl DownNodes {
     /// The nodes to remove. `uptime` is from a monotonic clock.
     pub fn due(&mut self, state: &State, now: Timestamp, uptime: Duration) -> Vec<NodeId> {
         let observation_time = limit(state).unwrap_or_default().min(OBSERVATION_TIME);
-        let (before, mut due) = (std::mem::take(&mut self.0), Vec::new());
-        let nodes = state.nodes().iter();
-        for node in nodes.filter(|node| node.status.state == NodeState::Down) {
+        let before = std::mem::take(&mut self.0);
+
+        let mut due = Vec::new();
+        for node in state.nodes().iter().filter(|node| node.status.state == NodeState::Down) {
             let version = node.meta.version;
-            let seen = before.get(&node.id).filter(|(seen, _)| *seen == version);
-            let since = seen.map_or(uptime, |(_, since)| *since);
-            self.0.insert(node.id, (version, since));
+            let since = match before.get(&node.id) {
+                Some(seen) if seen.version == version => seen.since,
+                _ => uptime,
+            };
+            self.0.insert(node.id, SeenDown { version, since });
+
             if uptime.saturating_sub(since) >= observation_time && is_expired(state, node, now) {
                 due.push(node.id);
             }

@@ -1,4 +1,9 @@
 //! The progress of a service, which the command line shows while it waits for convergence.
+//!
+//! A watcher passes each change of the cluster to [`Progress::observe`], which only notes the
+//! affected slots. [`Progress::message`] then updates the task counts: it subtracts those slots as
+//! they were at the last count, and adds them as they are now. A change that can affect any task,
+//! such as one of the service or of a node, makes it count all tasks again.
 
 mod tally;
 
@@ -21,11 +26,18 @@ const ROWS_DEFAULT: usize = 50;
 #[derive(Debug)]
 pub struct Progress {
     id: ServiceId,
-    /// The task counts, and the state that they are from. `None` if a full recount is needed.
-    counted: Option<(Tally, Arc<State>)>,
+    /// `None` if a full recount is needed.
+    counted: Option<Counted>,
     /// The slots that have changed since the last count.
     changed: BTreeSet<SlotKey>,
     has_changes: bool,
+}
+
+/// The task counts, and the state that they are from.
+#[derive(Debug, PartialEq)]
+struct Counted {
+    tally: Tally,
+    state: Arc<State>,
 }
 
 impl Progress {
@@ -38,8 +50,8 @@ impl Progress {
     pub fn observe(&mut self, change: &Change) {
         match change {
             Change::Task(diff) if diff.latest().service_id == Some(self.id) => {
-                let both = diff.old.iter().chain(&diff.new);
-                self.changed.extend(both.map(|task| SlotKey::of(task)));
+                let versions = diff.old.iter().chain(&diff.new);
+                self.changed.extend(versions.map(|task| SlotKey::of(task)));
                 self.has_changes = true;
             }
             Change::Service(diff) if diff.latest().id == self.id => *self = Self::new(self.id),
@@ -69,8 +81,10 @@ impl Progress {
     /// Replaces the state of the last count with `state` if no slot has changed, so that the older
     /// state's memory can be freed. All changes up to `state` must have been observed.
     pub fn release_old_state(&mut self, state: &Arc<State>) {
-        if let Some((_, counted)) = self.counted.as_mut().filter(|_| self.changed.is_empty()) {
-            *counted = state.clone();
+        if self.changed.is_empty()
+            && let Some(counted) = &mut self.counted
+        {
+            counted.state = state.clone();
         }
     }
 
@@ -87,27 +101,29 @@ impl Progress {
                 ..Default::default()
             };
         };
+
         let tally = self.count(state, service);
-        let (tally, _) = self.counted.insert((tally, state.clone()));
-        message(&Summary::new(state, service, tally), rows_max)
+        let counted = self.counted.insert(Counted { tally, state: state.clone() });
+        message(&Summary::new(state, service, &counted.tally), rows_max)
     }
 
     fn count(&mut self, state: &State, service: &Arc<Service>) -> Tally {
         let changed = std::mem::take(&mut self.changed);
-        let Some((mut tally, before)) = self.counted.take() else {
-            let (mut tally, all) = (Tally::default(), state.tasks().of_service(self.id));
-            tally.count(Sign::Plus, (state, service), all.collect());
+        let Some(Counted { mut tally, state: before }) = self.counted.take() else {
+            let mut tally = Tally::default();
+            tally.count(Sign::Plus, state, service, state.tasks().of_service(self.id).collect());
             return tally;
         };
+
         for (sign, state) in [(Sign::Minus, &*before), (Sign::Plus, state)] {
-            let tasks = changed.iter().flat_map(|key| records(state, service, *key));
-            tally.count(sign, (state, service), tasks.collect());
+            let tasks = changed.iter().flat_map(|key| slot_tasks(state, service, *key));
+            tally.count(sign, state, service, tasks.collect());
         }
         tally
     }
 }
 
-fn records<'a>(state: &'a State, service: &Service, key: SlotKey) -> Vec<&'a Arc<Task>> {
+fn slot_tasks<'a>(state: &'a State, service: &Service, key: SlotKey) -> Vec<&'a Arc<Task>> {
     let mut records = orchestrator::records(state, service.id, key);
     // All tasks of a global service have the same slot number.
     records.retain(|task| SlotKey::of(task) == key);
@@ -119,16 +135,17 @@ fn version(state: &State) -> api::Version {
 }
 
 fn message(summary: &Summary<'_>, rows_max: usize) -> pb::ServiceProgress {
-    let (state, service, tally) = (summary.state, summary.service, summary.tally);
+    let Summary { state, service, tally, .. } = *summary;
     let phase = phase(service, summary);
     let origin = service.update_status.as_ref().and_then(UpdateStatus::origin);
     let limit = if rows_max == 0 { ROWS_DEFAULT } else { rows_max };
+
     pb::ServiceProgress {
         service_id: service.id.to_string(),
         service_name: service.spec.annotations.name.clone(),
         phase: phase.into(),
         converged: phase == pb::service_progress::Phase::Converged,
-        failure: failure(service, phase, summary),
+        failure: failure_message(service, phase, summary),
         blocked_by: summary.blocked_by(),
         tasks_desired: summary.desired,
         tasks_running: tally.running,
@@ -136,53 +153,79 @@ fn message(summary: &Summary<'_>, rows_max: usize) -> pb::ServiceProgress {
         tasks_failed: tally.failed,
         tasks_up_to_date: tally.up_to_date,
         truncated: tally.live.len() > limit,
-        tasks: summary.first(limit),
+        tasks: summary.first_rows(limit),
         update_status: service.update_status.as_ref().map(Into::into),
         version: Some(version(state)),
         spec_version: Some(api::Version { index: service.spec_version }),
         canary_held: service.is_canary_held(),
-        monitor_ns: monitor(service),
+        monitor_ns: monitor_period_ns(service),
         update_origin: origin.map(wire::reason::origin).unwrap_or_default().into(),
     }
 }
 
-fn monitor(service: &Service) -> i64 {
+fn monitor_period_ns(service: &Service) -> i64 {
     if service.spec.mode.is_job() {
         return 0;
     }
-    let own = service.spec.update.and_then(|u| u.monitor);
-    i64::try_from(own.unwrap_or(defaults::UPDATE_MONITOR).as_nanos()).unwrap_or(i64::MAX)
+
+    let configured = service.spec.update.and_then(|u| u.monitor);
+    i64::try_from(configured.unwrap_or(defaults::UPDATE_MONITOR).as_nanos()).unwrap_or(i64::MAX)
 }
 
 fn phase(service: &Service, summary: &Summary<'_>) -> pb::service_progress::Phase {
     use pb::service_progress::Phase;
     let update = service.update_status.as_ref().map(|u| u.state).unwrap_or_default();
     match update {
-        UpdateState::Updating => Phase::Updating,
-        UpdateState::RollbackStarted => Phase::RollingBack,
-        UpdateState::Paused | UpdateState::RollbackPaused => Phase::Paused,
-        _ if summary.is_done(service) => Phase::Converged,
-        _ if summary.cannot_finish(service) || summary.why_cut_short().is_some() => Phase::Failed,
-        _ => Phase::Converging,
+        UpdateState::Updating => return Phase::Updating,
+        UpdateState::RollbackStarted => return Phase::RollingBack,
+        UpdateState::Paused | UpdateState::RollbackPaused => return Phase::Paused,
+        UpdateState::Unknown | UpdateState::Completed | UpdateState::RollbackCompleted => {}
+    }
+
+    if summary.is_done(service) {
+        Phase::Converged
+    } else if summary.cannot_finish(service) || summary.why_cut_short().is_some() {
+        Phase::Failed
+    } else {
+        Phase::Converging
     }
 }
 
-fn failure(service: &Service, phase: pb::service_progress::Phase, summary: &Summary<'_>) -> String {
+fn failure_message(
+    service: &Service,
+    phase: pb::service_progress::Phase,
+    summary: &Summary<'_>,
+) -> String {
     use pb::service_progress::Phase;
     match (phase, &service.update_status) {
         (Phase::Paused, Some(update)) => update.message.clone(),
         (Phase::Failed, _) => summary.why_cut_short().unwrap_or_else(|| summary.why_given_up()),
         (Phase::Converged, Some(update)) if update.state == UpdateState::RollbackCompleted => {
             // A manual rollback keeps the spec that it replaced, and an automatic one drops it.
-            match service.previous_spec {
-                None => match update.message.split_once("; update rolled back ") {
-                    Some((_, reason)) => format!("the update was rolled back {reason}"),
-                    None => "the update failed and was rolled back".into(),
-                },
-                Some(_) => String::new(),
+            if service.previous_spec.is_some() {
+                return String::new();
+            }
+            match update.message.split_once("; update rolled back ") {
+                Some((_, reason)) => format!("the update was rolled back {reason}"),
+                None => "the update failed and was rolled back".into(),
             }
         }
         _ => String::new(),
+    }
+}
+
+fn desired_tasks(state: &State, service: &Service, tally: &Tally) -> u64 {
+    if service.spec.options.stopped.is_some() {
+        return 0;
+    }
+
+    match service.spec.mode {
+        ServiceMode::Replicated { replicas } => replicas,
+        ServiceMode::ReplicatedJob { total_completions, .. } => total_completions,
+        ServiceMode::Global | ServiceMode::GlobalJob => {
+            let nodes = state.nodes().iter().filter(|node| is_eligible_for_global(node, service));
+            tally.wanted.max(nodes.count() as u64)
+        }
     }
 }
 
@@ -201,25 +244,19 @@ struct Summary<'a> {
 
 impl<'a> Summary<'a> {
     fn new(state: &'a State, service: &'a Arc<Service>, tally: &'a Tally) -> Self {
-        let desired = match service.spec.mode {
-            _ if service.spec.options.stopped.is_some() => 0,
-            ServiceMode::Replicated { replicas } => replicas,
-            ServiceMode::ReplicatedJob { total_completions, .. } => total_completions,
-            ServiceMode::Global | ServiceMode::GlobalJob => {
-                let placed = state.nodes().iter().filter(|n| takes_global(n, service));
-                tally.wanted.max(placed.count() as u64)
-            }
-        };
-        let (live, is_global) = (tally.live.len() as u64, service.spec.mode.is_global());
-        let (finished, given_up) = if is_global || live < desired {
-            (tally.finished, tally.given_up.len() as u64)
-        } else {
-            (0, 0)
-        };
-        let mut summary = Self { state, service, tally, live, desired, finished, given_up };
+        let desired = desired_tasks(state, service, tally);
+        let live = tally.live.len() as u64;
+        let is_global = service.spec.mode.is_global();
+
+        let mut summary = Self { state, service, tally, live, desired, finished: 0, given_up: 0 };
+        if is_global || live < desired {
+            summary.finished = tally.finished;
+            summary.given_up = tally.given_up.len() as u64;
+        }
+
         if is_global {
             // A node that is unavailable now may already have run its task.
-            summary.desired = summary.desired.max(summary.taken());
+            summary.desired = summary.desired.max(summary.occupied_slots());
         }
         summary
     }
@@ -236,12 +273,14 @@ impl<'a> Summary<'a> {
         if service.spec.options.stopped.is_some() {
             return self.live == 0;
         }
+
         let scheduled = orchestrator::runs_only_when_due(service);
         let is_idle = self.live == 0 && tally.undecided == 0 && tally.failed == 0;
         if scheduled && is_idle && !self.is_run_starting() {
             // Clients do not wait for the next scheduled run.
             return true;
         }
+
         match service.spec.mode {
             ServiceMode::ReplicatedJob { total_completions, .. } => {
                 tally.completed >= total_completions
@@ -259,31 +298,41 @@ impl<'a> Summary<'a> {
     fn cannot_finish(&self, service: &Service) -> bool {
         let is_job = service.spec.mode.is_job();
         let settled = if is_job { 0 } else { self.tally.settled };
-        self.live == settled && self.given_up > 0 && self.taken() == self.desired
+        self.live == settled && self.given_up > 0 && self.occupied_slots() == self.desired
     }
 
     /// Returns why the service has stopped short although restarts remain: a job exceeded its
     /// deadline, or an update continued past failures that left old tasks running.
     fn why_cut_short(&self) -> Option<String> {
-        let left = &self.tally.left_behind;
-        if let Some(failed) = left.values().next() {
-            let (count, desired, why) = (left.len() as u64, self.desired, &failed.status.err);
-            return (self.tally.settled + count == self.live)
-                .then(|| format!("{count} of {desired} tasks keep the previous version: {why}"));
+        if let Some(failed) = self.tally.left_behind.values().next() {
+            let count = self.tally.left_behind.len() as u64;
+            if self.tally.settled + count != self.live {
+                return None;
+            }
+            let desired = self.desired;
+            let why = &failed.status.err;
+            return Some(format!("{count} of {desired} tasks keep the previous version: {why}"));
         }
-        let gave_up_before = || self.tally.given_up.values().any(|t| t.status.has_failed());
-        let reason = orchestrator::exceeded_deadline(self.state, self.service);
-        reason.filter(|_| self.live == 0 && !(self.cannot_finish(self.service) && gave_up_before()))
+
+        let reason = orchestrator::exceeded_deadline(self.state, self.service)?;
+        if self.live > 0 {
+            return None;
+        }
+
+        // If the job had already used up its restarts, the deadline is not the cause.
+        let gave_up_before = self.cannot_finish(self.service)
+            && self.tally.given_up.values().any(|task| task.status.has_failed());
+        if gave_up_before { None } else { Some(reason) }
     }
 
     /// Counts the slots that have a task, or whose last task will not be replaced.
-    fn taken(&self) -> u64 {
+    fn occupied_slots(&self) -> u64 {
         self.live + self.tally.completed + self.finished + self.given_up
     }
 
     fn why_given_up(&self) -> String {
-        let (count, desired) = (self.given_up, self.desired);
-        let what = format!("{count} of {desired} tasks ended and may not be tried again");
+        let Self { given_up, desired, .. } = self;
+        let what = format!("{given_up} of {desired} tasks ended and may not be tried again");
         let mut reasons = self.tally.given_up.values().map(|t| &*t.status.err);
         match reasons.find(|err| !err.is_empty()) {
             Some(why) => format!("{what}: {why}"),
@@ -292,26 +341,32 @@ impl<'a> Summary<'a> {
     }
 
     fn blocked_by(&self) -> String {
-        let most = self.tally.reasons.iter().max_by_key(|(_, count)| **count);
-        most.map(|(reason, _)| reason.clone()).unwrap_or_default()
+        let most_common = self.tally.reasons.iter().max_by_key(|(_, count)| **count);
+        most_common.map(|(reason, _)| reason.clone()).unwrap_or_default()
     }
 
     /// Returns the first rows, beginning with the tasks that are not running.
-    fn first(&self, limit: usize) -> Vec<pb::TaskProgress> {
-        let first = self.tally.live.iter().take(limit);
-        let first = first.filter_map(|(_, _, id)| self.state.tasks().get(*id));
-        let first: Vec<_> = first.collect();
-        let judge = TaskInspector::new(self.state, self.service, &first);
-        first.iter().map(|task| self.row(&judge, task)).collect()
+    fn first_rows(&self, limit: usize) -> Vec<pb::TaskProgress> {
+        let tasks: Vec<_> = self
+            .tally
+            .live
+            .iter()
+            .take(limit)
+            .filter_map(|live| self.state.tasks().get(live.id))
+            .collect();
+
+        let inspector = TaskInspector::new(self.state, self.service, &tasks);
+        tasks.iter().map(|task| self.row(&inspector, task)).collect()
     }
 
-    fn row(&self, judge: &TaskInspector<'_>, task: &Task) -> pb::TaskProgress {
+    fn row(&self, inspector: &TaskInspector<'_>, task: &Task) -> pb::TaskProgress {
         let node = task.node_id.and_then(|id| self.state.nodes().get(id));
         let slot = Slot {
             state: self.state,
             service: self.service,
-            records: &records(self.state, self.service, SlotKey::of(task)),
+            records: &slot_tasks(self.state, self.service, SlotKey::of(task)),
         };
+
         pb::TaskProgress {
             task_id: task.id.to_string(),
             slot: task.slot,
@@ -323,14 +378,14 @@ impl<'a> Summary<'a> {
             err: task.status.err.to_string(),
             reason: wire::reason::number(task.status.reason()),
             since_ns: i64::try_from(task.status.timestamp.0).unwrap_or(i64::MAX),
-            up_to_date: !judge.is_outdated(task),
+            up_to_date: !inspector.is_outdated(task),
             restarts: u32::try_from(slot.failures().count()).unwrap_or(u32::MAX),
         }
     }
 }
 
 /// Returns whether a node is eligible for a task of a global service.
-fn takes_global(node: &Node, service: &Service) -> bool {
+fn is_eligible_for_global(node: &Node, service: &Service) -> bool {
     let placement = service.spec.task.placement.as_ref();
     node.status.state == NodeState::Ready
         && node.spec.availability == Availability::Active

@@ -20,17 +20,25 @@ const SLOTS_MAX: usize = 1_000;
 pub struct Removal {
     services: BTreeSet<ServiceId>,
     nodes: BTreeSet<NodeId>,
+    /// The number of awaited tasks on each node that has any.
     on_nodes: BTreeMap<NodeId, u64>,
     /// Tasks on the drained nodes that keep running until their replacements do.
-    kept: BTreeSet<(ServiceId, u64, TaskId)>,
+    kept: BTreeSet<TaskKey>,
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct TaskKey {
+    service: ServiceId,
+    slot: u64,
+    task: TaskId,
 }
 
 impl Removal {
     /// Counts the tasks. An invalid or unknown ID has none.
     pub fn new(state: &State, request: &pb::WatchRemovalRequest) -> Self {
         let mut removal = Self {
-            services: ids(&request.service_ids),
-            nodes: ids(&request.node_ids),
+            services: parse_ids(&request.service_ids),
+            nodes: parse_ids(&request.node_ids),
             ..Self::default()
         };
         removal.count(state);
@@ -41,7 +49,9 @@ impl Removal {
     pub fn count(&mut self, state: &State) {
         self.on_nodes.clear();
         self.kept.clear();
-        let (services, nodes) = (self.services.clone(), self.nodes.clone());
+
+        let services = self.services.clone();
+        let nodes = self.nodes.clone();
         let is_elsewhere = |task: &&Arc<Task>| task.node_id.is_none_or(|id| !nodes.contains(&id));
         let of_services = services.iter().flat_map(|id| state.tasks().of_service(*id));
         let of_nodes = nodes.iter().flat_map(|id| state.tasks().on_node(*id));
@@ -58,7 +68,7 @@ impl Removal {
     }
 
     fn add(&mut self, task: &Task) {
-        let Some(node) = self.node_of(task) else {
+        let Some(node) = self.node_if_awaited(task) else {
             return;
         };
         *self.on_nodes.entry(node).or_default() += 1;
@@ -68,15 +78,20 @@ impl Removal {
     }
 
     fn remove(&mut self, task: &Task) {
-        let Some(node) = self.node_of(task) else {
+        let Some(node) = self.node_if_awaited(task) else {
             return;
         };
+
         let before = self.on_nodes.remove(&node);
         debug_assert!(before.is_some(), "what goes was counted");
-        let left = before.filter(|count| *count > 1);
-        self.on_nodes.extend(left.map(|count| (node, count - 1)));
-        if let Some(place) = task_key(task) {
-            self.kept.remove(&place);
+        if let Some(count) = before
+            && count > 1
+        {
+            self.on_nodes.insert(node, count - 1);
+        }
+
+        if let Some(key) = task_key(task) {
+            self.kept.remove(&key);
         }
     }
 
@@ -90,8 +105,9 @@ impl Removal {
         let mut progress = pb::RemovalProgress {
             counts_nodes: !self.nodes.is_empty(),
             replacement: self.waiting_replacement(state),
-            ..<_>::default()
+            ..pb::RemovalProgress::default()
         };
+
         for (id, count) in &self.on_nodes {
             match state.nodes().get(*id) {
                 Some(node)
@@ -103,16 +119,19 @@ impl Removal {
                 _ => progress.tasks_running += count,
             }
         }
+
         progress.down_hostnames.truncate(HOSTNAMES_MAX);
         progress
     }
 
     fn waiting_replacement(&self, state: &State) -> Option<pb::WaitingReplacement> {
-        let kept = self.kept.iter().take(SLOTS_MAX);
-        let slots: BTreeSet<_> = kept.map(|(service, slot, _)| (*service, *slot)).collect();
-        let slots = slots.into_iter();
-        let mut tasks = slots.flat_map(|(service, slot)| state.tasks().of_slot(service, slot));
-        let task = tasks.find(|t| t.is_runnable() && !t.is_active() && !t.status.err.is_empty())?;
+        let slots: BTreeSet<_> =
+            self.kept.iter().take(SLOTS_MAX).map(|key| (key.service, key.slot)).collect();
+        let task = slots
+            .into_iter()
+            .flat_map(|(service, slot)| state.tasks().of_slot(service, slot))
+            .find(|task| task.is_runnable() && !task.is_active() && !task.status.err.is_empty())?;
+
         Some(pb::WaitingReplacement {
             service_name: task.service_spec.annotations.name.clone(),
             slot: task.slot,
@@ -121,7 +140,7 @@ impl Removal {
     }
 
     /// Returns the node of a task that the removal waits for.
-    fn node_of(&self, task: &Task) -> Option<NodeId> {
+    fn node_if_awaited(&self, task: &Task) -> Option<NodeId> {
         let of_service = task.service_id.is_some_and(|id| self.services.contains(&id));
         // A drain leaves the containers of `docker run` alone.
         let of_node = |node: &NodeId| self.nodes.contains(node) && !task.is_unmanaged();
@@ -129,12 +148,12 @@ impl Removal {
     }
 }
 
-fn ids<T: FromStr + Ord>(texts: &[String]) -> BTreeSet<T> {
+fn parse_ids<T: FromStr + Ord>(texts: &[String]) -> BTreeSet<T> {
     texts.iter().filter_map(|id| id.parse().ok()).collect()
 }
 
-fn task_key(task: &Task) -> Option<(ServiceId, u64, TaskId)> {
-    Some((task.service_id?, task.slot, task.id))
+fn task_key(task: &Task) -> Option<TaskKey> {
+    Some(TaskKey { service: task.service_id?, slot: task.slot, task: task.id })
 }
 
 #[cfg(test)]

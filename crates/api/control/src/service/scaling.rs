@@ -16,30 +16,33 @@ pub(crate) fn check(spec: &ServiceSpec) -> Result<()> {
     let options = &spec.options;
     let is_replicated = matches!(spec.mode, ServiceMode::Replicated { .. });
     let is_routed = options.drain().is_some();
-    let problem = match options.autoscale {
-        _ if options.canary > 0 && !is_replicated => "only a replicated service can have a canary",
-        _ if options.error_margin > 0 && !is_routed => {
-            "a rollback on errors needs a route, because the ingress counts the errors"
-        }
-        Some(_) if !is_replicated => "only a replicated service can be autoscaled",
-        Some(policy) if policy.needs_routes() && !is_routed => {
-            "autoscaling by requests or to zero needs a route, because the ingress counts the \
-             requests"
-        }
-        Some(policy) if is_capped(&policy, spec) => {
-            "the CPU limit keeps a task from exceeding the autoscaling target by more than 10%; \
-             lower the target"
-        }
-        _ => return Ok(()),
+
+    let problem = if options.canary > 0 && !is_replicated {
+        "only a replicated service can have a canary"
+    } else if options.error_margin > 0 && !is_routed {
+        "a rollback on errors needs a route, because the ingress counts the errors"
+    } else if options.autoscale.is_some() && !is_replicated {
+        "only a replicated service can be autoscaled"
+    } else if options.autoscale.is_some_and(|policy| policy.needs_routes()) && !is_routed {
+        "autoscaling by requests or to zero needs a route, because the ingress counts the requests"
+    } else if options.autoscale.is_some_and(|policy| is_capped(&policy, spec)) {
+        "the CPU limit keeps a task from exceeding the autoscaling target by more than 10%; lower \
+         the target"
+    } else {
+        return Ok(());
     };
     Err(ControlError::Argument(problem.to_owned()))
 }
 
+/// Returns whether the CPU limit is at most 110% of the autoscaling target.
 fn is_capped(policy: &Autoscale, spec: &ServiceSpec) -> bool {
-    let limit = spec.task.resources.limits.as_ref().map(|l| l.nano_cpus);
-    let limit = limit.and_then(|nanos| u64::try_from(nanos).ok());
-    let both = limit.filter(|nanos| *nanos > 0).zip(policy.milli_cpus);
-    both.is_some_and(|(limit, target)| limit <= target * 1_100_000)
+    let (Some(limits), Some(target_millis)) = (&spec.task.resources.limits, policy.milli_cpus)
+    else {
+        return false;
+    };
+
+    let limit_nanos = u64::try_from(limits.nano_cpus).unwrap_or(0);
+    limit_nanos > 0 && limit_nanos <= target_millis * 1_100_000
 }
 
 /// Keeps an autoscaled service's current replica count in a new spec, clamped to the policy's
@@ -74,14 +77,16 @@ pub fn promote(draft: &mut Draft, id: &str) -> Result<u64> {
 pub fn promote_version(draft: &mut Draft, id: &str, version: Option<u64>) -> Result<u64> {
     let mut service = Service::clone(crud::find(draft.state().services(), id)?);
     service.meta.version = version.unwrap_or(service.meta.version);
+
     if !orchestrator::promote(&mut service) {
-        let (name, status) = (&service.spec.annotations.name, &service.update_status);
-        let last = status.as_ref().map(|s| format!(" ({})", s.message));
+        let name = &service.spec.annotations.name;
+        let last = service.update_status.as_ref().map(|status| format!(" ({})", status.message));
         return Err(ControlError::Precondition(format!(
             "service {name} has no canary update that could be promoted{}",
             last.unwrap_or_default()
         )));
     }
+
     Ok(crud::update(draft, service, State::services)?.meta.version)
 }
 
@@ -98,6 +103,7 @@ pub fn report(report: pb::TrafficReport) -> NodeTraffic {
             outcomes: outcomes(row.responses, row.errors),
         })
     });
+
     let tasks = report
         .tasks
         .iter()
@@ -113,6 +119,7 @@ pub fn list(state: &State, controller: &Controller) -> Vec<pb::AutoscalerStatus>
         to: decision.to,
         reason: decision.reason.clone(),
     };
+
     let rows = state.services().iter().filter_map(|service| {
         let policy = service.spec.options.autoscale?;
         let (status, decisions) = controller.explain(service.id).unzip();

@@ -39,18 +39,22 @@ impl Pages {
     /// If `after_task_id` is invalid, or is combined with an order other than by ID.
     pub fn new(state: &State, request: pb::StreamTasksRequest) -> Result<Self, ControlError> {
         let order = request.order();
-        let after = match request.after_task_id.as_str() {
-            "" => None,
-            _ if order != pb::TaskOrder::Id => {
-                let text = "after_task_id: goes only with the order of ids";
-                return Err(ControlError::Argument(text.into()));
-            }
-            id => Some(crud::parse_id::<Task>(id)?),
+        let after = if request.after_task_id.is_empty() {
+            None
+        } else if order == pb::TaskOrder::Id {
+            Some(crud::parse_id::<Task>(&request.after_task_id)?)
+        } else {
+            let text = "after_task_id: goes only with the order of ids";
+            return Err(ControlError::Argument(text.into()));
         };
+
         let filter = TaskFilter::new(request.filters.unwrap_or_default());
-        let found = filter.select(state).into_iter();
-        let found = found.filter(|task| Some(task.id) > after);
-        let found = found.map(|task| crate::task::for_clients(state, task).into_owned());
+        let found = filter
+            .select(state)
+            .into_iter()
+            .filter(|task| Some(task.id) > after)
+            .map(|task| crate::task::for_clients(state, task).into_owned());
+
         Ok(Self {
             tasks: sorted(state, found, order).into_iter(),
             order,
@@ -59,10 +63,12 @@ impl Pages {
                 0 => PAGE_DEFAULT,
                 size => size.min(PAGE_MAX),
             },
-            shown: match (request.brief, request.summary) {
-                (true, _) => brief,
-                (false, true) => task_summary,
-                (false, false) => |task| task.into(),
+            shown: if request.brief {
+                brief
+            } else if request.summary {
+                task_summary
+            } else {
+                |task| task.into()
             },
         })
     }
@@ -72,7 +78,8 @@ impl Iterator for Pages {
     type Item = pb::StreamTasksResponse;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let (mut tasks, mut bytes) = (Vec::new(), 0);
+        let mut tasks = Vec::new();
+        let mut bytes = 0;
         while tasks.len() < self.tasks_max
             && bytes < PAGE_BYTES_MAX
             && let Some(task) = self.tasks.next()
@@ -81,6 +88,7 @@ impl Iterator for Pages {
             bytes += task.encoded_len();
             tasks.push(task);
         }
+
         let version = Some(api::Version { index: self.version });
         (!tasks.is_empty()).then_some(pb::StreamTasksResponse {
             tasks,
@@ -100,11 +108,13 @@ fn sorted(
         tasks.sort_by_cached_key(|task| task.id);
         return tasks;
     }
+
     let mut services: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for task in tasks {
         let tasks = services.entry(task.service_id).or_default();
         tasks.push(((task.slot, task.id), task));
     }
+
     let mut services: Vec<_> = services.into_iter().collect();
     if order == pb::TaskOrder::ServiceName {
         let name = |id: ServiceId| match state.services().get(id) {
@@ -113,6 +123,7 @@ fn sorted(
         };
         services.sort_by_cached_key(|(id, _)| id.map(name));
     }
+
     let by_slot = services.into_iter().flat_map(|(_, mut tasks)| {
         tasks.sort_unstable_by_key(|(key, _)| *key);
         tasks

@@ -33,6 +33,7 @@ pub fn place(
 ) -> Result<TaskId> {
     crud::require_level(draft.state(), STANDALONE_CONTAINERS, "placing containers")?;
     check_name(draft.state(), &request.name)?;
+
     let spec: ServiceSpec = crud::spec(request.spec)?;
     let annotations = Annotations {
         labels: Labels::from_iter(request.labels),
@@ -41,11 +42,13 @@ pub fn place(
     validate::counts(&annotations, None)?;
     validate::counts(&spec, None)?;
     validate::standalone(&spec)?;
+
     // Release the resources of the container that this one replaces, if its task still exists.
     if let Ok(old) = find(draft.state(), &request.replaces) {
         let old = mark_replaced(old);
         crud::run(draft, Action::Update(Object::from(old)))?;
     }
+
     let task = Task {
         annotations: Some(Box::new(annotations)),
         ..Task::new(TaskId::random(entropy), spec)
@@ -76,16 +79,17 @@ fn find<'a>(state: &'a State, id: &str) -> Result<&'a Arc<Task>> {
 
 /// Validates a name with Docker's rule and error messages, which scripts look for.
 fn check_name(state: &State, name: &str) -> Result<()> {
-    let is_inner = |b: u8| b.is_ascii_alphanumeric() || b"_.-".contains(&b);
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
     let is_valid = name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && (2..=NAME_LEN_MAX).contains(&name.len())
-        && name.bytes().all(is_inner);
+        && name.bytes().all(is_allowed);
     if !is_valid {
         return Err(ControlError::Argument(format!(
             "Invalid container name ({name:.NAME_LEN_MAX$}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are \
              allowed, 2 to {NAME_LEN_MAX} of them"
         )));
     }
+
     let Some(other) = named(state, name) else {
         return Ok(());
     };

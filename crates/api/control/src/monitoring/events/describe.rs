@@ -15,35 +15,50 @@ use wire::swarm::v1::Event;
 use crate::monitoring::overview::{image, stack, task_name};
 
 pub(super) fn change(state: &State, change: &Change) -> Option<Event> {
-    let plain = |kind, id: &dyn ToString, name: &str| {
-        let action = match (change.is_create(), change.is_remove()) {
-            (true, _) => "created",
-            (_, true) => "removed",
-            _ => return None,
+    let created_or_removed = |kind, id: &dyn ToString, name: &str| {
+        let action = if change.is_create() {
+            "created"
+        } else if change.is_remove() {
+            "removed"
+        } else {
+            return None;
         };
         Some(about(kind, id, name, info(action, "")))
     };
+
     match change {
-        Change::Task(diff) => task(state, diff.old.as_deref()?, diff.new.as_deref()?),
-        Change::Service(diff) => service(diff),
-        Change::Node(diff) => node(diff),
-        Change::Claim(diff) => volume(state, diff),
+        Change::Task(diff) => task_event(state, diff.old.as_deref()?, diff.new.as_deref()?),
+        Change::Service(diff) => service_event(diff),
+        Change::Node(diff) => node_event(diff),
+        Change::Claim(diff) => claim_event(state, diff),
         Change::Mirror(diff) => {
             super::replication::change(state, diff.old.as_deref()?, diff.new.as_deref()?)
         }
-        Change::Operation(diff) => operation(state, diff.old.as_deref()?, diff.new.as_deref()?),
-        Change::HostCertificate(diff) => certificate(diff.old.as_deref(), diff.new.as_deref()?),
+        Change::Operation(diff) => {
+            operation_event(state, diff.old.as_deref()?, diff.new.as_deref()?)
+        }
+        Change::HostCertificate(diff) => {
+            certificate_event(diff.old.as_deref(), diff.new.as_deref()?)
+        }
         Change::Ingress(diff) => {
-            let (old, new) = (diff.old.as_deref()?, diff.new.as_deref()?);
-            let of_dns = new.dns_zones.iter().find_map(|zone| {
-                let event = dns_zone(old.dns_zones.iter().find(|z| z.name == zone.name)?, zone)?;
+            let old = diff.old.as_deref()?;
+            let new = diff.new.as_deref()?;
+            let dns_event = new.dns_zones.iter().find_map(|zone| {
+                let event =
+                    dns_zone_event(old.dns_zones.iter().find(|z| z.name == zone.name)?, zone)?;
                 Some(about("dns", &zone.name, &zone.name, event))
             });
-            of_dns.or_else(|| moved_addresses(state, &old.addresses, &new.addresses))
+            dns_event.or_else(|| moved_addresses(state, &old.addresses, &new.addresses))
         }
-        Change::Network(d) => plain("network", &d.latest().id, &d.latest().spec.annotations.name),
-        Change::Secret(d) => plain("secret", &d.latest().id, &d.latest().spec.annotations.name),
-        Change::Config(d) => plain("config", &d.latest().id, &d.latest().spec.annotations.name),
+        Change::Network(diff) => {
+            created_or_removed("network", &diff.latest().id, &diff.latest().spec.annotations.name)
+        }
+        Change::Secret(diff) => {
+            created_or_removed("secret", &diff.latest().id, &diff.latest().spec.annotations.name)
+        }
+        Change::Config(diff) => {
+            created_or_removed("config", &diff.latest().id, &diff.latest().spec.annotations.name)
+        }
         _ => None,
     }
 }
@@ -60,16 +75,22 @@ pub(super) fn about(kind: &str, id: &dyn ToString, name: &str, event: Event) -> 
     Event { kind: kind.into(), object_id: id.to_string(), name: name.into(), ..event }
 }
 
-fn task(state: &State, old: &Task, new: &Task) -> Option<Event> {
-    let (status, why) = (&new.status, &*new.status.err);
-    let has_moved = old.status.state != status.state;
+fn task_event(state: &State, old: &Task, new: &Task) -> Option<Event> {
+    if new.is_attachment() {
+        return None;
+    }
+
+    let status = &new.status;
+    let why = &*status.err;
+    let is_unplaced = matches!(status.state, TaskState::New | TaskState::Pending);
+    let has_new_obstacle = is_unplaced && !why.is_empty() && *old.status.err != *why;
+    if old.status.state == status.state && !has_new_obstacle {
+        return None;
+    }
+
     let node = || new.node_id.map(|id| state.node_name(id)).unwrap_or_default();
     let event = match status.state {
-        _ if new.is_attachment() => return None,
-        TaskState::New | TaskState::Pending if !why.is_empty() && *old.status.err != *why => {
-            warning("waiting", why)
-        }
-        _ if !has_moved => return None,
+        TaskState::New | TaskState::Pending if has_new_obstacle => warning("waiting", why),
         TaskState::Running => info("started", format!("on {}", node())),
         TaskState::Complete => info("completed", why),
         TaskState::Shutdown => info("stopped", why),
@@ -78,6 +99,7 @@ fn task(state: &State, old: &Task, new: &Task) -> Option<Event> {
         }
         _ => return None,
     };
+
     let service = new.service_id.map(|_| &new.service_annotations().name);
     Some(Event {
         service: service.cloned().unwrap_or_default(),
@@ -87,13 +109,15 @@ fn task(state: &State, old: &Task, new: &Task) -> Option<Event> {
     })
 }
 
-fn service(diff: &Diff<Service>) -> Option<Event> {
+fn service_event(diff: &Diff<Service>) -> Option<Event> {
     let event = match (&diff.old, &diff.new) {
         (None, Some(new)) => info("created", format!("image {}", image(&new.spec.task))),
         (Some(old), Some(new)) => service_change(old, new)?,
         (_, None) => info("removed", ""),
     };
-    let (service, name) = (diff.latest(), &diff.latest().spec.annotations.name);
+
+    let service = diff.latest();
+    let name = &service.spec.annotations.name;
     Some(Event {
         service: name.clone(),
         stack: stack(&service.spec),
@@ -104,7 +128,9 @@ fn service(diff: &Diff<Service>) -> Option<Event> {
 fn service_change(old: &Service, new: &Service) -> Option<Event> {
     let before = old.update_status.as_ref().map(|status| status.state);
     let status = new.update_status.as_ref();
-    if let Some(status) = status.filter(|status| Some(status.state) != before) {
+    if let Some(status) = status
+        && Some(status.state) != before
+    {
         let why = status.message.as_str();
         match status.state {
             UpdateState::Updating => return Some(info("update-started", why)),
@@ -116,63 +142,80 @@ fn service_change(old: &Service, new: &Service) -> Option<Event> {
             UpdateState::Unknown => {}
         }
     }
-    if let Some(status) = status.filter(|_| new.is_canary_held() && !old.is_canary_held()) {
+
+    if let Some(status) = status
+        && new.is_canary_held()
+        && !old.is_canary_held()
+    {
         return Some(info("update-held", status.message.as_str()));
     }
-    let (from, to) = (image(&old.spec.task), image(&new.spec.task));
-    Some(match (old.spec.mode, new.spec.mode) {
-        _ if old.spec == new.spec => return None,
-        _ if from != to => info("updated", format!("image {from} to {to}")),
-        _ if new.spec.options.stopped.is_some() && old.spec.options.stopped.is_none() => {
-            info("updated", "it was stopped")
-        }
-        _ if old.spec.options.stopped.is_some() && new.spec.options.stopped.is_none() => {
-            info("updated", "it was started")
-        }
-        (ServiceMode::Replicated { replicas: a }, ServiceMode::Replicated { replicas: b })
-            if a != b =>
-        {
-            info("scaled", format!("from {a} to {b} replicas"))
-        }
-        _ => info("updated", changed_parts(&old.spec, &new.spec)),
-    })
+
+    (old.spec != new.spec).then(|| spec_change(&old.spec, &new.spec))
+}
+
+/// Describes the most important difference between two specs.
+fn spec_change(old: &ServiceSpec, new: &ServiceSpec) -> Event {
+    let old_image = image(&old.task);
+    let new_image = image(&new.task);
+    if old_image != new_image {
+        return info("updated", format!("image {old_image} to {new_image}"));
+    }
+
+    let is_stopped = new.options.stopped.is_some();
+    if is_stopped != old.options.stopped.is_some() {
+        return info("updated", if is_stopped { "it was stopped" } else { "it was started" });
+    }
+
+    if let ServiceMode::Replicated { replicas: from } = old.mode
+        && let ServiceMode::Replicated { replicas: to } = new.mode
+        && from != to
+    {
+        return info("scaled", format!("from {from} to {to} replicas"));
+    }
+
+    info("updated", changed_parts(old, new))
 }
 
 /// Names the parts of a spec that differ. It gives no values, because viewers may not read them.
 fn changed_parts(old: &ServiceSpec, new: &ServiceSpec) -> String {
-    let (before, after) = (&old.task, &new.task);
-    let containers = before.container().zip(after.container());
+    let containers = old.task.container().zip(new.task.container());
     let differs = |test: fn(&ContainerSpec, &ContainerSpec) -> bool| {
-        containers.is_some_and(|(a, b)| test(a, b))
+        containers.is_some_and(|(old, new)| test(old, new))
     };
-    let command = differs(|a, b| a.command != b.command || a.args != b.args);
+
+    let command = differs(|old, new| old.command != new.command || old.args != new.args);
     let parts = [
-        ("image", differs(|a, b| a.image != b.image)),
+        ("image", differs(|old, new| old.image != new.image)),
         ("command", command),
-        ("environment", differs(|a, b| a.env != b.env)),
-        ("mounts", differs(|a, b| a.mounts != b.mounts)),
-        ("secrets", differs(|a, b| a.secrets != b.secrets)),
-        ("configs", differs(|a, b| a.configs != b.configs)),
-        ("resources", before.resources != after.resources),
-        ("placement", before.placement != after.placement),
+        ("environment", differs(|old, new| old.env != new.env)),
+        ("mounts", differs(|old, new| old.mounts != new.mounts)),
+        ("secrets", differs(|old, new| old.secrets != new.secrets)),
+        ("configs", differs(|old, new| old.configs != new.configs)),
+        ("resources", old.task.resources != new.task.resources),
+        ("placement", old.task.placement != new.task.placement),
         ("networks", old.attachments() != new.attachments()),
         ("ports", old.endpoint != new.endpoint),
         ("routes", old.options.routes != new.options.routes),
         ("schedule", old.options.schedule != new.options.schedule),
     ];
-    let changed: Vec<_> = parts.iter().filter(|p| p.1).map(|p| p.0).collect();
-    match changed.is_empty() {
-        false => format!("its {} changed", changed.join(", ")),
-        true if before.force_update != after.force_update => "a restart was requested".into(),
-        true => "its specification changed".into(),
+
+    let changed: Vec<_> =
+        parts.iter().filter(|(_, differs)| *differs).map(|(name, _)| *name).collect();
+    if !changed.is_empty() {
+        format!("its {} changed", changed.join(", "))
+    } else if old.task.force_update != new.task.force_update {
+        "a restart was requested".into()
+    } else {
+        "its specification changed".into()
     }
 }
 
-fn node(diff: &Diff<Node>) -> Option<Event> {
+fn node_event(diff: &Diff<Node>) -> Option<Event> {
     let event = match &diff.new {
         Some(new) => node_change(diff.old.as_deref()?, new)?,
         None => info("removed", ""),
     };
+
     let node = diff.latest();
     let name = match node.hostname() {
         "" => node.id.to_string(),
@@ -183,26 +226,29 @@ fn node(diff: &Diff<Node>) -> Option<Event> {
 
 fn node_change(old: &Node, new: &Node) -> Option<Event> {
     let is_down = |node: &Node| node.status.state == NodeState::Down;
-    let (from, to) = (old.spec.availability, new.spec.availability);
-    let (had, has) = (&old.certificate.certificate, &new.certificate.certificate);
+    let old_availability = old.spec.availability;
+    let new_availability = new.spec.availability;
+    let old_chain = &old.certificate.certificate;
+    let new_chain = &new.certificate.certificate;
+
     Some(if old.description.is_none() && new.description.is_some() {
         info("joined", format!("as a {}", new.role.name()))
     } else if !is_down(old) && is_down(new) {
         warning("down", new.status.message.as_str())
     } else if is_down(old) && new.status.state == NodeState::Ready {
         info("ready", "it is back")
-    } else if from != to {
-        info("updated", format!("from {} to {}", from.name(), to.name()))
+    } else if old_availability != new_availability {
+        info("updated", format!("from {} to {}", old_availability.name(), new_availability.name()))
     } else if old.role != new.role {
         info("updated", format!("it is now a {}", new.role.name()))
-    } else if !had.is_empty() && !has.is_empty() && had != has {
+    } else if !old_chain.is_empty() && !new_chain.is_empty() && old_chain != new_chain {
         info("certificate-renewed", "")
     } else {
         return None;
     })
 }
 
-fn volume(state: &State, diff: &Diff<Claim>) -> Option<Event> {
+fn claim_event(state: &State, diff: &Diff<Claim>) -> Option<Event> {
     let claim = diff.latest();
     let node = state.node_name(claim.node);
     let event = match (&diff.old, &diff.new) {
@@ -214,23 +260,24 @@ fn volume(state: &State, diff: &Diff<Claim>) -> Option<Event> {
         }
         _ => return None,
     };
-    let event = about("volume", &claim.id, &claim.volume, event);
-    Some(Event { node, ..event })
+
+    Some(Event { node, ..about("volume", &claim.id, &claim.volume, event) })
 }
 
-fn operation(state: &State, old: &Operation, new: &Operation) -> Option<Event> {
-    let (work, is_move) = (new.work.name(), matches!(new.work, OperationKind::Move(_)));
+fn operation_event(state: &State, old: &Operation, new: &Operation) -> Option<Event> {
+    if old.phase == new.phase || matches!(new.work, OperationKind::Check | OperationKind::List) {
+        return None;
+    }
+
+    let work = new.work.name();
+    let is_move = matches!(new.work, OperationKind::Move(_));
     let event = match new.phase {
-        _ if old.phase == new.phase
-            || matches!(new.work, OperationKind::Check | OperationKind::List) =>
-        {
-            return None;
-        }
         Phase::Done if is_move => info("completed", work),
         Phase::Done => info("completed", format!("{work} with target {}", new.target)),
         Phase::Failed => warning("failed", format!("{work}: {}", new.outcome.message)),
         _ => return None,
     };
+
     let name = match new.volume.as_str() {
         "" => "cluster state",
         volume => volume,
@@ -242,21 +289,27 @@ fn operation(state: &State, old: &Operation, new: &Operation) -> Option<Event> {
 }
 
 /// Describes the first of the changes that one pass has made to a zone.
-fn dns_zone(old: &Zone, new: &Zone) -> Option<Event> {
+fn dns_zone_event(old: &Zone, new: &Zone) -> Option<Event> {
     if new.problem != old.problem && !new.problem.is_empty() {
         return Some(warning("failed", new.problem.as_str()));
     }
+
     let mut events = new.names.iter().filter_map(|(host, name)| {
         let before = old.names.get(host)?;
         if name.problem != before.problem && !name.problem.is_empty() {
             return Some(warning("failed", format!("{host}: {}", name.problem)));
         }
-        let addresses = || Vec::from_iter(name.addresses.iter().map(ToString::to_string));
-        let text = || format!("{host} is at {}: {}", addresses().join(", "), name.reason);
-        (name.changed_at != before.changed_at).then(|| info("updated", text()))
+        if name.changed_at == before.changed_at {
+            return None;
+        }
+
+        let addresses: Vec<_> = name.addresses.iter().map(ToString::to_string).collect();
+        Some(info("updated", format!("{host} is at {}: {}", addresses.join(", "), name.reason)))
     });
+
     let mut event = events.next()?;
-    if let others @ 1.. = events.count() {
+    let others = events.count();
+    if others > 0 {
         event.message = format!("{} (and {others} more)", event.message);
     }
     Some(event)
@@ -269,13 +322,18 @@ fn moved_addresses(
     old: &[FloatingAddress],
     new: &[FloatingAddress],
 ) -> Option<Event> {
-    let moved = new.iter().filter_map(|new| {
-        let old = old.iter().find(|old| old.address == new.address)?;
-        let has_moved = old.phase == AddressPhase::Active && old.holder != new.holder;
-        Some((new, state.node_name(new.holder.filter(|_| has_moved)?)))
-    });
-    let moved: Vec<_> = moved.collect();
+    let mut moved = Vec::new();
+    for floating in new {
+        if let Some(before) = old.iter().find(|before| before.address == floating.address)
+            && before.phase == AddressPhase::Active
+            && before.holder != floating.holder
+            && let Some(holder) = floating.holder
+        {
+            moved.push((floating, state.node_name(holder)));
+        }
+    }
     let (first, node) = moved.first()?;
+
     let texts =
         moved.iter().map(|(row, node)| format!("{} to {node}: {}", row.address, row.reason));
     let event = Event { node: node.clone(), ..info("moved", texts.collect::<Vec<_>>().join("; ")) };
@@ -283,17 +341,18 @@ fn moved_addresses(
     Some(about("address", &name, &name, event))
 }
 
-fn certificate(old: Option<&HostCertificate>, new: &HostCertificate) -> Option<Event> {
+fn certificate_event(old: Option<&HostCertificate>, new: &HostCertificate) -> Option<Event> {
     let before = old.and_then(|old| old.issued.as_ref());
-    let event = match &new.issued {
-        Some(issued) if Some(&issued.pem) != before.map(|before| &before.pem) => {
-            let end = issued.not_after.to_string();
-            info("issued", format!("valid until {end:.10}"))
-        }
-        _ if new.attempts.failures > old.map_or(0, |old| old.attempts.failures) => {
-            warning("failed", new.attempts.error.as_str())
-        }
-        _ => return None,
+    let event = if let Some(issued) = &new.issued
+        && before.is_none_or(|before| before.pem != issued.pem)
+    {
+        // The first ten characters are the date.
+        let end = issued.not_after.to_string();
+        info("issued", format!("valid until {end:.10}"))
+    } else if new.attempts.failures > old.map_or(0, |old| old.attempts.failures) {
+        warning("failed", new.attempts.error.as_str())
+    } else {
+        return None;
     };
     Some(about("certificate", &new.id, &new.annotations.name, event))
 }

@@ -9,13 +9,14 @@ use super::describe::{about, info, warning};
 /// Describes the most important part of a change. A change has only one event, which is named after
 /// the first volume that it concerns.
 pub(super) fn change(state: &State, old: &Mirror, new: &Mirror) -> Option<Event> {
-    let of_group = new_primary(state, old, new)
-        .or_else(|| comparison(old, new))
-        .or_else(|| new_state(state, old, new));
-    let (names, mut event) = match of_group {
+    let group_event = primary_change(state, old, new)
+        .or_else(|| verification_result(old, new))
+        .or_else(|| standby_change(state, old, new));
+    let (names, mut event) = match group_event {
         Some(event) => (new.spec.volumes.keys().collect(), event),
         None => conversion(old, new)?,
     };
+
     let (first, others) = names.split_first()?;
     if !others.is_empty() {
         let others: Vec<_> = others.iter().map(|name| name.as_str()).collect();
@@ -25,36 +26,48 @@ pub(super) fn change(state: &State, old: &Mirror, new: &Mirror) -> Option<Event>
     Some(about("volume", &new.id, first, event))
 }
 
-fn new_primary(state: &State, old: &Mirror, new: &Mirror) -> Option<Event> {
+fn primary_change(state: &State, old: &Mirror, new: &Mirror) -> Option<Event> {
     let [from, to] = [old, new].map(|mirror| state.node_name(mirror.spec.primary));
     let has_moved = old.spec.primary != new.spec.primary;
+
+    if new.spec.is_forced && (has_moved || !old.spec.is_forced) {
+        let message = format!("it continues on {to} by force, and may lack acknowledged writes");
+        return Some(warning("promoted", message));
+    }
+    if !has_moved {
+        return None;
+    }
+
     Some(match old.spec.phase {
-        _ if new.spec.is_forced && (has_moved || !old.spec.is_forced) => warning(
-            "promoted",
-            format!("it continues on {to} by force, and may lack acknowledged writes"),
-        ),
-        _ if !has_moved => return None,
         MirrorPhase::Switching => info("switched", format!("from {from} to {to}")),
         _ => warning("failed-over", format!("from {from} to {to}")),
     })
 }
 
-fn comparison(old: &Mirror, new: &Mirror) -> Option<Event> {
-    (old.verified_at != new.verified_at).then(|| match new.differing_bytes.div_ceil(1 << 10) {
+fn verification_result(old: &Mirror, new: &Mirror) -> Option<Event> {
+    if old.verified_at == new.verified_at {
+        return None;
+    }
+
+    Some(match new.differing_bytes.div_ceil(1 << 10) {
         0 => info("verified", "its copies are equal"),
         kibibytes => warning("differed", format!("its copies differed in {kibibytes} KiB")),
     })
 }
 
-fn new_state(state: &State, old: &Mirror, new: &Mirror) -> Option<Event> {
+fn standby_change(state: &State, old: &Mirror, new: &Mirror) -> Option<Event> {
     use MirrorPhase::{Alone, Confirming, Creating, Paired, Syncing};
     let primary = state.node_name(new.spec.primary);
     let standby = state.node_name(new.spec.standby?);
+
+    if old.spec.standby != new.spec.standby {
+        return Some(info("standby-replaced", format!("its new standby is {standby}")));
+    }
+    if old.spec.phase == new.spec.phase {
+        return None;
+    }
+
     Some(match (old.spec.phase, new.spec.phase) {
-        _ if old.spec.standby != new.spec.standby => {
-            info("standby-replaced", format!("its new standby is {standby}"))
-        }
-        (from, to) if from == to => return None,
         (_, Alone) => warning("degraded", format!("its only current copy is on {primary}")),
         (_, Syncing) => info("syncing", format!("the standby on {standby} is being rebuilt")),
         (Creating | Confirming, Paired) => {
@@ -71,11 +84,16 @@ fn conversion<'a>(old: &Mirror, new: &'a Mirror) -> Option<(Vec<&'a String>, Eve
         (Importing, Active, "it is now a replicated volume"),
         (Exporting, Exported, "it is now a local volume"),
     ];
+
     ends.into_iter().find_map(|(from, to, text)| {
         let before = |name| old.spec.volumes.get(name).map(|member| member.stage);
-        let all = new.spec.volumes.iter();
-        let ended = all.filter(|(name, member)| (before(*name), member.stage) == (Some(from), to));
-        let names: Vec<_> = ended.map(|(name, _)| name).collect();
+        let names: Vec<_> = new
+            .spec
+            .volumes
+            .iter()
+            .filter(|(name, member)| before(*name) == Some(from) && member.stage == to)
+            .map(|(name, _)| name)
+            .collect();
         (!names.is_empty()).then(|| (names, info("converted", text)))
     })
 }

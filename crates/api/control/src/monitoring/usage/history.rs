@@ -31,8 +31,12 @@ struct Point {
 
 impl Point {
     fn new(step: u32, nano_cpus: u64, memory_bytes: u64) -> Self {
-        let small = |value: u64| u32::try_from(value).unwrap_or(u32::MAX);
-        Self { step, micro_cpus: small(nano_cpus / 1_000), kibibytes: small(memory_bytes >> 10) }
+        let saturate = |value: u64| u32::try_from(value).unwrap_or(u32::MAX);
+        Self {
+            step,
+            micro_cpus: saturate(nano_cpus / 1_000),
+            kibibytes: saturate(memory_bytes >> 10),
+        }
     }
 }
 
@@ -67,14 +71,14 @@ impl Series {
         let recent = points.iter().filter(|point| point.age < STEPS);
         for point in recent.take(STEPS as usize) {
             let new = Point::new(now - point.age, point.nano_cpus, point.memory_bytes);
-            if let Err(at) = self.points.binary_search_by_key(&new.step, |p| p.step) {
-                self.points.insert(at, new);
+            if let Err(index) = self.points.binary_search_by_key(&new.step, |point| point.step) {
+                self.points.insert(index, new);
             }
         }
     }
 
     fn expire(&mut self, now: u32) {
-        let count = self.points.partition_point(|p| p.step <= now - STEPS);
+        let count = self.points.partition_point(|point| point.step <= now - STEPS);
         self.points.drain(..count);
     }
 
@@ -103,9 +107,15 @@ impl History {
     }
 
     /// Adds a sample of a task.
-    pub fn add_task(&mut self, now: Duration, id: TaskId, of: Option<ServiceId>, reading: Reading) {
+    pub fn add_task(
+        &mut self,
+        now: Duration,
+        id: TaskId,
+        service: Option<ServiceId>,
+        reading: Reading,
+    ) {
         let series = self.tasks.entry(id).or_default();
-        series.service = of;
+        series.service = service;
         series.add(step(now), reading);
     }
 
@@ -116,10 +126,12 @@ impl History {
             series.expire(step(now));
             !series.points.is_empty()
         });
+
         let excess = self.tasks.len().saturating_sub(series_max);
         if excess > 0 {
             let last = |series: &Series| series.points.back().map(|point| point.step);
-            let mut order: Vec<_> = self.tasks.iter().map(|(id, s)| (last(s), *id)).collect();
+            let mut order: Vec<_> =
+                self.tasks.iter().map(|(id, series)| (last(series), *id)).collect();
             order.sort_unstable();
             for (_, id) in &order[..excess] {
                 self.tasks.remove(id);
@@ -129,23 +141,23 @@ impl History {
 
     /// Exports all series, for a new leader.
     pub fn export(&self, now: Duration) -> Vec<pb::UsageSeries> {
-        let one = |task_id, series: &Series| pb::UsageSeries {
+        let to_message = |task_id, series: &Series| pb::UsageSeries {
             task_id,
             service_id: series.service.map(|id| id.to_string()).unwrap_or_default(),
             points: series.points(now).collect(),
         };
-        let tasks = self.tasks.iter().map(|(id, s)| one(id.to_string(), s));
-        tasks.chain([one(String::new(), &self.machine)]).collect()
+        let tasks = self.tasks.iter().map(|(id, series)| to_message(id.to_string(), series));
+        tasks.chain([to_message(String::new(), &self.machine)]).collect()
     }
 
-    pub(super) fn import(&mut self, now: Duration, all: &[pb::UsageSeries]) {
-        for given in all.iter().take(SERIES_MAX + 1) {
-            let series = match given.task_id.parse() {
+    pub(super) fn import(&mut self, now: Duration, messages: &[pb::UsageSeries]) {
+        for message in messages.iter().take(SERIES_MAX + 1) {
+            let series = match message.task_id.parse() {
                 Ok(task) => self.tasks.entry(task).or_default(),
                 Err(_) => &mut self.machine,
             };
-            series.service = given.service_id.parse().ok();
-            series.fill(step(now), &given.points);
+            series.service = message.service_id.parse().ok();
+            series.fill(step(now), &message.points);
         }
     }
 }

@@ -9,11 +9,19 @@ use orchestrator::TaskInspector;
 use types::task::{DEADLINE_EXCEEDED, RestartCondition};
 use types::{Service, SlotKey, Task, TaskId, TaskState};
 
+/// A task that should run and has not terminated. The order of the fields is the display order.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LiveTask {
+    is_running: bool,
+    slot: u64,
+    pub(super) id: TaskId,
+}
+
 /// The tasks of a service, counted.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Tally {
     /// Tasks that should run and have not terminated, in display order: running tasks come last.
-    pub(super) live: BTreeSet<(bool, u64, TaskId)>,
+    pub(super) live: BTreeSet<LiveTask>,
     /// The number of tasks that each reason blocks.
     pub(super) reasons: BTreeMap<String, u64>,
     /// The number of tasks that should run, not counting a job's completed tasks.
@@ -50,10 +58,11 @@ pub(super) struct Slot<'a> {
 }
 
 impl Sign {
-    fn count(self, sum: &mut u64, holds: bool) {
+    /// Adds or subtracts one, if `condition` holds.
+    fn count(self, sum: &mut u64, condition: bool) {
         *sum = match self {
-            Self::Plus => *sum + u64::from(holds),
-            Self::Minus => sum.saturating_sub(holds.into()),
+            Self::Plus => *sum + u64::from(condition),
+            Self::Minus => sum.saturating_sub(condition.into()),
         };
     }
 }
@@ -63,49 +72,62 @@ impl Tally {
     pub(super) fn count(
         &mut self,
         sign: Sign,
-        (state, service): (&State, &Arc<Service>),
+        state: &State,
+        service: &Arc<Service>,
         mut tasks: Vec<&Arc<Task>>,
     ) {
-        let judge = TaskInspector::new(state, service, &tasks);
+        let inspector = TaskInspector::new(state, service, &tasks);
         tasks.sort_by_key(|task| SlotKey::of(task));
+
         for records in tasks.chunk_by(|a, b| SlotKey::of(a) == SlotKey::of(b)) {
             let slot = Slot { state, service, records };
-            for task in slot.of_this_run() {
-                self.count_task(sign, &judge, &slot, task);
+            for task in slot.tasks_of_current_run() {
+                self.count_task(sign, &inspector, &slot, task);
             }
-            if let Some(last) = slot.ended().and_then(|key| judge.last_of_ended(key)) {
+            if let Some(last) = slot.key_if_ended().and_then(|key| inspector.last_of_ended(key)) {
                 self.count_end(sign, last);
             }
         }
     }
 
-    fn count_task(&mut self, sign: Sign, judge: &TaskInspector<'_>, slot: &Slot<'_>, task: &Task) {
+    fn count_task(
+        &mut self,
+        sign: Sign,
+        inspector: &TaskInspector<'_>,
+        slot: &Slot<'_>,
+        task: &Task,
+    ) {
         let is_completion = slot.is_completion(task);
         let should_run = task.desired_state < TaskState::Shutdown;
         sign.count(&mut self.completed, is_completion);
         sign.count(&mut self.wanted, should_run && !is_completion);
         sign.count(&mut self.failed, slot.is_failure(task));
+
         if !is_live(task) {
             let is_undecided = task.desired_state <= TaskState::Complete;
             return sign.count(&mut self.undecided, is_undecided);
         }
-        let runs = task.status.state == TaskState::Running && !slot.state.is_stranded(task);
+
+        let is_running = task.status.state == TaskState::Running && !slot.state.is_stranded(task);
+        let live = LiveTask { is_running, slot: task.slot, id: task.id };
         match sign {
-            Sign::Plus => self.live.insert((runs, task.slot, task.id)),
-            Sign::Minus => self.live.remove(&(runs, task.slot, task.id)),
+            Sign::Plus => self.live.insert(live),
+            Sign::Minus => self.live.remove(&live),
         };
-        if !runs {
+        if !is_running {
             return self.count_reason(sign, slot.reason(task));
         }
+
         sign.count(&mut self.running, true);
-        sign.count(&mut self.up_to_date, !judge.is_outdated(task));
-        let awaits_update = judge.awaits_update(task);
+        sign.count(&mut self.up_to_date, !inspector.is_outdated(task));
+        let awaits_update = inspector.awaits_update(task);
         sign.count(&mut self.settled, !awaits_update);
-        let failed = awaits_update.then(|| judge.failed_successor(task));
-        match (sign, failed.flatten()) {
-            (_, None) => {}
-            (Sign::Plus, Some(failed)) => _ = self.left_behind.insert(task.id, failed.clone()),
-            (Sign::Minus, Some(_)) => _ = self.left_behind.remove(&task.id),
+
+        if awaits_update && let Some(failed) = inspector.failed_successor(task) {
+            match sign {
+                Sign::Plus => self.left_behind.insert(task.id, failed.clone()),
+                Sign::Minus => self.left_behind.remove(&task.id),
+            };
         }
     }
 
@@ -118,16 +140,19 @@ impl Tally {
     }
 
     fn count_end(&mut self, sign: Sign, last: &Arc<Task>) {
-        match sign {
-            _ if is_finished(last) => sign.count(&mut self.finished, true),
-            Sign::Plus => _ = self.given_up.insert(SlotKey::of(last), last.clone()),
-            Sign::Minus => _ = self.given_up.remove(&SlotKey::of(last)),
+        if is_finished(last) {
+            return sign.count(&mut self.finished, true);
         }
+
+        match sign {
+            Sign::Plus => self.given_up.insert(SlotKey::of(last), last.clone()),
+            Sign::Minus => self.given_up.remove(&SlotKey::of(last)),
+        };
     }
 }
 
 impl Slot<'_> {
-    fn of_this_run(&self) -> impl Iterator<Item = &Task> {
+    fn tasks_of_current_run(&self) -> impl Iterator<Item = &Task> {
         let is_job = self.service.spec.mode.is_job();
         let run = self.service.job_status.map(|job| job.iteration);
         let records = self.records.iter().map(|task| &***task);
@@ -148,15 +173,15 @@ impl Slot<'_> {
 
     /// Returns the failed tasks in the slot's history.
     pub(super) fn failures(&self) -> impl Iterator<Item = &Task> {
-        self.of_this_run().filter(|task| self.is_failure(task))
+        self.tasks_of_current_run().filter(|task| self.is_failure(task))
     }
 
     /// Returns the slot's key if it may stay empty: it has no live task, and has a task that is
     /// neither runnable nor a successful completion of a job.
-    fn ended(&self) -> Option<SlotKey> {
+    fn key_if_ended(&self) -> Option<SlotKey> {
         let mut records = self.records.iter();
         let ended = records.find(|task| !task.is_runnable() && !self.is_completion(task))?;
-        (!self.of_this_run().any(is_live)).then(|| SlotKey::of(ended))
+        (!self.tasks_of_current_run().any(is_live)).then(|| SlotKey::of(ended))
     }
 
     /// Returns what blocks a task. For a task that waits to restart, the last failure is more
@@ -165,16 +190,18 @@ impl Slot<'_> {
         if let Some(why) = crate::task::stranded(self.state, task) {
             return why;
         }
-        let waits = task.status.err.is_empty() && task.status.state != TaskState::Running;
-        let failed = self.failures().max_by_key(|t| (t.status.timestamp, t.id));
-        let Some(failed) = failed.filter(|_| waits) else {
-            return super::reason(task);
-        };
-        let why = match failed.status.err.as_ref() {
-            "" => failed.status.message.as_ref(),
-            err => err,
-        };
-        format!("trying again after a failure: {why}")
+
+        let is_waiting = task.status.err.is_empty() && task.status.state != TaskState::Running;
+        let last_failure = self.failures().max_by_key(|task| (task.status.timestamp, task.id));
+        if is_waiting && let Some(failed) = last_failure {
+            let why = match failed.status.err.as_ref() {
+                "" => failed.status.message.as_ref(),
+                err => err,
+            };
+            return format!("trying again after a failure: {why}");
+        }
+
+        super::reason(task)
     }
 }
 
