@@ -46,8 +46,12 @@ pub(super) fn entries<'a>(
 fn service(service: &Field<'_>, warnings: &mut Vec<String>) -> Result<Value> {
     let mut fields = Map::new();
     for (key, field) in service.map()? {
+        if field.is_null() {
+            fields.insert(key.to_owned(), Value::Null);
+            continue;
+        }
+
         let value = match key {
-            _ if field.is_null() => Value::Null,
             "environment" => mapping(&field, Value::Null)?,
             "labels" | "annotations" | "sysctls" => mapping(&field, json!(""))?,
             "dns" | "dns_opt" | "dns_search" | "tmpfs" | "label_file" | "expose" => {
@@ -137,6 +141,7 @@ fn ports(field: &Field<'_>) -> Result<Value> {
         } else {
             ports.extend(short::ports(&port)?);
         }
+
         if ports.len() > PORTS_MAX {
             return field.fail(format!("there are more than {PORTS_MAX} ports"));
         }
@@ -171,26 +176,30 @@ pub(super) fn complete(
         let Some(line) = service.get(key).and_then(Value::as_str) else {
             continue;
         };
+
         let path = format!("services.{name}.{key}");
         let invalid = |why: &str| ComposeError::invalid(&path, why);
         let (words, operator) = match dialect {
             Dialect::Compose => words::split(line).map_err(invalid)?,
             Dialect::Stack => (Field::at(&path, &service[key]).words()?, None),
         };
-        warnings.extend(operator.map(|operator| {
-            format!("{path}: the command ends at {operator}, because no shell runs it")
-        }));
+        if let Some(operator) = operator {
+            warnings
+                .push(format!("{path}: the command ends at {operator}, because no shell runs it"));
+        }
         service[key] = words.into();
     }
+
     if let Some(test) = service.pointer_mut("/healthcheck/test").filter(|test| test.is_string()) {
         *test = json!(["CMD-SHELL", test]);
     }
+
     for (_, options) in entries(service, "depends_on") {
-        let mut whole = default_dependency();
+        let mut with_defaults = default_dependency();
         for (key, value) in options.as_object().into_iter().flatten() {
-            whole[key] = value.clone();
+            with_defaults[key] = value.clone();
         }
-        *options = whole;
+        *options = with_defaults;
     }
     Ok(())
 }

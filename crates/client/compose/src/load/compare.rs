@@ -27,28 +27,31 @@ impl Project {
                 "{unread} is not read, although `compose up` would read it; add it with -c"
             ));
         }
+
         let options = Options {
             dialect: Dialect::Compose,
             files: self.files.clone(),
             no_deps: true,
             ..options.clone()
         };
-        let mut ours = self.clone();
-        let mut reader = Reader::new(host, Dialect::Stack);
-        let canonical = canonical::document(&mut ours.model, &mut Vec::new());
-        let ours = canonical.and_then(|()| ours.complete(&mut reader)).map(|()| ours);
+
         let mut keys = Vec::new();
-        match (ours, Self::load(host, &options)) {
-            (Ok(ours), Ok(theirs)) => compare("", &ours.model, &theirs.model, &mut keys),
+        match (self.to_canonical(host), Self::load(host, &options)) {
+            (Ok(stack), Ok(compose)) => {
+                collect_differences("", &stack.model, &compose.model, &mut keys)
+            }
             (Ok(_), Err(ComposeError::Invalid(problem))) => {
                 warnings.push(format!("`compose up` would refuse these files: {problem}"));
             }
             _ => {}
         }
+
         if !keys.is_empty() {
             let more = keys.len().saturating_sub(KEYS_MAX);
             keys.truncate(KEYS_MAX);
-            keys.extend((more > 0).then(|| format!("and {more} more")));
+            if more > 0 {
+                keys.push(format!("and {more} more"));
+            }
             let cause = if self.has_env_file() { ".env is not read, and values" } else { "values" };
             warnings.push(format!(
                 "{cause} are taken as docker stack takes them; `compose up` would give these keys \
@@ -56,7 +59,17 @@ impl Project {
                 keys.join(", ")
             ));
         }
+
         warnings
+    }
+
+    /// Returns a stack's project in the form that the compose dialect loads, for comparison.
+    fn to_canonical(&self, host: &Host) -> Result<Self, ComposeError> {
+        let mut project = self.clone();
+        let mut reader = Reader::new(host, Dialect::Stack);
+        canonical::document(&mut project.model, &mut Vec::new())?;
+        project.complete(&mut reader)?;
+        Ok(project)
     }
 
     /// Whether the project directory has a `.env` file.
@@ -65,34 +78,51 @@ impl Project {
     }
 }
 
-fn compare(path: &str, ours: &Value, theirs: &Value, keys: &mut Vec<String>) {
-    let name = path.rsplit('.').next().unwrap_or_default();
-    match (ours, theirs) {
-        _ if path == "version" || path == "name" || path.starts_with("x-") => {}
-        (Value::Object(one), Value::Object(other)) => {
-            for key in one.keys().chain(other.keys()).collect::<BTreeSet<_>>() {
-                compare(&join(path, key), &ours[key], &theirs[key], keys);
-            }
-        }
-        (Value::Array(one), Value::Array(other)) if one.len() == other.len() => {
-            let mut lists = [one.clone(), other.clone()];
-            // The dialects merge lists in different orders.
-            if !matches!(name, "command" | "entrypoint" | "test") {
-                lists.iter_mut().for_each(|list| list.sort_by_cached_key(Value::to_string));
-            }
-            let mut inner = Vec::new();
-            for (one, other) in lists[0].iter().zip(&lists[1]) {
-                compare(path, one, other, &mut inner);
-            }
-            keys.extend(inner.first().map(|_| path.to_owned()));
-        }
-        _ if text(ours) == text(theirs) => {}
-        // These keys are numeric, so different spellings of the same number are equal.
-        (Value::String(written), _)
-            if matches!(name, "cpus" | "mode" | "max_failure_ratio")
-                && number::parse(written).as_ref() == Some(theirs) => {}
-        _ => keys.push(path.to_owned()),
+/// Adds the paths at which the models of the two dialects differ to `keys`.
+fn collect_differences(path: &str, stack: &Value, compose: &Value, keys: &mut Vec<String>) {
+    if path == "version" || path == "name" || path.starts_with("x-") {
+        return;
     }
+
+    let differs = match (stack, compose) {
+        (Value::Object(left), Value::Object(right)) => {
+            for key in left.keys().chain(right.keys()).collect::<BTreeSet<_>>() {
+                collect_differences(&join(path, key), &stack[key], &compose[key], keys);
+            }
+            return;
+        }
+        (Value::Array(left), Value::Array(right)) if left.len() == right.len() => {
+            lists_differ(path, left.clone(), right.clone())
+        }
+        _ => text(stack) != text(compose) && !is_same_number(path, stack, compose),
+    };
+    if differs {
+        keys.push(path.to_owned());
+    }
+}
+
+fn lists_differ(path: &str, mut stack: Vec<Value>, mut compose: Vec<Value>) -> bool {
+    // The dialects merge lists in different orders.
+    if !matches!(last_key(path), "command" | "entrypoint" | "test") {
+        stack.sort_by_cached_key(Value::to_string);
+        compose.sort_by_cached_key(Value::to_string);
+    }
+
+    let mut differences = Vec::new();
+    for (left, right) in stack.iter().zip(&compose) {
+        collect_differences(path, left, right, &mut differences);
+    }
+    !differences.is_empty()
+}
+
+/// Returns whether a numeric key has different spellings of the same number.
+fn is_same_number(path: &str, stack: &Value, compose: &Value) -> bool {
+    matches!(last_key(path), "cpus" | "mode" | "max_failure_ratio")
+        && stack.as_str().and_then(number::parse).as_ref() == Some(compose)
+}
+
+fn last_key(path: &str) -> &str {
+    path.rsplit('.').next().unwrap_or_default()
 }
 
 fn text(value: &Value) -> String {

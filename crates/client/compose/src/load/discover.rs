@@ -35,12 +35,13 @@ pub(super) fn find(reader: &Reader<'_>, options: &Options) -> Result<Discovered>
     let host = reader.host;
     let mut variables = host.variables.clone();
     let mut files = absolute(host, &options.files);
-    let dir_of = |files: &[PathBuf]| match (&options.project_directory, files.first()) {
+    let project_dir = |files: &[PathBuf]| match (&options.project_directory, files.first()) {
         (Some(dir), _) => clean(&host.dir.join(dir)),
         (None, Some(file)) if file.has_root() => file.parent().unwrap_or(file).to_owned(),
         _ => host.dir.clone(),
     };
-    let start = dir_of(&files);
+    let start = project_dir(&files);
+
     if options.dialect == Dialect::Stack {
         if files.is_empty() {
             let missing = || {
@@ -50,20 +51,24 @@ pub(super) fn find(reader: &Reader<'_>, options: &Options) -> Result<Discovered>
         }
         return Ok(Discovered { files, dir: start, variables });
     }
+
+    // Read the variables first, because they may name the compose files.
     let mut env_files = absolute(host, &options.env_files);
     if env_files.is_empty() {
         env_files = split_path_list(host, variables.get("COMPOSE_ENV_FILES"), ",");
     }
-    let is_disabled = variables.get("COMPOSE_DISABLE_ENV_FILE");
-    let is_disabled = is_disabled.is_some_and(|v| matches!(&*v.to_lowercase(), "1" | "t" | "true"));
-    let default_in = |dir: &Path| {
+    let is_disabled = variables
+        .get("COMPOSE_DISABLE_ENV_FILE")
+        .is_some_and(|value| matches!(&*value.to_lowercase(), "1" | "t" | "true"));
+    let default_env_file = |dir: &Path| {
         if env_files.is_empty() && !is_disabled {
             Vec::from_iter(first_in(dir, &[".env"]))
         } else {
             Vec::new()
         }
     };
-    reader.add_variables(&[&env_files[..], &default_in(&start)].concat(), &mut variables)?;
+    reader.add_variables(&[&env_files[..], &default_env_file(&start)].concat(), &mut variables)?;
+
     if files.is_empty() {
         let separator = variables.get("COMPOSE_PATH_SEPARATOR").filter(|s| !s.is_empty());
         files = split_path_list(host, variables.get("COMPOSE_FILE"), separator.map_or(":", |s| s));
@@ -76,9 +81,11 @@ pub(super) fn find(reader: &Reader<'_>, options: &Options) -> Result<Discovered>
         })?);
         files.extend(override_of(&files[0]));
     }
-    let dir = clean(&dir_of(&files));
+
+    // The files may be in another directory, which has a `.env` file of its own.
+    let dir = clean(&project_dir(&files));
     if dir != clean(&start) {
-        reader.add_variables(&default_in(&dir), &mut variables)?;
+        reader.add_variables(&default_env_file(&dir), &mut variables)?;
     }
     Ok(Discovered { files, dir, variables })
 }
@@ -86,7 +93,10 @@ pub(super) fn find(reader: &Reader<'_>, options: &Options) -> Result<Discovered>
 /// The override file that Compose reads together with a file that has a default name.
 pub(super) fn override_of(file: &Path) -> Option<PathBuf> {
     let is_default = COMPOSE_FILES.iter().any(|name| file.ends_with(name));
-    first_in(file.parent().filter(|_| is_default)?, &OVERRIDE_FILES)
+    if !is_default {
+        return None;
+    }
+    first_in(file.parent()?, &OVERRIDE_FILES)
 }
 
 fn first_in(dir: &Path, names: &[&str]) -> Option<PathBuf> {
@@ -124,15 +134,18 @@ pub(super) fn name(reader: &Reader<'_>, options: &Options, found: &Discovered) -
             Err(invalid_name_error(name))
         };
     }
+
     let mut written = String::new();
     for file in &found.files {
         for document in reader.parse(file)? {
-            let name = document.value["name"].as_str();
-            written = name.map_or(written, str::to_owned);
+            if let Some(name) = document.value["name"].as_str() {
+                written = name.to_owned();
+            }
         }
     }
     let lookup = |name: &str| found.variables.get(name).cloned();
     let written = reader.interpolator.text(&written, "name", &lookup)?;
+
     let dir = found.dir.file_name().unwrap_or_default().to_string_lossy();
     let mut names = [normalized(&written), normalized(&dir)].into_iter();
     names.find(|name| !name.is_empty()).ok_or_else(|| invalid_name_error(&dir))

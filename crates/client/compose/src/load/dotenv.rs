@@ -41,19 +41,22 @@ fn assignment<'a>(
     outer: Lookup<'_>,
     into: &mut Variables,
 ) -> Result<&'a str> {
-    let exported = text.strip_prefix("export");
-    let exported = exported.filter(|rest| rest.starts_with([' ', '\t']));
+    let exported = text.strip_prefix("export").filter(|rest| rest.starts_with([' ', '\t']));
     let text = exported.map_or(text, |rest| rest.trim_start_matches(is_blank));
+
     let (name, rest) = text.split_at(text.find(['=', ':', '\n']).unwrap_or(text.len()));
     let name = name.trim_end();
     if let Some(c) = name.chars().find(|c| !c.is_alphanumeric() && !"_.-[]".contains(*c)) {
         let error = ComposeError::invalid("", format!("a variable name cannot contain {c:?}"));
         return Err(error.with_hint("write one NAME=VALUE on each line"));
     }
+
+    // A name without a value takes the value that it has outside the file.
     let Some(rest) = rest.strip_prefix(['=', ':']) else {
         into.extend(outer(name).map(|value| (name.to_owned(), value)));
         return Ok(rest);
     };
+
     let lookup = |name: &str| outer(name).or_else(|| into.get(name).cloned());
     let rest = rest.trim_start_matches(is_blank);
     let (value, rest) = match rest.chars().next() {
@@ -68,6 +71,7 @@ fn assignment<'a>(
             (interpolator.text(value, name, &lookup)?, rest)
         }
     };
+
     if !name.is_empty() {
         into.insert(name.to_owned(), value);
     }
@@ -100,9 +104,12 @@ fn unescaped(text: &str) -> String {
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('\\') {
         out.push_str(before);
-        let octal = after.strip_prefix('0').and_then(|digits| digits.get(..3));
-        let octal = octal.and_then(|digits| u8::from_str_radix(digits, 8).ok());
-        let (meant, length) = match (after.chars().next(), octal) {
+
+        let octal = after
+            .strip_prefix('0')
+            .and_then(|digits| digits.get(..3))
+            .and_then(|digits| u8::from_str_radix(digits, 8).ok());
+        let (character, length) = match (after.chars().next(), octal) {
             (_, Some(code)) => (char::from(code), 4),
             (Some('a'), _) => ('\u{7}', 1),
             (Some('b'), _) => ('\u{8}', 1),
@@ -116,7 +123,8 @@ fn unescaped(text: &str) -> String {
             (Some('$'), _) => ('$', 0),
             _ => ('\\', 0),
         };
-        out.push(meant);
+
+        out.push(character);
         rest = &after[length..];
     }
     out + rest

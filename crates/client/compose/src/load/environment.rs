@@ -34,7 +34,9 @@ impl<'a> EnvFile<'a> {
             if path.is_empty() {
                 return field.fail("a path is required");
             }
-            let (path, is_raw) = (project.path(&field, &path)?, format == "raw");
+
+            let path = project.path(&field, &path)?;
+            let is_raw = format == "raw";
             if is_required || path.exists() {
                 files.push(Self { field, path, is_raw });
             }
@@ -51,7 +53,8 @@ impl<'a> EnvFile<'a> {
     /// Reads the file's `NAME=VALUE` lines as `docker run --env-file` does: quotes are part of the
     /// value.
     pub(crate) fn raw(&self, host: &Host, variables: &Variables) -> Result<Vec<String>> {
-        let lines = docker_cli::parse::env::file(&self.text(host)?, |n| variables.get(n).cloned());
+        let lines =
+            docker_cli::parse::env::file(&self.text(host)?, |name| variables.get(name).cloned());
         lines.or_else(|why| self.field.fail(format!("{}: {why}", host.shown(&self.path))))
     }
 }
@@ -61,33 +64,40 @@ impl<'a> EnvFile<'a> {
 pub(super) fn resolve(reader: &Reader<'_>, project: &Project, name: &str) -> Result<Value> {
     let mut service = project.model["services"][name].clone();
     let variables = project.variables_at(&format!("services.{name}"));
+
     for (key, files_key) in [("environment", "env_file"), ("labels", "label_file")] {
-        let mut own = service[key].as_object().cloned().unwrap_or_default();
-        for (name, value) in own.iter_mut().filter(|(_, value)| value.is_null()) {
+        // A name without a value takes that of the project's variable.
+        let mut inline = service[key].as_object().cloned().unwrap_or_default();
+        for (name, value) in inline.iter_mut().filter(|(_, value)| value.is_null()) {
             *value = variables.get(name).cloned().into();
         }
-        let outer = |name: &str| {
-            let own = || own.get(name)?.as_str().map(str::to_owned);
-            variables.get(name).cloned().or_else(own)
+
+        let look_up = |name: &str| {
+            variables.get(name).cloned().or_else(|| inline.get(name)?.as_str().map(str::to_owned))
         };
         let items = Field::at(format!("services.{name}"), &service).items_of(files_key)?;
-        let mut read = Variables::new();
+        let mut from_files = Variables::new();
         for file in EnvFile::list(project, items)? {
             if file.is_raw || project.dialect == Dialect::Stack {
                 let lines = file.raw(reader.host, variables)?;
                 let pairs = lines.iter().filter_map(|line| line.split_once('='));
-                read.extend(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
+                from_files.extend(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
             } else {
-                let (shown, text) = (reader.host.shown(&file.path), file.text(reader.host)?);
-                dotenv::parse((&shown, &text), &reader.interpolator, &outer, &mut read)?;
+                let shown = reader.host.shown(&file.path);
+                let text = file.text(reader.host)?;
+                dotenv::parse((&shown, &text), &reader.interpolator, &look_up, &mut from_files)?;
             }
         }
-        let mut all: Map<String, Value> = read.into_iter().map(|(k, v)| (k, v.into())).collect();
-        all.extend(own);
-        all.sort_keys();
+
+        let mut merged: Map<String, Value> =
+            from_files.into_iter().map(|(name, value)| (name, value.into())).collect();
+        merged.extend(inline);
+        merged.sort_keys();
         if let Some(fields) = service.as_object_mut() {
             fields.shift_remove(files_key);
-            fields.extend((!all.is_empty()).then(|| (key.to_owned(), all.into())));
+            if !merged.is_empty() {
+                fields.insert(key.to_owned(), merged.into());
+            }
         }
     }
     Ok(service)

@@ -60,6 +60,7 @@ impl Interpolator {
         let invalid = |why: &str| ComposeError::invalid(path, why).with_hint(DOLLAR_HINT);
         let mut out = String::new();
         let mut rest = text;
+
         while let Some((before, after)) = rest.split_once('$') {
             out.push_str(before);
             let (value, after) = match (after.chars().next(), split_name(after)) {
@@ -77,14 +78,17 @@ impl Interpolator {
                 (_, ("", _)) => ("$".to_owned(), after),
                 (_, (name, after)) => (self.or_empty(name, lookup), after),
             };
+
             self.inserted.set(self.inserted.get() + value.len());
             if self.inserted.get() > INSERTED_BYTES_MAX {
                 let why = format!("variables expand to over {} MiB", INSERTED_BYTES_MAX >> 20);
                 return Err(ComposeError::invalid(path, why));
             }
+
             out.push_str(&value);
             rest = after;
         }
+
         out.push_str(rest);
         Ok(out)
     }
@@ -101,6 +105,7 @@ impl Interpolator {
         let is_strict = rest.starts_with(':');
         let rest = rest.strip_prefix(':').unwrap_or(rest);
         let value = lookup(name).filter(|value| !is_strict || !value.is_empty());
+
         let operand = || match &rest[1..] {
             text if self.dialect == Dialect::Stack && is_literal(text, lookup) => Ok(text.into()),
             text => self.text(text, path, lookup),
@@ -109,15 +114,18 @@ impl Interpolator {
             let why = format!("${{{text}}} is not a valid variable");
             Err(ComposeError::invalid(path, why).with_hint(DOLLAR_HINT))
         };
+        if name.is_empty() {
+            return invalid();
+        }
+
         match (rest.chars().next(), value) {
-            _ if name.is_empty() => invalid(),
             (None, _) if !is_strict => Ok(self.or_empty(name, lookup)),
             (Some('-' | '?'), Some(value)) => Ok(value),
             (Some('-'), None) | (Some('+'), Some(_)) => operand(),
             (Some('+'), None) => Ok(String::new()),
             (Some('?'), None) => {
-                let message = Some(operand()?).filter(|message| !message.is_empty());
-                let message = message.as_deref().unwrap_or("it is not set");
+                let given = operand()?;
+                let message = if given.is_empty() { "it is not set" } else { &given };
                 let why = format!("variable {name}: {message}");
                 Err(ComposeError::invalid(path, why))
             }

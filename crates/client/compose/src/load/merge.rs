@@ -18,8 +18,12 @@ pub(super) fn merge(under: &mut Value, over: Value, path: &[&str]) {
         }
         _ => false,
     };
+    if is_replaced {
+        *under = over;
+        return;
+    }
+
     match (&mut *under, over) {
-        (_, over) if is_replaced => *under = over,
         (_, Value::Null) => {}
         (Value::Object(fields), Value::Object(over)) => {
             for (key, value) in over {
@@ -40,10 +44,12 @@ pub(super) fn unique(key: &str, list: Value) -> Value {
     let Value::Array(items) = list else {
         return list;
     };
-    let (mut kept, mut places) = (Vec::new(), HashMap::new());
+
+    let mut kept = Vec::new();
+    let mut positions = HashMap::new();
     for item in items {
-        let place = identity(key, &item).map(|id| *places.entry(id).or_insert(kept.len()));
-        match place.and_then(|place| kept.get_mut(place)) {
+        let position = identity(key, &item).map(|id| *positions.entry(id).or_insert(kept.len()));
+        match position.and_then(|position| kept.get_mut(position)) {
             Some(old) => *old = item,
             None => kept.push(item),
         }
@@ -57,6 +63,7 @@ fn identity(key: &str, item: &Value) -> Option<String> {
         let default = || Some(format!("{dir}/{}", text("source")?));
         text("target").map(str::to_owned).or_else(default)
     };
+
     match key {
         "volumes" => text("target").map(str::to_owned),
         "env_file" => text("path").map(str::to_owned),
@@ -64,7 +71,8 @@ fn identity(key: &str, item: &Value) -> Option<String> {
         "configs" => file(""),
         "ports" => {
             let address = text("host_ip").unwrap_or("0.0.0.0");
-            let (published, protocol) = (text("published"), text("protocol"));
+            let published = text("published");
+            let protocol = text("protocol");
             Some(format!("{address} {published:?} {} {protocol:?}", item["target"]))
         }
         "aliases" | "cap_add" | "cap_drop" | "dns" | "dns_opt" | "dns_search" | "expose"

@@ -35,6 +35,7 @@ pub(super) fn merge(under: &mut Value, over: Value, key: &str) {
     if over.is_null() {
         return;
     }
+
     match (normalized(key, under.take()), normalized(key, over)) {
         (Value::Object(mut fields), Value::Object(over)) => {
             if key == "logging" && differs(&fields, &over, "driver") {
@@ -42,6 +43,7 @@ pub(super) fn merge(under: &mut Value, over: Value, key: &str) {
                 // options.
                 fields.clear();
             }
+
             for (name, value) in over {
                 let below = fields.entry(name.clone()).or_insert(Value::Null);
                 // These keys are user-defined, so no special rule applies to them.

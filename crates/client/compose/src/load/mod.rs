@@ -97,14 +97,18 @@ impl Project {
         if options.dialect == Dialect::Compose {
             found.variables.insert(discover::PROJECT_NAME.to_owned(), name.clone());
         }
+
         let scope = Scope { dir: &found.dir, variables: &found.variables, parents: &[] };
-        let is_unread = options.dialect == Dialect::Stack && found.dir.join(".env").is_file();
+        let ignores_env = options.dialect == Dialect::Stack && found.dir.join(".env").is_file();
         let model = reader.model(&found.files, &scope).map_err(|error| match &error {
-            ComposeError::Invalid(problem) if is_unread && problem.why.starts_with("variable ") => {
+            ComposeError::Invalid(problem)
+                if ignores_env && problem.why.starts_with("variable ") =>
+            {
                 error.with_hint("`stack deploy` does not read .env, but `compose up` does")
             }
             _ => error,
         })?;
+
         let mut project = Self {
             name,
             unset: Vec::new(),
@@ -121,6 +125,7 @@ impl Project {
         };
         let finished = project.finish(&mut reader, options);
         finished.map_err(|error| project.located(error))?;
+
         project.unset = reader.interpolator.unset.take().into_iter().collect();
         project.warnings = reader.warnings;
         Ok(project)

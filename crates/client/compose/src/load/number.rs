@@ -20,17 +20,24 @@ pub(super) fn parse(text: &str) -> Option<Value> {
 }
 
 fn integer(text: &str) -> Option<Value> {
+    if text == "-0" {
+        return None;
+    }
+
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     let (radix, digits) = match unsigned.as_bytes() {
-        _ if text == "-0" => return None,
         [b'0', b'x' | b'X', ..] => (16, &unsigned[2..]),
         [b'0', b'o' | b'O', ..] => (8, &unsigned[2..]),
         [b'0', b'b' | b'B', ..] => (2, &unsigned[2..]),
         [b'0', _, ..] => (8, &unsigned[1..]),
         _ => (10, unsigned),
     };
-    let value = u64::from_str_radix(digits, radix).ok();
-    let value = value.filter(|_| !digits.starts_with('+'))?;
+    // `from_str_radix` would accept a second sign.
+    if digits.starts_with('+') {
+        return None;
+    }
+
+    let value = u64::from_str_radix(digits, radix).ok()?;
     if text.starts_with('-') {
         0_i64.checked_sub_unsigned(value).map(Value::from)
     } else {

@@ -77,13 +77,16 @@ impl<'a> Reader<'a> {
 
     /// Reads files in their order; later ones add to earlier ones and override them.
     pub(super) fn model(&mut self, files: &[PathBuf], scope: &Scope<'_>) -> Result<Value> {
-        let (mut model, mut bases) = (Value::Null, Bases::new());
+        let mut model = Value::Null;
+        let mut bases = Bases::new();
+
         for path in files {
             for mut document in self.documents(path, scope.variables)? {
-                let own = Origins::of(&self.host.shown(path), &document.lines);
+                let origins = Origins::of(&self.host.shown(path), &document.lines);
                 let resolved = self.resolve(path, &mut document, scope, &mut bases);
-                resolved.map_err(|error| error.located(|key| own.find(key)))?;
-                self.origins.extend(own);
+                resolved.map_err(|error| error.located(|key| origins.find(key)))?;
+                self.origins.extend(origins);
+
                 for path in &document.replaced {
                     merge::discard(&mut model, path);
                 }
@@ -157,6 +160,7 @@ impl<'a> Reader<'a> {
             self.merge(&mut model, document.value.take(), &[]);
             document.value = model;
         }
+
         let dir = scope.dir;
         let source = Source { path, dir, document };
         let mut extended = Vec::new();
@@ -174,7 +178,9 @@ impl<'a> Reader<'a> {
 
     /// Loads one `include` entry, and rebases its relative paths to the directory of `scope`.
     fn include(&mut self, from: &Path, entry: &Field<'_>, scope: &Scope<'_>) -> Result<Value> {
-        let (mut files, mut env_files, mut dir) = (Vec::new(), Vec::new(), None);
+        let mut files = Vec::new();
+        let mut env_files = Vec::new();
+        let mut dir = None;
         let fields =
             if entry.value.is_object() { entry.map()? } else { vec![("path", entry.clone())] };
         for (key, value) in fields {
@@ -190,6 +196,7 @@ impl<'a> Reader<'a> {
         let Some(first) = files.first() else {
             return entry.fail("a path is required");
         };
+
         let parents = [scope.parents, &[from.to_owned()]].concat();
         if let Some(again) = files.iter().find(|file| parents.contains(file)) {
             let chain: Vec<_> = parents.iter().chain([again]).map(|p| self.host.shown(p)).collect();
@@ -198,6 +205,7 @@ impl<'a> Reader<'a> {
         if parents.len() > CHAIN_MAX {
             return entry.fail(format!("files are nested more than {CHAIN_MAX} levels deep"));
         }
+
         let dir = dir.unwrap_or_else(|| first.parent().unwrap_or(first).to_owned());
         if env_files.is_empty() && self.dialect == Dialect::Compose {
             env_files.extend(Some(dir.join(".env")).filter(|path| path.is_file()));
@@ -206,6 +214,7 @@ impl<'a> Reader<'a> {
         self.add_variables(&env_files, &mut variables)?;
         let inner = Scope { dir: &dir, variables: &variables, parents: &parents };
         let mut model = self.model(&files, &inner)?;
+
         self.remember_variables(&model, variables);
         paths::name_build_contexts(&mut model);
         paths::map_model(&mut model, &|path| paths::rebased(path, &dir, scope.dir));
@@ -254,10 +263,12 @@ impl<'a> Reader<'a> {
         chain: &[String],
     ) -> Result<Value> {
         let mut service = source.document.value["services"][name].clone();
-        self.copied += yaml::extent(&service).0;
+        let (value_count, _) = yaml::extent(&service);
+        self.copied += value_count;
         let Some(extends) = service.as_object_mut().and_then(|s| s.shift_remove("extends")) else {
             return Ok(service);
         };
+
         let field = Field::at(format!("services.{name}.extends"), &extends);
         let file = self.host.shown(source.path);
         let locate = |error: ComposeError| {
@@ -265,14 +276,20 @@ impl<'a> Reader<'a> {
         };
         let chain =
             self.extend_chain(chain, format!("{name} in {file}"), &field).map_err(locate)?;
-        let (base, other) = match extends.is_object() {
-            true => (field.text_of("service")?, field.text_of("file")?),
-            false if field.is_empty() => return Ok(service),
-            false => (field.text()?, String::new()),
+
+        let (base, base_file) = if extends.is_object() {
+            (field.text_of("service")?, field.text_of("file")?)
+        } else if field.is_empty() {
+            return Ok(service);
+        } else {
+            (field.text()?, String::new())
         };
-        let path = clean(&source.dir.join(&other));
-        let document =
-            if other.is_empty() { None } else { Some(self.base_file(&path, variables, bases)?) };
+        let path = clean(&source.dir.join(&base_file));
+        let document = if base_file.is_empty() {
+            None
+        } else {
+            Some(self.base_file(&path, variables, bases)?)
+        };
         let from = document.as_deref().map_or(source, |document| Source {
             path: &path,
             dir: path.parent().unwrap_or(&path),
@@ -282,16 +299,19 @@ impl<'a> Reader<'a> {
             let why = format!("{} has no service \"{base}\"", self.host.shown(from.path));
             return field.fail(why).map_err(locate);
         }
+
         let mut merged = self.resolve_extends(from, &base, variables, bases, &chain)?;
         if from.dir != source.dir {
             paths::map_service(&mut merged, &|path| paths::rebased(path, from.dir, source.dir));
         }
+
+        // Keys with `!reset` or `!override` inherit nothing.
         for path in &source.document.replaced {
-            match &path[..] {
-                [part, own, rest @ ..] if part == "services" && own == name => {
-                    merge::discard(&mut merged, rest);
-                }
-                _ => {}
+            if let [section, service_name, rest @ ..] = &path[..]
+                && section == "services"
+                && service_name == name
+            {
+                merge::discard(&mut merged, rest);
             }
         }
         self.merge(&mut merged, service, &["services", name]);

@@ -14,6 +14,7 @@ impl Project {
     /// Dollar signs are doubled, so that the result can be read again.
     pub fn rendered(&self) -> Value {
         let mut out = json!({"name": self.name, "services": {}});
+
         for name in &self.selection.selected {
             let mut service = self.model["services"][name].as_object().cloned().unwrap_or_default();
             service.retain(|_, value| !value.is_null());
@@ -21,32 +22,38 @@ impl Project {
             if !has("networks") && !has("network_mode") {
                 service.insert("networks".to_owned(), json!({"default": null}));
             }
+
             let secrets = service.get_mut("secrets").and_then(Value::as_array_mut);
             for secret in secrets.into_iter().flatten().filter(|s| s["target"].is_null()) {
                 let source = secret["source"].as_str().unwrap_or_default();
                 secret["target"] = format!("/run/secrets/{source}").into();
             }
+
             service.sort_keys();
             out["services"][name] = service.into();
         }
+
         for part in RESOURCES {
             for name in referenced_resources(&mut out, part) {
                 let declared = self.model[part][&name].as_object().cloned().unwrap_or_default();
-                let mut whole = Map::new();
-                let full = self.full_name(&name, &Field::at("", &self.model[part][&name]));
-                whole.insert("name".to_owned(), full.unwrap_or_default().into());
-                whole.extend(declared.into_iter().filter(|(key, _)| key != "name"));
-                out[part][&name] = whole.into();
+                let mut resource = Map::new();
+                let full_name = self.full_name(&name, &Field::at("", &self.model[part][&name]));
+                resource.insert("name".to_owned(), full_name.unwrap_or_default().into());
+                resource.extend(declared.into_iter().filter(|(key, _)| key != "name"));
+                out[part][&name] = resource.into();
             }
         }
+
         paths::map_model(&mut out, &|text| match self.path(&Field::at("", &Value::Null), text) {
             Ok(path) if !text.contains("://") => clean(&path).display().to_string(),
             _ => text.to_owned(),
         });
-        let top = self.model.as_object().into_iter().flatten();
-        for (key, value) in top.filter(|(key, _)| key.starts_with("x-")) {
+
+        let top_level = self.model.as_object().into_iter().flatten();
+        for (key, value) in top_level.filter(|(key, _)| key.starts_with("x-")) {
             out[key] = value.clone();
         }
+
         double_dollars(&mut out);
         out
     }

@@ -22,47 +22,60 @@ pub(super) fn select(
     variables: &Variables,
 ) -> Result<Selection> {
     let mut profiles = options.profiles.clone();
-    if let Some(listed) = variables.get("COMPOSE_PROFILES").filter(|_| profiles.is_empty()) {
+    if profiles.is_empty()
+        && let Some(listed) = variables.get("COMPOSE_PROFILES")
+    {
         profiles.extend(listed.split(',').map(|profile| profile.trim().to_owned()));
     }
     for name in &options.services {
         let missing = || ComposeError::invalid("", format!("no such service: {name}"));
         profiles.extend(profiles_of(&services.get(name)?.ok_or_else(missing)?)?);
     }
+
     let mut enabled = BTreeSet::new();
     for (name, service) in services.map()? {
-        let own = profiles_of(&service)?;
-        if own.is_empty() || profiles.iter().any(|p| p == "*" || own.contains(p)) {
+        let required_profiles = profiles_of(&service)?;
+        if required_profiles.is_empty()
+            || profiles.iter().any(|p| p == "*" || required_profiles.contains(p))
+        {
             enabled.insert(name.to_owned());
         }
     }
-    let mut open = if options.services.is_empty() {
+
+    // Select the services that were asked for, and all that they need.
+    let mut unvisited = if options.services.is_empty() {
         enabled.iter().cloned().collect()
     } else {
         options.services.clone()
     };
     let mut selected = BTreeSet::new();
-    while let Some(name) = open.pop() {
+    while let Some(name) = unvisited.pop() {
         let joined = joined_service(services.value, &name);
-        let Some(service) = services.get(&name)?.filter(|_| selected.insert(name)) else {
+        let Some(service) = services.get(&name)? else {
             continue;
         };
+        if !selected.insert(name) {
+            continue;
+        }
         // A stack may depend on services of other stacks.
         if options.dialect == Dialect::Stack || options.no_deps {
             continue;
         }
-        let owner = joined.zip(service.get("network_mode")?);
-        let owner = owner.map(|(other, field)| (other.to_owned(), field, true));
+
+        let owner = joined
+            .zip(service.get("network_mode")?)
+            .map(|(other, field)| (other.to_owned(), field, true));
         for (other, field, is_required) in dependencies(&service)?.into_iter().chain(owner) {
-            match (enabled.contains(&other), services.get(&other)?) {
-                (true, _) => open.push(other),
-                _ if !is_required => {}
-                (_, None) => return field.fail(format!("service \"{other}\" is not defined")),
-                (_, Some(_)) => {
-                    let why = format!("service \"{other}\" is in a profile that is not enabled");
-                    let error = ComposeError::invalid(&field.path, why);
-                    return Err(error.with_hint("enable its profile with --profile"));
+            let is_defined = services.get(&other)?.is_some();
+            if enabled.contains(&other) {
+                unvisited.push(other);
+            } else if is_required {
+                if !is_defined {
+                    return field.fail(format!("service \"{other}\" is not defined"));
                 }
+                let why = format!("service \"{other}\" is in a profile that is not enabled");
+                let error = ComposeError::invalid(&field.path, why);
+                return Err(error.with_hint("enable its profile with --profile"));
             }
         }
     }

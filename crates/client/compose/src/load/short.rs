@@ -50,6 +50,7 @@ pub(crate) fn is_propagation(option: &str) -> bool {
 pub(super) fn volume(field: &Field<'_>, warnings: &mut Vec<String>) -> Result<Value> {
     let text = field.text()?;
     let (source, target, options) = checked_volume_parts(field, &text)?;
+
     let mut long = json!({"type": if is_path(source) { "bind" } else { "volume" }});
     if !source.is_empty() {
         long["source"] = source.into();
@@ -58,6 +59,7 @@ pub(super) fn volume(field: &Field<'_>, warnings: &mut Vec<String>) -> Result<Va
     if is_path(source) {
         long["bind"]["create_host_path"] = true.into();
     }
+
     for option in options.split(',') {
         match option {
             "" | "cached" | "delegated" | "consistent" => {}
@@ -83,12 +85,14 @@ pub(super) fn ports(field: &Field<'_>) -> Result<Vec<Value>> {
     let targets = range(field, parts.next().unwrap_or_default())?;
     let published = parts.next().filter(|published| !published.is_empty());
     let address = parts.next().unwrap_or_default().trim_matches(['[', ']']);
+
     let sources = published.map(|text| range(field, text)).transpose()?;
     let is_range = targets.len() > 1;
     if is_range && sources.as_ref().is_some_and(|s| s.len() != targets.len()) {
         return field.fail("both port ranges must have the same length");
     }
-    let entry = |(at, target): (usize, u16)| {
+
+    let entry = |(offset, target): (usize, u16)| {
         let mut long = json!({"mode": "ingress"});
         if !address.is_empty() {
             long["host_ip"] = address.into();
@@ -96,7 +100,7 @@ pub(super) fn ports(field: &Field<'_>) -> Result<Vec<Value>> {
         long["target"] = target.into();
         if let Some((text, sources)) = published.zip(sources.as_ref()) {
             long["published"] = if is_range {
-                (usize::from(*sources.start()) + at).to_string().into()
+                (usize::from(*sources.start()) + offset).to_string().into()
             } else {
                 text.into()
             };

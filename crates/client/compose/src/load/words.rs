@@ -8,6 +8,7 @@ pub(super) fn split(text: &str) -> Result<(Vec<String>, Option<char>), &'static 
     // The character that closes the current quote or command substitution. Quotes are removed, but
     // a substitution stays in its word with its delimiters.
     let mut closer = None;
+
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
         match (c, closer) {
@@ -17,7 +18,9 @@ pub(super) fn split(text: &str) -> Result<(Vec<String>, Option<char>), &'static 
             }
             ('"' | '\'', Some(open)) if c == open => closer = None,
             (_, Some(open)) => {
-                closer = closer.filter(|_| c != open);
+                if c == open {
+                    closer = None;
+                }
                 word.get_or_insert_default().push(c);
             }
             ('"' | '\'', None) => {
@@ -37,6 +40,7 @@ pub(super) fn split(text: &str) -> Result<(Vec<String>, Option<char>), &'static 
             (_, None) => word.get_or_insert_default().push(c),
         }
     }
+
     words.extend(word);
     match closer {
         Some(_) => Err("a quote or parenthesis is not closed"),

@@ -1,4 +1,8 @@
-//! YAML as a tree, with the line of each key.
+//! Reads YAML into a tree of values, with the line of each key.
+//!
+//! The [`Reader`] builds the tree from the parser's events. It resolves aliases and merge keys,
+//! within limits that keep a small file from expanding without bound. The parser is stricter than
+//! Docker Compose about tabs and brackets, so [`documents`] repairs those errors and tries again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::Chars;
@@ -47,18 +51,23 @@ pub(super) struct Document {
 /// Reads all documents of the text of `file`.
 pub(super) fn documents(file: &str, text: &str, dialect: Dialect) -> Result<Vec<Document>> {
     let mut text = text.trim_start_matches('\u{feff}').to_owned();
-    let (mut indented, mut has_tabs, mut reparsed) = (BTreeSet::new(), false, 0);
+    let mut indented = BTreeSet::new();
+    let mut has_tabs = false;
+    let mut reparsed_bytes = 0;
+
     loop {
         let mut reader = Reader::new(&text, dialect, has_tabs);
         let error = match reader.documents() {
             Ok(documents) => return Ok(documents),
             Err(error) => error,
         };
-        reparsed += text.len();
+
+        reparsed_bytes += text.len();
         if error.why.starts_with("':' must be followed") && !has_tabs {
-            (text, has_tabs) = (text.replace(":\t", COLON_TAB), true);
+            text = text.replace(":\t", COLON_TAB);
+            has_tabs = true;
         } else if error.why.starts_with("invalid indentation")
-            && reparsed < REPARSED_BYTES_MAX
+            && reparsed_bytes < REPARSED_BYTES_MAX
             && indented.insert(error.line)
         {
             // Many files close a bracket further to the left than this parser accepts.
@@ -76,12 +85,15 @@ pub(super) fn documents(file: &str, text: &str, dialect: Dialect) -> Result<Vec<
 /// Returns a note for a syntax error if the text has a no-break space or is indented with a tab.
 /// Both look like ordinary spaces in an editor.
 fn invisible_cause(text: &str) -> String {
-    let line = |is_it: fn(&str) -> bool| text.lines().position(is_it).map(|at| at + 1);
-    let tab = line(|line| line.trim_start_matches(' ').starts_with('\t') && line.trim() != "");
-    match (line(|line| line.contains('\u{a0}')), tab) {
-        (Some(line), _) => format!(" (line {line} has a no-break space, which is not white space)"),
-        (_, Some(line)) => format!(" (line {line} is indented with a tab instead of spaces)"),
-        _ => String::new(),
+    let is_indented_with_tab =
+        |line: &str| line.trim_start_matches(' ').starts_with('\t') && line.trim() != "";
+
+    if let Some(index) = text.lines().position(|line| line.contains('\u{a0}')) {
+        format!(" (line {} has a no-break space, which is not white space)", index + 1)
+    } else if let Some(index) = text.lines().position(is_indented_with_tab) {
+        format!(" (line {} is indented with a tab instead of spaces)", index + 1)
+    } else {
+        String::new()
     }
 }
 
@@ -102,8 +114,7 @@ struct SyntaxError {
 type Parsed<T> = std::result::Result<T, SyntaxError>;
 
 fn syntax_error<T>(mark: Marker, why: impl Into<String>) -> Parsed<T> {
-    let (line, why) = (mark.line(), why.into());
-    Err(SyntaxError { line, why })
+    Err(SyntaxError { line: mark.line(), why: why.into() })
 }
 
 struct Reader<'a> {
@@ -135,7 +146,7 @@ impl<'a> Reader<'a> {
                 (Event::StreamEnd, _) => return Ok(documents),
                 (Event::DocumentStart, _) => {
                     let first = self.next()?;
-                    let value = self.node(first, Some(""), 0)?;
+                    let value = self.read_value(first, Some(""), 0)?;
                     let mut replaced = Vec::new();
                     documents.push(Document {
                         value: strip_tags(value, &mut Vec::new(), &mut replaced)
@@ -155,10 +166,11 @@ impl<'a> Reader<'a> {
     }
 
     /// Resolves an alias.
-    fn repeat(&mut self, anchor: usize, mark: Marker, depth: usize) -> Parsed<Value> {
+    fn resolve_alias(&mut self, anchor: usize, mark: Marker, depth: usize) -> Parsed<Value> {
         let Some(value) = self.anchors.get(&anchor) else {
             return syntax_error(mark, "an alias refers to the value that contains it");
         };
+
         let (count, height) = extent(value);
         self.repeated += count;
         if depth + height > DEPTH_MAX || self.repeated > REPEATED_MAX {
@@ -168,26 +180,33 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a value. `path` is absent where lines are not recorded.
-    fn node(&mut self, at: (Event, Marker), path: Option<&str>, depth: usize) -> Parsed<Value> {
-        let (event, mark) = at;
+    fn read_value(
+        &mut self,
+        first: (Event, Marker),
+        path: Option<&str>,
+        depth: usize,
+    ) -> Parsed<Value> {
+        let (event, mark) = first;
         if depth > DEPTH_MAX {
             return syntax_error(mark, "too many levels");
         }
+
         let (value, anchor, tag) = match event {
-            Event::Alias(anchor) => return self.repeat(anchor, mark, depth),
+            Event::Alias(anchor) => return self.resolve_alias(anchor, mark, depth),
             Event::Scalar(text, style, anchor, tag) => {
                 let is_text = tag.as_ref().is_some_and(|tag| tag.suffix == "str");
                 let value = if style == TScalarStyle::Plain && !is_text {
-                    scalar(text, self.dialect)
+                    plain_scalar(text, self.dialect)
                 } else {
                     self.restore_tabs(text).into()
                 };
                 (value, anchor, tag)
             }
-            Event::SequenceStart(anchor, tag) => (self.sequence(depth)?, anchor, tag),
-            Event::MappingStart(anchor, tag) => (self.mapping(path, depth)?, anchor, tag),
+            Event::SequenceStart(anchor, tag) => (self.read_sequence(depth)?, anchor, tag),
+            Event::MappingStart(anchor, tag) => (self.read_mapping(path, depth)?, anchor, tag),
             _ => return syntax_error(mark, "a value is missing"),
         };
+
         let value = apply_tag(value, tag, mark)?;
         if anchor > 0 {
             self.anchors.insert(anchor, value.clone());
@@ -199,45 +218,51 @@ impl<'a> Reader<'a> {
         if self.has_tabs { text.replace(COLON_TAB, ":\t") } else { text }
     }
 
-    fn sequence(&mut self, depth: usize) -> Parsed<Value> {
+    fn read_sequence(&mut self, depth: usize) -> Parsed<Value> {
         let mut items = Vec::new();
         loop {
             match self.next()? {
                 (Event::SequenceEnd, _) => return Ok(Value::Array(items)),
-                item => items.push(self.node(item, None, depth + 1)?),
+                item => items.push(self.read_value(item, None, depth + 1)?),
             }
         }
     }
 
-    fn mapping(&mut self, path: Option<&str>, depth: usize) -> Parsed<Value> {
-        let (mut own, mut all) = (Map::new(), Map::new());
+    fn read_mapping(&mut self, path: Option<&str>, depth: usize) -> Parsed<Value> {
+        // A key of the mapping itself wins over a merged one, wherever the merge key stands.
+        let mut explicit = Map::new();
+        let mut merged = Map::new();
+
         loop {
             let (key, mark) = match self.next()? {
                 (Event::MappingEnd, _) => break,
                 (Event::Scalar(key, ..), mark) => (self.restore_tabs(key), mark),
                 (_, mark) => return syntax_error(mark, "a key must be a text"),
             };
-            let path = path.map(|path| join(path, &key));
-            let path = path.filter(|path| path.len() <= PATH_BYTES_MAX);
-            let value = self.next()?;
-            let value = self.node(value, path.as_deref(), depth + 1)?;
+
+            let path =
+                path.map(|path| join(path, &key)).filter(|path| path.len() <= PATH_BYTES_MAX);
+            let first = self.next()?;
+            let value = self.read_value(first, path.as_deref(), depth + 1)?;
             self.lines.extend(path.map(|path| (path, mark.line())));
+
             if key == "<<" {
-                inherit(&mut all, value);
-            } else if own.contains_key(&key) {
+                apply_merge_key(&mut merged, value);
+            } else if explicit.contains_key(&key) {
                 return syntax_error(mark, format!("the key {key} appears twice"));
             } else {
-                own.insert(key, value);
+                explicit.insert(key, value);
             }
         }
-        all.extend(own);
-        Ok(Value::Object(all))
+
+        merged.extend(explicit);
+        Ok(Value::Object(merged))
     }
 }
 
 fn apply_tag(value: Value, tag: Option<Tag>, mark: Marker) -> Parsed<Value> {
-    let own = tag.filter(|tag| tag.handle == "!");
-    match own.as_ref().map(|tag| tag.suffix.as_str()) {
+    let local_tag = tag.filter(|tag| tag.handle == "!");
+    match local_tag.as_ref().map(|tag| tag.suffix.as_str()) {
         None => Ok(value),
         Some("reset") => Ok(json!({RESET: null})),
         Some("override") => Ok(json!({OVERRIDE: value})),
@@ -281,15 +306,15 @@ pub(super) fn extent(value: &Value) -> (usize, usize) {
         }
         value => (Vec::new(), value.as_str().map_or(0, str::len)),
     };
+
     let count: usize = parts.iter().map(|(count, _)| count).sum();
-    let height = parts.iter().map(|(_, height)| *height).max();
-    let height = height.map_or(0, |height| height + 1);
+    let height = parts.iter().map(|(_, height)| height + 1).max().unwrap_or(0);
     (count + 1 + bytes / BYTES_PER_VALUE, height)
 }
 
 /// Converts an unquoted scalar. In a stack, a number stays a string if its spelling matters: `3.10`
 /// is a version, and `0440` is a file mode.
-fn scalar(text: String, dialect: Dialect) -> Value {
+fn plain_scalar(text: String, dialect: Dialect) -> Value {
     match text.as_str() {
         "" | "~" | "null" | "Null" | "NULL" => Value::Null,
         "true" | "True" | "TRUE" => Value::Bool(true),
@@ -303,15 +328,15 @@ fn scalar(text: String, dialect: Dialect) -> Value {
 }
 
 /// Applies a `<<` merge key. If several mappings have a key, the first wins.
-fn inherit(all: &mut Map<String, Value>, from: Value) {
+fn apply_merge_key(merged: &mut Map<String, Value>, from: Value) {
     let mappings = match from {
         Value::Array(items) => items,
-        one => vec![one],
+        mapping => vec![mapping],
     };
     for mapping in mappings {
         if let Value::Object(fields) = mapping {
             for (key, value) in fields {
-                all.entry(key).or_insert(value);
+                merged.entry(key).or_insert(value);
             }
         }
     }

@@ -29,10 +29,13 @@ pub(super) fn default_image(context: &Context<'_>, service: &str) -> String {
 
 /// Reads the `build` section of a service. `docker stack` leaves it out.
 pub(super) fn of(context: &Context<'_>, service: &Field<'_>) -> Result<Option<Build>> {
-    let section = service.get("build")?.filter(|section| !section.is_null());
-    let Some(section) = section.filter(|_| context.is_compose()) else {
+    let Some(section) = service.get("build")? else {
         return Ok(None);
     };
+    if section.is_null() || !context.is_compose() {
+        return Ok(None);
+    }
+
     let mut build = Build {
         context: location(context, &section, &section.text_of("context")?)?,
         has_image: !service.text_of("image")?.is_empty(),
@@ -44,6 +47,7 @@ pub(super) fn of(context: &Context<'_>, service: &Field<'_>) -> Result<Option<Bu
             build.setting(context, key, &value)?;
         }
     }
+
     let listed = section.items_of("platforms")?;
     match (service.text_of("platform")?.as_str(), &listed[..]) {
         ("", []) => {}
@@ -90,14 +94,14 @@ impl Build {
             }
             "args" => {
                 let variables = context.project.variables_at(&value.path);
-                let valued = |pair: String| {
+                let with_value = |pair: String| {
                     if pair.contains('=') {
                         Some(pair)
                     } else {
                         Some(format!("{pair}={}", variables.get(&pair)?))
                     }
                 };
-                self.add("build-arg", value.pairs()?.into_iter().filter_map(valued));
+                self.add("build-arg", value.pairs()?.into_iter().filter_map(with_value));
             }
             "target" | "network" | "shm_size" | "isolation" | "provenance" | "sbom"
             | "cache_from" | "cache_to" => self.add(&flag, value.texts()?),
@@ -157,7 +161,9 @@ impl Build {
             let Some(secret) = context.declared("secrets", &name)? else {
                 return item.fail(format!("secret {name} is not declared"));
             };
-            let (file, variable) = (secret.text_of("file")?, secret.text_of("environment")?);
+
+            let file = secret.text_of("file")?;
+            let variable = secret.text_of("environment")?;
             let source = if !file.is_empty() {
                 ("src", location(context, &secret, &file)?)
             } else if !variable.is_empty() {
@@ -167,6 +173,7 @@ impl Build {
             } else {
                 return item.fail("a secret of a build needs `file` or `environment`");
             };
+
             let id = if target.is_empty() { name } else { target };
             self.add("secret", [crate::field::keyed(&[("id", id), source])]);
         }

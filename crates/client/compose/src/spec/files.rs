@@ -80,6 +80,7 @@ impl File {
         let unreadable = |from: &str, why: &dyn std::fmt::Display| {
             ComposeError::Unreadable(format!("cannot read the value of {name} from {from}: {why}"))
         };
+
         let mut data = match &source {
             Source::Text(text) => text.clone().into_bytes(),
             Source::Variable(variable, path) => {
@@ -87,20 +88,23 @@ impl File {
                 let unset = || unreadable(&format!("variable {variable}"), &"it is not set");
                 value.ok_or_else(unset)?.into_bytes()
             }
-            Source::File(path) => match (context.host.bytes(path), path.display().to_string()) {
-                (Ok(data), _) if data.len() <= CONFIG_BYTES_MAX => data,
-                (Ok(data), from) => {
+            Source::File(path) => {
+                let from = path.display().to_string();
+                let data = context.host.bytes(path).map_err(|why| unreadable(&from, &why))?;
+                if data.len() > CONFIG_BYTES_MAX {
                     let limits = "a secret has less than 500 KiB, a config less than 1000 KiB";
                     return Err(unreadable(&from, &format!("{} bytes: {limits}", data.len())));
                 }
-                (Err(why), from) => return Err(unreadable(&from, &why)),
-            },
+                data
+            }
         };
+
         // The cluster rejects empty values, so store a template that expands to an empty string.
         let is_empty = data.is_empty() && context.is_compose();
         if is_empty {
             data = br#"{{""}}"#.to_vec();
         }
+
         let stack = &context.project.name;
         Ok(Self {
             kind,
@@ -139,14 +143,15 @@ pub(super) fn name_in_cluster(
 }
 
 /// `secrets` or `configs` of a service.
-pub(super) fn references(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+pub(super) fn references(builder: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     let kind = match value.key() {
         "secrets" => FileKind::Secret,
         _ => FileKind::Config,
     };
+
     for item in value.items() {
         let source = if item.value.is_object() { item.text_of("source")? } else { item.text()? };
-        let mut pairs = vec![("source", name_in_cluster(b.context, kind, &source, &item)?)];
+        let mut pairs = vec![("source", name_in_cluster(builder.context, kind, &source, &item)?)];
         // The default target uses the name in the compose file, without the project's prefix.
         let mut target = match kind {
             FileKind::Config => format!("/{source}"),
@@ -162,23 +167,24 @@ pub(super) fn references(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
             }
         }
         pairs.push(("target", target));
+
         let text = keyed(&pairs);
-        b.flag(kind.name(), &text);
+        builder.flag(kind.name(), &text);
         let read = reference::file(&text).or_else(|why| item.fail(why))?;
-        refer(b, kind, read.source, read.file);
+        refer(builder, kind, read.source, read.file);
     }
     Ok(())
 }
 
 /// Puts a secret or config into the containers.
-pub(super) fn refer(b: &mut Builder<'_>, kind: FileKind, name: String, file: FileTarget) {
+pub(super) fn refer(builder: &mut Builder<'_>, kind: FileKind, name: String, file: FileTarget) {
     match kind {
-        FileKind::Secret => b.container.secrets.push(SecretReference {
+        FileKind::Secret => builder.container.secrets.push(SecretReference {
             secret_id: String::new(),
             secret_name: name,
             target: Some(secret_reference::Target::File(file)),
         }),
-        FileKind::Config => b.container.configs.push(ConfigReference {
+        FileKind::Config => builder.container.configs.push(ConfigReference {
             config_id: String::new(),
             config_name: name,
             target: Some(config_reference::Target::File(file)),
@@ -217,7 +223,9 @@ pub(super) fn declared(context: &Context<'_>, services: &[Service]) -> Result<Ve
 }
 
 fn file(context: &Context<'_>, kind: FileKind, name: String, field: &Field<'_>) -> Result<File> {
-    let (mut source, mut pairs, mut template_driver) = (None, Vec::new(), None);
+    let mut source = None;
+    let mut pairs = Vec::new();
+    let mut template_driver = None;
     for (key, value) in field.map()? {
         match key {
             "file" => source = Some(Source::File(context.project.path(&value, &value.text()?)?)),
@@ -236,6 +244,7 @@ fn file(context: &Context<'_>, kind: FileKind, name: String, field: &Field<'_>) 
     let Some(source) = source else {
         return field.fail("say where its value is: file, content or environment");
     };
+
     let mut file = File::new(context, kind, name, source)?;
     file.has_fixed_name = has_fixed_name(field)?;
     file.template_driver = template_driver.or(file.template_driver);

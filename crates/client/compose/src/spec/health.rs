@@ -10,22 +10,27 @@ use crate::field::{Field, quoted};
 
 const COMPLETED: &str = "service_completed_successfully";
 
-pub(super) fn health(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
+pub(super) fn health(builder: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
     let test = &field.value["test"];
     if field.boolean_of("disable", false)? || test[0] == "NONE" {
-        b.flags.push("--no-healthcheck".to_owned());
-        b.args.health = HealthArgs { no_healthcheck: true, ..HealthArgs::default() };
+        builder.flags.push("--no-healthcheck".to_owned());
+        builder.args.health = HealthArgs { no_healthcheck: true, ..HealthArgs::default() };
         return Ok(());
     }
+
     for (key, value) in &field.map()? {
         let flag = &format!("health-{}", key.replace('_', "-"));
         match *key {
-            "test" => command(b, value)?,
-            "interval" => b.args.health.health_interval = b.duration(flag, value)?,
-            "timeout" => b.args.health.health_timeout = b.duration(flag, value)?,
-            "retries" => b.args.health.health_retries = b.value(flag, value)?,
-            "start_period" => b.args.health.health_start_period = b.duration(flag, value)?,
-            "start_interval" => b.args.health.health_start_interval = b.duration(flag, value)?,
+            "test" => command(builder, value)?,
+            "interval" => builder.args.health.health_interval = builder.duration(flag, value)?,
+            "timeout" => builder.args.health.health_timeout = builder.duration(flag, value)?,
+            "retries" => builder.args.health.health_retries = builder.value(flag, value)?,
+            "start_period" => {
+                builder.args.health.health_start_period = builder.duration(flag, value)?
+            }
+            "start_interval" => {
+                builder.args.health.health_start_interval = builder.duration(flag, value)?
+            }
             _ if *key == "disable" || key.starts_with("x-") => {}
             _ => return value.fail("unknown key"),
         }
@@ -33,20 +38,20 @@ pub(super) fn health(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
     Ok(())
 }
 
-fn command(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+fn command(builder: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     let words = value.texts()?;
     let line = match words.split_first() {
         Some((line, _)) if value.value.is_string() => line.clone(),
         Some((kind, command)) if kind == "CMD-SHELL" => command.join(" "),
         Some((kind, command)) if kind == "CMD" => {
-            b.flag("health-exec", quoted(command));
-            b.args.health.health_exec = Some(quoted(command));
+            builder.flag("health-exec", quoted(command));
+            builder.args.health.health_exec = Some(quoted(command));
             return Ok(());
         }
         _ => return value.fail("the first word must be CMD, CMD-SHELL or NONE"),
     };
-    b.flag("health-cmd", &line);
-    b.args.health.health_cmd = Some(line);
+    builder.flag("health-cmd", &line);
+    builder.args.health.health_cmd = Some(line);
     Ok(())
 }
 
@@ -59,30 +64,35 @@ pub(super) fn awaited_jobs(service: &Field<'_>) -> Result<Vec<String>> {
 
 /// Converts `depends_on`. Unlike Docker Swarm, which starts all services at once, the cluster
 /// delays a service until its dependencies meet their conditions.
-pub(super) fn depends_on(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
-    let context = b.context;
+pub(super) fn depends_on(builder: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    let context = builder.context;
     for (name, mut options) in value.named()? {
         if !options.value.is_object() {
             options.value = &serde_json::Value::Null;
         }
-        let other = context.declared("services", &name)?;
-        let Some(other) = other.filter(|_| context.project.selection.enabled.contains(&name))
-        else {
-            match (options.boolean_of("required", true)?, context.is_compose()) {
-                (false, _) => {}
-                (true, true) => {
-                    context.warn(&options, "that service is not enabled, so it is not waited for")
-                }
-                (true, false) => {
-                    context.ignore(format!("{} (this stack has no {name})", options.path))
-                }
+
+        let declared = context.declared("services", &name)?;
+        let is_enabled = context.project.selection.enabled.contains(&name);
+        let enabled = if is_enabled { declared } else { None };
+        let Some(other) = enabled else {
+            if !options.boolean_of("required", true)? {
+                continue;
+            }
+            if context.is_compose() {
+                context.warn(&options, "that service is not enabled, so it is not waited for");
+            } else {
+                context.ignore(format!("{} (this stack has no {name})", options.path));
             }
             continue;
         };
+
         if context.is_compose() && options.boolean_of("restart", false)? {
-            context
-                .warn(&options, format_args!("{} is not restarted when {name} is updated", b.name));
+            context.warn(
+                &options,
+                format_args!("{} is not restarted when {name} is updated", builder.name),
+            );
         }
+
         let is_job = super::deploy::is_job(&other) || context.jobs.contains(&name);
         let until = match options.text_of("condition")?.as_str() {
             "" | "service_started" => "started",
@@ -94,17 +104,17 @@ pub(super) fn depends_on(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
             unknown => return options.fail(format!("there is no condition {unknown}")),
         };
         let name = context.project.service_name(&name);
-        b.add(List::DependsOn, [format!("{name}:{until}")]);
+        builder.add(List::DependsOn, [format!("{name}:{until}")]);
     }
     Ok(())
 }
 
 /// Adds a dependency on each linked service that `depends_on` does not already list.
-pub(super) fn links(b: &mut Builder<'_>, _: &Field<'_>) -> Result<()> {
-    for (name, _) in networks::links(&b.field)? {
-        if b.field.value["depends_on"].get(&name).is_none() {
-            let name = b.context.project.service_name(&name);
-            b.add(List::DependsOn, [format!("{name}:started")]);
+pub(super) fn links(builder: &mut Builder<'_>, _: &Field<'_>) -> Result<()> {
+    for (name, _) in networks::links(&builder.field)? {
+        if builder.field.value["depends_on"].get(&name).is_none() {
+            let name = builder.context.project.service_name(&name);
+            builder.add(List::DependsOn, [format!("{name}:started")]);
         }
     }
     Ok(())

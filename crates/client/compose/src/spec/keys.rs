@@ -178,7 +178,6 @@ const KEYS: &[Key] = &[
 /// Applies one key of a service.
 pub(super) fn apply(builder: &mut Builder<'_>, name: &str, value: &Field<'_>) -> Result<()> {
     let context = builder.context;
-    let is_cleared = name == "entrypoint" && !value.is_null();
     match name {
         "x-routes" if !value.is_empty() => return super::routes::convert(builder, value),
         "x-scale" if !value.is_empty() && super::routes::is_scale(builder, value)? => {
@@ -186,13 +185,18 @@ pub(super) fn apply(builder: &mut Builder<'_>, name: &str, value: &Field<'_>) ->
         }
         _ => {}
     }
+
+    // An empty entrypoint clears that of the image. Other empty values have no effect.
+    let is_cleared = name == "entrypoint" && !value.is_null();
     if name.starts_with("x-") || (value.is_empty() && !is_cleared) {
         return Ok(());
     }
+
     let Some(key) = KEYS.iter().find(|key| key.name == name) else {
         return value.fail("unknown key");
     };
-    match if context.is_compose() { key.compose } else { key.stack } {
+    let rule = if context.is_compose() { key.compose } else { key.stack };
+    match rule {
         Rule::Convert(convert) => convert(builder, value)?,
         Rule::Elsewhere | Rule::NoEffect => {}
         Rule::LeftOut("") => context.ignore(value.path.clone()),
@@ -212,8 +216,10 @@ pub fn key_table() -> String {
         Rule::LeftOut(_) => "left out",
         Rule::Refused => "refused",
     };
+
     let rows = KEYS.iter().map(|key| {
-        let (compose, stack) = (word(key.compose), word(key.stack));
+        let compose = word(key.compose);
+        let stack = word(key.stack);
         format!("| `{}` | {compose} | {stack} | {} |\n", key.name, key.note)
     });
     let head = "| Key | `compose up` | `stack deploy` | Notes |\n|---|---|---|---|\n";

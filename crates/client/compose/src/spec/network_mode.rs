@@ -62,7 +62,8 @@ fn is_on_bridge(project: &Project, service: &str) -> bool {
 
 /// Follows a chain of `service:` modes to the service that has the namespace. The error is a cycle.
 fn owner(project: &Project, member: &str) -> std::result::Result<Option<String>, String> {
-    let (mut chain, mut last) = (vec![member], member);
+    let mut chain = vec![member];
+    let mut last = member;
     while let Some(next) = crate::load::joined_service(&project.model["services"], last) {
         let is_cycle = chain.contains(&next);
         chain.push(next);
@@ -75,19 +76,22 @@ fn owner(project: &Project, member: &str) -> std::result::Result<Option<String>,
 }
 
 /// Converts `network_mode` in the Compose dialect.
-pub(super) fn convert(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
-    let (context, networks) = (b.context, b.field.get("networks")?);
+pub(super) fn convert(builder: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    let context = builder.context;
+    let networks = builder.field.get("networks")?;
     if networks.is_some_and(|networks| !networks.is_empty()) {
         return value.fail("it cannot be combined with networks");
     }
-    match owner(context.project, b.name) {
-        Ok(Some(owner)) => return join(b, value, &owner),
+
+    match owner(context.project, builder.name) {
+        Ok(Some(owner)) => return join(builder, value, &owner),
         Ok(None) => {}
         Err(cycle) => return value.fail(format!("the services form a cycle: {cycle}")),
     }
+
     match value.text()?.as_str() {
-        "default" | "bridge" => bridge(b, value)?,
-        mode if NODE_NETWORKS.contains(&mode) => attach(b, mode),
+        "default" | "bridge" => bridge(builder, value)?,
+        mode if NODE_NETWORKS.contains(&mode) => attach(builder, mode),
         mode if mode.starts_with("container:") => {
             let why = "no service of the project has this container_name";
             context.refuse_because(value, why, CONTAINER_HINT);
@@ -97,52 +101,55 @@ pub(super) fn convert(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     Ok(())
 }
 
-fn attach(b: &mut Builder<'_>, target: &str) {
-    b.networks.push(NetworkAttachmentConfig { target: target.to_owned(), ..<_>::default() });
+fn attach(builder: &mut Builder<'_>, target: &str) {
+    builder.networks.push(NetworkAttachmentConfig { target: target.to_owned(), ..<_>::default() });
 }
 
 /// Links do not work between the bridges of two nodes, so linked services get the default network.
-fn bridge(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
-    let context = b.context;
-    let links = networks::links(&b.field)?;
+fn bridge(builder: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    let context = builder.context;
+    let links = networks::links(&builder.field)?;
     if let Some((other, _)) = links.iter().find(|l| !is_on_bridge(context.project, &l.0)) {
         let why = format!("`links` cannot reach {other}, which is not on the default bridge");
         context.refuse_because(value, why, LINK_HINT);
     }
-    if context.network_modes.linked.contains(b.name) {
+    if context.network_modes.linked.contains(builder.name) {
         let what = "the service is put on the project's default network, so that `links` works";
         context.warn(value, what);
     } else {
-        attach(b, "bridge");
+        attach(builder, "bridge");
     }
     Ok(())
 }
 
-fn join(b: &mut Builder<'_>, value: &Field<'_>, owner: &str) -> Result<()> {
-    let context = b.context;
+fn join(builder: &mut Builder<'_>, value: &Field<'_>, owner: &str) -> Result<()> {
+    let context = builder.context;
     let Some(declared) = context.declared("services", owner)? else {
         return value.fail(format!("service \"{owner}\" is not defined"));
     };
     for key in KEYS_OF_OWNER {
-        if let Some(field) = b.field.get(key)?.filter(|field| !field.is_empty()) {
+        if let Some(field) = builder.field.get(key)?.filter(|field| !field.is_empty()) {
             let why = format!("the service shares the network namespace of {owner}");
             context.refuse_because(&field, why, OWNER_HINT);
         }
     }
-    let full = context.project.service_name(owner);
-    set(b, format!("{SERVICE_PREFIX}{full}"));
-    let dependency = &b.field.value["depends_on"][owner];
+
+    let full_name = context.project.service_name(owner);
+    set(builder, format!("{SERVICE_PREFIX}{full_name}"));
+
+    let dependency = &builder.field.value["depends_on"][owner];
     if is_tunnel_with_check(&declared) && dependency["condition"] != "service_healthy" {
         let what = format!(
             "{} can send traffic before {owner} is healthy; to prevent that, add {owner} to \
              depends_on with `condition: service_healthy`",
-            b.name
+            builder.name
         );
         context.warn(value, what);
     }
-    let is_linked = networks::links(&b.field)?.iter().any(|l| l.0 == owner);
+
+    let is_linked = networks::links(&builder.field)?.iter().any(|l| l.0 == owner);
     if dependency.is_null() && !is_linked {
-        b.add(List::DependsOn, [format!("{full}:started")]);
+        builder.add(List::DependsOn, [format!("{full_name}:started")]);
     }
     Ok(())
 }
@@ -155,20 +162,20 @@ fn is_tunnel_with_check(service: &Field<'_>) -> bool {
     may_route && !check["test"].is_null() && check["disable"] != true
 }
 
-fn set(b: &mut Builder<'_>, mode: String) {
-    b.flag("network-mode", &mode);
-    b.args.run.network_mode = Some(mode);
+fn set(builder: &mut Builder<'_>, mode: String) {
+    builder.flag("network-mode", &mode);
+    builder.args.run.network_mode = Some(mode);
 }
 
 /// Marks an owner as shareable. In the stack dialect, which leaves the key out, warns a member.
-pub(super) fn finish(b: &mut Builder<'_>) -> Result<()> {
-    let context = b.context;
+pub(super) fn finish(builder: &mut Builder<'_>) -> Result<()> {
+    let context = builder.context;
     if context.is_compose() {
-        if context.network_modes.owners.contains(b.name) {
-            set(b, SHAREABLE.to_owned());
+        if context.network_modes.owners.contains(builder.name) {
+            set(builder, SHAREABLE.to_owned());
         }
-    } else if let Ok(Some(owner)) = owner(context.project, b.name)
-        && let Some(value) = b.field.get("network_mode")?
+    } else if let Ok(Some(owner)) = owner(context.project, builder.name)
+        && let Some(value) = builder.field.get("network_mode")?
     {
         let what = format!("its traffic does not pass through {owner}; deploy with `compose up`");
         context.warn(&value, what);

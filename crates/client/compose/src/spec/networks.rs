@@ -33,16 +33,16 @@ pub(super) fn links(service: &Field<'_>) -> Result<Vec<(String, String)>> {
     service.items_of("links")?.iter().map(link).collect()
 }
 
-pub(super) fn attach_all(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+pub(super) fn attach_all(builder: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     let mut named = value.named()?.into_iter();
-    named.try_for_each(|(name, options)| attach(b, &name, &options))
+    named.try_for_each(|(name, options)| attach(builder, &name, &options))
 }
 
 /// Attaches the service to the project's default network if it has no other network, and joins no
 /// other service's.
-pub(super) fn attach_default(b: &mut Builder<'_>) -> Result<()> {
-    if b.networks.is_empty() && b.args.run.network_mode.is_none() {
-        attach(b, "default", &Field::at(&b.field.path, &Value::Null))
+pub(super) fn attach_default(builder: &mut Builder<'_>) -> Result<()> {
+    if builder.networks.is_empty() && builder.args.run.network_mode.is_none() {
+        attach(builder, "default", &Field::at(&builder.field.path, &Value::Null))
     } else {
         Ok(())
     }
@@ -54,8 +54,8 @@ fn name_in_cluster(context: &Context<'_>, name: &str, declared: &Field<'_>) -> R
 }
 
 /// Attaches a service to a network, with its name in the file as an alias.
-fn attach(b: &mut Builder<'_>, name: &str, options: &Field<'_>) -> Result<()> {
-    let context = b.context;
+fn attach(builder: &mut Builder<'_>, name: &str, options: &Field<'_>) -> Result<()> {
+    let context = builder.context;
     let target = match context.declared("networks", name)? {
         Some(declared) => name_in_cluster(context, name, &declared)?,
         None if name == "default" => name_in_cluster(context, name, &Field::at("", &Value::Null))?,
@@ -63,37 +63,42 @@ fn attach(b: &mut Builder<'_>, name: &str, options: &Field<'_>) -> Result<()> {
     };
     let mut aliases = Vec::new();
     if NODE_NETWORKS.contains(&target.as_str()) {
-        b.flag("network", &target);
+        builder.flag("network", &target);
     } else {
-        aliases = self::aliases(b, options)?;
+        aliases = self::aliases(builder, options)?;
         let pairs = aliases.iter().map(|alias| ("alias", alias.clone()));
         let pairs: Vec<_> = [("name", target.clone())].into_iter().chain(pairs).collect();
-        b.flag("network", keyed(&pairs));
+        builder.flag("network", keyed(&pairs));
     }
-    b.networks.retain(|known| known.target != target);
-    b.networks.push(NetworkAttachmentConfig { target, aliases, ..<_>::default() });
+    builder.networks.retain(|known| known.target != target);
+    builder.networks.push(NetworkAttachmentConfig { target, aliases, ..<_>::default() });
     Ok(())
 }
 
-fn aliases(b: &Builder<'_>, options: &Field<'_>) -> Result<Vec<String>> {
-    let mut aliases = vec![b.name.to_owned()];
+fn aliases(builder: &Builder<'_>, options: &Field<'_>) -> Result<Vec<String>> {
+    let mut aliases = vec![builder.name.to_owned()];
     for (key, value) in options.map().unwrap_or_default() {
         match key {
             "aliases" => aliases.extend(value.texts()?),
             "ipv4_address" | "ipv6_address" => {
-                b.context.leave_out(&value, "remove the address and connect by service name");
+                builder.context.leave_out(&value, "remove the address and connect by service name");
             }
             "driver_opts" | "gw_priority" | "interface_name" | "link_local_ips" | "mac_address" => {
-                b.context.leave_out(&value, REMOVE_HINT);
+                builder.context.leave_out(&value, REMOVE_HINT);
             }
-            "priority" if b.context.is_compose() => b.context.warn(&value, "it has no effect"),
+            "priority" if builder.context.is_compose() => {
+                builder.context.warn(&value, "it has no effect")
+            }
             _ if key == "priority" || key.starts_with("x-") => {}
             _ => return value.fail("unknown key"),
         }
     }
-    if b.context.is_compose() {
-        aliases.extend([b.field.text_of("container_name")?, b.field.text_of("hostname")?]);
-        aliases.extend(b.context.link_aliases.get(b.name).into_iter().flatten().cloned());
+
+    if builder.context.is_compose() {
+        aliases
+            .extend([builder.field.text_of("container_name")?, builder.field.text_of("hostname")?]);
+        aliases
+            .extend(builder.context.link_aliases.get(builder.name).into_iter().flatten().cloned());
         let mut known = BTreeSet::new();
         aliases.retain(|alias| !alias.is_empty() && known.insert(alias.clone()));
     }
@@ -108,11 +113,16 @@ pub(super) fn declared(context: &Context<'_>, services: &[Service]) -> Result<Ve
     if !declared.iter().any(|(name, _)| *name == "default") {
         declared.insert(0, ("default", Field::at("networks.default", &Value::Null)));
     }
-    let (mut networks, mut given) = (Vec::new(), BTreeMap::new());
+
+    let mut networks = Vec::new();
+    let mut full_names = BTreeMap::new();
     for (name, field) in declared {
-        let full = context.project.full_name(name, &field)?;
+        let full_name = context.project.full_name(name, &field)?;
         let name = name_in_cluster(context, name, &field)?;
-        if given.insert(name.clone(), full.clone()).is_some_and(|other| other != full) {
+        if full_names
+            .insert(name.clone(), full_name.clone())
+            .is_some_and(|other| other != full_name)
+        {
             return field.fail(format!("another network is also named {name} in the cluster"));
         }
         if !is_external(&field)? && !NODE_NETWORKS.contains(&name.as_str()) && used.remove(&name) {
@@ -135,9 +145,11 @@ pub(super) fn external(context: &Context<'_>) -> Result<BTreeMap<String, String>
 }
 
 fn network(context: &Context<'_>, name: String, field: &Field<'_>) -> Result<Network> {
-    let (mut spec, mut flags) = (NetworkSpec::default(), Vec::new());
-    let mut annotations = Annotations { name: name.clone(), ..<_>::default() };
-    let mut driver = Driver { name: OVERLAY.to_owned(), ..<_>::default() };
+    let mut spec = NetworkSpec::default();
+    let mut flags = Vec::new();
+    let mut annotations = Annotations { name: name.clone(), ..Annotations::default() };
+    let mut driver = Driver { name: OVERLAY.to_owned(), ..Driver::default() };
+
     let pairs = |flag: &str, value: &Field<'_>, flags: &mut Vec<String>| {
         let pairs = value.pairs()?;
         flags.extend(pairs.iter().map(|pair| format!("--{flag}={pair}")));
@@ -145,6 +157,7 @@ fn network(context: &Context<'_>, name: String, field: &Field<'_>) -> Result<Net
     };
     let mut enabled = field.map()?.into_iter().filter(|(key, _)| *key == "enable_ipv6");
     let has_ipv6 = enabled.next().map_or(Ok(false), |(_, value)| value.boolean())?;
+
     for (key, value) in field.map()? {
         match key {
             "driver" => match value.text()?.as_str() {
@@ -154,9 +167,10 @@ fn network(context: &Context<'_>, name: String, field: &Field<'_>) -> Result<Net
             },
             "driver_opts" => {
                 driver.options = pairs("opt", &value, &mut flags)?;
-                let options = value.named()?.into_iter().filter(|_| context.is_compose());
-                for (_, option) in options.filter(|(name, _)| !OPTIONS.contains(&name.as_str())) {
-                    context.refuse(&option, REMOVE_HINT);
+                for (option, field) in value.named()? {
+                    if context.is_compose() && !OPTIONS.contains(&option.as_str()) {
+                        context.refuse(&field, REMOVE_HINT);
+                    }
                 }
             }
             "labels" => annotations.labels = pairs("label", &value, &mut flags)?,
@@ -173,10 +187,12 @@ fn network(context: &Context<'_>, name: String, field: &Field<'_>) -> Result<Net
             _ => return value.fail("unknown key"),
         }
     }
+
     let stack = &context.project.name;
     flags.push(format!("--label={STACK_LABEL}={stack}"));
     annotations.labels.insert(STACK_LABEL.to_owned(), stack.clone());
-    (spec.annotations, spec.driver_config) = (Some(annotations), Some(driver));
+    spec.annotations = Some(annotations);
+    spec.driver_config = Some(driver);
     Ok(Network { name, spec, flags })
 }
 
@@ -195,23 +211,27 @@ fn ipam(
             context.leave_out(&value, REMOVE_HINT);
         }
     }
+
     let mut configs = Vec::new();
     for item in field.items_of("config")? {
         if is_ipv6(item.value) && !has_ipv6 {
             context.warn(&item, IPV4_ONLY);
             continue;
         }
+
         let mut config = IpamConfig::default();
         for (key, value) in item.map()? {
             if is_ipv6(item.value) && ["gateway", "ip_range", "aux_addresses"].contains(&key) {
                 context.warn(&value, IPV6_FOLLOWS);
                 continue;
             }
+
             let (flag, texts) = match key {
                 "aux_addresses" => ("aux-address".to_owned(), value.pairs()?),
                 _ => (key.replace('_', "-"), vec![value.text()?]),
             };
             flags.extend(texts.iter().map(|text| format!("--{flag}={text}")));
+
             match key {
                 "subnet" => config.subnet = value.text()?,
                 "gateway" => config.gateway = value.text()?,
@@ -222,7 +242,10 @@ fn ipam(
                 _ => return value.fail("unknown key"),
             }
         }
-        configs.extend(Some(config).filter(|config| *config != IpamConfig::default()));
+
+        if config != IpamConfig::default() {
+            configs.push(config);
+        }
     }
     Ok((!configs.is_empty()).then_some(IpamOptions { driver: None, configs }))
 }

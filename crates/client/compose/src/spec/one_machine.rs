@@ -32,19 +32,20 @@ fn docker_socket(context: &Context<'_>, service: &Field<'_>) -> Result<()> {
 }
 
 fn host_network(context: &Context<'_>, services: &[(&str, Field<'_>)]) -> Result<()> {
-    let all = services.iter();
-    let mut on_host = all.filter(|(_, service)| service.value["network_mode"] == "host");
+    let mut on_host =
+        services.iter().filter(|(_, service)| service.value["network_mode"] == "host");
     let Some((first, first_service)) = on_host.next() else {
         return Ok(());
     };
-    let constraints = |service: &Field<'_>| {
-        let found = service.value.pointer("/deploy/placement/constraints");
-        found.cloned()
-    };
+
+    let has_constraints =
+        |service: &Field<'_>| service.value.pointer("/deploy/placement/constraints").is_some();
     for (name, service) in on_host {
         // The user has chosen the nodes of both.
-        let is_placed = constraints(service).and(constraints(first_service)).is_some();
-        if let Some(mode) = service.get("network_mode")?.filter(|_| !is_placed) {
+        let is_placed = has_constraints(service) && has_constraints(first_service);
+        if let Some(mode) = service.get("network_mode")?
+            && !is_placed
+        {
             let what = format!(
                 "{name} and {first} may run on different nodes, and then cannot reach each other \
                  at 127.0.0.1; to keep them together, write `network_mode: service:{first}`"

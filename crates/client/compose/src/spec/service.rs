@@ -65,15 +65,19 @@ pub(super) fn convert<'a>(
         pull: None,
         flags: Vec::new(),
     };
+
     for (key, value) in field.map()? {
         keys::apply(&mut builder, key, &value)?;
     }
+
+    // These steps depend on several keys.
     networks::attach_default(&mut builder)?;
     super::network_mode::finish(&mut builder)?;
     mounts::inherit(&mut builder)?;
     placement::warn_of_unused_keys(&builder)?;
     deploy::defaults(&mut builder)?;
     container::swap(&mut builder)?;
+
     builder.finish()
 }
 
@@ -150,11 +154,15 @@ impl Builder<'_> {
 
     fn image(&self) -> Result<String> {
         let image = self.field.text_of("image")?;
-        match self.field.get("build")? {
-            _ if image.ends_with(':') => {
-                return self.field.fail(format!("image \"{image}\" has an empty tag"));
-            }
-            _ if !image.is_empty() => {}
+        let build = self.field.get("build")?;
+        if image.ends_with(':') {
+            return self.field.fail(format!("image \"{image}\" has an empty tag"));
+        }
+        if !image.is_empty() {
+            return Ok(image);
+        }
+
+        match build {
             Some(build) if self.context.is_compose() && !build.is_null() => {
                 return Ok(super::build::default_image(self.context, self.name));
             }
@@ -170,20 +178,25 @@ impl Builder<'_> {
     }
 
     fn finish(mut self) -> Result<Service> {
-        let (name, image) = (self.context.project.service_name(self.name), self.image()?);
-        let of_stack = format!("{STACK_LABEL}={}", self.context.project.name);
-        self.add(List::Label, [of_stack.clone(), format!("{IMAGE_LABEL}={image}")]);
-        self.add(List::ContainerLabel, [of_stack]);
-        let own_choice = &self.field.value["deploy"]["labels"][RESOLVE_STARTING_LABEL];
-        if self.context.is_compose() && own_choice.is_null() {
+        let name = self.context.project.service_name(self.name);
+        let image = self.image()?;
+
+        let stack_label = format!("{STACK_LABEL}={}", self.context.project.name);
+        self.add(List::Label, [stack_label.clone(), format!("{IMAGE_LABEL}={image}")]);
+        self.add(List::ContainerLabel, [stack_label]);
+        let resolve_starting = &self.field.value["deploy"]["labels"][RESOLVE_STARTING_LABEL];
+        if self.context.is_compose() && resolve_starting.is_null() {
             self.add(List::Label, [format!("{RESOLVE_STARTING_LABEL}=true")]);
         }
+
         let spec = self.spec(&name, &image).or_else(|error| match error {
             SpecError::Flag { flag, value, why } => {
                 self.field.fail(format!("invalid {flag} \"{value}\": {why}"))
             }
             error => self.field.fail(error),
         })?;
+
+        let failure_action = self.policies.update.failure_action.as_ref();
         Ok(Service {
             name,
             image,
@@ -194,8 +207,7 @@ impl Builder<'_> {
             has_update_policy: ["/deploy/update_config", "/deploy/rollback_config"]
                 .iter()
                 .any(|path| self.field.value.pointer(path).is_some()),
-            keeps_failure: (self.policies.update.failure_action.as_ref())
-                .is_some_and(|action| action != "rollback"),
+            keeps_failure: failure_action.is_some_and(|action| action != "rollback"),
             flags: self.flags,
             command: self.container.args,
             places: self.places,
@@ -203,8 +215,8 @@ impl Builder<'_> {
     }
 
     fn spec(&self, name: &str, image: &str) -> std::result::Result<ServiceSpec, SpecError> {
-        let own = self.container.clone();
-        let new = build::New { name, mode: &self.mode, image, args: &own.args };
+        let declared = self.container.clone();
+        let new = build::New { name, mode: &self.mode, image, args: &declared.args };
         let changes = build::Changes {
             spec: &self.args,
             policies: &self.policies,
@@ -212,16 +224,19 @@ impl Builder<'_> {
             ids: &Ids::default(),
         };
         let mut spec = build::create(&new, &changes)?;
+
         let task = spec.task.get_or_insert_default();
         task.networks.clone_from(&self.networks);
         if let Some(platform) = self.platform.clone() {
             task.placement.get_or_insert_default().platforms = vec![platform];
         }
+
         let container = build::container_mut(task)?;
-        container.env = last_of_each_name(own.env);
-        container.mounts = own.mounts;
-        container.secrets = own.secrets;
-        container.configs.extend(own.configs);
+        container.env = last_of_each_name(declared.env);
+        container.mounts = declared.mounts;
+        container.secrets = declared.secrets;
+        container.configs.extend(declared.configs);
+
         docker_cli::spec::routes::default_order(&mut spec, &self.policies);
         Ok(spec)
     }
@@ -229,10 +244,11 @@ impl Builder<'_> {
 
 /// Keeps the last value of each variable.
 fn last_of_each_name(variables: Vec<String>) -> Vec<String> {
-    let (mut kept, mut places) = (Vec::new(), HashMap::new());
+    let mut kept = Vec::new();
+    let mut positions = HashMap::new();
     for variable in variables {
-        let place = *places.entry(env::name(&variable).to_owned()).or_insert(kept.len());
-        match kept.get_mut(place) {
+        let position = *positions.entry(env::name(&variable).to_owned()).or_insert(kept.len());
+        match kept.get_mut(position) {
             Some(old) => *old = variable,
             None => kept.push(variable),
         }

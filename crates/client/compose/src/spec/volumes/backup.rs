@@ -13,6 +13,7 @@ pub(super) fn labels(context: &Context<'_>, field: &Field<'_>) -> Result<Pairs> 
         let prefix = types::backup::label::TARGET.trim_end_matches("to");
         ("volume-label", format!("{prefix}{key}={}", context.literal(text)))
     };
+
     if *field.value == false {
         return Ok(vec![label("to", "")]);
     }
@@ -22,6 +23,7 @@ pub(super) fn labels(context: &Context<'_>, field: &Field<'_>) -> Result<Pairs> 
     if !field.is_null() && field.get("to")?.is_none() {
         return field.fail("expected the name of a backup target in \"to\"");
     }
+
     let mut pairs = Pairs::new();
     for (key, value) in field.map()? {
         let text = match key {

@@ -25,12 +25,13 @@ pub(crate) struct Placed {
 }
 
 /// Records a mount of an entry of `volumes`, if it can be a place.
-pub(super) fn record(b: &mut Builder<'_>, item: &Field<'_>, pairs: &Pairs) -> Result<()> {
-    let has_template = (pairs.iter()).any(|(key, value)| *key == "source" && value.contains("{{"));
-    let converted = host_paths::as_volume(pairs).filter(|_| !has_template);
+pub(super) fn record(builder: &mut Builder<'_>, item: &Field<'_>, pairs: &Pairs) -> Result<()> {
+    let has_template = pairs.iter().any(|(key, value)| *key == "source" && value.contains("{{"));
+    let converted = if has_template { None } else { host_paths::as_volume(pairs) };
     let bind = converted.is_some().then(|| pairs.clone());
     let volume = converted.unwrap_or_else(|| pairs.clone());
-    let mount = parse(&volume).ok().and_then(|m| Mount::try_from(m).ok());
+    let mount = parse(&volume).ok().and_then(|mount| Mount::try_from(mount).ok());
+
     // Every node can create a read-only copy of project files by itself.
     let is_place = |mount: &Mount| {
         mount.kind == MountKind::Volume
@@ -40,24 +41,24 @@ pub(super) fn record(b: &mut Builder<'_>, item: &Field<'_>, pairs: &Pairs) -> Re
     if let Some(mount) = mount.filter(is_place) {
         let declared = Declared {
             path: item.path.clone(),
-            settings: Settings::of_mount(b.context, item)?,
+            settings: Settings::of_mount(builder.context, item)?,
             bind,
             volume,
             mount,
         };
         let current = pairs.clone();
-        b.places.push(Placed { declared, current });
+        builder.places.push(Placed { declared, current });
     }
     Ok(())
 }
 
 /// Warns of keys on mounts that hold no data.
-pub(in crate::spec) fn warn_of_unused_keys(b: &Builder<'_>) -> Result<()> {
-    for item in b.field.items_of("volumes")? {
-        let is_place = b.places.iter().any(|one| one.declared.path == item.path);
-        if !is_place && !Settings::of_mount(b.context, &item)?.is_empty() {
+pub(in crate::spec) fn warn_of_unused_keys(builder: &Builder<'_>) -> Result<()> {
+    for item in builder.field.items_of("volumes")? {
+        let is_place = builder.places.iter().any(|placed| placed.declared.path == item.path);
+        if !is_place && !Settings::of_mount(builder.context, &item)?.is_empty() {
             let why = "its x- keys have no effect, because this mount is never pinned";
-            b.context.warn(&item, why);
+            builder.context.warn(&item, why);
         }
     }
     Ok(())
@@ -72,7 +73,9 @@ impl Stack {
     /// Treats a volume as if the files gave it `x-replicated` with this size, unless they have that
     /// key or declare it external. Returns whether that applies. [`Self::place`] must follow.
     pub fn keep_replicated(&mut self, volume: &str, size: u64) -> bool {
-        let (replication, mut is_kept) = (Replication::Size(size), false);
+        let replication = Replication::Size(size);
+        let mut is_kept = false;
+
         let services = self.services.iter_mut().chain(&mut self.unselected);
         for Placed { declared, .. } in services.flat_map(|service| &mut service.places) {
             let mount = &mut declared.mount;
@@ -93,24 +96,31 @@ impl Stack {
     /// # Errors
     /// If the mounts of a place contradict each other, or need a higher feature level.
     pub fn place(&mut self, deployed: &[&ServiceSpec], level: u32) -> Result<Vec<String>> {
-        let all = || self.services.iter().chain(&self.unselected);
-        let deployed: Vec<_> = all().map(|s| deployed_mounts(deployed, &s.name)).collect();
-        let uses = all().zip(&deployed).flat_map(|(s, mounts)| uses(s, mounts));
-        let uses: Vec<_> = uses.collect();
+        let services = || self.services.iter().chain(&self.unselected);
+        let mounts: Vec<_> =
+            services().map(|service| deployed_mounts(deployed, &service.name)).collect();
+        let uses: Vec<_> =
+            services().zip(&mounts).flat_map(|(service, mounts)| uses(service, mounts)).collect();
         let has_labels = level >= types::level::SINGLE_COPIES;
         let mut decisions = places::decide(&self.defaults, &uses, has_labels)?.into_iter();
-        let (known, selected) = (self.warnings.len(), self.services.len());
-        let all = self.services.iter_mut().chain(&mut self.unselected);
-        for (at, service) in all.enumerate() {
+
+        // The decisions are in the order of the mounts.
+        let first_new_warning = self.warnings.len();
+        let selected_count = self.services.len();
+        for (index, service) in self.services.iter_mut().chain(&mut self.unselected).enumerate() {
+            let is_selected = index < selected_count;
             for (placed, decision) in service.places.iter_mut().zip(&mut decisions) {
-                let warning = decision.warning.filter(|_| at < selected);
-                let warning = warning.map(|text| format!("{}: {text}", placed.declared.path));
-                let warning = warning.filter(|text| !self.warnings.contains(text));
-                self.warnings.extend(warning);
+                if is_selected && let Some(text) = decision.warning {
+                    let warning = format!("{}: {text}", placed.declared.path);
+                    if !self.warnings.contains(&warning) {
+                        self.warnings.push(warning);
+                    }
+                }
                 placed.replace(decision.pairs, &mut service.spec, &mut service.flags)?;
             }
         }
-        Ok(self.warnings[known..].to_vec())
+
+        Ok(self.warnings[first_new_warning..].to_vec())
     }
 }
 
@@ -120,21 +130,25 @@ impl Placed {
         if new == self.current {
             return Ok(());
         }
+
         let invalid = |why| ComposeError::invalid(&self.declared.path, why);
-        let (old, mount) = (parse(&self.current), parse(&new));
-        let (old, mount) = (old.map_err(invalid)?, mount.map_err(invalid)?);
+        let old = parse(&self.current).map_err(invalid)?;
+        let new_mount = parse(&new).map_err(invalid)?;
         let runtime = spec.task.as_mut().and_then(|task| task.runtime.as_mut());
         if let Some(Runtime::Container(container)) = runtime {
-            let is_it = |m: &&mut api::Mount| m.target == old.target && m.source == old.source;
-            if let Some(found) = container.mounts.iter_mut().find(is_it) {
-                *found = mount;
+            let is_old_mount =
+                |mount: &&mut api::Mount| mount.target == old.target && mount.source == old.source;
+            if let Some(found) = container.mounts.iter_mut().find(is_old_mount) {
+                *found = new_mount;
             }
         }
+
         let flag = |pairs: &Pairs| format!("--mount={}", keyed(pairs));
-        let old = flag(&self.current);
-        if let Some(found) = flags.iter_mut().find(|known| **known == old) {
+        let old_flag = flag(&self.current);
+        if let Some(found) = flags.iter_mut().find(|known| **known == old_flag) {
             *found = flag(&new);
         }
+
         self.current = new;
         Ok(())
     }
@@ -147,6 +161,7 @@ fn uses<'a>(service: &'a Service, deployed: &'a [Mount]) -> impl Iterator<Item =
     let has_replicas = matches!(mode, Some(Mode::Replicated(mode)) if mode.replicas > 1)
         || autoscale.is_some_and(|policy| policy.max > 1);
     let unit = namespace_owner(&service.spec).unwrap_or(&service.name);
+
     service.places.iter().map(move |placed| Use {
         declared: &placed.declared,
         unit,
@@ -173,5 +188,5 @@ fn deployed_mounts(deployed: &[&ServiceSpec], name: &str) -> Vec<Mount> {
         return Vec::new();
     };
     let mounts = container.mounts.iter().cloned();
-    mounts.filter_map(|m| Mount::try_from(m).ok()).collect()
+    mounts.filter_map(|mount| Mount::try_from(mount).ok()).collect()
 }

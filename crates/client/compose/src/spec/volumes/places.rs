@@ -3,6 +3,16 @@
 //! A *place* is a named volume, a project directory or a host path, together with all its mounts.
 //! [`decide`] is a pure function of the files and the deployed services. Its result is the labels
 //! of each mount, from which the leader derives the claims and the groups that share a node.
+//!
+//! A mount takes its [`Placement`] from the first of these that has one:
+//!
+//! 1. The `x-copies` and `x-pin` keys of its place.
+//! 2. The keys of the nearest host path above it.
+//! 3. The `x-copies` key of the project.
+//! 4. The default: one copy for `compose up`, and Swarm's placement for `stack deploy`.
+//!
+//! A read-only mount then follows the writers of its place. A global service is never pinned. See
+//! `design/volumes.md`.
 
 use std::collections::BTreeMap;
 
@@ -72,6 +82,8 @@ enum Placement {
     Swarm,
 }
 
+const ONE_COPY: Placement = Placement::Labelled(Copies::One);
+
 /// Decides the form of each mount. `has_labels` is whether the cluster's feature level supports
 /// copies, host paths and replicated volumes.
 ///
@@ -83,6 +95,7 @@ pub(super) fn decide(
     has_labels: bool,
 ) -> Result<Vec<Decision>> {
     replication::check(uses, has_labels)?;
+
     let mut settings = BTreeMap::<&str, Settings>::new();
     for Use { declared, .. } in uses {
         let known = settings.entry(&declared.mount.source).or_default();
@@ -91,8 +104,9 @@ pub(super) fn decide(
             ComposeError::invalid(&declared.path, why)
         })?;
     }
+
     let model = Model { defaults, uses, settings, has_labels };
-    uses.iter().map(|one| model.decide(one)).collect()
+    uses.iter().map(|usage| model.decide(usage)).collect()
 }
 
 struct Model<'a> {
@@ -120,7 +134,7 @@ impl Use<'_> {
     fn overlaps(&self, other: &Self) -> bool {
         let paths = self.mount().host_path().zip(other.mount().host_path());
         self.mount().source == other.mount().source
-            || paths.is_some_and(|(one, other)| host_path::overlaps(one, other))
+            || paths.is_some_and(|(path, other)| host_path::overlaps(path, other))
     }
 
     /// Whether the service already uses this place with Swarm's placement. Its copies may differ,
@@ -139,68 +153,76 @@ impl Use<'_> {
 }
 
 impl Model<'_> {
-    fn settings(&self, one: &Use<'_>) -> Option<&Settings> {
-        self.settings.get(one.mount().source.as_str())
+    fn settings(&self, usage: &Use<'_>) -> Option<&Settings> {
+        self.settings.get(usage.mount().source.as_str())
     }
 
     /// The placement that the keys of a place's mounts or of its volume ask for.
-    fn chosen(&self, one: &Use<'_>) -> Option<Placement> {
-        let settings = self.settings(one)?;
-        let copies = settings.copies.or(one.mount().copies());
-        let pin = settings.pin.or(one.mount().volume_flag(PIN_LABEL));
+    fn chosen_placement(&self, usage: &Use<'_>) -> Option<Placement> {
+        let settings = self.settings(usage)?;
+        let copies = settings.copies.or(usage.mount().copies());
+        let pin = settings.pin.or(usage.mount().volume_flag(PIN_LABEL));
         copies.map(Placement::Labelled).or(pin.map(Placement::Pin))
     }
 
     /// The choice for the nearest host path above this one, if that is not pinned.
-    fn inherited(&self, one: &Use<'_>) -> Option<Placement> {
-        let path = one.mount().host_path()?;
+    fn inherited_placement(&self, usage: &Use<'_>) -> Option<Placement> {
+        let path = usage.mount().host_path()?;
         let above = self.uses.iter().filter_map(|other| {
             let outer = other.mount().host_path()?;
-            let is_above = host_path::contains(outer, path);
-            Some((outer.len(), self.chosen(other).filter(|_| is_above)?))
+            if !host_path::contains(outer, path) {
+                return None;
+            }
+            Some((outer.len(), self.chosen_placement(other)?))
         });
+
         let (_, nearest) = above.max_by_key(|(length, _)| *length)?;
         matches!(nearest, Placement::Labelled(copies) if copies != Copies::One).then_some(nearest)
     }
 
     /// The placement of a mount, without regard to who else writes to the place.
-    fn own_placement(&self, one: &Use<'_>) -> Placement {
-        match self.chosen(one) {
-            _ if one.is_global => Placement::Swarm,
-            Some(chosen) => chosen,
-            None => self.default_placement(one),
+    fn own_placement(&self, usage: &Use<'_>) -> Placement {
+        if usage.is_global {
+            return Placement::Swarm;
         }
+        self.chosen_placement(usage).unwrap_or_else(|| self.default_placement(usage))
     }
 
-    fn default_placement(&self, one: &Use<'_>) -> Placement {
+    fn default_placement(&self, usage: &Use<'_>) -> Placement {
         // Names with templates already say which replica or node they belong to.
-        let is_special = one.mount().is_network_storage() || one.mount().source.contains("{{");
+        let is_special = usage.mount().is_network_storage() || usage.mount().source.contains("{{");
         if is_special || !self.has_labels {
             return Placement::Swarm;
         }
+
         let project = self.defaults.settings.copies.map(Placement::Labelled);
-        match self.inherited(one).or(project) {
-            Some(placement) => placement,
-            None if self.needs_claim(one) => Placement::Labelled(Copies::One),
-            None if !self.defaults.is_compose => Placement::Swarm,
-            None if one.is_deployed_unlabelled() => Placement::Kept,
-            None => Placement::Labelled(Copies::One),
+        if let Some(placement) = self.inherited_placement(usage).or(project) {
+            return placement;
+        }
+
+        if self.needs_claim(usage) {
+            ONE_COPY
+        } else if !self.defaults.is_compose {
+            Placement::Swarm
+        } else if usage.is_deployed_unlabelled() {
+            Placement::Kept
+        } else {
+            ONE_COPY
         }
     }
 
     /// Whether a host path has keys that need a claim: a backup, or the one-writer rule.
-    fn needs_claim(&self, one: &Use<'_>) -> bool {
+    fn needs_claim(&self, usage: &Use<'_>) -> bool {
         let off = format!("{BACKUP_TARGET}=");
         let is_on = |labels: &Pairs| labels.iter().all(|(_, label)| *label != off);
-        let asks = |keys: &Settings| {
+        let asks_for_claim = |keys: &Settings| {
             keys.exclusive == Some(true) || keys.backup.as_ref().is_some_and(is_on)
         };
-        one.is_bind() && self.settings(one).is_some_and(asks)
+        usage.is_bind() && self.settings(usage).is_some_and(asks_for_claim)
     }
 
-    fn writers<'s>(&'s self, one: &'s Use<'s>) -> impl Iterator<Item = &'s Use<'s>> {
-        let all = self.uses.iter();
-        all.filter(move |other| other.writes() && other.overlaps(one))
+    fn writers<'s>(&'s self, usage: &'s Use<'s>) -> impl Iterator<Item = &'s Use<'s>> {
+        self.uses.iter().filter(move |other| other.writes() && other.overlaps(usage))
     }
 
     /// Whether a writer keeps its data in one copy, which readers can follow.
@@ -212,58 +234,80 @@ impl Model<'_> {
         }
     }
 
-    /// A reader follows the writers of its place.
-    fn placement(&self, one: &Use<'_>) -> Placement {
-        let (own, single) = (self.own_placement(one), Placement::Labelled(Copies::One));
-        if one.writes() || one.is_global {
-            return own;
-        }
-        let follows = self.writers(one).any(|writer| self.has_one_copy(writer));
-        let is_asked_for = self.chosen(one).is_some() || self.needs_claim(one);
-        match own {
-            // Replicas that only read could never fill copies of their own.
-            Placement::Pin(true) if follows && self.default_placement(one) == single => single,
-            _ if is_asked_for => own,
-            Placement::Kept if one.is_bind() && follows => single,
-            _ if own != single || follows => own,
-            _ if self.follows_kept_writer(one) => single,
-            // A host path that nobody writes to is the same on every node.
-            _ if one.is_bind() || self.writers(one).next().is_some() => Placement::Swarm,
-            _ => single,
+    /// Returns the final placement of a mount.
+    fn placement(&self, usage: &Use<'_>) -> Placement {
+        if usage.writes() || usage.is_global {
+            self.own_placement(usage)
+        } else {
+            self.reader_placement(usage)
         }
     }
 
-    fn follows_kept_writer(&self, one: &Use<'_>) -> bool {
-        let mut writers = self.writers(one);
-        writers.any(|writer| self.own_placement(writer) == Placement::Kept)
+    /// Returns the placement of a read-only mount, which follows the writers of its place.
+    fn reader_placement(&self, reader: &Use<'_>) -> Placement {
+        let own_placement = self.own_placement(reader);
+        let can_follow_writer = self.writers(reader).any(|writer| self.has_one_copy(writer));
+
+        // Replicas that only read could never fill copies of their own.
+        if own_placement == Placement::Pin(true)
+            && can_follow_writer
+            && self.default_placement(reader) == ONE_COPY
+        {
+            return ONE_COPY;
+        }
+
+        let is_explicit = self.chosen_placement(reader).is_some() || self.needs_claim(reader);
+        if is_explicit {
+            return own_placement;
+        }
+
+        if own_placement == Placement::Kept && reader.is_bind() && can_follow_writer {
+            return ONE_COPY;
+        }
+        if own_placement != ONE_COPY || can_follow_writer || self.follows_kept_writer(reader) {
+            return own_placement;
+        }
+
+        // There is no single copy to follow. A host path that nobody writes to is the same on
+        // every node.
+        let has_writers = self.writers(reader).next().is_some();
+        if reader.is_bind() || has_writers { Placement::Swarm } else { ONE_COPY }
     }
 
-    fn decide(&self, one: &Use<'_>) -> Result<Decision> {
-        let is_chosen = matches!(self.chosen(one), Some(Placement::Labelled(_)));
+    fn follows_kept_writer(&self, usage: &Use<'_>) -> bool {
+        self.writers(usage).any(|writer| self.own_placement(writer) == Placement::Kept)
+    }
+
+    fn decide(&self, usage: &Use<'_>) -> Result<Decision> {
+        let is_chosen = matches!(self.chosen_placement(usage), Some(Placement::Labelled(_)));
         if !self.has_labels && (is_chosen || self.defaults.settings.copies.is_some()) {
-            let error = ComposeError::invalid(&one.declared.path, "x-copies needs feature level 4");
+            let error =
+                ComposeError::invalid(&usage.declared.path, "x-copies needs feature level 4");
             return Err(error.with_hint("upgrade all managers, or remove the key"));
         }
-        let placement = self.placement(one);
+
+        let placement = self.placement(usage);
         // A bind mount has no labels, so it must become a volume to carry the user's choice.
         let is_converted = self.has_labels
             && match placement {
                 Placement::Labelled(Copies::One) | Placement::Pin(true) => true,
-                Placement::Labelled(_) | Placement::Pin(false) => one.writes(),
+                Placement::Labelled(_) | Placement::Pin(false) => usage.writes(),
                 Placement::Kept | Placement::Swarm => false,
             };
-        let pairs = match &one.declared.bind {
+        let pairs = match &usage.declared.bind {
             Some(bind) if !is_converted => bind.clone(),
-            _ => self.labelled(one, placement),
+            _ => self.with_labels(usage, placement),
         };
-        let warning = self.warning(one, placement);
+
+        let warning = self.warning(usage, placement);
         Ok(Decision { pairs, warning })
     }
 
     /// Returns the mount as a volume with the labels of its place.
-    fn labelled(&self, one: &Use<'_>, placement: Placement) -> Pairs {
-        let mut pairs = one.declared.volume.clone();
-        let settings = self.settings(one).cloned().unwrap_or_default();
+    fn with_labels(&self, usage: &Use<'_>, placement: Placement) -> Pairs {
+        let mut pairs = usage.declared.volume.clone();
+        let settings = self.settings(usage).cloned().unwrap_or_default();
+
         if let Placement::Labelled(copies) = placement {
             set_label(&mut pairs, COPIES_LABEL, copies.name());
         }
@@ -272,79 +316,99 @@ impl Model<'_> {
                 set_label(&mut pairs, key, flag);
             }
         }
-        if let Some(others) = self.replicated_with(one) {
+        if let Some(others) = self.replicated_with(usage) {
             set_label(&mut pairs, REPLICATED_WITH_LABEL, others);
         }
+
         let backup_prefix = BACKUP_TARGET.trim_end_matches("to");
         if settings.backup.is_some() {
             // Only the mount with the key gets the labels, because a dump runs in its service.
             remove_labels(&mut pairs, backup_prefix);
-            pairs.extend(one.declared.settings.backup.iter().flatten().cloned());
-        } else if self.takes_project_backup(one) && is_claimed(one.mount(), placement) {
+            pairs.extend(usage.declared.settings.backup.iter().flatten().cloned());
+        } else if self.takes_project_backup(usage) && is_claimed(usage.mount(), placement) {
             pairs.extend(self.defaults.settings.backup.iter().flatten().cloned());
         }
         pairs
     }
 
     /// The names of the volumes that fail over together with a replicated one, if there are any.
-    fn replicated_with(&self, one: &Use<'_>) -> Option<String> {
-        if !one.mount().is_replicated() {
+    fn replicated_with(&self, usage: &Use<'_>) -> Option<String> {
+        if !usage.mount().is_replicated() {
             return None;
         }
-        let waits = |other: &&Use<'_>| {
+
+        let is_pinned = |other: &&Use<'_>| {
             let placement = self.placement(other);
             matches!(placement, Placement::Labelled(Copies::One) | Placement::Pin(true))
         };
-        let pinned: Vec<_> = self.uses.iter().filter(waits).collect();
-        let names = Vec::from_iter(replication::companions(one, &pinned));
+        let pinned: Vec<_> = self.uses.iter().filter(is_pinned).collect();
+        let names = Vec::from_iter(replication::companions(usage, &pinned));
         (!names.is_empty()).then(|| names.join(","))
     }
 
-    fn takes_project_backup(&self, one: &Use<'_>) -> bool {
-        let is_in_memory = (one.mount().local_options()).is_some_and(host_path::is_in_memory);
+    fn takes_project_backup(&self, usage: &Use<'_>) -> bool {
+        let is_in_memory = usage.mount().local_options().is_some_and(host_path::is_in_memory);
         self.defaults.settings.backup.is_some()
-            && self.settings(one).is_none_or(|keys| keys.backup.is_none())
-            && one.writes()
-            && !one.is_global
+            && self.settings(usage).is_none_or(|keys| keys.backup.is_none())
+            && usage.writes()
+            && !usage.is_global
             && !is_in_memory
-            && one.mount().volume_label(BACKUP_TARGET).is_none()
+            && usage.mount().volume_label(BACKUP_TARGET).is_none()
     }
 
-    fn warning(&self, one: &Use<'_>, placement: Placement) -> Option<&'static str> {
-        let has_keys = !one.declared.settings.is_empty();
-        let is_unclaimed = matches!(placement, Placement::Kept | Placement::Swarm);
+    /// Returns the most important warning about a mount.
+    fn warning(&self, usage: &Use<'_>, placement: Placement) -> Option<&'static str> {
+        if usage.is_global {
+            return self.global_service_warning(usage);
+        }
+
+        if !self.has_labels {
+            if usage.is_bind() && !usage.declared.settings.is_empty() {
+                return Some("the x- keys of a host path have no effect below feature level 4");
+            }
+            if placement == Placement::Swarm && self.defaults.is_compose && can_split(usage) {
+                return Some(
+                    "below feature level 4, tasks on different nodes see different data here",
+                );
+            }
+        }
+
         let could_be_one = self.defaults.is_compose && self.has_labels;
-        let is_single = |other: &Use<'_>| {
-            other.overlaps(one) && self.placement(other) == Placement::Labelled(Copies::One)
-        };
-        Some(match placement {
-            _ if one.is_global && self.uses.iter().any(is_single) => {
-                "a global service is never pinned, so it sees the data of the other services on \
-                 only one node"
-            }
-            _ if one.is_global && has_keys && one.is_bind() => {
-                "a global service is never pinned, so the x- keys of this mount have no effect"
-            }
-            _ if one.is_global => return None,
-            _ if !self.has_labels && one.is_bind() && has_keys => {
-                "the x- keys of a host path have no effect below feature level 4"
-            }
-            Placement::Swarm if !self.has_labels && self.defaults.is_compose && can_split(one) => {
-                "below feature level 4, tasks on different nodes see different data here"
-            }
-            _ if one.is_bind() && is_unclaimed && self.takes_project_backup(one) => {
+        let warning = match placement {
+            Placement::Kept | Placement::Swarm
+                if usage.is_bind() && self.takes_project_backup(usage) =>
+            {
                 "this host path is not pinned, so it is not backed up; set x-copies: one"
             }
-            Placement::Kept if !one.is_bind() && has_device(one.mount()) => {
+            Placement::Kept if !usage.is_bind() && has_device(usage.mount()) => {
                 "this volume was deployed without a claim, so each node has its own; set x-copies \
                  to one or per-node"
             }
-            Placement::Pin(true) if could_be_one && one.has_replicas && can_split(one) => {
+            Placement::Pin(true) if could_be_one && usage.has_replicas && can_split(usage) => {
                 "with x-pin: true, each replica keeps the copy on its own node; set x-copies to \
                  one or per-node"
             }
             _ => return None,
-        })
+        };
+        Some(warning)
+    }
+
+    fn global_service_warning(&self, usage: &Use<'_>) -> Option<&'static str> {
+        let shares_single_copy = self
+            .uses
+            .iter()
+            .any(|other| other.overlaps(usage) && self.placement(other) == ONE_COPY);
+
+        if shares_single_copy {
+            Some(
+                "a global service is never pinned, so it sees the data of the other services on \
+                 only one node",
+            )
+        } else if usage.is_bind() && !usage.declared.settings.is_empty() {
+            Some("a global service is never pinned, so the x- keys of this mount have no effect")
+        } else {
+            None
+        }
     }
 }
 
@@ -367,11 +431,11 @@ fn has_device(mount: &Mount) -> bool {
 }
 
 /// Whether Swarm's placement can give the tasks of one service different data.
-fn can_split(one: &Use<'_>) -> bool {
-    let mount = one.mount();
+fn can_split(usage: &Use<'_>) -> bool {
+    let mount = usage.mount();
     match mount.host_path() {
-        Some(_) => one.writes(),
-        None => one.has_replicas && !mount.is_network_storage() && !mount.source.contains("{{"),
+        Some(_) => usage.writes(),
+        None => usage.has_replicas && !mount.is_network_storage() && !mount.source.contains("{{"),
     }
 }
 

@@ -32,25 +32,28 @@ pub(super) fn misplaced(field: &Field<'_>) -> ComposeError {
 
 /// Refuses the first mount whose volume cannot be replicated as the files ask.
 pub(super) fn check(uses: &[Use<'_>], has_level: bool) -> Result<()> {
-    for one in uses.iter().filter(|one| one.mount().replication().is_some()) {
-        let volume = &one.mount().source;
-        let (why, hint) = match contradiction(one, uses) {
-            Some((cause, hint)) => (format!("volume {volume} has x-replicated, but {cause}"), hint),
-            None if has_level => continue,
-            None => (
-                format!("x-replicated of volume {volume} needs feature level 4"),
-                "upgrade all managers",
-            ),
-        };
-        return Err(ComposeError::invalid(&one.declared.path, why).with_hint(hint));
+    for usage in uses.iter().filter(|usage| usage.mount().replication().is_some()) {
+        let volume = &usage.mount().source;
+        let refusal = |why: String| ComposeError::invalid(&usage.declared.path, why);
+
+        if let Some((cause, hint)) = contradiction(usage, uses) {
+            let why = format!("volume {volume} has x-replicated, but {cause}");
+            return Err(refusal(why).with_hint(hint));
+        }
+        if !has_level {
+            let why = format!("x-replicated of volume {volume} needs feature level 4");
+            return Err(refusal(why).with_hint("upgrade all managers"));
+        }
     }
     Ok(())
 }
 
 /// What contradicts the replication of a mount's volume, and the remedy.
-fn contradiction(one: &Use<'_>, uses: &[Use<'_>]) -> Option<(&'static str, &'static str)> {
+fn contradiction(usage: &Use<'_>, uses: &[Use<'_>]) -> Option<(&'static str, &'static str)> {
     const REMOVE: &str = "remove that key; tasks always run on the volume's primary";
-    let (mount, settings) = (one.mount(), &one.declared.settings);
+
+    let mount = usage.mount();
+    let settings = &usage.declared.settings;
     let driver = mount.volume.as_ref().and_then(|v| v.driver.as_ref());
     let has_driver = driver.is_some_and(|driver| {
         !matches!(driver.name.as_str(), "" | "local") || !driver.options.is_empty()
@@ -59,6 +62,7 @@ fn contradiction(one: &Use<'_>, uses: &[Use<'_>]) -> Option<(&'static str, &'sta
         other.mount().source == mount.source && other.mount().replication() != mount.replication()
     };
     let mut copies = settings.copies.into_iter().chain(mount.copies());
+
     Some(if mount.host_path().is_some() {
         ("it is a host path", "copy the data into a plain volume")
     } else if has_driver {
@@ -69,7 +73,7 @@ fn contradiction(one: &Use<'_>, uses: &[Use<'_>]) -> Option<(&'static str, &'sta
         ("x-pin is false", REMOVE)
     } else if copies.any(|copies| copies != Copies::One) {
         ("x-copies is not one", REMOVE)
-    } else if one.is_global {
+    } else if usage.is_global {
         (
             "a global service mounts it, and only one node has its data in use",
             "run the service with a number of replicas",
@@ -83,20 +87,28 @@ fn contradiction(one: &Use<'_>, uses: &[Use<'_>]) -> Option<(&'static str, &'sta
 
 /// The other replicated volumes that must be on the same node as a mount's volume. `pinned` are the
 /// mounts whose tasks wait for a single copy, which connect their services.
-pub(super) fn companions<'a>(one: &Use<'a>, pinned: &[&Use<'a>]) -> BTreeSet<&'a str> {
-    let name = |one: &Use<'a>| -> &'a str { &one.declared.mount.source };
-    let (mut volumes, mut units) = (BTreeSet::from([name(one)]), BTreeSet::from([one.unit]));
-    let (mut rest, mut found) = (pinned.to_vec(), BTreeSet::new());
-    while let Some(at) =
-        rest.iter().position(|other| volumes.contains(name(other)) || units.contains(other.unit))
+pub(super) fn companions<'a>(usage: &Use<'a>, pinned: &[&Use<'a>]) -> BTreeSet<&'a str> {
+    let name = |usage: &Use<'a>| -> &'a str { &usage.declared.mount.source };
+    let mut volumes = BTreeSet::from([name(usage)]);
+    let mut units = BTreeSet::from([usage.unit]);
+    let mut unvisited = pinned.to_vec();
+    let mut companions = BTreeSet::new();
+
+    // Visit every mount that shares a volume or a service with one that was visited.
+    while let Some(index) = unvisited
+        .iter()
+        .position(|other| volumes.contains(name(other)) || units.contains(other.unit))
     {
-        let other = rest.swap_remove(at);
+        let other = unvisited.swap_remove(index);
         volumes.insert(name(other));
         units.insert(other.unit);
+
         // A name with a template stands for several volumes, which the leader finds by itself.
-        let is_named = other.mount().is_replicated() && !name(other).contains("{{");
-        found.extend(is_named.then(|| name(other)));
+        if other.mount().is_replicated() && !name(other).contains("{{") {
+            companions.insert(name(other));
+        }
     }
-    found.remove(name(one));
-    found
+
+    companions.remove(name(usage));
+    companions
 }

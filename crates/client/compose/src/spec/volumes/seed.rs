@@ -66,13 +66,17 @@ impl Seed {
     /// # Errors
     /// If a directory cannot be read, or the source is larger than any archive.
     pub fn size(&self) -> io::Result<SeedSize> {
-        let (mut bytes, mut owner, mut has_content) = (0, Owner::ROOT, false);
+        let mut bytes = 0;
+        let mut owner = Owner::ROOT;
+        let mut has_content = false;
+
         self.visit(|entry| {
             bytes += BLOCK_BYTES + entry.size.next_multiple_of(BLOCK_BYTES);
             match entry.name.strip_prefix(ROOT).ok().and_then(Path::to_str) {
                 Some("") => owner = entry.owner(),
                 name => has_content |= name.is_none_or(|name| !PLACEHOLDERS.contains(&name)),
             }
+
             if bytes <= STORED_BYTES_MAX {
                 Ok(())
             } else {
@@ -82,6 +86,7 @@ impl Seed {
                 )))
             }
         })?;
+
         Ok(if has_content { SeedSize::Bytes(bytes) } else { SeedSize::Empty(owner) })
     }
 
@@ -125,7 +130,7 @@ impl Seed {
     /// Calls `each` for the entries of the archive, every directory before its content.
     fn visit(&self, mut each: impl FnMut(&Entry) -> io::Result<()>) -> io::Result<()> {
         let root = PathBuf::from(ROOT);
-        let mut open = match self.path.canonicalize() {
+        let mut unvisited = match self.path.canonicalize() {
             Ok(path) if path.is_dir() => vec![(path, PathBuf::new())],
             Ok(path) => {
                 each(&Entry::missing(root.clone()))?;
@@ -137,21 +142,23 @@ impl Seed {
             }
             Err(why) => return Err(why),
         };
-        while let Some((path, inside)) = open.pop() {
-            let is_hollow = self.mount_points.contains(&inside);
-            let name = root.iter().chain(&inside).collect();
+
+        while let Some((path, relative)) = unvisited.pop() {
+            let is_hollow = self.mount_points.contains(&relative);
+            let name = root.iter().chain(&relative).collect();
             let children = Entry::visit(&path, name, is_hollow, &mut each).map_err(|why| {
-                if inside.as_os_str().is_empty() || inside == Path::new(FILE) {
+                if relative.as_os_str().is_empty() || relative == Path::new(FILE) {
                     why
                 } else {
-                    io::Error::other(format!("{}: {why}", inside.display()))
+                    io::Error::other(format!("{}: {why}", relative.display()))
                 }
             })?;
             let children = children.into_iter().rev();
-            open.extend(children.map(|child| (path.join(&child), inside.join(&child))));
+            unvisited.extend(children.map(|child| (path.join(&child), relative.join(&child))));
         }
+
         let mut missing = self.missing.iter();
-        missing.try_for_each(|inside| each(&Entry::missing(root.join(inside))))
+        missing.try_for_each(|relative| each(&Entry::missing(root.join(relative))))
     }
 }
 
@@ -175,17 +182,21 @@ impl Entry {
         if !(metadata.is_file() || metadata.is_dir() || metadata.is_symlink()) {
             return Err(io::Error::other("it is not a file, directory or link"));
         }
-        let (is_listed, is_read) = (metadata.is_dir(), metadata.is_file() && !is_hollow);
+
+        let is_listed = metadata.is_dir();
+        let is_read = metadata.is_file() && !is_hollow;
         each(&Self {
             name,
             size: if is_read { metadata.len() } else { 0 },
             source: Some((path.to_owned(), metadata)),
         })?;
+
         if !is_listed || is_hollow {
             return Ok(Vec::new());
         }
-        let names = fs::read_dir(path)?.map(|entry| entry.map(|entry| entry.file_name().into()));
-        let mut names = names.collect::<io::Result<Vec<PathBuf>>>()?;
+        let mut names = fs::read_dir(path)?
+            .map(|entry| entry.map(|entry| entry.file_name().into()))
+            .collect::<io::Result<Vec<PathBuf>>>()?;
         names.sort();
         Ok(names)
     }
@@ -204,13 +215,19 @@ impl Entry {
         archive: &mut tar::Builder<impl Write>,
         with_times: bool,
     ) -> io::Result<()> {
-        let (mut header, owner) = (Header::new_gnu(), self.owner());
+        let owner = self.owner();
+        let mtime = match &self.source {
+            Some((_, metadata)) if with_times => metadata.mtime().try_into().unwrap_or(0),
+            _ => 0,
+        };
+
+        let mut header = Header::new_gnu();
         header.set_mode(owner.mode);
         header.set_uid(owner.uid.into());
         header.set_gid(owner.gid.into());
-        let timed = self.source.as_ref().filter(|_| with_times);
-        header.set_mtime(timed.map_or(0, |(_, m)| m.mtime().try_into().unwrap_or(0)));
+        header.set_mtime(mtime);
         header.set_size(self.size);
+
         match &self.source {
             // Store the link without following it. The container resolves it, as in a bind mount.
             Some((path, metadata)) if metadata.is_symlink() => {

@@ -42,15 +42,18 @@ impl Settings {
     pub(in crate::spec) fn of_project(context: &Context<'_>) -> Result<Self> {
         let mut settings = Self::default();
         let top = Field::at("", &context.project.model);
+
         // A mapping at the top level usually holds a YAML anchor, and may have any content.
-        if let Some(value) = top.get("x-copies")?.filter(|v| v.value.is_string()) {
+        if let Some(value) = top.get("x-copies")?.filter(|field| field.value.is_string()) {
             settings.copies = match copies(&value)? {
                 Copies::Shared => return value.fail("set shared on each volume or mount"),
                 copies => Some(copies),
             };
         }
-        let is_ours = |v: &Field<'_>| v.value.is_string() || v.value.get("to").is_some();
-        if let Some(value) = top.get("x-backup")?.filter(is_ours) {
+
+        let is_backup_setting =
+            |field: &Field<'_>| field.value.is_string() || field.value.get("to").is_some();
+        if let Some(value) = top.get("x-backup")?.filter(is_backup_setting) {
             match backup::labels(context, &value) {
                 Ok(_) if value.value.get("command").is_some() => context.warn(
                     &value,
