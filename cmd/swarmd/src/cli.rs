@@ -240,7 +240,8 @@ pub(crate) struct InitArgs {
 impl InitArgs {
     /// Returns the requested address pool, if any.
     pub(crate) fn address_pool(&self) -> Result<Option<node::AddressPool>, clap::Error> {
-        let (ranges, size) = (&self.default_addr_pool, self.default_addr_pool_mask_length);
+        let ranges = &self.default_addr_pool;
+        let size = self.default_addr_pool_mask_length;
         let subnet_size = size.unwrap_or(SUBNET_SIZE);
         if let Some(small) = ranges.iter().find(|range| range.prefix_len() > subnet_size) {
             let text = format!(
@@ -249,6 +250,7 @@ impl InitArgs {
             );
             return Err(clap::Error::raw(clap::error::ErrorKind::ValueValidation, text));
         }
+
         let is_asked = size.is_some() || !ranges.is_empty();
         let ranges = ranges.iter().map(Subnet::to_string).collect();
         Ok(is_asked.then_some(node::AddressPool { ranges, subnet_size }))

@@ -22,7 +22,8 @@ impl published::Manager for Manager {
 
     fn visitor(&self, login: Login, from: IpAddr) -> Option<Visitor> {
         let user = self.0.user(login)?;
-        let (name, addr) = (Some(user.name.as_str().into()), SocketAddr::new(from, 0));
+        let name = Some(user.name.as_str().into());
+        let addr = SocketAddr::new(from, 0);
         let services = self.0.channel(PeerInfo::User { login, name, addr });
         Some(Visitor::new(Client::direct(services), user))
     }
@@ -32,7 +33,8 @@ impl published::Manager for Manager {
     }
 
     fn audit(&self, user: &str, from: IpAddr, call: &'static str) {
-        let (who, from) = (format!("user:{user}"), from.to_string());
+        let who = format!("user:{user}");
+        let from = from.to_string();
         tracing::info!(target: AUDIT_TARGET, who, from, call, "request");
     }
 

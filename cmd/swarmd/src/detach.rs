@@ -61,19 +61,21 @@ pub(crate) fn detach(state_dir: &Path, start_options: &StartOptions) -> anyhow::
         .mode(STATE_DIR_MODE)
         .create(state_dir)
         .with_context(|| format!("cannot make {}", state_dir.display()))?;
+
     let path = state_dir.join(LOG_FILE);
     let mut log = open_log(&path).with_context(|| {
         let shown = path.display();
         format!("cannot write {shown}; make the state directory writable or choose another")
     })?;
-    let begin = log.seek(SeekFrom::End(0)).unwrap_or_default();
+    let log_start = log.seek(SeekFrom::End(0)).unwrap_or_default();
+
     let token = match start {
         Start::Join { token, .. } => Some(token.as_str()),
         _ => None,
     };
     let mut command = join_token::this_command(token)?;
-    if let (Some(key), Start::Run { .. } | Start::Restore { .. }) =
-        (&start_options.unlock_key, start)
+    if let Some(key) = &start_options.unlock_key
+        && matches!(start, Start::Run { .. } | Start::Restore { .. })
     {
         join_token::pass_unlock_key(&mut command, key)?;
     }
@@ -83,6 +85,8 @@ pub(crate) fn detach(state_dir: &Path, start_options: &StartOptions) -> anyhow::
         .stderr(log)
         .spawn()
         .context("cannot start in the background")?;
+
+    // Relay the child's output until it is ready.
     let stdout = child.stdout.take().context("the child has no output")?;
     for line in BufReader::new(stdout).lines() {
         let line = line.context("cannot read what the child says")?;
@@ -98,8 +102,10 @@ pub(crate) fn detach(state_dir: &Path, start_options: &StartOptions) -> anyhow::
             return Ok(exit::DONE);
         }
     }
+
+    // The child has ended before it was ready, and its log says why.
     let status = child.wait().context("cannot wait for the child")?;
-    let why = reason(&path, begin).unwrap_or_else(|| status.to_string());
+    let why = reason(&path, log_start).unwrap_or_else(|| status.to_string());
     let (why, hints) = why.split_at(why.find('\n').unwrap_or(why.len()));
     exit::print_error(&format!("{why}; the log is {}{hints}", path.display()));
     let code = status.code().and_then(|code| u8::try_from(code).ok());

@@ -47,39 +47,42 @@ pub(crate) struct SelectedExecutor {
 /// Creates the requested executor. `auto` selects the saved one, or else detects one. A node that
 /// resumes with Docker waits for the engine, because its tasks are there.
 pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<SelectedExecutor> {
-    let before = match start {
+    let saved = match start {
         Start::Run { .. } => saved_executor(&args.state_dir),
         Start::Restore { options, .. } if !options.drill => saved_executor(&args.state_dir),
         Start::Init | Start::Join { .. } | Start::Restore { .. } => None,
     };
-    let host = args.docker_host.clone();
-    let host = host.or_else(|| before.as_ref()?.docker_host.clone());
-    let host = host.as_deref();
-    let remembered = || before.as_ref().is_some_and(|b| b.always_pulls);
+
+    // A flag takes precedence over what the node has saved.
+    let docker_host = args.docker_host.clone().or_else(|| saved.as_ref()?.docker_host.clone());
+    let host = docker_host.as_deref();
+    let remembered = || saved.as_ref().is_some_and(|saved| saved.always_pulls);
     let always_pulls = args.pull.map_or_else(remembered, |pull| pull == Pull::Always);
-    let registry_config = registry_config(args, before.as_ref())?;
-    let docker = || {
+    let registry_config = registry_config(args, saved.as_ref())?;
+
+    let docker_config = || {
         let mut config = docker(host, always_pulls)?;
         config.registry_config.clone_from(&registry_config);
         config.offer = offer(args);
         config.pulled_images_file = Some(args.state_dir.join("worker").join("pulled-images.json"));
         crate::sockets::check_engine(args, &config.address).map(|()| config)
     };
+
     let plane = Arc::new(LazyPlane::default());
-    let executor: Arc<dyn Executor> = match kind(args, before.as_ref()) {
+    let executor: Arc<dyn Executor> = match kind(args, saved.as_ref()) {
         ExecutorKind::Docker => match start {
-            Start::Run { .. } => Arc::new(LazyDockerExecutor::new(docker()?, plane.clone())),
-            _ => Arc::new(DockerExecutor::connect(docker()?, &plane).await?),
+            Start::Run { .. } => Arc::new(LazyDockerExecutor::new(docker_config()?, plane.clone())),
+            _ => Arc::new(DockerExecutor::connect(docker_config()?, &plane).await?),
         },
         ExecutorKind::Process if args.dev_node => {
             Arc::new(DevExecutor::new(process(&args.state_dir)?)?)
         }
         ExecutorKind::Process => Arc::new(process(&args.state_dir)?),
         ExecutorKind::Sim => Arc::new(sim(args)),
-        ExecutorKind::Auto => match DockerExecutor::connect(docker()?, &plane).await {
+        ExecutorKind::Auto => match DockerExecutor::connect(docker_config()?, &plane).await {
             Ok(docker) => Arc::new(docker),
             Err(error) if args.docker_host.is_some() => return Err(error.into()),
-            Err(error) if is_installed(&docker()?.address) => anyhow::bail!(
+            Err(error) if is_installed(&docker_config()?.address) => anyhow::bail!(
                 "Docker Engine is installed and cannot be used: {error}; start it, or use \
                  --executor process to run tasks as host processes"
             ),
@@ -92,13 +95,18 @@ pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Sel
             }
         },
     };
-    if let Some(before) = before.filter(|before| before.executor != executor.name()) {
-        let (before, now) = (before.executor, executor.name());
+
+    if let Some(saved) = saved
+        && saved.executor != executor.name()
+    {
+        let before = saved.executor;
+        let now = executor.name();
         tracing::warn!(
             "this node ran its tasks by {before} and continues with {now}: what runs by {before} \
              is not stopped"
         );
     }
+
     let runner = ExecutorSettings {
         executor: executor.name().to_owned(),
         docker_host: host.map(str::to_owned),

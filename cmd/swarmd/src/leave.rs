@@ -14,6 +14,7 @@ pub(crate) fn leave(args: &LeaveArgs) -> anyhow::Result<ExitCode> {
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
+
     let left = runtime.block_on(async {
         // An executor may create files in the directory, so do not open one on a mistyped path.
         let executor = if args.state_dir.exists() {
@@ -25,6 +26,7 @@ pub(crate) fn leave(args: &LeaveArgs) -> anyhow::Result<ExitCode> {
         node::leave(&args.state_dir, args.force, executor).await
     })?;
     keep_alive::dismiss(&args.state_dir);
+
     print_line(format_args!("left cluster {}", left.cluster));
     match (left.tasks_removed, &left.tasks_left) {
         (_, Some(why)) => print_line(format_args!("its tasks may run on: {why}")),
@@ -35,8 +37,10 @@ pub(crate) fn leave(args: &LeaveArgs) -> anyhow::Result<ExitCode> {
     if let Some(why) = &left.remains {
         print_line(format_args!("not everything was taken down: {why}"));
     }
+
     for copy in &left.copies {
-        let (volumes, file) = (copy.volumes.join(", "), copy.file.display());
+        let volumes = copy.volumes.join(", ");
+        let file = copy.file.display();
         print_line(format_args!(
             "its copy of the replicated volumes {volumes} remains in the ext4 image {file}"
         ));

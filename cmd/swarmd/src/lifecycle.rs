@@ -99,14 +99,19 @@ async fn monitor(node: &mut Node, mut reporter: Reporter, resumes: bool) -> anyh
         report_waiting(status, resumes);
     };
     let mut ready = node.ready(on_waiting).await?;
+
     // Print tokens only for `swarmd init`, never to the journal of a daemon on standby.
-    ready.join_tokens.take_if(|_| resumes);
-    ready.unlock_key.take_if(|_| resumes);
+    if resumes {
+        ready.join_tokens = None;
+        ready.unlock_key = None;
+    }
+
     reporter.flush().await;
     reporter.report(&node.status());
     reporter.flush().await;
     keep_alive::dismiss(reporter.state_dir());
     announce(&ready);
+
     loop {
         tokio::select! {
             ended = node.ended() => return Ok(ended?),

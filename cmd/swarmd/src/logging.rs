@@ -68,6 +68,7 @@ pub(crate) fn start(common: &Common) -> anyhow::Result<()> {
     let filter =
         EnvFilter::try_new(format!("{},{AUDIT_TARGET}={audit_level}", filter::directives(level)))
             .with_context(|| format!("--log-level {level:?}: expected a level such as `info`"))?;
+
     // The layer would report a write error on standard error, and panic if that failed too. A full
     // disk must not stop the node.
     let layer = || tracing_subscriber::fmt::layer().log_internal_errors(false).with_target(false);
@@ -80,12 +81,14 @@ pub(crate) fn start(common: &Common) -> anyhow::Result<()> {
         LogFormat::Text if is_journal => ordinary.with_ansi(false).without_time().boxed(),
         LogFormat::Text => ordinary.with_ansi(false).boxed(),
     };
+
     let mut layers = vec![ordinary.with_filter(filter).boxed()];
     if let Some(file) = audit_file {
-        let only = Targets::new().with_target(AUDIT_TARGET, tracing::Level::INFO);
-        let lines = layer().json().flatten_event(true).with_writer(move || file);
-        layers.push(lines.with_filter(only).boxed());
+        let audit_only = Targets::new().with_target(AUDIT_TARGET, tracing::Level::INFO);
+        let audit_layer = layer().json().flatten_event(true).with_writer(move || file);
+        layers.push(audit_layer.with_filter(audit_only).boxed());
     }
+
     tracing_subscriber::registry().with(layers).try_init().context("cannot start logging")
 }
 

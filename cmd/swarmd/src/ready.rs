@@ -28,6 +28,7 @@ fn write_ready(out: &mut impl Write, ready: &Ready) -> std::io::Result<()> {
     if let Some(restored) = &ready.restored {
         write_summary(out, restored)?;
     }
+
     if let Some((worker, manager)) = &ready.join_tokens {
         if !ready.other_addrs.is_empty() {
             let others = ready.other_addrs.join(", ");
@@ -39,6 +40,7 @@ fn write_ready(out: &mut impl Write, ready: &Ready) -> std::io::Result<()> {
         writeln!(out, "to add a worker:  swarmd join --token {worker} --detach {addr}")?;
         writeln!(out, "to add a manager: swarmd join --token {manager} --detach {addr}")?;
     }
+
     if let Some(key) = &ready.unlock_key {
         let key = key.expose_text();
         writeln!(
@@ -46,6 +48,7 @@ fn write_ready(out: &mut impl Write, ready: &Ready) -> std::io::Result<()> {
             "to unlock a manager after a restart, `swarmctl cluster unlock` needs {key}"
         )?;
     }
+
     let Ready { node_id, cluster_id, role, .. } = ready;
     let role = role.name();
     writeln!(out, "{} id={node_id} role={role} cluster={cluster_id} addr={addr}", detach::READY)?;

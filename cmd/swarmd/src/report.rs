@@ -45,17 +45,19 @@ impl Reporter {
             return;
         }
         self.last = Some(status.clone());
+
         let state = match &status.waiting_for {
             Some(what) => format!("not ready: {}", what.replace(char::is_control, " ")),
             None => "ready".to_owned(),
         };
         notify(&format!("STATUS={state}"));
-        let own = &status.identity;
+
+        let identity = &status.identity;
         let page = format!(
             "State:     {state}\nNode:      {}\nRole:      {}\nCluster:   {}\nExecutor:  {}\n{}",
-            own.node_id,
-            own.role.name(),
-            own.cluster_id,
+            identity.node_id,
+            identity.role.name(),
+            identity.cluster_id,
             self.executor,
             last_line(std::process::id()),
         );

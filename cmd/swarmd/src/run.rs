@@ -54,9 +54,11 @@ async fn serve(args: NodeArgs, start_options: StartOptions) -> anyhow::Result<Ex
     let mut signals = Signals::watch()?;
     let hangup = signal(SignalKind::hangup()).context("cannot watch for SIGHUP")?;
     tokio::spawn(reopen_logs(hangup, args.state_dir.clone()));
+
     if start_options.standby {
         return standby::serve(args, start_options, signals).await;
     }
+
     let resumes = matches!(start_options.start, Start::Run { .. });
     let keep_alive_config = KeepAliveConfig::of(&args);
     // Startup may wait long for other nodes. It is crash-safe, so it can be cancelled.
@@ -64,6 +66,7 @@ async fn serve(args: NodeArgs, start_options: StartOptions) -> anyhow::Result<Ex
         begun = engine_api::begin(args, start_options) => begun?,
         () = signals.recv() => return Ok(exit::DONE),
     };
+
     let stop_requested = async {
         signals.recv().await;
         Some(keep_alive_config)

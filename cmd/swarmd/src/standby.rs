@@ -71,13 +71,14 @@ pub(crate) async fn serve(
 
 impl Daemon {
     async fn run(&mut self, start_options: StartOptions) -> anyhow::Result<()> {
-        let mut orders = self.api.membership_requests();
+        let mut requests = self.api.membership_requests();
         self.resume(start_options).await?;
+
         loop {
             let ended = async { Some((&mut self.node.as_mut()?.task).await) };
             let unlocked = async { Some(self.locked.as_ref()?.0.key().await) };
             tokio::select! {
-                Some((command, reply)) = orders.recv() => {
+                Some((command, reply)) = requests.recv() => {
                     self.api.set_phase(Phase::Pending);
                     let outcome = self.execute(command).await;
                     // The command may have failed halfway, so resume from the state directory.
@@ -109,6 +110,7 @@ impl Daemon {
         {
             return self.idle(Phase::Inactive, NO_CLUSTER);
         }
+
         // Release the directory, because waiting for the key locks it again.
         self.lock.take_if(|dir| dir.key_store().is_locked());
         start_options.unlock_key = start_options.unlock_key.or_else(|| self.unlock_key());
@@ -117,6 +119,7 @@ impl Daemon {
             self.locked = Some((locked, start_options));
             return Ok(());
         }
+
         match self.start_node(self.args.clone(), start_options).await {
             Ok((node, reporter)) => self.monitor(node, reporter),
             Err(error) => self.handle_node_error(error)?,
@@ -165,6 +168,7 @@ impl Daemon {
         let was_member = self.node.is_some();
         self.stop_node(None).await?;
         self.stop_waiting().await;
+
         match command {
             Command::Init { node, force_new_cluster, .. } if force_new_cluster && was_member => {
                 let start_options =
@@ -193,10 +197,11 @@ impl Daemon {
         token: &str,
         managers: &[String],
     ) -> anyhow::Result<()> {
-        let wrong = |why: String| ApiError::invalid(format!("RemoteAddrs: {why}"));
-        let mut outcome = Err(wrong("name a manager".to_owned()).into());
+        let invalid = |why: String| ApiError::invalid(format!("RemoteAddrs: {why}"));
+        let mut outcome = Err(invalid("name a manager".to_owned()).into());
         for manager in managers {
-            let (token, addr) = (token.to_owned(), cli::host_port(manager).map_err(wrong)?);
+            let token = token.to_owned();
+            let addr = cli::host_port(manager).map_err(invalid)?;
             outcome = self.enter(options, Start::Join { token, addr }.into()).await;
             if self.node.is_some() {
                 break;

@@ -40,10 +40,12 @@ pub(crate) fn stop(dir: &Path) -> anyhow::Result<ExitCode> {
         hint_if_missing(dir);
         return Ok(exit::DONE);
     };
+
     match kill(Pid::from_raw(pid), Signal::SIGTERM) {
         Ok(()) | Err(Errno::ESRCH) => {}
         Err(error) => return Err(error).with_context(|| format!("cannot stop process {pid}")),
     }
+
     let deadline = Instant::now() + STOP_TIMEOUT;
     // The daemon releases its lock before its ports, so wait until the process has exited.
     while std::fs::read_link(format!("/proc/{pid}/exe")).is_ok() {
@@ -53,6 +55,7 @@ pub(crate) fn stop(dir: &Path) -> anyhow::Result<ExitCode> {
         );
         std::thread::park_timeout(POLL_INTERVAL);
     }
+
     report::print_line(
         "swarmd has stopped; its tasks keep running, and `swarmd run` starts it again",
     );

@@ -101,16 +101,21 @@ pub(crate) fn request(start: &Start) -> anyhow::Result<Option<ExitCode>> {
     let Some(mut stream) = connected? else {
         return Ok(None);
     };
+
     let token = match start {
         Start::Join { token, .. } => Some(token.as_str()),
         _ => None,
     };
-    let settings = std::env::vars_os().filter(|(name, _)| is_setting(name));
-    let settings: Vec<_> = settings.flat_map(|(name, value)| [name, value]).collect();
+    let settings: Vec<_> = std::env::vars_os()
+        .filter(|(name, _)| is_setting(name))
+        .flat_map(|(name, value)| [name, value])
+        .collect();
     write_words(&mut stream, join_token::this_command(token)?.get_args())?;
     write_words(&mut stream, settings.iter().map(OsString::as_os_str))?;
     writeln!(stream, "{}", token.unwrap_or_default())?;
     stream.shutdown(std::net::Shutdown::Write)?;
+
+    // Relay the daemon's output until it is ready or has failed.
     let mut output = BufReader::new(stream);
     loop {
         let mut line = String::new();
@@ -123,6 +128,7 @@ pub(crate) fn request(start: &Start) -> anyhow::Result<Option<ExitCode>> {
             let hints = io::read_to_string(output).unwrap_or_default();
             anyhow::bail!("{}", format!("{cause}{hints}").trim_end());
         }
+
         report::print_line(line.trim_end());
         if line.starts_with(detach::READY) {
             describe();
@@ -147,6 +153,7 @@ fn start_unit() -> anyhow::Result<Option<UnixStream>> {
         listener.set_nonblocking(true).map(|()| listener)
     };
     let listener = listen().with_context(|| format!("cannot listen on {SOCKET}"))?;
+
     let mut systemctl = Command::new("systemctl")
         .args(["start", "swarmd"])
         .stdin(Stdio::null())
@@ -154,6 +161,8 @@ fn start_unit() -> anyhow::Result<Option<UnixStream>> {
         .stderr(Stdio::null())
         .spawn()
         .context("cannot run systemctl")?;
+
+    // Wait until the unit connects, or until systemctl ends without that.
     loop {
         let ended = systemctl.try_wait()?;
         match (listener.accept(), ended) {
@@ -187,10 +196,12 @@ pub(crate) fn answer() -> anyhow::Result<bool> {
     if std::env::var_os("NOTIFY_SOCKET").is_none() || !Path::new(SOCKET).exists() {
         return Ok(true);
     }
+
     let connected = UnixStream::connect(SOCKET);
     let _gone = std::fs::remove_file(SOCKET);
     let read = |mut stream: UnixStream| {
-        let (words, settings) = (read_words(&mut stream)?, read_words(&mut stream)?);
+        let words = read_words(&mut stream)?;
+        let settings = read_words(&mut stream)?;
         io::Result::Ok((stream, words, settings))
     };
     let Ok((stream, words, settings)) = connected.and_then(read) else {
@@ -202,9 +213,10 @@ pub(crate) fn answer() -> anyhow::Result<bool> {
         }
         return Ok(is_member);
     };
+
     let error = Command::new(PROGRAM)
         .args(merge_unit_flags(words, std::env::args_os().skip(2)))
-        .envs(settings.as_chunks::<2>().0.iter().map(|[n, v]| (n, v)))
+        .envs(settings.as_chunks::<2>().0.iter().map(|[name, value]| (name, value)))
         .env(LAUNCHED, "1")
         .stdin(OwnedFd::from(stream.try_clone()?))
         .stdout(OwnedFd::from(stream))

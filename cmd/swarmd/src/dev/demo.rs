@@ -95,6 +95,7 @@ async fn show_progress(
     while let Some((_, progress)) = reports.recv().await {
         let progress = progress?;
         blocked.clone_from(&progress.blocked_by);
+
         let line = match progress.blocked_by.as_str() {
             "" => format!("{} of {} running", progress.tasks_running, progress.tasks_desired),
             why => {
@@ -105,6 +106,7 @@ async fn show_progress(
             say!("  {line}");
             shown = line;
         }
+
         if progress.converged {
             return Ok(());
         }

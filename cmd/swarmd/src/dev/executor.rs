@@ -68,8 +68,10 @@ fn forward_ports(task: &Task, container: &mut ContainerSpec, program: &str) {
 }
 
 fn adapt(run: &TaskRun, program: &str) -> Result<TaskRun, ExecError> {
-    let (mut task, mut container) = (Task::clone(&run.task), run.container()?.clone());
+    let mut task = Task::clone(&run.task);
+    let mut container = run.container()?.clone();
     let spec = Arc::make_mut(&mut task.service_spec);
+
     if container.command.is_empty() && container.args.is_empty() {
         container = placeholder(&run.task, &container, program);
         spec.task.resources = <_>::default();
@@ -77,8 +79,11 @@ fn adapt(run: &TaskRun, program: &str) -> Result<TaskRun, ExecError> {
         forward_ports(&run.task, &mut container, program);
     }
     spec.task.runtime = Runtime::Container(Box::new(container));
-    (spec.task.networks, spec.endpoint) = (Vec::new(), None);
-    (task.networks, task.endpoint) = (Vec::new().into(), None);
+
+    spec.task.networks = Vec::new();
+    spec.endpoint = None;
+    task.networks = Vec::new().into();
+    task.endpoint = None;
     Ok(TaskRun::new(Arc::new(task), run.node.clone()))
 }
 

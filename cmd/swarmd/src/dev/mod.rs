@@ -55,6 +55,7 @@ async fn run(args: &DevArgs) -> anyhow::Result<ExitCode> {
 
 async fn run_demo(args: &DevArgs, nodes: &mut Nodes) -> anyhow::Result<ExitCode> {
     nodes.start().await?;
+
     say!("deploying {}: {} replicas", demo::NAME, demo::REPLICAS);
     let outcome = demo::deploy(nodes, args).await?;
     match &outcome {
@@ -67,6 +68,7 @@ async fn run_demo(args: &DevArgs, nodes: &mut Nodes) -> anyhow::Result<ExitCode>
         let converged = matches!(outcome, DemoOutcome::Converged);
         return Ok(if converged { exit::DONE } else { ExitCode::from(exit::NOT_READY) });
     }
+
     let client = Client::connect(&nodes.control_socket()).await?;
     // Only host processes are adapted to serve a route here.
     if args.executor == ExecutorKind::Process {
@@ -77,6 +79,7 @@ async fn run_demo(args: &DevArgs, nodes: &mut Nodes) -> anyhow::Result<ExitCode>
             Err(error) => say!("cannot deploy stack {}: {error:#}", site::STACK),
         }
     }
+
     say!("");
     say!("type next, in another terminal:");
     say!("  export SWARM_SOCKET={}", nodes.control_socket().display());
@@ -86,6 +89,7 @@ async fn run_demo(args: &DevArgs, nodes: &mut Nodes) -> anyhow::Result<ExitCode>
     say!("  swarmctl service logs {}", demo::NAME);
     let api = crate::sockets::default_socket(&nodes.control_socket());
     say!("  docker -H unix://{} service ls", api.display());
+
     match console(client, nodes).await {
         Ok(console) => {
             say!("or open the web console: {}", console.link());
@@ -93,6 +97,7 @@ async fn run_demo(args: &DevArgs, nodes: &mut Nodes) -> anyhow::Result<ExitCode>
         }
         Err(error) => say!("cannot start the web console: {error}"),
     }
+
     say!("end with Ctrl-C");
     nodes.watch().await
 }

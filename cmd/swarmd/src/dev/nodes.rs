@@ -73,21 +73,26 @@ impl Nodes {
     pub(super) async fn start(&mut self) -> anyhow::Result<()> {
         say!("starting {} managers and {} workers", self.managers, self.workers);
         say!("everything is in {}", self.root.display());
+
         let listen = free_address(0)?;
         let mut output = self.spawn("manager-1", &["init", "--listen-addr", &listen])?;
         let lines = self.until_ready("manager-1", &mut output).await?;
+
         let token = |role: &str| -> anyhow::Result<String> {
-            let line = lines.iter().find(|l| l.starts_with(&format!("to add a {role}:")));
-            let token =
-                line.and_then(|l| l.split_whitespace().skip_while(|w| *w != "--token").nth(1));
+            let line = lines.iter().find(|line| line.starts_with(&format!("to add a {role}:")));
+            let token = line.and_then(|line| {
+                line.split_whitespace().skip_while(|word| *word != "--token").nth(1)
+            });
             token.map(str::to_owned).context("the first manager printed no join token")
         };
-        let (worker, manager) = (token("worker")?, token("manager")?);
-        for n in 2..=self.managers {
-            self.join(&format!("manager-{n}"), &manager, &listen).await?;
+        let worker_token = token("worker")?;
+        let manager_token = token("manager")?;
+
+        for number in 2..=self.managers {
+            self.join(&format!("manager-{number}"), &manager_token, &listen).await?;
         }
-        for n in 1..=self.workers {
-            self.join(&format!("worker-{n}"), &worker, &listen).await?;
+        for number in 1..=self.workers {
+            self.join(&format!("worker-{number}"), &worker_token, &listen).await?;
         }
         Ok(())
     }
@@ -103,6 +108,7 @@ impl Nodes {
         let dir = self.dir(name);
         std::fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
         let log = std::fs::File::create(dir.join("log")).context("cannot write the node's log")?;
+
         let exe = std::env::current_exe().context("cannot find this program")?;
         // Drop the `SWARMD_*` variables, which are meant for this machine's real node.
         let environment =
@@ -125,6 +131,7 @@ impl Nodes {
             .stderr(log)
             .spawn()
             .with_context(|| format!("cannot start {name}"))?;
+
         let output = child.stdout.take().context("the child has no output")?;
         self.running.push(NodeProcess { name: name.to_owned(), child });
         Ok(BufReader::new(output).lines())

@@ -72,6 +72,7 @@ pub(super) async fn deploy(
     };
     let request = pb::EnableIngressRequest { settings: Some(settings), ..Default::default() };
     call("enable the ingress", client.ingress().enable(request)).await?;
+
     let request = pb::StartReleaseRequest {
         stack: STACK.to_owned(),
         local_user: std::env::var("USER").unwrap_or_default(),
@@ -79,9 +80,11 @@ pub(super) async fn deploy(
         ..Default::default()
     };
     let started = call("deploy the stack", client.releases().start(request)).await?;
+
     let ended = across_elections(async || watch(client, &started).await);
-    let ended = tokio::time::timeout(limit, Box::pin(ended)).await;
-    let release = ended.context("it did not start in time")??;
+    let release = tokio::time::timeout(limit, Box::pin(ended))
+        .await
+        .context("it did not start in time")??;
     let is_deployed = release.state() == pb::ReleaseState::Deployed;
     anyhow::ensure!(is_deployed, "{}", release.failure);
     Ok(format!("http://{HOST}:{http_port}"))
