@@ -189,15 +189,17 @@ async fn answer_challenges(order: &mut instant_acme::Order, uses_dns: bool) -> R
     } else {
         (ChallengeType::Http01, "HTTP-01")
     };
+
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
         let mut authorization = authorization?;
         if authorization.status != AuthorizationStatus::Pending {
             continue;
         }
-        let challenge = authorization.challenge(kind.clone());
-        let mut challenge =
-            challenge.ok_or_else(|| Error::fatal(format!("the CA offers no {name} challenge")))?;
+
+        let mut challenge = authorization
+            .challenge(kind.clone())
+            .ok_or_else(|| Error::fatal(format!("the CA offers no {name} challenge")))?;
         if challenge.status == ChallengeStatus::Pending {
             challenge.set_ready().await?;
         }

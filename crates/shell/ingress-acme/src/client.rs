@@ -65,10 +65,13 @@ impl Client {
     ) -> Result<BytesResponse, https_client::Error> {
         let (mut head, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
+
         let uri = std::mem::take(&mut head.uri);
-        let authority = uri.authority().filter(|_| uri.scheme_str() == Some("https"));
-        let authority = authority.ok_or("the CA named a URL that is not HTTPS")?;
+        let (Some("https"), Some(authority)) = (uri.scheme_str(), uri.authority()) else {
+            return Err("the CA named a URL that is not HTTPS".into());
+        };
         head.uri = uri.path_and_query().map_or("/", |p| p.as_str()).parse()?;
+
         let request = Request::from_parts(head, body);
         let (head, body) = self.https.send(authority, request).await?.into_parts();
         let pause = https_client::retry_after(&head.headers);

@@ -60,10 +60,11 @@ fn printable(text: &str) -> String {
 
 impl From<&Problem> for Error {
     fn from(problem: &Problem) -> Self {
-        let kind = problem.r#type.as_deref().unwrap_or_default();
-        let kind = kind.rsplit(':').next().unwrap_or_default();
+        let urn = problem.r#type.as_deref().unwrap_or_default();
+        let kind = urn.rsplit(':').next().unwrap_or_default();
         let detail = printable(problem.detail.as_deref().unwrap_or(kind));
         let is_paused = detail.contains(UNPAUSE_PATH);
+
         let cause = match kind {
             _ if is_paused => {
                 "the CA has paused this host after many failures; correct its DNS record, and open \
@@ -86,6 +87,7 @@ impl From<&Problem> for Error {
             "rejectedIdentifier" => "the CA does not sign this name",
             _ => "the CA refused the request",
         };
+
         // The space keeps terminals and chat services from taking the parenthesis for the link.
         let end = if is_paused { " )" } else { ")" };
         Self {

@@ -39,18 +39,22 @@ impl Root {
     /// # Errors
     /// If the system gives no random numbers.
     pub fn generate(name: &str, domains: &[&str], now: u64) -> Result<Self, Error> {
-        let (mut params, key) = (CertificateParams::default(), KeyPair::generate()?);
+        let mut params = CertificateParams::default();
+        let key = KeyPair::generate()?;
+
         prepare(&mut params, "swarmd", now, ROOT_DAYS);
         // Clients keep the root, so it must be valid even if the clock is ahead at this moment.
         params.not_before = params.not_before.min(date_time_ymd(2020, 1, 1));
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+
         let subtree = |domain: &&str| GeneralSubtree::DnsName((*domain).to_owned());
         params.name_constraints = Some(NameConstraints {
             permitted_subtrees: domains.iter().map(subtree).collect(),
             excluded_subtrees: Vec::new(),
         });
+
         Ok(Self { certificate: params.self_signed(&key)?.pem(), key: key.serialize_pem() })
     }
 
@@ -60,12 +64,14 @@ impl Root {
     /// If the CA or the host is invalid.
     pub fn issue(&self, host: &str, now: u64) -> Result<String, Error> {
         let issuer = Issuer::from_ca_cert_pem(&self.certificate, KeyPair::from_pem(&self.key)?)?;
-        let (mut params, key) = (CertificateParams::new([host.to_owned()])?, KeyPair::generate()?);
+        let mut params = CertificateParams::new([host.to_owned()])?;
+        let key = KeyPair::generate()?;
         prepare(&mut params, "swarmd ingress", now, LEAF_DAYS);
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.use_authority_key_identifier_extension = true;
+
         Ok(params.signed_by(&key, &issuer)?.pem() + &key.serialize_pem())
     }
 }

@@ -57,8 +57,10 @@ pub async fn renewal_window(
     let (Some(url), Some(id)) = (urls["renewalInfo"].as_str(), certificate_id(chain)) else {
         return Ok(None);
     };
+
     let url = format!("{}/{id}", url.trim_end_matches('/'));
     let (info, retry_after) = get(&client, &url).await?;
+
     let time = |key: &str| {
         let time = DateTime::parse_from_rfc3339(info["suggestedWindow"][key].as_str()?).ok()?;
         u64::try_from(time.timestamp()).ok()

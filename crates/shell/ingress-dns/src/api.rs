@@ -34,6 +34,7 @@ impl Api {
     pub(crate) fn new(provider: &'static str, url: &str, token: &str) -> Result<Self> {
         let invalid = || Error::of_zone(format!("{url:?} is not a URL"));
         let uri: Uri = url.parse().map_err(|_| invalid())?;
+
         // The control API accepts plain HTTP only for a loopback address.
         let client = match uri.scheme_str() {
             Some("http") => https_client::Client::plaintext(),
@@ -47,6 +48,7 @@ impl Api {
                 https_client::Client::https(roots, None).map_err(Error::of_zone)?
             }
         };
+
         Ok(Self {
             provider,
             client,
@@ -67,21 +69,23 @@ impl Api {
         body: Option<Value>,
     ) -> Result<T> {
         let provider = self.provider;
-        let sent = timeout(REQUEST_TIMEOUT, Box::pin(self.send(method, path, body))).await;
-        let sent = sent.unwrap_or_else(|late| Err(late.into()));
+        let sent = timeout(REQUEST_TIMEOUT, Box::pin(self.send(method, path, body)))
+            .await
+            .unwrap_or_else(|elapsed| Err(elapsed.into()));
         let (head, body) = sent.map_err(|error| {
             let error = self.quote(&error.to_string());
             Error::of_zone(format!("no answer from {provider}: {error}"))
         })?;
+
         if head.status.is_success() {
             // The parser's error would quote the answer.
             let unexpected = |_| Error::of_zone(format!("{provider} sent an unexpected answer"));
             return serde_json::from_slice(&body).map_err(unexpected);
         }
+
         let json: Value = serde_json::from_slice(&body).unwrap_or_default();
-        let detail = json["error"]["message"].as_str();
-        let detail = detail.or(json["errors"][0]["message"].as_str());
-        let detail = detail.map_or_else(|| head.status.to_string(), |text| self.quote(text));
+        let message = json["error"]["message"].as_str().or(json["errors"][0]["message"].as_str());
+        let detail = message.map_or_else(|| head.status.to_string(), |text| self.quote(text));
         Err(match head.status.as_u16() {
             401 | 403 => Error::of_zone(format!(
                 "{provider} rejects the token ({detail}); it must be valid, and allowed to edit \

@@ -47,6 +47,7 @@ impl Target {
                 Some(client) => client.read(&name).await?.alias,
                 None => resolve_alias(&name).await?,
             };
+
             let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
             match (alias, client) {
                 (Some(alias), _) if alias.bytes().all(is_plain) => name = alias,
@@ -60,6 +61,7 @@ impl Target {
                 }
             }
         }
+
         Err(Error::of_name(format!("the CNAME records of {name} form a loop")))
     }
 
@@ -71,11 +73,13 @@ impl Target {
     pub async fn publish(&self, value: &str) -> Result<()> {
         let change = RecordChange::AddText(self.name.clone(), value.to_owned());
         self.client.apply(&change).await?;
+
         let mut waiting = self.client.name_servers().await?;
         waiting.truncate(NAME_SERVERS_MAX);
         if waiting.is_empty() {
             sleep(BLIND_WAIT).await;
         }
+
         let start = Instant::now();
         while let Some(first) = waiting.first() {
             if start.elapsed() > PROPAGATION_TIMEOUT {
@@ -86,11 +90,14 @@ impl Target {
                 )));
             }
             sleep(POLL_INTERVAL).await;
-            let asked = waiting.iter().map(|s| has_value(s, &self.name, value));
-            let mut answers = join_all(asked).await.into_iter();
+
+            // A server that gives no answer is assumed to have the record after `BLIND_WAIT`.
+            let queries = waiting.iter().map(|server| has_value(server, &self.name, value));
+            let mut answers = join_all(queries).await.into_iter();
             let is_late = start.elapsed() > BLIND_WAIT;
             waiting.retain(|_| !answers.next().flatten().unwrap_or(is_late));
         }
+
         sleep(ANYCAST_WAIT).await;
         Ok(())
     }

@@ -37,6 +37,7 @@ impl Client {
             Api::new(provider, given.unwrap_or(default), credentials)
         };
         let unusable = |why| Error::of_zone(format!("secret {:?} {why}", access.credentials));
+
         let backend = match access.provider {
             Provider::Rfc2136 => Backend::Rfc2136(Box::new(Rfc2136 {
                 zone: zone.to_owned(),
@@ -52,6 +53,7 @@ impl Client {
                 zone: zone.to_owned(),
             })),
         };
+
         let zone = zone.to_owned();
         Ok(Self { zone, backend })
     }
@@ -112,9 +114,11 @@ impl Client {
     }
 
     async fn write_test(&self, label: &str) -> Result<()> {
-        let (name, value) = (format!("{label}.{}", self.zone), TEST_VALUE.to_owned());
+        let name = format!("{label}.{}", self.zone);
+        let value = TEST_VALUE.to_owned();
+
         // The removal also writes, in case an interrupted test has left the value behind.
-        (self.apply(&RecordChange::AddText(name.clone(), value.clone()))).await?;
+        self.apply(&RecordChange::AddText(name.clone(), value.clone())).await?;
         self.apply(&RecordChange::RemoveText(name, value)).await
     }
 }

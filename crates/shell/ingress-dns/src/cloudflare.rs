@@ -68,16 +68,20 @@ impl Cloudflare {
 
     /// Lists the records of one name, or of the whole zone.
     async fn records(&self, name: Option<&str>) -> Result<Vec<Record>> {
-        let filter = name.map(|name| format!("&name={}", name.replace('*', "%2A")));
-        let (filter, id) = (filter.unwrap_or_default(), &self.zone().await?.id);
-        let mut all = Vec::new();
+        let filter =
+            name.map(|name| format!("&name={}", name.replace('*', "%2A"))).unwrap_or_default();
+        let id = &self.zone().await?.id;
+
+        let mut records = Vec::new();
         for number in 1..=PAGES_MAX {
             let path = format!("/zones/{id}/dns_records?page={number}&per_page=500{filter}");
             let page: Page<Record> = self.api.get(&path).await?;
-            all.extend(page.result);
-            if page.result_info.is_none_or(|i| number >= i.total_pages) {
-                all.retain(|r| name.is_none_or(|name| r.name.eq_ignore_ascii_case(name)));
-                return Ok(all);
+            records.extend(page.result);
+            if page.result_info.is_none_or(|info| number >= info.total_pages) {
+                records.retain(|record| {
+                    name.is_none_or(|name| record.name.eq_ignore_ascii_case(name))
+                });
+                return Ok(records);
             }
         }
         Err(self.api.too_many_pages())
@@ -94,14 +98,14 @@ impl Cloudflare {
 
     /// Cloudflare applies a batch in one transaction.
     pub(crate) async fn apply(&self, change: &RecordChange) -> Result<()> {
-        let has =
+        let is_text =
             |record: &Record, text: &str| record.kind == "TXT" && unquote(&record.content) == text;
         let batch = match change {
             RecordChange::SetAddresses(name, addresses) => {
                 address_batch(name, addresses, &self.records(Some(name)).await?)
             }
             RecordChange::AddText(name, text) => {
-                if self.records(Some(name)).await?.iter().any(|r| has(r, text)) {
+                if self.records(Some(name)).await?.iter().any(|record| is_text(record, text)) {
                     return Ok(());
                 }
                 let content = format!("\"{text}\"");
@@ -109,13 +113,14 @@ impl Cloudflare {
             }
             RecordChange::RemoveText(name, text) => {
                 let records = self.records(Some(name)).await?;
-                let matching = records.iter().filter(|record| has(record, text));
-                json!({"deletes": Vec::from_iter(matching.map(|r| json!({"id": r.id})))})
+                let matching = records.iter().filter(|record| is_text(record, text));
+                json!({"deletes": Vec::from_iter(matching.map(|record| json!({"id": record.id})))})
             }
         };
         if ["deletes", "patches", "posts"].iter().all(|list| batch[list][0].is_null()) {
             return Ok(());
         }
+
         let path = format!("/zones/{}/dns_records/batch", self.zone().await?.id);
         let answer: Value = self.api.call(Method::POST, &path, Some(batch)).await?;
         match answer["success"].as_bool() {
@@ -130,8 +135,9 @@ impl Cloudflare {
 }
 
 fn address_batch(name: &str, addresses: &BTreeSet<IpAddr>, records: &[Record]) -> Value {
-    let directs = |record: &&Record| ["A", "AAAA", "CNAME"].contains(&record.kind.as_str());
-    let old: Vec<_> = records.iter().filter(directs).collect();
+    let is_address_or_alias =
+        |record: &&Record| ["A", "AAAA", "CNAME"].contains(&record.kind.as_str());
+    let old: Vec<_> = records.iter().filter(is_address_or_alias).collect();
     // If the operator has put the name behind Cloudflare's proxy, it stays there.
     let is_proxied = old.iter().any(|record| record.proxied == Some(true));
     let describe = |address: &IpAddr| {
@@ -144,7 +150,10 @@ fn address_batch(name: &str, addresses: &BTreeSet<IpAddr>, records: &[Record]) -
             "ttl": if is_proxied { 1 } else { TTL },
         })
     };
-    let (mut missing, mut deletes, mut patches) = (addresses.clone(), Vec::new(), Vec::new());
+
+    let mut missing = addresses.clone();
+    let mut deletes = Vec::new();
+    let mut patches = Vec::new();
     for record in old {
         let address = record.content.parse::<IpAddr>().ok();
         match address.and_then(|address| missing.take(&address)) {
@@ -158,6 +167,7 @@ fn address_batch(name: &str, addresses: &BTreeSet<IpAddr>, records: &[Record]) -
             None => deletes.push(json!({"id": record.id})),
         }
     }
+
     let posts: Vec<_> = missing.iter().map(describe).collect();
     json!({"deletes": deletes, "patches": patches, "posts": posts})
 }

@@ -74,17 +74,18 @@ impl Hetzner {
     /// Lists the record sets of one name, or of the whole zone.
     async fn sets(&self, name: Option<&str>) -> Result<Vec<RecordSet>> {
         let encode = |name| self.relative(name).replace('*', "%2A").replace('@', "%40");
-        let filter = name.map(|name| format!("&name={}", encode(name)));
-        let (filter, zone) = (filter.unwrap_or_default(), &self.zone);
-        let mut all = Vec::new();
+        let filter = name.map(|name| format!("&name={}", encode(name))).unwrap_or_default();
+        let zone = &self.zone;
+
+        let mut sets = Vec::new();
         for number in 1..=PAGES_MAX {
             let path = format!("/zones/{zone}/rrsets?page={number}&per_page=50{filter}");
             let page: Page = self.api.get(&path).await?;
-            all.extend(page.rrsets);
+            sets.extend(page.rrsets);
             let next = page.meta["pagination"]["next_page"].as_u64();
             if next.is_none_or(|next| next == 0) {
-                all.retain(|set| name.is_none_or(|name| self.absolute(&set.name) == name));
-                return Ok(all);
+                sets.retain(|set| name.is_none_or(|name| self.absolute(&set.name) == name));
+                return Ok(sets);
             }
         }
         Err(self.api.too_many_pages())
@@ -97,9 +98,11 @@ impl Hetzner {
             for record in &set.records {
                 collect(found, &set.kind, &record.value)?;
             }
+
             // As in a zone file, a target without a final dot is relative.
-            let first = set.records.first().filter(|_| set.kind == "CNAME");
-            if first.is_some_and(|record| !record.value.ends_with('.')) {
+            let is_relative =
+                set.records.first().is_some_and(|record| !record.value.ends_with('.'));
+            if set.kind == "CNAME" && is_relative {
                 found.alias = found.alias.take().map(|alias| self.absolute(&alias));
             }
         }
@@ -114,13 +117,16 @@ impl Hetzner {
             None => (Method::DELETE, set, None),
         };
         let mut answer: WithAction = self.api.call(method, &path, body).await?;
+
+        // The change is made in the background, so poll until it has ended.
         for pause in ACTION_PAUSES {
             if answer.action.status != "running" {
                 break;
             }
             sleep(Duration::from_secs(pause)).await;
-            answer = (self.api.get(&format!("/actions/{}", answer.action.id))).await?;
+            answer = self.api.get(&format!("/actions/{}", answer.action.id)).await?;
         }
+
         let Action { status, error, .. } = answer.action;
         let detail = self.api.quote(error["message"].as_str().unwrap_or(&status));
         match status.as_str() {
@@ -157,13 +163,15 @@ impl Hetzner {
         if old("CNAME").is_some() {
             self.act(name, "CNAME", None).await?;
         }
+
         let (v4, v6): (BTreeSet<IpAddr>, _) = addresses.iter().partition(|a| a.is_ipv4());
         let mut families = [("A", v4), ("AAAA", v6)];
         // Deletions come last, so that the name always has an address.
         families.sort_by_key(|(_, wanted)| wanted.is_empty());
+
         for (kind, wanted) in families {
-            let records = wanted.iter().map(|a| json!({"value": a.to_string()}));
-            let records: Vec<_> = records.collect();
+            let records: Vec<_> =
+                wanted.iter().map(|address| json!({"value": address.to_string()})).collect();
             match old(kind) {
                 None if wanted.is_empty() => {}
                 Some(_) if wanted.is_empty() => self.act(name, kind, None).await?,

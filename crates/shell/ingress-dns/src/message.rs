@@ -70,6 +70,7 @@ pub(crate) fn encode_text(text: &str) -> Vec<u8> {
 impl Request {
     /// Begins a message with its question, which in an update names the zone.
     pub(crate) fn new(id: u16, flags: u16, name: &str, kind: u16) -> Result<Self> {
+        // The ID and the flags are followed by the number of entries in each section.
         let header = [id, flags, 1, 0, 0, 0];
         let mut bytes: Vec<_> = header.into_iter().flat_map(u16::to_be_bytes).collect();
         bytes.extend(encode_name(name)?);
@@ -94,9 +95,11 @@ impl Request {
         bytes.extend(ttl.to_be_bytes());
         bytes.extend((data.len() as u16).to_be_bytes());
         bytes.extend(data);
-        let at = 4 + 2 * section as usize;
-        let count = u16::from_be_bytes([bytes[at], bytes[at + 1]]).saturating_add(1);
-        bytes[at..at + 2].copy_from_slice(&count.to_be_bytes());
+
+        // Count the record in the header.
+        let offset = 4 + 2 * section as usize;
+        let count = u16::from_be_bytes([bytes[offset], bytes[offset + 1]]).saturating_add(1);
+        bytes[offset..offset + 2].copy_from_slice(&count.to_be_bytes());
         Ok(())
     }
 }
@@ -105,13 +108,13 @@ impl Request {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Reader<'a> {
     bytes: &'a [u8],
-    at: usize,
+    offset: usize,
 }
 
 impl<'a> Reader<'a> {
     pub(crate) fn take(&mut self, count: usize) -> Option<&'a [u8]> {
-        let taken = self.bytes.get(self.at..self.at + count)?;
-        self.at += count;
+        let taken = self.bytes.get(self.offset..self.offset + count)?;
+        self.offset += count;
         Some(taken)
     }
 
@@ -121,12 +124,16 @@ impl<'a> Reader<'a> {
 
     /// Reads a name, in lower case and without a final dot.
     pub(crate) fn name(&mut self) -> Option<String> {
-        let (mut labels, mut cursor, mut end) = (Vec::new(), *self, None);
+        let mut labels = Vec::new();
+        let mut cursor = *self;
+        // In a compressed name, reading continues after the first pointer.
+        let mut end = None;
+
         // A name has at most 127 labels, so more steps than these mean a loop of pointers.
         for _ in 0..256 {
             match cursor.take(1)?[0] {
                 0 => {
-                    self.at = end.unwrap_or(cursor.at);
+                    self.offset = end.unwrap_or(cursor.offset);
                     return Some(labels.join(".").to_ascii_lowercase());
                 }
                 length @ 1..=63 => {
@@ -134,8 +141,8 @@ impl<'a> Reader<'a> {
                 }
                 high @ 0xc0.. => {
                     let target = u16::from_be_bytes([high & 0x3f, cursor.take(1)?[0]]);
-                    end.get_or_insert(cursor.at);
-                    cursor.at = target.into();
+                    end.get_or_insert(cursor.offset);
+                    cursor.offset = target.into();
                 }
                 _ => return None,
             }
@@ -164,26 +171,32 @@ pub(crate) struct Response {
 impl Response {
     /// Returns `None` unless the bytes are a whole response to `request`.
     pub(crate) fn parse(bytes: Vec<u8>, request: &Request) -> Option<Self> {
-        let mut reader = Reader { bytes: &bytes, at: 0 };
-        let (id, flags) = (reader.take(2)?, reader.number()?);
+        let mut reader = Reader { bytes: &bytes, offset: 0 };
+        let id = reader.take(2)?;
+        let flags = reader.number()?;
         if id != request.id() || flags & IS_RESPONSE == 0 || flags & IS_TRUNCATED != 0 {
             return None;
         }
+
         let questions = reader.number()?;
         let counts = [
             (Section::Answer, reader.number()?),
             (Section::Authority, reader.number()?),
             (Section::Additional, reader.number()?),
         ];
+
         for _ in 0..questions {
             reader.name()?;
-            reader.take(4)?;
+            let _type_and_class = reader.take(4)?;
         }
+
         let mut records = Vec::new();
         for (section, count) in counts {
             for _ in 0..count {
-                let (start, name, kind) = (reader.at, reader.name()?, reader.number()?);
-                reader.take(6)?;
+                let start = reader.offset;
+                let name = reader.name()?;
+                let kind = reader.number()?;
+                let _class_and_ttl = reader.take(6)?;
                 let length = reader.number()?.into();
                 reader.take(length)?;
                 records.push(Record {
@@ -191,10 +204,11 @@ impl Response {
                     name,
                     kind,
                     start,
-                    data: reader.at - length..reader.at,
+                    data: reader.offset - length..reader.offset,
                 });
             }
         }
+
         Some(Self { bytes, flags, records })
     }
 
@@ -204,7 +218,7 @@ impl Response {
 
     /// Returns a reader at the data of a record, which cannot read beyond its end.
     pub(crate) fn data(&self, record: &Record) -> Reader<'_> {
-        Reader { bytes: &self.bytes[..record.data.end], at: record.data.start }
+        Reader { bytes: &self.bytes[..record.data.end], offset: record.data.start }
     }
 
     /// Returns the answers for exactly this name, and so none for the target of a CNAME.
@@ -215,16 +229,17 @@ impl Response {
 
     pub(crate) fn name_servers(&self, zone: &str) -> Vec<String> {
         let records = self.answers(zone).filter(|record| record.kind == NS);
-        records.filter_map(|r| self.data(r).name()).collect()
+        records.filter_map(|record| self.data(record).name()).collect()
     }
 
     /// Adds the answers for a name to `found`.
     pub(crate) fn collect(&self, name: &str, found: &mut NameRecords) {
         for record in self.answers(name) {
-            let (data, mut reader) = (&self.bytes[record.data.clone()], self.data(record));
+            let data = &self.bytes[record.data.clone()];
+            let mut reader = self.data(record);
             match record.kind {
-                A => (found.addresses).extend(<[u8; 4]>::try_from(data).map(IpAddr::from)),
-                AAAA => (found.addresses).extend(<[u8; 16]>::try_from(data).map(IpAddr::from)),
+                A => found.addresses.extend(<[u8; 4]>::try_from(data).map(IpAddr::from)),
+                AAAA => found.addresses.extend(<[u8; 16]>::try_from(data).map(IpAddr::from)),
                 CNAME => found.alias = Some(printable(&reader.name().unwrap_or_default())),
                 TXT => {
                     let mut text = Vec::new();

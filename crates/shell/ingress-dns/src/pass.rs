@@ -36,16 +36,18 @@ async fn visit_all(
             report.outcomes.push((intent, outcome));
         }
     }
+
+    // To audit many names, list the zone once instead of reading each name.
     let listing = if pass.audits.len() > SINGLE_READS_MAX {
-        client.list().await.or_else(|e| failed(e).map(|_| None))?
+        client.list().await.or_else(|error| failed(error).map(|_| None))?
     } else {
         None
     };
     let unused = NameRecords::default();
     for intent in pass.audits {
         let listed = listing.as_ref().map(|names| {
-            let at = |name: &str| names.get(name).unwrap_or(&unused);
-            intent.verdict(at(&intent.host), at(&mark_name(&intent.host)))
+            let records_of = |name: &str| names.get(name).unwrap_or(&unused);
+            intent.verdict(records_of(&intent.host), records_of(&mark_name(&intent.host)))
         });
         let outcome = match listed {
             Some(Verdict::Reached) => Outcome::Confirmed,
@@ -55,6 +57,7 @@ async fn visit_all(
         };
         report.outcomes.push((intent, outcome));
     }
+
     if pass.checks_credentials && is_wanted() {
         client.check(pass.manages_records).await?;
         report.is_checked = true;

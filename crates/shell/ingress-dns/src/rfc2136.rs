@@ -31,15 +31,21 @@ impl Rfc2136 {
     async fn send(&self, mut message: Request, name: &str) -> Result<Response> {
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         let signature = self.key.sign(&mut message, now.as_secs())?;
-        let (server, zone) = (self.server.as_str(), &self.zone);
+
+        let server = self.server.as_str();
+        let zone = &self.zone;
         let response = over_tcp(server, &message).await.map_err(|error| {
             Error::of_zone(format!("no answer from the name server {server}: {error}"))
         })?;
+
         let verified = self.key.verify(&response, &signature);
-        let is_signed = (response.records.last()).is_some_and(|r| r.kind == TSIG);
+        let is_signed = response.records.last().is_some_and(|record| record.kind == TSIG);
+        if is_signed && let Err(error) = verified {
+            return Err(error);
+        }
+
         match response.code() {
             NO_ERROR | NAME_ERROR => verified.map(|()| response),
-            _ if is_signed && verified.is_err() => verified.map(|()| response),
             REFUSED => Err(Error::of_name(format!(
                 "the name server refuses the request for {name}; allow the key to update it"
             ))),
@@ -101,6 +107,7 @@ impl Rfc2136 {
                 name
             }
         };
+
         self.send(update, name).await.map(drop)
     }
 

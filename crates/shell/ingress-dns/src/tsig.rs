@@ -21,24 +21,36 @@ pub(crate) struct Key {
     hmac: hmac::Key,
 }
 
-/// Finds algorithm, name and secret in the forms of `nsupdate -y`, BIND and Knot.
-fn fields(text: &str) -> Option<[&str; 3]> {
+struct KeyFields<'a> {
+    algorithm: &'a str,
+    name: &'a str,
+    secret: &'a str,
+}
+
+/// Reads a key in the form of `nsupdate -y`, BIND or Knot.
+fn parse_key_fields(text: &str) -> Option<KeyFields<'_>> {
     let is_separator = |c: char| c.is_whitespace() || "\u{feff}\"'{};:".contains(c);
-    let lines = text.lines().filter(|l| !l.trim_start().starts_with('#'));
-    let words = lines.flat_map(|line| line.split(is_separator));
-    let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
+    let words: Vec<_> = text
+        .lines()
+        .filter(|line| !line.trim_start().starts_with('#'))
+        .flat_map(|line| line.split(is_separator))
+        .filter(|word| !word.is_empty())
+        .collect();
     let after = |keyword: &str| {
         let pair = words.windows(2).find(|pair| pair[0] == keyword)?;
         Some(pair[1])
     };
+
     match words[..] {
-        [name, secret] => Some(["hmac-sha256", name, secret]),
-        [algorithm, name, secret] => Some([algorithm, name, secret]),
-        // A file with several keys would leave it to chance which one is used.
-        _ if words.iter().filter(|word| **word == "secret").count() > 1 => None,
+        [name, secret] => Some(KeyFields { algorithm: "hmac-sha256", name, secret }),
+        [algorithm, name, secret] => Some(KeyFields { algorithm, name, secret }),
         _ => {
+            // A file with several keys would leave it to chance which one is used.
+            if words.iter().filter(|word| **word == "secret").count() > 1 {
+                return None;
+            }
             let name = after("id").or(after("key"))?;
-            Some([after("algorithm")?, name, after("secret")?])
+            Some(KeyFields { algorithm: after("algorithm")?, name, secret: after("secret")? })
         }
     }
 }
@@ -46,9 +58,11 @@ fn fields(text: &str) -> Option<[&str; 3]> {
 impl Key {
     /// Reads a key. The error completes a sentence about the secret, and never quotes it.
     pub(crate) fn parse(text: &str) -> std::result::Result<Self, &'static str> {
-        let [algorithm, name, secret] = fields(text).ok_or(FORMATS)?;
-        let plain = |name: &str| name.trim_end_matches('.').to_ascii_lowercase();
-        let (algorithm, name) = (plain(algorithm), plain(name));
+        let fields = parse_key_fields(text).ok_or(FORMATS)?;
+        let normalize = |name: &str| name.trim_end_matches('.').to_ascii_lowercase();
+        let algorithm = normalize(fields.algorithm);
+        let name = normalize(fields.name);
+
         let digest = match algorithm.as_str() {
             "hmac-sha1" => hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY,
             "hmac-sha256" => hmac::HMAC_SHA256,
@@ -59,14 +73,16 @@ impl Key {
             }
             _ => return Err(FORMATS),
         };
+
         encode_name(&name).map_err(|_| FORMATS)?;
-        let secret = STANDARD.decode(secret).map_err(|_| FORMATS)?;
+        let secret = STANDARD.decode(fields.secret).map_err(|_| FORMATS)?;
         Ok(Self { name, algorithm, hmac: hmac::Key::new(digest, &secret) })
     }
 
     /// Returns the fields of a TSIG record that its signature covers.
     fn variables(&self, time_and_fudge: &[u8], error_and_other: &[u8]) -> Result<Vec<u8>> {
-        let (name, algorithm) = (encode_name(&self.name)?, encode_name(&self.algorithm)?);
+        let name = encode_name(&self.name)?;
+        let algorithm = encode_name(&self.algorithm)?;
         let class_and_ttl = [0, ANY as u8, 0, 0, 0, 0];
         let parts: [&[u8]; 5] =
             [&name, &class_and_ttl, &algorithm, time_and_fudge, error_and_other];
@@ -81,16 +97,18 @@ impl Key {
         let tag = hmac::sign(&self.hmac, &[&request.0[..], &variables[..]].concat());
         let length = (tag.as_ref().len() as u16).to_be_bytes();
         let signature = [&length[..], tag.as_ref()].concat();
-        let (algorithm, id) = (encode_name(&self.algorithm)?, request.id());
+
+        let algorithm = encode_name(&self.algorithm)?;
+        let id = request.id();
         let data: [&[u8]; 5] = [&algorithm, &time_and_fudge, &signature, &id, &[0; 4]];
         let head = (TSIG, ANY, 0);
         request.add(Section::Additional, &self.name, head, &data.concat())?;
         Ok(signature)
     }
 
-    /// Checks that a response comes from a server with the key, and answers the request with the
-    /// signature `asked`. That also rules out replays, so the time needs no check.
-    pub(crate) fn verify(&self, response: &Response, asked: &[u8]) -> Result<()> {
+    /// Checks that a response comes from a server with the key, and answers the request with this
+    /// signature. That also rules out replays, so the time needs no check.
+    pub(crate) fn verify(&self, response: &Response, request_signature: &[u8]) -> Result<()> {
         let unsigned = || Error::of_zone("the name server did not sign its answer with the key");
         let signed = Signed::read(response).ok_or_else(unsigned)?;
         match signed.error {
@@ -107,8 +125,9 @@ impl Key {
                 ));
             }
         }
+
         let variables = self.variables(signed.time_and_fudge, &signed.error_and_other)?;
-        let covered = [asked, &signed.message[..], &variables[..]].concat();
+        let covered = [request_signature, &signed.message[..], &variables[..]].concat();
         hmac::verify(&self.hmac, &covered, signed.tag).map_err(|_| unsigned())
     }
 }
@@ -125,18 +144,24 @@ struct Signed<'a> {
 
 impl<'a> Signed<'a> {
     fn read(response: &'a Response) -> Option<Self> {
-        let record = response.records.last().filter(|r| r.kind == TSIG)?;
+        let record = response.records.last().filter(|record| record.kind == TSIG)?;
+
         let mut reader = response.data(record);
-        reader.name()?;
+        let _algorithm = reader.name()?;
         let time_and_fudge = reader.take(8)?;
+        let tag_length = reader.number()?;
+        let tag = reader.take(tag_length.into())?;
+        let original_id = reader.take(2)?;
+        let error = reader.number()?;
         let length = reader.number()?;
-        let (tag, id) = (reader.take(length.into())?, reader.take(2)?);
-        let (error, length) = (reader.number()?, reader.number()?);
         let other = reader.take(length.into())?;
+
+        // Restore the header: its original ID, and its count of additional records without TSIG.
         let mut message = response.bytes[..record.start].to_vec();
         let additional = u16::from_be_bytes([message[10], message[11]]).checked_sub(1)?;
-        message[..2].copy_from_slice(id);
+        message[..2].copy_from_slice(original_id);
         message[10..12].copy_from_slice(&additional.to_be_bytes());
+
         Some(Self {
             message,
             time_and_fudge,

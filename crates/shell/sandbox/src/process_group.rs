@@ -1,4 +1,8 @@
 //! A process group that does not outlive its owner.
+//!
+//! Dropping a [`ProcessGroup`] kills its members. A daemon that crashes drops nothing, so the
+//! group's leader is a small shell script, the watchdog. It reads from a pipe that the daemon holds
+//! open. When the kernel closes that pipe, the watchdog kills the group, including itself.
 
 use std::io;
 use std::process::Stdio;
@@ -7,7 +11,8 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
 
-/// Standard input ends when the daemon dies. The interrupt lets restic unlock its repository.
+/// Waits until standard input ends, and then kills its own process group, which `kill` calls `0`.
+/// It first sends SIGINT, which it ignores itself, so that restic can unlock its repository.
 const WATCHDOG: &str = "trap '' INT; read -r _; kill -s INT 0; sleep 3; kill -s KILL 0";
 
 /// A process group whose members are killed when it is dropped.
@@ -21,12 +26,17 @@ pub struct ProcessGroup {
 
 impl ProcessGroup {
     pub(crate) fn new() -> io::Result<Self> {
-        let mut command = Command::new("/bin/sh");
-        command.args(["-c", WATCHDOG]).env_clear().current_dir("/");
-        command.process_group(0).stdin(Stdio::piped());
-        let watchdog = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-        // Callers would take `NotFound` to mean that their own program is missing.
-        let watchdog = watchdog.map_err(|error| io::Error::other(format!("/bin/sh: {error}")))?;
+        let watchdog = Command::new("/bin/sh")
+            .args(["-c", WATCHDOG])
+            .env_clear()
+            .current_dir("/")
+            .process_group(0)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            // Callers would take `NotFound` to mean that their own program is missing.
+            .map_err(|error| io::Error::other(format!("/bin/sh: {error}")))?;
         let id = watchdog.id().ok_or(io::ErrorKind::Other)?;
         Ok(Self { id: Pid::from_raw(id.cast_signed()), _watchdog: watchdog })
     }

@@ -53,6 +53,7 @@ impl AnonymousCalls {
                 Ok(body) => body,
                 Err(status) => return Ok(status.into_http()),
             };
+
             let answer = answer(Request::from_parts(head, body)).await?;
             let (head, body) = answer.into_parts();
             Ok(match buffered(body).await {
@@ -60,6 +61,7 @@ impl AnonymousCalls {
                 Err(status) => status.into_http(),
             })
         };
+
         let limit = Duration::from_millis(CALL_MS_MAX);
         match timeout(limit, answered).await {
             Ok(answered) => answered,

@@ -105,6 +105,7 @@ impl Capacity {
             }
             return None;
         }
+
         open.serial += 1;
         let serial = role.is_none().then_some(open.serial);
         match serial {

@@ -142,14 +142,18 @@ impl Connection {
             PeerInfo::Node { identity, .. } => Some((identity.node_id, identity.role)),
             _ => None,
         };
+
         let role = node.map(|(_, role)| role);
         let close = closer.token();
-        let permit = capacity.admit(role, addr.ip(), &close);
-        let permit = permit.ok_or_else(|| io::Error::other("no room for another connection"))?;
+        let permit = capacity
+            .admit(role, addr.ip(), &close)
+            .ok_or_else(|| io::Error::other("no room for another connection"))?;
+
         let revocation = node.zip(session.peer_certificates()).map(|((id, _), chain)| {
             let watch = revocation::watch(trust, (id, chain.to_vec()), close.clone());
             AbortOnDropHandle::new(tokio::spawn(watch))
         });
+
         Ok(Self {
             _revocation: revocation,
             io: Io::Tls(Box::new(stream)),
@@ -201,15 +205,20 @@ impl AsyncRead for Connection {
         if this.closed.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
+
         let filled = buf.filled().len();
         let read = match &mut this.io {
             Io::Tls(stream) => Pin::new(stream).poll_read(cx, buf),
             Io::Local(stream) => Pin::new(stream).poll_read(cx, buf),
         };
-        if buf.filled().len() > filled && !std::mem::replace(&mut this.has_sent_data, true) {
+
+        // After its first data, only an anonymous connection has a deadline.
+        if buf.filled().len() > filled && !this.has_sent_data {
+            this.has_sent_data = true;
             let is_anonymous = matches!(this.peer, PeerInfo::Anonymous { .. });
             this.deadline = is_anonymous.then(|| Box::pin(sleep(ANONYMOUS_LIFETIME)));
         }
+
         if let Some(deadline) = &mut this.deadline
             && deadline.as_mut().poll(cx).is_ready()
         {

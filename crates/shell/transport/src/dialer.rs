@@ -143,9 +143,11 @@ impl Dialer {
     ) -> impl tower::Service<http::Uri, Response = Io, Error = DialError, Future = Opening>
     + Send
     + 'static {
-        let (dialer, addr) = (self.clone(), addr.to_owned());
+        let dialer = self.clone();
+        let addr = addr.to_owned();
         tower::service_fn(move |_: http::Uri| {
-            let (dialer, addr) = (dialer.clone(), addr.clone());
+            let dialer = dialer.clone();
+            let addr = addr.clone();
             let opened = async move {
                 let stream = dialer.open(&addr, node_id).await?;
                 Ok(TokioIo::new(CoalescingIo::new(stream)))
@@ -247,11 +249,14 @@ async fn tcp(network: &NetworkChoice, addr: &str) -> Result<network::Stream, Dia
         addr: addr.to_owned(),
         reason: format!("no answer within {} s", CONNECT_MS_MAX / 1_000),
     };
+
     let found = timeout_at(deadline, network::lookup(network, addr)).await;
     let candidates = found.map_err(|_| unanswered())?.map_err(|_| unknown())?;
+
+    // Each address gets an equal share of the remaining time.
     let mut error = unknown();
-    for (candidate, left) in candidates.iter().zip((1..=candidates.len() as u32).rev()) {
-        let share = deadline.saturating_duration_since(Instant::now()) / left;
+    for (candidate, remaining) in candidates.iter().zip((1..=candidates.len() as u32).rev()) {
+        let share = deadline.saturating_duration_since(Instant::now()) / remaining;
         match timeout(share, network::Stream::connect(network, *candidate)).await {
             Ok(Ok(stream)) => {
                 // A failure only adds latency.
@@ -274,6 +279,7 @@ async fn tls(
     let failed = |error: std::io::Error| DialError::tls(addr, &error, clock::now());
     let not_manager =
         |reason: &str| DialError::NotAManager { addr: addr.to_owned(), reason: reason.to_owned() };
+
     let name = ServerName::try_from(trust.server_name())
         .map_err(|error| not_manager(&error.to_string()))?;
     let stream = TlsConnector::from(trust.config()).connect(name, tcp).await.map_err(failed)?;
@@ -281,6 +287,7 @@ async fn tls(
     if session.alpn_protocol() != Some(ALPN_H2) {
         return Err(not_manager("it speaks TLS, but not HTTP/2"));
     }
+
     if let Some(expected) = expected {
         let leaf = session.peer_certificates().and_then(<[_]>::first);
         let identity = leaf.and_then(|leaf| Identity::from_der(leaf).ok());
@@ -291,6 +298,7 @@ async fn tls(
             return Err(DialError::OtherNode { addr: addr.to_owned(), expected, found });
         }
     }
+
     let mut stream = PrefixedIo::new(stream);
     match stream.read_preface().await.map_err(failed)? {
         Preface::Http2 => Ok(stream),

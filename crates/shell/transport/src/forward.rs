@@ -212,34 +212,42 @@ impl Forwarder {
         } else {
             ReplayBody::Once(forwarded_call.request)
         };
+
         loop {
             let destination = self.destination(lane, leader.clone(), deadline);
-            let (to, channel) = match destination.await? {
+            let (leader_addr, channel) = match destination.await? {
                 Destination::Here => return Ok(Forwarding::Here(outgoing.into_request())),
-                Destination::There(to, channel) => (to, channel),
+                Destination::There(leader_addr, channel) => (leader_addr, channel),
             };
-            let (mut request, again) = outgoing.split();
+
+            let (mut request, replay) = outgoing.split();
             let hop = self.credentials.identity().node_id.to_string();
             let remote_addr = forwarded_call.remote_addr;
             metadata::add(request.headers_mut(), forwarded_call.caller, remote_addr, &hop);
             request.extensions_mut().clear();
-            let attempt = attempt(request, &to, channel, leader.clone(), again.is_some());
-            let lost = match attempt.await {
+
+            let attempt = attempt(request, &leader_addr, channel, leader.clone(), replay.is_some());
+            let failure = match attempt.await {
                 Attempt::Answered(answer) if !is_not_leader_response(&answer) => {
                     return Ok(Forwarding::Answer(answer));
                 }
                 Attempt::Answered(answer) => Ok(Forwarding::Answer(answer)),
                 Attempt::Lost(status) => {
-                    drop_channel(lane, &to).await;
+                    drop_channel(lane, &leader_addr).await;
                     Err(status)
                 }
             };
-            let Some(again) = again.filter(|_| Instant::now() < deadline) else {
-                return lost;
+
+            // The call did not reach a leader. Repeat it with the next one, if that is possible.
+            let Some(replay) = replay else {
+                return failure;
             };
-            outgoing = again;
+            if Instant::now() >= deadline {
+                return failure;
+            }
+            outgoing = replay;
             deadline = deadline.max(Instant::now() + Duration::from_millis(NEXT_LEADER_WAIT_MS));
-            wait_for_another(leader.clone(), &to).await;
+            wait_for_another(leader.clone(), &leader_addr).await;
         }
     }
 
@@ -253,7 +261,7 @@ impl Forwarder {
         let mut failed: Option<DialError> = None;
         loop {
             let known = leader.borrow_and_update().clone();
-            let retry = match known {
+            let retry_at = match known {
                 Leader::Here => return Ok(Destination::Here),
                 Leader::Unknown => deadline,
                 Leader::Elsewhere(address) => {
@@ -270,14 +278,15 @@ impl Forwarder {
                     deadline.min(Instant::now() + Duration::from_millis(REDIAL_MS))
                 }
             };
+
             tokio::select! {
                 changed = leader.changed() => {
                     if changed.is_err() {
                         return Err(Status::unavailable("this manager is shutting down"));
                     }
                 }
-                () = sleep_until(retry) => {
-                    if retry >= deadline {
+                () = sleep_until(retry_at) => {
+                    if retry_at >= deadline {
                         return Err(no_leader(failed.as_ref()));
                     }
                 }

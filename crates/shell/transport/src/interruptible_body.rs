@@ -66,6 +66,7 @@ impl HttpBody for InterruptibleBody {
         {
             return this.end(&status);
         }
+
         match Pin::new(&mut this.inner).poll_frame(cx) {
             Poll::Ready(Some(Ok(frame))) => {
                 this.ended = frame.is_trailers();
@@ -81,6 +82,8 @@ impl HttpBody for InterruptibleBody {
             }
             Poll::Pending => {}
         }
+
+        // A body that drains is interrupted only when it has no frame ready.
         if this.drains
             && let Poll::Ready(status) = this.interrupt.as_mut().poll(cx)
         {

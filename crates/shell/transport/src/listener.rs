@@ -152,6 +152,7 @@ impl Listener {
         let mut handshakes = Handshakes::new(capacity.handshakes());
         let mut warnings = Throttle::default();
         let root_warnings = Arc::new(Mutex::new(Throttle::default()));
+
         loop {
             let (stream, addr) = match self.tcp.accept().await {
                 Ok(accepted) => accepted,
@@ -164,8 +165,11 @@ impl Listener {
                 }
             };
             handshakes.wait_for_capacity().await;
+
             let trust = (self.credentials.clone(), self.members.clone());
-            let (ready, closer, capacity) = (ready.clone(), closer.clone(), capacity.clone());
+            let ready = ready.clone();
+            let closer = closer.clone();
+            let capacity = capacity.clone();
             let root_warnings = root_warnings.clone();
             handshakes.begin(addr.ip(), async move {
                 match handshake(trust, stream, addr, &closer, &capacity).await {

@@ -84,7 +84,9 @@ pub(crate) fn add(
             headers.append(key, value);
         }
     };
+
     put(REDIRECT, hop);
+
     let Some(caller) = caller else { return };
     put(CERT, "true");
     if let Forwarded::User(login) = caller {

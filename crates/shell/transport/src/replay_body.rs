@@ -35,7 +35,9 @@ impl ReplayBody {
     /// If reading the body fails.
     pub(crate) async fn keep(request: Request<Body>) -> Result<Self, Status> {
         let (parts, mut body) = request.into_parts();
-        let (mut kept, mut bytes) = (VecDeque::new(), 0);
+        let mut kept = VecDeque::new();
+        let mut bytes = 0;
+
         while let Some(frame) = frame(&mut body).await {
             let data = frame?.into_data();
             let is_data = data.is_ok();
@@ -43,6 +45,7 @@ impl ReplayBody {
                 bytes += data.len();
                 kept.push_back(data);
             }
+
             if bytes > KEPT_BYTES_MAX || !is_data {
                 let rest = is_data.then_some(body);
                 let body = Body::new(BufferedBody { first: kept, rest });
@@ -57,8 +60,7 @@ impl ReplayBody {
         match self {
             Self::Once(request) => (request, None),
             Self::Again(parts, kept) => {
-                let (first, rest) = (kept.clone(), None);
-                let body = Body::new(BufferedBody { first, rest });
+                let body = Body::new(BufferedBody { first: kept.clone(), rest: None });
                 let request = Request::from_parts(parts.clone(), body);
                 (request, Some(Self::Again(parts, kept)))
             }
