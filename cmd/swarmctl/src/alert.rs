@@ -70,14 +70,16 @@ fn is_wanted(filters: &Filters, key: &str, value: &str) -> bool {
 pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     let mut alerts = client.alerts();
     let named = |name: &String| pb::WebhookRequest { name: name.clone() };
+
     let name = match command {
-        Command::Ls(args) => return problems(client, &args).await,
-        Command::Webhook(Webhook::Ls(args)) => return webhooks(client, &args).await,
+        Command::Ls(args) => return list_problems(client, &args).await,
+        Command::Webhook(Webhook::Ls(args)) => return list_webhooks(client, &args).await,
         Command::Webhook(Webhook::Add { delay, payload, name, url }) => {
             let is_text_only = payload == "text";
             if is_text_only {
                 check_payload_level(client).await?;
             }
+
             let url = match url.as_str() {
                 "-" => std::io::read_to_string(std::io::stdin())?.trim().to_owned(),
                 _ => url,
@@ -100,6 +102,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
             name
         }
     };
+
     out::print(&name)
 }
 
@@ -116,33 +119,42 @@ async fn check_payload_level(client: &Client) -> Result<()> {
     }
 }
 
-async fn problems(client: &Client, args: &ListArgs) -> Result<()> {
+async fn list_problems(client: &Client, args: &ListArgs) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["kind"])?;
-    let found =
+    let response =
         call("list problems", client.alerts().list_problems(pb::ListProblemsRequest {})).await?;
-    let shown = |p: pb::Problem| {
+
+    let to_row = |problem: pb::Problem| {
         row([
-            ("ID", control::monitoring::problems::key(&p)),
-            ("Severity", if p.critical { "critical" } else { "warning" }.to_owned()),
-            ("Kind", p.kind),
-            ("Object", p.object_name),
-            ("Message", p.message),
-            ("Hint", p.hint),
+            ("ID", control::monitoring::problems::key(&problem)),
+            ("Severity", if problem.critical { "critical" } else { "warning" }.to_owned()),
+            ("Kind", problem.kind),
+            ("Object", problem.object_name),
+            ("Message", problem.message),
+            ("Hint", problem.hint),
         ])
     };
-    let mut all = found.problems;
-    all.retain(|p| is_wanted(&filters, "kind", &p.kind));
+
+    let mut problems = response.problems;
+    problems.retain(|problem| is_wanted(&filters, "kind", &problem.kind));
+
+    // Many problems share a hint, which is printed once.
     let mut seen = BTreeSet::from([""]);
-    let hints = all.iter().filter(|p| seen.insert(&p.hint));
-    let hints: Vec<_> = hints.map(|p| format!("hint: {}", p.hint)).collect();
+    let hints: Vec<_> = problems
+        .iter()
+        .filter(|problem| seen.insert(&problem.hint))
+        .map(|problem| format!("hint: {}", problem.hint))
+        .collect();
+
     let listing = Listing {
         columns: &[("Severity", "SEVERITY"), ("Kind", "KIND"), ("Message", "MESSAGE")],
         extra: &[("ID", "ID"), ("Object", "OBJECT"), ("Hint", "HINT")],
         table: None,
-        rows: all.into_iter().map(shown).collect(),
+        rows: problems.into_iter().map(to_row).collect(),
     };
-    if found.omitted > 0 {
-        out::note(&format!("warning: {} more problems are not listed", found.omitted));
+
+    if response.omitted > 0 {
+        out::note(&format!("warning: {} more problems are not listed", response.omitted));
     }
     out::list(&listing, args)?;
     if args.format.is_none() && !args.quiet {
@@ -151,26 +163,29 @@ async fn problems(client: &Client, args: &ListArgs) -> Result<()> {
     Ok(())
 }
 
-async fn webhooks(client: &Client, args: &ListArgs) -> Result<()> {
+async fn list_webhooks(client: &Client, args: &ListArgs) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["name"])?;
-    let found =
+    let response =
         call("list webhooks", client.alerts().list_webhooks(pb::ListWebhooksRequest {})).await?;
-    let shown = |w: pb::WebhookSummary| {
+
+    let to_row = |webhook: pb::WebhookSummary| {
         row([
-            ("ID", w.name.clone()),
-            ("Name", w.name),
-            ("Origin", w.origin),
-            ("Delay", out::human::go_duration(Duration::from_secs(w.delay_secs))),
-            ("Error", w.error),
-            ("Payload", if w.is_text_only { "text" } else { "full" }.to_owned()),
+            ("ID", webhook.name.clone()),
+            ("Name", webhook.name),
+            ("Origin", webhook.origin),
+            ("Delay", out::human::go_duration(Duration::from_secs(webhook.delay_secs))),
+            ("Error", webhook.error),
+            ("Payload", if webhook.is_text_only { "text" } else { "full" }.to_owned()),
         ])
     };
-    let all = found.webhooks.into_iter();
+    let webhooks =
+        response.webhooks.into_iter().filter(|webhook| is_wanted(&filters, "name", &webhook.name));
+
     let listing = Listing {
         columns: &[("Name", "NAME"), ("Origin", "ORIGIN"), ("Delay", "DELAY"), ("Error", "ERROR")],
         extra: &[("ID", "ID"), ("Payload", "PAYLOAD")],
         table: None,
-        rows: all.filter(|w| is_wanted(&filters, "name", &w.name)).map(shown).collect(),
+        rows: webhooks.map(to_row).collect(),
     };
     out::list(&listing, args)
 }

@@ -48,37 +48,51 @@ pub(crate) async fn run(client: &Client, args: &CaArgs) -> Result<()> {
     if !args.rotate && !args.abort {
         return root_ca::show(client).await;
     }
-    let given = api::CaConfig {
+
+    let requested = api::CaConfig {
         signing_ca_cert: root_ca::read_flag_file("ca-cert", args.ca_cert.as_deref())?,
         signing_ca_key: root_ca::read_flag_file("ca-key", args.ca_key.as_deref())?,
         external_cas: root_ca::external_cas(&args.external_ca)?,
         node_cert_expiry: args.cert_expiry.map(scalar::wire_duration),
         force_rotate: 0,
     };
-    let outgoing =
-        retry_on_conflict(async || change(client, args.abort, given.clone()).await).await?;
-    if outgoing.is_some() && args.rotate && !args.wait.quiet {
+
+    let outgoing_root =
+        retry_on_conflict(async || update_ca_config(client, args.abort, requested.clone()).await)
+            .await?;
+    if outgoing_root.is_some() && args.rotate && !args.wait.quiet {
         out::note(BACKUPS_OUTDATED);
     }
+
     if args.wait.detach {
         Ok(())
     } else {
-        root_ca::follow(client, &args.wait, outgoing.as_deref()).await
+        root_ca::follow(client, &args.wait, outgoing_root.as_deref()).await
     }
 }
 
 /// Starts or aborts a rotation. Returns the root that is being replaced, if any.
-async fn change(client: &Client, abort: bool, mut new: api::CaConfig) -> Result<Option<Vec<u8>>> {
+async fn update_ca_config(
+    client: &Client,
+    abort: bool,
+    mut new: api::CaConfig,
+) -> Result<Option<Vec<u8>>> {
     let cluster = current_cluster(client).await?;
-    let (roots, mut spec) = (cluster.root_ca.unwrap_or_default(), cluster.spec.unwrap_or_default());
+    let roots = cluster.root_ca.unwrap_or_default();
+    let mut spec = cluster.spec.unwrap_or_default();
     let old = spec.ca_config.take().unwrap_or_default();
+
     if abort {
         let too_late =
             || CliError::Failed("there is no rotation that can still be taken back".into());
         new.signing_ca_cert = outgoing(roots).ok_or_else(too_late)?;
     }
-    new.force_rotate = old.force_rotate.wrapping_add(new.signing_ca_cert.is_empty().into());
+
+    // Without a given certificate, a higher counter asks the leader to generate a root.
+    let generates_root = new.signing_ca_cert.is_empty();
+    new.force_rotate = old.force_rotate.wrapping_add(generates_root.into());
     new.node_cert_expiry = new.node_cert_expiry.or(old.node_cert_expiry);
+
     // Keep the old root's external CAs for a rollback. The flags replace those of the new root.
     let is_replaced = |authority: &api::ExternalCa| {
         !abort && pki::external::is_same(&authority.ca_cert, &new.signing_ca_cert)
@@ -86,6 +100,7 @@ async fn change(client: &Client, abort: bool, mut new: api::CaConfig) -> Result<
     let kept: Vec<_> = old.external_cas.into_iter().filter(|a| !is_replaced(a)).collect();
     new.external_cas.extend(kept);
     spec.ca_config = Some(new);
+
     let request = api::UpdateClusterRequest {
         cluster_id: cluster.id,
         cluster_version: cluster.meta.and_then(|meta| meta.version),

@@ -59,26 +59,31 @@ pub(crate) fn print(all: &Command, shell: Shell) -> Result<()> {
 
 /// Prints the object names that can complete these words, one per line.
 pub(crate) async fn names(client: &Client, root: Command, words: &[String]) -> Result<()> {
-    fn of(objects: &[impl Named]) -> BTreeSet<String> {
-        objects.iter().map(|one| one.name().to_owned()).collect()
+    fn names_of(objects: &[impl Named]) -> BTreeSet<String> {
+        objects.iter().map(|object| object.name().to_owned()).collect()
     }
-    let files = async |kind: Kind| -> Result<_> {
+
+    let entry_names = async |kind: Kind| -> Result<_> {
         let entries = kind.list(client, &Filters::parse(&[], &[])?).await?;
         Ok(entries.into_iter().map(|entry| entry.name).collect())
     };
+
     let names = match kind_after(&root, words).unwrap_or_default().as_str() {
-        "service" | "task" | "logs" | "exec" => of(&list::services(client, <_>::default()).await?),
-        "node" | "machine" => of(&list::nodes(client, Vec::new()).await?),
-        "network" => of(&list::networks(client, <_>::default()).await?),
-        "volume" => {
-            let all = crate::volume::list(client, <_>::default()).await?;
-            all.into_iter().map(|volume| volume.name).collect()
+        "service" | "task" | "logs" | "exec" => {
+            names_of(&list::services(client, <_>::default()).await?)
         }
-        "secret" => files(Kind::Secret).await?,
-        "config" => files(Kind::Config).await?,
+        "node" | "machine" => names_of(&list::nodes(client, Vec::new()).await?),
+        "network" => names_of(&list::networks(client, <_>::default()).await?),
+        "volume" => {
+            let volumes = crate::volume::list(client, <_>::default()).await?;
+            volumes.into_iter().map(|volume| volume.name).collect()
+        }
+        "secret" => entry_names(Kind::Secret).await?,
+        "config" => entry_names(Kind::Config).await?,
         "stack" => crate::stack::sizes(client).await?.into_keys().collect(),
         _ => BTreeSet::new(),
     };
+
     // Shells insert completions unquoted, and host names come from untrusted nodes.
     let is_plain = |name: &&String| name.chars().all(|c| c.is_alphanumeric() || "-_.".contains(c));
     names.iter().filter(is_plain).try_for_each(|name| out::print(name))

@@ -45,10 +45,11 @@ enum Command {
 /// Runs the command.
 pub(crate) async fn run(selection: &Selection, args: ConsoleArgs) -> Result<()> {
     let client = &Box::pin(selection.connect()).await?;
+
     let (attempt, console) = match args.command {
         None => {
-            let (managers, port) = (selection.managers()?, args.port.unwrap_or(0));
-            return Box::pin(serve(client, managers, port)).await;
+            let managers = selection.managers()?;
+            return Box::pin(serve(client, managers, args.port.unwrap_or(0))).await;
         }
         Some(Command::Unpublish) => ("unpublish the console", None),
         Some(Command::Publish { cert, host }) => {
@@ -57,6 +58,7 @@ pub(crate) async fn run(selection: &Selection, args: ConsoleArgs) -> Result<()> 
             ("publish the console", Some(console))
         }
     };
+
     let request = PublishConsoleRequest { console };
     let answer = call(attempt, client.ingress().publish_console(request)).await?;
     if answer.url.is_empty() {

@@ -51,14 +51,15 @@ pub(crate) struct EventsArgs {
 
 fn event_id(text: &str) -> Result<EventId, &'static str> {
     let read = |(version, index): (&str, &str)| {
-        let (version, index) = (version.parse().ok()?, index.parse().ok()?);
+        let version = version.parse().ok()?;
+        let index = index.parse().ok()?;
         Some(EventId { version, index })
     };
     let id = text.split_once('-').and_then(read);
     id.ok_or("expected the ID of an event, such as 1042-0")
 }
 
-fn request(args: &EventsArgs) -> Result<WatchEventsRequest> {
+fn watch_request(args: &EventsArgs) -> Result<WatchEventsRequest> {
     let keys = ["type", "action", "name", "service", "node", "stack"];
     let filters = Filters::parse(&args.filter, &keys)?;
     let is_unknown = |kind: &&String| !TYPES.split(", ").any(|known| known == *kind);
@@ -66,6 +67,7 @@ fn request(args: &EventsArgs) -> Result<WatchEventsRequest> {
         let why = format!("the types are {TYPES}");
         return Err(CliError::flag("filter", &format!("type={kind}"), why));
     }
+
     let [kinds, actions, objects, services, nodes, stacks] = keys.map(|k| filters.get(k).to_vec());
     let has_start = args.since.is_some() || args.after.is_some();
     Ok(WatchEventsRequest {
@@ -87,10 +89,10 @@ fn request(args: &EventsArgs) -> Result<WatchEventsRequest> {
 
 /// Prints events. With `--follow`, resumes after the last event if the stream breaks.
 pub(crate) async fn run(client: &Client, args: &EventsArgs) -> Result<()> {
-    let mut request = request(args)?;
+    let mut request = watch_request(args)?;
     let mut failing_since = None;
     loop {
-        let error = match read(client, &mut request, args, &mut failing_since).await {
+        let error = match print_events(client, &mut request, args, &mut failing_since).await {
             Ok(()) if !args.follow => return Ok(()),
             Ok(()) => CliError::Failed("the manager ended the stream of events".into()),
             Err(error) if args.follow && error.is_transient() => error,
@@ -103,16 +105,18 @@ pub(crate) async fn run(client: &Client, args: &EventsArgs) -> Result<()> {
     }
 }
 
-async fn read(
+async fn print_events(
     client: &Client,
     request: &mut WatchEventsRequest,
     args: &EventsArgs,
     failing_since: &mut Option<Instant>,
 ) -> Result<()> {
     let format = args.format.as_deref();
-    let template = format.filter(|format| *format != "json");
-    let template = template.map(|text| Template::parse(&out::listing::unescape(text)));
-    let template = template.transpose()?;
+    let template = match format {
+        None | Some("json") => None,
+        Some(text) => Some(Template::parse(&out::listing::unescape(text))?),
+    };
+
     let mut stream = call(ATTEMPT, client.events().watch(request.clone())).await?;
     let stream_error = |status| CliError::call(ATTEMPT, &map_transport_error(status));
     while let Some(batch) = stream.message().await.map_err(stream_error)? {
@@ -120,6 +124,7 @@ async fn read(
         if batch.missed {
             out::note("warning: some events may be missing, because this manager lacks them");
         }
+
         for event in &batch.events {
             match (&template, format) {
                 (Some(template), _) => out::print_rendered(&template.render(&object(event))?)?,
@@ -127,7 +132,10 @@ async fn read(
                 (None, None) => out::print(&line(event))?,
             }
         }
-        (request.after, request.tail) = (batch.position, None);
+
+        // After a lost connection, the next call continues from here.
+        request.after = batch.position;
+        request.tail = None;
     }
     Ok(())
 }
@@ -135,7 +143,9 @@ async fn read(
 fn line(event: &Event) -> String {
     let time = Timestamp(event.at_ns).to_string();
     let level = if event.warning { "warning" } else { "info" };
-    let (kind, name, action) = (&event.kind, &event.name, &event.action);
+    let kind = &event.kind;
+    let name = &event.name;
+    let action = &event.action;
     let colon = if event.message.is_empty() { "" } else { ": " };
     let text = format!("{time:.19}Z  {level:7}  {kind} {name} {action}{colon}");
     escape::line(&(text + &event.message))

@@ -58,6 +58,7 @@ pub(crate) async fn run(client: &Client, args: &ExecArgs) -> Result<()> {
     let [target, words @ ..] = &args.target_and_command[..] else {
         return Ok(());
     };
+
     let task = task(client, target).await?;
     let command = ExecCommand {
         task_id: task.id,
@@ -76,7 +77,8 @@ pub(crate) async fn run(client: &Client, args: &ExecArgs) -> Result<()> {
 pub(crate) async fn run_command(client: &Client, target: &str, command: ExecCommand) -> Result<()> {
     let program = command.words.first().map_or("", String::as_str);
     let attempt = format!("run {program} in {target}");
-    let (takes_input, tty) = (command.takes_input, command.terminal.is_some());
+    let takes_input = command.takes_input;
+    let tty = command.terminal.is_some();
     let mut channel = Channel::open(client, attempt, Input::Command(command)).await?;
     let mut stdio = Stdio::start(takes_input, tty)?;
     let mut signals = terminal::signals()?;

@@ -59,14 +59,15 @@ pub(crate) fn improve(
     root: &Command,
     line: &[impl AsRef<OsStr>],
 ) -> clap::Error {
-    let words = line.iter().skip(1).map(|word| word.as_ref().to_string_lossy().into_owned());
-    let words: Vec<_> = words.collect();
+    let words: Vec<_> =
+        line.iter().skip(1).map(|word| word.as_ref().to_string_lossy().into_owned()).collect();
     let context = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => text.as_str(),
         _ => "",
     };
     let arg = context(ContextKind::InvalidArg);
-    let better = match error.kind() {
+
+    let suggestion = match error.kind() {
         ErrorKind::InvalidSubcommand => {
             command(root, &words, context(ContextKind::InvalidSubcommand))
         }
@@ -77,7 +78,8 @@ pub(crate) fn improve(
         }
         _ => None,
     };
-    match better {
+
+    match suggestion {
         Some(text) => clap::Error::raw(error.kind(), text + "\n"),
         None => error,
     }

@@ -88,16 +88,18 @@ fn print_removed(removed: &RemoveImagesResponse) -> Result<()> {
 }
 
 async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
-    let given = Filters::parse(&args.filter, &["name", "service"])?;
-    let passes = |key: &str, matches: &dyn Fn(&str) -> bool| {
-        given.get(key).is_empty() || given.get(key).iter().any(|wanted| matches(wanted))
+    let filters = Filters::parse(&args.filter, &["name", "service"])?;
+    let passes_filter = |key: &str, matches: &dyn Fn(&str) -> bool| {
+        filters.get(key).is_empty() || filters.get(key).iter().any(|wanted| matches(wanted))
     };
+
     let request = ListImagesRequest {};
     let listed = call("list images", client.image_store().list(request)).await?;
     let shown = listed.images.iter().filter(|image| {
-        passes("name", &|prefix| image.name.starts_with(prefix))
-            && passes("service", &|name| image.services.iter().any(|s| s == name))
+        passes_filter("name", &|prefix| image.name.starts_with(prefix))
+            && passes_filter("service", &|name| image.services.iter().any(|s| s == name))
     });
+
     let listing = Listing {
         columns: &[
             ("Name", "IMAGE"),
@@ -114,6 +116,7 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
         rows: shown.map(|image| row(image, listed.managers)).collect(),
     };
     out::list(&listing, args)?;
+
     for image in listed.images.iter().filter(|image| image.copies == 0) {
         out::note(&format!("warning: no reachable manager has all of image {}", image.name));
     }

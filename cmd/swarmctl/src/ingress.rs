@@ -109,10 +109,11 @@ pub(crate) struct EnableArgs {
 
 impl EnableArgs {
     fn apply(self, old: IngressSettings) -> Result<IngressSettings> {
-        let list = |given: Vec<String>| {
+        let clean_list = |given: Vec<String>| {
             let trimmed = given.iter().map(|text| text.trim().to_owned());
             trimmed.filter(|text| !text.is_empty()).collect()
         };
+
         let begins_acme = self.acme_email.as_ref().is_some_and(|email| !email.is_empty());
         let acme_directory = match self.acme_directory {
             Some(url) => url.trim().to_owned(),
@@ -126,20 +127,22 @@ impl EnableArgs {
             None if acme_directory == old.acme_directory => old.acme_roots,
             None => String::new(),
         };
+
         // A binding belongs to one CA.
-        let is_dropped =
+        let drops_binding =
             acme_directory != old.acme_directory || self.acme_eab_kid.as_deref() == Some("");
         let binding = |given: Option<String>, old: String| {
-            let value = given.or((!is_dropped).then_some(old));
-            value.unwrap_or_default().trim().to_owned()
+            let kept = if drops_binding { String::new() } else { old };
+            given.unwrap_or(kept).trim().to_owned()
         };
+
         Ok(IngressSettings {
             acme_eab_key_id: binding(self.acme_eab_kid, old.acme_eab_key_id),
             acme_eab_secret: binding(self.acme_eab_key, old.acme_eab_secret),
             http_port: self.http_port.map_or(old.http_port, u32::from),
             https_port: self.https_port.map_or(old.https_port, u32::from),
-            constraints: self.constraint.map_or(old.constraints, list),
-            trusted_proxies: self.trusted_proxy.map_or(old.trusted_proxies, list),
+            constraints: self.constraint.map_or(old.constraints, clean_list),
+            trusted_proxies: self.trusted_proxy.map_or(old.trusted_proxies, clean_list),
             proxy_protocol: self.proxy_protocol.unwrap_or(old.proxy_protocol),
             access_log: self.access_log.unwrap_or(old.access_log),
             traefik_labels: self.traefik_labels.unwrap_or(old.traefik_labels),
@@ -190,27 +193,32 @@ async fn enable(client: &Client, args: EnableArgs) -> Result<()> {
             "--traefik-labels needs feature level {MIDDLEWARE}\nhint: upgrade all managers first"
         )));
     }
+
     let settings = args.apply(status(client).await?.settings.unwrap_or_default())?;
     if !settings.acme_eab_key_id.is_empty() {
         dns::require_level(client, "external account binding").await?;
     }
+
     let request = EnableIngressRequest {
         states_external_account: true,
         settings: Some(settings.clone()),
         traefik_labels,
     };
     call("enable the ingress", client.ingress().enable(request)).await?;
+
+    // Wait until every proxy has either started or reported a problem.
     let deadline = Instant::now() + START_TIMEOUT;
     sleep(REPORT_TIME).await;
-    let now = loop {
-        let now = status(client).await?;
-        if now.nodes.iter().all(|node| node.state != "starting") || Instant::now() >= deadline {
-            break now;
+    let current = loop {
+        let current = status(client).await?;
+        if current.nodes.iter().all(|node| node.state != "starting") || Instant::now() >= deadline {
+            break current;
         }
         sleep(POLL_PERIOD).await;
     };
-    node_problems(&now).for_each(|text| out::note(&format!("warning: {text}")));
-    let count = now.nodes.iter().filter(|n| n.entry && n.state == "ready").count();
+
+    node_problems(&current).for_each(|text| out::note(&format!("warning: {text}")));
+    let count = current.nodes.iter().filter(|node| node.entry && node.state == "ready").count();
     if count == 0 {
         return Err(CliError::Failed(
             "the ingress is enabled, but no entry node is ready\n\
@@ -218,7 +226,9 @@ async fn enable(client: &Client, args: EnableArgs) -> Result<()> {
                 .to_owned(),
         ));
     }
-    let (http, https) = (settings.http_port, settings.https_port);
+
+    let http = settings.http_port;
+    let https = settings.https_port;
     let nodes = if count == 1 { "node" } else { "nodes" };
     out::print(&format!("the ingress listens on ports {http} and {https} of {count} {nodes}"))
 }
@@ -241,14 +251,17 @@ fn show(status: &IngressStatus, list: &ListArgs) -> Result<()> {
             "Problem": proxy.problems.join("; "),
         })
     };
+
     let mut nodes: Vec<_> = status.nodes.iter().collect();
     nodes.sort_by_key(|proxy| &proxy.node);
     let columns = &[("ID", "NODE"), ("Ports", "PORTS"), ("State", "STATE"), ("Problem", "PROBLEM")];
     table(columns, nodes.into_iter().map(row), list)?;
+
     if !status.enabled {
         out::note("the ingress is disabled");
         return Ok(());
     }
+
     let switch = |is_on| if is_on { "on" } else { "" }.to_owned();
     for (name, value) in [
         ("ACME directory", settings.acme_directory),
@@ -263,29 +276,46 @@ fn show(status: &IngressStatus, list: &ListArgs) -> Result<()> {
             out::note(&format!("{name}: {value}"));
         }
     }
+
     dns::summarize(status);
     address::summaries(status).for_each(|line| out::note(&line));
     address::warn(address::risks(status));
     Ok(())
 }
 
+/// Describes where a route leads, with its weight and its middleware.
+fn describe_target(route: &RouteStatus) -> String {
+    let mut target = if counts_tasks(route) || route.target.is_empty() {
+        route.target.clone()
+    } else {
+        format!("redirect to {}", route.target)
+    };
+    if let Some(weight) = route.weight {
+        target += &format!(", weight {weight}");
+    }
+
+    let middleware = route.middlewares.join(", ");
+    if middleware.is_empty() {
+        target
+    } else if target.is_empty() {
+        middleware
+    } else {
+        format!("{target} via {middleware}")
+    }
+}
+
+/// Returns whether a route leads to a port, or to the published console, which has no service.
+fn counts_tasks(route: &RouteStatus) -> bool {
+    route.target.starts_with(':') || route.service.is_empty()
+}
+
 /// Runs a `route` subcommand.
 pub(crate) async fn run_route(client: &Client, RouteCommand::Ls(list): RouteCommand) -> Result<()> {
     let row = |route: &RouteStatus| {
         let until = Timestamp(route.not_after_ns).to_string();
-        // The published console has no service.
-        let (target, tasks) = match route.target.starts_with(':') || route.service.is_empty() {
-            true => (route.target.clone(), route.ready_tasks.to_string()),
-            false if route.target.is_empty() => <_>::default(),
-            false => (format!("redirect to {}", route.target), String::new()),
-        };
-        let weight = route.weight.map(|weight| format!(", weight {weight}"));
-        let middleware = route.middlewares.join(", ");
-        let target = match (target + &weight.unwrap_or_default(), middleware.as_str()) {
-            (target, "") => target,
-            (target, kinds) if target.is_empty() => kinds.to_owned(),
-            (target, kinds) => format!("{target} via {kinds}"),
-        };
+        let target = describe_target(route);
+        let tasks = if counts_tasks(route) { route.ready_tasks.to_string() } else { String::new() };
+
         json!({
             "ID": route.route,
             "Service": route.service,
@@ -304,6 +334,7 @@ pub(crate) async fn run_route(client: &Client, RouteCommand::Ls(list): RouteComm
             },
         })
     };
+
     let columns = &[
         ("ID", "ROUTE"),
         ("Service", "SERVICE"),

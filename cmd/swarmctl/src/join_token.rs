@@ -25,24 +25,28 @@ pub(crate) struct JoinTokenArgs {
 
 /// Prints the join command, after rotating the token if requested.
 pub(crate) async fn run(client: &Client, args: &JoinTokenArgs) -> Result<()> {
-    let manager = args.role == "manager";
+    let is_manager = args.role == "manager";
     let cluster = if args.rotate {
-        retry_on_conflict(async || rotate(client, manager).await).await?
+        retry_on_conflict(async || rotate(client, is_manager).await).await?
     } else {
         current_cluster(client).await?
     };
+
     let tokens = cluster.root_ca.and_then(|root| root.join_tokens).unwrap_or_default();
-    let token = if manager { tokens.manager } else { tokens.worker };
+    let token = if is_manager { tokens.manager } else { tokens.worker };
     if args.quiet {
         return out::print(&token);
     }
+
     let status = call("ask for an address", client.cluster().status(StatusRequest {})).await?;
-    let address = |id: &str| {
+    let address_of = |id: &str| {
         let member = status.members.iter().find(|m| m.node_id == id);
         member.map(|m| m.addr.clone())
     };
-    let address = address(&status.node_id).or_else(|| address(&status.leader_node_id));
-    let address = address.unwrap_or_else(|| "HOST:2377".into());
+    let address = address_of(&status.node_id)
+        .or_else(|| address_of(&status.leader_node_id))
+        .unwrap_or_else(|| "HOST:2377".into());
+
     let done = if args.rotate {
         format!("Successfully rotated {} join token.\n\n", args.role)
     } else {

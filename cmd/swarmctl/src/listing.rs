@@ -30,7 +30,8 @@ pub(crate) fn table(
 pub(crate) async fn collect<T>(
     opened: impl Future<Output = Result<Response<Streaming<T>>, Status>>,
 ) -> Result<Response<Vec<T>>, Status> {
-    let (mut stream, mut all) = (opened.await?.into_inner(), Vec::new());
+    let mut stream = opened.await?.into_inner();
+    let mut all = Vec::new();
     while let Some(item) = stream.message().await? {
         all.push(item);
     }

@@ -153,27 +153,29 @@ async fn create(client: &Client, args: CreateArgs) -> Result<()> {
 
 /// Builds the spec from the flags.
 fn spec(args: CreateArgs) -> Result<api::NetworkSpec> {
-    let read = |flag: &'static str, given: &[String]| {
+    let parse_pairs = |flag: &'static str, given: &[String]| {
         keyed::labels(given).map_err(|why| CliError::flag(flag, &given.join(" "), why))
     };
-    let reserved = read("aux-address", &args.aux_addresses)?;
+
+    let reserved = parse_pairs("aux-address", &args.aux_addresses)?;
     let config = |subnet| api::IpamConfig { subnet, ..api::IpamConfig::default() };
     let mut configs: Vec<_> = args.subnet.into_iter().map(config).collect();
     // `--ip-range`, `--gateway` and `--aux-address` apply to the IPv4 subnet.
-    if let Some(first) = configs.iter_mut().min_by_key(|c| c.subnet.contains(':')) {
-        first.range = args.ip_range.unwrap_or_default();
-        first.gateway = args.gateway.unwrap_or_default();
-        first.reserved = reserved;
+    if let Some(ipv4) = configs.iter_mut().min_by_key(|c| c.subnet.contains(':')) {
+        ipv4.range = args.ip_range.unwrap_or_default();
+        ipv4.gateway = args.gateway.unwrap_or_default();
+        ipv4.reserved = reserved;
     }
+
     Ok(api::NetworkSpec {
         annotations: Some(api::Annotations {
             name: args.name,
-            labels: read("label", &args.labels)?,
+            labels: parse_pairs("label", &args.labels)?,
             ..api::Annotations::default()
         }),
         driver_config: Some(api::Driver {
             name: args.driver,
-            options: read("opt", &args.options)?,
+            options: parse_pairs("opt", &args.options)?,
         }),
         ipv6_enabled: args.ipv6,
         internal: args.internal,
@@ -188,15 +190,18 @@ async fn prune(client: &Client, args: &PruneArgs) -> Result<()> {
         labels: Filters::parse(&args.filter, &["label"])?.labels("label")?,
         ..Default::default()
     };
+
     let question = "This removes all networks that no service uses. Continue?";
     if !args.force && !crate::confirm::ask(question) {
         return Err(CliError::Failed("nothing removed; --force does not ask".into()));
     }
+
     let mut errors = Vec::new();
     for network in list::networks(client, filters).await? {
         if network.spec.as_ref().is_some_and(|spec| spec.ingress) {
             continue;
         }
+
         // Attempt the removal, because only the leader can check atomically that the network is
         // unused.
         match remove(client, &network.id).await {
@@ -221,13 +226,17 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
         labels: given.labels("label")?,
         ..Default::default()
     };
+
     let mut networks = list::networks(client, filters).await?;
     // All networks of a cluster have the same driver and scope.
     for (key, value) in [("driver", OVERLAY), ("scope", "swarm")] {
         let wanted = given.get(key);
-        networks.retain(|_| wanted.is_empty() || wanted.iter().any(|one| one == value));
+        if !wanted.is_empty() && !wanted.iter().any(|candidate| candidate == value) {
+            networks.clear();
+        }
     }
     networks.sort_by(|a, b| a.name().cmp(b.name()));
+
     let row = |network: &api::Network| {
         let driver = network.driver_state.as_ref().map_or("", |d| d.name.as_str());
         let id = if args.no_trunc { network.id.clone() } else { short(&network.id) };
@@ -238,6 +247,7 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
             ("Scope".to_owned(), json!("swarm")),
         ])
     };
+
     let listing = Listing {
         columns: &[
             ("ID", "NETWORK ID"),

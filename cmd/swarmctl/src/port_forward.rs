@@ -45,6 +45,7 @@ fn ports(text: &str) -> Result<(u16, u16), &'static str> {
 pub(crate) async fn run(client: &Client, args: &PortForwardArgs) -> Result<()> {
     exec::task(client, &args.target).await?;
     let mut signals = terminal::signals()?;
+
     let mut listeners = Vec::new();
     for (local, remote) in &args.ports {
         let address = SocketAddr::new(args.address, *local);
@@ -58,13 +59,16 @@ pub(crate) async fn run(client: &Client, args: &PortForwardArgs) -> Result<()> {
     if !args.address.is_loopback() {
         out::note("warning: whoever can reach this address can connect, without a login");
     }
+
     let mut serving = JoinSet::new();
     for (listener, port) in listeners {
-        let (address, target) = (listener.local_addr()?, &args.target);
+        let address = listener.local_addr()?;
+        let target = &args.target;
         out::print(&format!("forwarding {address} to port {port} of {target}"))?;
         let forward = Forward { client: client.clone(), target: target.clone(), port };
         serving.spawn(forward.serve(listener));
     }
+
     tokio::select! {
         _ = signals.recv() => Ok(()),
         Some(Ok(error)) = serving.join_next() => Err(error),
@@ -81,19 +85,20 @@ struct Forward {
 impl Forward {
     /// Serves a listener until it fails.
     async fn serve(self, listener: TcpListener) -> CliError {
-        let mut open = JoinSet::new();
+        let mut connections = JoinSet::new();
         loop {
-            while open.try_join_next().is_some() {}
-            if open.len() >= CONNECTIONS_MAX {
-                open.join_next().await;
+            while connections.try_join_next().is_some() {}
+            if connections.len() >= CONNECTIONS_MAX {
+                connections.join_next().await;
             }
+
             let stream = match listener.accept().await {
                 Ok((stream, _)) => stream,
                 Err(why) => return CliError::Failed(format!("cannot accept a connection: {why}")),
             };
-            let this = self.clone();
-            open.spawn(async move {
-                match Box::pin(this.relay(stream)).await {
+            let forward = self.clone();
+            connections.spawn(async move {
+                match Box::pin(forward.relay(stream)).await {
                     // The local program has closed its connection.
                     Ok(()) | Err(CliError::Output(_)) => {}
                     Err(why) => out::note_with_hints(&format!("warning: {why}")),

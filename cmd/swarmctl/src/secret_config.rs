@@ -106,6 +106,7 @@ async fn create(client: &Client, kind: Kind, args: &CreateArgs) -> Result<()> {
             args.name
         )));
     }
+
     let Some(path) = &args.file else {
         let text = format!("give the file with the value of {}, or \"-\"", args.name);
         return Err(CliError::Usage(text));
@@ -114,6 +115,7 @@ async fn create(client: &Client, kind: Kind, args: &CreateArgs) -> Result<()> {
         let path = path.display();
         CliError::Failed(format!("cannot read the value from {path}: {e}"))
     })?;
+
     let refuse = |why| CliError::flag("label", &args.labels.join(" "), why);
     let new = NewEntry {
         name: args.name.clone(),
@@ -121,6 +123,7 @@ async fn create(client: &Client, kind: Kind, args: &CreateArgs) -> Result<()> {
         data,
         templating: args.template_driver.clone(),
     };
+
     let id = kind.create(client, &new).await.map_err(|error| {
         let kind = kind.name();
         let hint = format!(
@@ -166,6 +169,7 @@ fn listing(kind: Kind, entries: &[Entry], now: types::Timestamp) -> Listing {
             (object::unprinted("Label"), show::texts(&entry.labels)),
         ])
     };
+
     let columns: &[_] = match kind {
         Kind::Secret => &[
             ("ID", "ID"),
@@ -178,6 +182,7 @@ fn listing(kind: Kind, entries: &[Entry], now: types::Timestamp) -> Listing {
             &[("ID", "ID"), ("Name", "NAME"), ("CreatedAt", "CREATED"), ("UpdatedAt", "UPDATED")]
         }
     };
+
     Listing {
         columns,
         extra: &[("Labels", "LABELS"), ("Label", "LABEL")],

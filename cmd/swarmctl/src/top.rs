@@ -62,16 +62,18 @@ pub(crate) async fn run(client: &Client, args: &TopArgs) -> Result<()> {
     if let Some(name) = &args.node {
         scope.node_id = resolve::node(client, name).await?.id;
     }
-    let mut shown = read(client, &scope, args.sort).await?;
+
+    let mut shown = fetch_figures(client, &scope, args.sort).await?;
     if args.no_stream || args.format.is_some() || !std::io::stdout().is_terminal() {
         return out::print_formatted(&shown, args.format.as_deref(), text, object);
     }
+
     let mut notice = String::new();
     loop {
         draw(&(notice + &text(&shown)))?;
         tokio::time::sleep(REFRESH_PERIOD).await;
         notice = String::new();
-        match read(client, &scope, args.sort).await {
+        match fetch_figures(client, &scope, args.sort).await {
             Ok(figures) => shown = figures,
             Err(error) if error.is_transient() => {
                 notice = out::escape::line(&format!("out of date: {error}")) + "\n\n";
@@ -93,7 +95,7 @@ fn draw(text: &str) -> Result<()> {
     out::print_rendered(&(screen + "\x1b[J"))
 }
 
-async fn read(client: &Client, scope: &GetUsageRequest, order: Order) -> Result<Figures> {
+async fn fetch_figures(client: &Client, scope: &GetUsageRequest, order: Order) -> Result<Figures> {
     let request = GetOverviewRequest {
         service: scope.service_id.clone(),
         node_id: scope.node_id.clone(),
@@ -102,8 +104,9 @@ async fn read(client: &Client, scope: &GetUsageRequest, order: Order) -> Result<
     };
     let mut overview = call("list the tasks", client.overview().get(request)).await?;
     let used = call("read the usage", client.usage().get(scope.clone())).await?;
+
     let readings = used.nodes.into_iter().chain(used.tasks);
-    let usage: BTreeMap<_, _> = readings.map(|one| (one.id.clone(), one)).collect();
+    let usage: BTreeMap<_, _> = readings.map(|reading| (reading.id.clone(), reading)).collect();
     overview.tasks.sort_by_cached_key(|task| {
         Reverse(match order {
             Order::Cpu => usage.get(&task.id).map(|used| used.nano_cpus),
@@ -124,13 +127,15 @@ fn text(Figures { overview, usage }: &Figures) -> String {
     let node = |node: &NodeSummary| {
         let [cpu, memory] = figures(&node.id, node.nano_cpus);
         let memory = format!("{memory} / {}", human::bytes(node.memory_bytes));
-        let (name, tasks) = (node.name.clone(), node.tasks.to_string());
+        let name = node.name.clone();
+        let tasks = node.tasks.to_string();
         vec![name, node.state.clone(), cpu, memory, tasks]
     };
     let task = |task: &TaskSummary| {
         let [cpu, memory] = figures(&task.id, 1_000_000_000);
         let state = if task.lost { "lost" } else { &task.state };
-        let (name, restarts) = (task.name.clone(), task.restarts.to_string());
+        let name = task.name.clone();
+        let restarts = task.restarts.to_string();
         vec![name, task.node.clone(), state.into(), cpu, memory, restarts]
     };
     let header = |text: &str| vec![text.split(' ').map(str::to_owned).collect()];
@@ -138,7 +143,8 @@ fn text(Figures { overview, usage }: &Figures) -> String {
     nodes.extend(overview.nodes.iter().map(node));
     let mut tasks = header("TASK NODE STATE CPU MEMORY RESTARTS");
     tasks.extend(overview.tasks.iter().map(task));
-    let (nodes, tasks) = (table::align(&nodes), table::align(&tasks));
+    let nodes = table::align(&nodes);
+    let tasks = table::align(&tasks);
     let more = match overview.tasks_omitted {
         0 => String::new(),
         count => format!("\n{count} more tasks; name a service or a node to see them"),

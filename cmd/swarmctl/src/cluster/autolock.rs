@@ -48,10 +48,12 @@ pub(super) async fn unlock(client: &Client) -> Result<()> {
         Err(error) if error.is(Refusal::Locked) => {}
         Err(error) => return Err(error),
     }
+
     let text = read_key().map_err(|error| failed(&error))?;
     let key: Key = text.parse().map_err(|error| failed(&error))?;
     let unlock_key = key.expose().to_vec().into();
     call("unlock", client.lock().unlock(UnlockRequest { unlock_key })).await?;
+
     let started = async {
         // The socket closes briefly. A manager that was demoted restarts as a worker.
         while status::fetch(client).await.is_err_and(|e| !e.is(Refusal::NoManager)) {
@@ -79,19 +81,22 @@ fn read_key() -> io::Result<String> {
 
 /// Prints or rotates the unlock key.
 pub(super) async fn unlock_key(client: &Client, args: &UnlockKeyArgs) -> Result<()> {
-    let shown = |key: &str| {
+    let format_key = |key: &str| {
         if args.quiet { key.to_owned() } else { instructions(key) }
     };
+
     if !args.rotate {
         let key = match cluster_key(client).await {
             Err(error) if error.is_transient() => own_key(client).await.ok_or(error)?,
             key => key?,
         };
-        return out::print(&shown(&key));
+        return out::print(&format_key(&key));
     }
-    let change = KeyChange::begin(client, KeyChangeReason::Rotation, &shown).await?;
+
+    let change = KeyChange::begin(client, KeyChangeReason::Rotation, &format_key).await?;
     let rotated = retry_on_conflict(async || rotate(client, &change).await).await;
-    change.finish(client, rotated, &shown).await?;
+    change.finish(client, rotated, &format_key).await?;
+
     if args.quiet {
         Ok(())
     } else {

@@ -119,14 +119,16 @@ fn names(mut all: Vec<&str>) -> String {
 
 /// Waits until all nodes are done or progress stalls. Returns the last status.
 async fn wait(client: &Client, is_waiting: IsWaiting) -> Result<EncryptionStatus> {
-    let (mut fewest, mut deadline) = (usize::MAX, Instant::now());
+    let mut fewest = usize::MAX;
+    let mut deadline = Instant::now();
     loop {
         let mut networks = client.networks();
         let pending = networks.get_encryption(GetEncryptionRequest {});
         let status = call("read the state of encryption", pending).await?;
         let left = waiting(&status, is_waiting).len();
         if left < fewest {
-            (fewest, deadline) = (left, Instant::now() + STALL_TIMEOUT);
+            fewest = left;
+            deadline = Instant::now() + STALL_TIMEOUT;
         }
         if left == 0 || Instant::now() >= deadline {
             return Ok(status);
@@ -137,12 +139,15 @@ async fn wait(client: &Client, is_waiting: IsWaiting) -> Result<EncryptionStatus
 
 /// Applies `--encrypt-traffic`. Returns whether the setting changed.
 pub(super) async fn set(client: &Client, value: &str) -> Result<bool> {
-    let (enabled, force) = (value != "false", value == "force");
-    let (mut networks, request) = (client.networks(), SetEncryptionRequest { enabled, force });
-    let set = call("set --encrypt-traffic", networks.set_encryption(request)).await?;
+    let enabled = value != "false";
+    let force = value == "force";
+
+    let request = SetEncryptionRequest { enabled, force };
+    let response = call("set --encrypt-traffic", client.networks().set_encryption(request)).await?;
     if !enabled {
-        return Ok(set.changed);
+        return Ok(response.changed);
     }
+
     let status = wait(client, is_unready).await?;
     if status.mode() != TrafficEncryption::On {
         crate::node::problems::warn_of_all(client).await;
@@ -152,11 +157,15 @@ pub(super) async fn set(client: &Client, value: &str) -> Result<bool> {
             obstacle(&status)
         )));
     }
-    if let Some((problem, hint)) = unconfirmed(&status).filter(|_| !force) {
+
+    if let Some((problem, hint)) = unconfirmed(&status)
+        && !force
+    {
         return Err(CliError::NotConverged(format!("{problem}\nhint: {hint}")));
     }
+
     warn(&status);
-    Ok(set.changed)
+    Ok(response.changed)
 }
 
 /// `cluster rotate-traffic-keys`.

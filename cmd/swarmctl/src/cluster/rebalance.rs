@@ -54,18 +54,21 @@ pub(super) async fn run(client: &Client, args: &RebalanceArgs) -> Result<()> {
         service_id,
         stop: args.stop,
     };
+
     let response = call(ATTEMPT, client.cluster().rebalance(request.clone())).await?;
     if args.stop {
         return out::print("no more tasks are moved");
     }
+
     print(&response, args)?;
     if args.plan || args.wait.detach || !response.in_progress {
         return Ok(());
     }
-    let all = response.moves_left;
+
+    let moves_total = response.moves_left;
     let mut interrupt = Box::pin(tokio::signal::ctrl_c());
     tokio::select! {
-        ended = follow(client, request, all, &args.wait) => ended,
+        ended = follow(client, request, moves_total, &args.wait) => ended,
         _ = &mut interrupt => Err(CliError::NotConverged(
             "interrupted: the rebalance continues (`swarmctl cluster rebalance --stop` ends that)"
                 .into(),
@@ -77,40 +80,43 @@ pub(super) async fn run(client: &Client, args: &RebalanceArgs) -> Result<()> {
 async fn follow(
     client: &Client,
     request: RebalanceRequest,
-    all: u32,
+    moves_total: u32,
     wait: &WaitArgs,
 ) -> Result<()> {
     let poll = RebalanceRequest { plan_only: true, ..request };
-    let (began, mut contact) = (Instant::now(), Instant::now());
-    let mut shown = String::new();
+    let began = Instant::now();
+    let mut last_contact = Instant::now();
+    let mut last_line = String::new();
     loop {
         sleep(POLL_PERIOD).await;
         let pending = async {
             let client = client.reconnect().await?;
             call(ATTEMPT, client.cluster().rebalance(poll.clone())).await
         };
+
         match pending.await {
-            Ok(now) => {
-                contact = Instant::now();
-                let line = progress(&now, all);
-                if line != shown && !wait.quiet {
+            Ok(response) => {
+                last_contact = Instant::now();
+                let line = progress(&response, moves_total);
+                if line != last_line && !wait.quiet {
                     out::note(&line);
                 }
-                shown = line;
-                if !now.in_progress {
-                    return check_finished(&now, poll.moves_max > 0);
+                last_line = line;
+                if !response.in_progress {
+                    return check_finished(&response, poll.moves_max > 0);
                 }
             }
             Err(error) => {
                 let is_transient = error.is_transient() || matches!(error, CliError::Failed(_));
-                if !is_transient || contact.elapsed() > OUTAGE_TIMEOUT {
+                if !is_transient || last_contact.elapsed() > OUTAGE_TIMEOUT {
                     return Err(error);
                 }
             }
         }
+
         if wait.timeout.is_some_and(|timeout| began.elapsed() >= timeout) {
             return Err(CliError::NotConverged(format!(
-                "not balanced after {}: {shown} (the rebalance continues)",
+                "not balanced after {}: {last_line} (the rebalance continues)",
                 out::human::go_duration(wait.timeout.unwrap_or_default())
             )));
         }
@@ -150,16 +156,18 @@ fn text(response: &RebalanceResponse) -> String {
     if response.moves.is_empty() {
         text.push_str("nothing to move: all eligible services are balanced\n");
     }
-    let row = |m: &TaskMove| {
-        let task = format!("{}.{}", m.service_name, m.slot);
-        let route = format!("{} -> {}", m.from_hostname, m.to_hostname);
-        vec![task, route, m.reason.clone()]
+
+    let row = |task_move: &TaskMove| {
+        let task = format!("{}.{}", task_move.service_name, task_move.slot);
+        let route = format!("{} -> {}", task_move.from_hostname, task_move.to_hostname);
+        vec![task, route, task_move.reason.clone()]
     };
     let mut rows = vec![["TASK", "MOVE", "REASON"].map(str::to_owned).to_vec()];
     rows.extend(response.moves.iter().map(row));
     if rows.len() > 1 {
         text.push_str(&align(&rows));
     }
+
     if response.more {
         text.push_str("more tasks would move if more were asked for\n");
     }
@@ -172,19 +180,23 @@ fn text(response: &RebalanceResponse) -> String {
 }
 
 fn value(response: &RebalanceResponse) -> Value {
-    let step = |m: &TaskMove| {
+    let move_to_json = |m: &TaskMove| {
         json!({
             "TaskID": m.task_id, "ServiceID": m.service_id, "ServiceName": m.service_name,
             "Slot": m.slot, "FromNodeID": m.from_node_id, "FromHostname": m.from_hostname,
             "ToNodeID": m.to_node_id, "ToHostname": m.to_hostname, "Reason": m.reason,
         })
     };
-    let skipped = |s: &SkippedService| {
-        let (id, name) = (&s.service_id, &s.service_name);
-        json!({"ServiceID": id, "ServiceName": name, "Reason": s.reason})
+    let skipped = |service: &SkippedService| {
+        json!({
+            "ServiceID": service.service_id,
+            "ServiceName": service.service_name,
+            "Reason": service.reason,
+        })
     };
+
     json!({
-        "Moves": show::each(&response.moves, step),
+        "Moves": show::each(&response.moves, move_to_json),
         "More": response.more,
         "Skipped": show::each(&response.skipped, skipped),
         "InProgress": response.in_progress,

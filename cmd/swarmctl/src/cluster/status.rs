@@ -30,7 +30,7 @@ pub(crate) async fn run(client: &Client, args: &StatusArgs) -> Result<()> {
         crate::node::problems::warn_of_all(client).await;
         super::encryption::warn(&super::encryption::status(client).await.unwrap_or_default());
         crate::node::problems::warn_of_disks(&status.nodes_with_full_disk);
-        crate::volume::warn::of_cluster(client, pins_volumes(&status)).await;
+        crate::volume::warn::print_cluster_problems(client, pins_volumes(&status)).await;
         crate::volume::backup::show::warn(&crate::volume::backup::show::health(client).await);
         crate::ingress::warn(client).await;
     }
@@ -45,45 +45,49 @@ fn pins_volumes(s: &StatusResponse) -> bool {
     s.volume_policy() == wire::swarm::v1::VolumePolicy::Pin
 }
 
-fn text(s: &StatusResponse) -> String {
-    let leader = s.members.iter().find(|m| m.node_id == s.leader_node_id);
-    let leader = match (s.leader_node_id.as_str(), leader) {
+fn text(status: &StatusResponse) -> String {
+    let leader = status.members.iter().find(|member| member.node_id == status.leader_node_id);
+    let leader = match (status.leader_node_id.as_str(), leader) {
         ("", _) => "none".to_owned(),
         (id, Some(member)) => format!("{} ({id})", out::escape::line(&member.hostname)),
         (id, None) => id.to_owned(),
     };
-    let counts = s.counts.unwrap_or_default();
-    let users = match crate::user::port::urls(s).join(", ").as_str() {
+
+    let counts = status.counts.unwrap_or_default();
+    let users = match crate::user::port::urls(status).join(", ").as_str() {
         "" => String::new(),
         urls => format!("Users:     {}\n", out::escape::line(urls)),
     };
+
     let mut text = format!(
         "Cluster:   {}\nAnswering: {} (version {})\nLeader:    {leader}, term {}\n\
          Quorum:    {}\nLog:       {} committed, {} applied\nTables:    {}\nDisk:      {}\n\
          Objects:   {} nodes, {} services, {} tasks, {} secrets, {} configs\n\
          Features:  {}\nMargin:    {}\n{users}\n",
-        s.cluster_id,
-        s.node_id,
-        s.version,
-        s.term,
-        if s.has_quorum { "yes" } else { "no: writes are not possible" },
-        s.commit_index,
-        s.applied_index,
-        state_consistency(s),
-        s.disk.as_ref().map_or_else(|| "unknown".into(), disk),
+        status.cluster_id,
+        status.node_id,
+        status.version,
+        status.term,
+        if status.has_quorum { "yes" } else { "no: writes are not possible" },
+        status.commit_index,
+        status.applied_index,
+        state_consistency(status),
+        status.disk.as_ref().map_or_else(|| "unknown".into(), disk),
         counts.nodes,
         counts.services,
         counts.tasks,
         counts.secrets,
         counts.configs,
-        out::escape::line(&level(s)),
-        margin(s),
+        out::escape::line(&level(status)),
+        margin(status),
     );
+
     let header = ["MANAGER", "ADDRESS", "ROLE", "REACHABLE", "LOG", "VERSION", "LEVEL", "HEALTH"];
     let mut rows = vec![header.map(str::to_owned).to_vec()];
-    rows.extend(s.members.iter().map(row));
+    rows.extend(status.members.iter().map(row));
     text.push_str(&align(&rows));
-    text.extend(problems(s).map(|problem| format!("\n{}", out::escape::line(&problem))));
+
+    text.extend(problems(status).map(|problem| format!("\n{}", out::escape::line(&problem))));
     text
 }
 
@@ -153,34 +157,35 @@ fn health(m: &Member) -> String {
     }
 }
 
-fn row(m: &Member) -> Vec<String> {
-    let known = |index: u64| {
+fn row(member: &Member) -> Vec<String> {
+    let dash_if_zero = |index: u64| {
         if index == 0 { "-".to_owned() } else { index.to_string() }
     };
-    let log = if m.receiving_snapshot {
+    let log = if member.receiving_snapshot {
         format!(
             "snapshot, {} of {}",
-            human::bytes(m.snapshot_bytes_sent),
-            human::bytes(m.snapshot_bytes_total)
+            human::bytes(member.snapshot_bytes_sent),
+            human::bytes(member.snapshot_bytes_total)
         )
     } else {
-        known(m.match_index)
+        dash_if_zero(member.match_index)
     };
+
     vec![
-        name(m).to_owned(),
-        m.addr.clone(),
-        word(m.role().as_str_name(), "ROLE_UNSPECIFIED"),
-        match m.reachability() {
+        name(member).to_owned(),
+        member.addr.clone(),
+        word(member.role().as_str_name(), "ROLE_UNSPECIFIED"),
+        match member.reachability() {
             Reachability::Reachable => "yes".into(),
             Reachability::Unreachable => "no".into(),
             // Only the leader tracks all members, but a peer with a version has answered.
-            Reachability::Unspecified if !m.version.is_empty() => "yes".into(),
+            Reachability::Unspecified if !member.version.is_empty() => "yes".into(),
             Reachability::Unspecified => "-".into(),
         },
         log,
-        if m.version.is_empty() { "-".into() } else { m.version.clone() },
-        known(m.feature_level_max.into()),
-        health(m),
+        if member.version.is_empty() { "-".into() } else { member.version.clone() },
+        dash_if_zero(member.feature_level_max.into()),
+        health(member),
     ]
 }
 
@@ -226,7 +231,7 @@ fn disk(disk: &DiskStatus) -> String {
     format!("{state}{message}{free}")
 }
 
-fn value(s: &StatusResponse) -> Value {
+fn value(status: &StatusResponse) -> Value {
     let member = |m: &Member| {
         json!({
             "RaftID": m.raft_id, "NodeID": m.node_id, "Hostname": m.hostname, "Addr": m.addr,
@@ -243,31 +248,33 @@ fn value(s: &StatusResponse) -> Value {
             "Problems": show::each(&m.problems, |p| json!({"Kind": p.kind, "Message": p.message})),
         })
     };
-    let disk = s.disk.as_ref().map(|d| {
+
+    let disk = status.disk.as_ref().map(|disk| {
         json!({
-            "State": word(d.state().as_str_name(), State::Unspecified.as_str_name()),
-            "Message": d.message,
+            "State": word(disk.state().as_str_name(), State::Unspecified.as_str_name()),
+            "Message": disk.message,
         })
     });
-    let counts = s.counts.unwrap_or_default();
+    let counts = status.counts.unwrap_or_default();
+
     json!({
-        "ClusterID": s.cluster_id,
-        "NodeID": s.node_id,
-        "LeaderNodeID": s.leader_node_id,
-        "Term": s.term,
-        "HasQuorum": s.has_quorum,
-        "CanLose": fault_tolerance(s),
-        "CommitIndex": s.commit_index,
-        "AppliedIndex": s.applied_index,
-        "FeatureLevel": s.feature_level,
-        "FeatureLevelWaitsFor": s.feature_level_waits_for,
-        "VolumePolicy": if pins_volumes(s) { "pin" } else { "warn" },
-        "RemoveDownNodesAfterSeconds": s.remove_down_nodes_after_secs,
-        "TablesDifferSince": Some(s.tables_differ_since).filter(|version| *version > 0),
-        "Version": s.version,
+        "ClusterID": status.cluster_id,
+        "NodeID": status.node_id,
+        "LeaderNodeID": status.leader_node_id,
+        "Term": status.term,
+        "HasQuorum": status.has_quorum,
+        "CanLose": fault_tolerance(status),
+        "CommitIndex": status.commit_index,
+        "AppliedIndex": status.applied_index,
+        "FeatureLevel": status.feature_level,
+        "FeatureLevelWaitsFor": status.feature_level_waits_for,
+        "VolumePolicy": if pins_volumes(status) { "pin" } else { "warn" },
+        "RemoveDownNodesAfterSeconds": status.remove_down_nodes_after_secs,
+        "TablesDifferSince": Some(status.tables_differ_since).filter(|version| *version > 0),
+        "Version": status.version,
         "Disk": disk,
-        "NodesWithFullDisk": s.nodes_with_full_disk,
-        "Members": show::each(&s.members, member),
+        "NodesWithFullDisk": status.nodes_with_full_disk,
+        "Members": show::each(&status.members, member),
         "Counts": {
             "Nodes": counts.nodes, "Services": counts.services, "Tasks": counts.tasks,
             "Networks": counts.networks, "Secrets": counts.secrets, "Configs": counts.configs,

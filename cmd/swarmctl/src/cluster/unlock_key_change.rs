@@ -44,25 +44,41 @@ impl KeyChange {
         wanted: KeyChangeReason,
         text: &dyn Fn(&str) -> String,
     ) -> Result<Self> {
+        struct KeyStatus {
+            has_key: bool,
+            /// Whether the leader uses a key that the client generates.
+            takes_key: bool,
+        }
+
         let ask = async {
             let answer = client.ca().get_unlock_key(api::GetUnlockKeyRequest {}).await?;
-            let takes_key = answer.metadata().contains_key(TAKES_KEY_METADATA);
-            Ok(Response::new((!answer.get_ref().unlock_key.is_empty(), takes_key)))
+            Ok(Response::new(KeyStatus {
+                has_key: !answer.get_ref().unlock_key.is_empty(),
+                takes_key: answer.metadata().contains_key(TAKES_KEY_METADATA),
+            }))
         };
-        match (wanted, call("read the unlock key", ask).await) {
-            (KeyChangeReason::Rotation, Ok((false, _))) => {
-                Err(CliError::Failed(AUTOLOCK_OFF.into()))
-            }
-            (KeyChangeReason::Autolock, Ok((true, _))) | (_, Ok((_, false))) => Ok(Self::default()),
+
+        let status = match call("read the unlock key", ask).await {
+            Ok(status) => status,
             // A 0.1.0 leader gives a clearer error for the update itself.
-            (_, Err(error)) if error.is_unimplemented() => Ok(Self::default()),
-            (_, Err(error)) => Err(error),
-            (_, Ok(_)) => {
-                let key = Key::generate();
-                deliver(&text(&key.expose_text()))?;
-                Ok(Self { shown: Some(key) })
+            Err(error) if error.is_unimplemented() => return Ok(Self::default()),
+            Err(error) => return Err(error),
+        };
+
+        let needs_key = match wanted {
+            KeyChangeReason::Rotation if !status.has_key => {
+                return Err(CliError::Failed(AUTOLOCK_OFF.into()));
             }
+            KeyChangeReason::Rotation => true,
+            KeyChangeReason::Autolock => !status.has_key,
+        };
+        if !needs_key || !status.takes_key {
+            return Ok(Self::default());
         }
+
+        let key = Key::generate();
+        deliver(&text(&key.expose_text()))?;
+        Ok(Self { shown: Some(key) })
     }
 
     /// Builds a request that carries the printed key.

@@ -143,7 +143,8 @@ async fn set_image_policy(client: &Client, args: &UpdateArgs) -> Result<bool> {
     let Some(keep_images) = args.keep_images else {
         return Ok(false);
     };
-    let (mut store, request) = (client.image_store(), SetImagePolicyRequest { keep_images });
+    let mut store = client.image_store();
+    let request = SetImagePolicyRequest { keep_images };
     Ok(call("set --keep-images", store.set_policy(request)).await?.changed)
 }
 
@@ -193,6 +194,7 @@ fn updated_cluster_spec(mut spec: ClusterSpec, args: &UpdateArgs) -> Result<Clus
     if let Some(limit) = args.task_history_limit {
         spec.orchestration.get_or_insert_default().task_history_retention_limit = limit;
     }
+
     if let Some(expiry) = args.cert_expiry {
         let ca = spec.ca_config.get_or_insert_default();
         ca.node_cert_expiry = Some(scalar::wire_duration(expiry));
@@ -201,35 +203,43 @@ fn updated_cluster_spec(mut spec: ClusterSpec, args: &UpdateArgs) -> Result<Clus
         spec.ca_config.get_or_insert_default().external_cas =
             root_ca::external_cas(&args.external_ca)?;
     }
+
     if let Some(period) = args.dispatcher_heartbeat {
         let dispatcher = spec.dispatcher.get_or_insert_default();
         dispatcher.heartbeat_period = Some(scalar::wire_duration(period));
     }
+
     if let Some(interval) = args.snapshot_interval {
         spec.raft.get_or_insert_default().snapshot_interval = interval;
     }
     if let Some(kept) = args.max_snapshots {
         spec.raft.get_or_insert_default().keep_old_snapshots = kept;
     }
+
     if let Some(locked) = args.autolock {
         spec.encryption_config.get_or_insert_default().auto_lock_managers = locked;
     }
+
     if let Some(name) = &args.log_driver {
         let refuse = |why| CliError::flag("log-opt", &args.log_opts.join(" "), why);
         let options = keyed::labels(&args.log_opts).map_err(refuse)?;
         let driver = api::Driver { name: name.clone(), options };
         spec.task_defaults.get_or_insert_default().log_driver = Some(driver);
     }
-    labels(&mut spec, args)?;
+
+    apply_label_flags(&mut spec, args)?;
     Ok(spec)
 }
 
 /// Applies the label flags, and the options that are stored in labels.
-fn labels(spec: &mut ClusterSpec, args: &UpdateArgs) -> Result<()> {
+fn apply_label_flags(spec: &mut ClusterSpec, args: &UpdateArgs) -> Result<()> {
     let labels = &mut spec.annotations.get_or_insert_default().labels;
-    args.label_rm.iter().for_each(|key| drop(labels.remove(key)));
+    for key in &args.label_rm {
+        labels.remove(key);
+    }
     let refuse = |why| CliError::flag("label-add", &args.label_add.join(" "), why);
     labels.extend(keyed::labels(&args.label_add).map_err(refuse)?);
+
     let mut options =
         ClusterOptions::take(labels).map_err(|e| CliError::flag("label-add", &e.key, e.problem))?;
     if let Some(name) = &args.strategy {
@@ -240,12 +250,14 @@ fn labels(spec: &mut ClusterSpec, args: &UpdateArgs) -> Result<()> {
         options.preemption = switch == "on";
     }
     options.put(labels);
+
     if let Some(grace) = args.cert_grace {
         labels.insert(pki::expired_renewal::GRACE_LABEL.into(), grace.as_secs().to_string());
     }
     if let Some(port) = args.user_port {
         labels.insert(user_port::LABEL.into(), port.to_string());
     }
+
     match args.feature_level {
         None => None,
         Some(LevelPolicy::Auto) => labels.remove(POLICY_LABEL),

@@ -47,18 +47,20 @@ pub(super) async fn run(client: &Client, args: &WhatIfArgs) -> Result<()> {
 }
 
 fn text(answer: &WhatIfResponse, now: Timestamp) -> String {
-    let sections = answer.nodes.iter().map(|node| section(node, now));
+    let sections = answer.nodes.iter().map(|node| describe_node_loss(node, now));
     sections.collect::<Vec<_>>().join("\n")
 }
 
-fn section(node: &NodeImpact, now: Timestamp) -> String {
+fn describe_node_loss(node: &NodeImpact, now: Timestamp) -> String {
     let mut rows = Vec::new();
     let mut add = |what: String, effect: String| rows.push(vec![format!("  {what}"), effect]);
+
     match node.quorum() {
         Quorum::Lost => add("quorum".into(), "lost: nothing moves or changes".into()),
         Quorum::Kept => add("quorum".into(), "kept".into()),
         Quorum::Unaffected | Quorum::Unspecified => {}
     }
+
     if let Some(effect) = ingress_effect(node) {
         add("ingress".into(), effect.into());
     }
@@ -76,9 +78,11 @@ fn section(node: &NodeImpact, now: Timestamp) -> String {
     for route in &node.routes {
         add(format!("route {}", route.route), route_effect(route));
     }
+
     for service in &node.services {
         add(format!("service {}", service.name), service_effect(service));
     }
+
     for volume in &node.replicated_volumes {
         add(format!("volume {}", volume.volume), replication_effect(volume));
     }
@@ -90,9 +94,11 @@ fn section(node: &NodeImpact, now: Timestamp) -> String {
         let effect = "lost: no other manager has it";
         add(format!("image {image}"), effect.into());
     }
-    if let omitted @ 1.. = node.entries_omitted {
-        add(format!("and {omitted} more"), String::new());
+
+    if node.entries_omitted > 0 {
+        add(format!("and {} more", node.entries_omitted), String::new());
     }
+
     let sentence = node.summary.strip_prefix("if").unwrap_or(&node.summary);
     let mut text = format!("If{}.\n{}", escape::line(sentence), table::align(&rows));
     if !node.remedy.is_empty() {
@@ -125,7 +131,8 @@ fn replication_effect(volume: &ReplicationImpact) -> String {
 }
 
 fn route_effect(route: &RouteFailure) -> String {
-    let (service, dependency) = (&route.service, &route.failed_dependency);
+    let service = &route.service;
+    let dependency = &route.failed_dependency;
     match route.cause() {
         Cause::NoTask => format!("fails: service {service} has no running task"),
         Cause::Dependency => format!("fails: service {service} depends on {dependency}"),
@@ -135,7 +142,8 @@ fn route_effect(route: &RouteFailure) -> String {
 }
 
 fn service_effect(service: &ServiceImpact) -> String {
-    let (reason, to) = (&service.reason, service.destinations.join(", "));
+    let reason = &service.reason;
+    let to = service.destinations.join(", ");
     let mut effect = match service.outcome() {
         Outcome::Stays | Outcome::Unspecified => "keeps running".to_owned(),
         Outcome::Moves => format!("moves to {to}"),
@@ -144,7 +152,8 @@ fn service_effect(service: &ServiceImpact) -> String {
         Outcome::NoRoom => format!("has no room: {reason}"),
         Outcome::Waits => format!("waits for {reason}"),
     };
-    let (before, after) = (service.running_before, service.running_after);
+    let before = service.running_before;
+    let after = service.running_after;
     if (1..before).contains(&after) {
         effect += &format!("; {after} of {before} tasks run");
     }
@@ -189,10 +198,10 @@ fn node_value(node: &NodeImpact) -> Value {
         });
         json!({"Name": volume.name, "Services": volume.services, "Backup": backup})
     };
-    let replicated = |one: &ReplicationImpact| {
+    let replicated = |impact: &ReplicationImpact| {
         json!({
-            "Name": one.volume, "Primary": one.is_primary, "Successor": one.successor,
-            "Reason": one.reason,
+            "Name": impact.volume, "Primary": impact.is_primary, "Successor": impact.successor,
+            "Reason": impact.reason,
         })
     };
     let address = |address: &AddressImpact| {
@@ -200,6 +209,7 @@ fn node_value(node: &NodeImpact) -> Value {
             "Address": address.address, "Successor": address.successor, "Reason": address.reason,
         })
     };
+
     json!({
         "ID": node.node_id, "Hostname": node.hostname,
         "Summary": node.summary, "Remedy": node.remedy,

@@ -51,20 +51,25 @@ impl Builds {
 /// image gets its plain tag only after the cluster stores that name and refuses it to other stacks.
 /// Returns the images that did not get that tag.
 pub(super) async fn run(client: &Client, stack: &Stack, builds: Builds) -> Result<Vec<String>> {
-    let due = images_to_build(Some(client), stack, builds).await?;
-    if due.is_empty() {
+    let to_build = images_to_build(Some(client), stack, builds).await?;
+    if to_build.is_empty() {
         return Ok(Vec::new());
     }
+
     let nodes = Nodes::fetch(client).await;
     let foreign = foreign_platform(&nodes).await;
-    let (mut unpushed, mut untagged) = (Vec::new(), Vec::new());
-    for (service, build) in &due {
-        let names_one = build.flags.iter().any(|it| it.starts_with("--platform="));
-        let platform = foreign.filter(|_| !names_one);
-        let target = platform.map(|it| format!(" for {it}, the platform of the nodes"));
-        let target = target.unwrap_or_default();
+
+    let mut unpushed = Vec::new();
+    let mut untagged = Vec::new();
+    for (service, build) in &to_build {
+        let sets_platform = build.flags.iter().any(|flag| flag.starts_with("--platform="));
+        let platform = if sets_platform { None } else { foreign };
+        let target = platform
+            .map(|platform| format!(" for {platform}, the platform of the nodes"))
+            .unwrap_or_default();
         out::note(&format!("building image {}{target}", service.image));
         docker_build(&service.image, build, platform).await?;
+
         // The next build may start from this image, so the tag cannot wait for the end.
         let image = &service.image;
         let is_exposed = match pin::stored(client, image).await? {
@@ -74,6 +79,7 @@ pub(super) async fn run(client: &Client, stack: &Stack, builds: Builds) -> Resul
             }
             None => push_built(client, image, &nodes).await?.is_name_exposed,
         };
+
         if is_exposed {
             warn_of_withheld_tag(image);
             untagged.push(image.clone());
@@ -81,6 +87,7 @@ pub(super) async fn run(client: &Client, stack: &Stack, builds: Builds) -> Resul
             tag_plainly(image).await?;
         }
     }
+
     for image in unpushed {
         push_built(client, image, &nodes).await?;
     }
@@ -123,7 +130,7 @@ async fn foreign_platform(nodes: &Nodes) -> Option<&Platform> {
     let printed = push::blocking(move || version.output().map_err(push::no_docker));
     let printed = printed.await.ok()?.stdout;
     let local = Platform::parse(String::from_utf8_lossy(&printed).trim()).ok()?;
-    nodes.most_common().filter(|_| nodes.count(&local) == 0)
+    if nodes.count(&local) == 0 { nodes.most_common() } else { None }
 }
 
 /// Prints the images that would be built, and turns off registry lookups for them.
@@ -155,28 +162,36 @@ async fn images_to_build<'a>(
     stack: &'a Stack,
     builds: Builds,
 ) -> Result<Vec<(&'a Service, &'a Build)>> {
-    let (mut due, mut seen, when) = (Vec::new(), BTreeSet::new(), builds.when);
+    let when = builds.when;
+    let mut to_build = Vec::new();
+    let mut seen_images = BTreeSet::new();
+
     for service in &stack.services {
-        let Some(build) = service.build.as_ref().filter(|_| seen.insert(&service.image)) else {
+        let Some(build) = &service.build else {
             continue;
         };
-        let is_due = when == When::Always || (when == When::Missing && build.is_always);
-        let is_missing = match client {
-            Some(client) if !is_due => !is_available(client, stack, service, builds).await?,
+        if !seen_images.insert(&service.image) {
+            continue;
+        }
+
+        let is_forced = when == When::Always || (when == When::Missing && build.is_always);
+        let needs_build = match client {
+            Some(client) if !is_forced => !is_available(client, stack, service, builds).await?,
             _ => true,
         };
+
         match when {
-            When::Never if is_missing && !build.has_image && client.is_some() => {
+            When::Never if needs_build && !build.has_image && client.is_some() => {
                 return Err(CliError::Failed(format!(
                     "the cluster does not store image {}\nhint: leave out --no-build",
                     service.image
                 )));
             }
-            When::Always | When::Missing if is_missing => due.push((service, build)),
+            When::Always | When::Missing if needs_build => to_build.push((service, build)),
             _ => {}
         }
     }
-    Ok(due)
+    Ok(to_build)
 }
 
 /// Returns whether nodes can get the image without a build. If the service has no `image` key, its
@@ -213,20 +228,25 @@ async fn docker_build(image: &str, build: &Build, platform: Option<&Platform>) -
     command.args(&build.flags).args(["--", &build.context]);
     command.envs(build.env.iter().cloned());
     command.stdin(Stdio::piped()).stdout(std::io::stderr());
+
     let mut child = command.spawn().map_err(push::no_docker)?;
     if let Some((mut stdin, input)) = child.stdin.take().zip(build.input.as_ref()) {
         // Ignore write errors. If `docker build` exits early, its exit status reports the failure.
         let _unread = stdin.write_all(input.as_bytes());
     }
-    let hint = platform.map(|platform| {
-        format!("\nhint: to run the steps of a build for {platform}, this machine needs QEMU")
-    });
-    let hint = hint.unwrap_or_default();
-    match push::blocking(move || child.wait().map_err(push::no_docker)).await? {
-        status if status.success() => Ok(()),
-        status => Err(CliError::Failed(format!(
-            "cannot build image {image}: docker build ended with {status}; nothing was \
-             deployed{hint}"
-        ))),
+
+    let status = push::blocking(move || child.wait().map_err(push::no_docker)).await?;
+    if status.success() {
+        return Ok(());
     }
+
+    let hint = match platform {
+        Some(platform) => {
+            format!("\nhint: to run the steps of a build for {platform}, this machine needs QEMU")
+        }
+        None => String::new(),
+    };
+    Err(CliError::Failed(format!(
+        "cannot build image {image}: docker build ended with {status}; nothing was deployed{hint}"
+    )))
 }

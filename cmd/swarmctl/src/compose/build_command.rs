@@ -75,6 +75,7 @@ pub(super) async fn run(
     let mut project = project.load_named(&host, &args.services, !args.with_dependencies)?;
     report::unset(&project, "");
     super::up::set_deployed(client, &mut project).await?;
+
     let mut stack = compose::Stack::of(&project, &host).map_err(report::error)?;
     stack.services.retain(|service| service.build.is_some());
     if stack.services.is_empty() {
@@ -83,17 +84,20 @@ pub(super) async fn run(
     for build in stack.services.iter_mut().flat_map(|service| &mut service.build) {
         build.flags.extend(args.flags());
     }
+
     let builds = Builds::new(true, false, false);
     if dry_run {
         return Box::pin(build::preview(Some(client), &mut stack, builds)).await;
     }
+
     // The push moves tags that a deploy may be reading.
     let built = Box::pin(build::run(client, &stack, builds));
     let untagged = Box::pin(with_lease(client, (&stack.name, None), built)).await?;
+
     let is_pushed = |service: &&compose::Service| {
         args.push && service.build.as_ref().is_some_and(|build| build.has_image)
     };
-    let images = stack.services.iter().filter(is_pushed).map(|it| &it.image);
+    let images = stack.services.iter().filter(is_pushed).map(|service| &service.image);
     // Docker pushes whatever has the tag, which would be an older image.
     if let Some(image) = images.clone().find(|image| untagged.contains(image)) {
         return Err(CliError::Failed(format!(

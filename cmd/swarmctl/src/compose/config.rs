@@ -53,6 +53,7 @@ pub(super) fn run(project: &ProjectArgs, args: &ConfigArgs) -> Result<()> {
     };
     report::unset(&project, "");
     report::warnings(&project.warnings);
+
     // A valid file is printed even if it cannot be deployed from here.
     let has_services = !args.traefik_labels || project.services().next().is_some();
     if let Err(invalid @ ComposeError::Invalid(_)) = Stack::of(&project, &host)
@@ -60,22 +61,31 @@ pub(super) fn run(project: &ProjectArgs, args: &ConfigArgs) -> Result<()> {
     {
         return Err(report::error(invalid));
     }
+
     let model = project.rendered();
-    let part = |key: &str| model[key].as_object().into_iter().flatten();
-    let names = |key: &str| part(key).map(|(name, _)| name.clone()).collect();
-    let lines: BTreeSet<String> = match args {
-        ConfigArgs { quiet: true, .. } => BTreeSet::new(),
-        ConfigArgs { names: true, .. } => names("services"),
-        ConfigArgs { volumes: true, .. } => names("volumes"),
-        ConfigArgs { networks: true, .. } => names("networks"),
-        ConfigArgs { all_profiles: true, .. } => project.profiles(),
-        ConfigArgs { images: true, .. } => {
-            part("services").filter_map(|(_, s)| s["image"].as_str().map(str::to_owned)).collect()
-        }
-        _ if args.format == "json" => [format!("{model:#}")].into(),
-        _ => [project.to_yaml()].into(),
+    let section = |key: &str| model[key].as_object().into_iter().flatten();
+    let names = |key: &str| section(key).map(|(name, _)| name.clone()).collect();
+    let lines: BTreeSet<String> = if args.quiet {
+        BTreeSet::new()
+    } else if args.names {
+        names("services")
+    } else if args.volumes {
+        names("volumes")
+    } else if args.networks {
+        names("networks")
+    } else if args.all_profiles {
+        project.profiles()
+    } else if args.images {
+        section("services")
+            .filter_map(|(_, service)| service["image"].as_str().map(str::to_owned))
+            .collect()
+    } else if args.format == "json" {
+        [format!("{model:#}")].into()
+    } else {
+        [project.to_yaml()].into()
     };
     lines.iter().try_for_each(|line| out::print(line))?;
+
     if refusals.is_empty() {
         Ok(())
     } else {

@@ -49,28 +49,34 @@ pub(super) struct CpArgs {
 
 /// Splits `SERVICE:PATH`. A path that begins with `/` or `.` is local, even if it has a colon.
 fn in_service(text: &str) -> Option<(&str, &str)> {
-    text.split_once(':').filter(|_| !text.starts_with(['/', '.']))
+    let is_local_path = text.starts_with(['/', '.']);
+    if is_local_path { None } else { text.split_once(':') }
 }
 
 pub(super) async fn run(client: &Client, project: &ProjectArgs, args: &CpArgs) -> Result<()> {
-    let (from, to) = (in_service(&args.source), in_service(&args.destination));
-    let ((Some((service, path)), None) | (None, Some((service, path)))) = (from, to) else {
-        let text = "either the source or the destination must be SERVICE:PATH, but not both";
-        return Err(CliError::Failed(text.to_owned()));
+    let remote_source = in_service(&args.source);
+    let (service, path) = match (remote_source, in_service(&args.destination)) {
+        (Some(remote), None) | (None, Some(remote)) => remote,
+        _ => {
+            let text = "either the source or the destination must be SERVICE:PATH, but not both";
+            return Err(CliError::Failed(text.to_owned()));
+        }
     };
     if path.is_empty() || args.source.is_empty() || args.destination.is_empty() {
         return Err(CliError::Failed("a path must not be empty".to_owned()));
     }
+
     let tasks = Box::pin(tasks(client, project, service, args)).await?;
     let mut containers = tasks.iter().map(|task| Container::new(client, service, task));
-    if from.is_some() {
+    if remote_source.is_some() {
         let first = containers.next().ok_or_else(|| no_container(service))?;
         return Box::pin(download(&first, path, args)).await;
     }
+
     // Each replica gets the whole archive.
     let spool = (args.source == STREAM).then(spool_stdin).transpose()?;
     for container in containers {
-        Box::pin(upload(&container, (path, spool.as_ref()), args)).await?;
+        Box::pin(upload(&container, path, spool.as_ref(), args)).await?;
     }
     Ok(())
 }
@@ -156,11 +162,16 @@ async fn blocking(
 }
 
 async fn download(container: &Container<'_>, source: &str, args: &CpArgs) -> Result<()> {
-    let (mut path, to) = (source.to_owned(), &args.destination);
+    let to = &args.destination;
+    let mut path = source.to_owned();
     let mut stat = container.require(source).await?;
-    if let Some(target) = stat.link_target.take().filter(|_| args.follow_link) {
-        (stat, path) = (container.require(&target).await?, target);
+    if args.follow_link
+        && let Some(target) = stat.link_target.take()
+    {
+        stat = container.require(&target).await?;
+        path = target;
     }
+
     let root = base_name(&path).to_owned();
     if root == "." {
         path.push_str("/.");
@@ -168,11 +179,13 @@ async fn download(container: &Container<'_>, source: &str, args: &CpArgs) -> Res
     if to == STREAM {
         return container.get(&path, tokio::io::stdout()).await;
     }
+
     // An existing destination may be a symbolic link, which the user means to follow.
     let resolved = std::fs::canonicalize(to).ok();
-    let existing = resolved.as_deref().map(Path::is_dir);
+    let existing_is_dir = resolved.as_deref().map(Path::is_dir);
     let resolved = resolved.as_deref().and_then(Path::to_str).unwrap_or(to);
-    let place = Place::of((source, stat.is_dir), (resolved, existing))?;
+    let place = Place::of((source, stat.is_dir), (resolved, existing_is_dir))?;
+
     let (reader, writer) = tokio::io::duplex(PIPE_BYTES);
     let reader = SyncIoBridge::new(reader);
     let unpack = move || archive::unpack(reader, &root, (Path::new(&place.dir), &place.name));
@@ -187,22 +200,27 @@ async fn download(container: &Container<'_>, source: &str, args: &CpArgs) -> Res
 
 async fn upload(
     container: &Container<'_>,
-    (to, spool): (&str, Option<&File>),
+    to: &str,
+    spool: Option<&File>,
     args: &CpArgs,
 ) -> Result<()> {
-    let (mut to, mut stat) = (to.to_owned(), container.stat(to).await?);
+    let mut stat = container.stat(to).await?;
+    let mut to = to.to_owned();
     if let Some(target) = stat.as_mut().and_then(|stat| stat.link_target.take()) {
-        (stat, to) = (container.stat(&target).await?, target);
+        stat = container.stat(&target).await?;
+        to = target;
     }
-    let existing = stat.map(|stat| stat.is_dir);
+    let existing_is_dir = stat.map(|stat| stat.is_dir);
+
     if let Some(mut file) = spool {
-        if existing != Some(true) {
+        if existing_is_dir != Some(true) {
             return Err(CliError::Failed(format!("cannot copy to {to}: no such directory")));
         }
         file.rewind()?;
         let archive = tokio::fs::File::from_std(file.try_clone()?);
         return container.put(&to, args.archive, archive).await;
     }
+
     let source = &args.source;
     let unreadable = |why| CliError::Failed(format!("cannot read {source}: {why}"));
     let path = if args.follow_link {
@@ -211,7 +229,8 @@ async fn upload(
         source.into()
     };
     let is_dir = path.symlink_metadata().map_err(unreadable)?.is_dir();
-    let Place { dir, name } = Place::of((source, is_dir), (&to, existing))?;
+    let Place { dir, name } = Place::of((source, is_dir), (&to, existing_is_dir))?;
+
     let (reader, writer) = tokio::io::duplex(PIPE_BYTES);
     let writer = SyncIoBridge::new(writer);
     let (sent, packed) = tokio::join!(

@@ -41,13 +41,14 @@ pub(super) async fn run(client: &Client, project: &ProjectArgs, args: &ExecArgs)
     let [service, words @ ..] = &args.service_and_command[..] else {
         return Ok(());
     };
+
     let deployed = project.deployed(client, std::slice::from_ref(service)).await?;
     let tasks = replicas::select(client, deployed.services.get(service), args.index).await?;
     let Some(task) = tasks.into_iter().find(replicas::runs) else {
-        let replica = args.index.map(|index| format!("replica {index} of "));
-        let replica = replica.unwrap_or_default();
+        let replica = args.index.map(|index| format!("replica {index} of ")).unwrap_or_default();
         return Err(CliError::Failed(format!("{replica}service {service} is not running")));
     };
+
     let command = ExecCommand {
         task_id: task.id,
         words: words.to_vec(),

@@ -39,6 +39,7 @@ pub(super) async fn run(client: &Client, project: &ProjectArgs, args: &HistoryAr
     if let Some(number) = args.release {
         return Box::pin(show(client, &stack, &releases, number)).await;
     }
+
     releases.reverse();
     let is_short = !args.no_trunc && args.format.is_none();
     let listing = Listing {
@@ -92,12 +93,16 @@ fn short(image: &str) -> String {
 
 fn row(release: &Release, is_short: bool) -> Row {
     let is_baseline = release.origin() == ReleaseOrigin::Baseline;
-    let services = release.services.iter();
-    let changed = services.filter(|s| is_baseline || s.action() != ReleaseAction::Keep);
-    let images = changed.map(|service| service.image.as_str());
-    let images: BTreeSet<_> = images.filter(|image| !image.is_empty()).collect();
+    let changed_images: BTreeSet<_> = release
+        .services
+        .iter()
+        .filter(|service| is_baseline || service.action() != ReleaseAction::Keep)
+        .map(|service| service.image.as_str())
+        .filter(|image| !image.is_empty())
+        .collect();
     let shown = |image: &str| if is_short { short(image) } else { image.to_owned() };
-    let images: Vec<_> = images.into_iter().map(shown).collect();
+    let images: Vec<_> = changed_images.into_iter().map(shown).collect();
+
     let started = Timestamp(release.started_at_ns);
     let fields = [
         ("ID", json!(release.number.to_string())),
@@ -117,9 +122,10 @@ fn row(release: &Release, is_short: bool) -> Row {
 async fn show(client: &Client, stack: &str, releases: &[Release], number: u64) -> Result<()> {
     let request = CompareReleasesRequest { stack: stack.to_owned(), from: 0, to: number };
     let changes = call("show the release", client.releases().compare(request)).await?;
-    let release = releases.iter().find(|release| release.number == number);
-    let release =
-        release.ok_or_else(|| CliError::NoSuch { kind: "release", wanted: number.to_string() })?;
+    let Some(release) = releases.iter().find(|release| release.number == number) else {
+        return Err(CliError::NoSuch { kind: "release", wanted: number.to_string() });
+    };
+
     let created = human::ago(Timestamp(release.started_at_ns), human::now());
     let obstacle = if release.failure.is_empty() { release.obstacle.as_str() } else { "" };
     let facts = [
@@ -132,15 +138,22 @@ async fn show(client: &Client, stack: &str, releases: &[Release], number: u64) -
         ("Unusable:", obstacle),
     ];
     let notes = release.notes.iter().map(|note| ("Note:", note.as_str()));
-    let facts = facts.into_iter().chain(notes).filter(|f| !f.1.is_empty());
-    let mut lines: Vec<_> = facts.map(|(key, text)| format!("{key:10}{text}")).collect();
+    let mut lines: Vec<_> = facts
+        .into_iter()
+        .chain(notes)
+        .filter(|(_, text)| !text.is_empty())
+        .map(|(key, text)| format!("{key:10}{text}"))
+        .collect();
+
     lines.push("Services:".to_owned());
     let services = release.services.iter().filter(|s| !s.image.is_empty());
     lines.extend(services.map(|service| format!("  {}  {}", service.name, service.image)));
+
     if changes.from > 0 {
         lines.push(format!("Changes since release {}:", changes.from));
         lines.extend(changes.differences.iter().map(|change| {
-            let (service, key) = (&change.service, &change.key);
+            let service = &change.service;
+            let key = &change.key;
             match (change.old.as_str(), change.new.as_str()) {
                 ("", new) => format!("  + {service} {key}: {new}"),
                 (old, "") => format!("  - {service} {key}: {old}"),
@@ -148,5 +161,6 @@ async fn show(client: &Client, stack: &str, releases: &[Release], number: u64) -
             }
         }));
     }
-    (lines.iter()).try_for_each(|line| out::print(&escape::line(line)))
+
+    lines.iter().try_for_each(|line| out::print(&escape::line(line)))
 }

@@ -35,18 +35,21 @@ pub(super) struct LsArgs {
 pub(super) async fn run(client: &Client, args: &LsArgs) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["name"])?;
     let patterns = filters.each("name", |text| Regex::new(text).ok())?;
+
     let services = deploy::services(client, None).await?;
     let tasks = replicas::of(client, &services).await?;
-    let mut projects = states(&services, &tasks, args.all);
+    let mut projects = count_states_by_project(&services, &tasks, args.all);
     projects.retain(|name, _| patterns.is_empty() || patterns.iter().any(|p| p.is_match(name)));
     if args.quiet {
         return projects.keys().try_for_each(|name| out::print(name));
     }
+
     let rows: Vec<_> = projects.iter().map(|(name, counts)| row(name, counts)).collect();
     // Unlike other lists, Docker Compose prints this one as one array.
     if args.format.as_deref() == Some("json") {
         return out::print(&Value::from(rows).to_string());
     }
+
     let listing = Listing {
         columns: &[("Name", "NAME"), ("Status", "STATUS"), ("ConfigFiles", "CONFIG FILES")],
         extra: &[],
@@ -60,19 +63,29 @@ pub(super) async fn run(client: &Client, args: &LsArgs) -> Result<()> {
 /// The number of replicas in each of Docker's container states.
 type Counts = BTreeMap<&'static str, usize>;
 
-fn states<'a>(services: &'a [Service], tasks: &[Task], all: bool) -> BTreeMap<&'a str, Counts> {
+fn count_states_by_project<'a>(
+    services: &'a [Service],
+    tasks: &[Task],
+    all: bool,
+) -> BTreeMap<&'a str, Counts> {
     let project = |service: &'a Service| {
         let labels = &service.spec.as_ref()?.annotations.as_ref()?.labels;
         Some((service.id.as_str(), labels.get(STACK_LABEL)?.as_str()))
     };
     let names: BTreeMap<_, _> = services.iter().filter_map(project).collect();
-    let listed = names.values().filter(|_| all);
-    let mut projects: BTreeMap<_, _> = listed.map(|name| (*name, Counts::new())).collect();
+
+    let mut projects = BTreeMap::new();
+    if all {
+        projects.extend(names.values().map(|name| (*name, Counts::new())));
+    }
+
     for task in tasks.iter().filter(|task| all || replicas::runs(task)) {
-        let state = match replicas::state(task) < TaskState::Running {
-            _ if replicas::runs(task) => "running",
-            true => "created",
-            false => "exited",
+        let state = if replicas::runs(task) {
+            "running"
+        } else if replicas::state(task) < TaskState::Running {
+            "created"
+        } else {
+            "exited"
         };
         if let Some(name) = names.get(task.service_id.as_str()) {
             *projects.entry(*name).or_default().entry(state).or_default() += 1;

@@ -46,19 +46,23 @@ pub(super) async fn run(client: &Client, project: &ProjectArgs, args: &PsArgs) -
     }
     tasks.retain(|task| args.all || state(task) <= TaskState::Running);
     tasks.sort_by_key(|task| (task.slot, state(task) > TaskState::Running));
+
     let node_ids: BTreeSet<_> =
         tasks.iter().map(|task| &task.node_id).filter(|id| !id.is_empty()).collect();
     let nodes = list::nodes(client, list::by_ids(node_ids)).await?;
     let nodes: BTreeMap<_, _> = nodes.iter().map(|node| (&node.id, node)).collect();
+
     let mut rows = Vec::new();
     for (name, service) in &deployed.services {
-        let mut own = tasks.iter().filter(|task| task.service_id == service.id).peekable();
-        if args.names_only && own.peek().is_some() {
+        let mut service_tasks =
+            tasks.iter().filter(|task| task.service_id == service.id).peekable();
+        if args.names_only && service_tasks.peek().is_some() {
             out::print(name)?;
         }
         let node = |task: &Task| nodes.get(&task.node_id).copied();
-        rows.extend(own.map(|task| row(name, service, task, node(task))));
+        rows.extend(service_tasks.map(|task| row(name, service, task, node(task))));
     }
+
     let listing = Listing {
         columns: &[
             ("Name", "NAME"),
@@ -97,15 +101,17 @@ fn row(name: &str, service: &api::Service, task: &Task, node: Option<&api::Node>
         "" => state.clone(),
         why => format!("{state}: {why}"),
     };
+
     let spec = api::ServiceSpec { task: task.spec.clone(), ..<_>::default() };
     let image = image_of(Some(&spec)).split('@').next().unwrap_or_default();
-    let ports = service.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-    let ports: Vec<_> = ports.map(port::shown).collect();
+    let ports: Vec<_> =
+        service.endpoint.iter().flat_map(|endpoint| &endpoint.ports).map(port::shown).collect();
     let slot = if crate::wait::Target::of(service).global {
         short(&task.node_id)
     } else {
         task.slot.to_string()
     };
+
     let fields = [
         ("ID", task.id.as_str()),
         ("Name", &format!("{}.{slot}", service.name())),

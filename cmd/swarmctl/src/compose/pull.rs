@@ -60,12 +60,18 @@ pub(super) async fn run(
     super::up::set_deployed(client, &mut project).await?;
     let stack = compose::Stack::of(&project, &host).map_err(report::error)?;
     let deployed = deploy::services(client, Some(&stack.name)).await?;
-    let (mut newer, mut errors) = (Vec::new(), Vec::new());
+
+    let mut newer = Vec::new();
+    let mut errors = Vec::new();
     for service in &stack.services {
-        let (name, image) = (&service.name, &service.image);
-        let before = deployed.iter().find(|before| before.name() == name);
-        let before = before.and_then(|before| before.spec.as_ref());
-        let text = match Box::pin(look_up(client, service, before, args)).await {
+        let name = &service.name;
+        let image = &service.image;
+        let deployed_spec = deployed
+            .iter()
+            .find(|existing| existing.name() == name)
+            .and_then(|existing| existing.spec.as_ref());
+
+        let text = match Box::pin(look_up(client, service, deployed_spec, args)).await {
             Ok(Found::Skipped(why)) => format!("skipped, because {why}"),
             Ok(Found::Current) => "is up to date".to_owned(),
             Ok(Found::Newer) => {
@@ -85,8 +91,9 @@ pub(super) async fn run(
             out::note(&format!("{name}: image {image} {text}"));
         }
     }
+
     if !dry_run {
-        deploy::pulls::edit(client, &stack.name, |all| all.extend(newer)).await?;
+        deploy::pulls::edit(client, &stack.name, |pending| pending.extend(newer)).await?;
     }
     combine_errors(errors)
 }
@@ -97,7 +104,8 @@ async fn look_up(
     before: Option<&ServiceSpec>,
     args: &PullArgs,
 ) -> Result<Found> {
-    let (image, build) = (&service.image, service.build.as_ref());
+    let image = &service.image;
+    let build = service.build.as_ref();
     let is_deployed = before.is_some_and(|before| deploy::names_same_image(before, &service.spec));
     if build.is_some_and(|build| args.ignore_buildable || build.is_always || !build.has_image) {
         return Ok(Found::Skipped("it is built"));

@@ -32,19 +32,22 @@ pub(super) async fn of<'a>(
     if filters.service_ids.is_empty() {
         return Ok(Vec::new());
     }
+
     let mut tasks = list::tasks(client, &filters, true).await?;
     tasks.retain(|task| task.desired_state() != TaskState::Remove);
+
+    // The preferred task of a replica sorts last, and so replaces the others in the map.
     tasks.sort_by_key(|task| {
         let created = task.meta.as_ref().and_then(|meta| meta.created_at);
-        (runs(task), created.map(|at| (at.seconds, at.nanos)))
+        (runs(task), created.map(|time| (time.seconds, time.nanos)))
     });
-    let keyed = tasks.into_iter().map(|task| {
+    let by_replica = tasks.into_iter().map(|task| {
         // The tasks of a global service have no slot.
         let is_global = task.slot == 0 && task.job_iteration.is_none();
         let node = is_global.then(|| task.node_id.clone());
         ((task.service_id.clone(), task.slot, node), task)
     });
-    Ok(keyed.collect::<BTreeMap<_, _>>().into_values().collect())
+    Ok(by_replica.collect::<BTreeMap<_, _>>().into_values().collect())
 }
 
 /// Returns the replicas of one service, or only the one with this index. An index is a slot, and

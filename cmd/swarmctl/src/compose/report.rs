@@ -13,6 +13,7 @@ pub(crate) fn error(error: ComposeError) -> CliError {
         Some(hint) => format!("{problem}\nhint: {hint}"),
         None => problem.to_string(),
     };
+
     match error {
         ComposeError::Unreadable(why) => CliError::Failed(why),
         ComposeError::Invalid(problem) => CliError::Usage(with_hint(&problem)),

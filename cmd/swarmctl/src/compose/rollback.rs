@@ -66,6 +66,7 @@ pub(super) async fn run(
         local_user: release::local_user(),
     };
     let answer = call("roll back", client.releases().rollback(request)).await?;
+
     let notes = answer.release.iter().flat_map(|release| &release.notes);
     for warning in answer.warnings.iter().chain(notes) {
         out::note(&format!("warning: {warning}"));
@@ -73,12 +74,15 @@ pub(super) async fn run(
     let Some(release) = answer.release else {
         return Ok(());
     };
-    let (target, number) = (release.rollback_to, release.number);
+
+    let target = release.rollback_to;
+    let number = release.number;
     let lines = lines(&release, dry_run);
     if dry_run {
         out::note(&format!("would return to release {target}"));
         return lines.iter().try_for_each(|line| out::print(&line.text));
     }
+
     out::note(&format!("returning to release {target}, as release {number}"));
     let wait = WaitArgs {
         detach: args.no_wait,
@@ -103,7 +107,8 @@ fn lines(release: &Release, dry_run: bool) -> Vec<release::Line> {
             ReleaseAction::Remove => ("-", "removed"),
             ReleaseAction::Update | ReleaseAction::Keep => ("~", "rolled back"),
         };
-        let (name, what) = (&service.name, if dry_run { sign } else { done });
+        let name = &service.name;
+        let what = if dry_run { sign } else { done };
         release::Line {
             service: name.clone(),
             text: format!("{what} service {name}"),

@@ -141,12 +141,15 @@ impl RunArgs {
             let text = format!("--name: the files declare a service that is named {name}");
             return Err(CliError::Usage(text));
         }
+
         Ok(OneOffOptions {
             name,
-            kind: match (self.streams.detach, self.rm) {
-                (false, _) => OneOff::Attached,
-                (true, true) => OneOff::AutoRemove,
-                (true, false) => OneOff::Kept,
+            kind: if !self.streams.detach {
+                OneOff::Attached
+            } else if self.rm {
+                OneOff::AutoRemove
+            } else {
+                OneOff::Kept
             },
             tty: self.streams.has_terminal(),
             takes_input: self.streams.takes_input(),
@@ -174,6 +177,8 @@ impl RunArgs {
         line.extend(self.with_registry_auth.then(|| "--with-registry-auth".to_owned()));
         line.push("--".to_owned());
         line.extend(services);
+
+        // Parsing a command line gives every other flag its default.
         let matches = UpArgs::augment_args(clap::Command::new("up")).try_get_matches_from(line);
         let args = matches.and_then(|matches| UpArgs::from_arg_matches(&matches));
         args.map_err(|why| CliError::Usage(why.to_string()))
@@ -184,23 +189,28 @@ pub(super) async fn run(client: &Client, files: &ProjectArgs, args: &RunArgs) ->
     let [service, command @ ..] = &args.service_and_command[..] else {
         return Ok(());
     };
+
     let host = Host::current();
     let mut project = files.load_named(&host, std::slice::from_ref(service), args.no_deps)?;
-    let dependencies = project.services().filter(|name| name != service);
-    let dependencies: Vec<_> = dependencies.map(str::to_owned).collect();
-    let overridden = project.override_service(&host, service, &args.container.overrides(command));
-    overridden.map_err(report::error)?;
-    let how = args.job_options(&project, service)?;
+    let dependencies: Vec<_> =
+        project.services().filter(|name| name != service).map(str::to_owned).collect();
+    project
+        .override_service(&host, service, &args.container.overrides(command))
+        .map_err(report::error)?;
+
+    let options = args.job_options(&project, service)?;
     lifecycle::require_level(client, ONE_OFFS, "a one-off command").await?;
+
     let diverted = DivertedOutput::start()?;
-    Box::pin(start_dependencies(client, (files, &project), dependencies, args)).await?;
-    let created = Box::pin(create(client, (project, &host), args, &how)).await?;
+    Box::pin(start_dependencies(client, files, &project, dependencies, args)).await?;
+    let created = Box::pin(create_job(client, project, &host, args, &options)).await?;
     drop(diverted);
+
     let job = Job::new(client, created, args.quiet);
     if args.streams.detach {
-        Box::pin(job.detach()).await.and_then(|()| out::print(&how.name))
+        Box::pin(job.detach()).await.and_then(|()| out::print(&options.name))
     } else {
-        Box::pin(job.attach(how.takes_input, how.tty)).await
+        Box::pin(job.attach(options.takes_input, options.tty)).await
     }
 }
 
@@ -208,33 +218,40 @@ pub(super) async fn run(client: &Client, files: &ProjectArgs, args: &RunArgs) ->
 /// because a one-off command must not ship what happens to be in the user's files.
 async fn start_dependencies(
     client: &Client,
-    (files, project): (&ProjectArgs, &Project),
+    files: &ProjectArgs,
+    project: &Project,
     mut names: Vec<String>,
     args: &RunArgs,
 ) -> Result<()> {
     let mut deployed = deploy::services(client, Some(&project.name)).await?;
     deployed.retain(|found| names.iter().any(|name| project.service_name(name) == found.name()));
     Start::default().run(client, &deployed).await?;
+
     names.retain(|name| deployed.iter().all(|found| project.service_name(name) != found.name()));
     if names.is_empty() {
         return Ok(());
     }
-    Box::pin(up::run(Ok(client.clone()), files, &args.up_args(names)?, false)).await
+
+    let dry_run = false;
+    Box::pin(up::run(Ok(client.clone()), files, &args.up_args(names)?, dry_run)).await
 }
 
-async fn create(
+async fn create_job(
     client: &Client,
-    (mut project, host): (Project, &Host),
+    mut project: Project,
+    host: &Host,
     args: &RunArgs,
-    how: &OneOffOptions,
+    options: &OneOffOptions,
 ) -> Result<Service> {
     report::unset(&project, "");
     up::set_deployed(client, &mut project).await?;
     let stack = compose::Stack::of(&project, host).map_err(report::error)?;
+
     let builds = Builds::new(args.build, false, args.with_registry_auth);
     Box::pin(build::run(client, &stack, builds)).await?;
+
     let plan = Plan::prepare(client, stack, args.deploy_options()).await?;
-    Box::pin(plan.run_once(client, how)).await
+    Box::pin(plan.run_once(client, options)).await
 }
 
 /// Sends standard output to standard error until it is dropped, so that a script reads only what

@@ -52,26 +52,29 @@ pub(super) async fn run(
         let what = missing.map_or(format!("project {}", deployed.name), |s| format!("service {s}"));
         return Err(CliError::Failed(format!("{what} is not deployed")));
     }
-    let all = deploy::services(client, Some(&deployed.name)).await?;
-    let services = with_dependencies(named.clone(), &all);
+
+    let stack_services = deploy::services(client, Some(&deployed.name)).await?;
+    let services = with_dependencies(named.clone(), &stack_services);
     let tasks = replicas::of(client, &services).await?;
+
     // Starting the whole project, or a dependent service, must not repeat a migration.
     let may_repeat = |service: &Service| {
         let is_named = !args.services.is_empty() && named.iter().any(|s| s.id == service.id);
         !is_job(service) || (is_named && options_of(service).schedule.is_none())
     };
     let is_forced = |service: &&Service| {
-        let mut own = tasks.iter().filter(|task| task.service_id == service.id);
-        may_repeat(service) && own.any(has_exited)
+        let mut service_tasks = tasks.iter().filter(|task| task.service_id == service.id);
+        may_repeat(service) && service_tasks.any(has_exited)
     };
     let forced = services.iter().filter(is_forced);
+
     let timeout = args.wait_timeout.filter(|seconds| *seconds > 0);
-    let how = Start {
+    let start = Start {
         forced: forced.map(|service| service.id.clone()).collect(),
         timeout: timeout.map(|seconds| Duration::from_secs(seconds.into())),
         dry_run,
     };
-    how.run(client, &services).await
+    start.run(client, &services).await
 }
 
 /// Whether the last task of a replica has ended by itself, so that only an update replaces it.
@@ -124,6 +127,7 @@ impl Start {
             out::note(&format!("would {verb} service {}", service.name()));
             return Ok(None);
         }
+
         let change = |spec: &mut ServiceSpec| {
             let labels = &mut spec.annotations.get_or_insert_default().labels;
             labels.remove(STOPPED_LABEL);
@@ -131,6 +135,7 @@ impl Start {
         };
         let updated = lifecycle::update(client, (verb, service), change).await?;
         out::note(&format!("{verb}ing service {}", service.name()));
+
         // A scheduled job runs when it is due, so there is nothing to wait for.
         let is_scheduled = options_of(service).schedule.is_some();
         Ok((!is_scheduled).then(|| Target::of(&updated)))

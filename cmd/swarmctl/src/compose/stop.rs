@@ -48,31 +48,36 @@ pub(super) async fn stop(
     let tasks = replicas::of(client, &services).await?;
     // A job that has finished has nothing to stop, and the next deploy must run it again.
     services.retain(|service| {
-        let mut own = tasks.iter().filter(|task| task.service_id == service.id);
-        let is_active = own.any(|task| replicas::state(task) <= TaskState::Running);
+        let mut service_tasks = tasks.iter().filter(|task| task.service_id == service.id);
+        let is_active = service_tasks.any(|task| replicas::state(task) <= TaskState::Running);
         !is_job(service) || options_of(service).schedule.is_some() || is_active
     });
+
     if !services.is_empty() {
         lifecycle::require_level(client, STOPPED_SERVICES, "stopping a service").await?;
     }
-    let value = timeout.map_or("true".to_owned(), |s| format!("{}ms", u64::from(s) * 1000));
-    let mark = |spec: &mut ServiceSpec| {
+
+    let value =
+        timeout.map_or("true".to_owned(), |seconds| format!("{}ms", u64::from(seconds) * 1000));
+    let mark_stopped = |spec: &mut ServiceSpec| {
         let labels = &mut spec.annotations.get_or_insert_default().labels;
         labels.insert(STOPPED_LABEL.to_owned(), value.clone());
     };
+
     for layer in lifecycle::layers(&services) {
-        let running = layer.iter().filter(|s| options_of(s).stopped.is_none());
-        let running: Vec<_> = running.collect();
-        for service in &running {
-            if dry_run {
-                out::note(&format!("would stop service {}", service.name()))
-            } else {
-                _ = lifecycle::update(client, ("stop", service), &mark).await?;
-            }
-        }
+        let running: Vec<_> =
+            layer.iter().filter(|service| options_of(service).stopped.is_none()).collect();
         if dry_run {
+            for service in &running {
+                out::note(&format!("would stop service {}", service.name()));
+            }
             continue;
         }
+
+        for service in &running {
+            lifecycle::update(client, ("stop", service), &mark_stopped).await?;
+        }
+
         let tasks = removal::Tasks::OfServices(layer.iter().map(|s| s.id.clone()).collect());
         removal::wait_until_stopped(client, &tasks, "stopping", &WaitArgs::default()).await?;
         for service in running {

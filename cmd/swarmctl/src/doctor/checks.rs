@@ -24,6 +24,7 @@ pub(super) fn evaluate(evidence: &Evidence) -> DoctorReport {
         daemon.fail(why.clone(), fix);
         return report;
     }
+
     cluster::evaluate(evidence, &mut report);
     network::evaluate_cluster(evidence, &mut report);
     for (id, examination) in &evidence.examined {
@@ -34,6 +35,7 @@ pub(super) fn evaluate(evidence: &Evidence) -> DoctorReport {
         report.examined.push(name.to_owned());
     }
     replication::evaluate(evidence, &mut report);
+
     report.examined.sort();
     let findings = &mut report.findings;
     findings.sort_by(|a, b| (a.check, &a.node).cmp(&(b.check, &b.node)));

@@ -66,7 +66,8 @@ pub(super) async fn evidence(client: Result<Client>, with_tasks: bool) -> Eviden
 
 /// Returns whether the client acts as a user, and not through a control socket.
 async fn is_user(client: &Client) -> bool {
-    let (mut users, request) = (client.users(), wire::swarm::v1::WhoAmIRequest {});
+    let mut users = client.users();
+    let request = wire::swarm::v1::WhoAmIRequest {};
     let user = call("look up the user", users.who_am_i(request)).await;
     user.is_ok_and(|user| !user.name.is_empty())
 }
@@ -90,6 +91,7 @@ async fn collect(client: &Client, with_tasks: bool) -> Result<Evidence> {
         }
         other => other,
     }?;
+
     let mut evidence = Evidence { survey, ..Evidence::default() };
     if evidence.survey.is_manager {
         let attempt = "ask for the status";
@@ -110,9 +112,18 @@ async fn collect(client: &Client, with_tasks: bool) -> Result<Evidence> {
         }
         evidence.status = Some(status);
     }
-    let (mut running, permits) = (JoinSet::new(), Arc::new(Semaphore::new(CONCURRENCY_MAX)));
-    for id in reachable(&evidence) {
-        let (client, permits) = (client.clone(), permits.clone());
+
+    examine_nodes(client, &mut evidence).await;
+    Ok(evidence)
+}
+
+/// Examines the reachable nodes concurrently, and adds the results to the evidence.
+async fn examine_nodes(client: &Client, evidence: &mut Evidence) {
+    let mut running = JoinSet::new();
+    let permits = Arc::new(Semaphore::new(CONCURRENCY_MAX));
+    for id in reachable(evidence) {
+        let client = client.clone();
+        let permits = permits.clone();
         let request = request_for(&evidence.survey, &id);
         let is_local = id == evidence.survey.node_id;
         running.spawn(async move {
@@ -126,18 +137,23 @@ async fn collect(client: &Client, with_tasks: bool) -> Result<Evidence> {
             (id, answer)
         });
     }
+
     for (id, answer) in running.join_all().await {
         match answer {
-            Ok(examination) => drop(evidence.examined.insert(id, examination)),
-            Err(error) => drop(evidence.failed.insert(id, reason(&error))),
+            Ok(examination) => {
+                evidence.examined.insert(id, examination);
+            }
+            Err(error) => {
+                evidence.failed.insert(id, reason(&error));
+            }
         }
     }
-    Ok(evidence)
 }
 
 /// The IDs of the nodes to examine. Other nodes are reached through the leader.
 fn reachable(evidence: &Evidence) -> Vec<String> {
-    let (survey, status) = (&evidence.survey, evidence.status.as_ref());
+    let survey = &evidence.survey;
+    let status = evidence.status.as_ref();
     let has_quorum = status.is_some_and(|status| status.has_quorum);
     let others = survey.nodes.iter().filter(|node| {
         has_quorum && node.id != survey.node_id && !node.is_down && !node.is_stock_engine

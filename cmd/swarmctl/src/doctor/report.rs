@@ -147,11 +147,13 @@ pub(super) fn text(report: &DoctorReport) -> String {
         lines.push(format!("{:<14}{}", check.name(), report.outcome(check)));
         for finding in report.of(check) {
             let colon = if finding.node.is_empty() { "" } else { ": " };
-            let (severity, node) = (finding.severity.name(), &finding.node);
+            let severity = finding.severity.name();
+            let node = &finding.node;
             lines.push(format!("  {severity}: {node}{colon}{}", finding.problem));
             lines.push(format!("  hint: {}", finding.fix));
         }
     }
+
     lines.push(String::new());
     lines.push(format!(
         "Examined {}: {}, {}.",
@@ -160,9 +162,9 @@ pub(super) fn text(report: &DoctorReport) -> String {
         counted(report.count(Severity::Warning), "warning"),
     ));
     lines.extend(report.notes.iter().cloned());
+
     // Escape the text, because much of it comes from nodes.
-    let lines = lines.iter().map(|line| format!("{}\n", escape::line(line)));
-    lines.collect()
+    lines.iter().map(|line| format!("{}\n", escape::line(line))).collect()
 }
 
 pub(super) fn value(report: &DoctorReport) -> Value {

@@ -75,7 +75,10 @@ impl Channel {
         mut input: impl AsyncRead + Unpin,
         mut output: impl AsyncWrite + Unpin,
     ) -> Result<EngineAnswer> {
-        let (window, sender) = (Semaphore::new(INPUT_WINDOW), self.sender.clone());
+        // Each chunk of input uses a permit, which returns when the node acknowledges the chunk.
+        let window = Semaphore::new(INPUT_WINDOW);
+        let sender = self.sender.clone();
+
         let send = async {
             let mut buffer = vec![0; READ_BYTES_MAX];
             while let Ok(permit) = window.acquire().await {
@@ -89,8 +92,11 @@ impl Channel {
                     break;
                 }
             }
+
+            // The end of the input does not end the call.
             std::future::pending::<Result<EngineAnswer>>().await
         };
+
         let receive = async {
             let mut answer = EngineAnswer::default();
             loop {
@@ -104,6 +110,7 @@ impl Channel {
             output.flush().await?;
             Result::Ok(answer)
         };
+
         tokio::select! {
             failed = send => failed,
             ended = receive => ended,

@@ -43,6 +43,7 @@ impl Stdio {
                 }
                 output = channel.next() => output?,
             };
+
             let is_open = match output {
                 Output::Stdout(data) => self.writer.write(OutputStream::Stdout, data).await,
                 Output::Stderr(data) => self.writer.write(OutputStream::Stderr, data).await,

@@ -39,7 +39,8 @@ pub(crate) fn signals() -> Result<mpsc::Receiver<i32>> {
     let (caught, signals) = mpsc::channel(1);
     let kinds = [SignalKind::hangup(), SignalKind::interrupt(), SignalKind::terminate()];
     for kind in kinds {
-        let (mut signal, caught) = (signal(kind)?, caught.clone());
+        let mut signal = signal(kind)?;
+        let caught = caught.clone();
         tokio::spawn(async move {
             signal.recv().await;
             let _already_caught = caught.try_send(kind.as_raw_value());

@@ -25,25 +25,31 @@ const FIRST_STEPS: [(&str, &str); 4] = [
 /// form: the heading `Commands:`, no empty line, and two spaces before each command.
 pub(super) fn apply(root: Command) -> Command {
     let styles = root.get_styles();
-    let (header, literal) = (*styles.get_header(), *styles.get_literal());
-    let shown = root.get_subcommands().filter(|inner| !inner.is_hide_set());
-    let width = shown.map(|inner| inner.get_name().len()).max();
-    let width = width.unwrap_or_default();
+    let header = *styles.get_header();
+    let literal = *styles.get_literal();
+
+    let width = root
+        .get_subcommands()
+        .filter(|command| !command.is_hide_set())
+        .map(|command| command.get_name().len())
+        .max()
+        .unwrap_or_default();
     let mut list = format!("{header}Commands:{header:#}\n");
     for (heading, names) in GROUPS {
         list += &format!(" {header}{heading}{header:#}\n");
         for command in names.split(' ').filter_map(|name| root.find_subcommand(name)) {
-            let about = command.get_about().map(ToString::to_string);
-            let (name, about) = (command.get_name(), about.unwrap_or_default());
+            let name = command.get_name();
+            let about = command.get_about().map(ToString::to_string).unwrap_or_default();
             list += &format!("  {literal}{name:width$}{literal:#}  {about}\n");
         }
     }
+
     let mut steps = format!("{header}First steps:{header:#}\n");
-    let width = FIRST_STEPS.iter().map(|(line, _)| line.len()).max();
-    let width = width.unwrap_or_default();
+    let width = FIRST_STEPS.iter().map(|(line, _)| line.len()).max().unwrap_or_default();
     for (line, purpose) in FIRST_STEPS {
         steps += &format!("  swarmctl {line:width$}  # {purpose}\n");
     }
+
     root.help_template(format!(
         "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{steps}\n{list}\n\
          {header}Options:{header:#}\n{{options}}{{after-help}}"

@@ -27,7 +27,8 @@ pub(crate) async fn warn(client: &Client) {
     let mut images = list(client).await;
     images.retain(|image| !image.services.is_empty());
     for image in &images {
-        let (name, services) = (&image.name, image.services.join(", "));
+        let name = &image.name;
+        let services = image.services.join(", ");
         out::note(&format!(
             "warning: no manager has the data of image {name}, which {services} needs"
         ));

@@ -99,7 +99,8 @@ impl Nodes {
 
     /// Returns the warning for an image that some nodes cannot run because of its platform.
     pub(super) fn platform_warning(&self, name: &str, platform: &Platform) -> Option<String> {
-        let (common, all) = (self.most_common()?, self.platforms.len());
+        let common = self.most_common()?;
+        let all = self.platforms.len();
         match self.count(platform) {
             // The scheduler lets an image without an architecture run anywhere.
             _ if platform.architecture.is_empty() => None,
@@ -116,7 +117,8 @@ impl Nodes {
 
     /// Returns the warning for an image with zstd layers, if some node cannot read them.
     pub(super) fn zstd_warning(&self, name: &str) -> Option<String> {
-        let (first, count) = (self.without_zstd.first()?, self.without_zstd.len());
+        let first = self.without_zstd.first()?;
+        let count = self.without_zstd.len();
         Some(format!(
             "warning: image {name} has zstd layers, which Docker before {ZSTD_ENGINE_MIN} cannot \
              read; {count} node(s) have such an engine, such as {first}\nhint: build the image \

@@ -56,7 +56,8 @@ fn name(text: &str) -> Result<String, &'static str> {
 }
 
 pub(super) async fn run(client: &Client, args: &PushArgs) -> Result<()> {
-    let (nodes, platform) = (&Nodes::fetch(client).await, args.platform.as_ref());
+    let nodes = &Nodes::fetch(client).await;
+    let platform = args.platform.as_ref();
     let Some(path) = &args.file else {
         for name in &args.images {
             let pushed = from_engine(client, (name, name), nodes, platform).await?;
@@ -95,10 +96,12 @@ pub(crate) async fn from_engine(
     nodes: &Nodes,
     platform: Option<&Platform>,
 ) -> Result<CommitImageResponse> {
-    let (tag, source) = (short_name(tag), format!("image {image}"));
+    let tag = short_name(tag);
+    let source = format!("image {image}");
     let owned = (nodes.clone(), platform.cloned());
     let verified = blocking(move || {
-        let (nodes, platform) = (&owned.0, owned.1.as_ref());
+        let nodes = &owned.0;
+        let platform = owned.1.as_ref();
         let file = save(&tag, &source)?;
         read(file, &source, &[tag], Choice { nodes, platform })
     });
@@ -185,7 +188,7 @@ fn read(
     let images = archive.images().map_err(|why| unusable(source, why))?;
     let mut manifests = Vec::new();
     for name in names_to_push(&images, names).map_err(|why| unusable(source, why))? {
-        let image = select(&mut archive, &images, name, choice);
+        let image = select_image(&mut archive, &images, name, choice);
         let manifest = archive.verify(image.map_err(|why| unusable(source, why))?, name);
         manifests.push(manifest.map_err(|why| unusable(source, why))?);
     }
@@ -209,7 +212,7 @@ fn names_to_push<'a>(images: &'a [Image], wanted: &'a [String]) -> Result<Vec<&'
 
 /// Returns the image with a name, or the only image of the archive. Of an image for several
 /// platforms, it takes the one that most nodes have.
-fn select<'a>(
+fn select_image<'a>(
     archive: &mut Archive<File>,
     images: &'a [Image],
     name: &String,
@@ -217,21 +220,27 @@ fn select<'a>(
 ) -> Result<&'a Image, String> {
     let is_named = images.iter().any(|image| image.names.contains(name));
     let mut candidates = Vec::new();
-    for image in images.iter().filter(|it| !is_named || it.names.contains(name)) {
+    for image in images.iter().filter(|image| !is_named || image.names.contains(name)) {
         let platform = archive.platform(image).map_err(|why| why.to_string())?;
         candidates.push((Platform::from(&platform), image));
     }
-    let platforms: BTreeSet<_> = candidates.iter().map(|(it, _)| it.to_string()).collect();
+
+    let platforms: BTreeSet<_> =
+        candidates.iter().map(|(platform, _)| platform.to_string()).collect();
     let is_one_image = platforms.len() == candidates.len()
         && images.iter().all(|image| image.names == images[0].names);
     if !is_named && !is_one_image {
         return Err(format!("it has several images, and none is named {name}"));
     }
-    let (count, listed) = (platforms.len(), Vec::from_iter(platforms).join(", "));
+
+    let count = platforms.len();
+    let listed = Vec::from_iter(platforms).join(", ");
     candidates.retain(|(platform, _)| choice.platform.is_none_or(|wanted| wanted == platform));
-    let chosen =
-        (candidates.into_iter()).min_by_key(|(platform, _)| Reverse(choice.nodes.count(platform)));
-    let (platform, image) = chosen.ok_or_else(|| format!("it has {name} only for {listed}"))?;
+    let (platform, image) = candidates
+        .into_iter()
+        .min_by_key(|(platform, _)| Reverse(choice.nodes.count(platform)))
+        .ok_or_else(|| format!("it has {name} only for {listed}"))?;
+
     if count > 1 {
         out::note(&format!("{name}: pushing {platform} of {listed}"));
     }
@@ -245,11 +254,12 @@ async fn push_and_warn(
     manifest: &Manifest,
     nodes: &Nodes,
 ) -> Result<CommitImageResponse> {
-    let (pushed, name) = (push(client, archive, manifest).await?, &manifest.name);
+    let pushed = push(client, archive, manifest).await?;
+    let name = &manifest.name;
     let has_zstd = archive.has_zstd_layers(manifest).unwrap_or_default();
     let warnings = [
         nodes.platform_warning(name, &Platform::from(&manifest.platform)),
-        nodes.zstd_warning(name).filter(|_| has_zstd),
+        if has_zstd { nodes.zstd_warning(name) } else { None },
     ];
     for warning in warnings.iter().flatten() {
         out::note_with_hints(warning);
@@ -263,7 +273,7 @@ async fn push(
     manifest: &Manifest,
 ) -> Result<CommitImageResponse> {
     for _ in 1..ATTEMPTS_MAX {
-        match Box::pin(attempt(client, archive, manifest)).await {
+        match Box::pin(try_push(client, archive, manifest)).await {
             Err(CliError::Call { code: Code::Aborted | Code::Unavailable, why, .. }) => {
                 out::note(&format!("{}: {why}; retrying", manifest.name))
             }
@@ -271,28 +281,32 @@ async fn push(
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }
-    Box::pin(attempt(client, archive, manifest)).await
+    Box::pin(try_push(client, archive, manifest)).await
 }
 
 /// Tries one push. Uploads and the commit have no timeout, since their time depends on the size.
-async fn attempt(
+async fn try_push(
     client: &Client,
     archive: &mut Archive<File>,
     manifest: &Manifest,
 ) -> Result<CommitImageResponse> {
-    let (name, mut store) = (&manifest.name, client.image_store());
+    let name = &manifest.name;
+    let mut store = client.image_store();
     let what = format!("push image {name}");
+
+    // Ask which blobs the cluster lacks, and upload only those.
     let missing = match call(&what, store.prepare(ImageManifest::from(manifest))).await {
         Err(error) if error.is_unimplemented() => {
             let why = "the managers cannot store images\nhint: upgrade them to 0.3.0 or later";
             return Err(CliError::Failed(format!("cannot {what}: {why}")));
         }
-        answer => answer?.read::<Vec<_>>(),
+        answer => answer?.read::<Vec<_>>().map_err(|why| CliError::Failed(why.to_string()))?,
     };
-    let missing = missing.map_err(|why| CliError::Failed(why.to_string()))?;
+
     for blob in &missing {
         if *blob != manifest.config {
-            let (id, size) = (super::short_id(&blob.digest.hex()), human::bytes(blob.size_bytes));
+            let id = super::short_id(&blob.digest.hex());
+            let size = human::bytes(blob.size_bytes);
             out::note(&format!("{name}: sending layer {id} ({size})"));
         }
         let content = archive.content(*blob).map_err(|why| unusable(name, why))?;
@@ -304,9 +318,11 @@ async fn attempt(
             Err(why) = send(content, *blob, sink) => return Err(unusable(name, why)),
         }
     }
-    let committed = Box::pin(store.commit(ImageManifest::from(manifest))).await;
-    let committed =
-        committed.map_err(|status| CliError::call(&what, &map_transport_error(status)))?;
+
+    let committed = Box::pin(store.commit(ImageManifest::from(manifest)))
+        .await
+        .map_err(|status| CliError::call(&what, &map_transport_error(status)))?;
+
     let layers = manifest.blobs().len() - 1;
     let sent = missing.iter().filter(|b| **b != manifest.config).count();
     out::note(&format!("{name}: stored; sent {sent} of {layers} layers"));

@@ -105,26 +105,29 @@ async fn add(client: &Client, args: AddArgs) -> Result<()> {
             url: args.url.unwrap_or_default(),
         }),
     };
-    let added = call("add the address", client.ingress().add_address(request)).await;
-    added.map_err(with_old_managers)?;
-    let found = wait(client, address).await?;
-    let mut why = match found.problem.as_str() {
-        "" => format!("it is still {}", found.state),
+    call("add the address", client.ingress().add_address(request))
+        .await
+        .map_err(with_old_managers)?;
+
+    let status = wait(client, address).await?;
+    let mut why = match status.problem.as_str() {
+        "" => format!("it is still {}", status.state),
         problem => problem.to_owned(),
     };
-    if !found.hint.is_empty() {
-        why += &format!("\nhint: {}", found.hint);
+    if !status.hint.is_empty() {
+        why += &format!("\nhint: {}", status.hint);
     }
-    match found.state.as_str() {
+
+    match status.state.as_str() {
         "active" => {
-            if !found.problem.is_empty() {
+            if !status.problem.is_empty() {
                 out::note_with_hints(&format!("warning: {why}"));
             }
-            out::print(&format!("{address} is on node {}", found.holder))
+            out::print(&format!("{address} is on node {}", status.holder))
         }
         "paused" => Err(CliError::Failed(format!(
             "cannot resume {address}: {}\nhint: {}",
-            found.reason, found.hint
+            status.reason, status.hint
         ))),
         "refused" => {
             if is_new {
@@ -171,6 +174,7 @@ fn show(status: &IngressStatus, list: &ListArgs) -> Result<()> {
             "Problem": address.problem,
         })
     };
+
     let columns = &[
         ("ID", "ADDRESS"),
         ("Provider", "PROVIDER"),

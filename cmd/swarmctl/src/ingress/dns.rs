@@ -124,11 +124,13 @@ async fn add(client: &Client, args: AddArgs) -> Result<()> {
     let added = call_within(PROVIDER_TIMEOUT, "add the zone", ingress.set_dns_zone(request));
     let name = added.await?.zone;
     out::print(&format!("the cluster can write to the zone {name}"))?;
+
     let is_pending = |name: &DnsName| name.addresses.is_empty() && name.problem.is_empty();
     let is_busy = |zone: &DnsZone| {
         zone.name == name && zone.problem.is_empty() && zone.names.iter().any(is_pending)
     };
-    let zones = wait(client, FIRST_RECORDS_TIMEOUT, |all| !all.iter().any(is_busy)).await?;
+    let zones = wait(client, FIRST_RECORDS_TIMEOUT, |zones| !zones.iter().any(is_busy)).await?;
+
     for zone in zones.iter().filter(|zone| zone.name == name) {
         for name in &zone.names {
             if !name.problem.is_empty() {
@@ -154,17 +156,21 @@ fn find<'a>(zones: &'a [DnsZone], host: &str) -> Option<(&'a DnsZone, &'a DnsNam
 }
 
 async fn adopt(client: &Client, host: String) -> Result<()> {
-    let (mut ingress, request) = (client.ingress(), AdoptDnsNameRequest { host });
-    let adopted = call_within(PROVIDER_TIMEOUT, "adopt the name", ingress.adopt_dns_name(request));
-    let adopted = adopted.await?;
+    let mut ingress = client.ingress();
+    let request = AdoptDnsNameRequest { host };
+    let adopted =
+        call_within(PROVIDER_TIMEOUT, "adopt the name", ingress.adopt_dns_name(request)).await?;
+
     let host = adopted.host;
     for record in adopted.records {
         out::print(&format!("replacing {host} {record}"))?;
     }
+
     let is_done = |zones: &[DnsZone]| {
         find(zones, &host).is_none_or(|(_, name)| !name.adopting || !name.problem.is_empty())
     };
     let zones = wait(client, PROVIDER_TIMEOUT, is_done).await?;
+
     let cause = match find(&zones, &host) {
         Some((_, name)) if !name.problem.is_empty() => name.problem.as_str(),
         Some((_, name)) if !name.adopting => return out::print(&located(name)),
@@ -179,8 +185,18 @@ async fn adopt(client: &Client, host: String) -> Result<()> {
 
 fn show(status: &IngressStatus, list: &ListArgs) -> Result<()> {
     let row = |zone: &DnsZone, name: &DnsName| -> Value {
-        let problems = [&zone.problem, &name.problem].map(String::as_str);
-        let problems: Vec<_> = problems.into_iter().filter(|p| !p.is_empty()).collect();
+        let problems: Vec<_> = [zone.problem.as_str(), name.problem.as_str()]
+            .into_iter()
+            .filter(|problem| !problem.is_empty())
+            .collect();
+        let reason = if !zone.manages_records {
+            "records are not managed"
+        } else if name.unrouted_at_ns == 0 {
+            name.reason.as_str()
+        } else {
+            "it has no route, and is deleted after a day"
+        };
+
         json!({
             "ID": zone.name,
             "Provider": zone.provider,
@@ -193,19 +209,19 @@ fn show(status: &IngressStatus, list: &ListArgs) -> Result<()> {
                 0 => String::new(),
                 at => time(at),
             },
-            "Reason": match (name.unrouted_at_ns, zone.manages_records) {
-                (_, false) => "records are not managed",
-                (0, true) => name.reason.as_str(),
-                (_, true) => "it has no route, and is deleted after a day",
-            },
+            "Reason": reason,
             "Problem": problems.join("; "),
         })
     };
+
     let mut rows = Vec::new();
     for zone in &status.dns_zones {
         rows.extend(zone.names.iter().map(|name| row(zone, name)));
-        rows.extend(zone.names.is_empty().then(|| row(zone, &<_>::default())));
+        if zone.names.is_empty() {
+            rows.push(row(zone, &DnsName::default()));
+        }
     }
+
     let columns = &[
         ("ID", "ZONE"),
         ("Provider", "PROVIDER"),
@@ -222,7 +238,8 @@ fn show(status: &IngressStatus, list: &ListArgs) -> Result<()> {
 pub(super) fn summarize(status: &IngressStatus) {
     for zone in &status.dns_zones {
         let own = || zone.names.iter().filter(|name| !name.addresses.is_empty());
-        let (name, provider) = (&zone.name, &zone.provider);
+        let name = &zone.name;
+        let provider = &zone.provider;
         let records = match own().max_by_key(|name| name.changed_at_ns) {
             None => String::new(),
             Some(last) => format!(

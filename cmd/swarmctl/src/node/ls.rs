@@ -55,23 +55,29 @@ pub(super) async fn run(client: &Client, args: &LsArgs) -> Result<()> {
         })?,
         ..Default::default()
     };
+
     let request = api::ListNodesRequest { filters: Some(filters) };
     let mut nodes = call("list the nodes", client.control().list_nodes(request)).await?.nodes;
     nodes.sort_by(|a, b| (a.name(), &a.id).cmp(&(b.name(), &b.id)));
+
+    // The list is useful even if these details are unavailable.
     let request = wire::swarm::v1::StatusRequest {};
-    let status = call("find out which node this is", client.cluster().status(request)).await;
-    let status = status.unwrap_or_default();
+    let status = call("find out which node this is", client.cluster().status(request))
+        .await
+        .unwrap_or_default();
     let encryption = encryption::status(client).await.unwrap_or_default();
+
     let mut listing = listing(&nodes, &status.node_id);
     add_encryption(&mut listing, &nodes, &encryption);
     out::list(&listing, &args.list)?;
+
     encryption::warn(&encryption);
     problems::warn(&nodes);
     problems::warn_of_disks(&status.nodes_with_full_disk);
     Ok(())
 }
 
-fn listing(nodes: &[Node], own: &str) -> Listing {
+fn listing(nodes: &[Node], local_node_id: &str) -> Listing {
     Listing {
         columns: &[
             ("ID", "ID"),
@@ -91,7 +97,7 @@ fn listing(nodes: &[Node], own: &str) -> Listing {
             ("DataPathAddr", "DATA PATH ADDRESS"),
         ],
         table: Some(TABLE),
-        rows: nodes.iter().map(|node| row(node, own)).collect(),
+        rows: nodes.iter().map(|node| row(node, local_node_id)).collect(),
     }
 }
 
@@ -109,25 +115,29 @@ fn add_encryption(listing: &mut Listing, nodes: &[Node], status: &EncryptionStat
     }
 }
 
-fn row(node: &Node, own: &str) -> Row {
+fn row(node: &Node, local_node_id: &str) -> Row {
     let status = node.status.as_ref();
     let state = status.map(api::NodeStatus::state).unwrap_or_default();
     let availability = node.spec.as_ref().map(api::NodeSpec::availability).unwrap_or_default();
-    let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
-    let itself = node.id == own;
+    let engine = node.description.as_ref().and_then(|description| description.engine.as_ref());
+    let is_local = node.id == local_node_id;
+
     let mut row = Row::new();
     row.insert("ID".into(), json!(node.id));
     row.insert("Hostname".into(), node.name().into());
     row.insert("Status".into(), capital(state.as_str_name()).into());
     row.insert("Availability".into(), capital(availability.as_str_name()).into());
     row.insert("ManagerStatus".into(), manager_status(node).into());
-    row.insert("EngineVersion".into(), engine.map_or("", |e| e.engine_version.as_str()).into());
-    let agent = engine.map(|e| match e.labels.get(types::node::OWN_AGENT_LABEL) {
+    row.insert(
+        "EngineVersion".into(),
+        engine.map_or("", |engine| engine.engine_version.as_str()).into(),
+    );
+    let agent = engine.map(|engine| match engine.labels.get(types::node::OWN_AGENT_LABEL) {
         Some(version) => format!("swarmd {version}"),
         None => "dockerd".to_owned(),
     });
     row.insert("Agent".into(), agent.unwrap_or_default().into());
-    row.insert("Self".into(), itself.into());
+    row.insert("Self".into(), is_local.into());
     let issued = node.certificate.as_ref().and_then(|c| c.status.as_ref()).map(|s| s.state());
     row.insert("TLSStatus".into(), tls_status(issued).into());
     row.insert("Addr".into(), status.map_or("", |s| s.addr.as_str()).into());

@@ -20,7 +20,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) fn network_problem(node: &Node) -> Option<&str> {
     let is_up = node.status.as_ref()?.state() != api::node_status::State::Down;
     let labels = &node.description.as_ref()?.engine.as_ref()?.labels;
-    Some(labels.get(PROBLEM_LABEL).filter(|_| is_up)?)
+    if is_up { labels.get(PROBLEM_LABEL).map(String::as_str) } else { None }
 }
 
 /// Warns about the network problems of these nodes.

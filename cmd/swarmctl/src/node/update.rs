@@ -81,7 +81,7 @@ pub(crate) struct DrainArgs {
 /// Promotes or demotes nodes, and waits until the new role is in effect.
 pub(super) async fn role(client: &Client, args: &RoleArgs, role: NodeRole) -> Result<()> {
     let one = async |name: &str| {
-        retry_on_conflict(async || role_one(client, name, args, role).await).await
+        retry_on_conflict(async || change_role(client, name, args, role).await).await
     };
     each(&args.nodes, one).await
 }
@@ -104,24 +104,26 @@ async fn each(nodes: &[String], act: impl AsyncFn(&str) -> Result<()>) -> Result
     }
 }
 
-async fn role_one(client: &Client, name: &str, args: &RoleArgs, role: NodeRole) -> Result<()> {
+async fn change_role(client: &Client, name: &str, args: &RoleArgs, role: NodeRole) -> Result<()> {
     let node = resolve::node(client, name).await?;
     let word = show::node::role(role);
     let mut spec = node.spec.clone().unwrap_or_default();
     if spec.desired_role() == role && node.role() == role {
         return out::print(&format!("Node {name} is already a {word}."));
     }
+
     spec.set_desired_role(role);
     let verb = if role == NodeRole::Manager { "promote" } else { "demote" };
-    let is_own = own_id(client).await == node.id;
+    let is_connected_node = own_id(client).await == node.id;
     send(client, &node, spec, verb).await?;
     if args.detach {
         return out::print(&format!("Node {name} is to become a {word}."));
     }
-    let became = format!("Node {name} is now a {word}.");
+
+    let success = format!("Node {name} is now a {word}.");
     let is_done = async |node: &Node| has_role(node, role);
     match wait_for_node(client, &node.id, args.timeout, is_done).await {
-        Ok(true) => out::print(&became),
+        Ok(true) => out::print(&success),
         Ok(false) => {
             let timeout = human::go_duration(args.timeout);
             Err(CliError::NotConverged(format!(
@@ -130,8 +132,10 @@ async fn role_one(client: &Client, name: &str, args: &RoleArgs, role: NodeRole) 
             )))
         }
         // The connected manager has demoted itself, so this error means success.
-        Err(error) if is_own && role == NodeRole::Worker && error.is(Refusal::NoManager) => {
-            out::print(&became)?;
+        Err(error)
+            if is_connected_node && role == NodeRole::Worker && error.is(Refusal::NoManager) =>
+        {
+            out::print(&success)?;
             out::note(
                 "This machine takes no commands from now on: run swarmctl on a manager, or \
                  promote this node there.",
@@ -216,7 +220,7 @@ pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
     }
     if drains {
         let id = resolve::node(client, &args.node).await?.id;
-        crate::volume::warn::of_drain(client, &[id]).await;
+        crate::volume::warn::before_drain(client, &[id]).await;
     }
     let node = update(client, args).await?;
     if args.wait {
@@ -237,11 +241,13 @@ pub(super) async fn drain(client: &Client, args: &DrainArgs) -> Result<()> {
     for name in &args.nodes {
         ids.push(resolve::node(client, name).await?.id);
     }
+
     // Move volumes before draining, so that a task can restart on its old node if a move fails.
     if args.move_volumes {
         Box::pin(crate::volume::moves::evacuate(client, &ids)).await?;
     }
-    crate::volume::warn::of_drain(client, &ids).await;
+
+    crate::volume::warn::before_drain(client, &ids).await;
     for name in &args.nodes {
         let drained = UpdateArgs {
             availability: Some("drain".to_owned()),
@@ -250,6 +256,7 @@ pub(super) async fn drain(client: &Client, args: &DrainArgs) -> Result<()> {
         };
         update(client, &drained).await?;
     }
+
     let what = format!("node {}", args.nodes.join(", "));
     wait_until_drained(client, ids, &what, &args.wait).await
 }
@@ -305,6 +312,7 @@ fn updated_node_spec(mut spec: NodeSpec, args: &UpdateArgs) -> Result<NodeSpec> 
         let manager = name == "manager";
         spec.set_desired_role(if manager { NodeRole::Manager } else { NodeRole::Worker });
     }
+
     let labels = &mut spec.annotations.get_or_insert_default().labels;
     for key in &args.label_rm {
         if labels.remove(key).is_none() {
@@ -312,8 +320,9 @@ fn updated_node_spec(mut spec: NodeSpec, args: &UpdateArgs) -> Result<NodeSpec> 
         }
     }
     for text in &args.label_add {
-        let label = keyed::label(text);
-        labels.extend([label.map_err(|why| CliError::flag("label-add", text, why))?]);
+        let (key, value) =
+            keyed::label(text).map_err(|why| CliError::flag("label-add", text, why))?;
+        labels.insert(key, value);
     }
     Ok(spec)
 }

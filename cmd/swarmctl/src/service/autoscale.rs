@@ -32,10 +32,10 @@ async fn autoscalers(client: &Client) -> Result<Vec<AutoscalerStatus>> {
 /// # Errors
 /// If the service is not autoscaled.
 pub(crate) async fn show(client: &Client, args: &AutoscaleArgs) -> Result<()> {
-    let mut all = autoscalers(client).await?;
+    let mut statuses = autoscalers(client).await?;
     let Some(name) = &args.service else {
-        all.sort_by(|a, b| a.service.cmp(&b.service));
-        let rows = all.iter().map(|row| {
+        statuses.sort_by(|a, b| a.service.cmp(&b.service));
+        let rows = statuses.iter().map(|row| {
             json!({
                 "ID": row.service,
                 "Replicas": row.replicas.to_string(),
@@ -51,17 +51,20 @@ pub(crate) async fn show(client: &Client, args: &AutoscaleArgs) -> Result<()> {
         ];
         return table(columns, rows, &args.list);
     };
+
     let id = resolve::service(client, name).await?.id;
-    let found = all.iter().find(|row| row.service_id == id);
-    let found =
-        found.ok_or_else(|| CliError::Failed(format!("service {name} is not autoscaled")))?;
-    let rows = found.decisions.iter().map(|decision| {
-        let (from, to) = (decision.from.to_string(), decision.to.to_string());
+    let Some(autoscaler) = statuses.iter().find(|row| row.service_id == id) else {
+        return Err(CliError::Failed(format!("service {name} is not autoscaled")));
+    };
+
+    let rows = autoscaler.decisions.iter().map(|decision| {
+        let from = decision.from.to_string();
+        let to = decision.to.to_string();
         json!({"ID": time(decision.at_ns), "From": from, "To": to, "Reason": decision.reason})
     });
     let columns = &[("ID", "TIME"), ("From", "FROM"), ("To", "TO"), ("Reason", "REASON")];
     table(columns, rows, &args.list)?;
-    out::note(&format!("now: {}", found.status));
+    out::note(&format!("now: {}", autoscaler.status));
     Ok(())
 }
 

@@ -59,6 +59,7 @@ pub(crate) async fn run(client: &Client, mut args: CreateArgs) -> Result<()> {
     args.read_env_files()?;
     let generated = || docker_json::names::generate_name(args.image(), out::human::now());
     let name = args.name.clone().unwrap_or_else(generated);
+
     let credential = args.spec.container.credential_spec.as_deref();
     let ids = ids(client, &args.lists.0, credential).await?;
     let image = pin::image(client, args.image(), "", &args.spec).await?;
@@ -69,11 +70,13 @@ pub(crate) async fn run(client: &Client, mut args: CreateArgs) -> Result<()> {
              this command go before the image"
         ));
     }
+
     if args.plan.dry_run {
         let request = PlanServiceRequest { spec: Some(spec), ..PlanServiceRequest::default() };
         let attempt = format!("plan service {name}");
         return plan::show(client, &attempt, request, args.plan.format.as_deref()).await;
     }
+
     crate::ingress::warn_if_disabled(client, &spec).await;
     let created = manager_client::service::create(client, spec).await;
     let service = created.map_err(hints::with_flags)?;
@@ -156,12 +159,14 @@ pub(crate) async fn ids(client: &Client, edits: &Edits, credential: Option<&str>
         let id = resolve::secret(client, &name).await?.id().to_owned();
         ids.secrets.insert(name, id);
     }
+
     let mut configs = edit::referenced_names(edits, List::Config)?;
     configs.extend(credential.and_then(credential_config).map(str::to_owned));
     for name in configs {
         let id = resolve::config(client, &name).await?.id().to_owned();
         ids.configs.insert(name, id);
     }
+
     let mut networks = edit::referenced_names(edits, List::Network)?;
     networks.extend_from_slice(edits.removed(List::Network));
     networks.retain(|name| !NODE_NETWORKS.contains(&name.as_str()));
@@ -169,5 +174,6 @@ pub(crate) async fn ids(client: &Client, edits: &Edits, credential: Option<&str>
         let id = resolve::network(client, &name).await?.id().to_owned();
         ids.networks.insert(name, id);
     }
+
     Ok(ids)
 }

@@ -40,21 +40,28 @@ pub(crate) async fn run(client: &Client, args: &LsArgs) -> Result<()> {
         labels: filters.labels("label")?,
         ..Default::default()
     };
-    let (modes, now) = (filters.get("mode"), human::now());
+
+    let modes = filters.get("mode");
+    let now = human::now();
     let mut services = Vec::new();
-    let take = |service: Service| {
-        if modes.is_empty() || modes.iter().any(|m| m == mode_name(&service)) {
+    let add_row = |service: Service| {
+        if modes.is_empty() || modes.iter().any(|mode| mode == mode_name(&service)) {
             services.push(ServiceRow::of(&service, args.list.no_trunc, now));
         }
     };
-    list::each_service(client, wanted, take).await?;
+    list::each_service(client, wanted, add_row).await?;
     services.sort_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
-    let with_counts = services.iter().filter(|_| !args.list.quiet);
-    let ids = with_counts.map(|s| s.id.clone()).collect();
+
+    let ids = if args.list.quiet {
+        Vec::new()
+    } else {
+        services.iter().map(|service| service.id.clone()).collect()
+    };
     let request = api::ListServiceStatusesRequest { services: ids };
     let counted = call("count the tasks", client.control().list_service_statuses(request)).await?;
     let counts: BTreeMap<_, _> =
         counted.statuses.into_iter().map(|s| (s.service_id.clone(), s)).collect();
+
     out::print_rendered(&render(services, &counts, &args.list, now)?)
 }
 
@@ -86,14 +93,15 @@ struct ServiceRow {
 impl ServiceRow {
     fn of(service: &Service, no_trunc: bool, now: Timestamp) -> Self {
         let spec = service.spec.as_ref();
-        let ports = service.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
-        let ports: Vec<_> = ports.iter().map(port::shown).collect();
+        let ports: Vec<_> =
+            service.endpoint.iter().flat_map(|endpoint| &endpoint.ports).map(port::shown).collect();
         let labels: Vec<_> = spec
             .iter()
             .flat_map(|spec| options::read(spec).1)
             .map(|(key, value)| format!("{key}={value}"))
             .collect();
         let placement = spec.and_then(|s| s.task.as_ref()?.placement.as_ref());
+
         Self {
             id: service.id.clone(),
             name: service.name().to_owned(),
@@ -115,11 +123,12 @@ fn render(
     args: &ListArgs,
     now: Timestamp,
 ) -> Result<String> {
-    let none = ServiceStatus::default();
+    let no_tasks = ServiceStatus::default();
     let row = |service: ServiceRow| {
-        let status = counts.get(&service.id).unwrap_or(&none);
+        let status = counts.get(&service.id).unwrap_or(&no_tasks);
         let replicas = with_next_run(replicas(&service, status), service.next_run, now);
         let id = if args.no_trunc { service.id } else { short(&service.id) };
+
         let mut row = Row::new();
         row.insert("ID".into(), id.into());
         row.insert("Name".into(), service.name.into());
@@ -131,6 +140,7 @@ fn render(
         row.insert(out::object::unprinted("Paused"), service.is_paused.into());
         row
     };
+
     let listing = Listing {
         columns: &[
             ("ID", "ID"),
@@ -148,16 +158,19 @@ fn render(
 }
 
 fn replicas(service: &ServiceRow, status: &ServiceStatus) -> String {
-    let (running, desired) = (status.running_tasks, status.desired_tasks);
+    let running = status.running_tasks;
+    let desired = status.desired_tasks;
     let max_per_node = service.max_per_node;
     match &service.mode {
         _ if service.is_stopped => format!("{running}/{desired} (stopped)"),
         Some(Mode::ReplicatedJob(job)) => {
-            let (completed, total) = (status.completed_tasks, job.total_completions);
+            let completed = status.completed_tasks;
+            let total = job.total_completions;
             format!("{running}/{desired} ({completed}/{total} completed)")
         }
         Some(Mode::GlobalJob(_)) => {
-            let (completed, total) = (status.completed_tasks, desired + status.completed_tasks);
+            let completed = status.completed_tasks;
+            let total = desired + status.completed_tasks;
             format!("{running}/{desired} ({completed}/{total} completed)")
         }
         Some(Mode::Replicated(_)) if max_per_node > 0 => {

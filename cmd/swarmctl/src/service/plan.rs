@@ -94,27 +94,33 @@ fn text(plan: &PlanServiceResponse) -> String {
         ),
         None => format!("service {name} would be created\n"),
     };
+
     if plan.version.is_some() {
         let changed = changes(plan);
         let more = changed.len().saturating_sub(FIELDS_MAX);
-        let rows = changed.iter().take(FIELDS_MAX).map(|c| {
-            vec![c.field.clone(), format!("{} -> {}", format_value(&c.old), format_value(&c.new))]
-        });
-        let mut rows: Vec<_> = rows.collect();
-        match (rows.is_empty(), more) {
-            (true, _) => rows.push(vec!["nothing".to_owned()]),
-            (_, 0) => {}
-            (_, more) => rows.push(vec![format!("and {more} more")]),
+        let to_row = |change: &FieldChange| {
+            let old = format_value(&change.old);
+            let new = format_value(&change.new);
+            vec![change.field.clone(), format!("{old} -> {new}")]
+        };
+
+        let mut rows: Vec<_> = changed.iter().take(FIELDS_MAX).map(to_row).collect();
+        if rows.is_empty() {
+            rows.push(vec!["nothing".to_owned()]);
+        } else if more > 0 {
+            rows.push(vec![format!("and {more} more")]);
         }
         section(&mut text, "Changes", rows);
     }
+
     let tasks = tasks(plan);
     text.push_str(&format!("\nTasks: {tasks}\n"));
     section(&mut text, "Placement", placement(plan));
-    let waits = plan.waiting.iter();
-    let waits = waits.map(|w| vec![count(w.tasks, "task"), w.reason.clone()]);
+    let waits =
+        plan.waiting.iter().map(|group| vec![count(group.tasks, "task"), group.reason.clone()]);
     section(&mut text, "Would wait", waits.collect());
     section(&mut text, "Would be displaced", displaced(plan));
+
     let lines = |items: &[String]| items.iter().map(|i| vec![i.clone()]).collect();
     section(&mut text, "Impossible", lines(&plan.impossible));
     section(&mut text, "Warnings", lines(&plan.warnings));
@@ -203,7 +209,8 @@ fn changes(plan: &PlanServiceResponse) -> Vec<FieldChange> {
         }
         fields
     };
-    let (old, new) = (flat(plan.old_spec.as_ref()), flat(plan.new_spec.as_ref()));
+    let old = flat(plan.old_spec.as_ref());
+    let new = flat(plan.new_spec.as_ref());
     let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     let get = |fields: &BTreeMap<String, Value>, name: &String| {
         fields.get(name).cloned().unwrap_or(Value::Null)
@@ -222,6 +229,7 @@ fn flatten(path: &str, value: &Value, out: &mut BTreeMap<String, Value>) {
         "" => name.to_owned(),
         _ => format!("{path}.{name}"),
     };
+
     match value {
         Value::Object(fields) if fields.is_empty() && !path.is_empty() => {
             // Keep empty objects, which can select a variant such as `Mode.Global`.
@@ -231,8 +239,8 @@ fn flatten(path: &str, value: &Value, out: &mut BTreeMap<String, Value>) {
             fields.iter().for_each(|(name, v)| flatten(&join(name), v, out));
         }
         Value::Array(items) if items.iter().any(Value::is_object) => {
-            for (at, item) in items.iter().enumerate() {
-                flatten(&format!("{path}[{at}]"), item, out);
+            for (index, item) in items.iter().enumerate() {
+                flatten(&format!("{path}[{index}]"), item, out);
             }
         }
         plain => {
@@ -245,20 +253,24 @@ fn flatten(path: &str, value: &Value, out: &mut BTreeMap<String, Value>) {
 
 fn value(plan: &PlanServiceResponse) -> Value {
     let change = |c: &FieldChange| json!({"Field": c.field, "Old": c.old, "New": c.new});
-    let node = |n: &PlannedNode| {
+    let node = |node: &PlannedNode| {
         json!({
-            "NodeID": n.node_id, "Hostname": n.hostname, "TasksNow": n.tasks_now,
-            "TasksReplaced": n.tasks_replaced, "TasksNew": n.tasks_new,
+            "NodeID": node.node_id, "Hostname": node.hostname, "TasksNow": node.tasks_now,
+            "TasksReplaced": node.tasks_replaced, "TasksNew": node.tasks_new,
         })
     };
-    let waits = plan.waiting.iter();
-    let waits: Vec<_> = waits.map(|w| json!({"Reason": w.reason, "Tasks": w.tasks})).collect();
-    let displaced = plan.displaced.iter().map(|d| {
+    let waits: Vec<_> = plan
+        .waiting
+        .iter()
+        .map(|group| json!({"Reason": group.reason, "Tasks": group.tasks}))
+        .collect();
+    let displaced = plan.displaced.iter().map(|task| {
         json!({
-            "TaskID": d.task_id, "ServiceName": d.service_name, "Slot": d.slot,
-            "NodeHostname": d.node_hostname,
+            "TaskID": task.task_id, "ServiceName": task.service_name, "Slot": task.slot,
+            "NodeHostname": task.node_hostname,
         })
     });
+
     json!({
         "ServiceID": plan.service_id,
         "ServiceName": plan.service_name,

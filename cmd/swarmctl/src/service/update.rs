@@ -78,31 +78,40 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
         }
         None => None,
     };
-    let changed = async || changed(client, args, image.as_ref()).await;
+
+    let build = async || build_update(client, args, image.as_ref()).await;
     if args.plan.dry_run {
-        let (attempt, request) =
-            (format!("plan service {}", args.service), changed().await?.plan());
+        let attempt = format!("plan service {}", args.service);
+        let request = build().await?.plan();
         return plan::show(client, &attempt, request, args.plan.format.as_deref()).await;
     }
-    let send = async || change::send(client, changed().await?).await;
+
+    let send = async || change::send(client, build().await?).await;
     // Never retry a rollback. If the conflicting change was a rollback too, a second rollback would
     // undo the first.
     let target = if args.rollback { send().await? } else { retry_on_conflict(send).await? };
+
     out::print(&target.name)?;
     change::follow(client, vec![target], &args.wait).await
 }
 
 /// Builds the update from the service's current spec.
-async fn changed(client: &Client, args: &UpdateArgs, image: Option<&Pinned>) -> Result<Update> {
+async fn build_update(
+    client: &Client,
+    args: &UpdateArgs,
+    image: Option<&Pinned>,
+) -> Result<Update> {
     let service = resolve::service(client, &args.service).await?;
     plan::check_version(Some(&service), &args.service, &args.plan)?;
     if args.rollback {
         return Ok(Update::rollback(&service));
     }
+
     let credential = args.spec.container.credential_spec.as_deref();
     let ids = ids(client, &args.lists.0, credential).await?;
     let changes =
         Changes { spec: &args.spec, policies: &args.policies, edits: &args.lists.0, ids: &ids };
+
     let mut spec = service.spec.clone().unwrap_or_default();
     build::update(&mut spec, &changes)?;
     if args.spec.replicas.is_some() {

@@ -71,54 +71,65 @@ async fn most_relevant_task(client: &Client, service: &Service) -> Result<Task> 
     first.ok_or_else(|| CliError::Failed(format!("service {} has no tasks", service.name())))
 }
 
-fn text(e: &ExplainResponse, now: Timestamp) -> String {
+fn text(explanation: &ExplainResponse, now: Timestamp) -> String {
     let mut text = format!(
         "Task:      {} of service {}\nState:     {} (wanted: {})\n",
-        short(&e.task_id),
-        e.service_name,
-        show::task::state(e.state()),
-        show::task::state(e.desired_state()),
+        short(&explanation.task_id),
+        explanation.service_name,
+        show::task::state(explanation.state()),
+        show::task::state(explanation.desired_state()),
     );
-    if !e.node_id.is_empty() {
-        let node = format!("{} ({})", line(&e.node_hostname), short(&e.node_id));
+    if !explanation.node_id.is_empty() {
+        let node =
+            format!("{} ({})", line(&explanation.node_hostname), short(&explanation.node_id));
         text.push_str(&format!("Node:      {node}\n"));
     }
+
     text.push_str(&format!(
         "Waits for: {}\nReason:    {}\n",
-        stage(e.waiting_for()),
-        line(&e.summary)
+        stage(explanation.waiting_for()),
+        line(&explanation.summary)
     ));
-    let not_before = Timestamp(u64::try_from(e.not_before_ns).unwrap_or(0));
+    let not_before = Timestamp(u64::try_from(explanation.not_before_ns).unwrap_or(0));
     if not_before > now {
         let left = human::duration(not_before.since(now)).to_lowercase();
         text.push_str(&format!("Next try:  in {left}\n"));
     }
-    if !e.requirements.is_empty() {
-        text.push_str(&format!("Needs:     {}\n", line(&e.requirements.join(", "))));
+    if !explanation.requirements.is_empty() {
+        text.push_str(&format!("Needs:     {}\n", line(&explanation.requirements.join(", "))));
     }
-    text.push_str(&placement(e));
-    section(&mut text, "Earlier tasks", e.history.iter().map(|t| past(t, now)).collect());
-    section(&mut text, "What you can do", e.hints.iter().map(|h| vec![h.clone()]).collect());
+
+    text.push_str(&placement(explanation));
+    section(&mut text, "Earlier tasks", explanation.history.iter().map(|t| past(t, now)).collect());
+    section(
+        &mut text,
+        "What you can do",
+        explanation.hints.iter().map(|hint| vec![hint.clone()]).collect(),
+    );
     text
 }
 
-fn placement(e: &ExplainResponse) -> String {
+fn placement(explanation: &ExplainResponse) -> String {
     let mut text = String::new();
-    if e.nodes_total > 0 {
-        text.push_str(&format!("Nodes:     {} of {} fit\n", e.nodes_fit, e.nodes_total));
+    if explanation.nodes_total > 0 {
+        text.push_str(&format!(
+            "Nodes:     {} of {} fit\n",
+            explanation.nodes_fit, explanation.nodes_total
+        ));
     }
-    if !e.strategy.is_empty() {
-        let priority = match e.priority {
+    if !explanation.strategy.is_empty() {
+        let priority = match explanation.priority {
             0 => String::new(),
             priority => format!(", priority {priority}"),
         };
-        text.push_str(&format!("Ranked by: {}{priority}\n", e.strategy));
+        text.push_str(&format!("Ranked by: {}{priority}\n", explanation.strategy));
     }
-    if let Some(node) = e.nearest.as_ref().and_then(|n| n.node.as_ref()) {
+    if let Some(node) = explanation.nearest.as_ref().and_then(|near| near.node.as_ref()) {
         text.push_str(&format!("Nearest:   {}: {}\n", line(&node.hostname), line(&node.reason)));
     }
-    let refused = |f: &&FilterVerdict| f.nodes_refused > 0;
-    let refusals = e.filters.iter().filter(refused).map(|filter| {
+
+    let refused = |verdict: &&FilterVerdict| verdict.nodes_refused > 0;
+    let refusals = explanation.filters.iter().filter(refused).map(|filter| {
         let example = |r: &NodeRefusal| format!("{}: {}", r.hostname, r.reason);
         let examples: Vec<_> = filter.examples.iter().map(example).collect();
         let count = match filter.nodes_refused {
@@ -128,18 +139,23 @@ fn placement(e: &ExplainResponse) -> String {
         vec![filter.filter.clone(), count, examples.join("; ")]
     });
     section(&mut text, "Refused by", refusals.collect());
-    let score = |n: &NodeScore| {
-        let reported = match n.self_reported.as_slice() {
+
+    let score = |node: &NodeScore| {
+        let reported = match node.self_reported.as_slice() {
             [] => String::new(),
             facts => format!(" (reported by the node itself: {})", facts.join(", ")),
         };
         let counts = format!(
             "{} of the service, {} in all, {} recent failures",
-            n.service_tasks, n.total_tasks, n.recent_failures
+            node.service_tasks, node.total_tasks, node.recent_failures
         );
-        vec![n.hostname.clone(), counts, format!("{}{reported}", n.reason)]
+        vec![node.hostname.clone(), counts, format!("{}{reported}", node.reason)]
     };
-    section(&mut text, "Nodes that fit, best first", e.candidates.iter().map(score).collect());
+    section(
+        &mut text,
+        "Nodes that fit, best first",
+        explanation.candidates.iter().map(score).collect(),
+    );
     text
 }
 
@@ -179,19 +195,21 @@ fn reason(reason: TaskReason) -> Option<String> {
     (reason != TaskReason::Unspecified).then(|| show::dashed(name))
 }
 
-fn value(e: &ExplainResponse) -> Value {
+fn value(explanation: &ExplainResponse) -> Value {
     let refusal =
         |r: &NodeRefusal| json!({"NodeID": r.node_id, "Hostname": r.hostname, "Reason": r.reason});
-    let filter = |f: &FilterVerdict| {
-        let examples = show::each(&f.examples, refusal);
-        json!({"Filter": f.filter, "NodesRefused": f.nodes_refused, "Examples": examples})
-    };
-    let score = |n: &NodeScore| {
+    let filter = |verdict: &FilterVerdict| {
+        let examples = show::each(&verdict.examples, refusal);
         json!({
-            "NodeID": n.node_id, "Hostname": n.hostname, "ServiceTasks": n.service_tasks,
-            "TotalTasks": n.total_tasks, "RecentFailures": n.recent_failures,
-            "Reason": n.reason, "SelfReported": n.self_reported, "Missed": n.missed,
-            "Weight": n.weight,
+            "Filter": verdict.filter, "NodesRefused": verdict.nodes_refused, "Examples": examples,
+        })
+    };
+    let score = |node: &NodeScore| {
+        json!({
+            "NodeID": node.node_id, "Hostname": node.hostname, "ServiceTasks": node.service_tasks,
+            "TotalTasks": node.total_tasks, "RecentFailures": node.recent_failures,
+            "Reason": node.reason, "SelfReported": node.self_reported, "Missed": node.missed,
+            "Weight": node.weight,
         })
     };
     let past = |t: &PastTask| {
@@ -202,34 +220,36 @@ fn value(e: &ExplainResponse) -> Value {
             "Reason": reason(t.reason()),
         })
     };
-    let nearest = e.nearest.as_ref().map(|near| {
+
+    let nearest = explanation.nearest.as_ref().map(|near| {
         let node = near.node.as_ref().map(refusal);
         json!({"Filter": near.filter, "Node": node})
     });
-    let stage = e.waiting_for().as_str_name().trim_start_matches("STAGE_").to_lowercase();
+    let stage = explanation.waiting_for().as_str_name().trim_start_matches("STAGE_").to_lowercase();
+
     json!({
-        "TaskID": e.task_id,
-        "ServiceID": e.service_id,
-        "ServiceName": e.service_name,
-        "State": show::task::state(e.state()),
-        "DesiredState": show::task::state(e.desired_state()),
-        "Summary": e.summary,
-        "Reason": reason(e.reason()),
+        "TaskID": explanation.task_id,
+        "ServiceID": explanation.service_id,
+        "ServiceName": explanation.service_name,
+        "State": show::task::state(explanation.state()),
+        "DesiredState": show::task::state(explanation.desired_state()),
+        "Summary": explanation.summary,
+        "Reason": reason(explanation.reason()),
         "WaitingFor": stage,
-        "NodesTotal": e.nodes_total,
-        "NodesFit": e.nodes_fit,
-        "Filters": show::each(&e.filters, filter),
-        "Candidates": show::each(&e.candidates, score),
-        "NodeID": e.node_id,
-        "NodeHostname": e.node_hostname,
-        "Requirements": e.requirements,
-        "History": show::each(&e.history, past),
-        "NotBeforeNanos": e.not_before_ns,
-        "Hints": e.hints,
-        "Strategy": e.strategy,
-        "Priority": e.priority,
+        "NodesTotal": explanation.nodes_total,
+        "NodesFit": explanation.nodes_fit,
+        "Filters": show::each(&explanation.filters, filter),
+        "Candidates": show::each(&explanation.candidates, score),
+        "NodeID": explanation.node_id,
+        "NodeHostname": explanation.node_hostname,
+        "Requirements": explanation.requirements,
+        "History": show::each(&explanation.history, past),
+        "NotBeforeNanos": explanation.not_before_ns,
+        "Hints": explanation.hints,
+        "Strategy": explanation.strategy,
+        "Priority": explanation.priority,
         "Nearest": nearest,
-        "Version": {"Index": e.version.map_or(0, |v| v.index)},
+        "Version": {"Index": explanation.version.map_or(0, |v| v.index)},
     })
 }
 

@@ -53,12 +53,14 @@ impl Query {
             })?,
             ..Default::default()
         };
+
         for name in given.get("node") {
             filters.node_ids.push(resolve::node(client, name).await?.id);
         }
         for name in given.get("service") {
             filters.service_ids.push(resolve::service(client, name).await?.id);
         }
+
         let up_to_date = given.each("up-to-date", |text| text.parse::<bool>().ok())?;
         filters.up_to_date = up_to_date == [true];
         Ok(Self {
@@ -76,12 +78,14 @@ impl Query {
     }
 
     async fn list(&self, client: &Client, args: &QueryArgs, spool: &Spool) -> Result<()> {
-        let mut current = BTreeSet::new();
+        let mut up_to_date_ids = BTreeSet::new();
         if self.outdated_only {
             let filters =
                 api::list_tasks_request::Filters { up_to_date: true, ..self.filters.clone() };
-            list::each_task(client, &filters, true, |task| _ = current.insert(task.id)).await?;
+            list::each_task(client, &filters, true, |task| _ = up_to_date_ids.insert(task.id))
+                .await?;
         }
+
         let mut rows = Rows::new(client, args, &self.names)?;
         let request = StreamTasksRequest {
             filters: Some(self.filters.clone()),
@@ -90,6 +94,7 @@ impl Query {
             order: rows.order().into(),
             ..<_>::default()
         };
+
         let mut pages = TaskPages::open(client, request).await?;
         while let Some(page) = pages.next().await? {
             // A 0.1.0 manager sorts by ID, so nothing can be printed before its last page.
@@ -97,7 +102,7 @@ impl Query {
                 spool.write(rows.whole_slots().await?)?;
             }
             let tasks = page.tasks.into_iter();
-            rows.extend(tasks.filter(|task| !current.contains(&task.id)));
+            rows.extend(tasks.filter(|task| !up_to_date_ids.contains(&task.id)));
         }
         spool.write(rows.finish().await?)
     }

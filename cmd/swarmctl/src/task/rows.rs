@@ -105,13 +105,17 @@ impl<'a> Rows<'a> {
             let begins = |name: String| self.names.iter().any(|prefix| name.starts_with(prefix));
             tasks.retain(|task| begins(self.view.name(task)));
         }
+
         self.view.now = human::now();
         if !self.is_quiet {
             self.load_nodes(&tasks).await?;
-            let is_on_down_node = |task: &&mut ListedTask| self.down_nodes.contains(&task.node_id);
-            let unsure = tasks.iter_mut().filter(is_on_down_node);
-            unsure.for_each(ListedTask::note_node_down);
+            for task in &mut tasks {
+                if self.down_nodes.contains(&task.node_id) {
+                    task.note_node_down();
+                }
+            }
         }
+
         if self.by_ids {
             let nameless =
                 TaskFormatter { services: BTreeMap::new(), nodes: BTreeMap::new(), ..self.view };
@@ -127,19 +131,20 @@ impl<'a> Rows<'a> {
         if unknown.is_empty() {
             return Ok(());
         }
+
         let filters = api::list_services_request::Filters {
             id_prefixes: list::by_ids(unknown.iter().copied()),
             ..<_>::default()
         };
-        let take = |service: api::Service| {
+        let remember = |service: api::Service| {
             // Do not cache other services, because the first task of their run may arrive later.
             if unknown.contains(&service.id) {
-                let served =
+                let listed =
                     ListedService::of(&service, self.firsts.remove(&service.id).as_slice());
-                self.view.services.insert(service.id, served);
+                self.view.services.insert(service.id, listed);
             }
         };
-        list::each_service(self.client, filters, take).await?;
+        list::each_service(self.client, filters, remember).await?;
         self.gone.extend(missing(unknown, &self.view.services));
         Ok(())
     }

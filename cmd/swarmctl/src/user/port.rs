@@ -45,6 +45,7 @@ pub(super) async fn ensure_open(client: &Client) {
         if status.feature_level < level::USER_PORT || !urls(&status).is_empty() {
             return Ok(false);
         }
+
         let cluster = current_cluster(client).await?;
         let mut spec = cluster.spec.unwrap_or_default();
         let labels = &mut spec.annotations.get_or_insert_default().labels;
@@ -52,6 +53,7 @@ pub(super) async fn ensure_open(client: &Client) {
             return Ok(false);
         }
         labels.insert(user_port::LABEL.to_owned(), port.to_string());
+
         let request = api::UpdateClusterRequest {
             cluster_id: cluster.id,
             cluster_version: cluster.meta.and_then(|meta| meta.version),
@@ -62,6 +64,7 @@ pub(super) async fn ensure_open(client: &Client) {
         call("open the port for users", control.update_cluster(request)).await?;
         Ok(true)
     };
+
     match retry_on_conflict(open).await {
         Ok(true) => {
             out::note(&format!(
@@ -81,7 +84,8 @@ pub(crate) async fn wait_until_open(client: &Client, setting: UserPort) {
         return;
     };
     let has_reported = |member: &Member| {
-        let (port, failure) = (format!(":{}", address.port()), format!(" {address}: "));
+        let port = format!(":{}", address.port());
+        let failure = format!(" {address}: ");
         member.version.is_empty()
             || (member.user_addresses.iter()).any(|open| open.ends_with(&port))
             || (member.observed.iter()).any(|problem| problem.message.contains(&failure))
@@ -89,7 +93,7 @@ pub(crate) async fn wait_until_open(client: &Client, setting: UserPort) {
     let deadline = Instant::now() + OPEN_TIMEOUT;
     while let Ok(status) = status(client).await {
         if status.members.iter().all(has_reported) || Instant::now() >= deadline {
-            return lines(&status).iter().for_each(|l| out::note_with_hints(l));
+            return connection_notes(&status).iter().for_each(|l| out::note_with_hints(l));
         }
         sleep(POLL_PERIOD).await;
     }
@@ -98,16 +102,17 @@ pub(crate) async fn wait_until_open(client: &Client, setting: UserPort) {
 /// Says where a token can be used, or why it cannot be used yet.
 pub(super) async fn explain(client: &Client) {
     if let Ok(status) = status(client).await {
-        lines(&status).iter().for_each(|l| out::note_with_hints(l));
+        connection_notes(&status).iter().for_each(|l| out::note_with_hints(l));
     }
 }
 
-fn lines(status: &StatusResponse) -> Vec<String> {
+fn connection_notes(status: &StatusResponse) -> Vec<String> {
     let observed = status.members.iter().flat_map(|member| &member.observed);
     let mut lines: Vec<_> = observed
         .filter(|problem| problem.kind == observed::USER_PORT)
         .map(|problem| format!("warning: {}\nhint: {}", problem.message, problem.hint))
         .collect();
+
     let urls = urls(status);
     if !urls.is_empty() {
         lines.push(format!(

@@ -27,15 +27,17 @@ pub(crate) async fn follow(
 ) -> Result<OperationStatus> {
     let mut last_line = None::<String>;
     let report = |status: &OperationStatus| {
-        if let Some(line) = step(status).filter(|line| last_line.as_ref() != Some(line)) {
+        if let Some(line) = describe_step(status).filter(|line| last_line.as_ref() != Some(line)) {
             out::note(last_line.insert(line));
         }
     };
     operation::follow(client, attempt, status, report).await
 }
 
-fn step(status: &OperationStatus) -> Option<String> {
-    let (id, kind, node) = (&status.id, status.kind.as_str(), &status.hostname);
+fn describe_step(status: &OperationStatus) -> Option<String> {
+    let OperationStatus { id, hostname: node, .. } = status;
+    let kind = status.kind.as_str();
+
     match (kind, status.phase()) {
         ("backup" | "restore" | "verification", OperationPhase::Assigned) => {
             Some(format!("{kind} {id:.12} started on node {node}"))

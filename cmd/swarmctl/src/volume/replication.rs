@@ -70,6 +70,7 @@ pub(super) async fn watch<T>(
         let Some(group) = groups.pop() else {
             return Some(Err(no_such(volume)));
         };
+
         let verdict = judge(&group);
         let line = match group.problem.as_str() {
             "" => replication::state(&group),
@@ -81,6 +82,7 @@ pub(super) async fn watch<T>(
         }
         verdict
     });
+
     let limit = wait.timeout.unwrap_or(std::time::Duration::MAX);
     let why = tokio::select! {
         done = tokio::time::timeout(limit, following) => match done {
@@ -133,6 +135,7 @@ async fn ls(client: &Client, args: &ListArgs, volume: Option<&str>) -> Result<()
     if !args.filter.is_empty() {
         return Err(CliError::Usage("this list has no filters".to_owned()));
     }
+
     let groups = match volume {
         Some(volume) => vec![find(client, volume).await?],
         None => replication::list(client, "").await?,
@@ -142,6 +145,7 @@ async fn ls(client: &Client, args: &ListArgs, volume: Option<&str>) -> Result<()
         let members = group.volumes.iter();
         members.filter_map(move |member| row(group, member, now).as_object().cloned())
     });
+
     let listing = Listing {
         columns: &[
             ("Name", "VOLUME NAME"),
@@ -164,6 +168,7 @@ async fn ls(client: &Client, args: &ListArgs, volume: Option<&str>) -> Result<()
         rows: rows.collect(),
     };
     out::list(&listing, args)?;
+
     for group in groups.iter().filter(|group| !group.problem.is_empty()) {
         out::note_with_hints(&format!("warning: {}", replication::trouble(group)));
     }
@@ -175,14 +180,16 @@ fn row(group: &MirrorStatus, member: &MirrorMember, now: Timestamp) -> Value {
         Some(copy) => format!("{} ({})", copy.hostname, data(copy)),
         None => "none".to_owned(),
     };
-    let verified = match (group.verified_at_ns, group.differing_bytes) {
-        (0, _) => "-".to_owned(),
-        (at, 0) => human::ago(Timestamp(at), now),
-        (at, bytes) => {
-            let (age, bytes) = (human::ago(Timestamp(at), now), human::bytes(bytes));
-            format!("{age} ({bytes} differed)")
-        }
+
+    let age = || human::ago(Timestamp(group.verified_at_ns), now);
+    let verified = if group.verified_at_ns == 0 {
+        "-".to_owned()
+    } else if group.differing_bytes == 0 {
+        age()
+    } else {
+        format!("{} ({} differed)", age(), human::bytes(group.differing_bytes))
     };
+
     json!({
         "ID": member.volume,
         "Name": member.volume,
@@ -208,14 +215,15 @@ pub(super) fn value(group: &MirrorStatus, volume: &str) -> Value {
             "Data": data(copy),
         })
     };
-    let own = group.volumes.iter().find(|one| one.volume == volume);
-    let verified_at = Some(group.verified_at_ns).filter(|at| *at > 0);
+    let member = group.volumes.iter().find(|member| member.volume == volume);
+    let verified_at = Some(group.verified_at_ns).filter(|time_ns| *time_ns > 0);
+
     json!({
         "State": group.state,
         "Status": state_of(group, volume),
         "Percent": group.percent,
-        "SizeBytes": own.map(|member| member.size_bytes),
-        "Group": group.volumes.iter().map(|one| one.volume.as_str()).collect::<Value>(),
+        "SizeBytes": member.map(|member| member.size_bytes),
+        "Group": group.volumes.iter().map(|member| member.volume.as_str()).collect::<Value>(),
         "GroupSizeBytes": group.size_bytes,
         "Primary": group.primary.as_ref().map(copy),
         "Standby": group.standby.as_ref().map(copy),

@@ -18,10 +18,11 @@ fn status(location: &VolumeLocation) -> String {
 
 /// Prints one row for each node that holds a volume.
 pub(super) async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
-    let given = Filters::parse(&args.filter, &["name", "node", "service", "status"])?;
+    let filters = Filters::parse(&args.filter, &["name", "node", "service", "status"])?;
     let passes = |key: &str, matches: &dyn Fn(&str) -> bool| {
-        given.get(key).is_empty() || given.get(key).iter().any(|wanted| matches(wanted))
+        filters.get(key).is_empty() || filters.get(key).iter().any(|wanted| matches(wanted))
     };
+
     let mut volumes = super::list(client, <_>::default()).await?;
     volumes.retain(|volume| {
         passes("name", &|prefix| volume.name.starts_with(prefix))
@@ -29,16 +30,18 @@ pub(super) async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
     });
     let mut backups = backup::show::health(client).await;
     backups.retain(|health| volumes.iter().any(|volume| volume.name == health.volume));
+
     let mut rows = Vec::new();
     for volume in &mut volumes {
         volume.locations.sort_by(|a, b| a.hostname.cmp(&b.hostname));
-        let listed = volume.locations.iter().filter(|at| {
-            passes("node", &|node| at.hostname == node || at.node_id.starts_with(node))
-                && passes("status", &|wanted| status(at) == wanted)
+        let listed = volume.locations.iter().filter(|location| {
+            passes("node", &|node| location.hostname == node || location.node_id.starts_with(node))
+                && passes("status", &|wanted| status(location) == wanted)
         });
-        let most = if args.quiet { 1 } else { usize::MAX };
-        rows.extend(listed.take(most).map(|at| row(volume, at, &backups)));
+        let rows_max = if args.quiet { 1 } else { usize::MAX };
+        rows.extend(listed.take(rows_max).map(|location| row(volume, location, &backups)));
     }
+
     let listing = Listing {
         columns: &[
             ("Name", "VOLUME NAME"),
@@ -52,7 +55,8 @@ pub(super) async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
         rows,
     };
     out::list(&listing, args)?;
-    super::warn::of_problems(&volumes);
+
+    super::warn::print_problems(&volumes);
     backup::show::warn(&backups);
     Ok(())
 }
@@ -60,16 +64,18 @@ pub(super) async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
 fn row(volume: &LocalVolume, location: &VolumeLocation, backups: &[BackupHealth]) -> Row {
     let last_backup = backup::show::last_backup(backups, &volume.name, &location.slots);
     let is_copy = matches!(location.status(), Status::Primary | Status::Standby);
-    let group = volume.mirror.as_ref().filter(|_| is_copy);
-    let detail = if location.node_is_up {
-        group.map(|group| state_of(group, &volume.name))
-    } else {
+    let detail = if !location.node_is_up {
         Some("node unavailable".to_owned())
+    } else if is_copy {
+        volume.mirror.as_ref().map(|group| state_of(group, &volume.name))
+    } else {
+        None
     };
     let status = match detail.filter(|detail| detail != REPLICATED) {
         Some(detail) => format!("{} ({detail})", status(location)),
         None => status(location),
     };
+
     Row::from_iter([
         // A volume is identified by its name, and `--quiet` prints this field.
         ("ID".to_owned(), json!(volume.name)),

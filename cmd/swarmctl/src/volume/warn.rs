@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use manager_client::replication::successor;
 use wire::swarm::v1::volume_location::Status;
-use wire::swarm::v1::{ListLocalVolumesRequest, LocalVolume};
+use wire::swarm::v1::{ListLocalVolumesRequest, LocalVolume, VolumeLocation};
 
 use crate::client::Client;
 use crate::out;
@@ -27,58 +27,82 @@ pub(super) async fn list(client: &Client, problems_only: bool) -> Vec<LocalVolum
 }
 
 /// Prints the problems of these volumes, and says if any of them should be pinned and is not.
-pub(super) fn of_problems(volumes: &[LocalVolume]) {
+pub(super) fn print_problems(volumes: &[LocalVolume]) {
     let mut problems = volumes.iter().flat_map(|volume| &volume.problems);
     for problem in problems.by_ref().take(PROBLEMS_MAX) {
         out::note(&format!("warning: {}", problem.message));
         out::note(&format!("hint: {}", problem.hint));
     }
-    if let more @ 1.. = problems.count() {
+    let more = problems.count();
+    if more > 0 {
         out::note(&format!("warning: volumes have {more} more problems"));
     }
+
     let mut locations = volumes.iter().flat_map(|volume| &volume.locations);
-    if locations.any(|at| at.status() == Status::Unprotected) {
+    if locations.any(|location| location.status() == Status::Unprotected) {
         out::note("warning: volume pinning is off, so a task can fail over to an empty volume");
         out::note(TURN_ON);
     }
 }
 
 /// Prints the problems of all volumes.
-pub(crate) async fn of_cluster(client: &Client, is_pinning: bool) {
-    of_problems(&list(client, is_pinning).await);
+pub(crate) async fn print_cluster_problems(client: &Client, is_pinning: bool) {
+    // Without pinning, volumes that have no problem are needed too, to find the unprotected ones.
+    let problems_only = is_pinning;
+    print_problems(&list(client, problems_only).await);
 }
 
 /// Warns about tasks that a drain of these nodes would stop or separate from their volumes.
-pub(crate) async fn of_drain(client: &Client, node_ids: &[String]) {
+pub(crate) async fn before_drain(client: &Client, node_ids: &[String]) {
     let mut is_unprotected = false;
     for volume in list(client, false).await {
-        let drained = volume.locations.iter();
-        for at in drained.filter(|at| node_ids.contains(&at.node_id)) {
-            let (name, node) = (&volume.name, &at.hostname);
-            let outcome = match at.status() {
-                Status::Primary if successor(&volume, node_ids).is_some() => continue,
-                Status::Standby => {
-                    out::note(&format!(
-                        "warning: volume {name:?} cannot fail over until another node has \
-                         replaced node {node} as its standby, or the drain ends"
-                    ));
-                    continue;
-                }
-                Status::Pinned | Status::Primary => {
-                    format!("will stop and wait for node {node}, which holds")
-                }
-                Status::Unprotected => format!("will leave node {node} without the data of"),
-                _ => continue,
-            };
-            is_unprotected |= at.status() == Status::Unprotected && !at.tasks.is_empty();
-            for task in &at.tasks {
-                out::note(&format!("warning: task {task} {outcome} volume {name:?}"));
+        for location in &volume.locations {
+            if node_ids.contains(&location.node_id) {
+                warn_about_drained_copy(&volume, location, node_ids);
+                is_unprotected |=
+                    location.status() == Status::Unprotected && !location.tasks.is_empty();
             }
         }
     }
     if is_unprotected {
         out::note(TURN_ON);
     }
+
     let binds = Box::pin(super::host_paths::warn_of_drain(client, node_ids));
     let _only_a_warning = tokio::time::timeout(LIST_TIMEOUT, binds).await;
+}
+
+fn warn_about_drained_copy(
+    volume: &LocalVolume,
+    location: &VolumeLocation,
+    drained_ids: &[String],
+) {
+    let name = &volume.name;
+    let node = &location.hostname;
+
+    match location.status() {
+        // The standby takes over, and the tasks follow it.
+        Status::Primary if successor(volume, drained_ids).is_some() => {}
+        Status::Standby => out::note(&format!(
+            "warning: volume {name:?} cannot fail over until another node has replaced node \
+             {node} as its standby, or the drain ends"
+        )),
+        Status::Pinned | Status::Primary => {
+            for task in &location.tasks {
+                out::note(&format!(
+                    "warning: task {task} will stop and wait for node {node}, which holds volume \
+                     {name:?}"
+                ));
+            }
+        }
+        Status::Unprotected => {
+            for task in &location.tasks {
+                out::note(&format!(
+                    "warning: task {task} will leave node {node} without the data of volume \
+                     {name:?}"
+                ));
+            }
+        }
+        _ => {}
+    }
 }

@@ -18,8 +18,9 @@ pub(super) fn pack(source: &Path, name: &str, archive: impl Write) -> io::Result
     builder.follow_symlinks(false);
     // Older engines cannot read sparse entries.
     builder.sparse(false);
-    let mut open = vec![(source.to_owned(), PathBuf::from(name))];
-    while let Some((path, name)) = open.pop() {
+
+    let mut pending = vec![(source.to_owned(), PathBuf::from(name))];
+    while let Some((path, name)) = pending.pop() {
         let kind = path.symlink_metadata()?.file_type();
         // The directory that receives the content keeps its own owner and mode.
         if !kind.is_socket() && name != Path::new(".") {
@@ -28,10 +29,11 @@ pub(super) fn pack(source: &Path, name: &str, archive: impl Write) -> io::Result
         if kind.is_dir() {
             for child in fs::read_dir(&path)? {
                 let child = child?.file_name();
-                open.push((path.join(&child), name.join(&child)));
+                pending.push((path.join(&child), name.join(&child)));
             }
         }
     }
+
     builder.finish()
 }
 
@@ -41,14 +43,19 @@ pub(super) fn unpack(archive: impl Read, root: &str, (dir, name): (&Path, &str))
     if !dir.is_dir() {
         return Err(io::Error::other(format!("no such directory: {}", dir.display())));
     }
+
     let target = Target { root, dir, name };
-    let mut modes = Vec::new();
+    let mut directory_modes = Vec::new();
     for entry in Archive::new(archive).entries()? {
         let mut entry = entry?;
         let path = target.resolve(&entry.path()?)?;
         let is_dir = entry.header().entry_type().is_dir();
-        match path.symlink_metadata().map(|found| found.is_dir()) {
-            _ if path == dir && is_dir => {}
+
+        if path == dir && is_dir {
+            continue;
+        }
+
+        match path.symlink_metadata().map(|existing| existing.is_dir()) {
             Ok(was_dir) if was_dir != is_dir || path == dir => {
                 let what = if was_dir { "a directory" } else { "not a directory" };
                 return Err(io::Error::other(format!("{} is {what}", path.display())));
@@ -56,15 +63,17 @@ pub(super) fn unpack(archive: impl Read, root: &str, (dir, name): (&Path, &str))
             Ok(true) => {}
             Err(_) if is_dir => {
                 fs::create_dir(&path)?;
-                modes.push((path, entry.header().mode()? & 0o777));
+                directory_modes.push((path, entry.header().mode()? & 0o777));
             }
             Ok(false) | Err(_) => target.write(&mut entry, &path)?,
         }
     }
+
     // A directory may be read-only, so it gets its mode after its content.
-    let mut innermost_first = modes.into_iter().rev();
-    innermost_first
-        .try_for_each(|(path, mode)| fs::set_permissions(path, Permissions::from_mode(mode)))
+    for (path, mode) in directory_modes.into_iter().rev() {
+        fs::set_permissions(path, Permissions::from_mode(mode))?;
+    }
+    Ok(())
 }
 
 struct Target<'a> {

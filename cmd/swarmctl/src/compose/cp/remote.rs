@@ -33,7 +33,7 @@ impl Stat {
         let header = headers.find(|header| header.name.eq_ignore_ascii_case(STAT_HEADER))?;
         let stat: Value = serde_json::from_slice(&STANDARD.decode(&header.value).ok()?).ok()?;
         let mode = stat["mode"].as_u64()?;
-        let target = stat["linkTarget"].as_str().filter(|_| mode & MODE_SYMLINK != 0);
+        let target = if mode & MODE_SYMLINK == 0 { None } else { stat["linkTarget"].as_str() };
         Some(Self { is_dir: mode & MODE_DIR != 0, link_target: target.map(str::to_owned) })
     }
 }
@@ -99,7 +99,8 @@ impl<'a> Container<'a> {
         chown: bool,
         archive: impl AsyncRead + Unpin,
     ) -> Result<()> {
-        let (attempt, chown) = (self.attempt("copy to", dir), chown.to_string());
+        let attempt = self.attempt("copy to", dir);
+        let chown = chown.to_string();
         let query = [("path", dir), ("noOverwriteDirNonDir", "true"), ("copyUIDGID", &chown)];
         let channel = self.open(&attempt, "PUT", &query).await?;
         let mut body = Vec::new();

@@ -63,6 +63,7 @@ impl<'a> Job<'a> {
     pub(super) async fn attach(&self, takes_input: bool, tty: bool) -> Result<()> {
         let renewals = renew(self.client.clone(), self.service.id.clone());
         let _renewals = AbortOnDropHandle::new(tokio::spawn(renewals));
+
         let mut signals = terminal::signals()?;
         let mut following = Box::pin(self.follow(takes_input, tty));
         let signal = tokio::select! {
@@ -72,6 +73,7 @@ impl<'a> Job<'a> {
             }
             signal = signals.recv() => signal.unwrap_or_default(),
         };
+
         // Show what the command prints while it stops. A second signal leaves it to the cluster.
         let stopped = async {
             self.remove().await;
@@ -94,15 +96,18 @@ impl<'a> Job<'a> {
         let Some(mut channel) = self.connect(&task, tty).await? else {
             return outcome(&self.wait_for(TaskState::Complete).await?);
         };
+
         let mut stdio = Stdio::start(takes_input, tty)?;
-        let mut was_cut = false;
+        let mut was_interrupted = false;
         let mut failed_start = Box::pin(self.failed_start());
         loop {
             tokio::select! {
                 relayed = stdio.relay(&mut channel) => if relayed.is_ok() { break },
                 () = &mut failed_start => break,
             }
-            was_cut = true;
+
+            // The connection broke while the command may still run, so attach again.
+            was_interrupted = true;
             match self.connect(&task, tty).await {
                 Ok(Some(next)) => channel = next,
                 Ok(None) => break,
@@ -111,12 +116,13 @@ impl<'a> Job<'a> {
             stdio.resume();
         }
         drop(failed_start);
+
         stdio.finish()?;
         let ended = outcome(&self.wait_for(TaskState::Complete).await?);
         // A script must not take output with a gap, or a command that read half of its input, for a
         // success. At a terminal, the user has seen what happened.
         match ended {
-            Ok(()) if was_cut && !tty => Err(CliError::Failed(
+            Ok(()) if was_interrupted && !tty => Err(CliError::Failed(
                 "the command exited with 0, but the connection to it was interrupted, so its \
                  input or output may be incomplete"
                     .to_owned(),
@@ -136,7 +142,7 @@ impl<'a> Job<'a> {
     /// Attaches to the task, and retries for as long as a lease lasts. Returns `None` if the task
     /// has ended.
     async fn connect(&self, task: &Task, tty: bool) -> Result<Option<Channel>> {
-        let until = Instant::now() + LEASE;
+        let deadline = Instant::now() + LEASE;
         let attempt = format!("attach to {}", self.service.name());
         loop {
             let first = Input::Attach(AttachTask {
@@ -150,6 +156,7 @@ impl<'a> Job<'a> {
                 },
                 Err(error) => error,
             };
+
             match self.task().await {
                 Ok(Some(task)) if state(&task) > TaskState::Running => return Ok(None),
                 Ok(Some(task)) if task.desired_state() > TaskState::Complete => {
@@ -158,7 +165,7 @@ impl<'a> Job<'a> {
                     )));
                 }
                 Ok(None) => return Err(removed()),
-                _ if Instant::now() >= until => return Err(error),
+                _ if Instant::now() >= deadline => return Err(error),
                 _ => sleep(POLL_MAX).await,
             }
         }
@@ -171,28 +178,35 @@ impl<'a> Job<'a> {
 
     /// Waits until the task has reached or passed a state, and shows what it waits for.
     async fn wait_for(&self, goal: TaskState) -> Result<Task> {
-        let (began, mut pause) = (Instant::now(), POLL_MIN);
-        let (mut answered, mut shown, mut was_seen) = (began, String::new(), false);
+        let began = Instant::now();
+        let mut pause = POLL_MIN;
+        let mut last_answer = began;
+        let mut last_obstacle = String::new();
+        let mut was_seen = false;
+
         loop {
             match self.task().await {
                 Ok(Some(task)) if state(&task) >= goal => return Ok(task),
                 Ok(Some(task)) => {
-                    (answered, was_seen) = (Instant::now(), true);
+                    last_answer = Instant::now();
+                    was_seen = true;
+
                     let why = obstacle(&task, began.elapsed())?;
-                    if why != shown && !why.is_empty() && !self.quiet {
+                    if why != last_obstacle && !why.is_empty() && !self.quiet {
                         out::note(&format!("{}: {why}", self.service.name()));
                     }
-                    shown = why;
+                    last_obstacle = why;
                 }
                 Ok(None) if was_seen || goal > TaskState::Running || began.elapsed() > LEASE => {
                     return Err(removed());
                 }
                 Ok(None) => {}
-                Err(error) if !error.is_transient() || answered.elapsed() > LEASE => {
+                Err(error) if !error.is_transient() || last_answer.elapsed() > LEASE => {
                     return Err(error);
                 }
                 Err(_) => {}
             }
+
             sleep(pause).await;
             pause = POLL_MAX.min(pause + pause / 2);
         }
@@ -200,9 +214,11 @@ impl<'a> Job<'a> {
 
     /// Removes the job, and waits until its task has stopped.
     async fn remove(&self) {
-        let (id, name) = (&self.service.id, self.service.name());
+        let id = &self.service.id;
+        let name = self.service.name();
         let request = RemoveServiceRequest { service_id: id.clone() };
-        let (attempt, mut control) = (format!("remove job {name}"), self.client.control());
+        let attempt = format!("remove job {name}");
+        let mut control = self.client.control();
         match call(&attempt, control.remove_service(request)).await {
             Err(why) if !why.is_not_found() => return out::note(&format!("warning: {why}")),
             _ => {}

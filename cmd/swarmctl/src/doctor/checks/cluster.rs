@@ -22,7 +22,7 @@ const ADD_MANAGERS: &str = "three or five managers tolerate failures; add one wi
 
 pub(super) fn evaluate(evidence: &Evidence, report: &mut DoctorReport) {
     match &evidence.status {
-        Some(status) => quorum(evidence, status, report),
+        Some(status) => check_quorum(evidence, status, report),
         None => report.notes.push(
             "This node is a worker, so only it was examined. A manager examines all nodes.".into(),
         ),
@@ -57,16 +57,21 @@ fn site_address(evidence: &Evidence, report: &mut DoctorReport) {
     report.notes.extend(address::summaries(ingress));
 }
 
-fn quorum(evidence: &Evidence, status: &StatusResponse, report: &mut DoctorReport) {
+fn check_quorum(evidence: &Evidence, status: &StatusResponse, report: &mut DoctorReport) {
     let is_voter = |member: &&Member| member.role() != Role::Learner;
     let voters = status.members.iter().filter(is_voter).count();
     let is_missing = |member: &&Member| match member.reachability() {
         Reachability::Unspecified => member.version.is_empty(),
         known => known == Reachability::Unreachable,
     };
-    let missing = status.members.iter().filter(is_missing);
-    let missing: Vec<_> = missing.map(|m| name_of(evidence, &m.node_id)).collect();
-    let mut found = report.check(Check::Quorum, "");
+    let missing: Vec<_> = status
+        .members
+        .iter()
+        .filter(is_missing)
+        .map(|member| name_of(evidence, &member.node_id))
+        .collect();
+
+    let mut recorder = report.check(Check::Quorum, "");
     if !status.has_quorum {
         let needed = voters / 2 + 1;
         let mut problem =
@@ -76,29 +81,33 @@ fn quorum(evidence: &Evidence, status: &StatusResponse, report: &mut DoctorRepor
         }
         let fix = "start the missing managers; if they are lost for good, follow \"Recover from \
                    quorum loss\" in the manual's page on disaster recovery";
-        found.fail(problem, fix);
+        recorder.fail(problem, fix);
         report.notes.push(
             "Without a quorum, only this node was examined, and the state of the others may be \
              out of date. Run this command on each of them."
                 .into(),
         );
-    } else if let Some(spare) = fault_tolerance(status).filter(|_| !missing.is_empty()) {
-        let (names, spare) = (listed(&missing), counted(spare, "more manager"));
+    } else if let Some(spare) = fault_tolerance(status)
+        && !missing.is_empty()
+    {
+        let names = listed(&missing);
+        let spare = counted(spare, "more manager");
         let problem = format!("no answer from {names}; the cluster can lose {spare}");
-        found.warn(problem, "start that manager, or demote and replace it");
+        recorder.warn(problem, "start that manager, or demote and replace it");
     } else if voters == 1 && evidence.survey.nodes.len() >= 3 {
         let problem = "the cluster has one manager, and cannot be changed while that is down";
-        found.warn(problem.into(), ADD_MANAGERS);
+        recorder.warn(problem.into(), ADD_MANAGERS);
     } else if voters.is_multiple_of(2) {
         let fewer = voters.saturating_sub(1);
         let problem = format!("{voters} managers tolerate no more failures than {fewer}");
-        found.warn(problem, ADD_MANAGERS);
+        recorder.warn(problem, ADD_MANAGERS);
     }
+
     for member in &status.members {
         for problem in &member.problems {
             let kind = &problem.kind;
-            let mut found = report.check(Check::Quorum, name_of(evidence, &member.node_id));
-            found.fail(format!("the manager reports {kind}"), &problem.message);
+            let mut recorder = report.check(Check::Quorum, name_of(evidence, &member.node_id));
+            recorder.fail(format!("the manager reports {kind}"), &problem.message);
         }
     }
 }
@@ -106,7 +115,7 @@ fn quorum(evidence: &Evidence, status: &StatusResponse, report: &mut DoctorRepor
 /// Checks a node's record in the cluster state. The node's own measurements take precedence.
 fn check_node_record(evidence: &Evidence, node: &SurveyedNode, report: &mut DoctorReport) {
     let name = name_of(evidence, &node.id);
-    let mut found = report.check(Check::Nodes, name);
+    let mut recorder = report.check(Check::Nodes, name);
     if node.is_down {
         let fix = "start the machine and its daemon, and run this command there; if the machine \
                    is gone, run `swarmctl node recover NODE`, and remove the node";
@@ -115,19 +124,22 @@ fn check_node_record(evidence: &Evidence, node: &SurveyedNode, report: &mut Doct
             "drain" => Severity::Warning,
             _ => Severity::Error,
         };
-        found.add(severity, format!("the node is down: {}", node.message), fix);
+        recorder.add(severity, format!("the node is down: {}", node.message), fix);
     } else if node.is_stock_engine {
         let note = format!("Node {name} is a stock Docker Engine, which cannot be examined.");
         report.notes.push(note);
     }
+
     if evidence.examined.contains_key(&node.id) {
         return;
     }
     if !node.is_down && !node.network_problem.is_empty() {
         super::network::reported(name, &node.network_problem, report);
     }
+
     let local = evidence.examined.get(&evidence.survey.node_id);
-    if (1..local.map_or(0, |local| local.time_ns)).contains(&node.certificate_expires_ns) {
+    let now_ns = local.map_or(0, |local| local.time_ns);
+    if node.certificate_expires_ns > 0 && node.certificate_expires_ns < now_ns {
         super::machine::expired(name, node.certificate_expires_ns, report);
     }
 }

@@ -50,7 +50,7 @@ pub(super) fn evaluate(
         report.check(Check::Engines, name).fail(problem, fix);
     }
     if let Some(facts) = &node.engine {
-        engine(facts, &mut report.check(Check::Engines, name));
+        check_engine(facts, &mut report.check(Check::Engines, name));
     }
 }
 
@@ -78,7 +78,8 @@ fn clock(name: &str, node: &Examination, report: &mut DoctorReport) {
 }
 
 fn certificate(name: &str, node: &Examination, report: &mut DoctorReport) {
-    let (begins, expires) = (node.certificate_begins_ns, node.certificate_expires_ns);
+    let begins = node.certificate_begins_ns;
+    let expires = node.certificate_expires_ns;
     if node.time_ns > expires {
         return expired(name, expires, report);
     }
@@ -135,32 +136,35 @@ fn space(disk: &FileSystemFacts, fix: &str, found: &mut Recorder<'_>) {
         found.add(severity, format!("{path} has {free} of {total} free"), fix);
     }
     if is_low(disk.free_inodes, disk.total_inodes) {
-        let (free, total) = (disk.free_inodes, disk.total_inodes);
+        let free = disk.free_inodes;
+        let total = disk.total_inodes;
         found.warn(format!("{path} has {free} of {total} inodes free"), fix);
     }
 }
 
-fn engine(engine: &EngineFacts, found: &mut Recorder<'_>) {
+fn check_engine(engine: &EngineFacts, recorder: &mut Recorder<'_>) {
     let version = &engine.version;
     if engine.is_podman {
         let problem = format!(
             "the engine is Podman {version}: overlay networks, the routing mesh and pinning of \
-             image tags do not work with it"
+             image tags do not work with network"
         );
-        return found.warn(problem, "install Docker Engine on this node");
+        return recorder.warn(problem, "install Docker Engine on this node");
     }
+
     if engine.firewall_backend.starts_with("nftables") {
         let problem = "the engine's nftables backend drops the traffic of the routing mesh";
         let fix = "set \"firewall-backend\" to \"iptables\" in /etc/docker/daemon.json, and \
                    restart Docker";
-        found.fail(problem.into(), fix);
+        recorder.fail(problem.into(), fix);
     }
+
     if breaks_internal_dns(version) {
         let problem = format!(
             "Docker {version} does not resolve service names for containers that are only on \
              internal networks"
         );
-        found.warn(problem, "upgrade Docker to 26.1.3 or newer");
+        recorder.warn(problem, "upgrade Docker to 26.1.3 or newer");
     }
 }
 

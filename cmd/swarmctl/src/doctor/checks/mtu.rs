@@ -14,17 +14,19 @@ pub(super) fn evaluate(
     report: &mut DoctorReport,
 ) {
     let name = name_of(evidence, id);
-    paths(evidence, name, node, report);
+    check_paths(evidence, name, node, report);
     // The packets of a single node cross no link.
-    if let Some(link_mtu) = link_mtu(evidence, id, node).filter(|_| evidence.survey.nodes.len() > 1)
+    if let Some(link_mtu) = link_mtu(evidence, id, node)
+        && evidence.survey.nodes.len() > 1
     {
-        networks(evidence, (name, link_mtu), node, report);
+        check_networks(evidence, (name, link_mtu), node, report);
     }
 }
 
 /// Reports the peers that answer small probes but not large ones, with or without WireGuard.
-fn paths(evidence: &Evidence, name: &str, node: &Examination, report: &mut DoctorReport) {
-    let (mut narrow, mut bytes) = (Vec::new(), 0);
+fn check_paths(evidence: &Evidence, name: &str, node: &Examination, report: &mut DoctorReport) {
+    let mut narrow_peers = Vec::new();
+    let mut bytes = 0;
     let probes = node.peers.iter().chain(&node.encrypted_peers);
     for probe in probes.filter(|probe| probe.small_passes) {
         let Some(peer) = evidence.survey.nodes.iter().find(|n| n.ip == probe.ip) else {
@@ -32,13 +34,14 @@ fn paths(evidence: &Evidence, name: &str, node: &Examination, report: &mut Docto
         };
         report.ran.insert(Check::Mtu);
         let peer = name_of(evidence, &peer.id);
-        if !probe.large_passes && !narrow.contains(&peer) {
-            narrow.push(peer);
+        if !probe.large_passes && !narrow_peers.contains(&peer) {
+            narrow_peers.push(peer);
             bytes = probe.large_bytes;
         }
     }
-    if !narrow.is_empty() {
-        let names = listed(&narrow);
+
+    if !narrow_peers.is_empty() {
+        let names = listed(&narrow_peers);
         let problem = format!("small packets reach {names}, but those of {bytes} bytes are lost");
         let fix = "lower the MTU of the nodes' interfaces to that of the path";
         report.check(Check::Mtu, name).fail(problem, fix);
@@ -54,34 +57,35 @@ fn link_mtu(evidence: &Evidence, id: &str, node: &Examination) -> Option<u32> {
 }
 
 /// Reports the networks whose packets are too large for a node's link.
-fn networks(
+fn check_networks(
     evidence: &Evidence,
     (name, link_mtu): (&str, u32),
     node: &Examination,
     report: &mut DoctorReport,
 ) {
-    let fitting = |network: &SurveyedNetwork| {
-        let floor = u32::from(network.is_dual_stack) * u32::from(dual_stack::MTU_MIN);
+    let largest_mtu = |network: &SurveyedNetwork| {
+        let floor = if network.is_dual_stack { u32::from(dual_stack::MTU_MIN) } else { 0 };
         link_mtu.saturating_sub(network.overhead_bytes).max(floor)
     };
     let networks = evidence.survey.networks.iter();
-    let too_large: Vec<_> = networks.filter(|it| it.mtu > fitting(it)).collect();
+    let too_large: Vec<_> = networks.filter(|network| network.mtu > largest_mtu(network)).collect();
     if too_large.is_empty() {
         return;
     }
-    let names: Vec<_> = too_large.iter().map(|it| it.name.as_str()).collect();
+
+    let names: Vec<_> = too_large.iter().map(|network| network.name.as_str()).collect();
     let problem = format!(
         "the MTU of these networks is too large for the node's link of {link_mtu} bytes: {}",
         listed(&names)
     );
-    let mut found = report.check(Check::Mtu, name);
+    let mut recorder = report.check(Check::Mtu, name);
     if node.version.starts_with("0.3.") {
-        found.fail(
+        recorder.fail(
             format!("{problem}; large requests to a service on another node hang"),
             "upgrade swarmd on the node",
         )
     } else {
-        found.warn(
+        recorder.warn(
             format!("{problem}; TCP adapts, but large UDP datagrams can be lost"),
             "if your services send such datagrams, create the networks again; by default they \
              get an MTU that fits",

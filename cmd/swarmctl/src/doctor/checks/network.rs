@@ -19,7 +19,7 @@ pub(super) fn evaluate(
     report: &mut DoctorReport,
 ) {
     manager_ports(evidence, name, node, report);
-    data_path(evidence, name, node, report);
+    check_data_path(evidence, name, node, report);
     proxy_ports(evidence, name, node, report);
     if let Some(facts) = &node.kernel {
         kernel(facts, &mut report.check(Check::Network, name));
@@ -32,8 +32,8 @@ pub(super) fn evaluate(
 /// Checks the data path addresses and the encryption of task traffic.
 pub(super) fn evaluate_cluster(evidence: &Evidence, report: &mut DoctorReport) {
     let survey = &evidence.survey;
-    let up = || survey.nodes.iter().filter(|node| !node.is_down);
-    for node in up() {
+    let live_nodes = || survey.nodes.iter().filter(|node| !node.is_down);
+    for node in live_nodes() {
         let name = name_of(evidence, &node.id);
         let advertised = evidence.examined.get(&node.id).map(|e| &e.advertised_ip);
         if let Some(ip) = advertised.filter(|ip| !ip.is_empty() && **ip != node.ip) {
@@ -42,41 +42,48 @@ pub(super) fn evaluate_cluster(evidence: &Evidence, report: &mut DoctorReport) {
             let fix = format!("restart it with --data-path-addr {ip}, or with the address in use");
             report.check(Check::Network, name).warn(problem, &fix);
         }
+
         if survey.wireguard_port != 0 && node.lacks_wireguard && node.network_problem.is_empty() {
             let problem = "the node cannot encrypt, so it gets no tasks on encrypted networks";
             let fix = format!("it needs {}", types::data_path::REQUIREMENTS);
             report.check(Check::Network, name).warn(problem.into(), &fix);
         }
     }
-    let port = match survey.wireguard_port {
-        0 => return,
-        port => format!("{port}/udp"),
-    };
-    let names = |holds: fn(&SurveyedNode) -> bool| -> Vec<_> {
-        let nodes = survey.nodes.iter().filter(|node| holds(node));
+
+    if survey.wireguard_port == 0 {
+        return;
+    }
+    let port = format!("{}/udp", survey.wireguard_port);
+    let names_where = |predicate: fn(&SurveyedNode) -> bool| -> Vec<_> {
+        let nodes = survey.nodes.iter().filter(|node| predicate(node));
         nodes.map(|node| name_of(evidence, &node.id)).collect()
     };
+
     if survey.prepares_encryption {
         let problem =
             "traffic is not encrypted yet: not all nodes reach each other through WireGuard";
-        let fix = match names(|node| node.is_disconnected)[..] {
+        let fix = match names_where(|node| node.is_disconnected)[..] {
             [] => format!("open {port} between the nodes"),
             ref stopped => format!("start swarmd on {}", listed(stopped)),
         };
         report.check(Check::Network, "").warn(problem.into(), &fix);
     }
-    let unconfirmed = names(|node| node.may_send_cleartext);
+
+    let unconfirmed = names_where(|node| node.may_send_cleartext);
     for name in &unconfirmed {
         let problem = "the node has not confirmed that traffic is encrypted, so its containers may \
                        still send cleartext";
         let fix = "start swarmd there, or turn the machine off and remove the node";
         report.check(Check::Network, name).fail(problem.into(), fix);
     }
-    let count = |kind| up().filter(|node| node.wireguard == kind).count();
-    let scope = match survey.encrypts_traffic {
-        true if unconfirmed.is_empty() => "all networks and the routing mesh",
-        true => "traffic only on the nodes that are up",
-        false => "the networks with the option \"encrypted\"",
+
+    let count = |kind| live_nodes().filter(|node| node.wireguard == kind).count();
+    let scope = if !survey.encrypts_traffic {
+        "the networks with the option \"encrypted\""
+    } else if unconfirmed.is_empty() {
+        "all networks and the routing mesh"
+    } else {
+        "traffic only on the nodes that are up"
     };
     report.notes.push(format!(
         "WireGuard on {port} encrypts {scope} (nodes: {} kernel, {} userspace).",
@@ -137,7 +144,8 @@ fn manager_ports(evidence: &Evidence, name: &str, node: &Examination, report: &m
         if probe.error.is_empty() || evidence.survey.nodes.iter().any(is_down) {
             continue;
         }
-        let (addr, why) = (&probe.addr, &probe.error);
+        let addr = &probe.addr;
+        let why = &probe.error;
         let port = format!("{}/tcp", addr.rsplit(':').next().unwrap_or_default());
         let firewall_hint = firewall_hint(evidence, &[id.unwrap_or(addr)], &port);
         let problem = format!("cannot reach the manager at {addr}: {why}");
@@ -145,8 +153,9 @@ fn manager_ports(evidence: &Evidence, name: &str, node: &Examination, report: &m
     }
 }
 
-fn data_path(evidence: &Evidence, name: &str, node: &Examination, report: &mut DoctorReport) {
-    let (mut silent, mut severity) = (Vec::new(), Severity::Warning);
+fn check_data_path(evidence: &Evidence, name: &str, node: &Examination, report: &mut DoctorReport) {
+    let mut silent = Vec::new();
+    let mut severity = Severity::Warning;
     for probe in &node.peers {
         let peer = evidence.survey.nodes.iter().find(|n| n.ip == probe.ip);
         let Some(peer) = peer.filter(|peer| is_conclusive(evidence, peer, probe)) else {
@@ -161,6 +170,7 @@ fn data_path(evidence: &Evidence, name: &str, node: &Examination, report: &mut D
             }
         }
     }
+
     if !silent.is_empty() {
         let port = format!("{}/udp", evidence.survey.data_path_port);
         let names: Vec<_> = silent.iter().map(|id| name_of(evidence, id)).collect();
@@ -192,7 +202,8 @@ fn kernel(kernel: &KernelFacts, found: &mut Recorder<'_>) {
         let fix = "run `sysctl -w net.ipv4.conf.vxmesh.rp_filter=2`, and correct /etc/sysctl.d";
         found.fail(problem.into(), fix);
     }
-    let (count, max) = (kernel.conntrack_count, kernel.conntrack_max);
+    let count = kernel.conntrack_count;
+    let max = kernel.conntrack_max;
     if max > 0 && count.saturating_mul(100) / max >= CONNTRACK_PERCENT_MAX {
         let problem = format!("the connection tracking table holds {count} of {max} entries");
         let more = max.saturating_mul(2);

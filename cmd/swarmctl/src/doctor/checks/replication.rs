@@ -8,25 +8,29 @@ use crate::doctor::report::{Check, DoctorReport};
 
 /// Replication is optional, so an obstacle is an error only on a node that has a copy.
 pub(super) fn evaluate(evidence: &Evidence, report: &mut DoctorReport) {
-    let mut unused = BTreeMap::<_, Vec<_>>::new();
+    let mut nodes_by_obstacle = BTreeMap::<_, Vec<_>>::new();
     for (id, node) in &evidence.examined {
         let facts = node.replication.as_ref();
         let Some(facts) = facts.filter(|facts| !facts.unsupported.is_empty()) else {
             continue;
         };
-        let (name, why) = (name_of(evidence, id), facts.unsupported.as_str());
+        let name = name_of(evidence, id);
+        let why = facts.unsupported.as_str();
         if facts.copies == 0 {
-            unused.entry(why).or_default().push(name);
+            nodes_by_obstacle.entry(why).or_default().push(name);
             continue;
         }
+
         let parts = why.split_once("\nhint: ");
         let (cause, fix) = parts.unwrap_or((why, "correct that, or drain the node"));
         let problem = format!("the node has a copy of a replicated volume, but {cause}");
         report.check(Check::Disks, name).fail(problem, fix);
     }
-    for (why, mut names) in unused {
+
+    for (why, mut names) in nodes_by_obstacle {
         names.sort_unstable();
-        let (names, why) = (listed(&names), why.replace("\nhint: ", "; "));
+        let names = listed(&names);
+        let why = why.replace("\nhint: ", "; ");
         let note = format!("Volumes cannot be replicated on {names}: {why}.");
         report.notes.push(note);
     }

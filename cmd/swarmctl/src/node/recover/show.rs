@@ -15,6 +15,7 @@ pub(super) fn plan(plan: &RecoveryPlan, allow_empty: bool) -> Result<()> {
         out::note(&format!("node {node} holds no volume that needs a recovery"));
         return Ok(());
     }
+
     let heading = ["GROUP", "VOLUME", "SERVICES", "NEWEST BACKUP", "ACTION"];
     let mut rows = vec![heading.map(str::to_owned).to_vec()];
     for (number, group) in (1..).zip(&plan.groups) {
@@ -29,6 +30,7 @@ pub(super) fn plan(plan: &RecoveryPlan, allow_empty: bool) -> Result<()> {
         }));
     }
     out::print(&table::align(&rows))?;
+
     for (number, group) in (1..).zip(&plan.groups) {
         for text in [&group.problem, &group.warning] {
             if !text.is_empty() {
@@ -37,7 +39,8 @@ pub(super) fn plan(plan: &RecoveryPlan, allow_empty: bool) -> Result<()> {
         }
         for (volume, _) in volumes(group).filter(|(_, source)| *source == Source::Empty) {
             if !volume.other_copies.is_empty() {
-                let (name, nodes) = (&volume.name, volume.other_copies.join(", "));
+                let name = &volume.name;
+                let nodes = volume.other_copies.join(", ");
                 out::note(&format!("another copy of volume {name} is on {nodes}"));
             }
         }
@@ -47,7 +50,8 @@ pub(super) fn plan(plan: &RecoveryPlan, allow_empty: bool) -> Result<()> {
 
 /// Explains a group of replicated volumes whose primary is the lost node.
 pub(super) fn replicated(group: &MirrorStatus) {
-    let (names, trouble) = (replication::names(group), replication::trouble(group));
+    let names = replication::names(group);
+    let trouble = replication::trouble(group);
     out::note(&format!("no backup is restored over replicated volume {names}"));
     out::note_with_hints(&format!("warning: {trouble}"));
 }
@@ -55,24 +59,29 @@ pub(super) fn replicated(group: &MirrorStatus) {
 pub(super) fn restored(done: &OperationStatus) {
     let outcome = done.outcome.clone().unwrap_or_default();
     for snapshot in &outcome.snapshots {
-        let (id, time) = (&snapshot.id, listing::time(snapshot.time_ns));
+        let id = &snapshot.id;
+        let time = listing::time(snapshot.time_ns);
         let volume = &done.volume;
         out::note(&format!("restored volume {volume} from snapshot {id:.8} of {time}"));
     }
     if !outcome.previous_volume.is_empty() {
-        let (node, kept) = (&done.hostname, outcome.previous_volume);
+        let node = &done.hostname;
+        let kept = outcome.previous_volume;
         out::note(&format!("what node {node} had before is kept in {kept}"));
     }
 }
 
 pub(super) fn recovered(group: &RecoveryGroup) {
-    let (names, node) = (names(group).join(", "), &group.destination);
+    let names = names(group).join(", ");
+    let node = &group.destination;
     out::note(&format!("recovered {names} on node {node}"));
     for (volume, _) in volumes(group).filter(|(_, source)| *source == Source::Empty) {
         let name = &volume.name;
         out::note(&format!("warning: volume {name} starts without the data of the lost node"));
         if let Some(dump) = &volume.backup {
-            let (target, slot, id) = (&dump.target, dump.slot, &dump.snapshot);
+            let target = &dump.target;
+            let slot = dump.slot;
+            let id = &dump.snapshot;
             out::note(&format!(
                 "hint: fetch its dump with `swarmctl volume restore {name} --target {target} \
                  --slot {slot} --snapshot {id:.8} --as NAME`, and load it"

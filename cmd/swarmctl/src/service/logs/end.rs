@@ -37,13 +37,16 @@ async fn service_has_ended(client: &Client, id: &str) -> Option<bool> {
         Ok(answer) => answer.service?.spec?,
         Err(error) => return Some(error.is_not_found()),
     };
-    let gives_up =
-        |p: api::RestartPolicy| p.condition() != RestartCondition::Any || p.max_attempts > 0;
+
+    let gives_up = |policy: api::RestartPolicy| {
+        policy.condition() != RestartCondition::Any || policy.max_attempts > 0
+    };
     let may_end = spec.task.as_ref()?.restart.is_some_and(gives_up)
         || crate::spec::mode::is_job(spec.mode.as_ref());
     if !may_end || options::read(&spec).0.schedule.is_some() {
         return Some(false);
     }
+
     let request =
         WatchServiceRequest { service_id: id.to_owned(), tasks_max: 1, until_settled: true };
     let mut updates = call(ATTEMPT, client.cluster().watch_service(request)).await.ok()?;

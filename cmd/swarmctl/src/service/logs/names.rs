@@ -45,27 +45,30 @@ impl Names {
     }
 
     /// Returns a line's prefix, padded to the longest one so far.
-    pub(super) async fn prefix(&mut self, context: &LogContext, how: Prefix) -> String {
+    pub(super) async fn prefix(&mut self, context: &LogContext, style: Prefix) -> String {
         let id = |id: &str| {
-            if how.whole_ids { id.to_owned() } else { short(id) }
+            if style.whole_ids { id.to_owned() } else { short(id) }
         };
-        let (task, node) = if how.ids_only {
+
+        let (task, node) = if style.ids_only {
             (id(&context.task_id), id(&context.node_id))
         } else {
             let slot = self.slot(&context.task_id).await;
             let service = self.service(&context.service_id).await;
             let node = self.node(&context.node_id).await;
+
             // If the service is unknown, assume that slot 0 means a global service.
             let by_node = service.as_ref().map_or(slot == 0, |s| s.by_node);
             let place = if by_node { id(&context.node_id) } else { slot.to_string() };
             let service = service.map_or_else(|| short(&context.service_id), |s| s.name);
-            let task = if how.task_ids {
+            let task = if style.task_ids {
                 format!("{service}.{place}.{}", id(&context.task_id))
             } else {
                 format!("{service}.{place}")
             };
             (task, node)
         };
+
         let name = escape::line(&format!("{task}@{node}"));
         self.width = self.width.max(name.chars().count()).min(WIDTH_MAX);
         format!("{name:<0$}    | ", self.width)

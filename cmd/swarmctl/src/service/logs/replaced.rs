@@ -14,11 +14,12 @@ use crate::out::human;
 pub(super) async fn tasks(client: &Client, service_ids: &[String]) -> Result<BTreeSet<String>> {
     let filters =
         api::list_tasks_request::Filters { service_ids: service_ids.to_vec(), ..<_>::default() };
-    Ok(among(&list::tasks(client, &filters, true).await?))
+    Ok(replaced_among(&list::tasks(client, &filters, true).await?))
 }
 
-fn among(all: &[Task]) -> BTreeSet<String> {
+fn replaced_among(tasks: &[Task]) -> BTreeSet<String> {
     let state = |task: &Task| (task.status.as_ref()).map_or(TaskState::New, api::TaskStatus::state);
+
     // A running task outranks a later one that a rollback has stopped.
     let rank = |task: &Task| {
         let created = task.meta.as_ref().and_then(|meta| meta.created_at.as_ref());
@@ -27,24 +28,26 @@ fn among(all: &[Task]) -> BTreeSet<String> {
             None => (state(task) == TaskState::Running, 0, Some(human::to_timestamp(created))),
         }
     };
+
     // The run of a job replaces all tasks of earlier runs. A global service has a task per node.
-    let place = |task: &Task| {
+    let replica_key = |task: &Task| {
         let node = (task.slot == 0).then(|| task.node_id.clone());
         let slot = task.job_iteration.is_none().then_some((task.slot, node));
         (task.service_id.clone(), slot)
     };
+
     let mut latest = BTreeMap::new();
     let has_run = |task: &&Task| (TaskState::Starting..=TaskState::Failed).contains(&state(task));
-    for task in all.iter().filter(has_run) {
-        let known = latest.entry(place(task)).or_insert(rank(task));
-        *known = rank(task).max(*known);
+    for task in tasks.iter().filter(has_run) {
+        let best_rank = latest.entry(replica_key(task)).or_insert(rank(task));
+        *best_rank = rank(task).max(*best_rank);
     }
+
     let is_replaced = |task: &&Task| {
         state(task) > TaskState::Running
-            && latest.get(&place(task)).is_some_and(|at| *at > rank(task))
+            && latest.get(&replica_key(task)).is_some_and(|best_rank| *best_rank > rank(task))
     };
-    let replaced = all.iter().filter(is_replaced);
-    replaced.map(|task| task.id.clone()).collect()
+    tasks.iter().filter(is_replaced).map(|task| task.id.clone()).collect()
 }
 
 #[cfg(test)]
@@ -66,7 +69,7 @@ mod tests {
             ..<_>::default()
         };
         let all: Vec<_> = (1..).zip(tasks).map(task).collect();
-        among(&all).into_iter().collect()
+        replaced_among(&all).into_iter().collect()
     }
 
     #[test]

@@ -41,7 +41,7 @@ fn shortened(id: &str, length: usize, args: &ListArgs) -> String {
     id.chars().take(length).collect()
 }
 
-pub(super) fn snapshots(all: &[BackupSnapshot], own: &str, args: &ListArgs) -> Result<()> {
+pub(super) fn snapshots(snapshots: &[BackupSnapshot], own: &str, args: &ListArgs) -> Result<()> {
     let row = |snapshot: &BackupSnapshot| {
         json!({
             "ID": shortened(&snapshot.id, 8, args),
@@ -53,6 +53,7 @@ pub(super) fn snapshots(all: &[BackupSnapshot], own: &str, args: &ListArgs) -> R
             "Origin": origin(snapshot, own),
         })
     };
+
     let columns = &[
         ("ID", "ID"),
         ("Time", "TIME"),
@@ -62,12 +63,13 @@ pub(super) fn snapshots(all: &[BackupSnapshot], own: &str, args: &ListArgs) -> R
         ("Node", "NODE"),
         ("Origin", "ORIGIN"),
     ];
-    table(columns, all.iter().rev().map(row), args)
+    table(columns, snapshots.iter().rev().map(row), args)
 }
 
 pub(super) async fn operations(client: &Client, args: &ListArgs) -> Result<()> {
-    let mut all = list_operations(client, "").await?;
-    all.sort_by_key(|operation| std::cmp::Reverse(operation.created_at_ns));
+    let mut operations = list_operations(client, "").await?;
+    operations.sort_by_key(|operation| std::cmp::Reverse(operation.created_at_ns));
+
     let row = |operation: OperationStatus| {
         let phase = operation.phase().as_str_name();
         let progress = progress(&operation);
@@ -76,6 +78,7 @@ pub(super) async fn operations(client: &Client, args: &ListArgs) -> Result<()> {
             "" => progress.unwrap_or_else(|| outcome.message.replace('\n', "; ")),
             kept => format!("previous data in {kept}"),
         };
+
         json!({
             "ID": shortened(&operation.id, 12, args),
             "Kind": operation.kind,
@@ -87,6 +90,7 @@ pub(super) async fn operations(client: &Client, args: &ListArgs) -> Result<()> {
             "Message": message,
         })
     };
+
     let columns = &[
         ("ID", "ID"),
         ("Kind", "KIND"),
@@ -97,7 +101,7 @@ pub(super) async fn operations(client: &Client, args: &ListArgs) -> Result<()> {
         ("Started", "STARTED"),
         ("Message", "MESSAGE"),
     ];
-    table(columns, all.into_iter().map(row), args)
+    table(columns, operations.into_iter().map(row), args)
 }
 
 async fn list_health(client: &Client) -> Result<Vec<BackupHealth>> {
@@ -114,7 +118,7 @@ pub(crate) async fn health(client: &Client) -> Vec<BackupHealth> {
 }
 
 pub(super) async fn status(client: &Client, args: &ListArgs) -> Result<()> {
-    let all = list_health(client).await?;
+    let backups = list_health(client).await?;
     let row = |health: &BackupHealth| {
         json!({
             "ID": subject(&health.volume, health.slot),
@@ -131,6 +135,7 @@ pub(super) async fn status(client: &Client, args: &ListArgs) -> Result<()> {
             },
         })
     };
+
     let columns = &[
         ("Volume", "VOLUME"),
         ("Target", "TARGET"),
@@ -138,8 +143,8 @@ pub(super) async fn status(client: &Client, args: &ListArgs) -> Result<()> {
         ("LastBackup", "LAST BACKUP"),
         ("Status", "STATUS"),
     ];
-    table(columns, all.iter().map(row), args)?;
-    warn(&all);
+    table(columns, backups.iter().map(row), args)?;
+    warn(&backups);
     Ok(())
 }
 

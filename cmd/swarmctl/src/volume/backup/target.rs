@@ -136,27 +136,29 @@ fn text_of(path: &Path) -> Result<String> {
 /// Reads an environment file, or an AWS credentials file with one profile. Errors quote no line,
 /// because it may hold a secret.
 fn credentials(text: &str) -> Result<Vec<TargetCredential>, String> {
-    let mut all: Vec<TargetCredential> = Vec::new();
+    let mut parsed: Vec<TargetCredential> = Vec::new();
     for (line, number) in text.lines().map(str::trim).zip(1..) {
         if line.is_empty() || line.starts_with(['#', ';', '[']) {
             continue;
         }
+
         let pair = line.strip_prefix("export ").unwrap_or(line).split_once('=');
         let (name, value) = pair.ok_or_else(|| format!("line {number} is not NAME=VALUE"))?;
         let name = match name.trim().to_ascii_uppercase() {
             name if name == "REGION" || name == "AWS_REGION" => "AWS_DEFAULT_REGION".to_owned(),
             name => name,
         };
-        if all.iter().any(|known| known.name == name) {
+        if parsed.iter().any(|known| known.name == name) {
             return Err(format!("line {number} sets a variable for the second time"));
         }
+
         let value = value.trim();
         let unquoted = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
-        let value = unquoted('"').or(unquoted('\'')).unwrap_or(value);
-        let value = value.to_owned().into();
-        all.push(TargetCredential { name, value });
+        let bare_value = unquoted('"').or(unquoted('\'')).unwrap_or(value);
+        parsed.push(TargetCredential { name, value: bare_value.to_owned().into() });
     }
-    if all.is_empty() { Err("it sets no variable".to_owned()) } else { Ok(all) }
+
+    if parsed.is_empty() { Err("it sets no variable".to_owned()) } else { Ok(parsed) }
 }
 
 pub(super) async fn run(client: &Client, command: Command) -> Result<()> {
@@ -201,19 +203,22 @@ pub(super) async fn run(client: &Client, command: Command) -> Result<()> {
 /// Adds a target, tests it and prints any generated password. The target is confirmed last, so that
 /// no backup is encrypted with a password that the user has not seen.
 async fn add(client: &Client, request: pb::AddTargetRequest) -> Result<()> {
-    let (name, is_generated) = (request.name.clone(), request.password.is_empty());
+    let name = request.name.clone();
+    let is_generated = request.password.is_empty();
     let attempt = format!("add backup target {name}");
     let is_read_only = request.settings.as_ref().is_some_and(|s| s.read_only());
     call(&attempt, client.backups().add_target(request)).await?;
-    let found = check(client, &name, &attempt).await?;
+
+    let existing = check(client, &name, &attempt).await?;
     // With a generated password, the repository is that of an earlier attempt.
-    if !found.is_empty() && !is_generated && !is_read_only {
-        out::note(&format!("warning: {found}, and only one cluster may write to it"));
+    if !existing.is_empty() && !is_generated && !is_read_only {
+        out::note(&format!("warning: {existing}, and only one cluster may write to it"));
         out::note(&format!(
             "hint: if another cluster still does, run `swarmctl backup target update {name} \
              --read-only`"
         ));
     }
+
     let mut result = name.clone();
     if is_generated {
         result = repository(client, &name, String::new(), 1).await?.password;
@@ -221,12 +226,14 @@ async fn add(client: &Client, request: pb::AddTargetRequest) -> Result<()> {
     }
     let unshown = |error| CliError::Failed(format!("cannot {attempt}: {error}"));
     out::print(&result).map_err(unshown)?;
+
     update(client, &name, TargetChanges::default(), true).await
 }
 
 /// Tests a target. Returns a message if its location already holds backups.
 async fn check(client: &Client, name: &str, attempt: &str) -> Result<String> {
-    let (target, slot) = (Some(name.to_owned()), None);
+    let target = Some(name.to_owned());
+    let slot = None;
     let request = RepositoryArgs { target, slot }.request(Kind::Check, "");
     let done = operation::perform(client, attempt, request).await?;
     Ok(done.outcome.unwrap_or_default().message)
@@ -252,7 +259,8 @@ async fn repository(
 
 async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
     let request = pb::ListTargetsRequest {};
-    let all = call("list backup targets", client.backups().list_targets(request)).await?;
+    let response = call("list backup targets", client.backups().list_targets(request)).await?;
+
     let row = |target: pb::TargetSettings| {
         json!({
             "ID": target.name,
@@ -271,6 +279,7 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
             },
         })
     };
+
     let columns = &[
         ("Name", "NAME"),
         ("Location", "LOCATION"),
@@ -278,7 +287,7 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
         ("Keep", "KEEP"),
         ("Status", "STATUS"),
     ];
-    table(columns, all.targets.into_iter().map(row), args)
+    table(columns, response.targets.into_iter().map(row), args)
 }
 
 #[cfg(test)]
