@@ -20,36 +20,46 @@ const NO_QUORUM: &str = "No quorum. This is what this manager knows, and it may 
 /// The caller must have checked the login, `Host` and `Origin`. Only `POST` and the shell's
 /// WebSocket change anything.
 pub(crate) async fn respond(visitor: &Visitor, request: Request<Incoming>) -> Reply {
-    let (method, uri) = (request.method().clone(), request.uri().clone());
-    let (path, is_get) = (uri.path(), method == Method::GET);
+    let method = request.method().clone();
+    let uri = request.uri().clone();
+    let path = uri.path();
+    let is_get = method == Method::GET;
     let query = Fields::parse(uri.query().unwrap_or_default().as_bytes());
-    let answer = match (admit(&visitor.account, path), Action::at(path)) {
-        (Err(refusal), _) => Err(refusal),
-        (_, Some(action)) if method == Method::POST => {
-            match Fields::read(request.into_body()).await {
-                Some(form) => Box::pin(action.perform(&visitor.client, &form)).await,
-                None => return reply::text(StatusCode::PAYLOAD_TOO_LARGE, "the form is too large"),
-            }
+
+    let answer = if let Err(refusal) = admit(&visitor.account, path) {
+        Err(refusal)
+    } else if method == Method::POST
+        && let Some(action) = Action::at(path)
+    {
+        match Fields::read(request.into_body()).await {
+            Some(form) => Box::pin(action.perform(&visitor.client, &form)).await,
+            None => return reply::text(StatusCode::PAYLOAD_TOO_LARGE, "the form is too large"),
         }
-        _ if is_get && path == shell::PATH && request.headers().contains_key(header::UPGRADE) => {
-            return shell::open(visitor, request, &query);
-        }
-        _ if is_get => Box::pin(get(visitor, path, &query)).await,
-        _ => return reply::text(StatusCode::METHOD_NOT_ALLOWED, "method not allowed"),
+    } else if !is_get {
+        return reply::text(StatusCode::METHOD_NOT_ALLOWED, "method not allowed");
+    } else if path == shell::PATH && request.headers().contains_key(header::UPGRADE) {
+        return shell::open(visitor, request, &query);
+    } else {
+        Box::pin(get(visitor, path, &query)).await
     };
-    answer.unwrap_or_else(|error| {
-        let (status, mut page) = failure(&error);
-        if is_get && error.is_transient() {
-            // The error's text warns of a change that may have been made, but this was a read.
-            return unanswered(visitor, true);
-        }
-        if is_get && status != StatusCode::FORBIDDEN && is_refreshed(path) {
-            page.freshness = Freshness::Live;
-        }
-        page.buttons = vec![Cell::styled("button", "Go to the overview").to("/")];
-        page.account = visitor.account.clone();
-        reply::page(status, &page)
-    })
+
+    answer.unwrap_or_else(|error| error_reply(visitor, path, is_get, &error))
+}
+
+/// Returns the page that reports a failed request to its visitor.
+fn error_reply(visitor: &Visitor, path: &str, is_get: bool, error: &CliError) -> Reply {
+    let (status, mut page) = failure(error);
+    if is_get && error.is_transient() {
+        // The error's text warns of a change that may have been made, but this was a read.
+        return unanswered(visitor, true);
+    }
+
+    if is_get && status != StatusCode::FORBIDDEN && is_refreshed(path) {
+        page.freshness = Freshness::Live;
+    }
+    page.buttons = vec![Cell::styled("button", "Go to the overview").to("/")];
+    page.account = visitor.account.clone();
+    reply::page(status, &page)
 }
 
 /// Whether the browser reloads the page at `path`. Loading a form may be logged as a dry run.
@@ -85,25 +95,23 @@ pub(crate) fn bare_failure(error: &CliError) -> Reply {
 }
 
 fn failure(error: &CliError) -> (StatusCode, Page) {
-    let mut text = error.to_string();
-    let (status, title) = match error {
-        _ if error.is(Refusal::Outdated) => {
-            text = "It has changed since you opened the form, so nothing was done. Check its \
-                    present state, and try again."
-                .into();
-            (StatusCode::CONFLICT, "The form is out of date")
-        }
-        _ if error.is_transient() => {
-            (StatusCode::SERVICE_UNAVAILABLE, "The cluster did not answer")
-        }
-        CliError::NoSuch { .. } => (StatusCode::NOT_FOUND, "Not found"),
-        _ if error.is_not_found() => (StatusCode::NOT_FOUND, "Not found"),
-        CliError::Call { code, .. } if *code == Code::PermissionDenied => {
-            (StatusCode::FORBIDDEN, "Not allowed")
-        }
-        _ => (StatusCode::BAD_REQUEST, "That did not work"),
+    if error.is(Refusal::Outdated) {
+        let text = "It has changed since you opened the form, so nothing was done. Check its \
+                    present state, and try again.";
+        let page = Page::notice("none", "The form is out of date", text);
+        return (StatusCode::CONFLICT, page);
+    }
+
+    let (status, title) = if error.is_transient() {
+        (StatusCode::SERVICE_UNAVAILABLE, "The cluster did not answer")
+    } else if matches!(error, CliError::NoSuch { .. }) || error.is_not_found() {
+        (StatusCode::NOT_FOUND, "Not found")
+    } else if matches!(error, CliError::Call { code: Code::PermissionDenied, .. }) {
+        (StatusCode::FORBIDDEN, "Not allowed")
+    } else {
+        (StatusCode::BAD_REQUEST, "That did not work")
     };
-    (status, Page::notice("none", title, text))
+    (status, Page::notice("none", title, error.to_string()))
 }
 
 pub(crate) fn no_such(kind: &'static str, wanted: &str) -> CliError {
@@ -118,6 +126,7 @@ async fn get(visitor: &Visitor, path: &str, query: &Fields) -> Result<Reply> {
     if let Some(kind) = path.strip_prefix("/logs/") {
         return Box::pin(streams::logs(visitor, kind, query)).await;
     }
+
     let client = &visitor.client;
     let mut snapshot = Box::pin(load::snapshot(client, path, query.get("id"))).await?;
     snapshot.account = visitor.account.clone();
@@ -125,13 +134,17 @@ async fn get(visitor: &Visitor, path: &str, query: &Fields) -> Result<Reply> {
         Some(action) => Box::pin(action.form(client, &snapshot, query)).await?,
         None => Box::pin(load::page(client, &mut snapshot, path, query)).await?,
     };
+
     if !snapshot.status.has_quorum {
         page.banner = NO_QUORUM.into();
-        page.buttons.retain(|_| path == "/events");
+        if path != "/events" {
+            page.buttons.clear();
+        }
         if page.freshness == Freshness::Live {
             page.freshness = Freshness::NoQuorum;
         }
     }
+
     page.account = snapshot.account;
     let number = query.get("page").parse().unwrap_or(1);
     page.paginate(number, &query.encode_without("page"));

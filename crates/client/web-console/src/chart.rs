@@ -57,27 +57,34 @@ fn top(points: &[(u32, u64)], mut steps: impl Iterator<Item = u64>, capacity: u6
 /// point leaves a gap. `top` is the value of the upper edge.
 fn chart(title: &'static str, points: &[(u32, u64)], top: u64, show: fn(u64) -> String) -> Chart {
     let oldest = points.first().map_or(0, |(age, _)| *age);
-    let minutes = [4, 10, 30].into_iter().find(|span| oldest <= span * 2);
-    let minutes = minutes.unwrap_or(60);
+    let minutes = [4, 10, 30].into_iter().find(|span| oldest <= span * 2).unwrap_or(60);
     let x = |age: f64| (WIDTH * (1.0 - age / f64::from(minutes * 2))).clamp(0.0, WIDTH);
-    let (mut line, mut area) = (String::new(), String::new());
-    for run in points.chunk_by(|older, newer| older.0.saturating_sub(newer.0) == 1) {
-        let (first, last) = (run[0], run[run.len() - 1]);
-        let y = |value: u64| HEIGHT * (1.0 - value.min(top) as f64 / top as f64);
-        let (start, end) = (x(first.0.into()), x(f64::from(last.0) - 1.0));
-        let middle = |(age, value): &(u32, u64)| {
-            format!("L{:.1} {:.1}", x(f64::from(*age) - 0.5), y(*value))
-        };
-        let middle: String = run.iter().map(middle).collect();
-        let (left, right) = (y(first.1), y(last.1));
-        let stroke = format!("M{start:.1} {left:.1}{middle}L{end:.1} {right:.1}");
+    let y = |value: u64| HEIGHT * (1.0 - value.min(top) as f64 / top as f64);
+
+    // Each run of consecutive points becomes one SVG path.
+    let mut line = String::new();
+    let mut area = String::new();
+    for run in points.chunk_by(|(older, _), (newer, _)| older.saturating_sub(*newer) == 1) {
+        let (first_age, first_value) = run[0];
+        let (last_age, last_value) = run[run.len() - 1];
+        let start = x(first_age.into());
+        let end = x(f64::from(last_age) - 1.0);
+
+        // A point is drawn in the middle of its interval, and the path extends to both edges.
+        let mut stroke = format!("M{start:.1} {:.1}", y(first_value));
+        for (age, value) in run {
+            stroke += &format!("L{:.1} {:.1}", x(f64::from(*age) - 0.5), y(*value));
+        }
+        stroke += &format!("L{end:.1} {:.1}", y(last_value));
+
         area += &format!("{stroke}V{HEIGHT}H{start:.1}Z");
         line += &stroke;
     }
+
     let latest = points.last().filter(|(age, _)| *age <= CURRENT_AGE_MAX);
     Chart {
         title,
-        latest: latest.map(|p| show(p.1)).unwrap_or_default(),
+        latest: latest.map(|(_, value)| show(*value)).unwrap_or_default(),
         scale: [show(top), show(top / 2), "0".into()],
         minutes,
         line,

@@ -52,11 +52,17 @@ pub(crate) async fn run(current: &watch::Sender<Connection>, managers: &[Endpoin
         let client = current.borrow().client.clone();
         let status = probe(&client).await;
         let answers = status.is_some();
-        current.send_if_modified(|now| std::mem::replace(&mut now.answers, answers) != answers);
+        current.send_if_modified(|connection| {
+            std::mem::replace(&mut connection.answers, answers) != answers
+        });
+
         let has_quorum = status.as_ref().is_some_and(|status| status.has_quorum);
-        if let Some(status) = status.filter(|_| cluster_id.is_empty()) {
+        if cluster_id.is_empty()
+            && let Some(status) = status
+        {
             cluster_id = status.cluster_id;
         }
+
         if !answers || (!has_quorum && managers.len() > 1) {
             let found = tokio::select! {
                 found = search(managers, &cluster_id, answers) => found,
@@ -66,6 +72,7 @@ pub(crate) async fn run(current: &watch::Sender<Connection>, managers: &[Endpoin
                 current.send_replace(Connection::new(client)).replaced.cancel();
             }
         }
+
         sleep(PROBE_PERIOD).await;
     }
 }
@@ -92,6 +99,7 @@ async fn search(managers: &[Endpoint], cluster_id: &str, needs_quorum: bool) -> 
             Some((client, status))
         });
     }
+
     let first_usable = async {
         while let Some(attempt) = attempts.join_next().await {
             if let Ok(Some((client, status))) = attempt
@@ -103,6 +111,7 @@ async fn search(managers: &[Endpoint], cluster_id: &str, needs_quorum: bool) -> 
         }
         None
     };
+
     let found = timeout(SEARCH_TIMEOUT, first_usable).await.ok().flatten();
     if found.is_none() && needs_quorum {
         sleep(NO_QUORUM_PAUSE).await;

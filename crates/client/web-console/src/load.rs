@@ -69,15 +69,20 @@ pub(crate) async fn snapshot(client: &Client, path: &str, id: &str) -> Result<Sn
         "/task" | shell::PATH => request.task_id = id.into(),
         _ => request.tasks_max = 0,
     }
-    let (mut cluster, mut summaries) = (client.cluster(), client.overview());
+
+    let mut cluster = client.cluster();
+    let mut summaries = client.overview();
     let (status, overview) = tokio::try_join!(
         call(READ, cluster.status(pb::StatusRequest {})),
         call(READ, summaries.get(request.clone())),
     )?;
     let mut snapshot = Snapshot { now: human::now(), status, overview, ..<_>::default() };
+
     // Some links identify a node by name. The request needs the node's ID, so repeat it.
-    let named = snapshot.node(id).filter(|n| path == "/node" && n.id != id);
-    if let Some(node) = named {
+    if path == "/node"
+        && let Some(node) = snapshot.node(id)
+        && node.id != id
+    {
         request.node_id.clone_from(&node.id);
         snapshot.overview = call(READ, summaries.get(request)).await?;
     }
@@ -91,37 +96,49 @@ async fn add_usage_and_events(
     path: &str,
     id: &str,
 ) -> Result<()> {
-    let (mut usage, mut filter) = (pb::GetUsageRequest::default(), pb::EventFilter::default());
+    let mut usage = pb::GetUsageRequest::default();
+    let mut filter = pb::EventFilter::default();
     let mut tail = 10;
     match (path, snapshot.service(id), snapshot.node(id)) {
         ("/service", Some(service), _) => {
-            (usage.service_id, usage.tasks_max) = (service.id.clone(), TASKS_MAX);
+            usage.service_id = service.id.clone();
+            usage.tasks_max = TASKS_MAX;
             filter.services.push(service.name.clone());
         }
         ("/node", _, Some(node)) => {
-            (usage.node_id, usage.tasks_max) = (node.id.clone(), TASKS_MAX);
+            usage.node_id = node.id.clone();
+            usage.tasks_max = TASKS_MAX;
             filter.nodes.push(node.name.clone());
         }
-        ("/task", ..) => (usage.task_id, filter.objects) = (id.into(), vec![id.into()]),
+        ("/task", ..) => {
+            usage.task_id = id.into();
+            filter.objects.push(id.into());
+        }
         ("/stack", ..) => filter.stacks.push(id.into()),
         ("/events", ..) => {
-            (tail, filter.warnings_only) = (1_000, id == "warnings");
-            let is_kind = !id.is_empty() && !filter.warnings_only;
-            filter.kinds.extend(is_kind.then(|| id.to_owned()));
+            tail = 1_000;
+            if id == "warnings" {
+                filter.warnings_only = true;
+            } else if !id.is_empty() {
+                filter.kinds.push(id.to_owned());
+            }
         }
         ("/" | "/overview" | "/nodes" | "/services", ..) => {}
         _ => return Ok(()),
     }
     usage.history = true;
+
     let events =
         pb::WatchEventsRequest { filter: Some(filter), tail: Some(tail), ..<_>::default() };
     let batches = all(client.events().watch(events)).await?;
     snapshot.events = batches.into_iter().flat_map(|batch| batch.events).collect();
-    let used = optional(snapshot, async { call(READ, client.usage().get(usage)).await }).await;
-    let used = used.unwrap_or_default();
+
+    let read_usage = async { call(READ, client.usage().get(usage)).await };
+    let used = optional(snapshot, read_usage).await.unwrap_or_default();
     let readings = used.nodes.into_iter().chain(used.services).chain(used.tasks);
-    snapshot.usage = readings.map(|one| (one.id.clone(), one)).collect();
-    (snapshot.history, snapshot.disks) = (used.history, used.disks);
+    snapshot.usage = readings.map(|reading| (reading.id.clone(), reading)).collect();
+    snapshot.history = used.history;
+    snapshot.disks = used.disks;
     Ok(())
 }
 
@@ -135,6 +152,7 @@ pub(crate) async fn page(
     let id = query.get("id");
     Box::pin(add_usage_and_events(client, snapshot, path, id)).await?;
     let snapshot = &*snapshot;
+
     Ok(match path {
         "/" | "/overview" => Box::pin(overview(client, snapshot)).await?,
         "/nodes" => cluster::nodes(snapshot),
@@ -166,8 +184,8 @@ async fn page_of_leader(
     let id = query.get("id");
     Ok(match path {
         "/networks" => {
-            let all = manager_client::list::networks(client, <_>::default());
-            networks::list(snapshot, Box::pin(all).await?)
+            let listing = manager_client::list::networks(client, <_>::default());
+            networks::list(snapshot, Box::pin(listing).await?)
         }
         "/volumes" => volumes::list(snapshot, &Box::pin(storage(client, "")).await?),
         "/volume" if !id.is_empty() => {
@@ -179,17 +197,21 @@ async fn page_of_leader(
         "/release" => {
             let number = query.number("number")?;
             let kept = list_releases(client, id).await?;
-            let release = kept.iter().find(|release| release.number == number);
-            let release = release.ok_or_else(|| no_such("release", query.get("number")))?;
-            let runs = releases::applied(&kept).is_some_and(|one| one.number == number);
-            releases::one(snapshot, release, runs, &compare(client, id, 0, number).await?)
+            let release = kept
+                .iter()
+                .find(|release| release.number == number)
+                .ok_or_else(|| no_such("release", query.get("number")))?;
+            let is_applied =
+                releases::applied(&kept).is_some_and(|applied| applied.number == number);
+            releases::one(snapshot, release, is_applied, &compare(client, id, 0, number).await?)
         }
         _ => return Err(no_such("page", path)),
     })
 }
 
 async fn ingress(client: &Client) -> Result<Ingress> {
-    let (mut first, mut second) = (client.ingress(), client.ingress());
+    let mut first = client.ingress();
+    let mut second = client.ingress();
     let (status, routes) = tokio::try_join!(
         call(READ, first.get(pb::GetIngressRequest {})),
         all(second.list_routes(pb::ListRoutesRequest {})),
@@ -200,7 +222,8 @@ async fn ingress(client: &Client) -> Result<Ingress> {
 /// Fetches one volume with its backups and operations, or all of them if `name` is empty.
 async fn storage(client: &Client, name: &str) -> Result<Storage> {
     let request = pb::ListLocalVolumesRequest { name: name.to_owned(), ..<_>::default() };
-    let (mut listed, mut health) = (client.volumes(), client.backups());
+    let mut listed = client.volumes();
+    let mut health = client.backups();
     let (volumes, mut backups, mut operations) = tokio::try_join!(
         all(listed.list(request)),
         all(health.list_health(pb::ListBackupHealthRequest {})),
@@ -271,7 +294,8 @@ async fn stack(client: &Client, snapshot: &Snapshot, name: &str) -> Result<Page>
     if snapshot.services_of(name).next().is_none() && releases.is_empty() {
         return Err(no_such("stack", name));
     }
-    let (ingress, storage) = (ingress.unwrap_or_default(), storage.unwrap_or_default());
+    let ingress = ingress.unwrap_or_default();
+    let storage = storage.unwrap_or_default();
     Ok(stacks::one(snapshot, name, &ingress, &releases, &storage))
 }
 
@@ -282,6 +306,7 @@ async fn service(client: &Client, snapshot: &Snapshot, id: &str) -> Result<Page>
         tasks_max: 1,
         until_settled: false,
     };
+
     let progress = async {
         if !snapshot.account.seems_to_own(&service.name) {
             return Ok(None);
@@ -289,14 +314,16 @@ async fn service(client: &Client, snapshot: &Snapshot, id: &str) -> Result<Page>
         let mut stream = call(READ, client.cluster().watch_service(request)).await?;
         stream.message().await.map_err(|e| CliError::call(READ, &e))
     };
+
     let (progress, ingress, specs) = tokio::join!(
         optional(snapshot, progress),
         optional(snapshot, ingress(client)),
         optional(snapshot, specs(client, &service.id)),
     );
-    let (ingress, spec) = (ingress.unwrap_or_default(), specs.and_then(|s| s.spec));
-    let page = services::one(snapshot, service, progress.flatten(), &ingress, spec.as_ref());
-    Ok(page)
+
+    let ingress = ingress.unwrap_or_default();
+    let spec = specs.and_then(|specs| specs.spec);
+    Ok(services::one(snapshot, service, progress.flatten(), &ingress, spec.as_ref()))
 }
 
 async fn task(client: &Client, snapshot: &Snapshot, id: &str) -> Result<Page> {

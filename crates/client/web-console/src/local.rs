@@ -87,7 +87,8 @@ impl LocalConsole {
             };
             match accepted {
                 Ok((stream, _)) if connections.len() < CONNECTIONS_MAX => {
-                    let (shared, _best_effort) = (self.shared.clone(), stream.set_nodelay(true));
+                    let shared = self.shared.clone();
+                    let _best_effort = stream.set_nodelay(true);
                     let answer = move |request| shared.clone().answer(request);
                     connections.spawn(serve_connection(stream, answer));
                 }

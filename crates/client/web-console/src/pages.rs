@@ -71,7 +71,7 @@ impl Snapshot {
     fn shell_button(&self, task: &pb::TaskSummary) -> Option<Cell> {
         let runs = matches!(task_state(task).0, tone::GOOD | tone::OLD) && self.status.has_quorum;
         let button = self.button("Shell", "task/shell", (&task.service, &task.id));
-        button.filter(|_| runs)
+        if runs { button } else { None }
     }
 
     /// The live logs of a service or of one of its tasks, if the visitor can read them.
@@ -122,19 +122,21 @@ impl Snapshot {
                 self.shell_button(task).unwrap_or_default(),
             ]
         };
+
         let mut tasks: Vec<_> = self.overview.tasks.iter().collect();
         // Each update leaves such tasks behind, and they would push the logs off the screen.
         tasks.retain(|task| task.state != "shutdown" || !task.error.is_empty());
         let replaced = self.overview.tasks.len() - tasks.len();
         tasks.sort_by_key(|task| has_ended(task));
+
         let head = ("Tasks", "Task,State,Node,CPU,Memory,Restarts,Since,");
         let mut table = Table::new(head, tasks.into_iter().map(row), ("No tasks.", ""));
         if replaced > 0 {
             let text = format!("Tasks that were shut down: {replaced}.");
             table.footer.push(Cell::text(text));
         }
-        if let more @ 1.. = self.overview.tasks_omitted {
-            let text = format!("{more} more tasks are not listed.");
+        if self.overview.tasks_omitted > 0 {
+            let text = format!("{} more tasks are not listed.", self.overview.tasks_omitted);
             table.footer.push(Cell::text(text));
         }
         Part::Table(table)
@@ -156,7 +158,8 @@ impl Snapshot {
                 self.ago(event.at_ns),
             ]
         };
-        let (head, rows) = ("Object,Event,Details,When", self.events.iter().rev());
+        let head = "Object,Event,Details,When";
+        let rows = self.events.iter().rev();
         let empty = ("No recent events.", "swarmctl events --follow");
         Part::Table(Table::new((title, head), rows.map(row), empty))
     }

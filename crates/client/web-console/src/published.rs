@@ -72,16 +72,23 @@ pub async fn serve(listener: UnixListener, manager: Arc<dyn Manager>) -> Infalli
 }
 
 async fn answer(manager: Arc<dyn Manager>, request: Request<Incoming>) -> Reply {
-    let (method, headers) = (request.method(), request.headers());
-    let is_same_origin = |host: String| login::is_same_origin(("https://", &host), method, headers);
-    let (manager, from, path) = (&*manager, address(headers), request.uri().path());
+    let manager = &*manager;
+    let method = request.method();
+    let headers = request.headers();
+    let path = request.uri().path();
+    let from = address(headers);
+
     // The query is left out, because that of a link is secret.
     let call = format!("{method} {path}");
     let audit = |user: Option<&str>, reason: &str| manager.audit_refusal(user, from, &call, reason);
+
+    let is_same_origin = |host: String| login::is_same_origin(("https://", &host), method, headers);
     if !manager.host().is_some_and(is_same_origin) {
         audit(None, "wrong host or origin");
         return reply::text(StatusCode::FORBIDDEN, "wrong host or origin\n");
     }
+
+    // Assets and the login page need no session.
     if let Some(asset) = reply::asset(path) {
         return asset;
     }
@@ -89,21 +96,25 @@ async fn answer(manager: Arc<dyn Manager>, request: Request<Incoming>) -> Reply 
         let reply = log_in(manager, from, request).await;
         return reply.unwrap_or_else(|error| app::bare_failure(&error));
     }
-    let known = |secret| {
+
+    let find_session = |secret| {
         let session = login_of_session(secret);
         Some((session, manager.visitor(session, from)?))
     };
-    let Some((session, mut visitor)) = login::cookies(headers, COOKIE).find_map(known) else {
+    let Some((session, mut visitor)) = login::cookies(headers, COOKIE).find_map(find_session)
+    else {
         // Opening a page without a session is how every visit starts.
         if method != Method::GET || login::cookies(headers, COOKIE).next().is_some() {
             audit(None, "there is no valid session");
         }
         return refusal();
     };
-    if (method, path) == (&Method::POST, "/logout") {
+    if method == Method::POST && path == "/logout" {
         let reply = log_out(manager, from, session, visitor.account.name()).await;
         return reply.unwrap_or_else(|error| app::bare_failure(&error));
     }
+
+    // This only records the refusal. `app::respond` enforces it.
     let account = &mut visitor.account;
     if policy::console_row(path).is_some() && !account.may_use(path) {
         let reason = format!("the role {} may not use this page", account.role());
@@ -134,24 +145,29 @@ async fn log_in(manager: &dyn Manager, from: IpAddr, request: Request<Incoming>)
         _ => Fields::parse(head.uri.query().unwrap_or_default().as_bytes()),
     };
     let secret = fields.get("token").to_owned();
+
     // Check locally first, so that unauthenticated requests never reach the leader.
     let Some(Visitor { account, .. }) = manager.visitor(login_of_link(&secret), from) else {
         let call = format!("{} /login", head.method);
         manager.audit_refusal(None, from, &call, "the link has been used, or has expired");
         return Ok(refusal());
     };
+
     if head.method != Method::POST {
-        let (name, role) = (account.name(), account.describe());
+        let name = account.name();
+        let role = account.describe();
         let text = format!("This link works once. It logs you in as {name} ({role}) for 30 days.");
         return Ok(login::form(text, secret));
     }
+
     let mut users = manager.own_client().users();
     let session = call("log in", users.log_in(pb::LogInRequest { secret })).await?;
     manager.audit(account.name(), from, "login");
     let login = login_of_session(&session.secret);
     catch_up(|| manager.visitor(login, from).is_some()).await;
-    let (secret, age) = (session.secret, session.lifetime_secs);
-    let cookie = format!("{COOKIE}{secret}; Max-Age={age}; {ATTRIBUTES}");
+
+    let max_age = session.lifetime_secs;
+    let cookie = format!("{COOKIE}{}; Max-Age={max_age}; {ATTRIBUTES}", session.secret);
     Ok(reply::with_cookie(reply::redirect("/"), &cookie))
 }
 

@@ -34,7 +34,8 @@ pub(crate) fn with_body(kind: &'static str, body: UnsyncBoxBody<Bytes, Infallibl
         ("cross-origin-resource-policy", "same-origin"),
         ("cache-control", "no-store"),
     ] {
-        let (name, value) = (HeaderName::from_static(name), HeaderValue::from_static(value));
+        let name = HeaderName::from_static(name);
+        let value = HeaderValue::from_static(value);
         reply.headers_mut().insert(name, value);
     }
     reply

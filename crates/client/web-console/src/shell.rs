@@ -60,6 +60,7 @@ pub(crate) fn open(visitor: &Visitor, mut request: Request<Incoming>, query: &Fi
     let Some(accepted) = websocket::accept(request.headers()) else {
         return reply::text(StatusCode::BAD_REQUEST, "expected a WebSocket handshake");
     };
+
     let number = |name| query.get(name).parse().ok();
     let command = ExecCommand {
         task_id: query.get("id").to_owned(),
@@ -69,16 +70,20 @@ pub(crate) fn open(visitor: &Visitor, mut request: Request<Incoming>, query: &Fi
         takes_input: true,
         ..<_>::default()
     };
-    let (upgrade, visitor) = (hyper::upgrade::on(&mut request), visitor.clone());
+
+    let upgrade = hyper::upgrade::on(&mut request);
+    let visitor = visitor.clone();
     tokio::spawn(Box::pin(async move {
         let mut browser = Socket::new(TokioIo::new(upgrade.await.ok()?));
         let why = tokio::select! {
             why = Box::pin(run(&visitor, command, &mut browser)) => why?,
             () = visitor.disconnected.cancelled() => "the manager no longer answers".to_owned(),
         };
+
         let last = json!({"ended": why}).to_string();
         browser.send(Message::text(last)).await?;
         browser.send(Message::Close(None)).await?;
+
         // Closing with unread input would reset the connection, and could drop the last message.
         let drained = async { while browser.receive().await.is_some() {} };
         tokio::time::timeout(PING_PERIOD, drained).await.ok()
@@ -97,9 +102,11 @@ async fn run(visitor: &Visitor, command: ExecCommand, browser: &mut Browser) -> 
     let Ok(_permit) = SHELLS.try_acquire() else {
         return Some("too many shells are open; close one first".into());
     };
+
     let (inputs, queue) = mpsc::channel(INPUT_WINDOW);
     let input = Some(Input::Command(command));
     inputs.send(ExecInput { input }).await.ok()?;
+
     let mut exec = visitor.client.exec();
     match call(ATTEMPT, exec.run(ReceiverStream::new(queue))).await {
         Ok(outputs) => relay(browser, &inputs, outputs).await,
@@ -107,16 +114,20 @@ async fn run(visitor: &Visitor, command: ExecCommand, browser: &mut Browser) -> 
     }
 }
 
+/// Copies input and output until the shell ends. Returns the same as [`run`].
 async fn relay(
     browser: &mut Browser,
     inputs: &mpsc::Sender<ExecInput>,
     mut outputs: Streaming<ExecOutput>,
 ) -> Option<String> {
-    let (mut flow, mut pings, mut heard) = (Flow::default(), interval(PING_PERIOD), Instant::now());
+    let mut flow = Flow::default();
+    let mut pings = interval(PING_PERIOD);
+    let mut last_heard = Instant::now();
+
     loop {
         tokio::select! {
             message = browser.receive() => {
-                heard = Instant::now();
+                last_heard = Instant::now();
                 flow.receive(message?);
                 if flow.input_bytes > INPUT_BYTES_MAX {
                     return Some("the shell did not read its input".into());
@@ -126,17 +137,17 @@ async fn relay(
                 room.send(ExecInput { input: flow.next_input() });
             }
             message = outputs.message(), if flow.unshown_bytes < UNSHOWN_BYTES_MAX => {
-                match output(message) {
-                    Ok(Some(data)) => {
+                match to_shell_event(message) {
+                    ShellEvent::Output(data) => {
                         flow.unshown_bytes += data.len() as u64;
                         browser.send(Message::Binary(data)).await?;
                     }
-                    Ok(None) => flow.in_flight = flow.in_flight.saturating_sub(1),
-                    Err(why) => return Some(why),
+                    ShellEvent::InputConsumed => flow.in_flight = flow.in_flight.saturating_sub(1),
+                    ShellEvent::Ended(why) => return Some(why),
                 }
             }
             _ = pings.tick() => {
-                if heard.elapsed() > SILENCE_MAX {
+                if last_heard.elapsed() > SILENCE_MAX {
                     return None;
                 }
                 browser.send(Message::Ping(Bytes::new())).await?;
@@ -145,15 +156,32 @@ async fn relay(
     }
 }
 
-/// Returns the command's output, `None` if it has taken a chunk of input, or why it has ended.
-fn output(message: Result<Option<ExecOutput>, Status>) -> Result<Option<Bytes>, String> {
-    let broken = |status| CliError::call(ATTEMPT, &map_transport_error(status)).to_string();
-    match message.map_err(broken)?.and_then(|message| message.output) {
-        Some(Output::Stdout(data) | Output::Stderr(data)) => Ok(Some(data)),
-        Some(Output::Taken(_)) => Ok(None),
-        Some(Output::ExitCode(code)) => Err(format!("the shell exited with code {code}")),
-        Some(Output::Failure(why)) => Err(format!("cannot {ATTEMPT}: {why}")),
-        _ => Err("the connection to the task was lost".into()),
+/// What a message from the task means for the browser.
+enum ShellEvent {
+    Output(Bytes),
+    /// The command has read one chunk of input, so another may be sent.
+    InputConsumed,
+    /// The shell has ended, for this reason.
+    Ended(String),
+}
+
+fn to_shell_event(message: Result<Option<ExecOutput>, Status>) -> ShellEvent {
+    let output = match message {
+        Ok(message) => message.and_then(|message| message.output),
+        Err(status) => {
+            let error = CliError::call(ATTEMPT, &map_transport_error(status));
+            return ShellEvent::Ended(error.to_string());
+        }
+    };
+
+    match output {
+        Some(Output::Stdout(data) | Output::Stderr(data)) => ShellEvent::Output(data),
+        Some(Output::Taken(_)) => ShellEvent::InputConsumed,
+        Some(Output::ExitCode(code)) => {
+            ShellEvent::Ended(format!("the shell exited with code {code}"))
+        }
+        Some(Output::Failure(why)) => ShellEvent::Ended(format!("cannot {ATTEMPT}: {why}")),
+        _ => ShellEvent::Ended("the connection to the task was lost".into()),
     }
 }
 
@@ -196,6 +224,7 @@ impl Flow {
         if let Some(size) = self.size.take() {
             return Some(Input::Size(size));
         }
+
         let data = self.input.pop_front()?;
         self.input_bytes -= data.len();
         self.in_flight += 1;

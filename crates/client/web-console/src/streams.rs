@@ -52,8 +52,10 @@ pub(crate) async fn changes(visitor: &Visitor) -> Result<Reply> {
 /// Streams the logs of a `task`, `service` or `stack`. With the field `search`, it reads further
 /// back, and sends only the lines that contain that text.
 pub(crate) async fn logs(visitor: &Visitor, kind: &str, query: &Fields) -> Result<Reply> {
-    let (client, id) = (&visitor.client, query.get("id"));
+    let client = &visitor.client;
+    let id = query.get("id");
     let (selector, names) = Box::pin(select(visitor, kind, id)).await?;
+
     let search = query.get("search").to_lowercase();
     let tail = if search.is_empty() { TAIL_LINES } else { SEARCHED_LINES };
     let request = api::SubscribeLogsRequest {
@@ -65,6 +67,7 @@ pub(crate) async fn logs(visitor: &Visitor, kind: &str, query: &Fields) -> Resul
         }),
     };
     let batches = call("read the logs", client.logs().subscribe_logs(request)).await?;
+
     let events = batches.map(move |batch| match batch {
         Ok(batch) => {
             let messages = batch.messages.iter();
@@ -92,19 +95,24 @@ async fn select(
             selector.task_ids.push(id.into());
             return Ok((selector, BTreeMap::new()));
         }
-        "service" => (request.service, selector.service_ids) = (id.into(), vec![id.into()]),
+        "service" => {
+            request.service = id.into();
+            selector.service_ids.push(id.into());
+        }
         _ => request.stack = id.into(),
     }
+
     let overview = call(READ, visitor.client.overview().get(request)).await?;
     if kind == "stack" {
-        let own = overview.services.iter().filter(|one| one.stack == id);
-        selector.service_ids = own.map(|one| one.id.clone()).collect();
+        let members = overview.services.iter().filter(|service| service.stack == id);
+        selector.service_ids = members.map(|service| service.id.clone()).collect();
         if id.is_empty() || selector.service_ids.is_empty() {
             return Err(no_such("stack", id));
         }
     }
-    let services = overview.services.into_iter().map(|one| (one.id, one.name));
-    let tasks = overview.tasks.into_iter().map(|one| (one.id, one.name));
+
+    let services = overview.services.into_iter().map(|service| (service.id, service.name));
+    let tasks = overview.tasks.into_iter().map(|task| (task.id, task.name));
     Ok((selector, services.chain(tasks).collect()))
 }
 

@@ -239,7 +239,8 @@ impl Table {
     }
 
     fn paginate(&mut self, number: usize, query: &str) {
-        let (count, last) = (self.rows.len(), self.rows.len().div_ceil(PAGE_ROWS));
+        let count = self.rows.len();
+        let last = self.rows.len().div_ceil(PAGE_ROWS);
         if last < 2 {
             return;
         }

@@ -55,7 +55,8 @@ impl NodeAction {
 
     pub(super) async fn perform(self, client: &Client, form: &Fields) -> Result<String> {
         let attempt = format!("{} it", self.words()[0].to_lowercase());
-        let (id, index) = (form.get("id"), form.number("version")?);
+        let id = form.get("id");
+        let index = form.number("version")?;
         let node = Box::pin(manager_client::resolve::node(client, id)).await?;
         let mut spec = node.spec.unwrap_or_default();
         spec.set_availability(match self {

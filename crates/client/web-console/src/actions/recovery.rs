@@ -19,11 +19,16 @@ pub(super) async fn form(client: &Client, snapshot: &Snapshot, id: &str) -> Resu
     let node = snapshot.node(id).ok_or_else(|| no_such("node", id))?;
     let request = pb::RecoveryRequest { node_id: node.id.clone(), ..<_>::default() };
     let plan = recovery_plan(client, &request).await?;
-    let others = snapshot.overview.nodes.iter();
-    let others = others.filter(|other| other.state == "ready" && other.availability == "active");
+
+    let destinations = snapshot
+        .overview
+        .nodes
+        .iter()
+        .filter(|other| other.state == "ready" && other.availability == "active");
     let mut options = vec![(String::new(), "The nodes in the plan".to_owned())];
-    options.extend(others.map(|other| (other.id.clone(), other.name.clone())));
+    options.extend(destinations.map(|other| (other.id.clone(), other.name.clone())));
     let mut fields = vec![Field::Select { name: "to", label: "Recover on", options }];
+
     let mut volumes = plan.groups.iter().flat_map(recovery::volumes);
     if volumes.any(|(_, source)| source == Source::Empty) {
         fields.push(Field::Check {
@@ -37,6 +42,7 @@ pub(super) async fn form(client: &Client, snapshot: &Snapshot, id: &str) -> Resu
         label: format!("The machine {} is off for good", node.name),
         is_required: true,
     });
+
     let form = Form {
         text: "Each volume is restored from its newest backup on another node, and its tasks \
                start there. Whatever was written after that backup stays behind."
@@ -59,6 +65,7 @@ pub(super) async fn perform(client: &Client, form: &Fields) -> Result<String> {
         let text = "confirm that the machine is off; otherwise two nodes could write its data";
         return Err(CliError::Usage(text.into()));
     }
+
     let mut request = pb::RecoveryRequest {
         node_id: form.get("id").into(),
         destination_id: form.get("to").into(),
@@ -66,12 +73,16 @@ pub(super) async fn perform(client: &Client, form: &Fields) -> Result<String> {
         ..<_>::default()
     };
     let plan = Box::pin(complete_plan(client, &mut request)).await?;
+
     let (possible, blocked): (Vec<_>, Vec<_>) =
-        (plan.groups.into_iter()).partition(|group| group.problem.is_empty());
-    if let (true, Some(group)) = (possible.is_empty(), blocked.first()) {
+        plan.groups.into_iter().partition(|group| group.problem.is_empty());
+    if possible.is_empty()
+        && let Some(group) = blocked.first()
+    {
         let text = format!("nothing was recovered: {}", group.problem);
         return Err(CliError::Failed(text));
     }
+
     recovery::abandon(client, &request.node_id).await?;
     let mut first_error = None;
     for group in possible {
@@ -85,7 +96,11 @@ pub(super) async fn perform(client: &Client, form: &Fields) -> Result<String> {
             Err(error) => first_error = first_error.or(Some(error)),
         }
     }
-    first_error.map_or_else(|| Ok(path("node", &request.node_id)), Err)
+
+    match first_error {
+        Some(error) => Err(error),
+        None => Ok(path("node", &request.node_id)),
+    }
 }
 
 /// Plans the recovery with the backups that the targets have, even if the cluster has no record of
@@ -96,7 +111,9 @@ async fn complete_plan(
 ) -> Result<pb::RecoveryPlan> {
     let plan = recovery_plan(client, request).await?;
     let search = Box::pin(recovery::unrecorded_backups(client, &plan)).await;
-    if let Some((target, error)) = search.failures.first().filter(|_| request.allow_empty) {
+    if let Some((target, error)) = search.failures.first()
+        && request.allow_empty
+    {
         return Err(CliError::Failed(format!(
             "nothing was recovered, because target {target} may hold backups of the volumes that \
              would start empty: {error}"

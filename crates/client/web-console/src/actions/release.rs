@@ -45,14 +45,18 @@ pub(super) async fn form(client: &Client, query: &Fields) -> Result<Page> {
         let text = preview.warnings.join("\n");
         return Ok(Page::notice("stacks", "There is nothing to roll back", text));
     };
-    let (number, newest) = (planned.rollback_to, kept.first().map_or(0, |r| r.number));
+
+    let number = planned.rollback_to;
+    let newest = kept.first().map_or(0, |release| release.number);
     let mut before = Vec::new();
-    let running = releases::applied(&kept);
-    if let Some(running) = running.filter(|running| running.number != number) {
+    if let Some(running) = releases::applied(&kept)
+        && running.number != number
+    {
         let compared = compare(client, stack, running.number, number).await?;
         let head = ("What changes", "Service,Setting,Now,After the rollback");
         before.push(releases::differences(head, &compared));
     }
+
     let form = Form {
         text: format!(
             "The stack returns to release {number}. {}The data in its volumes stays as it is.",
@@ -74,7 +78,8 @@ pub(super) async fn form(client: &Client, query: &Fields) -> Result<Page> {
 }
 
 pub(super) async fn perform(client: &Client, form: &Fields) -> Result<String> {
-    let (stack, seen) = (form.get("id"), form.number("newest")?);
+    let stack = form.get("id");
+    let seen = form.number("newest")?;
     let kept = list_releases(client, stack).await?;
     if let Some(newest) = kept.first().filter(|newest| newest.number != seen) {
         return Err(CliError::Failed(format!(

@@ -24,6 +24,7 @@ fn repository_form(verb: &str, volume: &str, slot: u64, target: &str) -> Result<
     if !is_plain(volume) {
         return Err(no_such("volume", volume));
     }
+
     let mut command = format!("swarmctl {verb}");
     if slot > 0 {
         command += &format!(" --slot {slot}");
@@ -31,6 +32,7 @@ fn repository_form(verb: &str, volume: &str, slot: u64, target: &str) -> Result<
     if !target.is_empty() {
         command += &format!(" --target {}", word(target, "TARGET"));
     }
+
     Ok(Form {
         hidden: vec![
             ("id", volume.to_owned()),
@@ -67,6 +69,7 @@ impl VolumeAction {
                 return restore_form(snapshot, &list, query.get("snapshot"));
             }
         };
+
         let form = Form {
             text: text.into(),
             button: button.trim_end_matches(" of"),
@@ -86,6 +89,7 @@ impl VolumeAction {
         if !is_plain(&request.volume) {
             return Err(no_such("volume", &request.volume));
         }
+
         let (kind, attempt) = match self {
             Self::BackUp => (Kind::Backup, "start the backup"),
             Self::ListSnapshots => (Kind::List, "list the snapshots"),
@@ -100,6 +104,7 @@ impl VolumeAction {
             }
         };
         request.set_kind(kind);
+
         let started = call(attempt, client.backups().start(request)).await?;
         Ok(path("operation", &started.id))
     }
@@ -107,9 +112,13 @@ impl VolumeAction {
 
 /// Returns the form that restores one of the snapshots that the operation `list` has found.
 fn restore_form(snapshot: &Snapshot, list: &pb::OperationStatus, id: &str) -> Result<Page> {
-    let mut found = list.outcome.iter().flat_map(|outcome| &outcome.snapshots);
-    let chosen = found.find(|one| one.id == id);
-    let chosen = chosen.ok_or_else(|| no_such("snapshot", id))?;
+    let chosen = list
+        .outcome
+        .iter()
+        .flat_map(|outcome| &outcome.snapshots)
+        .find(|backup| backup.id == id)
+        .ok_or_else(|| no_such("snapshot", id))?;
+
     let verb = format!("volume restore --snapshot {:.8}", word(id, "ID"));
     let mut form = repository_form(&verb, &list.volume, list.slot, &list.target)?;
     form.hidden.push(("snapshot", id.to_owned()));
@@ -126,12 +135,16 @@ fn restore_form(snapshot: &Snapshot, list: &pb::OperationStatus, id: &str) -> Re
             "Or restore into a new volume of this name, and leave this one as it is",
         )
     };
+
     if origin(chosen, &list.origin) == "other" {
         let text = "This snapshot was taken of another volume that had the same name.";
         form.warnings.push(text.into());
     }
     form.fields.push(Field::Text { name: "name", label, is_required: chosen.dump });
-    (form.text, form.button, form.is_dangerous) = (text.into(), "Restore", true);
+    form.text = text.into();
+    form.button = "Restore";
+    form.is_dangerous = true;
+
     let before = vec![operations::snapshot_facts(snapshot, chosen)];
     Ok(Page::form("volumes", &list.volume, before, form))
 }

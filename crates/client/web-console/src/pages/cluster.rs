@@ -36,18 +36,22 @@ pub(crate) fn overview(
 }
 
 fn stats(snapshot: &Snapshot) -> Part {
-    let (nodes, services) = (&snapshot.overview.nodes, &snapshot.overview.services);
-    let stat = |label, part: u64, all: u64| Stat {
+    let nodes = &snapshot.overview.nodes;
+    let services = &snapshot.overview.services;
+    let stat = |label, part: u64, total: u64| Stat {
         label,
-        value: Cell::meter(format!("{part} / {all}"), part, all),
+        value: Cell::meter(format!("{part} / {total}"), part, total),
     };
-    let count = |label, part: usize, all: usize| stat(label, part as u64, all as u64);
+    let count = |label, part: usize, total: usize| stat(label, part as u64, total as u64);
+
     let ready = nodes.iter().filter(|node| node.state == "ready").count();
-    let is_healthy =
-        |s: &&pb::ServiceSummary| ![tone::BAD, tone::WARN].contains(&service_state(s).0);
+    let is_healthy = |service: &&pb::ServiceSummary| {
+        ![tone::BAD, tone::WARN].contains(&service_state(service).0)
+    };
     let healthy = services.iter().filter(is_healthy).count();
-    let lasting = || services.iter().filter(|s| !is_job(s));
-    let running = lasting().map(|s| s.running).sum();
+    let long_running = || services.iter().filter(|service| !is_job(service));
+    let running = long_running().map(|service| service.running).sum();
+
     let members = &snapshot.status.members;
     let is_reached = |member: &&pb::Member| match member.reachability() {
         Reachability::Reachable => true,
@@ -59,11 +63,12 @@ fn stats(snapshot: &Snapshot) -> Part {
         }
     };
     let reached = members.iter().filter(is_reached).count();
+
     Part::Stats(vec![
         count("Nodes ready", ready, nodes.len()),
         count("Managers reachable", reached, members.len()),
         count("Services healthy", healthy, services.len()),
-        stat("Tasks running", running, lasting().map(|s| s.desired).sum()),
+        stat("Tasks running", running, long_running().map(|service| service.desired).sum()),
     ])
 }
 
@@ -71,27 +76,33 @@ pub(super) fn map(snapshot: &Snapshot) -> Part {
     let mut tiles = BTreeMap::<&str, Vec<Tile>>::new();
     for task in &snapshot.overview.tasks {
         let (tone, state) = task_state(task);
-        let own_node = format!(".{}", task.node);
+        let node_suffix = format!(".{}", task.node);
         tiles.entry(&task.node_id).or_default().push(Tile {
             id: task.id.clone(),
-            name: task.name.trim_end_matches(&own_node).to_owned(),
+            name: task.name.trim_end_matches(&node_suffix).to_owned(),
             tone,
             title: format!("{}: {state}", task.name),
         });
     }
     let is_dense = tiles.values().any(|tasks| tasks.len() > NAMED_TILES_MAX);
+
     let waiting = tiles.remove("").map(|tasks| Column {
         head: Cell::text("Waiting").note("no node yet"),
         tone: "waiting",
         meters: Vec::new(),
         tasks,
     });
+
     let nodes = &snapshot.overview.nodes;
     let column = |node: &pb::NodeSummary| {
-        let ((tone, state), [cpu, memory]) = (node_state(node), meters(snapshot, node));
+        let (tone, state) = node_state(node);
+        let [cpu, memory] = meters(snapshot, node);
         let disk = disk(snapshot, node).note("");
-        let meters = [("CPU", cpu), ("Mem", memory), ("Disk", disk)];
-        let meters = meters.map(|(label, value)| Stat { label, value });
+        let meters = [
+            Stat { label: "CPU", value: cpu },
+            Stat { label: "Mem", value: memory },
+            Stat { label: "Disk", value: disk },
+        ];
         let about = format!("{} · {state}", role(snapshot, node));
         Column {
             head: Cell::link(&node.name, "node", &node.id).note(about),
@@ -101,6 +112,7 @@ pub(super) fn map(snapshot: &Snapshot) -> Part {
         }
     };
     let columns = nodes.iter().take(COLUMNS_MAX).map(column);
+
     let omitted = nodes.len().saturating_sub(COLUMNS_MAX);
     Part::Map(Map {
         columns: columns.chain(waiting).collect(),
@@ -144,7 +156,8 @@ fn disk(snapshot: &Snapshot, node: &pb::NodeSummary) -> Cell {
     let Some(disk) = snapshot.disks.iter().find(|disk| disk.node_id == node.id) else {
         return Cell::text("");
     };
-    let (free, total) = (disk.free_bytes, disk.total_bytes);
+    let free = disk.free_bytes;
+    let total = disk.total_bytes;
     let note = format!("{} free of {}", human::bytes(free), human::bytes(total));
     share(total.saturating_sub(free), total).note(note)
 }
@@ -183,9 +196,9 @@ pub(crate) fn node(
     recent: &[pb::OperationStatus],
 ) -> Page {
     let labels: Vec<_> = node.labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
-    let reserved = |show: fn(u64) -> String, part: u64, all: u64| {
+    let reserved = |show: fn(u64) -> String, part: u64, total: u64| {
         let text = if part == 0 { "none".into() } else { show(part) };
-        Cell::meter(format!("{text} of {}", show(all)), part, all)
+        Cell::meter(format!("{text} of {}", show(total)), part, total)
     };
     let cpu = reserved(cores, node.reserved_nano_cpus, node.nano_cpus);
     let memory = reserved(human::bytes, node.reserved_memory_bytes, node.memory_bytes);
@@ -198,11 +211,14 @@ pub(crate) fn node(
         ("Disk used", disk(snapshot, node)),
         ("Labels", Cell::styled("mono", labels.join(" "))),
     ];
-    let (mut parts, object) = (Vec::new(), (node.name.as_str(), node.id.as_str()));
+
+    let mut parts = Vec::new();
+    let object = (node.name.as_str(), node.id.as_str());
     let mut buttons = Vec::from_iter(match &*node.availability {
         "active" => snapshot.button("Drain", "node/drain", object),
         _ => snapshot.button("Activate", "node/activate", object),
     });
+
     if node.state != "ready" {
         let why = match node.message.as_str() {
             "heartbeat failure" | "" => "it has stopped answering the managers",
@@ -213,11 +229,13 @@ pub(crate) fn node(
     }
     if let Some(plan) = plan {
         parts.extend(recovery(snapshot, plan, recent));
-        let recover = snapshot.button("Recover volumes", "node/recover", object);
-        buttons.extend(recover.filter(|_| !plan.groups.is_empty()));
+        if !plan.groups.is_empty() {
+            buttons.extend(snapshot.button("Recover volumes", "node/recover", object));
+        }
     }
     parts.extend([Part::Facts("Details", facts), snapshot.charts(Some(node))]);
     parts.extend([snapshot.task_table(), snapshot.event_table("Events")]);
+
     Page {
         subtitle: format!("{} · {}", role(snapshot, node), node.id),
         badge: Some(node_badge(node)),

@@ -20,7 +20,8 @@ pub(super) fn parts(snapshot: &Snapshot, ingress: &pb::IngressStatus) -> Vec<Par
 
 /// Warns of the sites whose name depends on one machine.
 fn unprotected(ingress: &pb::IngressStatus) -> Option<Part> {
-    let (hosts, listed) = (&ingress.unprotected_hosts, ingress.unprotected_hosts.len());
+    let hosts = &ingress.unprotected_hosts;
+    let listed = ingress.unprotected_hosts.len();
     let more = match (ingress.unprotected_count as usize).saturating_sub(listed) {
         0 => String::new(),
         count => format!(" and {count} more"),
@@ -47,6 +48,7 @@ fn address_row(snapshot: &Snapshot, address: &pb::AddressStatus) -> Vec<Cell> {
         "" => "announced on its link",
         name => name,
     };
+
     vec![
         Cell::styled("mono strong", &address.address),
         Cell::badge(tone, &address.state).note(note.trim()),
@@ -59,32 +61,40 @@ fn address_row(snapshot: &Snapshot, address: &pb::AddressStatus) -> Vec<Cell> {
 
 /// Returns a row for each name of a zone, or one for the zone if it has none.
 fn zone_rows(snapshot: &Snapshot, zone: &pb::DnsZone) -> Vec<Vec<Cell>> {
-    let of_zone = || Cell::text(&zone.name).note(&zone.provider);
-    let of_all = match (zone.paused, zone.problem.is_empty()) {
-        (true, _) => Some(Cell::badge(tone::WARN, "paused").note(&zone.problem)),
-        (_, false) => Some(Cell::badge(tone::BAD, "problem").note(&zone.problem)),
-        _ => None,
+    let zone_cell = || Cell::text(&zone.name).note(&zone.provider);
+    let zone_badge = if zone.paused {
+        Some(Cell::badge(tone::WARN, "paused").note(&zone.problem))
+    } else if !zone.problem.is_empty() {
+        Some(Cell::badge(tone::BAD, "problem").note(&zone.problem))
+    } else {
+        None
     };
+
     if zone.names.is_empty() {
         let idle = if zone.manages_records { "no routed host" } else { "certificates only" };
-        let state = of_all.unwrap_or_else(|| Cell::badge(tone::IDLE, idle));
-        let none = || Cell::text("");
+        let state = zone_badge.unwrap_or_else(|| Cell::badge(tone::IDLE, idle));
+        let blank = || Cell::text("");
         let name = Cell::styled("strong", &zone.name);
-        return vec![vec![name, state, none(), of_zone(), none()]];
+        return vec![vec![name, state, blank(), zone_cell(), blank()]];
     }
+
     let row = |name: &pb::DnsName| {
-        let state = match &of_all {
-            _ if !name.problem.is_empty() => Cell::badge(tone::BAD, "problem").note(&name.problem),
-            Some(state) => state.clone(),
-            None if name.unrouted_at_ns > 0 => Cell::badge(tone::IDLE, "no route"),
-            None if name.addresses.is_empty() => Cell::badge(tone::BUSY, "pending"),
-            None => Cell::badge(tone::GOOD, "managed"),
+        let state = if !name.problem.is_empty() {
+            Cell::badge(tone::BAD, "problem").note(&name.problem)
+        } else if let Some(badge) = &zone_badge {
+            badge.clone()
+        } else if name.unrouted_at_ns > 0 {
+            Cell::badge(tone::IDLE, "no route")
+        } else if name.addresses.is_empty() {
+            Cell::badge(tone::BUSY, "pending")
+        } else {
+            Cell::badge(tone::GOOD, "managed")
         };
         vec![
             Cell::styled("strong", &name.host),
             state,
             Cell::styled("value", name.addresses.join("\n")),
-            of_zone(),
+            zone_cell(),
             snapshot.ago(name.changed_at_ns).note(&name.reason),
         ]
     };

@@ -16,17 +16,24 @@ pub(crate) fn list(snapshot: &Snapshot, networks: Vec<api::Network>) -> Page {
             (spec.internal, "internal"),
             (spec.attachable, "attachable"),
         ];
-        let flags: Vec<_> = flags.iter().filter(|f| f.0).map(|f| f.1).collect();
-        let services = snapshot.overview.services.iter();
-        let users = services.filter(|service| service.networks.contains(&name));
-        let users: Vec<_> = users.map(|service| service.name.as_str()).collect();
+        let options: Vec<_> =
+            flags.into_iter().filter_map(|(is_set, label)| is_set.then_some(label)).collect();
+        let users: Vec<_> = snapshot
+            .overview
+            .services
+            .iter()
+            .filter(|service| service.networks.contains(&name))
+            .map(|service| service.name.as_str())
+            .collect();
+
         vec![
             Cell::styled("strong", &name),
             Cell::styled("mono", subnets.join(", ")),
-            Cell::text(flags.join(", ")),
+            Cell::text(options.join(", ")),
             Cell::text(users.join(", ")),
         ]
     };
+
     let empty = ("No networks yet.", "swarmctl network create backend");
     let head = ("", "Network,Subnets,Options,Services");
     let mut table = Table::new(head, networks.into_iter().map(row), empty);

@@ -42,21 +42,24 @@ pub(super) fn table<'a>(
 
 pub(crate) fn one(snapshot: &Snapshot, operation: &pb::OperationStatus) -> Page {
     let outcome = operation.outcome.clone().unwrap_or_default();
-    let (is_list, phase) = (operation.kind == "list", operation.phase());
-    let of = subject(&operation.volume, operation.slot);
+    let is_list = operation.kind == "list";
+    let phase = operation.phase();
+    let subject_cell = subject(&operation.volume, operation.slot);
     let title = if is_list {
-        format!("Snapshots of {}", of.text)
+        format!("Snapshots of {}", subject_cell.text)
     } else {
-        format!("The {} of {}", operation.kind, of.text)
+        format!("The {} of {}", operation.kind, subject_cell.text)
     };
+
     let mut parts = Vec::new();
     if !outcome.message.is_empty() {
         let has_failed = phase == OperationPhase::Failed;
         let tone = if has_failed { tone::BAD } else { tone::WARN };
         parts.push(Part::Banner(tone, outcome.message.clone()));
     }
+
     let mut facts = vec![
-        ("Of", of),
+        ("Of", subject_cell),
         ("Target", Cell::text(&operation.target)),
         ("Node", Cell::text(&operation.hostname)),
         ("Started", snapshot.ago(operation.created_at_ns)),
@@ -66,10 +69,13 @@ pub(crate) fn one(snapshot: &Snapshot, operation: &pb::OperationStatus) -> Page 
         facts.push(("The previous data is kept in volume", kept));
     }
     parts.push(Part::Facts("Details", facts));
-    match (is_list, phase) {
-        (true, OperationPhase::Done) => parts.push(snapshots(snapshot, operation, &outcome)),
-        _ => parts.extend(outcome.snapshots.last().map(|s| snapshot_facts(snapshot, s))),
+
+    if is_list && phase == OperationPhase::Done {
+        parts.push(snapshots(snapshot, operation, &outcome));
+    } else if let Some(backup) = outcome.snapshots.last() {
+        parts.push(snapshot_facts(snapshot, backup));
     }
+
     Page { badge: Some(badge(operation)), ..Page::new("volumes", title, parts) }
 }
 
@@ -120,10 +126,12 @@ fn snapshots(
 pub(crate) fn recovery_plan(snapshot: &Snapshot, plan: &pb::RecoveryPlan) -> Part {
     let mut rows = Vec::new();
     for group in &plan.groups {
-        let (tone, note) = match (group.problem.is_empty(), group.is_active) {
-            (false, _) => (tone::WARN, &group.problem),
-            (_, true) => (tone::BUSY, &group.warning),
-            _ => (tone::IDLE, &group.warning),
+        let (tone, note) = if !group.problem.is_empty() {
+            (tone::WARN, &group.problem)
+        } else if group.is_active {
+            (tone::BUSY, &group.warning)
+        } else {
+            (tone::IDLE, &group.warning)
         };
         rows.extend(recovery::volumes(group).map(|(volume, source)| {
             vec![
@@ -134,6 +142,7 @@ pub(crate) fn recovery_plan(snapshot: &Snapshot, plan: &pb::RecoveryPlan) -> Par
             ]
         }));
     }
+
     let head = ("Volumes on this node", "Volume,Recovery,Newest backup,Services");
     let empty = ("This node holds no volume that needs a recovery.", "");
     Part::Table(Table::new(head, rows.into_iter(), empty))

@@ -6,45 +6,52 @@ use super::Snapshot;
 use crate::view::{Cell, Problem, path, tone};
 
 fn key(problem: &pb::Problem) -> String {
-    let (kind, name) = (&problem.object_kind, &problem.object_name);
+    let kind = &problem.object_kind;
+    let name = &problem.object_name;
     format!("{} {kind} {name}", problem.kind)
 }
 
 /// Returns the problems that have no cause in the list, critical ones first. One whose consequence
 /// is critical is critical itself.
-pub(crate) fn grouped(snapshot: &Snapshot, all: &[pb::Problem]) -> Vec<Problem> {
+pub(crate) fn grouped(snapshot: &Snapshot, problems: &[pb::Problem]) -> Vec<Problem> {
     // A list that was cut may lack the cause.
-    let keys: Vec<_> = all.iter().map(key).collect();
-    let roots = all.iter().filter(|one| !keys.contains(&one.cause));
+    let keys: Vec<_> = problems.iter().map(key).collect();
+    let roots = problems.iter().filter(|problem| !keys.contains(&problem.cause));
+
     let group = |root: &pb::Problem| {
-        let own_key = key(root);
-        let following: Vec<_> = all.iter().filter(|one| one.cause == own_key).collect();
+        let root_key = key(root);
+        let consequences: Vec<_> =
+            problems.iter().filter(|problem| problem.cause == root_key).collect();
         let mut shown = to_view(snapshot, root);
-        if following.iter().any(|one| one.critical) {
+        if consequences.iter().any(|problem| problem.critical) {
             shown.tone = tone::BAD;
         }
-        if root.kind == "node-down" && following.iter().any(|one| one.kind == "volume-waiting") {
+
+        let has_waiting_volume =
+            consequences.iter().any(|problem| problem.kind == "volume-waiting");
+        if root.kind == "node-down" && has_waiting_volume && snapshot.status.has_quorum {
             let name = root.object_name.as_str();
-            let button = snapshot.button("Recover volumes", "node/recover", (name, name));
-            let button = button.filter(|_| snapshot.status.has_quorum);
-            shown.buttons.extend(button);
+            shown.buttons.extend(snapshot.button("Recover volumes", "node/recover", (name, name)));
         }
+
         // The remedy is that of the cause.
-        let consequence = |one: &pb::Problem| Problem {
+        let consequence = |problem: &pb::Problem| Problem {
             hint: String::new(),
             buttons: Vec::new(),
-            ..to_view(snapshot, one)
+            ..to_view(snapshot, problem)
         };
-        shown.consequences = following.into_iter().map(consequence).collect();
+        shown.consequences = consequences.into_iter().map(consequence).collect();
         shown
     };
+
     let mut groups: Vec<_> = roots.map(group).collect();
     groups.sort_by_key(|group| group.tone != tone::BAD);
     groups
 }
 
 fn to_view(snapshot: &Snapshot, problem: &pb::Problem) -> Problem {
-    let (kind, name) = (problem.object_kind.as_str(), problem.object_name.as_str());
+    let kind = problem.object_kind.as_str();
+    let name = problem.object_name.as_str();
     let href = match kind {
         "service" | "node" | "volume" => path(kind, name),
         "backup" => "/volumes".to_owned(),
@@ -52,7 +59,9 @@ fn to_view(snapshot: &Snapshot, problem: &pb::Problem) -> Problem {
         "cluster" => "/nodes".to_owned(),
         _ => String::new(),
     };
-    let (mut hint, mut buttons) = (problem.hint.clone(), Vec::new());
+
+    let mut hint = problem.hint.clone();
+    let mut buttons = Vec::new();
     // The pages of tasks and services show what that command prints.
     if kind == "service" && (hint.contains("task explain") || hint.contains("service logs")) {
         let explains = |task: &&pb::TaskSummary| task.service == name && !task.error.is_empty();
@@ -61,6 +70,7 @@ fn to_view(snapshot: &Snapshot, problem: &pb::Problem) -> Problem {
         let page = task.map_or(href.clone(), |task| path("task", &task.id));
         buttons.push(Cell::styled("button", "See why").to(page));
     }
+
     let tone = if problem.critical { tone::BAD } else { tone::WARN };
     Problem {
         tone,

@@ -30,7 +30,8 @@ fn badge(release: &pb::Release) -> Cell {
 
 /// Describes a release in one line, such as `Release 4 · 2 hours ago · alice`.
 pub(super) fn summary(snapshot: &Snapshot, release: &pb::Release) -> String {
-    let (number, age) = (release.number, snapshot.ago(release.started_at_ns).text);
+    let number = release.number;
+    let age = snapshot.ago(release.started_at_ns).text;
     let name = format!("Release {number}");
     let parts: [&str; 4] = [&name, &age, &release.user, &release.revision];
     let given: Vec<_> = parts.into_iter().filter(|part| !part.is_empty()).collect();
@@ -139,6 +140,7 @@ fn service_row(service: &pb::ReleaseService) -> Vec<Cell> {
         "" => Cell::styled("strong", &service.name),
         id => Cell::link(&service.name, "service", id),
     };
+
     vec![
         name,
         Cell::badge(tone, state).note(&service.error),
@@ -161,11 +163,15 @@ pub(crate) fn one(
         ("By", Cell::text(&release.user)),
         ("Revision", Cell::styled("mono", &release.revision)),
     ];
-    facts.extend((release.rollback_to > 0).then(|| ("Returns to", number(release.rollback_to))));
-    facts.extend((compared.from > 0).then(|| ("Compared with", number(compared.from))));
+    if release.rollback_to > 0 {
+        facts.push(("Returns to", number(release.rollback_to)));
+    }
+    if compared.from > 0 {
+        facts.push(("Compared with", number(compared.from)));
+    }
+
     let mut parts = Vec::from_iter(banner(release));
-    let notes = release.notes.iter();
-    parts.extend(notes.map(|note| Part::Banner(tone::WARN, note.clone())));
+    parts.extend(release.notes.iter().map(|note| Part::Banner(tone::WARN, note.clone())));
     parts.push(Part::Facts("Details", facts));
     if compared.from > 0 {
         let head = ("Differences", "Service,Setting,Before,After");
@@ -173,6 +179,7 @@ pub(crate) fn one(
     }
     let head = ("Services", "Service,Status,Action,Image");
     parts.extend(Table::unless_empty(head, release.services.iter().map(service_row)));
+
     let title = format!("Release {} of {}", release.number, release.stack);
     Page {
         badge: Some(badge(release)),

@@ -27,7 +27,7 @@ impl Ingress {
             None => ("https", name, settings.https_port, 443),
         };
         let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        let port = Some(format!(":{port}")).filter(|_| port != usual);
+        let port = if port == usual { None } else { Some(format!(":{port}")) };
         let url = format!("{scheme}://{host}{}{path}", port.unwrap_or_default());
         // A Traefik router that was refused has a row, but neither a host nor a target.
         let is_router = name == "router" && route.target.is_empty();
@@ -76,17 +76,25 @@ impl Ingress {
 
     fn row(&self, snapshot: &Snapshot, route: &pb::RouteStatus) -> Vec<Cell> {
         let left = Timestamp(route.not_after_ns).since(snapshot.now);
-        let expiry = match route.not_after_ns {
-            0 => String::new(),
-            _ if left.is_zero() => "expired".into(),
-            _ => format!("expires in {}", human::duration(left).to_lowercase()),
+        let expiry = if route.not_after_ns == 0 {
+            String::new()
+        } else if left.is_zero() {
+            "expired".into()
+        } else {
+            format!("expires in {}", human::duration(left).to_lowercase())
         };
-        let target = match (needs_no_task(route), route.weight) {
-            (true, _) if route.target.is_empty() => String::new(),
-            (true, _) => format!("redirects to {}", route.target),
-            (_, None) => format!("{} ready", route.ready_tasks),
-            (_, Some(weight)) => format!("{} ready, weight {weight}", route.ready_tasks),
+
+        let target = if !needs_no_task(route) {
+            match route.weight {
+                None => format!("{} ready", route.ready_tasks),
+                Some(weight) => format!("{} ready, weight {weight}", route.ready_tasks),
+            }
+        } else if route.target.is_empty() {
+            String::new()
+        } else {
+            format!("redirects to {}", route.target)
         };
+
         let share = 100.0 * route.errors as f64 / route.responses.max(1) as f64;
         let errors = match route.errors {
             0 => Cell::text(0),
@@ -97,6 +105,7 @@ impl Ingress {
             "" => (Cell::text("web console"), Cell::text(""), Cell::text("")),
             name => (Cell::link(name, "service", name), Cell::text(route.responses), errors),
         };
+
         vec![
             self.link(route),
             self.state(snapshot, route),
@@ -129,9 +138,10 @@ pub(crate) fn list(snapshot: &Snapshot, ingress: &Ingress) -> Page {
     } else {
         ("The HTTPS ingress is off.", "swarmctl ingress enable")
     };
-    let rows = ingress.routes.iter().map(|r| ingress.row(snapshot, r));
+    let rows = ingress.routes.iter().map(|route| ingress.row(snapshot, route));
     let mut parts = vec![Part::Table(Table::new(("", COLUMNS), rows, empty))];
     parts.extend(entry::parts(snapshot, &ingress.status));
+
     let proxy = |proxy: &pb::ProxyStatus| {
         let tone = match proxy.state.as_str() {
             "ready" => tone::GOOD,
@@ -148,5 +158,6 @@ pub(crate) fn list(snapshot: &Snapshot, ingress: &Ingress) -> Page {
     proxies.sort_by(|a, b| a.node.cmp(&b.node));
     let proxies = proxies.into_iter().map(proxy);
     parts.extend(Table::unless_empty(("Proxies", "Node,Status,Entry node"), proxies));
+
     Page::new("routes", "Routes and certificates", parts)
 }

@@ -24,7 +24,8 @@ fn badge(service: &pb::ServiceSummary) -> Cell {
 
 /// The running replicas of a service, or the tasks of a job's current run.
 fn tasks(service: &pb::ServiceSummary) -> Cell {
-    let (running, desired) = (service.running, service.desired);
+    let running = service.running;
+    let desired = service.desired;
     if !is_job(service) {
         return Cell::meter(format!("{running}/{desired}"), running, desired);
     }
@@ -87,8 +88,10 @@ pub(crate) fn one(
         facts.push(("Schedule", Cell::styled("mono", &service.schedule)));
         facts.push(("Next run", Cell::text(left).note(utc(service.next_run_ns))));
     }
-    let progress = progress.filter(|p| !p.converged);
-    let mut parts = Vec::from_iter(progress.map(|p| progress_part(p, service.canary_waits)));
+
+    let progress = progress.filter(|progress| !progress.converged);
+    let mut parts =
+        Vec::from_iter(progress.map(|progress| progress_part(progress, service.canary_waits)));
     parts.push(Part::Facts("Details", facts));
     parts.extend(routes::of_services(snapshot, ingress, &[service]));
     parts.push(snapshot.task_table());
@@ -96,6 +99,7 @@ pub(crate) fn one(
     parts.push(snapshot.charts(None));
     parts.extend(spec.map(|spec| Part::Settings(settings::of(spec))));
     parts.push(snapshot.event_table("Events"));
+
     Page {
         subtitle: service.image.clone(),
         badge: Some(badge(service)),
@@ -116,7 +120,9 @@ fn buttons(snapshot: &Snapshot, service: &pb::ServiceSummary) -> Vec<Cell> {
     let object = (service.name.as_str(), service.id.as_str());
     let buttons = offered.filter_map(|(text, action, _)| snapshot.button(text, action, object));
     let mut buttons: Vec<_> = buttons.collect();
-    if let Some(promote) = buttons.first_mut().filter(|_| service.canary_waits) {
+    if let Some(promote) = buttons.first_mut()
+        && service.canary_waits
+    {
         promote.class += " on";
     }
     let mut tasks = snapshot.overview.tasks.iter();
@@ -125,7 +131,8 @@ fn buttons(snapshot: &Snapshot, service: &pb::ServiceSummary) -> Vec<Cell> {
 }
 
 fn progress_part(progress: pb::ServiceProgress, canary_waits: bool) -> Part {
-    let (done, all) = (progress.tasks_up_to_date, progress.tasks_desired);
+    let done = progress.tasks_up_to_date;
+    let all = progress.tasks_desired;
     let phase = if canary_waits {
         "awaiting promotion".to_owned()
     } else {

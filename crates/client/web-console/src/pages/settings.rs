@@ -103,17 +103,23 @@ fn all(spec: &api::ServiceSpec) -> Vec<(&'static str, Lines)> {
         Some(Mode::Replicated(mode)) => vec![mode.replicas.to_string()],
         _ => Lines::new(),
     };
-    let (needs, check) = (task.resources.unwrap_or_default(), container.healthcheck);
+
+    let requirements = task.resources.unwrap_or_default();
+    let check = container.healthcheck;
     let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-    let secrets = container.secrets.into_iter().map(|one| one.secret_name);
-    let configs = container.configs.into_iter().map(|one| one.config_name);
-    let needed = options.depends_on.iter().map(|one| one.service.clone());
-    let schedule = options.schedule.iter().map(|one| one.cron.clone());
+    let secrets = container.secrets.into_iter().map(|reference| reference.secret_name);
+    let configs = container.configs.into_iter().map(|reference| reference.config_name);
+    let dependencies = options.depends_on.iter().map(|dependency| dependency.service.clone());
+    let schedule = options.schedule.iter().map(|schedule| schedule.cron.clone());
+
     // A deploy adds labels for its own use.
     let is_internal =
         |key: &str| key.starts_with("com.docker.stack.") || key.starts_with("swarmctl.");
-    let labels = labels.iter().filter(|(key, _)| !is_internal(key));
-    let labels = labels.map(|(key, value)| format!("{key}={value}"));
+    let labels = labels
+        .iter()
+        .filter(|(key, _)| !is_internal(key))
+        .map(|(key, value)| format!("{key}={value}"));
+
     vec![
         ("Image", text(&container.image)),
         ("Replicas", replicas),
@@ -128,10 +134,10 @@ fn all(spec: &api::ServiceSpec) -> Vec<(&'static str, Lines)> {
         ("Configs", configs.collect()),
         ("Ports", ports.map(docker_cli::parse::port::shown).collect()),
         ("Routes", options.routes.values().map(ToString::to_string).collect()),
-        ("Limits", resources(needs.limits.as_ref())),
-        ("Reservations", resources(needs.reservations.as_ref())),
+        ("Limits", resources(requirements.limits.as_ref())),
+        ("Reservations", resources(requirements.reservations.as_ref())),
         ("Health check", command(&check.unwrap_or_default().test)),
-        ("Depends on", needed.collect()),
+        ("Depends on", dependencies.collect()),
         ("Constraints", task.placement.unwrap_or_default().constraints),
         ("Updates", spec.update.iter().map(update).collect()),
         ("Restarts", task.restart.iter().map(restart).collect()),

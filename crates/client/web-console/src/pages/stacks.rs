@@ -30,15 +30,16 @@ fn badge(snapshot: &Snapshot, ingress: &Ingress, services: &[&pb::ServiceSummary
 }
 
 pub(crate) fn list(snapshot: &Snapshot, ingress: &Ingress) -> Page {
-    let all = snapshot.overview.services.iter();
-    let mut names: BTreeSet<&str> = all.map(|service| service.stack.as_str()).collect();
+    let mut names: BTreeSet<&str> =
+        snapshot.overview.services.iter().map(|service| service.stack.as_str()).collect();
     names.remove("");
+
     let row = |name: &str| {
         let services: Vec<_> = snapshot.services_of(name).collect();
-        let lasting = || services.iter().filter(|service| !is_job(service));
-        let running = lasting().map(|service| service.running).sum();
-        let desired = lasting().map(|service| service.desired).sum();
-        let site = ingress.of(&services).first().map(|r| ingress.link(r));
+        let long_running = || services.iter().filter(|service| !is_job(service));
+        let running = long_running().map(|service| service.running).sum();
+        let desired = long_running().map(|service| service.desired).sum();
+        let site = ingress.of(&services).first().map(|route| ingress.link(route));
         vec![
             Cell::link(name, "stack", name),
             badge(snapshot, ingress, &services),
@@ -47,6 +48,7 @@ pub(crate) fn list(snapshot: &Snapshot, ingress: &Ingress) -> Page {
             Cell::meter(format!("{running}/{desired}"), running, desired),
         ]
     };
+
     let empty = "No stacks yet. Deploy a compose file to get one.";
     let head = ("", "Stack,Status,URL,Services,Tasks");
     let table = Table::new(head, names.into_iter().map(row), (empty, services::DEPLOY));
@@ -60,25 +62,25 @@ pub(crate) fn one(
     kept: &[pb::Release],
     storage: &Storage,
 ) -> Page {
-    let own: Vec<_> = snapshot.services_of(name).collect();
+    let members: Vec<_> = snapshot.services_of(name).collect();
     let mut parts = Vec::from_iter(kept.first().and_then(releases::banner));
-    parts.extend(routes::of_services(snapshot, ingress, &own));
-    parts.push(services::table(snapshot, "Services", own.iter().copied()));
+    parts.extend(routes::of_services(snapshot, ingress, &members));
+    parts.push(services::table(snapshot, "Services", members.iter().copied()));
     parts.extend(releases::table(snapshot, kept));
-    if snapshot.account.owns_stack(name) && !own.is_empty() {
+    if snapshot.account.owns_stack(name) && !members.is_empty() {
         // The browser opens the stream again when this changes, and then gets a new service's logs.
-        let services = own.iter().map(|s| format!("{:.4}", s.id));
-        let services: String = services.collect();
+        let services: String = members.iter().map(|service| format!("{:.4}", service.id)).collect();
         parts.push(Part::Logs(format!("{}&of={services}", path("logs/stack", name))));
     }
-    parts.extend(volumes::of_services(snapshot, storage, &own));
+    parts.extend(volumes::of_services(snapshot, storage, &members));
     parts.extend([cluster::map(snapshot), snapshot.event_table("Events")]);
-    let site = ingress.of(&own).into_iter().find_map(|r| ingress.url(r));
-    let site = site.map(|url| Cell::styled("button external", "Open the site").to(url));
+
+    let url = ingress.of(&members).into_iter().find_map(|route| ingress.url(route));
+    let site = url.map(|url| Cell::styled("button external", "Open the site").to(url));
     let current = kept.iter().find(|release| release.is_current);
     Page {
-        subtitle: current.map_or("Stack".into(), |r| releases::summary(snapshot, r)),
-        badge: Some(badge(snapshot, ingress, &own)),
+        subtitle: current.map_or("Stack".into(), |release| releases::summary(snapshot, release)),
+        badge: Some(badge(snapshot, ingress, &members)),
         buttons: Vec::from_iter(site),
         ..Page::new("stacks", name, parts)
     }

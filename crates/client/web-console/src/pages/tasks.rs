@@ -28,6 +28,7 @@ pub(crate) fn one(
         ("Since", snapshot.ago(task.since_ns)),
         ("Restarts", Cell::text(task.restarts)),
     ];
+
     let mut parts = explained.map(explanation).unwrap_or_default();
     parts.push(Part::Facts("Details", facts));
     if !task.node_id.is_empty() {
@@ -35,6 +36,7 @@ pub(crate) fn one(
         parts.extend(snapshot.logs(&task.service, "logs/task", &task.id));
     }
     parts.push(snapshot.event_table("Events"));
+
     Page {
         subtitle: task.id.clone(),
         badge: Some(task_badge(task)),
@@ -49,6 +51,7 @@ fn explanation(explained: pb::ExplainResponse) -> Vec<Part> {
     facts.extend(explained.requirements.iter().map(|text| wide("Needs", text)));
     facts.extend(explained.hints.iter().map(|text| wide("Hint", text)));
     let mut parts = vec![Part::Facts("Why it is in this state", facts)];
+
     let refusals = explained.filters.iter().flat_map(|verdict| {
         verdict.examples.iter().map(|refusal| {
             vec![

@@ -33,21 +33,24 @@ pub(crate) fn one(snapshot: &Snapshot, name: &str, storage: &Storage) -> Option<
     if storage.volumes.is_empty() && storage.backups.is_empty() && storage.operations.is_empty() {
         return None;
     }
+
     let problems = storage.volumes.iter().flat_map(|volume| &volume.problems);
-    let banner = |one: &pb::VolumeProblem| {
-        Part::Banner(tone::WARN, format!("{}\n{}", one.message, one.hint))
+    let banner = |problem: &pb::VolumeProblem| {
+        Part::Banner(tone::WARN, format!("{}\n{}", problem.message, problem.hint))
     };
     let mut parts: Vec<_> = problems.map(banner).collect();
-    let all = storage.volumes.iter();
-    let rows = all.flat_map(|volume| copies(snapshot, storage, volume));
+
+    let rows = storage.volumes.iter().flat_map(|volume| copies(snapshot, storage, volume));
     parts.extend(Table::unless_empty(("Copies", COLUMNS), rows));
     parts.push(backups(snapshot, storage));
     parts.push(operations::table(snapshot, storage.operations.iter()));
+
     // A target may hold backups of which the cluster has no record.
-    let unrecorded = snapshots_button(snapshot, name, 0, "");
+    let button =
+        if storage.backups.is_empty() { snapshots_button(snapshot, name, 0, "") } else { None };
     Some(Page {
         subtitle: "Volume".into(),
-        buttons: Vec::from_iter(unrecorded.filter(|_| storage.backups.is_empty())),
+        buttons: Vec::from_iter(button),
         ..Page::new("volumes", name, parts)
     })
 }
@@ -69,56 +72,63 @@ pub(super) fn of_services(
 /// Returns a row for each node that has the volume.
 fn copies(snapshot: &Snapshot, storage: &Storage, volume: &pb::LocalVolume) -> Vec<Vec<Cell>> {
     let name = volume.name.as_str();
-    let problems: Vec<_> = volume.problems.iter().map(|p| p.message.as_str()).collect();
-    let row = |at: &pb::VolumeLocation| {
+    let problems: Vec<_> = volume.problems.iter().map(|problem| problem.message.as_str()).collect();
+    let row = |location: &pb::VolumeLocation| {
         let back_up = |slot: &u64| {
             let mut cell = snapshot.button("Back up now", "volume/backup", (name, name))?;
             cell.href += &format!("&slot={slot}");
-            Some(cell).filter(|_| at.node_is_up)
+            location.node_is_up.then_some(cell)
         };
-        let is_own = |one: &&pb::BackupHealth| one.volume == name && at.slots.contains(&one.slot);
-        let own = storage.backups.iter().filter(is_own);
-        let last_backup = match own.map(|one| one.last_success_ns).max() {
+
+        let covers_copy = |health: &&pb::BackupHealth| {
+            health.volume == name && location.slots.contains(&health.slot)
+        };
+        let records = storage.backups.iter().filter(covers_copy);
+        let last_backup = match records.map(|health| health.last_success_ns).max() {
             Some(at_ns @ 1..) => snapshot.ago(at_ns),
             _ => Cell::styled("muted", "never"),
         };
+
         vec![
             Cell::link(name, "volume", name).note(problems.join("; ")),
-            copy_status(volume, at),
-            Cell::link(&at.hostname, "node", &at.node_id),
+            copy_status(volume, location),
+            Cell::link(&location.hostname, "node", &location.node_id),
             Cell::text(volume.services.join(", ")),
             last_backup,
-            at.slots.first().and_then(back_up).unwrap_or_default(),
+            location.slots.first().and_then(back_up).unwrap_or_default(),
         ]
     };
     volume.locations.iter().map(row).collect()
 }
 
-fn copy_status(volume: &pb::LocalVolume, at: &pb::VolumeLocation) -> Cell {
-    let role = at.status().as_str_name().to_lowercase();
-    let is_replica = matches!(at.status(), Status::Primary | Status::Standby);
-    let Some(group) = volume.mirror.as_ref().filter(|_| is_replica) else {
-        let tone = match at.status() {
-            Status::Pinned | Status::Preferred if at.node_is_up => tone::GOOD,
+fn copy_status(volume: &pb::LocalVolume, location: &pb::VolumeLocation) -> Cell {
+    let role = location.status().as_str_name().to_lowercase();
+    let is_replica = matches!(location.status(), Status::Primary | Status::Standby);
+    let replicated_group = if is_replica { volume.mirror.as_ref() } else { None };
+    let Some(group) = replicated_group else {
+        let tone = match location.status() {
+            Status::Pinned | Status::Preferred if location.node_is_up => tone::GOOD,
             Status::Pinned | Status::Missing => tone::BAD,
             Status::Unprotected | Status::Current => tone::WARN,
             _ => tone::IDLE,
         };
         return Cell::badge(tone, role);
     };
+
     let tone = match group.state.as_str() {
-        state if state == "unavailable" || !at.node_is_up => tone::BAD,
+        state if state == "unavailable" || !location.node_is_up => tone::BAD,
         replication::REPLICATED if group.can_fail_over => tone::GOOD,
         replication::REPLICATED | "degraded" => tone::WARN,
         _ => tone::BUSY,
     };
-    let is_standby = at.status() == Status::Standby;
-    let note = match group.standby.as_ref().filter(|_| is_standby) {
-        Some(copy) => replication::data(copy).to_owned(),
-        None => replication::state_of(group, &volume.name),
+
+    let is_standby = location.status() == Status::Standby;
+    let note = match &group.standby {
+        Some(copy) if is_standby => replication::data(copy).to_owned(),
+        _ => replication::state_of(group, &volume.name),
     };
     Cell {
-        percent: group.percent.filter(|_| is_standby).map(u64::from),
+        percent: if is_standby { group.percent.map(u64::from) } else { None },
         ..Cell::badge(tone, role).note(note)
     }
 }
