@@ -107,6 +107,7 @@ impl Client {
         if let Some(address) = https::address(&url) {
             return Box::pin(Self::connect_as_user(&url, address)).await;
         }
+
         let connector = tower::service_fn(move |_| {
             let dialled = remote.clone().dial();
             async move { dialled.await.map(TokioIo::new) }
@@ -119,6 +120,7 @@ impl Client {
                  hint: if this manager is down, connect to another one with --host"
             ))
         })?;
+
         Ok(Self {
             channel: Channel::new(Link::Connection(channel), Bearer::default()),
             socket: None,
@@ -291,6 +293,7 @@ pub fn call_within<'a, T: 'a>(
 ) -> impl Future<Output = Result<T>> + 'a {
     // Requests are large and travel inside the future; a box keeps the callers' futures small.
     let response = Box::pin(response);
+
     async move {
         match tokio::time::timeout(limit, response).await {
             Ok(Ok(response)) => Ok(response.into_inner()),

@@ -144,6 +144,7 @@ fn reason(status: &Status) -> String {
         "" => status.code().description(),
         message => message,
     };
+
     // Some managers already include the recovery hint.
     let needs_recovery_hint =
         Refusal::of(status) == Some(Refusal::NoQuorum) && !message.contains("--force-new-cluster");

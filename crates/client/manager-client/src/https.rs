@@ -81,9 +81,9 @@ pub async fn dial(address: (String, u16), pinned: Sha256) -> io::Result<TlsStrea
         .with_custom_certificate_verifier(Arc::new(Pinned { pinned, provider }))
         .with_no_client_auth();
     config.alpn_protocols = vec![b"h2".to_vec()];
+
     let port = address.1;
-    let tcp = TcpStream::connect(address).await;
-    let tcp = tcp.map_err(|error| match error.kind() {
+    let tcp = TcpStream::connect(address).await.map_err(|error| match error.kind() {
         io::ErrorKind::ConnectionRefused => io::Error::other(format!(
             "connection refused\nhint: the manager must be running; an admin opens its port for \
              users with `swarmctl cluster update --user-port {port}`"
@@ -91,6 +91,7 @@ pub async fn dial(address: (String, u16), pinned: Sha256) -> io::Result<TlsStrea
         _ => error,
     })?;
     tcp.set_nodelay(true)?;
+
     let name = ServerName::try_from(users::SERVER_NAME).map_err(io::Error::other)?;
     let connected = Box::pin(TlsConnector::from(Arc::new(config)).connect(name, tcp)).await;
     connected.map_err(|error| match error.kind() {

@@ -37,7 +37,7 @@ pub struct LeaveArgs {
 pub async fn run(socket: &Path, args: &LeaveArgs) -> Result<()> {
     let deadline = Instant::now() + ROLE_CHANGE_TIMEOUT;
     let mut has_notified = false;
-    while let Some(obstacle) = check(socket, args).await? {
+    while let Some(obstacle) = check_may_leave(socket, args).await? {
         if Instant::now() >= deadline || !is_running(&args.state_dir) {
             return Err(obstacle);
         }
@@ -66,7 +66,7 @@ fn is_running(state_dir: &Path) -> bool {
 
 /// Checks that the node may leave. Returns `Some` for errors that are transient after a demotion,
 /// when the node briefly closes its socket and still has a manager certificate.
-async fn check(socket: &Path, args: &LeaveArgs) -> Result<Option<CliError>> {
+async fn check_may_leave(socket: &Path, args: &LeaveArgs) -> Result<Option<CliError>> {
     let stream = match client::open(socket).await {
         Ok(stream) => stream,
         Err(error) => {
@@ -74,16 +74,18 @@ async fn check(socket: &Path, args: &LeaveArgs) -> Result<Option<CliError>> {
             return Ok(Some(CliError::Failed(text)));
         }
     };
+
     // A machine may run several nodes. Check that the socket and the state directory belong to the
     // same daemon, so that another node's state is not deleted.
-    let serves = stream.peer_cred().ok().and_then(|peer| peer.pid());
-    if serves.is_none() || serves != daemon_pid(&args.state_dir) {
+    let socket_pid = stream.peer_cred().ok().and_then(|peer| peer.pid());
+    if socket_pid.is_none() || socket_pid != daemon_pid(&args.state_dir) {
         return Err(CliError::Failed(format!(
             "{} is not the state directory of the node at {}; name that with --state-dir",
             args.state_dir.display(),
             socket.display()
         )));
     }
+
     if args.force {
         return Ok(None);
     }
@@ -106,11 +108,13 @@ async fn check_is_worker(client: &Client) -> Result<()> {
         Err(error) if error.is(Refusal::NoManager) => return Ok(()),
         answer => answer?,
     };
+
     // A demoted node still responds briefly after it leaves raft. Accept a node that is not a raft
     // member; the caller then checks the role in its certificate.
     if status.members.iter().all(|m| m.node_id != status.node_id) {
         return Ok(());
     }
+
     Err(CliError::Failed(match status.members.len() {
         ..=1 => "this node is the only manager; `swarmctl leave --force` ends the cluster and \
                  deletes its state"

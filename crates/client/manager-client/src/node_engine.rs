@@ -56,24 +56,29 @@ pub async fn send(
     mut request: EngineRequest,
     body: Option<serde_json::Value>,
 ) -> Result<Response<EngineResponse>, Status> {
-    request.headers.extend(
-        body.as_ref().map(|_| Header {
-            name: "Content-Type".to_owned(),
-            value: "application/json".to_owned(),
-        }),
-    );
+    if body.is_some() {
+        request
+            .headers
+            .push(Header { name: "Content-Type".to_owned(), value: "application/json".to_owned() });
+    }
+
     let data = body.map(|body| Input::Data(body.to_string().into_bytes().into()));
-    let inputs = [Some(Input::Request(request)), data, Some(Input::End(true))];
-    let inputs = inputs.into_iter().filter(Option::is_some);
-    let inputs: Vec<_> = inputs.map(|input| ExecInput { input }).collect();
+    let messages: Vec<_> = [Some(Input::Request(request)), data, Some(Input::End(true))]
+        .into_iter()
+        .flatten()
+        .map(|input| ExecInput { input: Some(input) })
+        .collect();
+
     // Keep the input stream open, because closing it would cancel the request.
-    let inputs = tokio_stream::iter(inputs).chain(tokio_stream::pending());
+    let inputs = tokio_stream::iter(messages).chain(tokio_stream::pending());
     let mut outputs = client.exec().run(inputs).await?.into_inner();
+
     let mut response = EngineResponse::default();
     while let Some(message) = outputs.message().await? {
         match message.output {
             Some(Output::Answer(answer)) => {
-                (response.status, response.headers) = (answer.status, answer.headers);
+                response.status = answer.status;
+                response.headers = answer.headers;
             }
             Some(Output::Stdout(data)) => response.body.extend_from_slice(&data),
             Some(Output::Failure(why)) => return Err(Status::unavailable(why)),

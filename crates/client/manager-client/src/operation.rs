@@ -19,10 +19,12 @@ const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// # Errors
 /// Fails if the operation is unknown, or no leader answers.
 pub async fn list(client: &Client, id: &str) -> Result<Vec<OperationStatus>> {
-    let (mut backups, id) = (client.backups(), id.to_owned());
+    let mut backups = client.backups();
+    let id = id.to_owned();
     let collect = async {
         let opened = backups.list_operations(ListOperationsRequest { id }).await?;
-        let (mut stream, mut all) = (opened.into_inner(), Vec::new());
+        let mut stream = opened.into_inner();
+        let mut all = Vec::new();
         while let Some(operation) = stream.message().await? {
             all.push(operation);
         }
@@ -52,9 +54,11 @@ pub async fn follow(
             }
             _ => sleep(POLL_PERIOD).await,
         }
+
         match list(client, &status.id).await {
             Ok(mut found) => {
-                (status, last_contact) = (found.pop().unwrap_or(status), Instant::now())
+                status = found.pop().unwrap_or(status);
+                last_contact = Instant::now();
             }
             Err(error) if error.is_transient() && last_contact.elapsed() < OUTAGE_TIMEOUT => {}
             Err(error) if error.is_transient() => {

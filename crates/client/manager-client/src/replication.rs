@@ -76,6 +76,7 @@ pub async fn wait_for_switchovers(
     let is_due = |group: &MirrorStatus| {
         node_ids.iter().any(|node| is_primary(group, node)) && must_switch_over(group)
     };
+
     let mut printed = BTreeSet::new();
     let done = follow(client, "", |mut due| {
         due.retain(is_due);
@@ -88,6 +89,7 @@ pub async fn wait_for_switchovers(
         }
         result
     });
+
     let waited = tokio::time::timeout(limit.unwrap_or(Duration::MAX), done).await;
     waited.unwrap_or_else(|_| {
         Err(CliError::NotConverged(
@@ -197,7 +199,8 @@ pub fn successor<'a>(volume: &'a LocalVolume, drained: &[String]) -> Option<&'a 
 
 /// Describes a group's state for an error, with its problem and the remedy if it has them.
 pub fn trouble(group: &MirrorStatus) -> String {
-    let (names, hint) = (names(group), &group.hint);
+    let names = names(group);
+    let hint = &group.hint;
     match group.problem.as_str() {
         "" => format!(
             "the state of volume {names} is {}\nhint: `swarmctl volume replication ls` shows its \

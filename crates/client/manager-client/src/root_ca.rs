@@ -84,17 +84,19 @@ async fn poll(client: &Client) -> Result<(String, Option<String>)> {
 }
 
 fn report(goal: &Goal<'_>, nodes: &[Node]) -> String {
-    let lacks = nodes.iter().filter_map(|node| Some((node, goal.blocker(node)?)));
-    let mut behind: Vec<_> = lacks.collect();
+    let mut behind: Vec<_> =
+        nodes.iter().filter_map(|node| Some((node, goal.blocker(node)?))).collect();
     // List down nodes first, because they block the rotation until an operator acts.
     behind.sort_by_key(|(node, _)| (node.status.state != NodeState::Down, node.hostname()));
+
     let what = match goal.phase {
         Phase::Reissue => "have a certificate of the new root",
         Phase::Settle => "use only the cluster's root",
     };
     let mut text = format!("{} of {} nodes {what}", nodes.len() - behind.len(), nodes.len());
-    for (node, lack) in behind.iter().take(NAMED_MAX) {
-        let lack = match lack {
+
+    for (node, blocker) in behind.iter().take(NAMED_MAX) {
+        let blocker = match blocker {
             RotationBlocker::Report => "has not reported its certificate",
             RotationBlocker::Certificate => "has a certificate of another root",
             RotationBlocker::Trust => "trusts the old root",
@@ -104,7 +106,7 @@ fn report(goal: &Goal<'_>, nodes: &[Node]) -> String {
             NodeState::Disconnected => ", and its swarmd is stopped: start it",
             _ => "",
         };
-        text += &format!("\n  {} ({}) {lack}{advice}", node.hostname().escape_debug(), node.id);
+        text += &format!("\n  {} ({}) {blocker}{advice}", node.hostname().escape_debug(), node.id);
     }
     if behind.len() > NAMED_MAX {
         text += &format!("\n  and {} more", behind.len() - NAMED_MAX);
@@ -129,7 +131,10 @@ pub async fn show(client: &Client) -> Result<()> {
 /// # Errors
 /// Fails if the rotation is rolled back to `outgoing`, the timeout expires, or a request fails.
 pub async fn follow(client: &Client, args: &WaitArgs, outgoing: Option<&[u8]>) -> Result<()> {
-    let (start, mut last_contact, mut last) = (Instant::now(), Instant::now(), String::new());
+    let start = Instant::now();
+    let mut last_contact = Instant::now();
+    let mut last_progress = String::new();
+
     loop {
         let polled_at = Instant::now();
         match poll(client).await {
@@ -139,17 +144,19 @@ pub async fn follow(client: &Client, args: &WaitArgs, outgoing: Option<&[u8]>) -
             Ok((_, None)) if args.quiet => return Ok(()),
             Ok((root, None)) => return out::print(&root),
             Ok((_, Some(progress))) => {
-                if progress != last && !args.quiet {
+                if progress != last_progress && !args.quiet {
                     progress.lines().for_each(out::note);
                 }
-                (last_contact, last) = (Instant::now(), progress);
+                last_contact = Instant::now();
+                last_progress = progress;
             }
             Err(error) if error.is_transient() && last_contact.elapsed() < OUTAGE_TIMEOUT => {}
             Err(error) => return Err(error),
         }
+
         if args.timeout.is_some_and(|limit| start.elapsed() >= limit) {
-            let last = last.replace("\n ", ";");
-            return Err(CliError::NotConverged(format!("the rotation continues: {last}")));
+            let last_progress = last_progress.replace("\n ", ";");
+            return Err(CliError::NotConverged(format!("the rotation continues: {last_progress}")));
         }
         // Poll a large cluster less often.
         sleep(PERIOD.max(polled_at.elapsed() * 4).min(PERIOD * 25)).await;

@@ -151,6 +151,7 @@ impl Kind {
         let ids = filters.get("id").to_vec();
         let names = filters.get("name").to_vec();
         let labels = filters.labels("label")?;
+
         match self {
             Self::Secret => {
                 let filters = api::list_secrets_request::Filters {
@@ -231,6 +232,7 @@ impl Kind {
         new: &NewEntry,
     ) -> Result<()> {
         let attempt = format!("keep {} {}", self.name(), new.name);
+
         match self {
             Self::Secret => {
                 let request = api::UpdateSecretRequest {

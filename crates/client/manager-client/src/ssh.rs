@@ -76,16 +76,19 @@ impl Remote {
             .stdout(Stdio::piped())
             .spawn()
             .map_err(|error| io::Error::other(format!("cannot run ssh: {error}")))?;
+
         let failed = || io::Error::other("ssh must log in there and find swarmctl in the path");
-        let (from, to) = ssh.stdout.take().zip(ssh.stdin.take()).ok_or_else(failed)?;
-        let mut from = BufReader::new(from).take(NOISE_BYTES_MAX);
+        let (stdout, stdin) = ssh.stdout.take().zip(ssh.stdin.take()).ok_or_else(failed)?;
+
+        // Skip whatever the login prints before the greeting.
+        let mut stdout = BufReader::new(stdout).take(NOISE_BYTES_MAX);
         let mut output = Vec::new();
         while !output.ends_with(GREETING.as_bytes()) {
-            if from.read_until(b'\n', &mut output).await? == 0 {
+            if stdout.read_until(b'\n', &mut output).await? == 0 {
                 return Err(failed());
             }
         }
-        Ok(tokio::io::join(from.into_inner(), to))
+        Ok(tokio::io::join(stdout.into_inner(), stdin))
     }
 }
 

@@ -24,9 +24,10 @@ pub struct WorstCase {
 pub async fn of(client: &Client, stack: &str) -> Option<WorstCase> {
     let request = WhatIfRequest { stack: stack.to_owned(), worst_only: true, ..<_>::default() };
     let mut service = client.node_loss();
-    let answer = tokio::time::timeout(TIMEOUT, Box::pin(service.what_if(request))).await;
-    let mut answer = answer.ok()?.ok()?.into_inner();
+    let call = tokio::time::timeout(TIMEOUT, Box::pin(service.what_if(request)));
+    let mut answer = call.await.ok()?.ok()?.into_inner();
     let worst = answer.nodes.pop()?;
+
     let is_harmless = worst.remedy.is_empty();
     let effect = if is_harmless {
         "if one node fails, every service keeps running or moves".to_owned()
@@ -38,6 +39,7 @@ pub async fn of(client: &Client, stack: &str) -> Option<WorstCase> {
         omitted => format!(" (without {omitted} nodes)"),
     };
     let line = format!("Worst case{scope}: {effect}. `swarmctl cluster what-if` shows each node.");
+
     let lacks_backup = worst.volumes.iter().any(|volume| volume.backup.is_none());
     let is_notable = !is_harmless && (lacks_backup || !answer.is_single_node);
     Some(WorstCase { line, is_notable })

@@ -57,10 +57,12 @@ impl Convergence {
         if version < self.target.version || self.verdict.is_some() {
             return;
         }
+
         let failed_meanwhile = progress.tasks_failed > self.progress.tasks_failed;
         self.progress = progress;
         self.note_attempts();
         self.target.is_unchanged &= self.progress.converged && self.progress.tasks_failed == 0;
+
         match self.progress.phase() {
             Phase::Converged if !self.progress.failure.is_empty() => self.fail(),
             Phase::Converged => {
@@ -77,6 +79,7 @@ impl Convergence {
             }
             Phase::Converging | Phase::Unspecified => self.stable_since = None,
         }
+
         self.tick(now);
     }
 
@@ -123,7 +126,8 @@ impl Convergence {
     }
 
     fn fail(&mut self) {
-        let (phase, failure) = (self.progress.phase(), self.progress.failure.as_str());
+        let phase = self.progress.phase();
+        let failure = self.progress.failure.as_str();
         let name = &self.target.name;
         let mut again = format!("`swarmctl service update {name}` resumes it");
         let state = self.progress.update_status.as_ref().map(|u| u.state());

@@ -99,57 +99,61 @@ pub async fn wait_until_stopped(
     if args.detach {
         return Ok(());
     }
-    let shown = RefCell::new(UNCOUNTED.to_owned());
-    let show = |now: String| {
-        let never_waited = now == STOPPED && *shown.borrow() == UNCOUNTED;
-        if now != *shown.borrow() && !never_waited && !args.quiet {
-            out::note(&format!("{what}: {now}"));
+
+    let last_line = RefCell::new(UNCOUNTED.to_owned());
+    let show = |line: String| {
+        let never_waited = line == STOPPED && *last_line.borrow() == UNCOUNTED;
+        if line != *last_line.borrow() && !never_waited && !args.quiet {
+            out::note(&format!("{what}: {line}"));
         }
-        shown.replace(now);
+        last_line.replace(line);
     };
-    let over = async {
+
+    let timed_out = async {
         match args.timeout {
             Some(timeout) => sleep(timeout).await,
             None => pending().await,
         }
     };
-    let stopped = tokio::select! {
+    let prefix = tokio::select! {
         ended = until_gone(client, tasks, show) => return ended,
-        () = over => {
+        () = timed_out => {
             let timeout = args.timeout.map_or_else(String::new, human::go_duration);
             format!("{what}: after {timeout} ")
         }
         _ = tokio::signal::ctrl_c() => format!("interrupted: {what}: "),
     };
-    let left = shown.borrow();
-    Err(CliError::NotConverged(format!("{stopped}{left}; it continues in the background")))
+
+    let left = last_line.borrow();
+    Err(CliError::NotConverged(format!("{prefix}{left}; it continues in the background")))
 }
 
 async fn until_gone(client: &Client, tasks: &Tasks, show: impl Fn(String)) -> Result<()> {
-    let mut contact = Instant::now();
+    let mut last_contact = Instant::now();
     // The leader streams the counts, unless it runs 0.1.0.
     let mut leader_counts = true;
     loop {
         let mut pause = POLL;
-        let is_over = if leader_counts {
-            follow(client, tasks, &show, &mut contact).await
+        let count = if leader_counts {
+            follow(client, tasks, &show, &mut last_contact).await
         } else {
             let polled_at = Instant::now();
             count_remaining(client, tasks).await.map(|left| {
-                contact = Instant::now();
+                last_contact = Instant::now();
                 pause = POLL.max(polled_at.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
-                Some(left.report(&show))
+                if left.report(&show) { Count::AllStopped } else { Count::SomeRemain }
             })
         };
-        match is_over {
-            Ok(Some(true)) => return Ok(()),
-            Ok(Some(false)) => {}
-            Ok(None) => {
+
+        match count {
+            Ok(Count::AllStopped) => return Ok(()),
+            Ok(Count::SomeRemain) => {}
+            Ok(Count::Unsupported) => {
                 leader_counts = false;
                 continue;
             }
             // Requests fail briefly during a leader change.
-            Err(error) if error.is_transient() && contact.elapsed() < OUTAGE_TIMEOUT => {
+            Err(error) if error.is_transient() && last_contact.elapsed() < OUTAGE_TIMEOUT => {
                 show(error.to_string());
             }
             Err(error) => return Err(error),
@@ -158,32 +162,40 @@ async fn until_gone(client: &Client, tasks: &Tasks, show: impl Fn(String)) -> Re
     }
 }
 
-/// Shows the leader's progress stream. Returns whether the tasks have stopped, or `None` if the
-/// leader cannot count them.
+/// The result of one attempt to count the remaining tasks.
+enum Count {
+    AllStopped,
+    SomeRemain,
+    /// The leader is too old to count these tasks.
+    Unsupported,
+}
+
+/// Shows the leader's progress stream until it ends or the tasks have stopped.
 async fn follow(
     client: &Client,
     tasks: &Tasks,
     show: impl Fn(String),
     contact: &mut Instant,
-) -> Result<Option<bool>> {
+) -> Result<Count> {
     const ATTEMPT: &str = "wait for the tasks";
     let (service_ids, node_ids) = tasks.ids();
     let request = WatchRemovalRequest { service_ids, node_ids };
     let mut updates = match call(ATTEMPT, client.cluster().watch_removal(request)).await {
-        Err(error) if error.is_unimplemented() => return Ok(None),
+        Err(error) if error.is_unimplemented() => return Ok(Count::Unsupported),
         updates => updates?,
     };
+
     let stream_error = |status| CliError::call(ATTEMPT, &map_transport_error(status));
     while let Some(progress) = updates.message().await.map_err(stream_error)? {
         *contact = Instant::now();
         if matches!(tasks, Tasks::OnNodes(_)) && !progress.counts_nodes {
-            return Ok(None);
+            return Ok(Count::Unsupported);
         }
         if Remaining::of(&progress).report(&show) {
-            return Ok(Some(true));
+            return Ok(Count::AllStopped);
         }
     }
-    Ok(Some(false))
+    Ok(Count::SomeRemain)
 }
 
 /// Counts the remaining tasks on the client, for older leaders.
@@ -205,6 +217,7 @@ async fn count_remaining(client: &Client, tasks: &Tasks) -> Result<Remaining> {
     if on_nodes.is_empty() {
         return Ok(Remaining::default());
     }
+
     let mut down = down_nodes(client, list::by_ids(on_nodes.keys())).await?;
     down.retain(|id, _| on_nodes.contains_key(id));
     // Tasks are replaced when their node is drained, not when their service is removed.
@@ -212,6 +225,7 @@ async fn count_remaining(client: &Client, tasks: &Tasks) -> Result<Remaining> {
         Tasks::OnNodes(_) if !kept.is_empty() => blocked_replacement(client, &kept).await?,
         _ => None,
     };
+
     Ok(Remaining::of(&RemovalProgress {
         tasks_unknown: down.keys().filter_map(|id| on_nodes.remove(id)).sum(),
         tasks_running: on_nodes.values().sum(),
@@ -262,7 +276,8 @@ async fn blocked_replacement(client: &Client, slots: &Slots) -> Result<Option<Wa
 
 fn replacement(task: &api::Task, slots: &Slots) -> Option<WaitingReplacement> {
     let slot = slots.get(&task.service_id)?.get(&task.slot)?;
-    let (service, why) = (&task.service_annotations.as_ref()?.name, &task.status.as_ref()?.err);
+    let service = &task.service_annotations.as_ref()?.name;
+    let why = &task.status.as_ref()?.err;
     let waits = task.desired_state() <= TaskState::Complete && !may_run(task) && !why.is_empty();
     waits.then(|| WaitingReplacement {
         service_name: service.clone(),

@@ -27,9 +27,11 @@ pub(super) fn live(all: &[Convergence], now: Duration) -> Vec<String> {
 
 /// Returns a service's status line, which changes only on meaningful progress.
 pub(super) fn summary(watched: &Convergence, now: Option<Duration>) -> String {
-    let (name, progress) = (&watched.target.name, &watched.progress);
+    let name = &watched.target.name;
+    let progress = &watched.progress;
     let counts = counts(watched);
-    let rest = match (&watched.verdict, watched.stable_at()) {
+
+    let status = match (&watched.verdict, watched.stable_at()) {
         (Some(Verdict::Converged), _) if progress.canary_held => canary(name, progress),
         // Only a job with a schedule converges before it has run.
         (Some(Verdict::Converged), _)
@@ -43,16 +45,16 @@ pub(super) fn summary(watched: &Convergence, now: Option<Duration>) -> String {
             "failed: the update is paused".to_owned()
         }
         (Some(Verdict::Failed(why)), _) => format!("failed: {why}"),
-        (None, Some(at)) => match now {
+        (None, Some(stable_at)) => match now {
             Some(now) => {
-                let left = human::duration(at.saturating_sub(now) + Duration::from_secs(1));
+                let left = human::duration(stable_at.saturating_sub(now) + Duration::from_secs(1));
                 format!("verify: waiting {left} to verify that tasks are stable")
             }
             None => format!("verify: {counts}"),
         },
         (None, None) => unfinished(progress, &counts),
     };
-    format!("{name}: {rest}")
+    format!("{name}: {status}")
 }
 
 /// Describes an update that waits for its promotion.
@@ -84,13 +86,15 @@ pub(super) fn counts(watched: &Convergence) -> String {
     let desired = progress.tasks_desired;
     let updating = matches!(progress.phase(), Phase::Updating | Phase::RollingBack);
     let running = progress.tasks_running;
-    match watched.target.job {
-        true if running > 0 => {
-            format!("{}/{desired} completed, {running} running", progress.tasks_completed)
-        }
-        true => format!("{}/{desired} completed", progress.tasks_completed),
-        false if updating => format!("{}/{desired} up to date", progress.tasks_up_to_date),
-        false => format!("{running}/{desired} running"),
+
+    if watched.target.job && running > 0 {
+        format!("{}/{desired} completed, {running} running", progress.tasks_completed)
+    } else if watched.target.job {
+        format!("{}/{desired} completed", progress.tasks_completed)
+    } else if updating {
+        format!("{}/{desired} up to date", progress.tasks_up_to_date)
+    } else {
+        format!("{running}/{desired} running")
     }
 }
 
@@ -135,19 +139,22 @@ pub(super) fn state_name(state: TaskState) -> String {
 }
 
 /// Returns the error message for a wait that timed out.
-pub(super) fn timeout_message(all: &[Convergence], timeout: Duration) -> String {
-    let open: Vec<_> = all.iter().filter(|w| w.verdict.is_none()).collect();
-    let shown: Vec<_> = open
+pub(super) fn timeout_message(services: &[Convergence], timeout: Duration) -> String {
+    let pending: Vec<_> = services.iter().filter(|service| service.verdict.is_none()).collect();
+    let shown: Vec<_> = pending
         .iter()
-        .map(|w| match w.stable_at() {
-            Some(_) => format!("service {} (still verifying that tasks are stable)", w.target.name),
+        .map(|service| match service.stable_at() {
+            Some(_) => {
+                format!("service {} (still verifying that tasks are stable)", service.target.name)
+            }
             None => {
-                let far = unfinished(&w.progress, &counts(w));
-                format!("service {} ({far})", w.target.name)
+                let progress = unfinished(&service.progress, &counts(service));
+                format!("service {} ({progress})", service.target.name)
             }
         })
         .collect();
-    let names: Vec<_> = open.iter().map(|w| w.target.name.as_str()).collect();
+    let names: Vec<_> = pending.iter().map(|service| service.target.name.as_str()).collect();
+
     format!(
         "not converged within {}: {}; the operation continues in the background (`swarmctl service \
          ps {}` shows it)",

@@ -39,60 +39,76 @@ pub async fn converge(client: &Client, targets: Vec<Target>, args: &WaitArgs) ->
     if args.detach {
         return Ok(());
     }
-    let mut all: Vec<_> = targets.into_iter().map(Convergence::new).collect();
+
+    let mut services: Vec<_> = targets.into_iter().map(Convergence::new).collect();
     let mut screen = Screen::new(args.quiet);
-    let ended = follow(client, &mut all, args, &mut screen).await;
-    screen.end(&all);
+    let ended = follow(client, &mut services, args, &mut screen).await;
+    screen.end(&services);
+
     let failure = |watched: &Convergence| match &watched.verdict {
         Some(Verdict::Failed(why)) => Some(format!("service {}: {why}", watched.target.name)),
         _ => None,
     };
     if let Err(error) = ended {
         // Print why updates are paused, because neither their progress lines nor `error` say so.
-        let paused = all.iter().filter(|w| w.progress.phase() == Phase::Paused);
+        let paused = services.iter().filter(|service| service.progress.phase() == Phase::Paused);
         paused.filter_map(failure).for_each(|why| out::note(&why));
         return Err(error);
     }
-    let failed: Vec<_> = all.iter().filter_map(failure).collect();
+
+    let failed: Vec<_> = services.iter().filter_map(failure).collect();
     if failed.is_empty() { Ok(()) } else { Err(CliError::Failed(failed.join("; "))) }
 }
 
 async fn follow(
     client: &Client,
-    all: &mut [Convergence],
+    services: &mut [Convergence],
     args: &WaitArgs,
     screen: &mut Screen,
 ) -> Result<()> {
     let began = Instant::now();
     let (sender, mut updates) = mpsc::channel(QUEUE);
     let mut readers = JoinSet::new();
-    for (at, watched) in all.iter().enumerate() {
-        readers.spawn(read(client.clone(), watched.target.id.clone(), at, sender.clone()));
+    for (index, watched) in services.iter().enumerate() {
+        readers.spawn(read(client.clone(), watched.target.id.clone(), index, sender.clone()));
     }
     drop(sender);
+
     let mut interrupt = Box::pin(tokio::signal::ctrl_c());
-    let blocks =
-        |w: &Convergence| w.target.is_dependency && matches!(w.verdict, Some(Verdict::Failed(_)));
-    while all.iter().any(|w| w.verdict.is_none()) && !all.iter().any(blocks) {
-        let stable = all.iter().filter(|w| w.verdict.is_none()).filter_map(Convergence::stable_at);
+    let is_failed_dependency = |service: &Convergence| {
+        service.target.is_dependency && matches!(service.verdict, Some(Verdict::Failed(_)))
+    };
+    while services.iter().any(|service| service.verdict.is_none())
+        && !services.iter().any(is_failed_dependency)
+    {
+        let stable = services
+            .iter()
+            .filter(|service| service.verdict.is_none())
+            .filter_map(Convergence::stable_at);
         let redraw = began.elapsed() + REDRAW;
-        let wake = began + stable.min().map_or(redraw, |at| at.min(redraw));
-        let end = args.timeout.map_or(wake + REDRAW, |timeout| began + timeout);
-        let mut changed = 0..all.len();
+        let wake = began + stable.min().map_or(redraw, |time| time.min(redraw));
+        let deadline = args.timeout.map_or(wake + REDRAW, |timeout| began + timeout);
+
+        let mut changed = 0..services.len();
         tokio::select! {
-            Some((at, progress)) = updates.recv() => {
-                all[at].take(progress?, began.elapsed());
-                changed = at..at + 1;
+            Some((index, progress)) = updates.recv() => {
+                services[index].take(progress?, began.elapsed());
+                changed = index..index + 1;
             }
-            () = sleep_until(wake) => all.iter_mut().for_each(|w| w.tick(began.elapsed())),
-            () = sleep_until(end), if args.timeout.is_some() => {
+            () = sleep_until(wake) => {
+                services.iter_mut().for_each(|service| service.tick(began.elapsed()));
+            }
+            () = sleep_until(deadline), if args.timeout.is_some() => {
                 let timeout = args.timeout.unwrap_or_default();
-                return Err(CliError::NotConverged(view::timeout_message(all, timeout)));
+                return Err(CliError::NotConverged(view::timeout_message(services, timeout)));
             }
-            _ = &mut interrupt => return Err(interrupted(all)),
+            _ = &mut interrupt => return Err(interrupted(services)),
         }
-        screen.show(all, changed, began.elapsed());
-        if let Some(why) = crash_loop(all).filter(|_| args.timeout.is_none()) {
+
+        screen.show(services, changed, began.elapsed());
+        if args.timeout.is_none()
+            && let Some(why) = crash_loop(services)
+        {
             return Err(CliError::Failed(why));
         }
     }
@@ -137,9 +153,9 @@ pub async fn read(client: Client, id: String, at: usize, updates: mpsc::Sender<P
 async fn read_once(
     client: &Client,
     id: &str,
-    at: usize,
+    index: usize,
     updates: &mpsc::Sender<ProgressReport>,
-    contact: &mut Instant,
+    last_contact: &mut Instant,
 ) -> Result<()> {
     const ATTEMPT: &str = "watch the service";
     let client = client.reconnect().await?;
@@ -149,17 +165,19 @@ async fn read_once(
         until_settled: false,
     };
     let mut stream = call(ATTEMPT, client.cluster().watch_service(request)).await?;
-    let mut heard = false;
+
+    let mut has_answered = false;
     loop {
         let message = stream.message().await;
         // A manager sends nothing while nothing changes, so an open stream counts as contact.
-        heard |= matches!(message, Ok(Some(_)));
-        if heard {
-            *contact = Instant::now();
+        has_answered |= matches!(message, Ok(Some(_)));
+        if has_answered {
+            *last_contact = Instant::now();
         }
+
         match message {
             Ok(Some(progress)) => {
-                if updates.send((at, Ok(progress))).await.is_err() {
+                if updates.send((index, Ok(progress))).await.is_err() {
                     return Ok(());
                 }
             }
