@@ -40,6 +40,7 @@ fn policy_args(prefix: &str, what: &str, actions: &'static [&'static str]) -> Ve
         let id = format!("{prefix}-{name}");
         Arg::new(id.clone()).long(id).value_name(value).help(help.replace("{}", what))
     };
+
     vec![
         arg("parallelism", "N", "Tasks replaced at the same time by {} (0 for all, default 1)")
             .value_parser(value_parser!(u64)),
@@ -78,10 +79,12 @@ impl Policy {
         if *self == Self::default() {
             return;
         }
+
         let config = config.get_or_insert_with(|| UpdateConfig {
             parallelism: types::defaults::UPDATE_CONFIG.parallelism,
             ..UpdateConfig::default()
         });
+
         if let Some(parallelism) = self.parallelism {
             config.parallelism = parallelism;
         }
@@ -94,6 +97,7 @@ impl Policy {
         if let Some(ratio) = self.max_failure_ratio {
             config.max_failure_ratio = ratio;
         }
+
         if let Some(action) = &self.failure_action {
             config.set_failure_action(match action.as_str() {
                 "continue" => FailureAction::Continue,

@@ -20,6 +20,7 @@ pub fn bytes(count: u64) -> String {
         value /= 1024.0;
         unit += 1;
     }
+
     let decimals = match value {
         v if v >= 1000.0 => 0,
         v if v >= 100.0 => 1,
@@ -45,6 +46,7 @@ pub fn go_duration(length: Duration) -> String {
     if nanos == 0 {
         return "0s".into();
     }
+
     if nanos < 1_000_000_000 {
         let (scale, unit) = match nanos {
             0..1_000 => (1.0, "ns"),
@@ -53,7 +55,9 @@ pub fn go_duration(length: Duration) -> String {
         };
         return format!("{}{unit}", nanos as f64 / scale);
     }
-    let (hours, minutes) = (length.as_secs() / 3600, length.as_secs() / 60 % 60);
+
+    let hours = length.as_secs() / 3600;
+    let minutes = length.as_secs() / 60 % 60;
     let seconds = (length.as_secs() % 60) as f64 + f64::from(length.subsec_nanos()) / 1e9;
     match (hours, minutes) {
         (0, 0) => format!("{seconds}s"),

@@ -76,13 +76,17 @@ impl Listing {
     /// # Errors
     /// If the template is invalid, or a table names an unknown field.
     pub fn printer(&self, args: &ListArgs) -> Result<Printer> {
+        if args.quiet {
+            return Ok(Printer { form: Form::Ids, text: String::new() });
+        }
+
         let table = |text: &str| {
             let template = Template::parse(text)?;
             let lines = vec![self.headers(&template)?];
             Ok(Form::TemplateTable(template, lines))
         };
+
         let form = match (args.other_format(), self.table) {
-            _ if args.quiet => Form::Ids,
             (None, Some(template)) => table(template)?,
             (None, None) => {
                 let headers = self.columns.iter().map(|(_, header)| header);
@@ -98,8 +102,8 @@ impl Listing {
                 }
             },
         };
-        let text = String::new();
-        Ok(Printer { form, text })
+
+        Ok(Printer { form, text: String::new() })
     }
 
     /// Renders the header line.

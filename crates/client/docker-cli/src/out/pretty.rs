@@ -25,11 +25,11 @@ const DURATIONS: [&str; 11] = [
 /// Lays out an object, omitting empty fields.
 pub fn layout(value: &Value) -> String {
     let mut text = String::new();
-    fields(&object::printed(value), 0, &mut text);
+    write_fields(&object::printed(value), 0, &mut text);
     escape::lines(&text)
 }
 
-fn fields(value: &Value, depth: usize, out: &mut String) {
+fn write_fields(value: &Value, depth: usize, out: &mut String) {
     let indent = "  ".repeat(depth);
     match value {
         Value::Object(map) => {
@@ -40,7 +40,7 @@ fn fields(value: &Value, depth: usize, out: &mut String) {
                     Some(text) => out.push_str(&format!("{indent}{name}: {text}\n")),
                     None => {
                         out.push_str(&format!("{indent}{name}:\n"));
-                        fields(value, depth + 1, out);
+                        write_fields(value, depth + 1, out);
                     }
                 }
             }
@@ -48,7 +48,7 @@ fn fields(value: &Value, depth: usize, out: &mut String) {
         Value::Array(items) => {
             for item in items {
                 let mut inner = String::new();
-                fields(item, depth + 1, &mut inner);
+                write_fields(item, depth + 1, &mut inner);
                 // The first line of an item gets the bullet.
                 let start = indent.len() + 2;
                 out.push_str(&format!("{indent}- {}", inner.get(start..).unwrap_or(&inner)));

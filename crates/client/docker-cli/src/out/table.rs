@@ -28,11 +28,12 @@ pub(crate) fn align_tabbed(lines: &[String]) -> String {
     let mut widths = Vec::new();
     for (column, cell) in lines.iter().flat_map(|line| line.split('\t').enumerate()) {
         widths.resize(widths.len().max(column + 1), 0);
-        widths[column] = match cell.chars().count() {
-            width @ ..=WIDTH_MAX => width.max(widths[column]),
-            _ => widths[column],
-        };
+        let width = cell.chars().count();
+        if width <= WIDTH_MAX {
+            widths[column] = widths[column].max(width);
+        }
     }
+
     let mut text = String::new();
     for line in lines {
         let begin = text.len();

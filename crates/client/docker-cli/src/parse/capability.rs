@@ -6,7 +6,8 @@ use wire::api::ContainerSpec;
 
 /// Adds and drops capabilities. A capability that is in both lists is added.
 pub fn apply(add: &[String], drop: &[String], container: &mut ContainerSpec) {
-    let (added, dropped) = (&mut container.capability_add, &mut container.capability_drop);
+    let added = &mut container.capability_add;
+    let dropped = &mut container.capability_drop;
     let to_add = parse_capabilities(add, added);
     let to_drop = parse_capabilities(drop, dropped);
     for name in to_drop.difference(&to_add) {

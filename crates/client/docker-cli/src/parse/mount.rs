@@ -47,11 +47,13 @@ pub fn from_pairs(pairs: impl IntoIterator<Item = (String, String)>) -> Result<M
             _ => option(&mut options, &key, &value)?,
         }
     }
+
     check(&mount, &options)?;
     if mount.r#type() == Type::Bind && (mount.source == "." || mount.source.starts_with("./")) {
-        let whole = std::path::absolute(&mount.source).map_err(|error| error.to_string())?;
-        mount.source = whole.display().to_string();
+        let absolute = std::path::absolute(&mount.source).map_err(|error| error.to_string())?;
+        mount.source = absolute.display().to_string();
     }
+
     mount.bind_options = options.bind;
     mount.volume_options = options.volume;
     mount.tmpfs_options = options.tmpfs;
@@ -161,6 +163,7 @@ fn check(mount: &Mount, options: &Options) -> Result<()> {
     if mount.target.is_empty() {
         return Err("target is required".into());
     }
+
     let kind = mount.r#type();
     let foreign = [
         ("bind", options.bind.is_some() && kind != Type::Bind),
@@ -170,6 +173,7 @@ fn check(mount: &Mount, options: &Options) -> Result<()> {
     if let Some((name, _)) = foreign.iter().find(|(_, wrong)| *wrong) {
         return Err(format!("{name}-* options need type={name}"));
     }
+
     match kind {
         Type::Tmpfs if !mount.source.is_empty() => Err("a tmpfs mount has no source".into()),
         Type::Bind | Type::Npipe | Type::Cluster if mount.source.is_empty() => {

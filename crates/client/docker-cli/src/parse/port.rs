@@ -17,10 +17,14 @@ type Result<T> = std::result::Result<T, String>;
 /// If a port is not from 1 to 65535, ranges differ in length, or no port can be opened at the
 /// address.
 pub fn publish(text: &str) -> Result<Vec<PortConfig>> {
-    if is_long(text) { long(text).map(|port| vec![port]) } else { short(text) }
+    if is_long(text) {
+        parse_long_syntax(text).map(|port| vec![port])
+    } else {
+        parse_short_syntax(text)
+    }
 }
 
-fn long(text: &str) -> Result<PortConfig> {
+fn parse_long_syntax(text: &str) -> Result<PortConfig> {
     let mut config = PortConfig::default();
     let mut scope = PortScope::default();
     for (key, value) in pairs(text)? {
@@ -40,17 +44,20 @@ fn long(text: &str) -> Result<PortConfig> {
             _ => return Err(format!("unknown key \"{key}\"")),
         }
     }
-    match (scope.name()?, config.name.is_empty()) {
-        (name, _) if name.is_empty() => {}
-        (name, true) => config.name = name,
-        (_, false) => {
+
+    // The scope is stored in the port's name.
+    let scope_name = scope.name()?;
+    if !scope_name.is_empty() {
+        if !config.name.is_empty() {
             return Err("a port with an address, interface or constraint cannot have a name".into());
         }
+        config.name = scope_name;
     }
-    match config.target_port {
-        0 => Err("target is required".into()),
-        _ => Ok(config),
+
+    if config.target_port == 0 {
+        return Err("target is required".into());
     }
+    Ok(config)
 }
 
 /// Returns whether the address restricts a port, as opposed to being a wildcard.
@@ -61,20 +68,26 @@ pub fn is_bound(address: &str) -> Result<bool> {
     Ok(Bind::address(address)? != Bind::Any)
 }
 
-fn short(text: &str) -> Result<Vec<PortConfig>> {
+fn parse_short_syntax(text: &str) -> Result<Vec<PortConfig>> {
     let (ports, name) = text.split_once('/').unwrap_or((text, "tcp"));
     let protocol = protocol(name)?;
+
+    // The form is `[[ADDRESS:]PUBLISHED:]TARGET`, and an IPv6 address contains colons.
     let mut parts = ports.rsplitn(3, ':');
-    let (target, published, address) = (parts.next(), parts.next(), parts.next());
+    let target = parts.next();
+    let published = parts.next();
+    let address = parts.next();
     let scope =
         PortScope { bind: Bind::address(address.unwrap_or_default())?, constraints: Vec::new() };
     let name = scope.name()?;
+
     let published = match published {
         None | Some("0") => None,
         Some("") if address.is_some() => None,
         Some(published) => Some(range(published)?),
     };
     let target = range(target.unwrap_or_default())?;
+
     let config = |published_port, target_port| PortConfig {
         name: name.clone(),
         protocol: protocol.into(),
@@ -85,11 +98,12 @@ fn short(text: &str) -> Result<Vec<PortConfig>> {
     let Some(published) = published else {
         return Ok(target.map(|target| config(0, target)).collect());
     };
+
     let count = |range: &RangeInclusive<u32>| range.clone().count();
     match (count(&published), count(&target)) {
         // All published ports map to the one target.
         (_, 1) => Ok(published.map(|port| config(port, *target.start())).collect()),
-        (one, other) if one == other => {
+        (published_count, target_count) if published_count == target_count => {
             let pairs = published.zip(target);
             Ok(pairs.map(|(published, target)| config(published, target)).collect())
         }
@@ -99,7 +113,8 @@ fn short(text: &str) -> Result<Vec<PortConfig>> {
 
 fn range(text: &str) -> Result<RangeInclusive<u32>> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let (first, last) = (port(first)?, port(last)?);
+    let first = port(first)?;
+    let last = port(last)?;
     if first <= last { Ok(first..=last) } else { Err(format!("the range {text} runs backwards")) }
 }
 

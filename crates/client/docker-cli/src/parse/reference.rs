@@ -38,6 +38,7 @@ pub fn file(text: &str) -> Result<FileReference> {
             }
         }
     }
+
     if source.is_empty() {
         return Err("source is required".into());
     }
@@ -75,6 +76,7 @@ pub fn network(text: &str) -> Result<NetworkAttachmentConfig> {
             }
         }
     }
+
     if config.target.is_empty() {
         Err("the name of a network is required".into())
     } else {

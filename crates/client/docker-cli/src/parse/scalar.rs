@@ -20,17 +20,19 @@ pub fn duration(text: &str) -> Result<Duration> {
     if text.starts_with('-') {
         return Err("a duration cannot be negative".into());
     }
+
     let mut rest = text;
     let mut nanos = 0.0_f64;
     while !rest.is_empty() {
-        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or(EXPECTED)?;
-        let number: f64 = rest[..end].parse().map_err(|_| EXPECTED)?;
-        let unit_end = rest[end..].find(|c: char| c.is_ascii_digit() || c == '.');
-        let unit = &rest[end..unit_end.map_or(rest.len(), |at| end + at)];
+        let number_end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or(EXPECTED)?;
+        let number: f64 = rest[..number_end].parse().map_err(|_| EXPECTED)?;
+        let unit_length = rest[number_end..].find(|c: char| c.is_ascii_digit() || c == '.');
+        let unit = &rest[number_end..unit_length.map_or(rest.len(), |offset| number_end + offset)];
         let (_, scale) = DURATION_UNITS.iter().find(|(name, _)| *name == unit).ok_or(EXPECTED)?;
         nanos += number * scale;
-        rest = &rest[end + unit.len()..];
+        rest = &rest[number_end + unit.len()..];
     }
+
     if text.is_empty() {
         return Err(EXPECTED.into());
     }
@@ -48,6 +50,7 @@ pub fn size(text: &str) -> Result<i64> {
     const EXPECTED: &str = "expected a size such as 512m, 1.5GiB or a number of bytes";
     let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let number: f64 = text[..digits].parse().map_err(|_| EXPECTED)?;
+
     let unit = text[digits..].trim().to_ascii_lowercase();
     let unit = unit.strip_suffix('b').unwrap_or(&unit);
     let power = match unit.strip_suffix('i').unwrap_or(unit) {
@@ -59,6 +62,7 @@ pub fn size(text: &str) -> Result<i64> {
         "p" => 5,
         _ => return Err(EXPECTED.into()),
     };
+
     let bytes = number * 1024_f64.powi(power);
     if bytes >= i64::MAX as f64 {
         return Err("a size cannot exceed 8 EiB".into());

@@ -10,6 +10,7 @@ pub fn split(text: &str) -> Result<Vec<String>, String> {
     let mut word: Option<String> = None;
     let mut quote = None;
     let mut chars = text.chars();
+
     while let Some(c) = chars.next() {
         match (c, quote) {
             (c, Some(open)) if c == open => quote = None,
@@ -27,6 +28,7 @@ pub fn split(text: &str) -> Result<Vec<String>, String> {
             (c, None) => word.get_or_insert_default().push(c),
         }
     }
+
     words.extend(word);
     match quote {
         Some(_) => Err("a quote is not closed".into()),

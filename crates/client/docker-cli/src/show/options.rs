@@ -26,7 +26,11 @@ pub fn read(spec: &ServiceSpec) -> (ServiceOptions, Labels) {
 /// Returns the time of a job's next run, or `None` if it has no schedule.
 pub fn next_run(service: &Service, now: Timestamp) -> Option<Timestamp> {
     let (options, _) = read(service.spec.as_ref()?);
-    let schedule = options.schedule.filter(|_| options.stopped.is_none())?;
+    if options.stopped.is_some() {
+        return None;
+    }
+
+    let schedule = options.schedule?;
     let calendar = Calendar::of(&schedule).ok()?;
     let job = service.job_status.as_ref();
     let last = human::to_timestamp(job.and_then(|j| j.last_execution.as_ref()));

@@ -131,6 +131,7 @@ impl From<Task> for ListedTask {
         let desired = task.desired_state();
         let status = task.status.unwrap_or_default();
         let ports = status.port_status.iter().flat_map(|p| &p.ports);
+
         Self {
             id: task.id,
             service_id: task.service_id,

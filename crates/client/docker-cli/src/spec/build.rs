@@ -73,22 +73,26 @@ pub fn update(spec: &mut ServiceSpec, changes: &Changes<'_>) -> Result<()> {
     let mut mode = spec.mode.unwrap_or(Mode::Replicated(<_>::default()));
     mode::update(&mut mode, changes.spec)?;
     spec.mode = Some(mode);
+
     changes.policies.update.apply(&mut spec.update);
     changes.policies.rollback.apply(&mut spec.rollback);
     if let Some(name) = &changes.spec.endpoint_mode {
         let resolution = if name == "dnsrr" { ResolutionMode::Dnsrr } else { ResolutionMode::Vip };
         spec.endpoint.get_or_insert_with(EndpointSpec::default).set_mode(resolution);
     }
+
     let task = spec.task.get_or_insert_default();
     resources(task, &changes.spec.resources);
-    restart(&mut task.restart, &changes.spec.restart, mode::is_job(Some(&mode)));
+    apply_restart_flags(&mut task.restart, &changes.spec.restart, mode::is_job(Some(&mode)));
     log_driver(&mut task.log_driver, &changes.spec.container)?;
+
     let container_spec = container_mut(task)?;
     container::apply(container_spec, &changes.spec.container, changes.ids)?;
     container::health(&mut container_spec.healthcheck, &changes.spec.health)?;
     if let Some(limit) = changes.spec.resources.limit_pids {
         container_spec.pids_limit = limit;
     }
+
     edit::apply(spec, changes.edits, changes.ids)?;
     let labels = &mut container_mut(spec.task.get_or_insert_default())?.labels;
     run::apply(labels, &changes.spec.run, changes.edits)?;
@@ -127,20 +131,23 @@ fn amounts(resources: &mut Option<Resources>, cpus: Option<i64>, memory: Option<
     resources.memory_bytes = memory.unwrap_or(resources.memory_bytes);
 }
 
-fn restart(policy: &mut Option<RestartPolicy>, args: &RestartArgs, job: bool) {
-    let given = args.restart_condition.is_some()
+fn apply_restart_flags(policy: &mut Option<RestartPolicy>, args: &RestartArgs, is_job: bool) {
+    let has_flags = args.restart_condition.is_some()
         || args.restart_delay.is_some()
         || args.restart_max_attempts.is_some()
         || args.restart_window.is_some();
-    if !given {
+    if !has_flags {
         return;
     }
-    let usual = if job { RestartCondition::OnFailure } else { RestartCondition::Any };
+
+    let default_condition =
+        if is_job { RestartCondition::OnFailure } else { RestartCondition::Any };
     let policy = policy.get_or_insert_with(|| RestartPolicy {
-        condition: usual.into(),
+        condition: default_condition.into(),
         delay: Some(wire_duration(types::defaults::RESTART_DELAY)),
         ..RestartPolicy::default()
     });
+
     if let Some(condition) = &args.restart_condition {
         policy.set_condition(match condition.as_str() {
             "none" => RestartCondition::None,

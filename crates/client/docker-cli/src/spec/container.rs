@@ -117,6 +117,7 @@ pub fn apply(container: &mut ContainerSpec, args: &ContainerArgs, ids: &Ids) -> 
         // From the arguments, the resources and the registry's credentials.
         image: _, args: _, pids_limit: _, pull_options: _,
     } = container;
+
     let texts = [
         (&args.hostname, hostname),
         (&args.user, user),
@@ -132,6 +133,7 @@ pub fn apply(container: &mut ContainerSpec, args: &ContainerArgs, ids: &Ids) -> 
         let refuse = |why| SpecError::flag("entrypoint", entrypoint, why);
         *command = words::split(entrypoint).map_err(refuse)?;
     }
+
     *tty = args.tty.unwrap_or(*tty);
     *open_stdin = args.stdin_open.unwrap_or(*open_stdin);
     *read_only = args.read_only.unwrap_or(*read_only);
@@ -147,8 +149,9 @@ pub fn apply(container: &mut ContainerSpec, args: &ContainerArgs, ids: &Ids) -> 
             _ => Isolation::Default,
         });
     }
+
     match &args.credential_spec {
-        Some(text) => credential_spec(container, text, ids),
+        Some(text) => set_credential_spec(container, text, ids),
         None => Ok(()),
     }
 }
@@ -158,7 +161,7 @@ pub fn credential_config(text: &str) -> Option<&str> {
     text.strip_prefix("config://")
 }
 
-fn credential_spec(container: &mut ContainerSpec, text: &str, ids: &Ids) -> Result<()> {
+fn set_credential_spec(container: &mut ContainerSpec, text: &str, ids: &Ids) -> Result<()> {
     let source = match text.split_once("://") {
         Some(("file", path)) => Source::File(path.to_owned()),
         Some(("registry", name)) => Source::Registry(name.to_owned()),
@@ -176,6 +179,7 @@ fn credential_spec(container: &mut ContainerSpec, text: &str, ids: &Ids) -> Resu
             return Err(SpecError::flag("credential-spec", text, why));
         }
     };
+
     let spec = CredentialSpec { source: Some(source) };
     container.privileges.get_or_insert_default().credential_spec = Some(spec);
     Ok(())
@@ -191,6 +195,7 @@ pub fn health(check: &mut Option<HealthConfig>, args: &HealthArgs) -> Result<()>
         *check = Some(HealthConfig { test, ..HealthConfig::default() });
         return Ok(());
     }
+
     let mut changed = check.clone().unwrap_or_default();
     if changed.test.first().is_some_and(|t| t == "NONE") {
         changed.test.clear();
@@ -206,22 +211,24 @@ pub fn health(check: &mut Option<HealthConfig>, args: &HealthArgs) -> Result<()>
         changed.test = words::split(command).map_err(refuse)?;
         changed.test.insert(0, "CMD".to_owned());
     }
-    let spans = [
+
+    let durations = [
         (args.health_interval, &mut changed.interval),
         (args.health_timeout, &mut changed.timeout),
         (args.health_start_period, &mut changed.start_period),
         (args.health_start_interval, &mut changed.start_interval),
     ];
     let command = args.health_cmd.as_ref().or(args.health_exec.as_ref());
-    let mut given = command.is_some() || args.health_retries.is_some();
-    for (value, field) in spans {
+    let mut has_flags = command.is_some() || args.health_retries.is_some();
+    for (value, field) in durations {
         if let Some(value) = value {
             *field = Some(wire_duration(value));
-            given = true;
+            has_flags = true;
         }
     }
     changed.retries = args.health_retries.unwrap_or(changed.retries);
-    if given {
+
+    if has_flags {
         *check = Some(changed);
     }
     Ok(())
@@ -230,8 +237,8 @@ pub fn health(check: &mut Option<HealthConfig>, args: &HealthArgs) -> Result<()>
 /// Applies the flags that may be repeated.
 pub(super) fn lists(container: &mut ContainerSpec, edits: &Edits, ids: &Ids) -> Result<()> {
     identity(container, edits)?;
-    files(container, edits, ids)?;
-    resolver(container, edits)?;
+    edit_files(container, edits, ids)?;
+    edit_name_resolution(container, edits)?;
     limits(container, edits)
 }
 
@@ -251,31 +258,33 @@ fn identity(container: &mut ContainerSpec, edits: &Edits) -> Result<()> {
     )
 }
 
-fn files(container: &mut ContainerSpec, edits: &Edits, ids: &Ids) -> Result<()> {
-    let on = |list| Edit { list, edits };
-    on(List::Mount).items(
+fn edit_files(container: &mut ContainerSpec, edits: &Edits, ids: &Ids) -> Result<()> {
+    let edit = |list| Edit { list, edits };
+    edit(List::Mount).items(
         &mut container.mounts,
         |m, target| m.target == target,
         |item| item.target.clone(),
         |text| mount::mount(text).map(|m| vec![m]),
     )?;
+
     let secret = |FileReference { source, file }: FileReference| SecretReference {
         secret_id: ids.secrets.get(&source).cloned().unwrap_or_default(),
         secret_name: source,
         target: Some(SecretTarget::File(file)),
     };
-    on(List::Secret).items(
+    edit(List::Secret).items(
         &mut container.secrets,
         |s, name| s.secret_name == name || s.secret_id == name,
         |item| item.target.clone(),
         |text| Ok(vec![secret(reference::file(text)?)]),
     )?;
+
     let config = |FileReference { source, file }: FileReference| ConfigReference {
         config_id: ids.configs.get(&source).cloned().unwrap_or_default(),
         config_name: source,
         target: Some(ConfigTarget::File(file)),
     };
-    on(List::Config).items(
+    edit(List::Config).items(
         &mut container.configs,
         |c, name| c.config_name == name || c.config_id == name,
         |item| item.target.clone(),
@@ -283,18 +292,20 @@ fn files(container: &mut ContainerSpec, edits: &Edits, ids: &Ids) -> Result<()> 
     )
 }
 
-fn resolver(container: &mut ContainerSpec, edits: &Edits) -> Result<()> {
-    let on = |list| Edit { list, edits };
-    let address = |text: &str| match text.parse::<std::net::IpAddr>() {
+fn edit_name_resolution(container: &mut ContainerSpec, edits: &Edits) -> Result<()> {
+    let edit = |list| Edit { list, edits };
+    let check_address = |text: &str| match text.parse::<std::net::IpAddr>() {
         Ok(_) => Ok(()),
         Err(_) => Err("expected an IP address".to_owned()),
     };
+
     let mut dns = container.dns_config.take().unwrap_or_default();
-    on(List::Dns).texts(&mut dns.nameservers, address)?;
-    on(List::DnsOption).texts(&mut dns.options, not_empty)?;
-    on(List::DnsSearch).texts(&mut dns.search, not_empty)?;
+    edit(List::Dns).texts(&mut dns.nameservers, check_address)?;
+    edit(List::DnsOption).texts(&mut dns.options, not_empty)?;
+    edit(List::DnsSearch).texts(&mut dns.search, not_empty)?;
     container.dns_config = (dns != DnsConfig::default()).then_some(dns);
-    on(List::Host).items(
+
+    edit(List::Host).items(
         &mut container.hosts,
         |line, name| {
             resource::host(name).is_ok_and(|wanted| wanted == *line)
@@ -313,7 +324,8 @@ fn limits(container: &mut ContainerSpec, edits: &Edits) -> Result<()> {
         |u| u.name.clone(),
         |text| resource::ulimit(text).map(|u| vec![u]),
     )?;
-    let (add, drop) = (edits.added(List::CapAdd), edits.added(List::CapDrop));
+    let add = edits.added(List::CapAdd);
+    let drop = edits.added(List::CapDrop);
     capability::apply(add, drop, container);
     Ok(())
 }

@@ -64,18 +64,22 @@ impl Edit<'_> {
         for name in self.edits.removed(self.list) {
             items.retain(|item| !named(item, name));
         }
-        let places = [List::Mount, List::Secret, List::Config, List::Publish];
-        let known = items.iter().enumerate().rev();
-        let mut known: HashMap<_, _> = known.map(|(at, item)| (key(item), at)).collect();
-        let mut given = BTreeSet::new();
+
+        let refuses_duplicates =
+            matches!(self.list, List::Mount | List::Secret | List::Config | List::Publish);
+        // In reverse, so that the first of several items with the same key is the one replaced.
+        let mut index_by_key: HashMap<_, _> =
+            items.iter().enumerate().rev().map(|(index, item)| (key(item), index)).collect();
+        let mut written = BTreeSet::new();
+
         for text in self.edits.added(self.list) {
             let refuse = |why| SpecError::flag(&self.edits.flag(self.list), text, why);
             for item in read(text).map_err(refuse)? {
-                let place = *known.entry(key(&item)).or_insert(items.len());
-                if !given.insert(place) && places.contains(&self.list) {
+                let index = *index_by_key.entry(key(&item)).or_insert(items.len());
+                if !written.insert(index) && refuses_duplicates {
                     return Err(refuse("one before it is for the same place".into()));
                 }
-                match items.get_mut(place) {
+                match items.get_mut(index) {
                     Some(old) => *old = item,
                     None => items.push(item),
                 }
@@ -144,29 +148,32 @@ fn placement(task: &mut TaskSpec, edits: &Edits) -> Result<()> {
         |text| resource::preference(text).map(|p| vec![p]),
     )?;
     task.placement = (placement != Placement::default()).then_some(placement);
-    generic(task, &on(List::Generic))
+    edit_generic_resources(task, &on(List::Generic))
 }
 
-fn generic(task: &mut TaskSpec, edit: &Edit<'_>) -> Result<()> {
+fn edit_generic_resources(task: &mut TaskSpec, edit: &Edit<'_>) -> Result<()> {
     if edit.edits.added(edit.list).is_empty() && edit.edits.removed(edit.list).is_empty() {
         return Ok(());
     }
+
     let reservations = task.resources.get_or_insert_default().reservations.get_or_insert_default();
     let kind = resource::generic_kind;
     let removed = edit.edits.removed(edit.list);
     let reserved = &mut reservations.generic;
     reserved.retain(|old| !removed.iter().any(|name| name == kind(old)));
+
     let mut added = Vec::new();
     for text in edit.edits.added(edit.list) {
         let refuse = |why| SpecError::flag(&edit.edits.flag(edit.list), text, why);
         added.push(resource::generic(text).map_err(refuse)?);
     }
+
     // A kind may be repeated. Its new reservations replace the old ones in place, so that an
     // update with the same values replaces no task.
     let replaced: BTreeSet<_> = added.iter().map(|new| kind(new).to_owned()).collect();
     for old in std::mem::take(reserved) {
         match added.iter().position(|new| kind(new) == kind(&old)) {
-            Some(at) => reserved.push(added.remove(at)),
+            Some(index) => reserved.push(added.remove(index)),
             None if replaced.contains(kind(&old)) => {}
             None => reserved.push(old),
         }

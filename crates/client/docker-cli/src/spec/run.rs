@@ -106,6 +106,7 @@ pub(super) fn apply(labels: &mut Labels, args: &RunArgs, edits: &Edits) -> Resul
         ("platform", &args.platform),
         ("pull", &args.pull),
     ];
+
     for (flag, given) in flags {
         let Some(text) = given else { continue };
         match value(flag, text).map_err(|why| SpecError::flag(flag, text, why))? {
@@ -113,28 +114,31 @@ pub(super) fn apply(labels: &mut Labels, args: &RunArgs, edits: &Edits) -> Resul
             None => labels.remove(&label(flag)),
         };
     }
-    lists(labels, edits)
+
+    edit_lists(labels, edits)
 }
 
-fn lists(labels: &mut Labels, edits: &Edits) -> Result<()> {
-    let on = |list| Edit { list, edits };
+fn edit_lists(labels: &mut Labels, edits: &Edits) -> Result<()> {
+    let edit = |list| Edit { list, edits };
     edit_lines(labels, "device", |devices| {
-        on(List::Device).items(
+        edit(List::Device).items(
             devices,
             |device, name| device == name || device_target(device) == name,
             |device| device_target(device),
             |text| text.parse::<Device>().map(|_| vec![text.to_owned()]),
         )
     })?;
+
     edit_lines(labels, "device-cgroup-rule", |rules| {
         let check = |text: &str| match text.lines().count() {
             1 => RunOptions::default().set("device-cgroup-rule", text),
             _ => Err("expected one rule".to_owned()),
         };
-        on(List::DeviceRule).texts(rules, check)
+        edit(List::DeviceRule).texts(rules, check)
     })?;
+
     edit_lines(labels, "security-opt", |options| {
-        on(List::Security).items(
+        edit(List::Security).items(
             options,
             |option, name| {
                 option.split('=').next() == Some(name)

@@ -38,7 +38,7 @@ impl Dialect for Format {
     fn call(&self, name: &str, args: &[Value]) -> Result<Value> {
         match args.first() {
             Some(header) if self.headers && KEEPS_HEADERS.contains(&name) => Ok(header.clone()),
-            _ => function(name, args),
+            _ => call_function(name, args),
         }
     }
 
@@ -50,7 +50,7 @@ impl Dialect for Format {
             return Some(end.replace(['-', '_'], " ").into());
         }
         let found = index(map, std::slice::from_ref(key)).ok();
-        found.filter(|_| object::is_map(map))
+        if object::is_map(map) { found } else { None }
     }
 
     fn is_true(&self, value: &Value) -> bool {
@@ -129,7 +129,7 @@ fn no_field(value: &Value, field: &str, path: &[String]) -> String {
     }
 }
 
-fn function(name: &str, args: &[Value]) -> Result<Value> {
+fn call_function(name: &str, args: &[Value]) -> Result<Value> {
     match (name, args) {
         ("json", [value]) if *value == NO_VALUE => Ok("null".into()),
         ("json", [value]) => Ok(object::printed(value).to_string().into()),
@@ -140,13 +140,11 @@ fn function(name: &str, args: &[Value]) -> Result<Value> {
         ("print", values) => Ok(words(values).into()),
         ("printf", [Value::String(format), values @ ..]) => Ok(printf(format, values)?.into()),
         ("join", [list, separator]) => {
-            let items = entries(list)?.into_iter().map(|(_, item)| text(item));
-            let items: Vec<_> = items.collect();
+            let items: Vec<_> = entries(list)?.into_iter().map(|(_, item)| text(item)).collect();
             Ok(items.join(&text(separator)).into())
         }
         ("split", [value, separator]) => {
-            let (value, separator) = (text(value), text(separator));
-            Ok(value.split(&separator).map(Value::from).collect::<Vec<_>>().into())
+            Ok(text(value).split(&text(separator)).map(Value::from).collect::<Vec<_>>().into())
         }
         ("truncate", [value, length]) => {
             let length = usize::try_from(length.as_i64().unwrap_or(0)).unwrap_or(0);
