@@ -72,11 +72,14 @@ fn service(swarm: &Swarm, object: &Value, item: &mut Item) -> Converted {
         item.note(format!("{path} is unknown to this version, and left out"));
     }
     keep_ports(&mut spec, &object["Endpoint"]["Ports"], item);
+
     let task = spec.task.get_or_insert_default();
     let deprecated = std::mem::take(&mut spec.networks);
     if task.networks.is_empty() {
         task.networks = deprecated;
     }
+
+    // Networks get new IDs in this cluster, so refer to them by name.
     for attached in &mut task.networks {
         let known = swarm.networks.iter().find(|n| n["Id"] == attached.target);
         let missing = || format!("the swarm does not show its network {}", attached.target);
@@ -85,12 +88,14 @@ fn service(swarm: &Swarm, object: &Value, item: &mut Item) -> Converted {
             item.needs.push((Kind::Network, attached.target.clone()));
         }
     }
+
     for constraint in task.placement.iter_mut().flat_map(|p| &mut p.constraints) {
         if let Some(new) = by_hostname(constraint, &swarm.nodes) {
             item.note(format!("nodes get new ids, so {constraint} is {new} here"));
             *constraint = new;
         }
     }
+
     files(container_mut(task).map_err(|e| e.to_string())?, item);
     Ok(Change::Service(spec))
 }

@@ -76,6 +76,7 @@ pub async fn run(client: &Client, args: &ImportArgs) -> Result<()> {
             "{source} belongs to this cluster; name the socket of a dockerd with --from"
         )));
     }
+
     let mut plan = Plan::new(convert::all(&swarm), &args.services, &args.skip)?;
     let mut target = Target::read(client).await?;
     target.mark_present(&mut plan).await?;
@@ -83,30 +84,32 @@ pub async fn run(client: &Client, args: &ImportArgs) -> Result<()> {
     if args.with_registry_auth {
         attach_credentials(&mut plan)?;
     }
+
     check_plan(client, &mut plan).await?;
     if !args.dry_run {
         secrets.read(&mut plan).await;
     }
+
     // Node labels come before the services, whose constraints refer to them.
     let mut refused = nodes::import(client, &swarm.nodes, args.dry_run).await?;
-    for at in 0..plan.items.len() {
+    for index in 0..plan.items.len() {
         if !args.dry_run {
-            target.create_item(&mut plan, at).await?;
+            target.create_item(&mut plan, index).await?;
         }
-        let item = &plan.items[at];
+        let item = &plan.items[index];
         refused += usize::from(matches!(item.verdict, Verdict::Refused(_)));
         out::print(&item.report(args.dry_run))?;
     }
-    match (refused, args.dry_run) {
-        (0, _) => Ok(()),
-        (_, true) => Err(CliError::Failed(format!(
-            "{refused} of the swarm's objects cannot be imported; nothing was changed"
-        ))),
-        (_, false) => Err(CliError::Failed(format!(
-            "{refused} of the swarm's objects cannot be imported; remove the cause or create them \
-             yourself, then import again"
-        ))),
+
+    if refused == 0 {
+        return Ok(());
     }
+    let advice = if args.dry_run {
+        "nothing was changed"
+    } else {
+        "remove the cause or create them yourself, then import again"
+    };
+    Err(CliError::Failed(format!("{refused} of the swarm's objects cannot be imported; {advice}")))
 }
 
 fn attach_credentials(plan: &mut Plan) -> Result<()> {

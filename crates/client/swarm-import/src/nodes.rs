@@ -1,7 +1,7 @@
 //! Imports node labels by host name. The labels of a machine that has not joined are stored until
 //! it does.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use manager_client::client::{Client, call, retry_on_conflict};
 use manager_client::error::Result;
@@ -17,44 +17,72 @@ use crate::source::text;
 const LEVEL_TOO_LOW: &str =
     "labels wait for a node from feature level 2 on; import again when it has joined";
 
+/// What the import did with the labels of one node.
+enum Outcome {
+    Added,
+    Unchanged,
+    Refused(String),
+}
+
 /// Adds the missing labels and prints a line for each node. Returns the number of refusals.
 pub(crate) async fn import(client: &Client, nodes: &[Value], is_dry_run: bool) -> Result<usize> {
     let status = call("read the status", client.cluster().status(StatusRequest {})).await?;
     let wanted = by_hostname(nodes);
+
     let mut refused = 0;
-    let mut print_result = |hostname: &str, when: &str, added: Result<bool, String>| {
-        let it = format!("labels of node {hostname}");
-        refused += usize::from(added.is_err());
-        out::print(&out::escape::line(&match added {
-            Ok(true) if is_dry_run => format!("would set {it}{when}"),
-            Ok(true) => format!("set {it}{when}"),
-            Ok(false) => format!("kept {it}{when}"),
-            Err(why) => format!("cannot import {it}: {why}"),
-        }))
+    let mut print_outcome = |hostname: &str, when: &str, outcome: Outcome| {
+        let subject = format!("labels of node {hostname}");
+        let line = match outcome {
+            Outcome::Added if is_dry_run => format!("would set {subject}{when}"),
+            Outcome::Added => format!("set {subject}{when}"),
+            Outcome::Unchanged => format!("kept {subject}{when}"),
+            Outcome::Refused(why) => {
+                refused += 1;
+                format!("cannot import {subject}: {why}")
+            }
+        };
+        out::print(&out::escape::line(&line))
     };
+
     let joined = list::nodes(client, Vec::new()).await?;
-    let absent = wanted.iter().filter(|(name, _)| find(&joined, name).is_none());
-    let absent: Vec<_> = absent.collect();
-    let waiting = match status.feature_level {
-        level::WAITING_LABELS.. => refusal(
-            retry_on_conflict(async || store_pending_labels(client, &absent, is_dry_run).await)
-                .await,
-        )?,
-        _ => Err(LEVEL_TOO_LOW.to_owned()),
+    let mut absent = wanted.clone();
+    absent.retain(|hostname, _| find_node(&joined, hostname).is_none());
+
+    // A transient error ends the import. Any other error affects only the nodes concerned.
+    let stored = if status.feature_level < level::WAITING_LABELS {
+        Err(LEVEL_TOO_LOW.to_owned())
+    } else {
+        let store = async || store_pending_labels(client, &absent, is_dry_run).await;
+        match retry_on_conflict(store).await {
+            Ok(changed_hosts) => Ok(changed_hosts),
+            Err(error) if error.is_transient() => return Err(error),
+            Err(error) => Err(error.to_string()),
+        }
     };
-    for (at, (hostname, _)) in absent.iter().enumerate() {
-        let added = waiting.as_ref().map(|added| added[at]);
-        print_result(hostname, ", for when it joins", added.map_err(Clone::clone))?;
+    for hostname in absent.keys() {
+        let outcome = match &stored {
+            Ok(changed_hosts) if changed_hosts.contains(hostname) => Outcome::Added,
+            Ok(_) => Outcome::Unchanged,
+            Err(why) => Outcome::Refused(why.clone()),
+        };
+        print_outcome(hostname, ", for when it joins", outcome)?;
     }
+
     // List again: a node that joined meanwhile did not get the labels that were just stored.
     let joined = list::nodes(client, Vec::new()).await?;
     for (hostname, labels) in &wanted {
-        if let Some(node) = find(&joined, hostname) {
-            let added =
-                retry_on_conflict(async || label(client, &node.id, labels, is_dry_run).await);
-            print_result(hostname, "", refusal(added.await)?)?;
+        if let Some(node) = find_node(&joined, hostname) {
+            let add = async || add_node_labels(client, &node.id, labels, is_dry_run).await;
+            let outcome = match retry_on_conflict(add).await {
+                Ok(true) => Outcome::Added,
+                Ok(false) => Outcome::Unchanged,
+                Err(error) if error.is_transient() => return Err(error),
+                Err(error) => Outcome::Refused(error.to_string()),
+            };
+            print_outcome(hostname, "", outcome)?;
         }
     }
+
     Ok(refused)
 }
 
@@ -68,28 +96,20 @@ pub(crate) fn by_hostname(nodes: &[Value]) -> BTreeMap<String, Labels> {
         let hostname = text(&node["Description"]["Hostname"]).to_owned();
         (hostname, labels.unwrap_or_default())
     };
-    let mut all: BTreeMap<String, Labels> = nodes.into_iter().map(labels).collect();
-    all.retain(|hostname, labels| !hostname.is_empty() && !labels.is_empty());
-    all
+    let mut by_host: BTreeMap<String, Labels> = nodes.into_iter().map(labels).collect();
+    by_host.retain(|hostname, labels| !hostname.is_empty() && !labels.is_empty());
+    by_host
 }
 
 /// Returns the oldest node with this host name, preferring nodes that are not down. A newer node
 /// may have claimed the name falsely.
-fn find<'a>(nodes: &'a [api::Node], hostname: &str) -> Option<&'a api::Node> {
+fn find_node<'a>(nodes: &'a [api::Node], hostname: &str) -> Option<&'a api::Node> {
     let rank = |node: &&api::Node| {
         let is_down = node.status.as_ref().is_some_and(|s| s.state() == State::Down);
         let created = node.meta.as_ref().and_then(|meta| meta.created_at.as_ref());
         (is_down, docker_json::time::to_timestamp(created))
     };
     nodes.iter().filter(|n| n.name() == hostname).min_by_key(rank)
-}
-
-/// Separates a refusal, which affects one object, from a transient error, which ends the import.
-fn refusal<T>(response: Result<T>) -> Result<Result<T, String>> {
-    match response {
-        Err(error) if error.is_transient() => Err(error),
-        response => Ok(response.map_err(|error| error.to_string())),
-    }
 }
 
 /// Adds the labels whose keys are missing. Returns whether any label was added.
@@ -101,7 +121,12 @@ fn add_missing(labels: &mut Labels, wanted: impl IntoIterator<Item = (String, St
     labels.len() > before
 }
 
-async fn label(client: &Client, id: &str, wanted: &Labels, is_dry_run: bool) -> Result<bool> {
+async fn add_node_labels(
+    client: &Client,
+    id: &str,
+    wanted: &Labels,
+    is_dry_run: bool,
+) -> Result<bool> {
     let node = resolve::other_node(client, id).await?;
     let mut spec = node.spec.unwrap_or_default();
     let labels = &mut spec.annotations.get_or_insert_default().labels;
@@ -117,22 +142,26 @@ async fn label(client: &Client, id: &str, wanted: &Labels, is_dry_run: bool) -> 
     Ok(is_added)
 }
 
-/// Stores the labels of nodes that have not joined. Returns for each whether a label was added.
+/// Stores the labels of nodes that have not joined. Returns the host names that got a new label.
 async fn store_pending_labels(
     client: &Client,
-    nodes: &[(&String, &Labels)],
+    nodes: &BTreeMap<String, Labels>,
     is_dry_run: bool,
-) -> Result<Vec<bool>> {
+) -> Result<BTreeSet<String>> {
     let cluster = resolve::current_cluster(client).await?;
     let mut spec = cluster.spec.unwrap_or_default();
     let labels = &mut spec.annotations.get_or_insert_default().labels;
-    let add = |(hostname, wanted): &(&String, &Labels)| {
-        let keyed = wanted.iter();
-        let keyed = keyed.map(|(key, value)| (waiting_labels::key(hostname, key), value.clone()));
-        add_missing(labels, keyed)
-    };
-    let added: Vec<_> = nodes.iter().map(add).collect();
-    if added.contains(&true) && !is_dry_run {
+
+    let mut changed_hosts = BTreeSet::new();
+    for (hostname, wanted) in nodes {
+        let pending =
+            wanted.iter().map(|(key, value)| (waiting_labels::key(hostname, key), value.clone()));
+        if add_missing(labels, pending) {
+            changed_hosts.insert(hostname.clone());
+        }
+    }
+
+    if !changed_hosts.is_empty() && !is_dry_run {
         let request = api::UpdateClusterRequest {
             cluster_id: cluster.id,
             cluster_version: cluster.meta.and_then(|meta| meta.version),
@@ -142,5 +171,5 @@ async fn store_pending_labels(
         let mut control = client.control();
         call("update the cluster", control.update_cluster(request)).await?;
     }
-    Ok(added)
+    Ok(changed_hosts)
 }

@@ -58,11 +58,13 @@ impl Plan {
         if let Some(name) = named.find(|name| !items.iter().any(|item| is_service(item, name))) {
             return Err(CliError::Failed(format!("the swarm has no service {name}")));
         }
+
         if !only.is_empty() {
             items.retain(|item| item.kind != Kind::Service || only.contains(&item.name));
             let needed: BTreeSet<_> = items.iter().flat_map(|item| item.needs.clone()).collect();
             items.retain(|item| item.kind == Kind::Service || needed.contains(&item.key()));
         }
+
         for item in items.iter_mut().filter(|item| item.kind == Kind::Service) {
             let runs_once = match &item.change {
                 Some(Change::Service(spec)) => is_job(spec.mode.as_ref()),
@@ -74,6 +76,7 @@ impl Plan {
                 item.verdict = Verdict::Skipped("a job would run again; name it to import it");
             }
         }
+
         Ok(Self { items })
     }
 
@@ -82,7 +85,9 @@ impl Plan {
         let mut refused = BTreeSet::new();
         for item in &mut self.items {
             let lacking = item.needs.iter().find(|need| refused.contains(*need));
-            if let Some((kind, name)) = lacking.filter(|_| item.is_wanted()) {
+            if let Some((kind, name)) = lacking
+                && item.is_wanted()
+            {
                 item.verdict = Verdict::Refused(format!("it needs {kind} {name}"));
             }
             if matches!(item.verdict, Verdict::Refused(_)) {

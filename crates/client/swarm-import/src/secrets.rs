@@ -67,17 +67,23 @@ impl<'a> Secrets<'a> {
         } else {
             BTreeMap::new()
         };
+
         for item in secrets_to_read(plan) {
             let is_template =
                 matches!(&item.change, Some(Change::Secret(spec)) if spec.templating.is_some());
-            let value = match image.is_some() || locations.contains_key(&item.id) {
-                _ if is_template => Err(TEMPLATE.to_owned()),
-                true => Ok(vec![0]),
-                false if is_asked => Err(ELSEWHERE.to_owned()),
-                false => Err(NOT_ASKED.to_owned()),
+            let is_readable = image.is_some() || locations.contains_key(&item.id);
+            let value = if is_template {
+                Err(TEMPLATE.to_owned())
+            } else if is_readable {
+                Ok(vec![0])
+            } else if is_asked {
+                Err(ELSEWHERE.to_owned())
+            } else {
+                Err(NOT_ASKED.to_owned())
             };
             fill(item, value);
         }
+
         plan.propagate_refusals();
         Ok(Self { source, swarm, image, locations })
     }
@@ -168,7 +174,8 @@ impl<'a> Secrets<'a> {
         let create = format!("/containers/{container}/exec");
         let created = self.source.json(Method::POST, &create, &command).await?;
         let exec = format!("/exec/{}", text(&created["Id"]));
-        let (start, attached) = (format!("{exec}/start"), json!({"Detach": false}));
+        let start = format!("{exec}/start");
+        let attached = json!({"Detach": false});
         let frames = self.source.bytes(Method::POST, &start, &attached).await?;
         let deadline = Instant::now() + EXIT_TIMEOUT;
         let code = loop {

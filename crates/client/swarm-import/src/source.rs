@@ -74,12 +74,14 @@ impl Source {
                 "the engine at {self} is not a manager of a swarm; name one with --from"
             )));
         }
+
         // List services first: objects that they use cannot be removed, so the later lists include
         // them.
         let mut services = self.list("/services").await?;
         services.sort_by(|a, b| text(&a["CreatedAt"]).cmp(text(&b["CreatedAt"])));
         let is_helper = |service: &mut Value| service["Spec"]["Labels"] == helper_labels();
         let helpers = services.extract_if(.., is_helper).collect();
+
         Ok(Swarm {
             id: text(&info["Cluster"]["ID"]).to_owned(),
             node_id: text(&info["NodeID"]).to_owned(),
