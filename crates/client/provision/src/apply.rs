@@ -76,6 +76,7 @@ impl Machine {
     pub(crate) async fn apply(&self, step: &Step<'_>, values: &Values<'_>) -> Result<()> {
         let attempt = step.to_string();
         self.report(&attempt);
+
         let run = async |words: &[&str]| self.session.run(&attempt, words).await.map(drop);
         let downgrade = flag(!values.keeps_newer_version);
         match step {
@@ -96,11 +97,12 @@ impl Machine {
                 let words = ["file", file.path, "644", &checksum(content)];
                 self.session.send(&attempt, &words, content).await.map(drop)
             }
-            Step::InstallRestic(own) => self.install_restic(&attempt, *own).await,
+            Step::InstallRestic(bundled) => self.install_restic(&attempt, *bundled).await,
             Step::InstallDrbdUtils => self.install_drbd_utils(&attempt).await,
             Step::Init | Step::Join => {
-                let (own, manager) = (values.advertise_addr, values.manager_addr);
-                run(&["enter", own, manager, values.token, flag(values.encrypts_traffic)]).await
+                let encrypts = flag(values.encrypts_traffic);
+                run(&["enter", values.advertise_addr, values.manager_addr, values.token, encrypts])
+                    .await
             }
             Step::Start | Step::Restart => {
                 run(&["start", flag(*step == Step::Restart), values.unlock_key]).await
@@ -115,14 +117,15 @@ impl Machine {
         sent.await.map(drop)
     }
 
-    async fn install_restic(&self, attempt: &str, own: Option<&Blob>) -> Result<()> {
+    async fn install_restic(&self, attempt: &str, bundled: Option<&Blob>) -> Result<()> {
         let reply = self.session.run(attempt, &["restic"]).await?;
         if reply.has("restic") {
             return Ok(());
         }
-        if let Some(program) = own {
+        if let Some(program) = bundled {
             return self.copy(attempt, "/usr/local/bin/restic", program).await;
         }
+
         let problem = match reply.get("error") {
             Some(error) => format!("cannot install restic, which volume backups need: {error}"),
             None => {

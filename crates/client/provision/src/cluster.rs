@@ -62,7 +62,7 @@ pub(crate) async fn find(client: &Client, name: &str) -> Result<Node> {
     let mut nodes = list::nodes(client, Vec::new()).await?;
     nodes.retain(|node| machines.get(&node.id).is_some_and(|m| m.login.host() == name));
     // Several machines may share a host and differ in their ports.
-    nodes.pop().filter(|_| nodes.is_empty()).ok_or(unknown)
+    if nodes.len() == 1 { Ok(nodes.remove(0)) } else { Err(unknown) }
 }
 
 /// Resolves node names and removes duplicates. Fails if any name is unknown.
@@ -139,7 +139,8 @@ pub(crate) async fn change(
             node_version: node.meta.as_ref().and_then(|meta| meta.version),
             spec: Some(spec),
         };
-        let (attempt, mut control) = (format!("{verb} node {}", node.name()), client.control());
+        let attempt = format!("{verb} node {}", node.name());
+        let mut control = client.control();
         call(&attempt, control.update_node(request)).await.map(drop)
     })
     .await
@@ -147,7 +148,8 @@ pub(crate) async fn change(
 
 /// The key that a manager needs after a restart; empty without autolock.
 pub(crate) async fn unlock_key(client: &Client) -> Result<String> {
-    let (mut ca, request) = (client.ca(), api::GetUnlockKeyRequest {});
+    let mut ca = client.ca();
+    let request = api::GetUnlockKeyRequest {};
     let key = match call("read the unlock key", ca.get_unlock_key(request)).await {
         Err(error) if error.is_unimplemented() => None,
         answer => seal::Key::from_slice(&answer?.unlock_key),

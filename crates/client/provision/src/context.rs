@@ -48,6 +48,8 @@ impl Selection {
             let client = endpoint.connect().await?;
             return Ok((endpoint, client));
         };
+
+        // Do not wait again for a manager that was unreachable a moment ago.
         let recent = config.recent_fallback(host, out::human::now().secs());
         if let Some(other) = recent
             && let Some(reached) = Box::pin(connect_fallback(other)).await
@@ -56,6 +58,7 @@ impl Selection {
             out::note(&format!("warning: {host} was unreachable a moment ago; using {url}"));
             return Ok(reached);
         }
+
         let error = match endpoint.connect().await {
             Ok(client) => {
                 if config.failovers.contains_key(host) {
@@ -65,6 +68,7 @@ impl Selection {
             }
             Err(error) => error,
         };
+
         let mut others = config.peer_managers(host);
         others.retain(|other| recent.is_none_or(|tried| tried.login != other.login));
         for other in others {
@@ -272,26 +276,29 @@ fn ls(selection: &Selection, args: &ListArgs) -> Result<()> {
     let wanted = filters.get("name");
     let config = Config::load()?;
     let current = selection.name(&config);
-    let local = (DEFAULT, selection.socket.display().to_string(), false);
-    let others = config.contexts.iter();
-    let others = others.map(|(name, c)| (name.as_str(), c.host.clone(), c.sudo));
-    let row = |(name, endpoint, sudo): (&str, String, bool)| {
-        let is_wanted = wanted.is_empty() || wanted.iter().any(|w| name.starts_with(w.as_str()));
-        is_wanted.then(|| {
-            Row::from_iter([
+
+    let mut rows = Vec::new();
+    let mut add_row = |name: &str, endpoint: String, sudo: bool| {
+        if wanted.is_empty() || wanted.iter().any(|prefix| name.starts_with(prefix.as_str())) {
+            rows.push(Row::from_iter([
                 ("ID".to_owned(), name.into()),
                 ("Name".to_owned(), name.into()),
                 ("Current".to_owned(), (name == current).into()),
                 ("Endpoint".to_owned(), endpoint.into()),
                 ("Sudo".to_owned(), sudo.into()),
-            ])
-        })
+            ]));
+        }
     };
+    add_row(DEFAULT, selection.socket.display().to_string(), false);
+    for (name, context) in &config.contexts {
+        add_row(name, context.host.clone(), context.sudo);
+    }
+
     let listing = Listing {
         columns: &[("Name", "NAME"), ("Endpoint", "ENDPOINT")],
         extra: &[("ID", "ID"), ("Current", "CURRENT"), ("Sudo", "SUDO")],
         table: Some("{{.Name}}{{if eq .Current true}} *{{end}}\t{{.Endpoint}}"),
-        rows: [local].into_iter().chain(others).filter_map(row).collect(),
+        rows,
     };
     out::list(&listing, args)
 }

@@ -79,10 +79,14 @@ fn advertise_addr(text: &str) -> Result<String, &'static str> {
 /// Sets up the first machine of a cluster, and makes that cluster the current context.
 pub(crate) async fn init(selection: &Selection, args: &InitArgs) -> Result<()> {
     let source = args.common.source.load()?;
-    let of_host = || context::new_name(&args.login.host().replace(':', "_"));
-    let name = args.name.clone().map_or_else(of_host, Ok);
-    let name = name.map_err(|why| failed(format!("invalid context name: {why}"), "use --name"))?;
+    let proposed_name = match &args.name {
+        Some(name) => Ok(name.clone()),
+        None => context::new_name(&args.login.host().replace(':', "_")),
+    };
+    let name = proposed_name
+        .map_err(|why| failed(format!("invalid context name: {why}"), "use --name"))?;
     context::check_free(&Config::load()?, &name, &args.login.url())?;
+
     let mut machine = Machine::inspect(&args.login).await?;
     let steps = machine.plan(&source, Goal::Init)?;
     if args.encrypt_traffic {
@@ -92,8 +96,10 @@ pub(crate) async fn init(selection: &Selection, args: &InitArgs) -> Result<()> {
         machine.preview(&steps);
         return Ok(());
     }
+
     // Check that the context can be saved before creating the cluster.
     Config::update(|_| Ok(()))?;
+
     if let Some(id) = &machine.facts.cluster {
         machine.report(format_args!("is already in cluster {id}"));
     }
@@ -110,10 +116,12 @@ pub(crate) async fn init(selection: &Selection, args: &InitArgs) -> Result<()> {
         };
         machine.apply(step, &values).await?;
     }
+
     let id = machine.wait(&Values::default()).await?.node;
     let access = access(&machine);
     let client = Client::connect_remote(access.login.remote(access.sudo)?).await?;
     finish(&client, &machine, &id, &args.common).await?;
+
     Config::update(|config| {
         config.current = Some(name.clone());
         context::add(config, &name, access.context())
@@ -170,6 +178,7 @@ async fn finish(client: &Client, machine: &Machine, id: &str, args: &Common) -> 
             Ok(())
         })
     };
+
     // Record the login before waiting, so that `machine rm` works even if the node never becomes
     // ready.
     record(None)?;
@@ -177,6 +186,7 @@ async fn finish(client: &Client, machine: &Machine, id: &str, args: &Common) -> 
     if node.role() == NodeRole::Manager {
         record(Some(cluster::status(client).await?.cluster_id))?;
     }
+
     if !args.labels.is_empty() {
         let add = |spec: &mut NodeSpec| {
             let labels = &mut spec.annotations.get_or_insert_default().labels;
@@ -184,6 +194,7 @@ async fn finish(client: &Client, machine: &Machine, id: &str, args: &Common) -> 
         };
         cluster::change(client, id, "label", add).await?;
     }
+
     let role = docker_cli::show::node::role(node.role());
     machine.report(format_args!("node {} is ready as a {role}", node.name()));
     if !machine.facts.has_systemd {
@@ -202,36 +213,42 @@ pub(crate) async fn add(selection: &Selection, args: &AddArgs) -> Result<()> {
     let (endpoint, client) = selection.reach().await?;
     let status = cluster::status(&client).await?;
     let settings = resolve::current_cluster(&client).await?;
-    let mut seed = seed(&endpoint, &status, settings.vxlanudp_port).await?;
+    let mut seed = describe_seed(&endpoint, &status, settings.vxlanudp_port).await?;
     Box::pin(seed.read_features(&client)).await;
+
     let machines = inspect_all(args).await?;
     let nodes = list::nodes(&client, Vec::new()).await?;
-    let nodes: Vec<_> = nodes.into_iter().map(|node| node.id).collect();
+    let node_ids: Vec<_> = nodes.into_iter().map(|node| node.id).collect();
     let manager = seed.machine.as_ref();
     let goal = Goal::Join {
         cluster: &status.cluster_id,
-        nodes: &nodes,
+        nodes: &node_ids,
         clock_offset: manager.map_or(0, |(_, facts)| facts.clock_offset),
     };
-    let plans = machines.iter().map(|machine| machine.plan(&source, goal));
-    let plans = plans.collect::<Result<Vec<_>>>()?;
+    let plans =
+        machines.iter().map(|machine| machine.plan(&source, goal)).collect::<Result<Vec<_>>>()?;
     if seed.is_encrypted {
         machines.iter().try_for_each(check_wireguard)?;
     }
+
     if args.common.dry_run {
-        let all = machines.iter().zip(&plans);
-        all.for_each(|(machine, steps)| machine.preview(steps));
+        for (machine, steps) in machines.iter().zip(&plans) {
+            machine.preview(steps);
+        }
         return Ok(());
     }
+
+    // Check that the logins can be saved before changing a machine.
     Config::update(|_| Ok(()))?;
-    let tokens = settings.root_ca.and_then(|root| root.join_tokens);
-    let tokens = tokens.unwrap_or_default();
+
+    let tokens = settings.root_ca.and_then(|root| root.join_tokens).unwrap_or_default();
     let values = Values {
         advertise_addr: args.common.advertise_addr.as_deref().unwrap_or_default(),
         manager_addr: &seed.addr,
         token: if args.manager { &tokens.manager } else { &tokens.worker },
         ..Values::default()
     };
+
     for (machine, steps) in machines.iter().zip(&plans) {
         for step in steps {
             machine.apply(step, &values).await?;
@@ -239,6 +256,7 @@ pub(crate) async fn add(selection: &Selection, args: &AddArgs) -> Result<()> {
                 Box::pin(ports::check(machine, &seed, args.manager)).await?;
             }
         }
+
         let id = machine.wait(&values).await?.node;
         let node = finish(&client, machine, &id, &args.common).await?;
         if args.manager && node.role() != NodeRole::Manager {
@@ -246,6 +264,7 @@ pub(crate) async fn add(selection: &Selection, args: &AddArgs) -> Result<()> {
             out::note(&format!("warning: node {name} was already a worker and was not promoted"));
         }
     }
+
     if args.manager {
         warn_if_two_managers(&client).await;
     }
@@ -269,11 +288,20 @@ async fn inspect_all(args: &AddArgs) -> Result<Vec<Machine>> {
 
 /// Describes the connected manager, through which machines join. Includes a session for port checks
 /// if the user can run `nft` as root on the manager's machine.
-async fn seed(endpoint: &Endpoint, status: &StatusResponse, vxlan_port: u32) -> Result<Seed> {
-    let members = status.members.iter().filter(|m| cluster::is_up(m));
-    let others = members.filter(|member| member.node_id != status.node_id);
-    let own = status.members.iter().find(|m| m.node_id == status.node_id);
-    let own = own.ok_or_else(|| failed("the manager is not ready", "try again shortly"))?;
+async fn describe_seed(
+    endpoint: &Endpoint,
+    status: &StatusResponse,
+    vxlan_port: u32,
+) -> Result<Seed> {
+    let others = status
+        .members
+        .iter()
+        .filter(|member| cluster::is_up(member) && member.node_id != status.node_id);
+    let Some(connected) = status.members.iter().find(|member| member.node_id == status.node_id)
+    else {
+        return Err(failed("the manager is not ready", "try again shortly"));
+    };
+
     let session = match endpoint {
         Endpoint::Local(_) => Some(Session::local()),
         Endpoint::Remote(remote) => match remote.url().parse() {
@@ -286,8 +314,9 @@ async fn seed(endpoint: &Endpoint, status: &StatusResponse, vxlan_port: u32) -> 
         let facts = Facts::read(&session).await.ok();
         machine = facts.filter(|facts| facts.has("nft")).map(|facts| (session, facts));
     }
+
     Ok(Seed {
-        addr: own.addr.clone(),
+        addr: connected.addr.clone(),
         others: others.map(|member| member.addr.clone()).collect(),
         vxlan_port: if vxlan_port == 0 { VXLAN_PORT } else { vxlan_port },
         wireguard_port: None,

@@ -60,6 +60,7 @@ impl Facts {
         let pairs = |key| reply.all(key).filter_map(|pair| pair.split_once(' '));
         let owned = |(path, sum): (&str, &str)| (path.to_owned(), sum.to_owned());
         let address = |(name, ip): (&str, &str)| Some((name.to_owned(), ip.parse().ok()?));
+
         Self {
             system: reply.get("system").unwrap_or_default(),
             architecture: reply.get("architecture").unwrap_or_default(),

@@ -32,8 +32,11 @@ pub(crate) async fn ls(selection: &Selection, args: &ListArgs) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["name"])?;
     let wanted = filters.get("name");
     let mut nodes = list::nodes(&selection.connect().await?, Vec::new()).await?;
-    nodes.retain(|n| wanted.is_empty() || wanted.iter().any(|w| n.name().starts_with(w.as_str())));
+    nodes.retain(|node| {
+        wanted.is_empty() || wanted.iter().any(|prefix| node.name().starts_with(prefix.as_str()))
+    });
     nodes.sort_by(|a, b| (a.name(), &a.id).cmp(&(b.name(), &b.id)));
+
     let config = Config::load()?;
     let listing = Listing {
         columns: &[

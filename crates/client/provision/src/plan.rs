@@ -78,24 +78,28 @@ pub(crate) fn plan<'a>(
         let cause = format!("the machine runs {}", facts.system);
         return refuse(cause, "use a machine that runs Linux");
     }
-    let (clock_offset, last) = match goal {
-        Goal::Upgrade { node } => return upgrade(facts, source, node),
+
+    let (clock_offset, final_steps) = match goal {
+        Goal::Upgrade { node } => return plan_upgrade(facts, source, node),
         _ if facts.cluster.is_some() => return plan_existing_node(facts, goal),
         Goal::Init => (0, vec![Step::Init]),
         Goal::Join { clock_offset, .. } => (clock_offset, vec![Step::CheckPorts, Step::Join]),
     };
     check_newcomer(facts, clock_offset)?;
-    let mut steps = dependencies(facts)?;
-    let has_programs = [SWARMD, SWARMCTL].map(|path| facts.checksums.contains_key(path));
+
+    let mut steps = plan_dependencies(facts)?;
+    let has_programs =
+        facts.checksums.contains_key(SWARMD) && facts.checksums.contains_key(SWARMCTL);
     match source {
         Source::Package(package) => steps.push(install_package(facts, package)?),
         _ if facts.is_packaged => {}
-        Source::Missing if has_programs == [true; 2] => steps.extend(files(facts)),
+        Source::Missing if has_programs => steps.extend(files(facts)),
         _ => steps.extend(programs(facts, source)?),
     }
+
     steps.extend(restic(facts, source)?);
     steps.extend(drbd_utils(facts));
-    steps.extend(last);
+    steps.extend(final_steps);
     Ok(steps)
 }
 
@@ -146,12 +150,13 @@ fn check_space(dir: &str, free: u64, needed: u64) -> Result<(), PlanError> {
     if free >= needed {
         return Ok(());
     }
-    let (free, needed) = (free >> 20, needed.div_ceil(1 << 20));
+    let free = free >> 20;
+    let needed = needed.div_ceil(1 << 20);
     let cause = format!("the disk of {dir} has {free} MiB free and needs {needed} MiB");
     refuse(cause, "free up space on that disk")
 }
 
-fn dependencies(facts: &Facts) -> Result<Vec<Step<'static>>, PlanError> {
+fn plan_dependencies(facts: &Facts) -> Result<Vec<Step<'static>>, PlanError> {
     let exists = |command| facts.has(command) || (command == "dockerd" && facts.docker_responds);
     // Only encryption needs WireGuard, and only volume moves need rsync. The daemon reports if
     // either is missing.
@@ -160,6 +165,7 @@ fn dependencies(facts: &Facts) -> Result<Vec<Step<'static>>, PlanError> {
     let missing =
         PACKAGES.iter().filter(|(command, package)| !exists(*command) && is_needed(package));
     let (commands, packages): (Vec<&str>, Vec<&str>) = missing.copied().unzip();
+
     let mut steps = Vec::new();
     if !packages.is_empty() {
         if !facts.has("apt-get") {
@@ -169,13 +175,13 @@ fn dependencies(facts: &Facts) -> Result<Vec<Step<'static>>, PlanError> {
         }
         steps.push(Step::InstallPackages(packages));
     }
-    match (facts.docker_responds, facts.has_systemd) {
-        (true, _) => {}
-        (false, true) => steps.push(Step::StartDocker),
-        (false, false) => {
+
+    if !facts.docker_responds {
+        if !facts.has_systemd {
             let hint = "install and start Docker Engine; the machine has no systemd to start it";
             return refuse("Docker Engine does not respond", hint);
         }
+        steps.push(Step::StartDocker);
     }
     Ok(steps)
 }
@@ -236,7 +242,11 @@ fn restic<'a>(facts: &Facts, source: &'a Source) -> Result<Option<Step<'a>>, Pla
     Ok(Some(Step::InstallRestic(Some(own))))
 }
 
-fn upgrade<'a>(facts: &Facts, source: &'a Source, node: &str) -> Result<Vec<Step<'a>>, PlanError> {
+fn plan_upgrade<'a>(
+    facts: &Facts,
+    source: &'a Source,
+    node: &str,
+) -> Result<Vec<Step<'a>>, PlanError> {
     check_identity(facts, node)?;
     if let Some(path) = facts.daemon.as_ref().filter(|p| !p.starts_with(SWARMD)) {
         let cause = format!("the daemon runs from {path}, not from {SWARMD}");
@@ -250,6 +260,7 @@ fn upgrade<'a>(facts: &Facts, source: &'a Source, node: &str) -> Result<Vec<Step
             "add these settings to /etc/default/swarmd; flags belong in SWARMD_FLAGS",
         );
     }
+
     let mut steps = match source {
         Source::Package(package) => vec![install_package(facts, package)?],
         _ if facts.is_packaged => {
@@ -259,11 +270,17 @@ fn upgrade<'a>(facts: &Facts, source: &'a Source, node: &str) -> Result<Vec<Step
         }
         _ => programs(facts, source)?,
     };
+
     let restarts = !steps.is_empty() || facts.is_outdated || facts.daemon.is_none();
-    let restic = restic(facts, source)?;
-    steps.extend(restic.filter(|step| restarts || *step != Step::InstallRestic(None)));
-    steps.extend(drbd_utils(facts).filter(|_| restarts));
-    steps.extend(restarts.then_some(Step::Restart));
+    if let Some(step) = restic(facts, source)?
+        && (restarts || step != Step::InstallRestic(None))
+    {
+        steps.push(step);
+    }
+    if restarts {
+        steps.extend(drbd_utils(facts));
+        steps.push(Step::Restart);
+    }
     Ok(steps)
 }
 

@@ -36,7 +36,8 @@ impl Seed {
     /// Reads whether the cluster uses WireGuard and the ingress, which need additional ports.
     /// Managers before 0.3.0 support neither.
     pub(crate) async fn read_features(&mut self, client: &Client) {
-        let (mut networks, mut ingress) = (client.networks(), client.ingress());
+        let mut networks = client.networks();
+        let mut ingress = client.ingress();
         if let Ok(status) =
             call(ATTEMPT, networks.get_encryption(pb::GetEncryptionRequest {})).await
         {
@@ -63,13 +64,14 @@ pub(crate) async fn check(machine: &Machine, seed: &Seed, is_manager: bool) -> R
     for addr in &seed.others {
         connect(machine, addr, None).await?;
     }
-    if let Some((own, _)) = route {
-        machine.report(format_args!("reaches the managers from {own}"));
+    if let Some((machine_ip, _)) = route {
+        machine.report(format_args!("reaches the managers from {machine_ip}"));
         if !seed.is_encrypted {
-            warn_if_public(machine, own, seed.vxlan_port);
+            warn_if_public(machine, machine_ip, seed.vxlan_port);
         }
     }
-    let (Some((own, peer)), Some((session, facts))) = (route, &seed.machine) else {
+
+    let (Some((machine_ip, manager_ip)), Some((session, facts))) = (route, &seed.machine) else {
         out::note(&format!(
             "warning: {}: port {}/udp was not checked, which needs IPv4 and root on the manager",
             machine.login,
@@ -77,28 +79,32 @@ pub(crate) async fn check(machine: &Machine, seed: &Seed, is_manager: bool) -> R
         ));
         return Ok(());
     };
-    let new = ProbeEnd { session: &machine.session, facts: &machine.facts, ip: own };
-    let old = ProbeEnd { session, facts, ip: peer };
+    let newcomer = ProbeEnd { session: &machine.session, facts: &machine.facts, ip: machine_ip };
+    let manager = ProbeEnd { session, facts, ip: manager_ip };
+
     // A machine that reaches a public address from a private address is behind NAT. WireGuard needs
     // no inbound port on such a machine.
-    let is_behind_nat = is_private(own) && !is_private(peer);
-    let plain = (!seed.is_encrypted).then_some(seed.vxlan_port);
-    for port in plain.into_iter().chain(seed.wireguard_port) {
-        probe(new, old, "udp", port).await?;
-        if plain == Some(port) || !is_behind_nat {
-            probe(old, new, "udp", port).await?;
+    let is_behind_nat = is_private(machine_ip) && !is_private(manager_ip);
+    let vxlan_port = (!seed.is_encrypted).then_some(seed.vxlan_port);
+    for port in vxlan_port.into_iter().chain(seed.wireguard_port) {
+        probe(newcomer, manager, "udp", port).await?;
+        if vxlan_port == Some(port) || !is_behind_nat {
+            probe(manager, newcomer, "udp", port).await?;
         }
     }
+
     if seed.has_ingress {
         let port = u32::from(types::defaults::LISTEN_PORT) + 1;
-        let theirs = split_address(&seed.addr).and_then(|(_, port)| port);
-        probe(new, old, "tcp", theirs.map_or(port, |port| u32::from(port) + 1)).await?;
+        let manager_port = split_address(&seed.addr).and_then(|(_, port)| port);
+        probe(newcomer, manager, "tcp", manager_port.map_or(port, |port| u32::from(port) + 1))
+            .await?;
         if !is_behind_nat {
-            probe(old, new, "tcp", port).await?;
+            probe(manager, newcomer, "tcp", port).await?;
         }
     }
+
     if is_manager {
-        probe(old, new, "tcp", types::defaults::LISTEN_PORT.into()).await?;
+        probe(manager, newcomer, "tcp", types::defaults::LISTEN_PORT.into()).await?;
     }
     Ok(())
 }
@@ -128,8 +134,11 @@ async fn connect(
 }
 
 async fn probe(from: ProbeEnd<'_>, to: ProbeEnd<'_>, protocol: &str, port: u32) -> Result<()> {
-    let (number, host) = (port.to_string(), to.ip.to_string());
+    let number = port.to_string();
+    let host = to.ip.to_string();
     let expect = ["expect", protocol, &number];
+
+    // Keep sending, because the receiver may not be ready for the first packets.
     let send = async {
         loop {
             let words = ["probe", protocol, &number, &host];
@@ -145,6 +154,7 @@ async fn probe(from: ProbeEnd<'_>, to: ProbeEnd<'_>, protocol: &str, port: u32) 
     if reply.has("arrived") {
         return Ok(());
     }
+
     let cause = format!("port {port}/{protocol} is blocked from {} to {host}", from.ip);
     let hint = open_port_hint(&host, Some(to.facts), from.ip, protocol, port);
     Err(failed(cause, hint))

@@ -53,28 +53,32 @@ impl Release {
         let sums = self.read(SUMS, SUMS_BYTES_MAX)?;
         let sums = String::from_utf8_lossy(&sums);
         let refuse = |what: String| failed(format!("{} {what}", self.locate(SUMS)), FROM_HINT);
-        let own = env!("CARGO_PKG_VERSION");
-        let mut all = archives(&sums, architecture);
-        if all.is_empty() {
+
+        let own_version = env!("CARGO_PKG_VERSION");
+        let mut candidates = archives(&sums, architecture);
+        if candidates.is_empty() {
             return Err(refuse(format!("lists no archive for {architecture}")));
         }
-        if all.len() > 1 || matches!(self, Self::Origin(_)) {
-            all.retain(|listed| listed.version == own);
+        if candidates.len() > 1 || matches!(self, Self::Origin(_)) {
+            candidates.retain(|listed| listed.version == own_version);
         }
-        let listed = all.first();
-        let listed = listed.ok_or_else(|| refuse(format!("does not list version {own}")))?;
-        let place = self.locate(listed.file);
-        if place.starts_with("http://") {
-            out::note(&format!("warning: downloading {place} without HTTPS"));
+        let listed = candidates
+            .first()
+            .ok_or_else(|| refuse(format!("does not list version {own_version}")))?;
+
+        let location = self.locate(listed.file);
+        if location.starts_with("http://") {
+            out::note(&format!("warning: downloading {location} without HTTPS"));
         } else if !matches!(self, Self::Directory(_)) {
-            out::note(&format!("downloading {place}"));
+            out::note(&format!("downloading {location}"));
         }
+
         let content = self.read(listed.file, BYTES_MAX)?;
         if !checksum(&content).eq_ignore_ascii_case(listed.checksum) {
-            let cause = format!("{place} does not match its checksum");
+            let cause = format!("{location} does not match its checksum");
             return Err(failed(cause, "try again, or use a different mirror"));
         }
-        unpack(&content, &place)
+        unpack(&content, &location)
     }
 
     /// Returns the location of a file for messages, without the password of a mirror.
@@ -122,18 +126,20 @@ fn download(url: &str, limit: u64) -> Result<Vec<u8>, String> {
     curl.args(["--proto-redir", &format!("=https,{scheme}"), "--url", url]);
     curl.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = curl.spawn().map_err(|why| format!("cannot run curl: {why}"))?;
+
     let mut content = Vec::new();
     // Closing the pipe ends a download that is too large.
     let read = child.stdout.take().map(|body| body.take(limit + 1).read_to_end(&mut content));
-    let ended = child.wait_with_output().map_err(|why| why.to_string())?;
+    let output = child.wait_with_output().map_err(|why| why.to_string())?;
     read.transpose().map_err(|why| why.to_string())?;
+
     if content.len() as u64 > limit {
         return Err(format!("it is larger than {} MiB", limit >> 20));
     }
-    if ended.status.success() {
+    if output.status.success() {
         Ok(content)
     } else {
-        Err(String::from_utf8_lossy(&ended.stderr).trim().to_owned())
+        Err(String::from_utf8_lossy(&output.stderr).trim().to_owned())
     }
 }
 

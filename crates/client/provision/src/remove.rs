@@ -71,6 +71,7 @@ async fn reach(config: &Config, node: &Node, force: bool) -> Result<Option<Machi
         }
         Ok::<_, CliError>(machine)
     };
+
     match reached.await {
         Ok(machine) => Ok(Some(machine)),
         Err(_) if force => {
@@ -86,31 +87,40 @@ async fn reach(config: &Config, node: &Node, force: bool) -> Result<Option<Machi
 /// node are redirected to a remaining manager, if one has a recorded login.
 async fn staying_manager(client: Client, config: &Config, leaving: &[String]) -> Result<Client> {
     let status = cluster::status(&client).await?;
-    let members = status.members.iter();
-    let staying: Vec<_> = members.filter(|m| !leaving.contains(&m.node_id)).collect();
+    let staying: Vec<_> =
+        status.members.iter().filter(|member| !leaving.contains(&member.node_id)).collect();
     if staying.is_empty() {
         let hint = "promote another node first; to delete the cluster, see \"Uninstall\" in the \
                     manual";
         return Err(failed("cannot remove the last manager", hint));
     }
-    let mut up = staying.iter().filter(|member| cluster::is_up(member));
-    let next = up.find_map(|member| config.machines.get(&member.node_id));
-    let client = match next {
-        _ if !leaving.contains(&status.node_id) => client,
-        Some(next) => Client::connect_remote(next.login.remote(next.sudo)?).await?,
-        None => {
-            let cause = "cannot remove the manager that this command is connected to";
-            return Err(failed(cause, "connect to another manager with --host"));
-        }
+
+    let successor = staying
+        .iter()
+        .filter(|member| cluster::is_up(member))
+        .find_map(|member| config.machines.get(&member.node_id));
+    let client = if !leaving.contains(&status.node_id) {
+        client
+    } else if let Some(successor) = successor {
+        Client::connect_remote(successor.login.remote(successor.sudo)?).await?
+    } else {
+        let cause = "cannot remove the manager that this command is connected to";
+        return Err(failed(cause, "connect to another manager with --host"));
     };
-    let old = leaving.iter().filter_map(|id| config.machines.get(id));
-    let old: Vec<_> = old.map(|access| access.login.url()).collect();
-    if let Some(next) = next {
+
+    let leaving_urls: Vec<_> = leaving
+        .iter()
+        .filter_map(|id| config.machines.get(id))
+        .map(|access| access.login.url())
+        .collect();
+    if let Some(successor) = successor {
         Config::update(|config| {
             let contexts = config.contexts.iter_mut();
-            for (name, context) in contexts.filter(|(_, context)| old.contains(&context.host)) {
-                *context = next.context();
-                out::note(&format!("Context {name} now connects to {}.", next.login));
+            for (name, context) in
+                contexts.filter(|(_, context)| leaving_urls.contains(&context.host))
+            {
+                *context = successor.context();
+                out::note(&format!("Context {name} now connects to {}.", successor.login));
             }
             Ok(())
         })?;
@@ -125,18 +135,22 @@ async fn remove(
     leaving: &[String],
     args: &RmArgs,
 ) -> Result<()> {
-    let (id, name) = (node.id.as_str(), node.name());
+    let id = node.id.as_str();
+    let name = node.name();
     // A closed output must not stop the work halfway.
     let report = |text: &str| drop(out::print(&format!("{name}: {text}")));
+
     // The removal of an earlier node may have left a volume with one copy for a while.
     check_replication(client, node, args.timeout, args).await?;
     let mut held = replication::list(client, "").await?;
     held.retain(|group| replication::is_primary(group, id) || replication::is_standby(group, id));
+
     report("drain");
     drain(client, node, args).await?;
     check_replication(client, node, args.timeout, args).await?;
     // A task may have created a volume since the first check.
     check_volumes(client, node, leaving, args).await?;
+
     if node.role() == NodeRole::Manager || node.manager_status.is_some() {
         report("demote");
     }
@@ -144,14 +158,15 @@ async fn remove(
     cluster::change(client, id, "demote", demote).await?;
     let is_worker = |node: &Node| node.role() == NodeRole::Worker && node.manager_status.is_none();
     cluster::wait_for_node(client, id, "a worker", is_worker).await?;
+
     if let Some(machine) = machine {
         report("leave the cluster");
         machine.session.run("leave the cluster", &["leave"]).await?;
     }
     let request = RemoveNodeRequest { node_id: id.to_owned(), force: true };
-    let (attempt, mut control) = (format!("remove node {name}"), client.control());
-    call(&attempt, control.remove_node(request)).await?;
+    call(&format!("remove node {name}"), client.control().remove_node(request)).await?;
     report("removed");
+
     for group in replication::list(client, "").await.unwrap_or_default() {
         if !group.can_fail_over && held.iter().any(|known| known.id == group.id) {
             out::note(&format!(
@@ -160,6 +175,7 @@ async fn remove(
             ));
         }
     }
+
     Config::update(|config| {
         config.machines.remove(id);
         Ok(())
@@ -209,6 +225,7 @@ async fn check_volumes(
     if args.abandon_volumes {
         return Ok(());
     }
+
     let list = async {
         let request = ListLocalVolumesRequest::default();
         let mut stream = client.volumes().list(request).await?.into_inner();
@@ -230,9 +247,11 @@ async fn check_volumes(
     if names.is_empty() {
         return Ok(());
     }
+
     let more = if names.len() > NAMED_MAX { ", ..." } else { "" };
     names.truncate(NAMED_MAX);
-    let (name, names) = (node.name(), names.join(", "));
+    let name = node.name();
+    let names = names.join(", ");
     let state = node.status.as_ref().map(|status| status.state());
     let hint = if state == Some(node_status::State::Down) {
         "restore them with `swarmctl node recover NODE` first, or add --abandon-volumes"

@@ -78,20 +78,23 @@ impl Session {
     /// Logs in. `ssh` asks about host keys and passwords on the terminal, as it always does.
     pub(crate) async fn open(login: &Login) -> Result<Self> {
         // Use /tmp, because TMPDIR may be too long for the path of a Unix socket.
-        let dir = tempfile::Builder::new().prefix("swarmctl").tempdir_in("/tmp");
-        let dir = dir.map_err(|e| CliError::Failed(format!("cannot write to /tmp: {e}")))?;
+        let dir = tempfile::Builder::new()
+            .prefix("swarmctl")
+            .tempdir_in("/tmp")
+            .map_err(|error| CliError::Failed(format!("cannot write to /tmp: {error}")))?;
         let mut ssh = Command::from(ssh(login, &dir, &["-M", "-oControlPersist=600"]));
         let session = Self { remote: Some((login.clone(), dir)) };
+
         // Use a file, because the shared connection would keep a pipe open.
         let mut printed = tempfile::tempfile()?;
         ssh.arg("true").stdin(Stdio::null());
-        let status = ssh.stdout(printed.try_clone()?).status().await;
-        let status = status.map_err(|error| {
+        let status = ssh.stdout(printed.try_clone()?).status().await.map_err(|error| {
             failed(format!("cannot run ssh: {error}"), "install an OpenSSH client")
         })?;
         if status.success() {
             return Ok(session);
         }
+
         let mut message = Vec::new();
         printed.rewind()?;
         printed.take(LOGIN_BYTES_MAX).read_to_end(&mut message)?;
@@ -110,9 +113,11 @@ impl Session {
         if words.iter().any(|word| word.contains(char::is_control)) {
             return Err(CliError::Failed(cannot(&"a value has a control character")));
         }
+
         let header = format!("{SCRIPT}{}\n", words.join("\n"));
-        let output = self.exchange(&header, data).await;
-        let output = output.map_err(|error| CliError::Failed(cannot(&error)))?;
+        let output =
+            self.exchange(&header, data).await.map_err(|error| CliError::Failed(cannot(&error)))?;
+
         let reply = Reply::parse(&String::from_utf8_lossy(&output.stdout));
         let (cause, hint) = explanation(&String::from_utf8_lossy(&output.stderr));
         match output.status.code() {
@@ -150,6 +155,7 @@ impl Session {
             .stderr(Stdio::piped())
             .kill_on_drop(true)
             .spawn()?;
+
         let input = child.stdin.take();
         let write = async move {
             let mut input = input.ok_or(std::io::ErrorKind::BrokenPipe)?;
@@ -165,7 +171,9 @@ impl Session {
     /// Reads the output of a step, and tells the user at once what the step waits for.
     async fn read_results(&self, stdout: Option<ChildStdout>) -> std::io::Result<Vec<u8>> {
         let mut stdout = BufReader::new(stdout.ok_or(std::io::ErrorKind::BrokenPipe)?);
-        let (mut all, mut line, mut announced) = (Vec::new(), Vec::new(), None);
+        let mut all = Vec::new();
+        let mut line = Vec::new();
+        let mut announced = None;
         while stdout.read_until(b'\n', &mut line).await? > 0 {
             let awaited = Reply::parse(&String::from_utf8_lossy(&line)).get("waiting");
             if let Some(what) = awaited.filter(|what| announced.as_ref() != Some(what)) {

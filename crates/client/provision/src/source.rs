@@ -106,11 +106,14 @@ impl Sources {
         let gets_programs = facts.system == "Linux"
             && !facts.is_packaged
             && (facts.cluster.is_none() || matches!(goal, Goal::Upgrade { .. }));
-        let release = self.release.as_ref();
-        let Some(release) = release.filter(|_| gets_programs && !is_suitable) else {
+        if is_suitable || !gets_programs {
+            return Ok(&self.local);
+        }
+        let Some(release) = &self.release else {
             return Ok(&self.local);
         };
-        let Some(index) = RELEASED.iter().position(|it| *it == architecture) else {
+
+        let Some(index) = RELEASED.iter().position(|released| *released == architecture) else {
             let cause = format!("releases have no programs for {architecture}");
             return Err(failed(cause, FROM_HINT));
         };
@@ -159,7 +162,7 @@ fn directory(dir: &Path) -> Result<(Source, Option<Release>)> {
 /// Returns the path of the restic that came with the programs in `dir`, if there is one. The one in
 /// `/usr/bin` comes from the distribution and may be too old.
 fn restic_beside(dir: &Path) -> Option<PathBuf> {
-    let own = Some(dir.join("restic")).filter(|_| dir != Path::new("/usr/bin"));
+    let own = if dir == Path::new("/usr/bin") { None } else { Some(dir.join("restic")) };
     let mut places = own.into_iter().chain([dir.join("../lib/swarmd/restic")]);
     places.find(|file| file.is_file())
 }
@@ -173,7 +176,8 @@ fn programs(dir: &Path, restic: Option<&Path>) -> Result<Source> {
 }
 
 fn file(path: &Path) -> Result<Source> {
-    let (blob, place) = (Blob::read(path)?, path.display().to_string());
+    let blob = Blob::read(path)?;
+    let place = path.display().to_string();
     if blob.content.starts_with(b"!<arch>\ndebian-binary") {
         Ok(Source::Package(blob))
     } else if blob.content.starts_with(b"\x1f\x8b") {

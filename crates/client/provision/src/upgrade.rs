@@ -47,21 +47,24 @@ pub(crate) async fn run(selection: &Selection, args: &UpgradeArgs) -> Result<()>
     let source = args.source.load()?;
     let client = selection.connect().await?;
     let config = Config::load()?;
+
     let mut work = Vec::new();
     for node in nodes(&client, args).await? {
         let machine = Machine::inspect(&cluster::access(&config, &node)?.login).await?;
         let steps = machine.plan(&source, Goal::Upgrade { node: &node.id })?;
         work.push((node, machine, steps));
     }
+
     for (index, (node, machine, steps)) in work.iter().enumerate() {
         if args.dry_run {
             machine.preview(steps);
             continue;
         }
+
         let upgraded = Box::pin(upgrade(&client, node, machine, steps, args)).await;
-        let rest: Vec<_> = work[index + 1..].iter().map(|(n, ..)| n.name()).collect();
-        if upgraded.is_err() && !rest.is_empty() {
-            out::note(&format!("These nodes were not changed: {}", rest.join(", ")));
+        let remaining: Vec<_> = work[index + 1..].iter().map(|(node, ..)| node.name()).collect();
+        if upgraded.is_err() && !remaining.is_empty() {
+            out::note(&format!("These nodes were not changed: {}", remaining.join(", ")));
         }
         upgraded?;
     }
@@ -98,6 +101,7 @@ async fn upgrade(
         let words = ["upgrade", "--allow-degraded"];
         Box::pin(wait_until_free(client, node, blocks_restart, REBUILD_TIMEOUT, words)).await?;
     }
+
     let mut unlock_key = String::new();
     if node.role() == NodeRole::Manager {
         if steps.contains(&Step::Restart) {
@@ -106,6 +110,7 @@ async fn upgrade(
         let read = async || cluster::unlock_key(client).await.map(Some);
         unlock_key = cluster::poll_until("a leader", read).await?;
     }
+
     let values = Values {
         unlock_key: &unlock_key,
         keeps_newer_version: !args.allow_downgrade,
@@ -114,6 +119,7 @@ async fn upgrade(
     for step in steps {
         machine.apply(step, &values).await?;
     }
+
     let version = machine.wait(&values).await?.version;
     cluster::wait_until_ready(client, &node.id).await?;
     machine.report(format_args!("node {} is ready with version {version}", node.name()));
