@@ -1,5 +1,4 @@
-//! Host paths under `compose up`, on real engines. Each host has its own `/run`, so `/run/srv`
-//! stands for `/srv`.
+//! Host paths under `compose up`, on real engines. Each host has its own `/srv`.
 
 use anyhow::{Result, ensure};
 use integration::{Cluster, Output, program_or_skip};
@@ -15,11 +14,11 @@ services:
     <<: *app
     restart: always
     command: [sh, -c, "echo row | tee -a /data/rows >> /log; exec sleep 900"]
-    volumes: ["/run/srv/db:/data", "/run/srv/db.log:/log", "sock:/sock"]
+    volumes: ["/srv/db:/data", "/srv/db.log:/log", "sock:/sock"]
     configs: [settings]
   reader:
     <<: *app
-    volumes: ["/run/srv/db/export:/export:ro", "/run/srv/db/a/b:/deep:ro"]
+    volumes: ["/srv/db/export:/export:ro", "/srv/db/a/b:/deep:ro"]
 volumes:
   sock: {driver_opts: {type: tmpfs, device: tmpfs}}
 configs:
@@ -52,7 +51,7 @@ fn sh(cluster: &Cluster, host: usize, script: &str) -> Result<String> {
 
 /// Gives a host one row in both paths, as an earlier `docker compose` would have left them.
 fn fill(cluster: &Cluster, host: usize) -> Result<()> {
-    let script = "mkdir -p /run/srv/db/export; cd /run/srv; echo row | tee db/rows db.log \
+    let script = "mkdir -p /srv/db/export; cd /srv; echo row | tee db/rows db.log \
                   > db/export/file; chown 7:8 db db.log";
     sh(cluster, host, script).map(drop)
 }
@@ -62,7 +61,7 @@ fn wait_rows(cluster: &Cluster, host: usize, rows: usize) -> Result<()> {
     let script = format!("[ $(cat /data/rows /log | wc -l) = {} ]", 2 * rows);
     exec(cluster, host, "shop_db", &["sh", "-c", &script])?;
     exec(cluster, host, "shop_reader", &["cat", "/export/file"])?;
-    let owners = sh(cluster, host, "stat -L -c %u:%g /run/srv/db /run/srv/db.log")?;
+    let owners = sh(cluster, host, "stat -L -c %u:%g /srv/db /srv/db.log")?;
     ensure!(owners.trim() == "7:8\n7:8", "{owners}");
     Ok(())
 }
@@ -75,7 +74,7 @@ fn deployed() -> Result<Option<Cluster>> {
     ctl(&cluster, 0, "cluster update --dispatcher-heartbeat 10s")?.ok()?;
     fill(&cluster, 2)?;
     let output = up(&cluster, SHOP)?;
-    assert_has(&output.err, "found /run/srv/db on node n2");
+    assert_has(&output.err, "found /srv/db on node n2");
     output.ok()?;
     wait_rows(&cluster, 2, 2)?;
     Ok(Some(cluster))
@@ -110,18 +109,18 @@ fn a_task_stays_with_its_path_which_is_neither_deleted_nor_created_again() -> Re
     wait_rows(&cluster, 2, 3)?;
 
     compose(&cluster, SHOP, "down -v")?.ok()?;
-    let removed = ctl(&cluster, 0, "volume rm /run/srv/db.log")?;
-    assert_has(&removed.err, "the data stays in /run/srv/db.log on node n2");
+    let removed = ctl(&cluster, 0, "volume rm /srv/db.log")?;
+    assert_has(&removed.err, "the data stays in /srv/db.log on node n2");
     up(&cluster, SHOP)?.ok()?;
     wait_rows(&cluster, 2, 4)?;
 
     compose(&cluster, SHOP, "down")?.ok()?;
-    sh(&cluster, 2, "mv /run/srv/db /run/srv/unmounted")?;
+    sh(&cluster, 2, "mv /srv/db /srv/unmounted")?;
     compose(&cluster, SHOP, "up -d --pull never --no-wait db")?.ok()?;
     let tasks = "service ps --no-trunc shop_db";
     let waiting = wait_output(&cluster, tasks, "held data, but does not exist")?;
-    sh(&cluster, 2, "test ! -e /run/srv/db")?;
-    sh(&cluster, 1, "test ! -e /run/srv")?;
+    sh(&cluster, 2, "test ! -e /srv/db")?;
+    sh(&cluster, 1, "test ! -e /srv/db -a ! -e /srv/db.log")?;
     follow(&cluster, &waiting, ("volume rm --force", " to start"), "")?;
     let is_new = "[ $(wc -l < /data/rows) = 1 ]";
     exec(&cluster, 2, "shop_db", &["sh", "-c", is_new]).map(drop)
@@ -133,35 +132,35 @@ fn paths_move_together_and_never_overwrite_what_the_destination_has() -> Result<
     let (Some(_), Some(cluster)) = (program_or_skip("rsync")?, deployed()?) else {
         return Ok(());
     };
-    let refused = || ctl(&cluster, 0, "volume move /run/srv/db n1")?.refused(1);
-    sh(&cluster, 1, "mkdir -p /run/srv; echo theirs > /run/srv/db")?;
-    assert_has(refused()?, "/run/srv/db already exists, as a file");
-    let mount = "cd /run/srv; grep theirs db; rm db; mkdir db; mount -t tmpfs none db";
+    let refused = || ctl(&cluster, 0, "volume move /srv/db n1")?.refused(1);
+    sh(&cluster, 1, "mkdir -p /srv; echo theirs > /srv/db")?;
+    assert_has(refused()?, "/srv/db already exists, as a file");
+    let mount = "cd /srv; grep theirs db; rm db; mkdir db; mount -t tmpfs none db";
     sh(&cluster, 1, mount)?;
-    assert_has(refused()?, "/run/srv/db is a mount point");
-    sh(&cluster, 2, "head -c 3000000 /dev/zero > /run/srv/db/large")?;
-    let small = "umount /run/srv/db; mount -t tmpfs -o size=1m,mode=755 none /run/srv";
+    assert_has(refused()?, "/srv/db is a mount point");
+    sh(&cluster, 2, "head -c 3000000 /dev/zero > /srv/db/large")?;
+    let small = "umount /srv/db; mount -t tmpfs -o size=1m,mode=755 none /srv";
     sh(&cluster, 1, small)?;
     assert_has(refused()?, "not enough disk space");
     wait_rows(&cluster, 2, 2)?;
 
-    let linked = "umount /run/srv; cd /run/srv; rmdir db; mkdir real; ln -s real db";
+    let linked = "umount /srv; cd /srv; rmdir db; mkdir real; ln -s real db";
     sh(&cluster, 1, linked)?;
-    ctl(&cluster, 0, "volume move /run/srv/db n1")?.ok()?;
-    sh(&cluster, 1, "test -f /run/srv/real/large")?;
+    ctl(&cluster, 0, "volume move /srv/db n1")?.ok()?;
+    sh(&cluster, 1, "test -f /srv/real/large")?;
     wait_rows(&cluster, 1, 3)?;
 
-    let bind = "type=bind,src=/run/srv/real,dst=/data";
+    let bind = "type=bind,src=/srv/real,dst=/data";
     let create = format!("service create -q --no-resolve-image --name old --mount {bind}");
     let create = format!("{create} --constraint node.hostname==n1 --stop-signal SIGKILL");
     ctl(&cluster, 0, &format!("{create} busybox:latest sleep 900"))?.ok()?;
     let drained = ctl(&cluster, 0, "node drain n1")?;
-    assert_has(&drained.err, "bind mount \"/run/srv/real\" behind on node n1");
-    let back = ctl(&cluster, 0, "volume move /run/srv/db.log n2")?;
-    assert_has(&back.err, "/run/.swarmd/");
+    assert_has(&drained.err, "bind mount \"/srv/real\" behind on node n1");
+    let back = ctl(&cluster, 0, "volume move /srv/db.log n2")?;
+    assert_has(&back.err, "/srv/.swarmd/");
     back.ok()?;
     wait_rows(&cluster, 2, 4)?;
-    let earlier = sh(&cluster, 2, "cat /run/.swarmd/*/_data/rows")?;
+    let earlier = sh(&cluster, 2, "cat /srv/.swarmd/*/_data/rows")?;
     assert_eq!(earlier.lines().count(), 2);
     Ok(())
 }
@@ -176,14 +175,14 @@ fn a_directory_and_a_file_are_restored_in_place_and_after_the_loss_of_their_node
     std::fs::create_dir(&target)?;
     let add = format!("backup target add disk {}", target.display());
     ctl(&cluster, 0, &add)?.ok()?;
-    for what in ["--live /run/srv/db", "--live /run/srv/db.log", "/run/srv/db/export"] {
+    for what in ["--live /srv/db", "--live /srv/db.log", "/srv/db/export"] {
         ctl(&cluster, 0, &format!("volume backup {what}"))?.ok()?;
     }
-    sh(&cluster, 2, "echo later > /run/srv/db.log")?;
-    let restored = ctl(&cluster, 0, "volume restore /run/srv/db.log")?;
-    assert_has(&restored.err, "/run/.swarmd/");
+    sh(&cluster, 2, "echo later > /srv/db.log")?;
+    let restored = ctl(&cluster, 0, "volume restore /srv/db.log")?;
+    assert_has(&restored.err, "/srv/.swarmd/");
     exec(&cluster, 2, "shop_db", &["sh", "-c", "[ $(wc -l < /log) = 3 ]"])?;
-    sh(&cluster, 2, "grep later /run/.swarmd/*/_data")?;
+    sh(&cluster, 2, "grep later /srv/.swarmd/*/_data")?;
 
     cluster.cut_power(1)?;
     wait_output(&cluster, "volume ls", "node unavailable")?;
@@ -198,16 +197,16 @@ fn the_user_selects_among_copies_on_several_nodes() -> Result<()> {
         return Ok(());
     };
     fill(&cluster, 2)?;
-    sh(&cluster, 1, "mkdir -p /run/srv/db; echo stale > /run/srv/db/rows")?;
-    let alone = SHOP.replace(r#", "/run/srv/db.log:/log""#, "");
+    sh(&cluster, 1, "mkdir -p /srv/db; echo stale > /srv/db/rows")?;
+    let alone = SHOP.replace(r#", "/srv/db.log:/log""#, "");
     let alone = alone.replace("/db/export", "/db").replace("/db/a/b", "/db");
     let refused = up(&cluster, &alone)?.refused(1)?;
-    assert_has(&refused, "/run/srv/db has data on nodes n1, n2");
+    assert_has(&refused, "/srv/db has data on nodes n1, n2");
     assert!(cluster.list_services(0)?.is_empty());
     follow(&cluster, &refused, ("volume pin", "NODE"), "n2")?;
     up(&cluster, &alone)?.ok()?;
     exec(&cluster, 2, "shop_db", &["cat", "/data/export/file"])?;
-    sh(&cluster, 1, "grep stale /run/srv/db/rows").map(drop)
+    sh(&cluster, 1, "grep stale /srv/db/rows").map(drop)
 }
 
 #[test]

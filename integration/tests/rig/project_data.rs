@@ -231,7 +231,7 @@ fn under_docker_compose() -> Result<Option<Shop>> {
     <<: *base
     network_mode: none
     command: sh -c 'echo row | tee -a {places}; exec ${{RUN:-sleep 900}}'
-    volumes: [data:/named, /anonymous, ./dir:/dir, ./file:/file:rw, /run/srv/db:/host,
+    volumes: [data:/named, /anonymous, ./dir:/dir, ./file:/file:rw, /srv/db:/host,
               './db.conf:/db.conf:ro']
     secrets: [password]
 secrets: {{password: {{file: ./password}}}}

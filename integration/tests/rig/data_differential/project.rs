@@ -10,8 +10,8 @@ use types::entropy::SeededEntropy;
 pub(super) const IMAGE_WITH_VOLUME: &str = "keeper:latest";
 pub(super) const IMAGE_VOLUME: &str = "/image";
 
-/// Every host of the rig has its own `/run`, so this stands for `/srv`.
-pub(super) const HOST_ROOT: &str = "/run/srv";
+/// Every host of the rig has its own `/srv`.
+pub(super) const HOST_ROOT: &str = "/srv";
 
 const SERVICES: usize = 3;
 

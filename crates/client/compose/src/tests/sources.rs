@@ -303,3 +303,16 @@ fn a_writable_file_that_an_earlier_release_has_deployed_as_a_config_stays_one() 
     assert_eq!(mounts(&convert_again(&dir, &upgraded, &with_key), 0), volume);
     assert_eq!(mounts(&convert_again(&dir, &labelled(as_config), &writable), 0), volume);
 }
+
+#[test]
+fn a_path_in_run_is_pinned_only_if_it_already_has_a_volume() {
+    let dir = Dir::with(&[]);
+    let new = convert(&dir, &["/run/srv/db:/data"]);
+    assert_eq!(parts(&new, 0).1.mounts[0].source, "/run/srv/db");
+
+    let volume = types::host_path::volume_name("/run/srv/db");
+    let mut project = dir.load(&Options::default()).unwrap();
+    project.set_volumes([volume.clone()].into());
+    let redeployed = Stack::of(&project, &dir.host()).unwrap();
+    assert_eq!(parts(&redeployed, 0).1.mounts[0].source, volume);
+}

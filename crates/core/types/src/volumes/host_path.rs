@@ -41,7 +41,7 @@ const SYSTEM_TREES: &str = "/bin /boot /dev /lib /lib32 /lib64 /proc /run /sbin 
     /var/lib/swarmd /var/lock /var/log/journal /var/run";
 
 /// Directories in [`SYSTEM_TREES`] below which storage is mounted.
-const STORAGE_TREES: &str = "/run/media /run/mount /run/srv";
+const STORAGE_TREES: &str = "/run/media /run/mount";
 
 /// Directories that the system empties by itself.
 const TEMPORARY_TREES: &str = "/tmp /var/tmp";

@@ -16,6 +16,9 @@ pub(crate) const FILE_ENTRY: &str = ".swarmd-file";
 /// The directory that holds the spares and temporary copies of host paths.
 const WORK_DIRECTORY: &str = ".swarmd";
 
+/// Release 0.4.0 pinned paths below this system path. Their backups and moves must continue.
+const FORMER_STORAGE: &str = "/run/srv";
+
 /// The mount points of this machine, escaped as the kernel prints them.
 pub(super) struct MountTable(Vec<String>);
 
@@ -68,7 +71,9 @@ pub(super) fn is_same_device(one: &Path, other: &Path) -> bool {
 pub(super) fn resolve(path: &Path) -> Result<PathBuf> {
     let real = follow(path).cannot_at("use", path)?;
     let is_special = real.metadata().is_ok_and(|m| !m.is_dir() && !m.is_file());
-    if is_special || (host_path::is_system(&real.to_string_lossy()) && !is_spare(&real)) {
+    let is_system =
+        host_path::is_system(&real.to_string_lossy()) && !real.starts_with(FORMER_STORAGE);
+    if is_special || (is_system && !is_spare(&real)) {
         return Err(format!(
             "cannot use {}: {} is a socket, a device or a system path",
             path.display(),

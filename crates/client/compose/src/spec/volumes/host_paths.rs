@@ -7,17 +7,26 @@ use docker_cli::parse::mount;
 use types::container::Mount;
 use types::host_path::{self, LABEL};
 
+use super::deployed::Deployed;
 use super::mounts::Pairs;
 
 /// Returns the volume mount that stands for a bind mount, whether that is writable or not. Returns
 /// `None` for a socket, a device or a system path, and for anything but a valid bind mount.
-pub(in crate::spec) fn as_volume(bind: &Pairs) -> Option<Pairs> {
+pub(in crate::spec) fn as_volume(bind: &Pairs, deployed: &Deployed) -> Option<Pairs> {
     let owned = bind.iter().map(|(k, v)| ((*k).to_owned(), v.clone()));
     let parsed = Mount::try_from(mount::from_pairs(owned).ok()?).ok()?;
     let path = &parsed.source;
-    if parsed.kind != types::container::MountKind::Bind || !holds_data(path) {
+    if parsed.kind != types::container::MountKind::Bind {
         return None;
     }
+
+    // Release 0.4.0 pinned some paths in `/run`. Those that have a volume stay pinned.
+    let was_pinned =
+        host_path::contains("/run", path) && deployed.has_volume(&host_path::volume_name(path));
+    if !was_pinned && !holds_data(path) {
+        return None;
+    }
+
     let mut pairs = vec![("type", "volume".to_owned()), ("source", host_path::volume_name(path))];
     let is_kept = |key: &str| !matches!(key, "type" | "source") && !key.starts_with("bind-");
     pairs.extend(bind.iter().filter(|(key, _)| is_kept(key)).cloned());

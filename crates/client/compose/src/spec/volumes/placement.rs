@@ -27,7 +27,8 @@ pub(crate) struct Placed {
 /// Records a mount of an entry of `volumes`, if it can be a place.
 pub(super) fn record(builder: &mut Builder<'_>, item: &Field<'_>, pairs: &Pairs) -> Result<()> {
     let has_template = pairs.iter().any(|(key, value)| *key == "source" && value.contains("{{"));
-    let converted = if has_template { None } else { host_paths::as_volume(pairs) };
+    let deployed = &builder.context.project.deployed;
+    let converted = if has_template { None } else { host_paths::as_volume(pairs, deployed) };
     let bind = converted.is_some().then(|| pairs.clone());
     let volume = converted.unwrap_or_else(|| pairs.clone());
     let mount = parse(&volume).ok().and_then(|mount| Mount::try_from(mount).ok());
