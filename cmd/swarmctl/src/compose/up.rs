@@ -147,7 +147,10 @@ pub(super) async fn run(
     let options = args.options();
     let Some(client) = client.as_ref().ok().filter(|_| !dry_run) else {
         Box::pin(build::preview(client.as_ref().ok(), &mut stack, builds)).await?;
-        let plan = Plan::preview(client.as_ref(), stack, options).await?;
+        let mut plan = Plan::preview(client.as_ref(), stack, options).await?;
+        if let Some(take_over) = &take_over {
+            take_over.keep_images(&mut plan).await?;
+        }
         warn_of_orphans(&plan, args);
         let mut lines = take_over.as_ref().map_or(Vec::new(), TakeOver::diff);
         lines.extend(plan.diff(client.as_ref().ok()).await?);
@@ -164,7 +167,10 @@ pub(super) async fn run(
     // The lease covers the build, whose push moves the tags that another deploy may be reading.
     let change = Box::pin(async {
         Box::pin(build::run(client, &stack, builds)).await?;
-        let plan = Plan::prepare(client, stack, options).await?;
+        let mut plan = Plan::prepare(client, stack, options).await?;
+        if let Some(take_over) = &take_over {
+            take_over.keep_images(&mut plan).await?;
+        }
         warn_of_orphans(&plan, args);
         let subject = Box::pin(plan.subject(client)).await;
         let change = apply(client, plan, take_over, &wait);

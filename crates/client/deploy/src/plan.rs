@@ -86,7 +86,7 @@ pub struct Plan {
     /// The services for which `compose pull` has found a newer image.
     pub(crate) pulled: BTreeSet<String>,
     /// The resolved image of each service.
-    images: Vec<Pinned>,
+    pub(crate) images: Vec<Pinned>,
     /// The copies of host paths that nodes have, and that the cluster does not know yet.
     pub(crate) host_paths: Vec<host_paths::Record>,
 }

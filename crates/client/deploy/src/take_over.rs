@@ -4,6 +4,7 @@
 //! where it lies. If the deploy fails, all of that is undone. Every step may be repeated, so a
 //! take-over that was killed is continued by running it again.
 
+mod images;
 mod survey;
 
 use std::collections::BTreeMap;
@@ -47,6 +48,8 @@ pub struct TakeOver<'a> {
     node: Node<'a>,
     stack: String,
     services: Vec<String>,
+    /// Maps the names of services in the cluster to those in the files.
+    names: BTreeMap<String, String>,
     containers: Vec<Container>,
     adoptions: Vec<Adoption>,
     /// The volumes that an earlier attempt has left.
@@ -189,6 +192,7 @@ impl<'a> TakeOver<'a> {
             node: found.node,
             stack: stack.name.clone(),
             services,
+            names: names.clone(),
             containers: found.containers,
             leftovers: Vec::new(),
         };
@@ -259,12 +263,11 @@ impl<'a> TakeOver<'a> {
     /// # Errors
     /// The cause of the failure, and what became of the project.
     pub async fn run(&self, plan: Plan, wait: &WaitArgs) -> Result<Option<u64>> {
-        let wait = WaitArgs { timeout: wait.timeout.or(Some(DEPLOY_TIMEOUT)), ..wait.clone() };
         let mut progress = Progress::default();
         let result = tokio::select! {
             biased;
             _ = tokio::signal::ctrl_c() => Err(CliError::Failed("interrupted".to_owned())),
-            result = Box::pin(self.replace(plan, &wait, &mut progress)) => result,
+            result = Box::pin(self.replace(plan, wait, &mut progress)) => result,
         };
         let (project, node) = (&self.stack, &self.node.name);
         let cause = match result {
@@ -303,6 +306,8 @@ impl<'a> TakeOver<'a> {
         }
         // A task that waits for an old container would start as soon as that stops.
         self.remove_services().await?;
+        plan.services.retain(|name, _| !self.services.contains(name));
+
         for one in &self.adoptions {
             self.node.create(&self.stack, one).await?;
             progress.created += 1;
@@ -329,7 +334,16 @@ impl<'a> TakeOver<'a> {
             self.node.fill(one).await?;
         }
         progress.is_deploying = true;
-        Box::pin(plan.apply(self.node.client, wait)).await
+        let deploy = Box::pin(plan.apply(self.node.client, wait));
+        if wait.timeout.is_some() {
+            return deploy.await;
+        }
+
+        // The cluster tolerates crash loops until a timeout that it knows, so this one stays here.
+        timeout(DEPLOY_TIMEOUT, deploy).await.unwrap_or_else(|_| {
+            let minutes = DEPLOY_TIMEOUT.as_secs() / 60;
+            Err(CliError::NotConverged(format!("the services do not run after {minutes} minutes")))
+        })
     }
 
     async fn undo(&self, progress: &Progress) -> Result<()> {

@@ -26,6 +26,11 @@ impl Pinned {
         Self { image: image.to_owned(), platforms: Some(Vec::new()) }
     }
 
+    /// Replaces the reference with another version of the same image, and keeps the platforms.
+    pub fn set_reference(&mut self, image: String) {
+        self.image = image;
+    }
+
     /// Returns whether the image is in the cluster's own image store.
     pub fn is_stored(&self) -> bool {
         types::image::is_stored(&self.image)

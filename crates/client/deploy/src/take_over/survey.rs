@@ -123,6 +123,13 @@ pub(super) fn adoptions(
     Ok(all)
 }
 
+impl Container {
+    /// Whether it can write to a volume or to a path of its node.
+    pub(super) fn has_data(&self) -> bool {
+        self.mounts.iter().any(|mount| mount.is_writable)
+    }
+}
+
 impl OldMount {
     fn place(&self) -> &str {
         if self.volume.is_empty() { &self.source } else { &self.volume }
