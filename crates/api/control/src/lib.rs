@@ -40,6 +40,7 @@ pub mod release;
 pub mod secret;
 pub mod service;
 pub mod task;
+pub mod task_files;
 #[cfg(test)]
 mod testing;
 pub mod volume;

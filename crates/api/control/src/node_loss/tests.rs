@@ -66,6 +66,10 @@ fn constrained(mut spec: ServiceSpec, constraint: &str) -> ServiceSpec {
     spec
 }
 
+fn stop(spec: &mut ServiceSpec) {
+    spec.options.stopped = Some(types::options::Stopped { grace_period: None });
+}
+
 /// Nodes `n1` to `n3` with 4 GiB each, and a backup target.
 struct World {
     state: State,
@@ -199,6 +203,25 @@ impl World {
         let started = self.edit(|draft, rng| volume::backup::start(draft, &request, rng));
         let phases = [OperationPhase::Running, OperationPhase::Done];
         self.report(&started.unwrap().id, &phases);
+    }
+
+    fn service(&self, name: &str) -> Arc<Service> {
+        self.state.services().by_name(name).next().unwrap().clone()
+    }
+
+    fn tasks(&self, service: &str) -> Vec<Arc<types::Task>> {
+        self.state.tasks().of_service(self.service(service).id).cloned().collect()
+    }
+
+    fn update(
+        &mut self,
+        name: &str,
+        edit: impl FnOnce(&mut ServiceSpec),
+    ) -> Result<Arc<Service>, ControlError> {
+        let old = self.service(name);
+        let mut update = crate::service::ServiceUpdate::to(&old, ServiceSpec::clone(&old.spec));
+        edit(&mut update.spec);
+        self.edit(|draft, _| crate::service::update(draft, update, NOW))
     }
 
     /// The names of the nodes that are up and run a service's tasks.

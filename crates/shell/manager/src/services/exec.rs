@@ -168,6 +168,10 @@ fn node_of(state: &State, first: &pb::ExecInput) -> Result<NodeId, Status> {
     let Some(task) = id.parse().ok().and_then(|id| state.tasks().get(id)) else {
         return Err(Status::not_found(format!("task {id} not found")));
     };
+    if matches!(&first.input, Some(Input::Request(request)) if request.operation == "archive") {
+        control::task_files::check_current(state, task).or_status()?;
+    }
+
     let is_usable = !must_run || task.status.state == TaskState::Running;
     if is_usable && let Some(node) = task.node_id {
         return Ok(node);

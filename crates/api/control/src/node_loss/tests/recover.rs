@@ -251,3 +251,23 @@ fn a_tmpfs_needs_no_backup_and_a_nested_path_gets_the_newest_one_that_contains_i
         assert_eq!(world.places("app"), [group.destination]);
     }
 }
+
+#[test]
+fn files_are_copied_to_a_stopped_container_only_while_it_has_the_current_data() {
+    let mut world = World::new();
+    world.deploy_on(2, service("db", &["data"]));
+    world.back_up("data", 1);
+    world.update("db", stop).unwrap();
+    let stopped = world.tasks("db").remove(0);
+    let check = |world: &World| crate::task_files::check_current(&world.state, &stopped);
+    check(&world).unwrap();
+
+    world.set(2, NodeState::Down);
+    let group = world.groups(&request(false)).remove(0);
+    let restores = world.step(&request(false), &group).unwrap();
+    assert!(check(&world).unwrap_err().to_string().contains("being moved or restored"));
+
+    world.finish(&restores);
+    world.set(2, NodeState::Ready);
+    assert!(check(&world).unwrap_err().to_string().contains("is now on node n1"));
+}
