@@ -35,6 +35,7 @@ pub mod monitoring;
 pub mod network;
 pub mod node;
 pub mod node_loss;
+mod one_off;
 pub mod recovery;
 pub mod release;
 pub mod secret;

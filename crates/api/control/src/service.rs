@@ -200,6 +200,7 @@ fn apply_update(
         revise(&mut service, update.spec, transaction_time);
     }
     service.job_status = orchestrator::job_after_update(&old, &service.spec, now);
+    crate::one_off::check_update(&old, &service)?;
     store(draft, service)
 }
 

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster_state::State;
+use types::one_off::OneOff;
 use types::{NodeId, ServiceId, ServiceMode, ServiceSpec, Task, TaskId, host_path, shared_network};
 
 use crate::binding::{Binding, RequiredNodes, VolumeConflict, existing_copies};
@@ -52,10 +53,11 @@ struct Demand {
 pub struct Groups(Vec<Demand>);
 
 impl Groups {
-    /// Collects the demands of the stored services.
+    /// Collects the demands of the stored services. A one-off command only follows its data, and
+    /// its constraint must not bind a group for as long as its job is kept.
     pub fn of(view: &State) -> Self {
         let mut groups = Self::default();
-        for service in view.services().iter() {
+        for service in view.services().iter().filter(|s| OneOff::of(&s.spec).is_none()) {
             groups.add(view, service.id, &service.spec);
         }
         groups

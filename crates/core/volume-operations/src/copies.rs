@@ -8,7 +8,7 @@ use types::operation::OperationKind;
 use types::{Claim, NodeId, Operation, Timestamp, host_path, image_volume};
 
 use crate::history::History;
-use crate::schedule::{Subject, tasks_of};
+use crate::schedule::{Subject, lasting_services, tasks_of};
 
 /// The newest backup of a copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +67,7 @@ impl<'a> Copies<'a> {
         }
         let mut services = BTreeMap::<_, BTreeSet<_>>::new();
         let (mut paths, mut in_memory) = (BTreeMap::new(), BTreeSet::new());
-        let all = view.services().iter();
+        let all = lasting_services(view);
         for service in all.filter(|service| volume_claims::may_have_claims(&service.spec)) {
             for mount in volume_claims::named_volumes(&service.spec) {
                 paths.extend(mount.host_path().map(|path| (mount.source.clone(), path)));

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use cluster_state::{Action, State};
+use types::one_off::OneOff;
 use types::operation::{Move, OperationKind, OperationOutcome, Phase};
 use types::{Availability, Claim, Meta, Node, NodeId, Operation, OperationId, Task};
 use volume_claims::Group;
@@ -15,7 +16,7 @@ use crate::generations::check_current;
 use crate::history::History;
 use crate::progress::fail;
 use crate::request::{Refusal, Result, busy, check_capacity, check_node, slot_of};
-use crate::schedule::{Subject, tasks_of};
+use crate::schedule::{Subject, lasting_services, tasks_of};
 
 /// Maximum number of claims that move together.
 const CLAIMS_MAX: usize = 64;
@@ -71,7 +72,7 @@ pub fn start_move(view: &State, id: OperationId, request: &MoveRequest) -> Resul
 /// claims that it needs. Stored tasks are not used, because a service that is scaled to 0 has none,
 /// and its volumes must still move together.
 fn demands(view: &State) -> Vec<(Task, BTreeSet<Subject>)> {
-    let services = view.services().iter();
+    let services = lasting_services(view);
     let stateful = services.filter(|service| volume_claims::may_have_claims(&service.spec));
     let with_claims = |task: Task| {
         let all = volume_claims::uses(view, &task).into_iter();
@@ -90,7 +91,7 @@ pub(crate) fn tasks_using(view: &State, claims: &BTreeSet<Subject>) -> impl Iter
     let users: Vec<_> = users.collect();
     let specs = users.iter().map(|task| &task.service_spec);
     let shared: BTreeSet<_> = specs.filter_map(|spec| single_namespace(view, spec)).collect();
-    let peers = view.services().iter().filter(|service| {
+    let peers = lasting_services(view).filter(|service| {
         single_namespace(view, &service.spec).is_some_and(|name| shared.contains(name))
             && users.iter().all(|task| task.service_id != Some(service.id))
     });
@@ -127,6 +128,7 @@ fn check_source(view: &State, moved: &Move) -> Result<()> {
     }
     let mut volumes = moved.volumes().into_iter();
     volumes.try_for_each(|volume| crate::replicated::check_move(view, volume))?;
+    check_one_offs(view, moved)?;
     let history = History::of(view);
     if let Some(other) = moved.claims.iter().find_map(|c| history.active.get(c)) {
         return Err(busy(other));
@@ -141,6 +143,24 @@ fn check_source(view: &State, moved: &Move) -> Result<()> {
         return Err(Refusal::new(cause, "set its availability to active first"));
     }
     Ok(())
+}
+
+/// Refuses to interrupt a one-off command, which would not start again on the destination.
+fn check_one_offs(view: &State, moved: &Move) -> Result<()> {
+    let volumes = moved.volumes();
+    let command = view.tasks().on_node(moved.from).find(|task| {
+        task.is_runnable()
+            && OneOff::of(&task.service_spec).is_some()
+            && volume_claims::uses(view, task).iter().any(|used| volumes.contains(&*used.volume))
+    });
+
+    match command {
+        Some(task) => Err(Refusal::new(
+            format!("one-off command {} is using the data", task.service_annotations().name),
+            "wait until it has ended, or remove that service",
+        )),
+        None => Ok(()),
+    }
 }
 
 fn check_destination(view: &State, moved: &Move, to: NodeId) -> Result<()> {
@@ -243,6 +263,12 @@ pub(crate) fn failure_reason(view: &State, operation: &Operation, moved: &Move) 
     let subject = (operation.volume.clone(), operation.slot);
     if group(view, &subject, moved.from) != moved.claims {
         return Some("the claims or the mounts of its services have changed".to_owned());
+    }
+    // A command that runs during the first copy may end before the tasks must stop.
+    if operation.phase == Phase::Stopping
+        && let Err(refusal) = check_one_offs(view, moved)
+    {
+        return Some(refusal.cause);
     }
     let refusal = check_until_commit(view, moved, operation.node).err();
     refusal.map(|refusal| refusal.cause)

@@ -8,6 +8,7 @@ use cluster_state::State;
 use template::spec::{TemplateContext, expand_text};
 use types::backup::{Method, PAUSE_DEFAULT, Retention};
 use types::node::Platform;
+use types::one_off::OneOff;
 use types::options::Schedule;
 use types::{Claim, NodeId, NodeRole, NodeState, Service, ServiceMode, Target, Task};
 use types::{TaskId, Timestamp};
@@ -102,6 +103,12 @@ pub(crate) fn declared(view: &State) -> BTreeMap<Subject, Result<BackupSettings,
     found.sort_by_key(|(rank, ..)| std::cmp::Reverse(*rank));
     let all = found.into_iter();
     all.map(|(_, subject, settings)| (subject, settings)).collect()
+}
+
+/// Returns the services that may start tasks on a volume's next node. A one-off command does not,
+/// because it runs at most once.
+pub(crate) fn lasting_services(view: &State) -> impl Iterator<Item = &Arc<Service>> {
+    view.services().iter().filter(|service| OneOff::of(&service.spec).is_none())
 }
 
 /// Builds a placeholder task for each slot of a service. A service that is scaled to 0 still gets

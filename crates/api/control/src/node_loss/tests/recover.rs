@@ -271,3 +271,59 @@ fn files_are_copied_to_a_stopped_container_only_while_it_has_the_current_data() 
     world.set(2, NodeState::Ready);
     assert!(check(&world).unwrap_err().to_string().contains("is now on node n1"));
 }
+
+impl World {
+    /// `db` has a backup, and the one-off command `charge` runs on its volume.
+    fn with_one_off() -> Self {
+        let mut world = Self::new();
+        world.deploy_on(2, service("db", &["data"]));
+        world.back_up("data", 1);
+
+        let mut job = constrained(service("charge", &["data"]), &format!("node.id=={}", id(2)));
+        job.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+        job.task.restart.get_or_insert_default().condition = types::task::RestartCondition::None;
+        let labels = &mut job.task.container_mut().unwrap().labels;
+        labels.insert(types::one_off::LABEL.to_owned(), "kept".to_owned());
+        world.edit(|draft, rng| crate::service::create(draft, job, NOW, rng)).unwrap();
+        assert_eq!(world.places("charge"), ["n2"]);
+        world
+    }
+
+    fn complete(&mut self, service: &str) {
+        let task = self.tasks(service).remove(0);
+        let status = types::TaskStatus { state: TaskState::Complete, ..task.status.clone() };
+        self.run(Action::Report { task: task.id, status: status.into() });
+    }
+}
+
+#[test]
+fn a_one_off_command_neither_blocks_a_recovery_nor_runs_again() {
+    for has_ended in [true, false] {
+        let mut world = World::with_one_off();
+        if has_ended {
+            world.complete("charge");
+        }
+        world.set(2, NodeState::Down);
+        world.recover(&request(false));
+        assert_eq!(world.places("db"), ["n1"]);
+
+        let refusal = world.update("charge", |spec| spec.task.placement = None).unwrap_err();
+        assert!(refusal.to_string().contains("would run it again"), "{refusal}");
+        world.update("charge", stop).unwrap();
+        assert!(world.update("charge", |spec| spec.options.stopped = None).is_err());
+        assert_eq!(world.tasks("charge").len(), 1);
+    }
+}
+
+#[test]
+fn a_one_off_command_blocks_a_move_only_while_it_runs() {
+    let mut world = World::with_one_off();
+    let request = volume_operations::MoveRequest { volume: "data".to_owned(), ..<_>::default() };
+    let start = |world: &World| {
+        volume_operations::start_move(&world.state, types::OperationId::MIN, &request)
+    };
+    assert_eq!(start(&world).unwrap_err().cause, "one-off command charge is using the data");
+
+    world.complete("charge");
+    start(&world).unwrap();
+}
