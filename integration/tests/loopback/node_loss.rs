@@ -244,3 +244,25 @@ fn after_a_restore_of_the_cluster_a_recovery_does_not_wait_for_the_lost_worker()
     }
     Ok(())
 }
+
+#[test]
+fn an_unused_volume_fails_no_recovery_and_the_hints_give_it_up() -> Result<()> {
+    let (mut cluster, _) = with_shop(1)?;
+    on_n2(&cluster, || create(&cluster, "old", "--mount=src=leftover,dst=/d", 1))?;
+    ctl(&cluster, "service rm old")?.ok()?;
+    compose(&cluster, "down")?.ok()?;
+    lose_n2(&mut cluster)?;
+
+    let refused = compose(&cluster, "down -v")?.refused(1)?;
+    advice("or run `swarmctl volume rm --force --all-nodes {name}`")
+        .printed_in(&refused)?
+        .run(&mut cluster, 0)?;
+
+    let recovered = ctl(&cluster, "node recover n2")?;
+    let give_up = advice("to give it up, run `swarmctl volume rm --force --node {node} {volume}`")
+        .printed_in(&recovered.err)?;
+    assert_has(recovered.ok()?, "skip");
+    give_up.run(&mut cluster, 0)?;
+    ctl(&cluster, "node rm n2")?.ok()?;
+    Ok(())
+}

@@ -63,7 +63,8 @@ pub(super) async fn run(client: &Client, args: &RecoverArgs) -> Result<()> {
     }
     show::plan(&plan, args.allow_empty)?;
     let possible = || plan.groups.iter().filter(|group| group.problem.is_empty());
-    let acts = possible().next().is_some() || (plan.is_awaited && plan.groups.is_empty());
+    let needed = plan.groups.iter().filter(|group| !recovery::is_skipped(group)).count();
+    let acts = possible().next().is_some() || (plan.is_awaited && needed == 0);
     if acts {
         if !args.yes {
             confirm(&plan)?;
@@ -77,7 +78,7 @@ pub(super) async fn run(client: &Client, args: &RecoverArgs) -> Result<()> {
     let patience = if acts { FAILOVER_TIME } else { Duration::ZERO };
     let waiting = Box::pin(not_failed_over(client, &request.node_id, patience)).await?;
     waiting.iter().for_each(show::replicated);
-    match plan.groups.len() - recovered.len() {
+    match needed - recovered.len() {
         0 if !waiting.is_empty() => Err(CliError::Failed(format!(
             "cannot {attempt}: it is still the primary of replicated volumes"
         ))),
@@ -86,9 +87,8 @@ pub(super) async fn run(client: &Client, args: &RecoverArgs) -> Result<()> {
             Ok(())
         }
         left => Err(CliError::Failed(format!(
-            "cannot {attempt}: {left} of {} groups of volumes are not recovered\nhint: run this \
-             command again to continue",
-            plan.groups.len()
+            "cannot {attempt}: {left} of {needed} groups of volumes are not recovered\nhint: fix \
+             the causes above, and run this command again to continue"
         ))),
     }
 }

@@ -61,8 +61,26 @@ pub(super) async fn run(client: &Client, args: &RmArgs) -> Result<()> {
 /// # Errors
 /// If a copy cannot be deleted; the other volumes are deleted nevertheless.
 pub(crate) async fn from_all_nodes(client: &Client, volumes: Vec<String>) -> Result<()> {
-    let args = RmArgs { all_nodes: true, volumes, ..RmArgs::default() };
-    run(client, &args).await
+    let args = RmArgs { all_nodes: true, ..RmArgs::default() };
+    let mut errors = Vec::new();
+    for name in &volumes {
+        match remove(client, name, &args).await {
+            Ok(()) => out::print(name)?,
+            Err(error) => errors.push(explain_lost_copy(client, name).await.unwrap_or(error)),
+        }
+    }
+    combine_errors(errors)
+}
+
+/// Returns the error for a volume with a copy on a node that is down. The leader's hint names only
+/// `--force`, which commands other than `volume rm` lack.
+async fn explain_lost_copy(client: &Client, name: &str) -> Option<CliError> {
+    let volume = super::find(client, name).await.ok()?;
+    let node = &volume.locations.iter().find(|copy| !copy.node_is_up)?.hostname;
+    Some(CliError::Failed(format!(
+        "cannot remove volume {name}: node {node} is down\nhint: bring the node back, or run \
+         `swarmctl volume rm --force --all-nodes {name}`, which leaves the data on its disk"
+    )))
 }
 
 async fn remove(client: &Client, name: &str, args: &RmArgs) -> Result<()> {

@@ -112,6 +112,14 @@ pub fn names(group: &RecoveryGroup) -> Vec<String> {
     volumes(group).map(|(one, _)| one.name.clone()).collect()
 }
 
+/// Whether a group has nothing to restore and no service waits for it. A recovery is complete
+/// without such a group.
+pub fn is_skipped(group: &RecoveryGroup) -> bool {
+    !group.problem.is_empty()
+        && volumes(group)
+            .all(|(volume, source)| volume.services.is_empty() && source == Source::Empty)
+}
+
 /// Describes the age and the target of a volume's newest backup.
 pub fn newest_backup(volume: &HeldVolume, now: Timestamp) -> String {
     let Some(backup) = &volume.backup else {
@@ -129,6 +137,10 @@ pub fn action(
     source: Source,
     allow_empty: bool,
 ) -> String {
+    if is_skipped(group) {
+        return "skip".to_owned();
+    }
+
     let to = &group.destination;
     match source {
         _ if !group.problem.is_empty() => "keep waiting".to_owned(),

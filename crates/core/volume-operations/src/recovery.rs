@@ -3,6 +3,7 @@
 //! A plan is derived from the claims that still name the node, and nothing else records a recovery.
 //! One that was interrupted therefore continues when it is planned again.
 
+mod applications;
 mod destination;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -95,6 +96,8 @@ pub enum Obstacle {
         /// That node.
         node: NodeId,
     },
+    /// No service uses this volume, and it has no backup, so there is nothing to recover.
+    Unused(String),
     /// These volumes would start empty.
     NoBackup(Vec<String>),
     /// A service's constraint excludes the best destination.
@@ -211,6 +214,12 @@ impl Recovery {
         });
         if let Some(obstacle) = rejoined.filter(|_| self.to.is_none()) {
             return Err(obstacle);
+        }
+        if let [(copy, Source::Empty)] = volumes
+            && copy.services.is_empty()
+            && !self.allow_empty
+        {
+            return Err(Obstacle::Unused(copy.volume.clone()));
         }
         let empty = volumes.iter().filter(|(_, from)| *from == Source::Empty);
         let empty = empty.filter(|(copy, _)| !copy.is_in_memory);

@@ -265,6 +265,13 @@ fn problem(state: &State, recovery: &Recovery, obstacle: &Obstacle) -> String {
                 hint::use_rejoined(volume, *node)
             ),
         ),
+        Obstacle::Unused(volume) => {
+            let node = recovery.node;
+            (
+                format!("no service uses volume {volume}, and it has no backup of the files"),
+                format!("to give it up, run `swarmctl volume rm --force --node {node} {volume}`"),
+            )
+        }
         Obstacle::NoBackup(volumes) => (
             clause("volume", volumes, ["has", "have"]).unwrap_or_default()
                 + " no backup of the files",

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster_state::State;
 use types::{Node, NodeId, Task};
 
+use super::applications::Applications;
 use super::{GroupState, Obstacle, Source};
 use crate::copies::HeldCopy;
 use crate::host_paths;
@@ -58,6 +59,7 @@ pub(super) struct Destinations<'a> {
     view: &'a State,
     lost: NodeId,
     loads: BTreeMap<NodeId, Load>,
+    applications: Applications<'a>,
 }
 
 /// A group as its destination sees it.
@@ -65,6 +67,8 @@ struct Demand<'a> {
     volumes: &'a [(HeldCopy, Source)],
     tasks: Vec<Task>,
     load: Load,
+    /// The nodes that get other data of the same application.
+    application_nodes: BTreeSet<NodeId>,
 }
 
 impl<'a> Destinations<'a> {
@@ -75,7 +79,12 @@ impl<'a> Destinations<'a> {
             let tasks = view.tasks().on_node(node).filter(|t| t.is_runnable());
             Load::of(claims, tasks.map(|task| &**task))
         };
-        Self { view, lost, loads: others.map(|node| (node.id, load(node.id))).collect() }
+        Self {
+            view,
+            lost,
+            applications: Applications::new(view, lost),
+            loads: others.map(|node| (node.id, load(node.id))).collect(),
+        }
     }
 
     /// Chooses the destination of a group, and adds the group to its load.
@@ -86,7 +95,12 @@ impl<'a> Destinations<'a> {
         requested: Option<NodeId>,
     ) -> Result<GroupState, Obstacle> {
         let tasks: Vec<_> = tasks_using(self.view, claims).collect();
-        let demand = Demand { load: Load::of(claims.len(), tasks.iter()), volumes, tasks };
+        let demand = Demand {
+            load: Load::of(claims.len(), tasks.iter()),
+            application_nodes: self.applications.nodes_of(&tasks),
+            volumes,
+            tasks,
+        };
         let only = match (self.anchor(claims, volumes), requested) {
             (Some((volume, node)), Some(to)) if node != to => {
                 return Err(Obstacle::Elsewhere { volume, node });
@@ -96,6 +110,7 @@ impl<'a> Destinations<'a> {
         let (to, warning) = self.best(&demand, only)?;
         let load = self.loads.entry(to).or_default();
         *load = load.plus(demand.load);
+        self.applications.record(&demand.tasks, to);
         Ok(GroupState::Ready { to, warning })
     }
 
@@ -191,6 +206,7 @@ impl<'a> Destinations<'a> {
         Rank {
             has_warning: warning.is_some(),
             has_older_copy: empty.any(|(copy, _)| copy.other_copies.contains(&node.id)),
+            splits_application: !demand.application_nodes.contains(&node.id),
             claims: load.claims,
             node: node.id,
             warning,
@@ -204,6 +220,7 @@ struct Rank {
     has_warning: bool,
     /// Whether a volume that is meant to start empty would get stale data.
     has_older_copy: bool,
+    splits_application: bool,
     claims: usize,
     node: NodeId,
     warning: Option<String>,

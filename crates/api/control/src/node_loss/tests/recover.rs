@@ -327,3 +327,40 @@ fn a_one_off_command_blocks_a_move_only_while_it_runs() {
     world.complete("charge");
     start(&world).unwrap();
 }
+
+#[test]
+fn services_that_depend_on_each_other_stay_together_even_after_an_interruption() {
+    let mut world = World::new();
+    world.deploy_on(2, service("db", &["a"]));
+    world.deploy_on(2, depending(service("api", &[]), "db"));
+    world.deploy_on(2, depending(service("web", &["b"]), "api"));
+    world.deploy_on(2, service("other", &["c"]));
+    for volume in ["a", "b", "c"] {
+        world.back_up(volume, 1);
+    }
+    world.set(2, NodeState::Down);
+    let groups = world.groups(&request(false));
+    let destinations: Vec<_> = groups.iter().map(|group| &group.destination).collect();
+    assert_eq!(destinations, ["n1", "n1", "n3"]);
+
+    let restores = world.step(&request(false), &groups[1]).unwrap();
+    world.finish(&restores);
+    world.recover(&request(false));
+    assert_eq!([world.places("db"), world.places("web")], [["n1"]; 2]);
+}
+
+#[test]
+fn a_recovery_does_not_join_a_dependent_that_ran_on_another_node() {
+    let mut world = World::new();
+    world.deploy_on(2, service("primary", &["a"]));
+    world.deploy_on(1, depending(service("standby", &["b"]), "primary"));
+    world.set(2, NodeState::Down);
+    assert_eq!(world.groups(&request(true))[0].destination, "n3");
+}
+
+fn depending(mut spec: ServiceSpec, service: &str) -> ServiceSpec {
+    let condition = types::options::DependencyCondition::Started;
+    let dependency = types::options::Dependency { service: service.to_owned(), condition };
+    spec.options.depends_on.push(dependency);
+    spec
+}
