@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::State;
 use types::image::{Blob, ImageKind};
-use types::{Node, NodeId, Timestamp};
+use types::{Node, NodeId, ServiceId, Timestamp};
 use volume_operations::Copies;
 use wire::swarm::v1 as pb;
 use wire::swarm::v1::node_impact::Quorum;
@@ -70,12 +70,15 @@ pub(super) fn predict_within(
         ControlError::TooLarge(text)
     };
     let mut budget = Budget(work);
+    let sleeping = dry_run::sleeping_services(state);
+    let awake = dry_run::wake(state, &sleeping, now);
     // Work that is under way is finished first, so that it is not taken for an effect of the loss.
-    let before = dry_run::settle(state.clone(), now, &mut budget).ok_or_else(too_large)?;
+    let before = dry_run::settle(awake, now, &mut budget).ok_or_else(too_large)?;
     let forecast = Forecast {
         copies: Copies::of(&before),
         has_unprotected_hosts: !address::unprotected_hosts(&before).is_empty(),
         before: &before,
+        sleeping,
         stack: &request.stack,
         managers,
         now,
@@ -121,6 +124,8 @@ fn candidates<'a>(state: &'a State, id: &str) -> Result<Vec<&'a Node>, ControlEr
 /// What the predictions for all nodes share.
 struct Forecast<'a> {
     before: &'a State,
+    /// The services that have scaled to zero. In `before`, they have been started.
+    sleeping: BTreeSet<ServiceId>,
     copies: Copies<'a>,
     has_unprotected_hosts: bool,
     managers: &'a Managers,
@@ -138,7 +143,13 @@ impl Forecast<'_> {
         let effects = replication::effects(before, node.id, has_leader);
         let down = replication::fail_over(down, &effects, self.now);
         let after = if has_leader { dry_run::settle(down, self.now, budget)? } else { down };
-        let comparison = Comparison { before, after: &after, lost: node.id, has_leader };
+        let comparison = Comparison {
+            before,
+            after: &after,
+            lost: node.id,
+            has_leader,
+            sleeping: &self.sleeping,
+        };
         let entries = entry_nodes(before);
         let mut services = comparison.impacts();
         let mut routes = failed_routes(before, &services, entries == [node.id]);

@@ -239,3 +239,63 @@ fn a_volume_that_awaits_its_first_backup_is_not_told_to_get_a_schedule() {
     assert!(impact.summary.ends_with("volume data has no backup"));
     assert!(impact.remedy.ends_with("of data has not succeeded yet"));
 }
+
+fn sleeping(spec: ServiceSpec) -> ServiceSpec {
+    let mut spec = routed(spec, None);
+    spec.options.autoscale = Some("min=0,max=1".parse().unwrap());
+    spec
+}
+
+#[test]
+fn a_sleeping_service_needs_its_volume_and_a_quorum_to_wake() {
+    let mut world = World::new();
+    world.enable_ingress(&[]);
+    world.deploy_on(2, sleeping(service("wiki", &["pages"])));
+    let mut wiki = Service::clone(&world.service("wiki"));
+    orchestrator::rescale(&mut wiki, 0);
+    world.run(Action::Update(wiki.into()));
+    assert!(world.places("wiki").is_empty());
+
+    for (node, outcome) in [(2, Outcome::Waits), (1, Outcome::Stops)] {
+        let impact = world.loss_of(node, &managers(&[true]));
+        assert_eq!(outcomes(&impact), [("wiki", outcome, 0)]);
+        assert_eq!(impact.routes[0].cause(), Cause::NoTask);
+    }
+    assert_eq!(outcomes(&world.loss_of(3, &managers(&[true]))), []);
+
+    world.update("wiki", stop).unwrap();
+    assert_eq!(outcomes(&world.loss_of(2, &managers(&[true]))), []);
+}
+
+#[test]
+fn a_read_only_host_path_may_be_missing_on_the_next_node() {
+    for (path, outcome) in
+        [("/srv/site", Outcome::MovesWithoutData), ("/etc/localtime", Outcome::Moves)]
+    {
+        let mut world = World::new();
+        let mut web = service("web", &[path]);
+        let mount = &mut web.task.container_mut().unwrap().mounts[0];
+        mount.kind = MountKind::Bind;
+        mount.readonly = true;
+        world.deploy_on(2, web);
+        assert_eq!(outcomes(&world.loss_of(2, &managers(&[true]))), [("web", outcome, 1)]);
+    }
+}
+
+#[test]
+fn no_restore_is_promised_for_a_dump() {
+    use types::backup::label;
+
+    let mut world = World::new();
+    let mut db = service("db", &["data"]);
+    let mount = &mut db.task.container_mut().unwrap().mounts[0];
+    let labels = &mut mount.volume.get_or_insert_default().labels;
+    labels.insert(label::TARGET.to_owned(), "offsite".to_owned());
+    labels.insert(label::COMMAND.to_owned(), "pg_dumpall".to_owned());
+    world.deploy_on(2, db);
+    world.back_up("data", 1);
+
+    let impact = world.loss_of(2, &managers(&[true]));
+    assert!(impact.summary.ends_with("volume data has only a dump"), "{}", impact.summary);
+    assert!(impact.remedy.contains("--allow-empty"), "{}", impact.remedy);
+}

@@ -6,7 +6,10 @@ use std::collections::BTreeSet;
 use cluster_state::{Action, Change, Draft, State, Step};
 use leadership::stages::{self, Stage, StageKind};
 use types::entropy::SeededEntropy;
-use types::{Node, NodeId, NodeState, Task, TaskId, TaskState, TaskStatus, Timestamp};
+use types::{
+    Node, NodeId, NodeState, Service, ServiceId, ServiceMode, Task, TaskId, TaskState, TaskStatus,
+    Timestamp,
+};
 
 /// The stages whose work does not follow from the loss of a node, or needs reports on its disks.
 const SKIPPED: [StageKind; 4] = [
@@ -26,6 +29,32 @@ impl Budget {
         self.0 = left.unwrap_or(0);
         left.map(drop)
     }
+}
+
+/// Returns the services that have scaled to zero, and that the next request would start.
+pub(super) fn sleeping_services(state: &State) -> BTreeSet<ServiceId> {
+    let sleeping = state.services().iter().filter(|service| {
+        let options = &service.spec.options;
+        service.spec.mode == ServiceMode::Replicated { replicas: 0 }
+            && options.autoscale.is_some()
+            && options.stopped.is_none()
+    });
+    sleeping.map(|service| service.id).collect()
+}
+
+/// Returns the state in which each of these services has one replica.
+pub(super) fn wake(state: &State, services: &BTreeSet<ServiceId>, now: Timestamp) -> State {
+    if services.is_empty() {
+        return state.clone();
+    }
+
+    let mut draft = Draft::new(state, now);
+    for service in services.iter().filter_map(|id| state.services().get(*id)) {
+        let mut service = Service::clone(service);
+        orchestrator::rescale(&mut service, 1);
+        let _a_leader_drops_it_too = draft.add(Step::unguarded(Action::Update(service.into())));
+    }
+    draft.finish().2
 }
 
 /// Returns the state just after a node has gone down. It pays for indexing that state.

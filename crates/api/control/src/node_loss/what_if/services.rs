@@ -4,7 +4,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::State;
-use types::{NodeId, Service, ServiceId, Task, TaskState};
+use types::container::MountKind;
+use types::{NodeId, Service, ServiceId, Task, TaskState, host_path};
 use wire::swarm::v1 as pb;
 use wire::swarm::v1::service_impact::Outcome;
 
@@ -22,12 +23,20 @@ pub(super) struct Comparison<'a> {
     pub(super) lost: NodeId,
     /// Whether the remaining managers have a quorum, without which nothing is replaced.
     pub(super) has_leader: bool,
+    /// The services that run only in the dry run, because they have scaled to zero.
+    pub(super) sleeping: &'a BTreeSet<ServiceId>,
 }
 
 impl Comparison<'_> {
     /// The services that the loss affects, the worst first.
     pub(super) fn impacts(&self) -> Vec<pb::ServiceImpact> {
-        let (before, after) = (running(self.before), running(self.after));
+        let before = running(self.before);
+        let mut after = running(self.after);
+        if !self.has_leader {
+            // Only a leader can wake a service.
+            after.retain(|service, _| !self.sleeping.contains(service));
+        }
+
         let mut all = BTreeMap::new();
         // The prediction must not depend on whether a scheduled job happens to be running.
         let services = self.before.services().iter();
@@ -66,6 +75,8 @@ impl Comparison<'_> {
             (Outcome::MovesWithoutData, data)
         } else if destinations.is_empty() {
             (Outcome::Stays, String::new())
+        } else if let Some(path) = unverified_path(service, before, after) {
+            (Outcome::MovesWithoutData, format!("path {path}, unless that node has it too"))
         } else {
             (Outcome::Moves, String::new())
         };
@@ -156,6 +167,25 @@ impl Comparison<'_> {
         }
         found
     }
+}
+
+/// Returns a host path that a service reads, if it moves to a node on which it did not run.
+/// The cluster does not know which nodes have such a path.
+fn unverified_path<'a>(service: &'a Service, before: &[&Task], after: &[&Task]) -> Option<&'a str> {
+    let earlier_nodes: BTreeSet<_> = before.iter().map(|task| task.node_id).collect();
+    if after.iter().all(|task| earlier_nodes.contains(&task.node_id)) {
+        return None;
+    }
+
+    let mounts = &service.spec.task.container()?.mounts;
+    mounts
+        .iter()
+        .filter(|mount| mount.readonly && !mount.has_chosen_placement())
+        .filter_map(|mount| match mount.kind {
+            MountKind::Bind => Some(mount.source.as_str()),
+            _ => mount.host_path(),
+        })
+        .find(|path| !host_path::is_system(path))
 }
 
 fn runs(state: &State, task: &Task) -> bool {

@@ -37,6 +37,17 @@ fn unprotected(impact: &pb::NodeImpact) -> Vec<&str> {
     found.map(|volume| volume.name.as_str()).collect()
 }
 
+/// The volumes that a service needs, and whose only backup is a dump, which a recovery cannot load.
+fn only_dumped(impact: &pb::NodeImpact) -> Vec<&str> {
+    impact
+        .volumes
+        .iter()
+        .filter(|volume| !volume.services.is_empty())
+        .filter(|volume| volume.backup.as_ref().is_some_and(|backup| backup.dump))
+        .map(|volume| volume.name.as_str())
+        .collect()
+}
+
 /// The replicated volumes that continue on no other node.
 fn stopped_volumes(impact: &pb::NodeImpact) -> Vec<&str> {
     let all = impact.replicated_volumes.iter();
@@ -80,6 +91,7 @@ pub(super) fn sentence(impact: &pb::NodeImpact) -> String {
         ),
         clause("image", &impact.lost_images, ["is lost", "are lost"]),
         clause("volume", &unprotected(impact), ["has no backup", "have no backup"]),
+        clause("volume", &only_dumped(impact), ["has only a dump", "have only dumps"]),
     ];
     let clauses: Vec<_> = clauses.into_iter().flatten().collect();
     let effects = match &clauses[..] {
@@ -111,6 +123,8 @@ pub(super) fn remedy(
         "`swarmctl ingress status` shows what keeps the address from moving"
     } else if has(Outcome::NoRoom) {
         "add a node, or relax the service's constraints or reservations"
+    } else if !only_dumped(impact).is_empty() {
+        "a recovery would then need --allow-empty, and you would load each dump yourself"
     } else if has(Outcome::Waits) {
         let recover = hint::recover(state, node);
         return format!("{recover} would then restore the backups");
