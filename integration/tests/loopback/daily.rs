@@ -132,3 +132,17 @@ fn an_older_cluster_restarts_services_and_refuses_what_it_could_not_keep() -> Re
     compose(cluster, "down -t 1")?.ok()?;
     Ok(())
 }
+
+#[test]
+fn compose_logs_prints_both_streams_to_standard_output() -> Result<()> {
+    let mut cluster = Cluster::loopback("process")?;
+    cluster.form(1, 0)?;
+    let job = "{image: a, entrypoint: [sh, -c, 'echo full >&2'], deploy: {mode: replicated-job}}";
+    let file = format!("name: shop\nservices: {{db: {job}}}");
+    std::fs::write(cluster.dir().join("compose.yaml"), file)?;
+    compose(&cluster, "up -d --pull never")?.ok()?;
+
+    assert_eq!(compose(&cluster, "logs --no-log-prefix")?.ok()?, "full\n");
+    assert_eq!(ctl(&cluster, "service logs --raw shop_db")?.err, "full\n");
+    Ok(())
+}

@@ -62,6 +62,9 @@ pub(crate) struct LogsArgs {
     /// Omits the prefixes, but unlike `raw` still escapes control characters.
     #[arg(skip)]
     no_prefix: bool,
+    /// Prints the standard error of tasks to standard output.
+    #[arg(skip)]
+    merges_streams: bool,
     /// The tasks whose lines are left out.
     #[arg(skip)]
     hidden: BTreeSet<String>,
@@ -159,6 +162,9 @@ pub(crate) struct ProjectLogsArgs {
     /// Do not prefix lines with their task
     #[arg(long)]
     no_log_prefix: bool,
+    /// Docker Compose keeps the two streams apart in an attached `up`, but not in `logs`.
+    #[arg(skip)]
+    is_attached: bool,
 }
 
 impl ProjectLogsArgs {
@@ -172,6 +178,7 @@ impl ProjectLogsArgs {
                 timestamps: false,
             },
             no_log_prefix: false,
+            is_attached: true,
         }
     }
 
@@ -184,6 +191,7 @@ impl ProjectLogsArgs {
         let args = LogsArgs {
             common: self.common,
             hidden,
+            merges_streams: !self.is_attached,
             raw: false,
             no_prefix: self.no_log_prefix,
             no_task_ids: true,
@@ -425,14 +433,15 @@ impl Printer<'_> {
         if self.args.details && !line.attrs.is_empty() {
             text.extend_from_slice(format!("{} ", escape::line(&line.attrs)).as_bytes());
         }
-        let escapes = if line.stderr { self.escapes_errors } else { self.escapes };
+        let to_stderr = line.stderr && !self.args.merges_streams;
+        let escapes = if to_stderr { self.escapes_errors } else { self.escapes };
         if escapes {
             text.extend(escape::coloured(&String::from_utf8_lossy(&line.data)).bytes())
         } else {
             text.extend_from_slice(&line.data)
         }
         text.push(b'\n');
-        if line.stderr {
+        if to_stderr {
             std::io::stderr().write_all(&text)?;
         } else {
             std::io::stdout().write_all(&text)?;

@@ -109,7 +109,8 @@ impl Relay {
         mut send: impl FnMut(NodeId) -> bool,
     ) {
         let tasks = self.selector.tasks(view);
-        let tasks = tasks.filter(|t| self.follow || t.status.state >= TaskState::Running);
+        // A task stays in `Starting` until it is healthy, and already writes output there.
+        let tasks = tasks.filter(|t| self.follow || t.status.state >= TaskState::Starting);
         let named = self.selector.nodes.iter().copied();
         let mut nodes: BTreeSet<NodeId> = tasks.filter_map(|t| t.node_id).chain(named).collect();
         nodes.retain(|node| !self.nodes.contains_key(node));
@@ -284,6 +285,23 @@ mod tests {
         assert!(relay.is_over());
         let warning = relay.warning().unwrap();
         assert!(warning.ends_with(&format!("node {} disconnected unexpectedly", node())));
+    }
+
+    #[test]
+    fn the_node_of_a_task_that_is_not_healthy_yet_is_asked() {
+        use cluster_state::{Action, Draft, Step};
+
+        for (state, expected) in [(TaskState::Preparing, 0), (TaskState::Starting, 1)] {
+            let mut task = Task::new(TaskId::MIN, types::ServiceSpec::default());
+            task.node_id = Some(node());
+            task.status.state = state;
+            let mut draft = Draft::new(&State::default(), types::Timestamp::ZERO);
+            draft.add(Step::unguarded(Action::Create(task.into()))).unwrap();
+
+            let selector = Selector { tasks: vec![TaskId::MIN], ..Selector::default() };
+            let mut relay = Relay::new(draft.state(), selector, false);
+            assert_eq!(asked(&mut relay, draft.state()).len(), expected);
+        }
     }
 
     #[test]
