@@ -30,6 +30,7 @@ pub(crate) mod shared_network;
 mod spec;
 #[cfg(test)]
 mod tests;
+mod unchanged;
 pub mod users;
 pub(crate) mod violations;
 mod withdrawal;
@@ -51,6 +52,7 @@ pub(crate) use self::files::is_redundant_update;
 pub use self::images::is_name_exposed;
 pub use self::mask::{Masked, mask_routes, masked, masked_commit};
 pub use self::ownership::authorize;
+pub(crate) use self::unchanged::is_unchanged_service;
 use crate::error::ControlError;
 use crate::{crud, task};
 

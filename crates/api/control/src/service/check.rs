@@ -140,8 +140,13 @@ impl Checker {
             }
             Change::RemoveServiceId(id) => service::remove(&mut self.draft, &id),
         };
-        let tried =
-            tried.and_then(|()| access::authorize(&mut self.draft, &before, from, &self.principal));
+        let tried = tried.and_then(|()| {
+            let changes = &self.draft.changes()[from..];
+            if access::is_unchanged_service(&before, changes, &self.principal) {
+                return Ok(());
+            }
+            access::authorize(&mut self.draft, &before, from, &self.principal)
+        });
         if let Err(refusal) = tried {
             self.has_rejected_dependency |= !is_service;
             push_message(&mut self.answer.refusals, &subject, &refusal.to_string());

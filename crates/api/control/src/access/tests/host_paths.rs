@@ -89,3 +89,26 @@ fn a_volume_of_the_stack_is_out_of_reach_while_a_node_has_it_as_a_host_path() {
     world.edit(&ADMIN, report).unwrap();
     assert_out_of_reach(&world, "shop_data", "driver options");
 }
+
+#[test]
+fn a_service_with_a_host_path_blocks_only_the_deploys_that_change_it() {
+    let mut world = World::new();
+    let bind = |spec: &mut ServiceSpec| {
+        container_mut(spec).mounts = vec![bound("shop_data", &[])];
+        *spec = service::spec(Some((&*spec).into())).unwrap();
+    };
+    let mut spec = ServiceSpec::clone(&world.update(&ADMIN, "shop_db", bind).unwrap().spec);
+    let refusals = |stack: &str, spec: &ServiceSpec| {
+        let mut checker = service::check::Checker::new(&world.state, Timestamp::ZERO)
+            .on_behalf_of(deployer(stack));
+        let change = Some(pb::proposed_change::Change::Service(spec.into()));
+        checker.check(pb::ProposedChange { change }).unwrap();
+        checker.finish().refusals.concat()
+    };
+
+    assert_eq!(refusals("shop", &spec), "");
+    assert!(refusals("blog", &spec).contains("does not belong"));
+    spec.task.force_update += 1;
+    assert!(refusals("shop", &spec).contains("driver options"));
+    forbidden(world.update(&deployer("shop"), "shop_db", |_| {}), "driver options");
+}
