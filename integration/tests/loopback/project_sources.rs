@@ -47,7 +47,7 @@ fn an_edit_of_a_copied_directory_restarts_nothing_and_is_reported() -> Result<()
         fs::write(&rows, vec![b'a'; length])?;
         assert_has(up(&cluster)?.err, "./files is copied to volume shop_files-");
         let again = up(&cluster)?;
-        assert_has(&again.err, "the data of ./files is kept in volume");
+        assert!(!again.err.contains("./files") && !again.err.contains("Worst"), "{}", again.err);
         assert_eq!(again.ok()?, "unchanged service shop_web\n");
 
         fs::write(&rows, vec![b'b'; length])?;

@@ -27,17 +27,26 @@ impl Plan {
         if !self.host_paths.is_empty() {
             Box::pin(self.choose_nodes_again(client)).await?;
         }
+        let shows_worst_case = !wait.detach && !wait.quiet;
+        let known_worst_case = if shows_worst_case && !self.services.is_empty() {
+            worst_case::of(client, &self.stack.name).await
+        } else {
+            None
+        };
+
         Box::pin(self.create_resources(client)).await?;
         let release = Box::pin(self.release(client, wait)).await?;
         if release.is_none() {
             Box::pin(self.apply_in_waves(client, wait)).await?;
         }
         Box::pin(self.finish(client)).await;
-        if !wait.detach && !wait.quiet {
-            let worst = worst_case::of(client, &self.stack.name).await;
-            if let Some(worst) = worst.filter(|worst| worst.is_notable) {
-                out::note(&worst.line);
-            }
+
+        if shows_worst_case
+            && let Some(worst) = worst_case::of(client, &self.stack.name).await
+            && worst.is_notable
+            && known_worst_case.as_ref() != Some(&worst)
+        {
+            out::note(&worst.line);
         }
         Ok(release)
     }

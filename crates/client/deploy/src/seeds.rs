@@ -121,8 +121,10 @@ impl Plan {
             if let Some((client, at)) = client.zip(copy)
                 && let Some(path) = Box::pin(self.path_in_place(client, &seed, at)).await
             {
-                let node = &at.hostname;
-                warn(&seed, &format!("the data of {shown} is kept in {path}, on node {node}"));
+                if self.deployed_content(name).is_none() {
+                    let node = &at.hostname;
+                    warn(&seed, &format!("the data of {shown} is kept in {path}, on node {node}"));
+                }
                 self.bind_in_place(name, &path)?;
                 continue;
             }
@@ -132,9 +134,13 @@ impl Plan {
                 copy.is_some_and(|at| [Status::Pinned, Status::Shared].contains(&at.status()));
             if let Some((client, at)) = client.zip(copy).filter(|_| is_final || deployed.is_some())
             {
+                let is_new_mount = deployed.is_none();
                 let content = deployed.unwrap_or_default();
                 let change = Box::pin(self.change(client, &seed, &content)).await?;
-                warn(&seed, &change.describe(&seed, &at.hostname));
+                // The deploy that added the mount has said where the data is.
+                if is_new_mount || !matches!(change, Change::None) {
+                    warn(&seed, &change.describe(&seed, &at.hostname));
+                }
                 self.keep_content(name, &content)?;
                 continue;
             }
