@@ -4,6 +4,7 @@ pub(crate) mod backup;
 mod engine;
 mod host_paths;
 pub(crate) mod moves;
+mod names;
 pub(crate) mod operation;
 mod promote;
 mod replication;
@@ -11,6 +12,7 @@ pub(crate) mod rm;
 mod show;
 pub(crate) mod warn;
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use wire::swarm::v1::{ListLocalVolumesRequest, LocalVolume, PinVolumeRequest};
 
@@ -33,7 +35,8 @@ pub(crate) enum Command {
     /// Display detailed information on volumes
     Inspect {
         /// Volume names, or absolute host paths
-        #[arg(required = true, value_name = "VOLUME", value_parser = host_paths::volume_argument)]
+        #[arg(required = true, value_name = "VOLUME")]
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
         volumes: Vec<String>,
         #[command(flatten)]
         args: InspectArgs,
@@ -70,7 +73,7 @@ pub(crate) struct PinArgs {
     #[arg(long)]
     allow_empty: bool,
     /// Volume name, or an absolute host path
-    #[arg(value_name = "VOLUME", value_parser = host_paths::volume_argument)]
+    #[arg(value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new())]
     volume: String,
     /// Hostname or ID of the node
     #[arg(value_name = "NODE")]
@@ -84,7 +87,8 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
         Command::Inspect { volumes, args } => {
             let mut found = Vec::new();
             for name in &volumes {
-                found.push(find(client, name).await.map(|volume| show::value(&volume)));
+                let volume = async { find(client, &names::resolve(client, name).await?).await };
+                found.push(volume.await.map(|volume| show::value(&volume)));
             }
             inspect::print(found, &args)
         }
@@ -118,7 +122,9 @@ async fn find(client: &Client, name: &str) -> Result<LocalVolume> {
     found.ok_or_else(|| CliError::NoSuch { kind: "volume", wanted: name.to_owned() })
 }
 
-async fn pin(client: &Client, args: PinArgs) -> Result<()> {
+async fn pin(client: &Client, mut args: PinArgs) -> Result<()> {
+    args.volume = names::resolve(client, &args.volume).await?;
+
     let request = PinVolumeRequest {
         name: args.volume.clone(),
         node_id: resolve::node(client, &args.node).await?.id,

@@ -110,3 +110,24 @@ fn a_deployer_stores_a_large_source_through_a_follower() -> Result<()> {
     assert_eq!(site.ok(up)?, "unchanged service shop_web\n");
     site.ok("as ci compose -f shop/compose.yaml down").map(drop)
 }
+
+#[test]
+fn a_volume_is_found_as_the_file_names_it_but_not_deleted_by_a_short_name() -> Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 0)?;
+    let dir = project(&cluster, "./files:/files")?;
+    up(&cluster)?.ok()?;
+    let name = ctl(&cluster, "volume ls -q")?.ok()?;
+    assert!(name.starts_with("shop_files-"), "{name}");
+
+    for alias in ["./files", "./files/", "files", "shop_files"] {
+        let mut inspect =
+            cluster.ctl_command(0, &["volume", "inspect", "--format={{.Name}}", alias]);
+        assert_eq!(String::from_utf8(inspect.current_dir(&dir).output()?.stdout)?, name, "{alias}");
+    }
+    for outside_project in ["./files", "files"] {
+        ctl(&cluster, &format!("volume inspect {outside_project}"))?.refused(1)?;
+    }
+    assert_has(ctl(&cluster, "volume rm --force shop_files")?.refused(1)?, name.trim());
+    Ok(())
+}

@@ -83,7 +83,11 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
         Command::Restore(args) => Box::pin(restore::run(client, args)).await,
         Command::Target(command) => Box::pin(target::run(client, command)).await,
         Command::Status(list) => show::status(client, &list).await,
-        Command::Ls { volume, repository, list } => {
+        Command::Ls { mut volume, repository, list } => {
+            if let Some(volume) = &mut volume {
+                *volume = super::names::resolve_path(client, volume).await?;
+            }
+
             let request = repository.request(Kind::List, volume.as_deref().unwrap_or_default());
             let listed = operation::perform(client, "list the snapshots", request).await?;
             if volume.is_none() && !list.quiet {

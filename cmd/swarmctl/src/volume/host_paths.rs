@@ -10,15 +10,6 @@ use wire::api::{self, list_services_request, list_tasks_request};
 use crate::client::{Client, call};
 use crate::{out, resolve};
 
-/// Reads a volume argument. An absolute path stands for the volume of that host path.
-pub(super) fn volume_argument(text: &str) -> Result<String, &'static str> {
-    match text {
-        "" => Err("a value is required"),
-        _ if text.starts_with('/') => Ok(host_path::volume_name(text)),
-        _ => Ok(text.to_owned()),
-    }
-}
-
 /// The path that a volume is on a node, if it is one and the user may know it.
 pub(super) async fn path_on(client: &Client, node_id: &str, volume: &str) -> Option<String> {
     let request = node_engine::request(node_id, "GET", format!("volumes/{volume}"));

@@ -11,6 +11,7 @@ use super::operation::perform;
 use super::{host_paths, promote};
 use crate::client::{Client, call};
 use crate::error::Result;
+use crate::volume::names;
 use crate::wait::WaitArgs;
 use crate::{out, resolve};
 
@@ -24,7 +25,7 @@ pub(crate) struct MoveArgs {
     #[arg(short, long)]
     detach: bool,
     /// Volume name, or an absolute host path
-    #[arg(value_name = "VOLUME", value_parser = host_paths::volume_argument)]
+    #[arg(value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new())]
     volume: String,
     /// Hostname or ID of the destination (default: a node that can run the volume's tasks)
     #[arg(value_name = "NODE", value_parser = NonEmptyStringValueParser::new())]
@@ -41,7 +42,9 @@ fn request(volume: &str, slot: u64) -> StartOperationRequest {
 }
 
 /// Moves a volume, and prints its name.
-pub(super) async fn run(client: &Client, args: MoveArgs) -> Result<()> {
+pub(super) async fn run(client: &Client, mut args: MoveArgs) -> Result<()> {
+    args.volume = names::resolve(client, &args.volume).await?;
+
     let mut request = request(&args.volume, args.slot.unwrap_or_default());
     if let Some(node) = &args.node {
         request.node_id = resolve::node(client, node).await?.id;

@@ -31,7 +31,9 @@ pub(crate) struct PromoteArgs {
     wait: WaitArgs,
 }
 
-pub(super) async fn run(client: &Client, args: PromoteArgs) -> Result<()> {
+pub(super) async fn run(client: &Client, mut args: PromoteArgs) -> Result<()> {
+    args.volume = super::names::resolve(client, &args.volume).await?;
+
     let mut request =
         PromoteMirrorRequest { volume: args.volume, node_id: String::new(), force: args.force };
     let mut hostname = String::new();

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use manager_client::replication;
 use tokio::time::{Instant, sleep, timeout};
 use wire::swarm::v1::volume_location::Status;
@@ -16,6 +17,7 @@ use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 use crate::out;
 use crate::out::inspect::combine_errors;
+use crate::volume::names;
 
 /// How long to retry deleting a volume that is in use. The containers of a removed service still
 /// exist for a short time after they have stopped.
@@ -41,15 +43,19 @@ pub(crate) struct RmArgs {
     #[arg(short, long)]
     force: bool,
     /// Volume names, or absolute host paths, whose data is never deleted
-    #[arg(required = true, value_name = "VOLUME", value_parser = host_paths::volume_argument)]
+    #[arg(required = true, value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new())]
     volumes: Vec<String>,
 }
 
 pub(super) async fn run(client: &Client, args: &RmArgs) -> Result<()> {
     let mut errors = Vec::new();
-    for name in &args.volumes {
-        match remove(client, name, args).await {
-            Ok(()) => out::print(name)?,
+    for argument in &args.volumes {
+        let removed = async {
+            let name = names::resolve_path(client, argument).await?;
+            remove(client, &name, args).await.map(|()| name)
+        };
+        match removed.await {
+            Ok(name) => out::print(&name)?,
             Err(error) => errors.push(error),
         }
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use wire::swarm::v1::start_operation_request::Kind;
 use wire::swarm::v1::{OperationStatus, StartOperationRequest};
 
@@ -12,6 +13,7 @@ use crate::error::{CliError, Result};
 use crate::out;
 use crate::out::inspect::combine_errors;
 use crate::parse::scalar;
+use crate::volume::names;
 use crate::volume::operation::{follow, list_operations, perform};
 
 /// Flags of `volume backup`.
@@ -30,12 +32,16 @@ pub(crate) struct BackupArgs {
     detach: bool,
     /// Volume names or absolute host paths; several on one node are captured at the same moment
     #[arg(required = true, value_name = "VOLUME")]
-    #[arg(value_parser = crate::volume::host_paths::volume_argument)]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
     volumes: Vec<String>,
 }
 
 /// Backs up volumes, and prints the ID of each snapshot.
-pub(crate) async fn run(client: &Client, args: BackupArgs) -> Result<()> {
+pub(crate) async fn run(client: &Client, mut args: BackupArgs) -> Result<()> {
+    for volume in &mut args.volumes {
+        *volume = names::resolve(client, volume).await?;
+    }
+
     let Some((first, others)) = args.volumes.split_first() else {
         return Ok(());
     };

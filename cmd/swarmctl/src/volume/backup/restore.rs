@@ -11,6 +11,7 @@ use super::RepositoryArgs;
 use crate::client::{Client, call};
 use crate::error::Result;
 use crate::volume::moves::move_group;
+use crate::volume::names;
 use crate::volume::operation::follow;
 use crate::{listing, out, resolve};
 
@@ -35,12 +36,14 @@ pub(crate) struct RestoreArgs {
     #[arg(short, long)]
     detach: bool,
     /// Name of the volume that was backed up, or an absolute host path
-    #[arg(value_name = "VOLUME", value_parser = crate::volume::host_paths::volume_argument)]
+    #[arg(value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new())]
     volume: String,
 }
 
 /// Restores a volume, and prints its name.
-pub(crate) async fn run(client: &Client, args: RestoreArgs) -> Result<()> {
+pub(crate) async fn run(client: &Client, mut args: RestoreArgs) -> Result<()> {
+    args.volume = names::resolve_path(client, &args.volume).await?;
+
     let id_of = async |node: &Option<String>| match node {
         Some(name) => resolve::node(client, name).await.map(|node| node.id),
         None => Ok(String::new()),

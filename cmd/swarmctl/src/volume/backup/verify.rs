@@ -8,6 +8,7 @@ use wire::swarm::v1::start_operation_request::Kind;
 use super::RepositoryArgs;
 use crate::client::{Client, call};
 use crate::error::Result;
+use crate::volume::names;
 use crate::volume::operation::perform;
 use crate::{listing, out, resolve};
 
@@ -26,12 +27,16 @@ pub(crate) struct VerifyArgs {
     #[arg(short, long)]
     detach: bool,
     /// Volume name, or an absolute host path (default: the cluster state)
-    #[arg(value_name = "VOLUME", value_parser = crate::volume::host_paths::volume_argument)]
+    #[arg(value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new())]
     volume: Option<String>,
 }
 
 /// Makes a trial restore, and prints the ID of the snapshot.
-pub(super) async fn run(client: &Client, args: VerifyArgs) -> Result<()> {
+pub(super) async fn run(client: &Client, mut args: VerifyArgs) -> Result<()> {
+    if let Some(volume) = &mut args.volume {
+        *volume = names::resolve_path(client, volume).await?;
+    }
+
     let node_id = match &args.node {
         Some(name) => resolve::node(client, name).await?.id,
         None => String::new(),
