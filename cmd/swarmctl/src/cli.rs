@@ -368,6 +368,14 @@ mod tests {
     }
 
     #[test]
+    fn compose_rm_and_kill_have_their_own_short_s_and_still_take_a_socket() {
+        for line in ["swarmctl -s /a compose rm -sf", "swarmctl compose kill -s HUP --socket /a"] {
+            let words: Vec<_> = line.split_whitespace().collect();
+            assert_eq!(Cli::read(&words).unwrap().socket, PathBuf::from("/a"), "{line}");
+        }
+    }
+
+    #[test]
     fn values_may_begin_with_a_dash_and_switches_consume_no_value() {
         let line = "swarmctl service create --entrypoint -x --health-cmd --y -t --init \
                     --detach -e -Z --memory-swap -1 nginx -q";

@@ -7,6 +7,7 @@ mod cp;
 mod down;
 mod exec;
 mod history;
+mod kill;
 mod lifecycle;
 mod ls;
 mod ps;
@@ -14,6 +15,7 @@ mod pull;
 mod replicas;
 pub(crate) mod report;
 mod restart;
+mod rm;
 mod rollback;
 mod run;
 mod start;
@@ -70,6 +72,15 @@ struct ProjectArgs {
     profiles: Vec<String>,
 }
 
+// Replaces the global `--socket` in commands whose `-s` has Docker Compose's meaning. The argument
+// has the same ID, so clap still gives its value to the top level.
+#[derive(Debug, Args)]
+struct LongSocketFlag {
+    /// Control socket of the local manager
+    #[arg(id = "socket", long = "socket", value_name = "PATH")]
+    _path: Option<PathBuf>,
+}
+
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Create and update the services of the project
@@ -100,6 +111,10 @@ enum Command {
     Stop(stop::StopArgs),
     /// Start stopped services
     Start(start::StartArgs),
+    /// Stop services at once, or send a signal to their tasks
+    Kill(kill::KillArgs),
+    /// Remove stopped services, and keep their named volumes
+    Rm(rm::RmArgs),
     /// Look for newer images under the same tags, which the next deploy then uses
     Pull(pull::PullArgs),
     /// Build the images of services, and push them to the cluster
@@ -112,6 +127,13 @@ enum Command {
     Ls(ls::LsArgs),
     /// Print the merged compose files with all variables resolved
     Config(config::ConfigArgs),
+    /// Not supported; names the alternative
+    #[command(hide = true, alias = "stats")]
+    Top {
+        /// Ignored
+        #[arg(allow_hyphen_values = true)]
+        ignored: Vec<String>,
+    },
 }
 
 fn project_name(text: &str) -> Result<String, &'static str> {
@@ -150,6 +172,14 @@ pub(crate) async fn run(
         Command::Start(args) => {
             Box::pin(start::run(&connect().await?, &project, &args, dry_run)).await
         }
+        Command::Kill(args) => {
+            Box::pin(kill::run(&connect().await?, &project, &args, dry_run)).await
+        }
+        Command::Rm(args) => Box::pin(rm::run(&connect().await?, &project, &args, dry_run)).await,
+        Command::Top { .. } => Err(CliError::Usage(
+            "this command is not supported\nhint: `swarmctl top` shows the CPU and memory of tasks"
+                .to_owned(),
+        )),
         Command::Pull(args) => {
             Box::pin(pull::run(&connect().await?, &project, &args, dry_run)).await
         }

@@ -96,6 +96,13 @@ impl Advice {
         self
     }
 
+    /// Runs a `compose` command as if in the directory of this file.
+    pub(crate) fn in_project(mut self, file: &std::path::Path) -> Self {
+        let command = format!("swarmctl compose -f {} ", file.display());
+        self.text = self.text.replace("swarmctl compose ", &command);
+        self
+    }
+
     /// Runs the commands in order on a node, and returns the output of the last one. If a command
     /// starts a daemon, waits until it is ready.
     pub(crate) fn run(self, cluster: &mut Cluster, node: usize) -> Result<String> {

@@ -1,8 +1,9 @@
-//! `compose stop`, `start`, `restart`, `run` and `ls`, as far as they need no engine.
+//! `compose stop`, `start`, `restart`, `kill`, `rm`, `run` and `ls`, as far as they need no engine.
 
 use anyhow::Result;
 use integration::{Binaries, Cluster, Output, Release};
 
+use crate::advice::advice;
 use crate::commands::{assert_has, ctl};
 
 const PROJECT: &str = "
@@ -144,5 +145,42 @@ fn compose_logs_prints_both_streams_to_standard_output() -> Result<()> {
 
     assert_eq!(compose(&cluster, "logs --no-log-prefix")?.ok()?, "full\n");
     assert_eq!(ctl(&cluster, "service logs --raw shop_db")?.err, "full\n");
+    Ok(())
+}
+
+#[test]
+fn a_killed_service_stays_down_and_only_stopped_services_are_removed() -> Result<()> {
+    let cluster = &deployed()?;
+    assert_eq!(compose(cluster, "rm -f db report")?.ok()?, "");
+    compose(cluster, "kill web")?.ok()?;
+    assert_eq!(status(cluster)?, "exited(2), running(2)\n");
+
+    assert_eq!(compose(cluster, "rm --dry-run")?.ok()?, "- service shop_web\n");
+    assert_has(compose(cluster, "rm")?.err, "nothing was changed");
+    assert_eq!(compose(cluster, "rm -f")?.ok()?, "shop_web\n");
+    assert_eq!(status(cluster)?, "running(2)\n");
+    compose(cluster, "kill typo")?.refused(1)?;
+    Ok(())
+}
+
+#[test]
+fn the_alternatives_to_unsupported_commands_work() -> Result<()> {
+    let cluster = &mut deployed()?;
+    let file = cluster.dir().join("compose.yaml");
+    let project = PROJECT.replace("db: {image: a", "db: {volumes: [/cache, 'data:/d'], image: a");
+    std::fs::write(&file, project + "volumes: {data: {}}")?;
+    compose(cluster, "up -d --pull never")?.ok()?;
+    assert_eq!(ctl(cluster, "volume ls -q")?.ok()?.lines().count(), 2);
+
+    advice("volumes with `swarmctl compose rm --stop --volumes SERVICE`")
+        .printed_in(&compose(cluster, "up -d -V")?.refused(2)?)?
+        .in_project(&file)
+        .with(&["db", "--force"])
+        .run(cluster, 0)?;
+    assert_eq!(ctl(cluster, "volume ls -q")?.ok()?, "shop_data\n");
+
+    advice("`swarmctl top` shows the CPU and memory of tasks")
+        .printed_in(&compose(cluster, "stats --no-stream")?.refused(2)?)?
+        .run(cluster, 0)?;
     Ok(())
 }

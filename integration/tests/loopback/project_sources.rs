@@ -131,3 +131,20 @@ fn a_volume_is_found_as_the_file_names_it_but_not_deleted_by_a_short_name() -> R
     assert_has(ctl(&cluster, "volume rm --force shop_files")?.refused(1)?, name.trim());
     Ok(())
 }
+
+#[test]
+fn a_restart_warns_of_an_edit_until_it_is_deployed() -> Result<()> {
+    for length in [10, 1 << 20] {
+        let mut cluster = Cluster::loopback("sim")?;
+        cluster.form(1, 0)?;
+        let page = project(&cluster, "./files:/files:ro")?.join("files/page");
+        fs::write(&page, vec![b'a'; length])?;
+        up(&cluster)?.ok()?;
+
+        fs::write(&page, vec![b'b'; length])?;
+        assert_has(compose(&cluster, "restart")?.err, "a restart keeps their old content");
+        up(&cluster)?.ok()?;
+        assert!(!compose(&cluster, "restart")?.err.contains("old content"));
+    }
+    Ok(())
+}

@@ -48,7 +48,8 @@ pub(super) async fn run(
     let removed: Vec<_> = services.iter().map(|s| s.name().to_owned()).collect();
     let kept: Vec<_> = kept.iter().map(|(name, _)| name.as_str()).collect();
     let volumes = if args.volumes {
-        volumes::to_delete(client, &deployed, &owners(&deployed, args), &removed).await?
+        let owners = owners(&deployed, args);
+        volumes::to_delete(client, &deployed, &owners, &removed, volumes::Scope::All).await?
     } else {
         Vec::new()
     };

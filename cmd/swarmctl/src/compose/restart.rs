@@ -1,12 +1,16 @@
 //! `compose restart`.
 
 use clap::Args;
+use compose::{Host, Project, Stack};
+use wire::api::Service;
 
 use super::lifecycle::{is_job, options_of};
 use super::start::Start;
-use super::{ProjectArgs, stop};
+use super::{ProjectArgs, report, stop, up};
 use crate::client::Client;
 use crate::error::Result;
+use crate::out;
+use crate::resolve::Named;
 
 /// Flags of `compose restart`.
 #[derive(Debug, Args)]
@@ -48,6 +52,10 @@ pub(super) async fn run(
     for service in &services {
         deploy::require_named_volumes(client, service).await?;
     }
+    if let Some(files) = &mut deployed.project {
+        // A restart needs no file of the project, so one that cannot be read must not prevent it.
+        let _only_a_warning = Box::pin(warn_of_edits(client, files, &services)).await;
+    }
     if args.timeout.is_some() && !dry_run {
         stop::stop(client, services.clone(), args.timeout, dry_run).await?;
         let stopped = deploy::services(client, Some(&deployed.name)).await?;
@@ -60,4 +68,20 @@ pub(super) async fn run(
         ..Start::default()
     };
     how.run(client, &services).await
+}
+
+async fn warn_of_edits(client: &Client, project: &mut Project, services: &[Service]) -> Result<()> {
+    up::set_deployed(client, project).await?;
+    let stack = Stack::of(project, &Host::current()).map_err(report::error)?;
+
+    for service in services {
+        if deploy::has_edited_files(client, &stack, service).await? {
+            out::note_with_hints(&format!(
+                "warning: files that service {} mounts have changed, but a restart keeps their \
+                 old content\nhint: deploy the project to send them",
+                service.name()
+            ));
+        }
+    }
+    Ok(())
 }

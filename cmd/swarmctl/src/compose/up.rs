@@ -67,6 +67,8 @@ pub(super) struct UpArgs {
     take_over: bool,
     #[arg(long, hide = true)]
     no_recreate: bool,
+    #[arg(short = 'V', long, hide = true)]
+    renew_anon_volumes: bool,
     #[arg(long, hide = true, alias = "abort-on-container-failure")]
     abort_on_container_exit: bool,
     #[arg(long, hide = true, value_name = "SERVICE")]
@@ -104,6 +106,10 @@ impl UpArgs {
         let why = if self.no_recreate {
             "--no-recreate is not supported\nhint: leave it out, because only changed services \
              get new tasks; to deploy some services alone, name them and add --no-deps"
+        } else if self.renew_anon_volumes {
+            "--renew-anon-volumes is not supported\nhint: delete a service and the data in its \
+             anonymous volumes with `swarmctl compose rm --stop --volumes SERVICE`, and deploy \
+             again"
         } else if self.abort_on_container_exit || self.exit_code_from.is_some() {
             "services are not stopped when one of them exits\nhint: use `compose run --rm \
              SERVICE`, which returns the exit code of that service, and then `compose down`"

@@ -1,12 +1,19 @@
-//! The volumes that `compose down --volumes` deletes.
+//! The volumes that `compose down --volumes` and `compose rm --volumes` delete.
 
 use compose::VolumeName;
 use wire::swarm::v1::ListLocalVolumesRequest;
 
 use super::{Deployed, report};
 use crate::client::Client;
-use crate::error::Result;
+use crate::error::{CliError, Result};
 use crate::{out, volume};
+
+/// Which volumes of a service are deleted. Those that its image declares always are.
+#[derive(Clone, Copy)]
+pub(super) enum Scope {
+    All,
+    Anonymous,
+}
 
 /// Returns the existing volumes of `owners`, which are service names as the files write them.
 /// Skips, with a warning, any volume that a service outside `removed` mounts.
@@ -15,10 +22,14 @@ pub(super) async fn to_delete(
     deployed: &Deployed,
     owners: &[&str],
     removed: &[String],
+    scope: Scope,
 ) -> Result<Vec<String>> {
     let mut names = Vec::new();
     for owner in owners {
-        names.extend(names_of(deployed, owner)?);
+        names.extend(match scope {
+            Scope::All => names_of(deployed, owner)?,
+            Scope::Anonymous => anonymous_names_of(deployed, owner)?,
+        });
     }
     let services: Vec<_> = owners.iter().map(|owner| deployed.full_name(owner)).collect();
     let is_owned = |volume: &str| match types::image_volume::parse(volume) {
@@ -49,4 +60,12 @@ fn names_of(deployed: &Deployed, service: &str) -> Result<Vec<VolumeName>> {
     }
     let spec = deployed.services.get(service).and_then(|s| s.spec.as_ref());
     Ok(spec.map_or_else(Vec::new, |spec| VolumeName::of_service(&deployed.name, spec)))
+}
+
+fn anonymous_names_of(deployed: &Deployed, service: &str) -> Result<Vec<VolumeName>> {
+    let Some(project) = &deployed.project else {
+        let text = "only the files say which volumes are anonymous\nhint: add --file";
+        return Err(CliError::Usage(text.to_owned()));
+    };
+    project.anonymous_volumes_of(service).map_err(report::error)
 }

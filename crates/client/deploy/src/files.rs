@@ -113,7 +113,7 @@ impl File {
 }
 
 /// Whether the current spec of a service refers to the secret or config with this ID.
-fn uses(service: &Service, id: &str) -> bool {
+pub(crate) fn uses(service: &Service, id: &str) -> bool {
     let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
     let Some(Runtime::Container(container)) = task.and_then(|task| task.runtime.as_ref()) else {
         return false;

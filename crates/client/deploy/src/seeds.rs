@@ -3,6 +3,7 @@
 //! A source is copied only once. After that, a service keeps the references that it has, so that an
 //! edit of the source restarts nothing.
 
+mod edited;
 mod in_place;
 mod stored;
 
@@ -18,6 +19,7 @@ use types::seed::{self, FILE, OWNER_LABEL, Owner, PARTS_LABEL};
 use wire::api::{ContainerSpec, FileTarget, SecretReference, secret_reference};
 use wire::swarm::v1::volume_location::Status;
 
+pub use self::edited::has_edited_files;
 pub(crate) use self::stored::{Upload, remove_unused};
 use crate::files::File;
 use crate::plan::{Plan, container, exact_match};

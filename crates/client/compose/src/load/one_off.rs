@@ -102,7 +102,8 @@ impl Project {
             } else if !options.split(',').any(|option| option == "ro") {
                 let why = format!("what the command writes to {source} would stay on its node");
                 return Err(ComposeError::invalid("--volume", why).with_hint(
-                    "add :ro to send files; to get a file, redirect the command's standard output",
+                    "add :ro to send files; to get files, end the command with `tar -cC /out .`, \
+                     run it with -T, and pipe its output to `tar -xC out`",
                 ));
             }
             // A relative path begins at the working directory, and not at the project's.

@@ -45,6 +45,25 @@ impl VolumeName {
 }
 
 impl Project {
+    /// The anonymous volumes that the files give a service.
+    ///
+    /// # Errors
+    /// If a volume is declared incorrectly.
+    pub fn anonymous_volumes_of(&self, service: &str) -> Result<Vec<VolumeName>> {
+        let Some(field) = self.part("services").get(service)? else {
+            return Ok(Vec::new());
+        };
+
+        let mut names = Vec::new();
+        for item in field.items_of("volumes")? {
+            if item.value["type"] == "volume" && item.text_of("source")?.is_empty() {
+                let target = item.text_of("target")?;
+                names.push(VolumeName(mounts::anonymous_name(self, service, &target)));
+            }
+        }
+        Ok(names)
+    }
+
     /// The named and anonymous volumes that the files give a service, except external ones.
     ///
     /// # Errors
