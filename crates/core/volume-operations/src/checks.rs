@@ -8,8 +8,8 @@ use types::{Entropy, Meta, Operation, OperationId, Timestamp};
 
 use crate::controller::has_passed;
 use crate::due::RETRY_PAUSE;
-use crate::history::{History, Latest};
-use crate::schedule::{Subject, calendar, manager};
+use crate::history::{History, Latest, Repository};
+use crate::schedule::{calendar, choose_manager};
 
 /// Starts the check that has been due the longest, unless one is running. Checks run on a manager,
 /// which needs neither the volume nor its node, and supports them at this feature level.
@@ -20,29 +20,35 @@ pub(crate) fn start_next(
     entropy: &mut dyn Entropy,
     plan: &mut Plan,
 ) {
-    let is_checking = history.background.values().any(|one| part(one).is_some());
+    let is_checking =
+        history.background.values().any(|operation| checked_part(operation).is_some());
     if is_checking || view.feature_level() < BACKUP_CHECKS {
         return;
     }
-    let due = history.latest.iter().filter_map(|(key, latest)| {
-        let at = next_check(view, key, *latest).filter(|at| has_passed(*at, now, plan))?;
-        let is_idle = history.working_on(&key.0).is_none();
-        is_idle.then_some((at, key, latest))
+
+    let due_checks = history.latest.iter().filter_map(|(repository, latest)| {
+        let due_at = next_check(view, repository, *latest)?;
+        let can_start =
+            has_passed(due_at, now, plan) && history.working_on(&repository.subject).is_none();
+        can_start.then_some((due_at, repository, latest))
     });
-    let Some((_, ((volume, slot), target), latest)) = due.min_by_key(|(at, ..)| *at) else {
+    let Some((_, repository, latest)) = due_checks.min_by_key(|(due_at, ..)| *due_at) else {
         return;
     };
-    let Some(node) = manager(view, latest.failed_check.map(|failed| failed.node)) else {
+    let Some(node) = choose_manager(view, latest.failed_check.map(|failed| failed.node)) else {
         return;
     };
-    let part = latest.check.and_then(part).unwrap_or(0) % CHECK_PARTS + 1;
+
+    // Each check reads the next part of the data.
+    let part = latest.check.and_then(checked_part).unwrap_or(0) % CHECK_PARTS + 1;
+    let (volume, slot) = &repository.subject;
     let operation = Operation {
         id: OperationId::random(entropy),
         meta: Meta::default(),
         volume: volume.clone(),
         slot: *slot,
         node,
-        target: target.clone(),
+        target: repository.target.clone(),
         work: OperationKind::Verify(Verify::Repository { part }),
         phase: Phase::Assigned,
         outcome: OperationOutcome::default(),
@@ -50,7 +56,7 @@ pub(crate) fn start_next(
     plan.push(Step::unguarded(Action::Create(operation.into())));
 }
 
-fn part(operation: &Operation) -> Option<u32> {
+fn checked_part(operation: &Operation) -> Option<u32> {
     match operation.work {
         OperationKind::Verify(Verify::Repository { part }) => Some(part),
         _ => None,
@@ -61,19 +67,24 @@ fn part(operation: &Operation) -> Option<u32> {
 /// prune a read-only target at any time, which a check would mistake for damage.
 pub(crate) fn next_check(
     view: &State,
-    ((volume, slot), target): &(Subject, String),
+    repository: &Repository,
     latest: Latest<'_>,
 ) -> Option<Timestamp> {
-    let target = view.target(target);
-    let target = target.filter(|target| !target.is_read_only && latest.success.is_some())?;
+    let target = view.target(&repository.target)?;
+    if target.is_read_only || latest.success.is_none() {
+        return None;
+    }
+
     let calendar = calendar(target.check_schedule()?, &target.time_zone).ok()?;
     if let Some(failed) = latest.failed_check.map(|failed| failed.meta.updated_at) {
         let retry = failed.plus(RETRY_PAUSE);
-        return Some(calendar.next_after(failed).map_or(retry, |at| at.min(retry)));
+        return Some(calendar.next_after(failed).map_or(retry, |scheduled| scheduled.min(retry)));
     }
-    let claimed = view.claim(volume, *slot).map(|claim| claim.meta.created_at);
-    // The time at which a check ended, so that a long one leaves a gap for backups.
-    let checked = latest.check.map(|check| check.meta.updated_at);
-    let since = checked.max(claimed).max(Some(target.meta.created_at));
+
+    let (volume, slot) = &repository.subject;
+    let claimed_at = view.claim(volume, *slot).map(|claim| claim.meta.created_at);
+    // Count from the end of the last check, so that a long one leaves a gap for backups.
+    let checked_at = latest.check.map(|check| check.meta.updated_at);
+    let since = checked_at.max(claimed_at).max(Some(target.meta.created_at));
     calendar.next_after(since?)
 }

@@ -1,4 +1,13 @@
 //! The stage that starts scheduled backups and advances operations.
+//!
+//! ```text
+//! backup, check:  Assigned ─> Running ─────────────────────────> Done
+//! restore, move:  Assigned ─> Running ─> Stopping ─> Swapping ─> Done
+//! ```
+//!
+//! Nodes report every step but one (see [`crate::report`]). Only this stage enters `Swapping`,
+//! because only the leader knows that no task uses the volume any more. It also fails the
+//! operations that cannot finish, and deletes old records. See `design/backups.md`.
 
 use std::time::Duration;
 
@@ -70,30 +79,25 @@ impl BackupController {
             plan.wake_at = self.wake_at;
             return plan;
         }
+
         let mut awaits_start = false;
         if !view.targets().is_empty() || !view.operations().is_empty() {
             let history = History::of(view);
-            let (needed, displaced) = (history.needed(), history.displaced());
-            for operation in view.operations().iter() {
-                match operation.is_active() {
-                    // This leaves no failure behind, so the work starts again when it can.
-                    true if displaced.contains(&operation.id) => remove(operation, &mut plan),
-                    true => advance(view, operation, now, &mut plan),
-                    false if needed.contains(&operation.id) => {}
-                    false => expire(operation, now, &mut plan),
-                }
-            }
+            review_operations(view, &history, now, &mut plan);
             awaits_start = due::start_backups(view, &history, now, entropy, &mut plan);
+
             // Only a plan without other steps is sure that no backup of the subject starts.
             if plan.steps.is_empty() {
                 checks::start_next(view, &history, now, entropy, &mut plan);
             }
         }
         plan.steps.truncate(STEPS_MAX);
+
         let operations = || view.operations().iter();
         self.is_busy = operations().any(|operation| operation.is_active());
         self.awaits_tasks =
             awaits_start || operations().any(|operation| operation.phase == Phase::Stopping);
+
         // A step may be dropped, so reconcile again until the plan is empty.
         self.is_stale = !plan.steps.is_empty();
         self.wake_at = plan.wake_at;
@@ -101,12 +105,29 @@ impl BackupController {
     }
 }
 
-/// Whether `at` has passed. If not, schedules a wake-up for it.
-pub(crate) fn has_passed(at: Timestamp, now: Timestamp, plan: &mut Plan) -> bool {
-    if at > now {
-        plan.wake(at);
+/// Whether `time` has passed. If not, schedules a wake-up for it.
+pub(crate) fn has_passed(time: Timestamp, now: Timestamp, plan: &mut Plan) -> bool {
+    if time > now {
+        plan.wake(time);
     }
-    at <= now
+    time <= now
+}
+
+/// Advances the active operations, and deletes the records that are no longer needed.
+fn review_operations(view: &State, history: &History<'_>, now: Timestamp, plan: &mut Plan) {
+    let needed = history.needed();
+    let displaced = history.displaced();
+
+    for operation in view.operations().iter() {
+        if displaced.contains(&operation.id) {
+            // This leaves no failure behind, so the work starts again when it can.
+            remove(operation, plan);
+        } else if operation.is_active() {
+            advance(view, operation, now, plan);
+        } else if !needed.contains(&operation.id) {
+            expire(operation, now, plan);
+        }
+    }
 }
 
 fn expire(operation: &Operation, now: Timestamp, plan: &mut Plan) {
@@ -130,52 +151,78 @@ fn advance(view: &State, operation: &Operation, now: Timestamp, plan: &mut Plan)
 }
 
 /// Why an operation cannot finish.
-fn failure_reason(view: &State, op: &Operation, now: Timestamp, plan: &mut Plan) -> Option<String> {
-    let name = view.node_name(op.node);
-    let Some(node) = view.nodes().get(op.node) else {
+fn failure_reason(
+    view: &State,
+    operation: &Operation,
+    now: Timestamp,
+    plan: &mut Plan,
+) -> Option<String> {
+    let name = view.node_name(operation.node);
+    let Some(node) = view.nodes().get(operation.node) else {
         return Some(format!("node {name} was removed"));
     };
-    if let Some(why) = crate::replicated::failure_reason(view, op) {
+    if let Some(why) = crate::replicated::failure_reason(view, operation) {
         return Some(why);
     }
-    let moved = op.as_move();
+
+    let moved = operation.as_move();
     // Do not fail a restore that is swapping. Only its node knows whether the data has been
     // replaced, so tasks must stay off the volume until that node reports.
-    if op.phase == Phase::Swapping && moved.is_none() {
+    if operation.phase == Phase::Swapping && moved.is_none() {
         return None;
     }
-    if let Some(why) = restore_group::failure_reason(view, op) {
+    if let Some(why) = restore_group::failure_reason(view, operation) {
         return Some(why);
     }
-    if let Some(why) = moved.and_then(|moved| crate::moves::failure_reason(view, op, moved)) {
+    if let Some(why) = moved.and_then(|moved| crate::moves::failure_reason(view, operation, moved))
+    {
         return Some(why);
     }
+
+    // An upload survives a short absence of its node. Any other phase fails at once.
     let source = moved.and_then(|moved| view.nodes().get(moved.from));
     for node in source.into_iter().chain([node]) {
-        let absence = match op.phase {
+        let deadline = match operation.phase {
             Phase::Running => node.meta.updated_at.plus(ABSENCE_MAX),
             _ => Timestamp::ZERO,
         };
-        if view.is_node_lost(node.id) && has_passed(absence, now, plan) {
+        if view.is_node_lost(node.id) && has_passed(deadline, now, plan) {
             return Some(format!("node {} is down", view.node_name(node.id)));
         }
     }
-    let reads_volume = matches!(op.work, OperationKind::Backup { .. }) && !op.volume.is_empty();
-    if reads_volume && view.claim(&op.volume, op.slot).map(|c| c.node) != Some(op.node) {
+
+    let reads_volume =
+        matches!(operation.work, OperationKind::Backup { .. }) && !operation.volume.is_empty();
+    if reads_volume
+        && view.claim(&operation.volume, operation.slot).map(|c| c.node) != Some(operation.node)
+    {
         return Some(format!("the volume is no longer claimed on node {name}"));
     }
-    let since = op.meta.updated_at;
-    match op.phase {
-        Phase::Assigned => has_passed(since.plus(ACCEPT_TIMEOUT), now, plan).then(|| {
-            let release = match op.work {
-                OperationKind::Verify(_) => "0.4.0",
-                _ => "0.3.0",
-            };
-            format!("node {name} did not respond\nhint: it must run swarmd {release} or later")
-        }),
-        _ => has_passed(since.plus(PHASE_TIMEOUT), now, plan)
-            .then(|| "it did not finish within 24 hours".to_owned()),
+
+    timeout_reason(operation, &name, now, plan)
+}
+
+/// Describes the timeout of an operation that has been in its phase for too long.
+fn timeout_reason(
+    operation: &Operation,
+    name: &str,
+    now: Timestamp,
+    plan: &mut Plan,
+) -> Option<String> {
+    let is_accepted = operation.phase != Phase::Assigned;
+    let timeout = if is_accepted { PHASE_TIMEOUT } else { ACCEPT_TIMEOUT };
+    if !has_passed(operation.meta.updated_at.plus(timeout), now, plan) {
+        return None;
     }
+    if is_accepted {
+        return Some("it did not finish within 24 hours".to_owned());
+    }
+
+    let release = match operation.work {
+        OperationKind::Verify(_) => "0.4.0",
+        _ => "0.3.0",
+    };
+    Some(format!("node {name} did not respond\nhint: it must run swarmd {release} or later"))
 }
 
 /// Returns the active tasks that use an operation's volume, either on the operation's node or on
@@ -184,17 +231,21 @@ pub(crate) fn users<'a>(
     view: &'a State,
     operation: &'a Operation,
 ) -> impl Iterator<Item = &'a Task> {
-    let claimed = view.claim(&operation.volume, operation.slot);
-    let left = claimed.map(|c| c.node).filter(|n| *n != operation.node);
-    let nodes = left.into_iter().chain([operation.node]);
-    let tasks = nodes.flat_map(|node| view.tasks().on_node(node));
-    tasks.map(|task| &**task).filter(move |task| {
-        let is_there = task.node_id == Some(operation.node);
-        let is_it = |one: &volume_claims::VolumeUse<'_>| {
-            let is_any_slot = is_there || operation.as_move().is_some();
-            operation.concerns(&one.volume) && (is_any_slot || one.slot == Some(operation.slot))
+    let previous_node = view
+        .claim(&operation.volume, operation.slot)
+        .map(|claim| claim.node)
+        .filter(|node| *node != operation.node);
+    let nodes = previous_node.into_iter().chain([operation.node]);
+
+    nodes.flat_map(|node| view.tasks().on_node(node)).map(|task| &**task).filter(move |task| {
+        // Replicas on one node share a copy, so replacing or moving it affects all of them.
+        let affects_all_slots =
+            task.node_id == Some(operation.node) || operation.as_move().is_some();
+        let is_affected = |used: &volume_claims::VolumeUse<'_>| {
+            operation.concerns(&used.volume)
+                && (affects_all_slots || used.slot == Some(operation.slot))
         };
-        task.is_active() && volume_claims::uses(view, task).iter().any(is_it)
+        task.is_active() && volume_claims::uses(view, task).iter().any(is_affected)
     })
 }
 
@@ -204,42 +255,51 @@ pub(crate) fn users<'a>(
 fn stop_tasks(view: &State, operation: &Operation, plan: &mut Plan) {
     let mut batch = restore_group::batch(view, operation);
     // A leader of an earlier release may have advanced some of them alone.
-    batch.retain(|one| one.phase <= Phase::Stopping);
+    batch.retain(|member| member.phase <= Phase::Stopping);
+
+    // The first operation of a batch acts for all of them.
     let is_first = batch.first().is_some_and(|first| first.id == operation.id);
-    if !is_first || batch.iter().any(|one| one.phase != Phase::Stopping) {
+    if !is_first || batch.iter().any(|member| member.phase != Phase::Stopping) {
         return;
     }
+
     let abandoned = restore_group::abandoned(operation);
     let is_abandoned = |node: NodeId| {
         restore_group::is_silent(view, node)
             && (abandoned == Some(node) || !view.nodes().contains(node))
     };
-    let mut users: Vec<_> = batch.iter().flat_map(|one| users(view, one)).collect();
+
+    let mut users: Vec<_> = batch.iter().flat_map(|member| users(view, member)).collect();
     users.sort_by_key(|task| task.id);
     users.dedup_by_key(|task| task.id);
+
     let nodes = || users.iter().filter_map(|task| task.node_id);
     if let Some(node) = nodes().find(|node| view.is_node_lost(*node) && !is_abandoned(*node)) {
         let node = view.node_name(node);
         let why = format!("node {node} is down, and its task may still use the volume");
         return plan.push(Step::unguarded(fail(operation, why)));
     }
+
     let running: Vec<_> = users.iter().filter(|task| task.is_runnable()).collect();
-    let phase = match running.is_empty() {
-        false => Phase::Stopping,
-        true if nodes().all(is_abandoned) => Phase::Swapping,
-        true => return,
+    let phase = if !running.is_empty() {
+        Phase::Stopping
+    } else if nodes().all(is_abandoned) {
+        Phase::Swapping
+    } else {
+        // The tasks have been told to stop, and their nodes have not confirmed it yet.
+        return;
     };
+
     // Updating the operations guards the step, so no task stops for one that has just failed.
-    let updated = batch.iter().map(|one| Operation { phase, ..Operation::clone(one) });
+    let updated = batch.iter().map(|member| Operation { phase, ..Operation::clone(member) });
     let mut step = Step::together(updated.map(|next| Action::Update(next.into())));
-    let old = abandoned.and_then(|node| view.nodes().get(node));
-    step.guards.extend(old.map(|node| Guard::node(node)));
+    let abandoned_node = abandoned.and_then(|node| view.nodes().get(node));
+    step.guards.extend(abandoned_node.map(|node| Guard::node(node)));
     for task in &running {
         // An eviction does not count against the restart policy.
-        let (id, cause, state) = (task.id, Eviction::NodeUnfit, TaskState::Shutdown);
         step.guards.push(Guard::task(task));
-        step.actions.push(Action::Evict { task: id, cause });
-        step.actions.push(Action::Desire { task: id, state });
+        step.actions.push(Action::Evict { task: task.id, cause: Eviction::NodeUnfit });
+        step.actions.push(Action::Desire { task: task.id, state: TaskState::Shutdown });
     }
     plan.push(step);
 }

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster_state::State;
 use types::backup::Method;
 use types::operation::OperationKind;
-use types::{Claim, NodeId, Operation, Timestamp, host_path, image_volume};
+use types::{Claim, NodeId, Operation, Service, Timestamp, host_path, image_volume};
 
 use crate::history::History;
-use crate::schedule::{Subject, lasting_services, tasks_of};
+use crate::schedule::{FIRST_COPY, Subject, lasting_services, tasks_of};
 
 /// The newest backup of a copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,6 +46,13 @@ pub struct HeldCopy {
     pub other_copies: Vec<NodeId>,
 }
 
+/// A backup from which a copy could be restored.
+#[derive(Clone, Copy)]
+struct Candidate<'a> {
+    backup: &'a LastBackup,
+    is_of_parent: bool,
+}
+
 /// An index of the copies of all nodes.
 #[derive(Debug)]
 pub struct Copies<'a> {
@@ -60,30 +67,46 @@ pub struct Copies<'a> {
 impl<'a> Copies<'a> {
     /// Indexes a cluster state.
     pub fn of(view: &'a State) -> Self {
-        let mut backups = BTreeMap::<_, Vec<_>>::new();
-        for ((subject, _), latest) in History::of(view).latest {
-            let success = latest.success.map(|backup| last_backup(backup, subject.1));
-            backups.entry(subject).or_default().extend(success);
+        let mut copies = Self {
+            view,
+            backups: BTreeMap::new(),
+            services: BTreeMap::new(),
+            paths: BTreeMap::new(),
+            in_memory: BTreeSet::new(),
+        };
+
+        for (repository, latest) in History::of(view).latest {
+            let (_, slot) = repository.subject;
+            let success = latest.success.map(|backup| last_backup(backup, slot));
+            copies.backups.entry(repository.subject).or_default().extend(success);
         }
-        let mut services = BTreeMap::<_, BTreeSet<_>>::new();
-        let (mut paths, mut in_memory) = (BTreeMap::new(), BTreeSet::new());
-        let all = lasting_services(view);
-        for service in all.filter(|service| volume_claims::may_have_claims(&service.spec)) {
-            for mount in volume_claims::named_volumes(&service.spec) {
-                paths.extend(mount.host_path().map(|path| (mount.source.clone(), path)));
-                if mount.local_options().is_some_and(host_path::is_in_memory) {
-                    in_memory.insert(mount.source.clone());
-                }
-            }
-            for task in tasks_of(service) {
-                let used = volume_claims::uses(view, &task).into_iter();
-                for subject in used.filter_map(|one| Some((one.volume, one.slot?))) {
-                    let name = service.spec.annotations.name.as_str();
-                    services.entry(subject).or_default().insert(name);
-                }
+
+        for service in lasting_services(view) {
+            if volume_claims::may_have_claims(&service.spec) {
+                copies.add_service(service);
             }
         }
-        Self { view, backups, services, paths, in_memory }
+        copies
+    }
+
+    fn add_service(&mut self, service: &'a Service) {
+        for mount in volume_claims::named_volumes(&service.spec) {
+            if let Some(path) = mount.host_path() {
+                self.paths.insert(mount.source.clone(), path);
+            }
+            if mount.local_options().is_some_and(host_path::is_in_memory) {
+                self.in_memory.insert(mount.source.clone());
+            }
+        }
+
+        let name = service.spec.annotations.name.as_str();
+        for task in tasks_of(service) {
+            for used in volume_claims::uses(self.view, &task) {
+                if let Some(slot) = used.slot {
+                    self.services.entry((used.volume, slot)).or_default().insert(name);
+                }
+            }
+        }
     }
 
     /// Adds a backup of which the cluster state has no record. One that is older than the claim is
@@ -100,34 +123,46 @@ impl<'a> Copies<'a> {
     /// recovery, because their tasks start on any node, and nor do the volumes of images.
     pub fn on(&self, node: NodeId) -> Vec<HeldCopy> {
         let mut claims = BTreeMap::<&str, Vec<&Claim>>::new();
-        for claim in self.view.claims().iter().filter(|c| c.node == node) {
+        for claim in self.view.claims().iter().filter(|claim| claim.node == node) {
             claims.entry(&claim.volume).or_default().push(claim);
         }
         claims.retain(|volume, _| image_volume::parse(volume).is_none());
+
         let copies = claims.into_iter().filter_map(|(volume, claims)| {
-            let copy = self.copy(volume, &claims);
+            let copy = self.describe_copy(volume, &claims);
             (copy.backup.is_some() || claims.iter().any(|claim| claim.pinned)).then_some(copy)
         });
         copies.collect()
     }
 
-    fn copy(&self, volume: &str, claims: &[&Claim]) -> HeldCopy {
+    fn describe_copy(&self, volume: &str, claims: &[&Claim]) -> HeldCopy {
         let subjects = || claims.iter().map(|claim| (volume.to_owned(), claim.slot));
-        let backups = subjects().filter_map(|subject| self.backups.get(&subject));
-        let own = backups.flatten().map(|backup| (backup, false));
         let parents = self.parents(volume);
-        let inherited = (parents.iter()).filter_map(|name| self.backups.get(&(name.clone(), 1)));
-        let inherited = inherited.flatten().filter(|b| !b.is_dump);
-        // Of two backups of one moment, the last one wins, which saves a restore.
-        let all = own.chain(inherited.map(|backup| (backup, true)));
-        let newest = all.max_by_key(|(backup, _)| (!backup.is_dump, backup.time));
+
+        // The files of a host path are also in the backups of the paths above it.
+        let direct = subjects()
+            .filter_map(|subject| self.backups.get(&subject))
+            .flatten()
+            .map(|backup| Candidate { backup, is_of_parent: false });
+        let inherited = parents
+            .iter()
+            .filter_map(|name| self.backups.get(&(name.clone(), FIRST_COPY)))
+            .flatten()
+            .filter(|backup| !backup.is_dump)
+            .map(|backup| Candidate { backup, is_of_parent: true });
+
+        // If both were taken at one moment, that of the parent wins, which saves a restore.
+        let newest = direct
+            .chain(inherited)
+            .max_by_key(|candidate| (!candidate.backup.is_dump, candidate.backup.time));
+
         let services = subjects().filter_map(|subject| self.services.get(&subject));
         HeldCopy {
             volume: volume.to_owned(),
             slots: claims.iter().map(|claim| claim.slot).collect(),
             services: services.flatten().map(|name| (*name).to_owned()).collect(),
-            backup: newest.map(|(backup, _)| backup.clone()),
-            is_backup_of_parent: newest.is_some_and(|(_, is_inherited)| is_inherited),
+            backup: newest.map(|newest| newest.backup.clone()),
+            is_backup_of_parent: newest.is_some_and(|newest| newest.is_of_parent),
             parents,
             is_in_memory: self.in_memory.contains(volume),
             other_copies: unclaimed_copies(self.view, volume).collect(),
@@ -135,11 +170,11 @@ impl<'a> Copies<'a> {
     }
 
     fn parents(&self, volume: &str) -> Vec<String> {
-        let Some(own) = self.paths.get(volume) else {
+        let Some(inner) = self.paths.get(volume) else {
             return Vec::new();
         };
         let is_above =
-            |path: &str| host_path::contains(path, own) && !host_path::contains(own, path);
+            |path: &str| host_path::contains(path, inner) && !host_path::contains(inner, path);
         let above = self.paths.iter().filter(|(_, path)| is_above(path));
         above.map(|(name, _)| name.clone()).collect()
     }
@@ -155,12 +190,12 @@ fn last_backup(operation: &Operation, slot: u64) -> LastBackup {
             operation.work,
             OperationKind::Backup { method: Method::Command { .. }, .. }
         ),
-        snapshot: snapshot.map(|one| one.id.clone()).unwrap_or_default(),
+        snapshot: snapshot.map(|snapshot| snapshot.id.clone()).unwrap_or_default(),
     }
 }
 
 fn unclaimed_copies<'a>(view: &'a State, volume: &'a str) -> impl Iterator<Item = NodeId> + 'a {
-    let holders = view.inventories().iter().filter(|i| i.contains(volume));
+    let holders = view.inventories().iter().filter(|inventory| inventory.contains(volume));
     holders.map(|inventory| inventory.id).filter(move |node| {
         !view.is_node_lost(*node) && view.claims_of(volume).all(|claim| claim.node != *node)
     })
@@ -168,7 +203,7 @@ fn unclaimed_copies<'a>(view: &'a State, volume: &'a str) -> impl Iterator<Item 
 
 /// Returns a node that is up and has the data of a volume that is claimed on a lost node. That is
 /// the same machine after it has joined again, or the destination of a move that a restored cluster
-/// state has forgotten. Of a copy without a generation, only the name of its node tells.
+/// state has forgotten. A copy without a generation counts if its node has the same name.
 pub fn rejoined_holder(view: &State, lost: NodeId, volume: &str) -> Option<NodeId> {
     let claim = view.claims_of(volume).find(|claim| claim.node == lost)?;
     unclaimed_copies(view, volume).find(|node| {

@@ -1,4 +1,9 @@
 //! Decides when each scheduled backup is due, and starts it.
+//!
+//! The controller calls [`start_backups`] in each plan. Due times are not stored: they follow from
+//! the schedule and from the records of the latest backups, so a new leader computes the same ones.
+//! Snapshots of volumes that one task writes form a group, and start together. See
+//! `design/backups.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,7 +17,7 @@ use crate::controller::has_passed;
 use crate::history::{History, Latest};
 use crate::moment::written_together;
 use crate::replicated::check_access;
-use crate::schedule::{Scheduled, Subject, jobs, manager};
+use crate::schedule::{Scheduled, Subject, choose_manager, jobs};
 
 /// A scheduled backup or check that failed is tried again after this time.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(15 * 60);
@@ -45,21 +50,18 @@ pub(crate) fn start_backups<'a>(
     entropy: &mut dyn Entropy,
     plan: &mut Plan,
 ) -> bool {
-    let (mut all, mut awaits_tasks) = (Vec::new(), false);
+    let mut candidates = Vec::new();
+    let mut awaits_tasks = false;
     for job in jobs(view) {
         let Ok(schedule) = job.schedule else {
             continue;
         };
-        let must_wait = |claim: &std::sync::Arc<types::Claim>| {
-            let is_unmounted = || check_access(view, &claim.volume, claim.node).is_err();
-            volume_claims::obstacle(view, claim).is_some()
-                || (!view.is_node_lost(claim.node) && is_unmounted())
-        };
-        if (schedule.claim).is_some_and(must_wait) {
+        if schedule.claim.is_some_and(|claim| must_wait(view, claim)) {
             continue;
         }
+
         let latest = history.latest(&job.subject, &job.target);
-        let due = next_run(view, &schedule, latest).filter(|at| has_passed(*at, now, plan));
+        let due = next_run(view, &schedule, latest).filter(|time| has_passed(*time, now, plan));
         let candidate = Candidate {
             is_busy: history.working_on(&job.subject).is_some(),
             subject: job.subject,
@@ -69,18 +71,26 @@ pub(crate) fn start_backups<'a>(
             due,
         };
         awaits_tasks |= candidate.is_untried() && candidate.schedule.claim.is_some();
-        all.push(candidate);
+        candidates.push(candidate);
     }
-    if all.iter().any(|one| one.due.is_some() && !one.is_busy) {
+
+    if candidates.iter().any(|candidate| candidate.due.is_some() && !candidate.is_busy) {
         let mut started = BTreeSet::new();
-        for group in groups(view, &all) {
-            let mut members = starting(group, now, plan);
+        for group in group_candidates(view, &candidates) {
+            let mut members = members_to_start(group, now, plan);
             // The cluster state is scheduled for each target, but only one backup runs at a time.
-            members.retain(|one| started.insert(&one.subject));
+            members.retain(|candidate| started.insert(&candidate.subject));
             start(view, &members, entropy, plan);
         }
     }
     awaits_tasks
+}
+
+/// Whether a copy cannot be read yet, because it may be superseded or its mirror is not mounted.
+fn must_wait(view: &State, claim: &Claim) -> bool {
+    let is_unmounted = || check_access(view, &claim.volume, claim.node).is_err();
+    volume_claims::obstacle(view, claim).is_some()
+        || (!view.is_node_lost(claim.node) && is_unmounted())
 }
 
 impl Candidate<'_> {
@@ -91,72 +101,90 @@ impl Candidate<'_> {
 
 /// Groups the snapshots that have one schedule and whose volumes are written together. Every other
 /// backup is alone in its group.
-fn groups<'c, 'a>(view: &State, all: &'c [Candidate<'a>]) -> Vec<Vec<&'c Candidate<'a>>> {
-    let (mut groups, mut snapshots) = (Vec::new(), BTreeMap::<_, BTreeMap<_, _>>::new());
-    for one in all {
-        match (one.schedule.claim, &one.schedule.method) {
+fn group_candidates<'c, 'a>(
+    view: &State,
+    candidates: &'c [Candidate<'a>],
+) -> Vec<Vec<&'c Candidate<'a>>> {
+    let mut groups = Vec::new();
+    let mut snapshots = BTreeMap::<_, BTreeMap<_, _>>::new();
+    for candidate in candidates {
+        match (candidate.schedule.claim, &candidate.schedule.method) {
             (Some(claim), Method::Snapshot(_)) => {
-                let alike = snapshots.entry((claim.node, &one.schedule.cron));
-                alike.or_default().insert(&one.subject, one);
+                let same_schedule = snapshots.entry((claim.node, &candidate.schedule.cron));
+                same_schedule.or_default().insert(&candidate.subject, candidate);
             }
-            _ => groups.push(vec![one]),
+            _ => groups.push(vec![candidate]),
         }
     }
-    for ((node, _), mut alike) in snapshots {
-        while let Some(first) = alike.values().find(|one| one.due.is_some()).copied() {
-            let together = written_together(view, node, &first.subject, |s| alike.contains_key(s));
-            groups.push(together.iter().filter_map(|s| alike.remove(s)).collect());
+
+    for ((node, _), mut same_schedule) in snapshots {
+        while let Some(first) =
+            same_schedule.values().find(|candidate| candidate.due.is_some()).copied()
+        {
+            let together = written_together(view, node, &first.subject, |subject| {
+                same_schedule.contains_key(subject)
+            });
+            groups.push(
+                together.iter().filter_map(|subject| same_schedule.remove(subject)).collect(),
+            );
         }
     }
     groups
 }
 
 /// Selects the members of a group that start now.
-fn starting<'c, 'a>(
+fn members_to_start<'c, 'a>(
     mut group: Vec<&'c Candidate<'a>>,
     now: Timestamp,
     plan: &mut Plan,
 ) -> Vec<&'c Candidate<'a>> {
-    let ready = || group.iter().filter(|one| !one.is_busy && one.due.is_some());
-    let Some(since) = ready().filter_map(|one| one.due).min() else {
+    let ready = || group.iter().filter(|member| !member.is_busy && member.due.is_some());
+    let Some(due_since) = ready().filter_map(|member| member.due).min() else {
         return Vec::new();
     };
+
     // A volume's first backup includes the rest of its group, so that all share a restore point. A
     // retry does not, because the extra snapshots would make retention delete older ones.
-    let takes_all = ready().any(|one| one.is_untried());
-    let has_busy_member = group.iter().any(|one| one.is_busy);
-    if has_busy_member && !has_passed(since.plus(COMPANION_WAIT_MAX), now, plan) {
+    let takes_all = ready().any(|member| member.is_untried());
+
+    let has_busy_member = group.iter().any(|member| member.is_busy);
+    if has_busy_member && !has_passed(due_since.plus(COMPANION_WAIT_MAX), now, plan) {
         return Vec::new();
     }
-    group.retain(|one| !one.is_busy && (takes_all || one.due.is_some()));
+
+    group.retain(|member| !member.is_busy && (takes_all || member.due.is_some()));
     group
 }
 
 /// Creates the operations of a group in one step, so that they have the same creation time.
 fn start(view: &State, members: &[&Candidate<'_>], entropy: &mut dyn Entropy, plan: &mut Plan) {
     let mut step = Step::together(Vec::new());
-    for one in members {
-        let (claim, failed) = (one.schedule.claim, one.latest.failure.map(|f| f.node));
-        let Some(node) = claim.map(|c| c.node).or_else(|| manager(view, failed)) else {
+    for member in members {
+        let claim = member.schedule.claim;
+        let failed_on = member.latest.failure.map(|failure| failure.node);
+        let Some(node) = claim.map(|claim| claim.node).or_else(|| choose_manager(view, failed_on))
+        else {
             continue;
         };
+
         let operation = Operation {
             id: OperationId::random(entropy),
             meta: Meta::default(),
-            volume: one.subject.0.clone(),
-            slot: one.subject.1,
+            volume: member.subject.0.clone(),
+            slot: member.subject.1,
             node,
-            target: one.target.clone(),
+            target: member.target.clone(),
             work: OperationKind::Backup {
-                method: one.schedule.method.clone(),
-                retention: Some(one.schedule.retention),
+                method: member.schedule.method.clone(),
+                retention: Some(member.schedule.retention),
             },
             phase: Phase::Assigned,
             outcome: OperationOutcome::default(),
         };
         step.actions.push(Action::Create(operation.into()));
-        step.guards.extend(claim.map(|c| Guard::claim(c)));
+        step.guards.extend(claim.map(|claim| Guard::claim(claim)));
     }
+
     if !step.actions.is_empty() {
         plan.push(step);
     }
@@ -164,27 +192,33 @@ fn start(view: &State, members: &[&Candidate<'_>], entropy: &mut dyn Entropy, pl
 
 /// Returns when the next backup is due. Several missed due times result in a single backup.
 fn next_run(view: &State, schedule: &Scheduled<'_>, latest: Latest<'_>) -> Option<Timestamp> {
-    let after = |time| schedule.calendar.next_after(time);
+    let scheduled_after = |time| schedule.calendar.next_after(time);
     let earliest = |a: Option<Timestamp>, b: Option<Timestamp>| a.into_iter().chain(b).min();
+
     let due = match (latest.success, latest.failure) {
-        (Some(success), _) => earliest(after(success.meta.created_at), damage_found(latest)),
+        (Some(success), _) => {
+            earliest(scheduled_after(success.meta.created_at), damage_found(latest))
+        }
         (None, Some(_)) => Some(schedule.since),
-        (None, None) => earliest(after(schedule.since), first_run(view, schedule)),
+        (None, None) => earliest(scheduled_after(schedule.since), first_run(view, schedule)),
     }?;
-    let Some(failed) = latest.failure.map(|failure| failure.meta.updated_at) else {
+    let Some(failed_at) = latest.failure.map(|failure| failure.meta.updated_at) else {
         return Some(due);
     };
+
+    // The pause before a first backup is retried grows with the age of the volume.
     let pause = match latest.success {
         Some(_) => RETRY_PAUSE,
-        None => (failed.since(schedule.since)).clamp(FIRST_RETRY_PAUSE, RETRY_PAUSE),
+        None => failed_at.since(schedule.since).clamp(FIRST_RETRY_PAUSE, RETRY_PAUSE),
     };
-    earliest(after(failed), Some(failed.plus(pause))).max(Some(due))
+    earliest(scheduled_after(failed_at), Some(failed_at.plus(pause))).max(Some(due))
 }
 
 /// Returns when a check found damage, if no backup has run since. Until the next backup, even the
 /// newest snapshot may lack data.
 fn damage_found(latest: Latest<'_>) -> Option<Timestamp> {
-    let (verdict, success) = (latest.verdict?, latest.success?);
+    let verdict = latest.verdict?;
+    let success = latest.success?;
     let is_new = verdict.meta.created_at > success.meta.created_at;
     (is_new && verdict.outcome.integrity == Integrity::Damaged).then_some(verdict.meta.updated_at)
 }
@@ -194,6 +228,7 @@ fn first_run(view: &State, schedule: &Scheduled<'_>) -> Option<Timestamp> {
     let Some(claim) = schedule.claim else {
         return Some(schedule.since);
     };
+
     let mut running_since = None;
     for task in users(view, claim) {
         match task.status.state {
@@ -202,6 +237,7 @@ fn first_run(view: &State, schedule: &Scheduled<'_>) -> Option<Timestamp> {
             _ => {}
         }
     }
+
     match schedule.method {
         Method::Command { .. } => running_since.map(|since| since.plus(FIRST_DUMP_DELAY)),
         Method::Snapshot(_) | Method::Live => running_since.max(Some(schedule.since)),
@@ -212,7 +248,7 @@ fn first_run(view: &State, schedule: &Scheduled<'_>) -> Option<Timestamp> {
 fn users<'a>(view: &'a State, claim: &'a Claim) -> impl Iterator<Item = &'a types::Task> {
     let tasks = view.tasks().on_node(claim.node).map(|task| &**task);
     tasks.filter(move |task| {
-        let is_it = |one: &volume_claims::VolumeUse<'_>| one.volume == claim.volume;
-        task.is_runnable() && volume_claims::uses(view, task).iter().any(is_it)
+        let is_claimed_volume = |used: &volume_claims::VolumeUse<'_>| used.volume == claim.volume;
+        task.is_runnable() && volume_claims::uses(view, task).iter().any(is_claimed_volume)
     })
 }

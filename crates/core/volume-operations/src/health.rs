@@ -8,7 +8,7 @@ use types::operation::{Integrity, OperationKind};
 use types::{Operation, Timestamp};
 
 use crate::checks::next_check;
-use crate::history::{History, Latest};
+use crate::history::{History, Latest, Repository};
 use crate::schedule::{Scheduled, Subject, jobs};
 
 /// A backup is overdue if it has not succeeded this long after it was due.
@@ -45,62 +45,112 @@ pub struct BackupProblem {
     pub message: String,
 }
 
+/// When a repository gets backups.
+#[derive(Clone, Copy)]
+enum Timing<'a> {
+    Scheduled(&'a Scheduled<'a>),
+    OnDemand,
+    /// Its schedule cannot run, for this reason.
+    Invalid(&'a str),
+}
+
+/// A problem, without the subject that its message begins with.
+struct Finding {
+    kind: &'static str,
+    /// Completes the sentence "the backup of SUBJECT".
+    predicate: String,
+}
+
+impl Finding {
+    fn new(kind: &'static str, predicate: String) -> Self {
+        Self { kind, predicate }
+    }
+
+    fn about(self, (volume, slot): &Subject) -> BackupProblem {
+        let subject = if volume.is_empty() {
+            "the cluster state".to_owned()
+        } else if *slot <= 1 {
+            format!("volume {volume:?}")
+        } else {
+            format!("volume {volume:?} (slot {slot})")
+        };
+        BackupProblem {
+            kind: self.kind,
+            message: format!("the backup of {subject} {}", self.predicate),
+        }
+    }
+}
+
 /// Returns the health of everything that has a backup schedule or was backed up.
 pub fn health(view: &State, now: Timestamp) -> Vec<BackupStatus> {
     let history = History::of(view);
-    let (mut all, mut scheduled) = (Vec::new(), BTreeSet::new());
+    let mut statuses = Vec::new();
+
+    let mut scheduled = BTreeSet::new();
     for job in jobs(view) {
-        let key = (job.subject, job.target);
-        scheduled.insert(key.clone());
-        let schedule = job.schedule.as_ref().map(Some).map_err(String::as_str);
-        all.push(evaluate((view, &history), key, schedule, now));
+        let repository = Repository { subject: job.subject, target: job.target };
+        let timing = match &job.schedule {
+            Ok(schedule) => Timing::Scheduled(schedule),
+            Err(why) => Timing::Invalid(why),
+        };
+        scheduled.insert(repository.clone());
+        statuses.push(evaluate(view, &history, repository, timing, now));
     }
-    let on_demand = history.latest.keys().filter(|key| !scheduled.contains(*key));
-    let on_demand = on_demand.map(|key| evaluate((view, &history), key.clone(), Ok(None), now));
-    // A volume that was only verified has nothing to show.
-    all.extend(on_demand.filter(|one| one.last_success.is_some() || one.problem.is_some()));
-    all
+
+    for repository in history.latest.keys().filter(|key| !scheduled.contains(*key)) {
+        let status = evaluate(view, &history, repository.clone(), Timing::OnDemand, now);
+        // A volume that was only verified has nothing to show.
+        if status.last_success.is_some() || status.problem.is_some() {
+            statuses.push(status);
+        }
+    }
+    statuses
 }
 
 fn evaluate(
-    (view, history): (&State, &History<'_>),
-    key: (Subject, String),
-    schedule: Result<Option<&Scheduled<'_>>, &str>,
+    view: &State,
+    history: &History<'_>,
+    repository: Repository,
+    timing: Timing<'_>,
     now: Timestamp,
 ) -> BackupStatus {
-    let latest = history.latest(&key.0, &key.1);
-    let scheduled = schedule.ok().flatten();
-    let running = history.working_on(&key.0).filter(|one| one.target == key.1);
-    let due = scheduled.and_then(|scheduled| due_at(scheduled, latest, running));
-    let late = due.filter(|due| due.plus(OVERDUE_AFTER) <= now);
-    let found = match (schedule, latest.failure, late) {
-        (Err(why), ..) => Some(("invalid", format!("cannot run: {why}"))),
-        (_, Some(failure), _) => Some(("failed", format!("failed: {}", failure.outcome.message))),
-        (_, _, Some(due)) => {
-            let hours = now.since(due).as_secs() / 3_600;
-            Some(("overdue", format!("is overdue by {hours} hours")))
-        }
-        _ => damage(latest).or_else(|| warning(latest, next_check(view, &key, latest).is_some())),
+    let latest = history.latest(&repository.subject, &repository.target);
+    let running = history
+        .working_on(&repository.subject)
+        .filter(|operation| operation.target == repository.target);
+    let schedule = match timing {
+        Timing::Scheduled(schedule) => Some(schedule),
+        Timing::OnDemand | Timing::Invalid(_) => None,
     };
-    let ((volume, slot), target) = key;
-    let what = match (volume.as_str(), slot) {
-        ("", _) => "the cluster state".to_owned(),
-        (_, ..=1) => format!("volume {volume:?}"),
-        _ => format!("volume {volume:?} (slot {slot})"),
+    let overdue_since = schedule
+        .and_then(|schedule| due_at(schedule, latest, running))
+        .filter(|due| due.plus(OVERDUE_AFTER) <= now);
+
+    // Only the most urgent problem is reported.
+    let finding = if let Timing::Invalid(why) = timing {
+        Some(Finding::new("invalid", format!("cannot run: {why}")))
+    } else if let Some(failure) = latest.failure {
+        Some(Finding::new("failed", format!("failed: {}", failure.outcome.message)))
+    } else if let Some(due) = overdue_since {
+        let hours = now.since(due).as_secs() / 3_600;
+        Some(Finding::new("overdue", format!("is overdue by {hours} hours")))
+    } else {
+        find_damage(latest)
+            .or_else(|| find_warning(latest, next_check(view, &repository, latest).is_some()))
     };
-    let began = |operation: Option<&Operation>| operation.map(|one| one.meta.created_at);
+    let problem = finding.map(|finding| finding.about(&repository.subject));
+
+    let Repository { subject: (volume, slot), target } = repository;
+    let began = |operation: &Operation| operation.meta.created_at;
     BackupStatus {
-        problem: found.map(|(kind, state)| BackupProblem {
-            kind,
-            message: format!("the backup of {what} {state}"),
-        }),
-        cron: scheduled.map(|s| s.cron.clone()).unwrap_or_default(),
         volume,
         slot,
         target,
-        last_success: began(latest.success),
-        last_check: began(latest.check),
-        last_verified: began(latest.trial),
+        cron: schedule.map(|schedule| schedule.cron.clone()).unwrap_or_default(),
+        last_success: latest.success.map(began),
+        last_check: latest.check.map(began),
+        last_verified: latest.trial.map(began),
+        problem,
     }
 }
 
@@ -111,29 +161,33 @@ fn due_at(
     latest: Latest<'_>,
     running: Option<&Operation>,
 ) -> Option<Timestamp> {
-    let backup = running.filter(|one| matches!(one.work, OperationKind::Backup { .. }));
-    let since = latest.success.map_or(schedule.since, |s| s.meta.created_at);
+    let backup = running.filter(|operation| matches!(operation.work, OperationKind::Backup { .. }));
+    let since = latest.success.map_or(schedule.since, |success| success.meta.created_at);
     let started = backup.map(|backup| backup.meta.created_at);
     started.or_else(|| schedule.calendar.next_after(since))
 }
 
-fn damage(latest: Latest<'_>) -> Option<(&'static str, String)> {
-    let found = &latest.verdict?.outcome;
-    match found.integrity {
-        Integrity::Damaged => Some(("damaged", format!("is damaged: {}", found.message))),
-        Integrity::Repaired => Some(("repaired", format!("was repaired: {}", found.message))),
+fn find_damage(latest: Latest<'_>) -> Option<Finding> {
+    let outcome = &latest.verdict?.outcome;
+    let message = &outcome.message;
+    match outcome.integrity {
+        Integrity::Damaged => Some(Finding::new("damaged", format!("is damaged: {message}"))),
+        Integrity::Repaired => Some(Finding::new("repaired", format!("was repaired: {message}"))),
         Integrity::Unknown | Integrity::Intact => None,
     }
 }
 
-fn warning(latest: Latest<'_>, is_checked: bool) -> Option<(&'static str, String)> {
-    if let Some(failed) = latest.failed_check.filter(|_| is_checked) {
+fn find_warning(latest: Latest<'_>, has_check_schedule: bool) -> Option<Finding> {
+    if has_check_schedule && let Some(failed) = latest.failed_check {
         let why = &failed.outcome.message;
-        return Some(("unchecked", format!("could not be checked: {why}")));
+        return Some(Finding::new("unchecked", format!("could not be checked: {why}")));
     }
+
     // A message about damage is out of date once a later check has found none.
     let outcome = &latest.success?.outcome;
     let is_current = matches!(outcome.integrity, Integrity::Unknown | Integrity::Intact);
-    let warning = Some(&outcome.message).filter(|text| is_current && !text.is_empty())?;
-    Some(("retention", format!("succeeded, but {warning}")))
+    if !is_current || outcome.message.is_empty() {
+        return None;
+    }
+    Some(Finding::new("retention", format!("succeeded, but {}", outcome.message)))
 }

@@ -8,7 +8,14 @@ use types::{Operation, OperationId};
 
 use crate::schedule::Subject;
 
-/// The latest backups of one subject (a volume copy or the cluster state) to one target.
+/// Where the backups of one subject (a volume copy or the cluster state) are kept on one target.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Repository {
+    pub(crate) subject: Subject,
+    pub(crate) target: String,
+}
+
+/// The latest backups and checks of one repository.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Latest<'a> {
     /// The last backup that succeeded.
@@ -28,15 +35,22 @@ pub(crate) struct Latest<'a> {
 impl<'a> Latest<'a> {
     /// Records an operation that has ended after all that were recorded before.
     fn record(&mut self, operation: &'a Operation) {
-        let done = Some(operation).filter(|one| one.phase == Phase::Done);
-        let failed = Some(operation).filter(|_| done.is_none());
+        let is_done = operation.phase == Phase::Done;
+        let done = is_done.then_some(operation);
+        let failed = (!is_done).then_some(operation);
+
         match operation.work {
             OperationKind::Verify(Verify::Repository { .. }) => {
-                (self.check, self.failed_check) = (done.or(self.check), failed);
+                self.check = done.or(self.check);
+                self.failed_check = failed;
             }
             OperationKind::Verify(Verify::Snapshot { .. }) => self.trial = done.or(self.trial),
-            _ => (self.success, self.failure) = (done.or(self.success), failed),
+            _ => {
+                self.success = done.or(self.success);
+                self.failure = failed;
+            }
         }
+
         if operation.outcome.integrity != Integrity::Unknown {
             self.verdict = Some(operation);
         }
@@ -57,40 +71,52 @@ pub(crate) struct History<'a> {
     /// The first backups and the checks that are under way. They are not in `active`, because
     /// nobody expects them at that time, so they must not make a request fail.
     pub(crate) background: BTreeMap<Subject, &'a Operation>,
-    /// The latest backups, by subject and target name.
-    pub(crate) latest: BTreeMap<(Subject, String), Latest<'a>>,
+    /// The latest backups of each repository.
+    pub(crate) latest: BTreeMap<Repository, Latest<'a>>,
 }
 
 impl<'a> History<'a> {
     pub(crate) fn of(view: &'a State) -> Self {
-        let mut all: Vec<&Operation> = view.operations().iter().map(|one| &**one).collect();
-        all.sort_by_key(|operation| operation.meta.created_at);
+        let mut operations: Vec<&Operation> =
+            view.operations().iter().map(|operation| &**operation).collect();
+        operations.sort_by_key(|operation| operation.meta.created_at);
+
         let mut history = Self::default();
-        for operation in all {
-            let subject = (operation.volume.clone(), operation.slot);
-            match operation.work {
-                OperationKind::Check | OperationKind::List => {}
-                OperationKind::Move(ref moved) if operation.is_active() => {
-                    let all = moved.claims.iter().cloned();
-                    history.active.extend(all.map(|claim| (claim, operation)));
-                }
-                _ if operation.is_active() && history.is_background(&subject, operation) => {
-                    history.background.insert(subject, operation);
-                }
-                _ if operation.is_active() => _ = history.active.insert(subject, operation),
-                OperationKind::Backup { .. } | OperationKind::Verify(_)
-                    if is_current(view, operation) =>
-                {
-                    let key = (subject, operation.target.clone());
-                    history.latest.entry(key).or_default().record(operation);
-                }
-                OperationKind::Backup { .. }
-                | OperationKind::Verify(_)
-                | OperationKind::Restore(_)
-                | OperationKind::Move(_) => {}
+        for operation in operations {
+            if operation.is_active() {
+                history.add_active(operation);
+            } else {
+                history.add_ended(view, operation);
             }
         }
         history
+    }
+
+    fn add_active(&mut self, operation: &'a Operation) {
+        if matches!(operation.work, OperationKind::Check | OperationKind::List) {
+            return;
+        }
+
+        let subject = (operation.volume.clone(), operation.slot);
+        if let Some(moved) = operation.as_move() {
+            self.active.extend(moved.claims.iter().map(|claim| (claim.clone(), operation)));
+        } else if self.is_background(&subject, operation) {
+            self.background.insert(subject, operation);
+        } else {
+            self.active.insert(subject, operation);
+        }
+    }
+
+    fn add_ended(&mut self, view: &State, operation: &'a Operation) {
+        let is_backup_or_test =
+            matches!(operation.work, OperationKind::Backup { .. } | OperationKind::Verify(_));
+        if is_backup_or_test && is_current(view, operation) {
+            let repository = Repository {
+                subject: (operation.volume.clone(), operation.slot),
+                target: operation.target.clone(),
+            };
+            self.latest.entry(repository).or_default().record(operation);
+        }
     }
 
     fn is_background(&self, subject: &Subject, operation: &Operation) -> bool {
@@ -111,30 +137,32 @@ impl<'a> History<'a> {
 
     /// The background operations whose subject a request has taken over.
     pub(crate) fn displaced(&self) -> BTreeSet<OperationId> {
-        let all = self.background.iter();
-        let displaced = all.filter(|(subject, _)| self.active.contains_key(*subject));
-        displaced.map(|(_, operation)| operation.id).collect()
+        self.background
+            .iter()
+            .filter(|(subject, _)| self.active.contains_key(*subject))
+            .map(|(_, operation)| operation.id)
+            .collect()
     }
 
     pub(crate) fn latest(&self, subject: &Subject, target: &str) -> Latest<'a> {
-        let key = (subject.clone(), target.to_owned());
-        self.latest.get(&key).copied().unwrap_or_default()
+        let repository = Repository { subject: subject.clone(), target: target.to_owned() };
+        self.latest.get(&repository).copied().unwrap_or_default()
     }
 
     /// The ended operations that schedules and warnings depend on.
     pub(crate) fn needed(&self) -> BTreeSet<OperationId> {
-        let all = self.latest.values().flat_map(|latest| latest.all());
-        all.map(|operation| operation.id).collect()
+        self.latest.values().flat_map(|latest| latest.all()).map(|operation| operation.id).collect()
     }
 }
 
 /// Whether a backup to the same repository has succeeded before.
 pub fn has_predecessor(view: &State, backup: &Operation) -> bool {
-    view.operations().iter().any(|one| {
-        (&one.volume, one.slot, &one.target) == (&backup.volume, backup.slot, &backup.target)
-            && one.phase == Phase::Done
-            && matches!(one.work, OperationKind::Backup { .. })
-            && is_current(view, one)
+    view.operations().iter().any(|earlier| {
+        (&earlier.volume, earlier.slot, &earlier.target)
+            == (&backup.volume, backup.slot, &backup.target)
+            && earlier.phase == Phase::Done
+            && matches!(earlier.work, OperationKind::Backup { .. })
+            && is_current(view, earlier)
     })
 }
 

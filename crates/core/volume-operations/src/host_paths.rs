@@ -10,14 +10,15 @@ use crate::request::{Refusal, Result};
 /// A node learns from these where to put the data. They come from specs, which only an admin can
 /// give such options, and never from another node.
 pub fn definition<'a>(view: &'a State, volume: &str) -> Option<&'a Labels> {
-    let services = view.services().iter();
-    let mounts = services.flat_map(|service| volume_claims::named_volumes(&service.spec));
-    let own = mounts.filter(|mount| mount.source == volume);
-    let mut declared = own.filter_map(|mount| mount.local_options());
-    declared.find(|options| match host_path::device(options) {
-        Some(path) => !path.contains("{{"),
-        None => host_path::is_in_memory(options),
-    })
+    view.services()
+        .iter()
+        .flat_map(|service| volume_claims::named_volumes(&service.spec))
+        .filter(|mount| mount.source == volume)
+        .filter_map(|mount| mount.local_options())
+        .find(|options| match host_path::device(options) {
+            Some(path) => !path.contains("{{"),
+            None => host_path::is_in_memory(options),
+        })
 }
 
 /// Refuses a node that would take a volume with a [`definition`] for an ordinary one.
@@ -25,10 +26,11 @@ pub fn definition<'a>(view: &'a State, volume: &str) -> Option<&'a Labels> {
 /// # Errors
 /// If the volume has a definition, and the node runs an earlier release.
 pub fn check_node(view: &State, volume: &str, node: NodeId) -> Result<()> {
-    let is_supported = (view.nodes().get(node)).is_some_and(|node| host_path::is_supported(node));
+    let is_supported = view.nodes().get(node).is_some_and(|node| host_path::is_supported(node));
     if is_supported || definition(view, volume).is_none() {
         return Ok(());
     }
+
     let name = view.node_name(node);
     Err(Refusal::new(
         format!("node {name} cannot copy volume {volume:?}, which is a host path or a tmpfs"),

@@ -21,16 +21,19 @@ pub(crate) fn written_together(
     is_candidate: impl Fn(&Subject) -> bool,
 ) -> BTreeSet<Subject> {
     let written_by = |task: &Task| -> BTreeSet<Subject> {
-        let all = volume_claims::uses(view, task).into_iter();
-        let written = all.filter(|one| !one.mount.readonly);
-        let subjects = written.filter_map(|one| Some((one.volume, one.slot?)));
-        subjects.filter(&is_candidate).collect()
+        volume_claims::uses(view, task)
+            .into_iter()
+            .filter(|used| !used.mount.readonly)
+            .filter_map(|used| Some((used.volume, used.slot?)))
+            .filter(&is_candidate)
+            .collect()
     };
-    let tasks = view.tasks().on_node(node);
-    let mut links: Vec<_> = tasks.map(|task| written_by(task)).collect();
+
+    // Each task links the volumes that it writes.
+    let mut links: Vec<_> = view.tasks().on_node(node).map(|task| written_by(task)).collect();
     let mut group = BTreeSet::from([first.clone()]);
-    while let Some(at) = links.iter().position(|link| !link.is_disjoint(&group)) {
-        group.extend(links.swap_remove(at));
+    while let Some(index) = links.iter().position(|link| !link.is_disjoint(&group)) {
+        group.extend(links.swap_remove(index));
     }
     group
 }
@@ -38,32 +41,44 @@ pub(crate) fn written_together(
 /// Returns the active backups that capture their volumes in the same pause as `backup`, including
 /// itself. The list is empty unless `backup` takes a snapshot of a volume.
 pub fn captured_together(view: &State, backup: &Operation) -> Vec<OperationId> {
-    let Some(is_scheduled) = is_scheduled_snapshot(backup) else {
+    let Some(trigger) = snapshot_trigger(backup) else {
         return Vec::new();
     };
-    let subject = |one: &Operation| (one.volume.clone(), one.slot);
-    let mut all: Vec<&Operation> = view.operations().iter().map(|one| &**one).collect();
-    all.retain(|one| {
-        one.is_active()
-            && (one.node, one.meta.created_at) == (backup.node, backup.meta.created_at)
-            && is_scheduled_snapshot(one) == Some(is_scheduled)
+
+    let subject_of = |other: &Operation| (other.volume.clone(), other.slot);
+    let mut backups: Vec<&Operation> = view.operations().iter().map(|other| &**other).collect();
+    backups.retain(|other| {
+        other.is_active()
+            && (other.node, other.meta.created_at) == (backup.node, backup.meta.created_at)
+            && snapshot_trigger(other) == Some(trigger)
     });
+
     // Unrelated volumes are often due at the same time.
-    if is_scheduled && all.len() > 1 {
-        let due: BTreeSet<_> = all.iter().map(|one| subject(one)).collect();
-        let group = written_together(view, backup.node, &subject(backup), |s| due.contains(s));
-        all.retain(|one| group.contains(&subject(one)));
+    if trigger == Trigger::Schedule && backups.len() > 1 {
+        let due: BTreeSet<_> = backups.iter().map(|other| subject_of(other)).collect();
+        let group = written_together(view, backup.node, &subject_of(backup), |subject| {
+            due.contains(subject)
+        });
+        backups.retain(|other| group.contains(&subject_of(other)));
     }
-    all.iter().map(|one| one.id).collect()
+    backups.iter().map(|other| other.id).collect()
 }
 
-/// Whether a schedule has started a snapshot of a volume; `None` for any other operation.
-fn is_scheduled_snapshot(operation: &Operation) -> Option<bool> {
+/// What has started a backup.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Trigger {
+    Schedule,
+    Request,
+}
+
+/// Returns what has started a snapshot of a volume, or `None` for any other operation.
+fn snapshot_trigger(operation: &Operation) -> Option<Trigger> {
     match operation.work {
         OperationKind::Backup { method: Method::Snapshot(_), retention }
             if !operation.volume.is_empty() =>
         {
-            Some(retention.is_some())
+            // Only scheduled backups apply a retention policy.
+            Some(if retention.is_some() { Trigger::Schedule } else { Trigger::Request })
         }
         _ => None,
     }

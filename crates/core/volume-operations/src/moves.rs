@@ -2,6 +2,11 @@
 //!
 //! A move never changes the data on its source. Until the commit it can therefore fail in any
 //! phase, and the tasks start again where they were.
+//!
+//! The source copies the data to the destination while the tasks run (`Running`). The controller
+//! then stops the tasks (`Stopping`), and the nodes copy what has changed (`Swapping`). The last
+//! report of the destination commits the move, which gives it all claims at once. See
+//! `design/backups.md`.
 
 use std::collections::BTreeSet;
 
@@ -9,8 +14,7 @@ use cluster_state::{Action, State};
 use types::one_off::OneOff;
 use types::operation::{Move, OperationKind, OperationOutcome, Phase};
 use types::{Availability, Claim, Meta, Node, NodeId, Operation, OperationId, Task};
-use volume_claims::Group;
-use volume_claims::{Data, next_generation, single_namespace};
+use volume_claims::{Data, Group, next_generation, single_namespace};
 
 use crate::generations::check_current;
 use crate::history::History;
@@ -20,6 +24,8 @@ use crate::schedule::{Subject, lasting_services, tasks_of};
 
 /// Maximum number of claims that move together.
 const CLAIMS_MAX: usize = 64;
+
+const SELECT_ANOTHER_NODE: &str = "select another node";
 
 /// A move that an operator asks for.
 #[derive(Debug, Clone, Default)]
@@ -34,6 +40,12 @@ pub struct MoveRequest {
     pub avoided: BTreeSet<NodeId>,
 }
 
+/// A replica of a service, and the claims that it needs.
+struct Demand {
+    task: Task,
+    claims: BTreeSet<Subject>,
+}
+
 /// The action that starts a move with this ID.
 ///
 /// # Errors
@@ -46,14 +58,17 @@ pub fn start_move(view: &State, id: OperationId, request: &MoveRequest) -> Resul
         let hint = "check its name and slot; pin a volume that no service uses to its node first";
         Refusal::new(format!("volume {volume:?} is not claimed on any node"), hint)
     })?;
+
     let from = check_node(view, claim.node, "bring the node back, or restore a backup")?;
     let claims = group(view, &subject, from);
     let moved = Move { from, claims };
     check_source(view, &moved)?;
+
     let node = match request.to {
         Some(node) => check_destination(view, &moved, node).map(|()| node)?,
-        None => choose(view, &moved, &request.avoided)?,
+        None => choose_destination(view, &moved, &request.avoided)?,
     };
+
     let operation = Operation {
         id,
         meta: Meta::default(),
@@ -71,54 +86,77 @@ pub fn start_move(view: &State, id: OperationId, request: &MoveRequest) -> Resul
 /// Builds a placeholder task for each slot of each service with claims, and returns it with the
 /// claims that it needs. Stored tasks are not used, because a service that is scaled to 0 has none,
 /// and its volumes must still move together.
-fn demands(view: &State) -> Vec<(Task, BTreeSet<Subject>)> {
-    let services = lasting_services(view);
-    let stateful = services.filter(|service| volume_claims::may_have_claims(&service.spec));
-    let with_claims = |task: Task| {
-        let all = volume_claims::uses(view, &task).into_iter();
-        let claims = all.filter_map(|one| Some((one.volume, one.slot?))).collect();
-        (task, claims)
-    };
-    let tasks = stateful.flat_map(|service| tasks_of(service));
-    tasks.map(with_claims).collect()
+fn demands(view: &State) -> Vec<Demand> {
+    lasting_services(view)
+        .filter(|service| volume_claims::may_have_claims(&service.spec))
+        .flat_map(|service| tasks_of(service))
+        .map(|task| {
+            let claims = volume_claims::uses(view, &task)
+                .into_iter()
+                .filter_map(|used| Some((used.volume, used.slot?)))
+                .collect();
+            Demand { task, claims }
+        })
+        .collect()
 }
 
 /// Returns the tasks that need one of these claims, and those that share a network namespace with
 /// them.
 pub(crate) fn tasks_using(view: &State, claims: &BTreeSet<Subject>) -> impl Iterator<Item = Task> {
-    let all = demands(view).into_iter();
-    let users = all.filter_map(|(task, needed)| (!needed.is_disjoint(claims)).then_some(task));
-    let users: Vec<_> = users.collect();
-    let specs = users.iter().map(|task| &task.service_spec);
-    let shared: BTreeSet<_> = specs.filter_map(|spec| single_namespace(view, spec)).collect();
-    let peers = lasting_services(view).filter(|service| {
-        single_namespace(view, &service.spec).is_some_and(|name| shared.contains(name))
-            && users.iter().all(|task| task.service_id != Some(service.id))
-    });
-    let peers: Vec<_> = peers.flat_map(|service| tasks_of(service)).collect();
+    let users: Vec<_> = demands(view)
+        .into_iter()
+        .filter(|demand| !demand.claims.is_disjoint(claims))
+        .map(|demand| demand.task)
+        .collect();
+
+    let namespaces: BTreeSet<_> =
+        users.iter().filter_map(|task| single_namespace(view, &task.service_spec)).collect();
+    let peers: Vec<_> = lasting_services(view)
+        .filter(|service| {
+            single_namespace(view, &service.spec).is_some_and(|name| namespaces.contains(name))
+                && users.iter().all(|task| task.service_id != Some(service.id))
+        })
+        .flat_map(|service| tasks_of(service))
+        .collect();
+
     users.into_iter().chain(peers)
 }
 
 /// Returns the claims on `node` that must move together with `first`: claims that the same task
 /// needs, that have the same volume name, or whose host paths overlap, transitively.
 pub(crate) fn group(view: &State, first: &Subject, node: NodeId) -> BTreeSet<Subject> {
-    let (demands, mut group) = (demands(view), BTreeSet::new());
-    let (mut open, mut connected) = (vec![first.clone()], BTreeSet::new());
-    while let Some(next) = open.pop() {
-        let is_there = view.claim(&next.0, next.1).is_some_and(|c| c.node == node);
-        if !is_there || !group.insert(next.clone()) {
+    let demands = demands(view);
+    let mut group = BTreeSet::new();
+    let mut unvisited = vec![first.clone()];
+    let mut connected = BTreeSet::new();
+
+    while let Some(subject) = unvisited.pop() {
+        let (volume, slot) = &subject;
+        let is_on_node = view.claim(volume, *slot).is_some_and(|claim| claim.node == node);
+        if !is_on_node || !group.insert(subject.clone()) {
             continue;
         }
-        open.extend(view.claims_of(&next.0).map(|c| (c.volume.clone(), c.slot)));
-        if !connected.contains(&next) {
-            let around = Group::around(view, &next.0, next.1).claims;
-            open.extend(around.iter().cloned());
+
+        // Replicas on one node share the copy there.
+        unvisited.extend(view.claims_of(volume).map(|claim| (claim.volume.clone(), claim.slot)));
+
+        // `Group::around` is expensive, and has the same answer for every claim that it returns.
+        if !connected.contains(&subject) {
+            let around = Group::around(view, volume, *slot).claims;
+            unvisited.extend(around.iter().cloned());
             connected.extend(around);
         }
-        let together = demands.iter().filter(|(_, needed)| needed.contains(&next));
-        open.extend(together.flat_map(|(_, needed)| needed.iter().cloned()));
+
+        // A task also takes along the volumes that it would not wait for.
+        for demand in demands.iter().filter(|demand| demand.claims.contains(&subject)) {
+            unvisited.extend(demand.claims.iter().cloned());
+        }
     }
     group
+}
+
+fn stored_claims<'a>(view: &'a State, moved: &'a Move) -> impl Iterator<Item = &'a Claim> {
+    moved.claims.iter().filter_map(|(volume, slot)| Some(&**view.claim(volume, *slot)?))
 }
 
 fn check_source(view: &State, moved: &Move) -> Result<()> {
@@ -126,16 +164,19 @@ fn check_source(view: &State, moved: &Move) -> Result<()> {
         let cause = format!("more than {CLAIMS_MAX} volumes would have to move together");
         return Err(Refusal::new(cause, "back them up and restore them instead"));
     }
-    let mut volumes = moved.volumes().into_iter();
-    volumes.try_for_each(|volume| crate::replicated::check_move(view, volume))?;
+    for volume in moved.volumes() {
+        crate::replicated::check_move(view, volume)?;
+    }
+
     check_one_offs(view, moved)?;
     let history = History::of(view);
     if let Some(other) = moved.claims.iter().find_map(|c| history.active.get(c)) {
         return Err(busy(other));
     }
-    let claims = moved.claims.iter();
-    let mut claims = claims.filter_map(|(volume, slot)| view.claim(volume, *slot));
-    claims.try_for_each(|claim| check_current(view, claim))?;
+    for claim in stored_claims(view, moved) {
+        check_current(view, claim)?;
+    }
+
     let source = view.nodes().get(moved.from);
     if source.is_some_and(|node| node.spec.availability == Availability::Pause) {
         let name = view.node_name(moved.from);
@@ -164,29 +205,36 @@ fn check_one_offs(view: &State, moved: &Move) -> Result<()> {
 }
 
 fn check_destination(view: &State, moved: &Move, to: NodeId) -> Result<()> {
-    let (name, other) = (view.node_name(to), "select another node");
+    let name = view.node_name(to);
     if to == moved.from {
-        return Err(Refusal::new(format!("it is already on node {name}"), other));
+        return Err(Refusal::new(format!("it is already on node {name}"), SELECT_ANOTHER_NODE));
     }
-    check_node(view, to, other)?;
+
+    check_node(view, to, SELECT_ANOTHER_NODE)?;
     for volume in moved.volumes() {
         crate::host_paths::check_node(view, volume, moved.from)?;
         crate::host_paths::check_node(view, volume, to)?;
     }
     check_until_commit(view, moved, to)?;
-    let active = view.operations().iter().filter(|one| one.is_active());
-    let mut incoming = active.filter(|one| one.node == to && one.work.replaces_data());
-    if let Some(rival) = incoming.find(|one| moved.volumes().iter().any(|v| one.concerns(v))) {
+
+    // Two operations must not replace the same volume on the destination.
+    let rival = view.operations().iter().find(|operation| {
+        operation.is_active()
+            && operation.node == to
+            && operation.work.replaces_data()
+            && moved.volumes().iter().any(|volume| operation.concerns(volume))
+    });
+    if let Some(rival) = rival {
         return Err(busy(rival));
     }
+
     for task in tasks_using(view, &moved.claims) {
-        let node = view.nodes().get(to);
-        if let Some(why) =
-            node.and_then(|node| scheduler::explain::rejection_reason(view, &task, node))
+        if let Some(node) = view.nodes().get(to)
+            && let Some(why) = scheduler::explain::rejection_reason(view, &task, node)
         {
             let service = &task.service_annotations().name;
             let cause = format!("node {name} cannot run service {service}: {why}");
-            return Err(Refusal::new(cause, other));
+            return Err(Refusal::new(cause, SELECT_ANOTHER_NODE));
         }
     }
     Ok(())
@@ -194,18 +242,21 @@ fn check_destination(view: &State, moved: &Move, to: NodeId) -> Result<()> {
 
 /// Checks the conditions that the destination must meet until the commit.
 fn check_until_commit(view: &State, moved: &Move, to: NodeId) -> Result<()> {
-    let (name, other) = (view.node_name(to), "select another node");
-    let availability = view.nodes().get(to).map(|node| node.spec.availability);
-    if let Some(closed) = availability.filter(|found| *found != Availability::Active) {
-        let cause = format!("the availability of node {name} is {}", closed.name());
-        return Err(Refusal::new(cause, other));
+    let name = view.node_name(to);
+    if let Some(node) = view.nodes().get(to)
+        && node.spec.availability != Availability::Active
+    {
+        let cause = format!("the availability of node {name} is {}", node.spec.availability.name());
+        return Err(Refusal::new(cause, SELECT_ANOTHER_NODE));
     }
-    let mut all = moved.volumes().into_iter().flat_map(|v| view.claims_of(v));
-    if let Some(claim) = all.find(|claim| claim.node == to) {
-        let (volume, slot) = (&claim.volume, claim.slot);
+
+    let mut claims = moved.volumes().into_iter().flat_map(|volume| view.claims_of(volume));
+    if let Some(claim) = claims.find(|claim| claim.node == to) {
+        let Claim { volume, slot, .. } = &**claim;
         let cause = format!("node {name} holds the copy of {volume:?} for replica {slot}");
-        return Err(Refusal::new(cause, other));
+        return Err(Refusal::new(cause, SELECT_ANOTHER_NODE));
     }
+
     check_constraints(view, &moved.claims, to)
 }
 
@@ -218,11 +269,11 @@ pub(crate) fn check_constraints(
     let Some(node) = view.nodes().get(to) else {
         return Ok(());
     };
+
     for task in tasks_using(view, claims) {
-        let mut all = task.spec().placement.iter().flat_map(|p| &p.constraints);
-        let holds = |one: &String| constraint::check_all(std::slice::from_ref(one), node);
-        if let Some(unmet) = all.find(|one| !holds(one)) {
-            let (name, service) = (view.node_name(to), &task.service_annotations().name);
+        if let Some(unmet) = unmet_constraint(&task, node) {
+            let name = view.node_name(to);
+            let service = &task.service_annotations().name;
             return Err(Refusal::new(
                 format!("node {name} does not satisfy constraint {unmet:?} of service {service}"),
                 "select another node, label this one, or remove the constraint first",
@@ -232,23 +283,37 @@ pub(crate) fn check_constraints(
     Ok(())
 }
 
-fn choose(view: &State, moved: &Move, avoided: &BTreeSet<NodeId>) -> Result<NodeId> {
-    let others = view.nodes().iter().map(|node| &**node);
-    let others = others.filter(|node| node.id != moved.from && !avoided.contains(&node.id));
-    let mut ranked: Vec<&Node> = others.collect();
-    ranked.sort_by_cached_key(|node| {
-        let claims = view.claims().iter().filter(|c| c.node == node.id).count();
-        let tasks = view.tasks().on_node(node.id).filter(|t| t.is_runnable());
-        (!node.accepts_tasks(), claims, tasks.count())
+/// Returns the first constraint of a task that a node does not satisfy.
+pub(crate) fn unmet_constraint<'a>(task: &'a Task, node: &Node) -> Option<&'a String> {
+    task.spec()
+        .placement
+        .iter()
+        .flat_map(|placement| &placement.constraints)
+        .find(|text| !constraint::check_all(std::slice::from_ref(*text), node))
+}
+
+/// Returns the least loaded node that can take a move.
+fn choose_destination(view: &State, moved: &Move, avoided: &BTreeSet<NodeId>) -> Result<NodeId> {
+    let mut candidates: Vec<_> = view
+        .nodes()
+        .iter()
+        .filter(|node| node.id != moved.from && !avoided.contains(&node.id))
+        .collect();
+    candidates.sort_by_cached_key(|node| {
+        let claims = view.claims().iter().filter(|claim| claim.node == node.id).count();
+        let tasks = view.tasks().on_node(node.id).filter(|task| task.is_runnable()).count();
+        (!node.accepts_tasks(), claims, tasks)
     });
-    let mut nearest = None;
-    for node in ranked {
+
+    let mut first_cause = None;
+    for node in candidates {
         match check_destination(view, moved, node.id) {
             Ok(()) => return Ok(node.id),
-            Err(refusal) => _ = nearest.get_or_insert(refusal.cause),
+            Err(refusal) => first_cause = first_cause.or(Some(refusal.cause)),
         }
     }
-    let why = nearest.unwrap_or_else(|| "there is no other node".to_owned());
+
+    let why = first_cause.unwrap_or_else(|| "there is no other node".to_owned());
     Err(Refusal::new(
         format!("no node can take it: {why}"),
         "add a node on which its services can run",
@@ -260,16 +325,19 @@ pub(crate) fn failure_reason(view: &State, operation: &Operation, moved: &Move) 
     if !view.nodes().contains(moved.from) {
         return Some(format!("node {} was removed", view.node_name(moved.from)));
     }
+
     let subject = (operation.volume.clone(), operation.slot);
     if group(view, &subject, moved.from) != moved.claims {
         return Some("the claims or the mounts of its services have changed".to_owned());
     }
+
     // A command that runs during the first copy may end before the tasks must stop.
     if operation.phase == Phase::Stopping
         && let Err(refusal) = check_one_offs(view, moved)
     {
         return Some(refusal.cause);
     }
+
     let refusal = check_until_commit(view, moved, operation.node).err();
     refusal.map(|refusal| refusal.cause)
 }
@@ -278,20 +346,23 @@ pub(crate) fn failure_reason(view: &State, operation: &Operation, moved: &Move) 
 /// destination knows when the data is durable.
 pub(crate) fn report(
     view: &State,
-    (operation, moved): (&Operation, &Move),
+    operation: &Operation,
+    moved: &Move,
     node: NodeId,
-    (phase, outcome): (Phase, OperationOutcome),
+    phase: Phase,
+    outcome: OperationOutcome,
 ) -> Vec<Action> {
     let is_source = node == moved.from;
     let mut next = operation.clone();
     next.phase = phase;
+
     match (operation.phase, phase) {
         (_, Phase::Failed) if operation.is_active() => vec![fail(operation, outcome.message)],
         (Phase::Assigned, Phase::Running) if !is_source => vec![Action::Update(next.into())],
         (Phase::Running, Phase::Running | Phase::Stopping) if is_source => {
             next.outcome.copied_bytes = outcome.copied_bytes;
             next.outcome.total_bytes = outcome.total_bytes;
-            Vec::from_iter((next != *operation).then(|| Action::Update(next.into())))
+            if next == *operation { Vec::new() } else { vec![Action::Update(next.into())] }
         }
         (Phase::Swapping, Phase::Done) if !is_source => {
             next.outcome.previous = outcome.previous;
@@ -311,15 +382,16 @@ fn commit(view: &State, done: Operation, moved: &Move) -> Vec<Action> {
     if let Some(why) = failure_reason(view, &done, moved).or_else(writer) {
         return vec![fail(&done, why)];
     }
-    let claims = moved.claims.iter();
-    let claims = claims.filter_map(|(volume, slot)| view.claim(volume, *slot));
-    let updates = claims.map(|known| {
-        let mut next = Claim::clone(known);
-        (next.node, next.created) = (done.node, true);
+
+    let updates = stored_claims(view, moved).map(|known| {
+        let mut next = known.clone();
+        next.node = done.node;
+        next.created = true;
         next.generation = next_generation(view, known, Data::Same);
         next.left_on.retain(|node| *node != done.node);
         Action::Update(next.into())
     });
+
     let mut actions: Vec<_> = updates.collect();
     actions.push(Action::Update(done.into()));
     actions

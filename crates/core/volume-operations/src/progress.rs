@@ -10,7 +10,8 @@ use crate::request::Refusal;
 /// The action that ends an operation with a failure.
 pub(crate) fn fail(operation: &Operation, message: String) -> Action {
     let mut next = operation.clone();
-    (next.phase, next.outcome.message) = (Phase::Failed, message);
+    next.phase = Phase::Failed;
+    next.outcome.message = message;
     Action::Update(next.into())
 }
 
@@ -22,35 +23,38 @@ pub fn report(
     (phase, mut outcome): (Phase, OperationOutcome),
     entropy: &mut dyn Entropy,
 ) -> Vec<Action> {
-    // The message still describes any damage.
+    // Older managers cannot store the integrity. The message still describes any damage.
     if view.feature_level() < types::level::BACKUP_CHECKS {
         outcome.integrity = Integrity::Unknown;
     }
     if let Some(moved) = operation.as_move() {
-        return crate::moves::report(view, (operation, moved), node, (phase, outcome));
+        return crate::moves::report(view, operation, moved, node, phase, outcome);
     }
-    let replaces = operation.work.replaces_data();
+
+    let replaces_data = operation.work.replaces_data();
     let is_valid_transition = match (operation.phase, phase) {
         (Phase::Assigned, Phase::Running) => true,
         // The node says what the operation waits for.
         (Phase::Running, Phase::Running) => outcome.message != operation.outcome.message,
-        (Phase::Running, Phase::Stopping) | (Phase::Swapping, Phase::Done) => replaces,
-        (Phase::Running, Phase::Done) => !replaces,
+        (Phase::Running, Phase::Stopping) | (Phase::Swapping, Phase::Done) => replaces_data,
+        (Phase::Running, Phase::Done) => !replaces_data,
         (_, Phase::Failed) => operation.is_active(),
         _ => false,
     };
     if !is_valid_transition {
         return Vec::new();
     }
+
     let next = Operation { phase, outcome, ..operation.clone() };
-    let commit = (replaces && phase == Phase::Done).then(|| claim(view, &next, entropy));
+    let commit =
+        (replaces_data && phase == Phase::Done).then(|| claim_restored(view, &next, entropy));
     let advance = Action::Update(next.into());
     commit.into_iter().chain([advance]).collect()
 }
 
 /// Returns the action that binds a restored volume to the node that now has its data.
-fn claim(view: &State, operation: &Operation, entropy: &mut dyn Entropy) -> Action {
-    let (volume, slot, node) = (&operation.volume, operation.slot, operation.node);
+fn claim_restored(view: &State, operation: &Operation, entropy: &mut dyn Entropy) -> Action {
+    let Operation { ref volume, slot, node, .. } = *operation;
     match view.claim(volume, slot) {
         Some(known) => {
             let moved = Claim {

@@ -2,6 +2,10 @@
 //!
 //! A plan is derived from the claims that still name the node, and nothing else records a recovery.
 //! One that was interrupted therefore continues when it is planned again.
+//!
+//! [`Recovery::plan`] arranges the node's copies in groups that must share a node, finds a
+//! [`Source`] for each copy, and gives each group a destination or an [`Obstacle`]. The control API
+//! carries the plan out. See `design/backups.md`.
 
 mod applications;
 mod destination;
@@ -16,7 +20,7 @@ use self::destination::Destinations;
 use crate::copies::{HeldCopy, rejoined_holder};
 use crate::request::{OperationRequest, RequestKind, RestoreRequest};
 use crate::restore_group::abandoned;
-use crate::schedule::Subject;
+use crate::schedule::{FIRST_COPY, Subject};
 
 /// Maximum number of volumes that are recovered together.
 pub const GROUP_VOLUMES_MAX: usize = 64;
@@ -123,18 +127,24 @@ pub enum Obstacle {
 impl Recovery {
     /// Arranges copies of the lost node in groups, and decides what happens to each.
     pub fn plan(&self, view: &State, copies: Vec<HeldCopy>) -> Vec<RecoveryGroup> {
-        let mut open: BTreeMap<_, _> = copies.into_iter().map(|c| (c.volume.clone(), c)).collect();
-        let (mut groups, mut destinations) = (Vec::new(), Destinations::new(view, self.node));
-        while let Some((volume, first)) = open.pop_first() {
-            let subject = (volume, first.slots.first().copied().unwrap_or(1));
+        let mut ungrouped: BTreeMap<_, _> =
+            copies.into_iter().map(|copy| (copy.volume.clone(), copy)).collect();
+        let mut destinations = Destinations::new(view, self.node);
+        let mut groups = Vec::new();
+
+        while let Some((volume, first)) = ungrouped.pop_first() {
+            let subject = (volume, first.slots.first().copied().unwrap_or(FIRST_COPY));
             let claims = crate::moves::group(view, &subject, self.node);
-            let others = claims.iter().filter_map(|(name, _)| open.remove(name));
-            let copies = std::iter::once(first).chain(others);
-            let volumes: Vec<_> = copies.map(|copy| self.with_source(view, copy)).collect();
-            let state = self.active(view, &claims).unwrap_or_else(|| {
-                let placed = (self.check(view, &volumes))
-                    .and_then(|()| destinations.choose(&claims, &volumes, self.to));
-                placed.unwrap_or_else(GroupState::Blocked)
+            let others = claims.iter().filter_map(|(name, _)| ungrouped.remove(name));
+            let volumes: Vec<_> = std::iter::once(first)
+                .chain(others)
+                .map(|copy| self.with_source(view, copy))
+                .collect();
+
+            let state = Self::active_restores(view, &claims).unwrap_or_else(|| {
+                self.check(view, &volumes)
+                    .and_then(|()| destinations.choose(&claims, &volumes, self.to))
+                    .unwrap_or_else(GroupState::Blocked)
             });
             groups.push(RecoveryGroup { volumes, state, claims });
         }
@@ -144,11 +154,16 @@ impl Recovery {
     /// The requests that restore the backups of a group. They must start in one transaction. A host
     /// path is left for a later step while one above it is due, whose swap would replace it again.
     pub fn restores(&self, group: &RecoveryGroup, to: NodeId) -> Vec<OperationRequest> {
-        let restored = group.volumes.iter().filter(|(_, s)| *s == Source::Backup);
-        let due: Vec<_> = restored.map(|(copy, _)| copy).collect();
-        let is_outermost =
-            |copy: &&&HeldCopy| !due.iter().any(|other| copy.parents.contains(&other.volume));
-        let requests = due.iter().filter(is_outermost).filter_map(|copy| {
+        let due: Vec<_> = group
+            .volumes
+            .iter()
+            .filter(|(_, source)| *source == Source::Backup)
+            .map(|(copy, _)| copy)
+            .collect();
+        let outermost =
+            due.iter().filter(|copy| !due.iter().any(|other| copy.parents.contains(&other.volume)));
+
+        let requests = outermost.filter_map(|copy| {
             let backup = copy.backup.as_ref()?;
             Some(OperationRequest {
                 volume: copy.volume.clone(),
@@ -165,11 +180,14 @@ impl Recovery {
     }
 
     fn with_source(&self, view: &State, copy: HeldCopy) -> (HeldCopy, Source) {
-        let source = match (self.restored_slot(view, &copy), &copy.backup) {
-            (Some(slot), _) => Source::Restored(slot),
-            (None, _) if copy.is_backup_of_parent => Source::Parent,
-            (None, Some(backup)) if !backup.is_dump => Source::Backup,
-            (None, _) => Source::Empty,
+        let source = if let Some(slot) = self.restored_slot(view, &copy) {
+            Source::Restored(slot)
+        } else if copy.is_backup_of_parent {
+            Source::Parent
+        } else if copy.backup.as_ref().is_some_and(|backup| !backup.is_dump) {
+            Source::Backup
+        } else {
+            Source::Empty
         };
         (copy, source)
     }
@@ -177,29 +195,33 @@ impl Recovery {
     /// The slot for which this copy has been restored since the node last changed its state.
     fn restored_slot(&self, view: &State, copy: &HeldCopy) -> Option<u64> {
         let lost_at = view.nodes().get(self.node).map(|node| node.meta.updated_at);
-        let mut all = view.operations().iter();
-        let done = all.find(|one| {
-            let home = view.claim(&one.volume, one.slot).map(|claim| claim.node);
-            (one.phase, abandoned(one)) == (Phase::Done, Some(self.node))
-                && one.volume == copy.volume
-                && lost_at.is_none_or(|at| at < one.meta.updated_at)
-                && home.is_some_and(|node| !view.is_node_lost(node))
+        let done = view.operations().iter().find(|restore| {
+            let claim = view.claim(&restore.volume, restore.slot);
+            restore.phase == Phase::Done
+                && abandoned(restore) == Some(self.node)
+                && restore.volume == copy.volume
+                && lost_at.is_none_or(|lost_at| lost_at < restore.meta.updated_at)
+                && claim.is_some_and(|claim| !view.is_node_lost(claim.node))
         });
         done.map(|restore| restore.slot)
     }
 
     /// The restores of a group that can still finish.
-    fn active(&self, view: &State, claims: &BTreeSet<Subject>) -> Option<GroupState> {
-        let all = view.operations().iter().filter(|one| {
-            matches!(one.work, OperationKind::Restore(_))
-                && one.is_active()
-                && !view.is_node_lost(one.node)
-                && claims.contains(&(one.volume.clone(), one.slot))
-        });
-        let all: Vec<_> = all.collect();
+    fn active_restores(view: &State, claims: &BTreeSet<Subject>) -> Option<GroupState> {
+        let restores: Vec<_> = view
+            .operations()
+            .iter()
+            .filter(|operation| {
+                matches!(operation.work, OperationKind::Restore(_))
+                    && operation.is_active()
+                    && !view.is_node_lost(operation.node)
+                    && claims.contains(&(operation.volume.clone(), operation.slot))
+            })
+            .collect();
+
         Some(GroupState::Active {
-            to: all.first()?.node,
-            operations: all.iter().map(|one| one.id).collect(),
+            to: restores.first()?.node,
+            operations: restores.iter().map(|restore| restore.id).collect(),
         })
     }
 
@@ -207,23 +229,28 @@ impl Recovery {
         if volumes.len() > GROUP_VOLUMES_MAX {
             return Err(Obstacle::TooLarge);
         }
-        let rejoined = volumes.iter().find_map(|(copy, _)| {
-            let node = rejoined_holder(view, self.node, &copy.volume)?;
-            let volume = copy.volume.clone();
-            Some(Obstacle::Rejoined { volume, node })
-        });
-        if let Some(obstacle) = rejoined.filter(|_| self.to.is_none()) {
-            return Err(obstacle);
+
+        // A destination that the operator has chosen overrules a copy on a node that is up.
+        if self.to.is_none() {
+            for (copy, _) in volumes {
+                if let Some(node) = rejoined_holder(view, self.node, &copy.volume) {
+                    return Err(Obstacle::Rejoined { volume: copy.volume.clone(), node });
+                }
+            }
         }
+
         if let [(copy, Source::Empty)] = volumes
             && copy.services.is_empty()
             && !self.allow_empty
         {
             return Err(Obstacle::Unused(copy.volume.clone()));
         }
-        let empty = volumes.iter().filter(|(_, from)| *from == Source::Empty);
-        let empty = empty.filter(|(copy, _)| !copy.is_in_memory);
-        let empty: Vec<_> = empty.map(|(copy, _)| copy.volume.clone()).collect();
+
+        let empty: Vec<_> = volumes
+            .iter()
+            .filter(|(copy, source)| *source == Source::Empty && !copy.is_in_memory)
+            .map(|(copy, _)| copy.volume.clone())
+            .collect();
         if empty.is_empty() || self.allow_empty { Ok(()) } else { Err(Obstacle::NoBackup(empty)) }
     }
 }

@@ -22,6 +22,7 @@ pub(crate) fn check_access(view: &State, volume: &str, node: NodeId) -> Result<(
     let Some(mirror) = view.mirror_of(volume) else {
         return Ok(());
     };
+
     let spec = &mirror.spec;
     if spec.primary != node || view.is_node_lost(node) {
         return Err(Refusal::new(
@@ -31,16 +32,18 @@ pub(crate) fn check_access(view: &State, volume: &str, node: NodeId) -> Result<(
             "wait for the failover; if both copies are lost, remove the volume by force first",
         ));
     }
-    let is_active = |stage| stage == MemberStage::Active;
+
     let copy = view.mirror_copy(mirror.id, node);
-    let is_served = spec.volumes.get(volume).is_some_and(|m| is_active(m.stage))
-        && spec.phase != MirrorPhase::Switching
-        && mirror.epoch == view.epoch()
-        && copy.is_some_and(|copy| copy.finished.contains(volume));
-    is_served.then_some(()).ok_or_else(|| {
+    let is_served =
+        spec.volumes.get(volume).is_some_and(|member| member.stage == MemberStage::Active)
+            && spec.phase != MirrorPhase::Switching
+            && mirror.epoch == view.epoch()
+            && copy.is_some_and(|copy| copy.finished.contains(volume));
+    if !is_served {
         let cause = format!("replicated volume {volume:?} is being converted or moved");
-        Refusal::new(cause, "wait for that to end")
-    })
+        return Err(Refusal::new(cause, "wait for that to end"));
+    }
+    Ok(())
 }
 
 /// Why a restore cannot continue. Its former node is fenced, so this holds in every phase.

@@ -9,11 +9,13 @@ use types::{Claim, Meta, NodeId, Operation, OperationId, Target};
 
 use crate::history::History;
 use crate::progress::fail;
-use crate::schedule::{Subject, declared, manager};
+use crate::schedule::{FIRST_COPY, Subject, choose_manager, declared};
 use crate::settings::BackupSettings;
 
 /// Maximum number of active operations beyond which requests are refused.
 const ACTIVE_MAX: usize = 1_000;
+
+const SELECT_NODE: &str = "select the node to restore on with --node";
 
 /// Why a request is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,8 +28,7 @@ pub struct Refusal {
 
 impl Refusal {
     pub(crate) fn new(cause: impl Into<String>, hint: impl Into<String>) -> Self {
-        let (cause, hint) = (cause.into(), hint.into());
-        Self { cause, hint }
+        Self { cause: cause.into(), hint: hint.into() }
     }
 }
 
@@ -79,40 +80,35 @@ pub struct RestoreRequest {
     pub abandoned: Option<NodeId>,
 }
 
+/// What an operation does, to which copy, and on which node.
+struct Assignment {
+    subject: Subject,
+    node: NodeId,
+    work: OperationKind,
+}
+
 /// The actions that start an operation with this ID.
 ///
 /// # Errors
 /// If it cannot be done, or would put data at risk.
 pub fn start(view: &State, id: OperationId, request: OperationRequest) -> Result<Vec<Action>> {
     check_capacity(view)?;
+
     let slot = slot_of(view, &request.volume, request.slot)?;
     let source = (request.volume.clone(), slot);
     let settings = declared(view).remove(&source).and_then(|read| read.ok());
     let history = History::of(view);
-    let target = target_of(view, &request, settings.as_ref(), (&history, &source))?;
-    let (subject, node, work) = match request.kind {
-        // A check may create the repository, so test a read-only target by listing it instead.
-        RequestKind::Check if target.is_read_only => {
-            (source, any_manager(view)?, OperationKind::List)
-        }
-        RequestKind::Check => (source, any_manager(view)?, OperationKind::Check),
-        RequestKind::List => (source, any_manager(view)?, OperationKind::List),
-        RequestKind::Backup(method) => {
-            let method = method.or(settings.map(|settings| settings.method));
-            let method = method.unwrap_or(Method::Snapshot(PAUSE_DEFAULT));
-            let (node, retention) = (node_to_back_up(view, &source, target)?, None);
-            (source, node, OperationKind::Backup { method, retention })
-        }
-        RequestKind::Restore(request) => restore(view, source, request)?,
-        RequestKind::Verify { prefix, node } => {
-            let node = node_to_verify_on(view, &history, &source, node)?;
-            let work = OperationKind::Verify(Verify::Snapshot { prefix });
-            (source, node, work)
-        }
-    };
-    let busy = history.active.get(&subject);
-    let busy = busy.filter(|_| !matches!(work, OperationKind::Check | OperationKind::List));
-    let superseded = busy.map(|other| supersede(view, other)).transpose()?;
+    let target = target_of(view, &request, settings.as_ref(), &history, &source)?;
+    let Assignment { subject, node, work } =
+        assign(view, &history, request.kind, source, target, settings)?;
+
+    // A subject has one operation at a time, apart from those that only ask the target.
+    let only_asks_target = matches!(work, OperationKind::Check | OperationKind::List);
+    let mut actions = Vec::new();
+    if !only_asks_target && let Some(other) = history.active.get(&subject) {
+        actions.push(supersede(view, other)?);
+    }
+
     let operation = Operation {
         id,
         meta: Meta::default(),
@@ -124,8 +120,48 @@ pub fn start(view: &State, id: OperationId, request: OperationRequest) -> Result
         phase: Phase::Assigned,
         outcome: OperationOutcome::default(),
     };
-    let create = Action::Create(operation.into());
-    Ok(superseded.into_iter().chain([create]).collect())
+    actions.push(Action::Create(operation.into()));
+    Ok(actions)
+}
+
+fn assign(
+    view: &State,
+    history: &History<'_>,
+    kind: RequestKind,
+    subject: Subject,
+    target: &Target,
+    settings: Option<BackupSettings>,
+) -> Result<Assignment> {
+    match kind {
+        RequestKind::Check => {
+            // A check may create the repository, so test a read-only target by listing it instead.
+            let work = if target.is_read_only { OperationKind::List } else { OperationKind::Check };
+            Ok(Assignment { subject, node: any_manager(view)?, work })
+        }
+        RequestKind::List => {
+            Ok(Assignment { subject, node: any_manager(view)?, work: OperationKind::List })
+        }
+        RequestKind::Backup(requested) => {
+            let method = requested
+                .or(settings.map(|settings| settings.method))
+                .unwrap_or(Method::Snapshot(PAUSE_DEFAULT));
+            let node = node_to_back_up(view, &subject, target)?;
+            Ok(Assignment {
+                subject,
+                node,
+                work: OperationKind::Backup { method, retention: None },
+            })
+        }
+        RequestKind::Restore(request) => assign_restore(view, subject, request),
+        RequestKind::Verify { prefix, node } => {
+            let node = node_to_verify_on(view, history, &subject, node)?;
+            Ok(Assignment {
+                subject,
+                node,
+                work: OperationKind::Verify(Verify::Snapshot { prefix }),
+            })
+        }
+    }
 }
 
 pub(crate) fn check_capacity(view: &State) -> Result<()> {
@@ -152,37 +188,46 @@ pub(crate) fn busy(other: &Operation) -> Refusal {
     )
 }
 
-pub(crate) fn slot_of(view: &State, volume: &str, slot: Option<u64>) -> Result<u64> {
+/// Returns the requested slot, or else that of the volume's only claim.
+pub(crate) fn slot_of(view: &State, volume: &str, requested: Option<u64>) -> Result<u64> {
+    if let Some(slot) = requested {
+        return Ok(slot);
+    }
+
     let mut slots = view.claims_of(volume).map(|claim| claim.slot);
-    match (slot, slots.next(), slots.next()) {
-        (Some(slot), ..) => Ok(slot),
-        (None, only, None) => Ok(only.unwrap_or(1)),
-        (None, ..) => Err(Refusal::new(
+    let first = slots.next().unwrap_or(FIRST_COPY);
+    if slots.next().is_some() {
+        return Err(Refusal::new(
             format!("volume {volume:?} has a copy for each replica"),
             "select the replica with --slot",
-        )),
+        ));
     }
+    Ok(first)
 }
 
 fn target_of<'a>(
     view: &'a State,
     request: &OperationRequest,
     settings: Option<&BackupSettings>,
-    (history, source): (&History<'_>, &Subject),
+    history: &History<'_>,
+    source: &Subject,
 ) -> Result<&'a Arc<Target>> {
     let is_check = matches!(request.kind, RequestKind::Check);
     let is_usable = |target: &&Arc<Target>| target.is_confirmed || is_check;
     let hint = "`swarmctl backup target ls` lists the targets";
-    if let Some(name) = request.target.as_ref().or(settings.map(|s| &s.target)) {
+    if let Some(name) = request.target.as_ref().or(settings.map(|settings| &settings.target)) {
         let missing = || Refusal::new(format!("backup target {name:?} does not exist"), hint);
         return view.target(name).filter(is_usable).ok_or_else(missing);
     }
-    let mut all: Vec<_> = view.targets().iter().filter(is_usable).collect();
+
+    // Without a name, prefer the targets that have a backup of this subject.
+    let mut targets: Vec<_> = view.targets().iter().filter(is_usable).collect();
     let was_used = |target: &&Arc<Target>| history.latest(source, target.name()).success.is_some();
-    if all.iter().any(was_used) {
-        all.retain(was_used);
+    if targets.iter().any(was_used) {
+        targets.retain(was_used);
     }
-    match all[..] {
+
+    match targets[..] {
         [only] => Ok(only),
         [] => Err(Refusal::new(
             "the cluster has no backup target",
@@ -196,7 +241,7 @@ fn target_of<'a>(
 
 fn any_manager(view: &State) -> Result<NodeId> {
     let none = || Refusal::new("no manager is ready", "try again in a moment");
-    let ready = manager(view, None).filter(|node| !view.is_node_lost(*node));
+    let ready = choose_manager(view, None).filter(|node| !view.is_node_lost(*node));
     ready.ok_or_else(none)
 }
 
@@ -208,6 +253,7 @@ fn node_to_back_up(view: &State, (volume, slot): &Subject, target: &Target) -> R
     if volume.is_empty() {
         return any_manager(view);
     }
+
     let claim = view.claim(volume, *slot).ok_or_else(|| {
         let hint = "check its name and slot; pin a volume that no service uses to its node first";
         Refusal::new(format!("volume {volume:?} is not claimed on any node"), hint)
@@ -224,13 +270,14 @@ fn node_to_verify_on(
     subject: &Subject,
     wanted: Option<NodeId>,
 ) -> Result<NodeId> {
-    // If the first backup yielded, there would be nothing to verify.
-    let is_backup = |one: &&&Operation| matches!(one.work, OperationKind::Backup { .. });
+    // A request displaces a first backup, after which there would be nothing to verify.
+    let is_backup =
+        |operation: &&&Operation| matches!(operation.work, OperationKind::Backup { .. });
     if let Some(first) = history.background.get(subject).filter(is_backup) {
         return Err(busy(first));
     }
+
     let (volume, slot) = subject;
-    let elsewhere = "select the node to restore on with --node";
     let claimed = view.claim(volume, *slot).map(|claim| claim.node);
     match (volume.as_str(), wanted.or(claimed)) {
         ("", None) => any_manager(view),
@@ -238,10 +285,10 @@ fn node_to_verify_on(
         ("", Some(_)) => {
             Err(Refusal::new("the cluster state is verified on a manager", "leave out --node"))
         }
-        (_, Some(node)) => check_node(view, node, elsewhere),
+        (_, Some(node)) => check_node(view, node, SELECT_NODE),
         (_, None) => {
             let cause = format!("volume {volume:?} is not claimed on any node");
-            Err(Refusal::new(cause, elsewhere))
+            Err(Refusal::new(cause, SELECT_NODE))
         }
     }
 }
@@ -261,48 +308,54 @@ pub(crate) fn check_node(view: &State, node: NodeId, hint: &str) -> Result<NodeI
     Ok(node)
 }
 
-fn restore(
-    view: &State,
-    source: Subject,
-    request: RestoreRequest,
-) -> Result<(Subject, NodeId, OperationKind)> {
-    let claim = view.claim(&source.0, source.1);
-    let elsewhere = "select the node to restore on with --node";
-    let unclaimed = || {
-        let cause = format!("volume {:?} is not claimed on any node", source.0);
-        Refusal::new(cause, elsewhere)
+fn assign_restore(view: &State, source: Subject, request: RestoreRequest) -> Result<Assignment> {
+    let (source, source_slot) = source;
+    let claimed_node = view.claim(&source, source_slot).map(|claim| claim.node);
+    let Some(node) = request.node.or(claimed_node) else {
+        let cause = format!("volume {source:?} is not claimed on any node");
+        return Err(Refusal::new(cause, SELECT_NODE));
     };
-    let node = request.node.or(claim.map(|claim| claim.node));
-    let node = check_node(view, node.ok_or_else(unclaimed)?, elsewhere)?;
+    check_node(view, node, SELECT_NODE)?;
+
     let subject = match request.new_name {
         Some(name) if !volume_claims::holders(view, &name).is_empty() => {
             let cause = format!("volume {name:?} already exists");
             return Err(Refusal::new(cause, "remove it, or choose another name"));
         }
-        Some(name) => (name, 1),
-        None => source.clone(),
+        Some(name) => (name, FIRST_COPY),
+        None => (source.clone(), source_slot),
     };
-    crate::host_paths::check_node(view, &subject.0, node)?;
-    crate::replicated::check_access(view, &subject.0, node)?;
-    let replaced = view.claim(&subject.0, subject.1);
+    let (volume, slot) = &subject;
+    crate::host_paths::check_node(view, volume, node)?;
+    crate::replicated::check_access(view, volume, node)?;
+
+    let replaced = view.claim(volume, *slot);
     check_fence(view, replaced, request.abandoned)?;
-    let mut others = view.claims_of(&subject.0).filter(|c| c.slot != subject.1);
-    let moves = replaced.is_none_or(|claim| claim.node != node);
-    if let Some(other) = others.find(|other| moves && other.node == node) {
-        let (name, slot) = (view.node_name(node), other.slot);
-        let cause = format!("node {name} holds the copy of replica {slot}");
-        return Err(Refusal::new(cause, elsewhere));
+    if replaced.is_none_or(|claim| claim.node != node) {
+        check_new_node(view, &subject, node)?;
     }
-    if moves {
-        crate::moves::check_constraints(view, &[subject.clone()].into(), node)?;
-    }
+
     let work = OperationKind::Restore(Restore {
-        source: source.0,
-        source_slot: source.1,
+        source,
+        source_slot,
         snapshot: request.snapshot,
         abandoned: request.abandoned,
     });
-    Ok((subject, node, work))
+    Ok(Assignment { subject, node, work })
+}
+
+/// Checks the node to which a restore brings a claim.
+fn check_new_node(view: &State, subject: &Subject, node: NodeId) -> Result<()> {
+    let (volume, slot) = subject;
+    if let Some(other) =
+        view.claims_of(volume).find(|claim| claim.slot != *slot && claim.node == node)
+    {
+        let name = view.node_name(node);
+        let cause = format!("node {name} holds the copy of replica {}", other.slot);
+        return Err(Refusal::new(cause, SELECT_NODE));
+    }
+
+    crate::moves::check_constraints(view, &[subject.clone()].into(), node)
 }
 
 /// Refuses a restore while the claim's node is down, unless the operator has abandoned that node.
@@ -313,6 +366,7 @@ fn check_fence(view: &State, claim: Option<&Arc<Claim>>, abandoned: Option<NodeI
         let cause = format!("node {} does not hold the volume", view.node_name(node));
         return Err(Refusal::new(cause, "leave out --abandon"));
     }
+
     let is_down = |node: &NodeId| view.is_node_lost(*node) && view.nodes().contains(*node);
     match holder.filter(is_down).map(|node| view.node_name(node)) {
         Some(node) if abandoned.is_none() => Err(Refusal::new(

@@ -16,13 +16,15 @@ use crate::schedule::Subject;
 
 /// The operations that advance together with this one, including itself, by ID.
 pub(crate) fn batch<'a>(view: &'a State, operation: &'a Operation) -> Vec<&'a Operation> {
-    let is_restore = |one: &Operation| matches!(one.work, OperationKind::Restore(_));
+    let is_restore = |other: &Operation| matches!(other.work, OperationKind::Restore(_));
     if !is_restore(operation) {
         return vec![operation];
     }
-    let key = |one: &Operation| (one.node, one.meta.created_at);
-    let all = view.operations().iter().map(|one| &**one);
-    all.filter(|one| is_restore(one) && key(one) == key(operation)).collect()
+    let batch_key = |other: &Operation| (other.node, other.meta.created_at);
+    let operations = view.operations().iter().map(|other| &**other);
+    operations
+        .filter(|other| is_restore(other) && batch_key(other) == batch_key(operation))
+        .collect()
 }
 
 /// The node that the operator has declared to be off.
@@ -41,10 +43,10 @@ pub fn is_silent(view: &State, node: NodeId) -> bool {
 
 /// Why a restore that has not begun to replace data must not continue.
 pub(crate) fn failure_reason(view: &State, operation: &Operation) -> Option<String> {
-    let old = abandoned(operation).and_then(|id| view.nodes().get(id));
+    let abandoned_node = abandoned(operation).and_then(|id| view.nodes().get(id));
     // A node that was switched off a moment before the restore still counts as ready. Only a later
     // change of its record shows that it runs.
-    let returned = old.filter(|node| {
+    let returned = abandoned_node.filter(|node| {
         !is_silent(view, node.id) && node.meta.updated_at > operation.meta.created_at
     });
     if let Some(node) = returned {
@@ -53,6 +55,7 @@ pub(crate) fn failure_reason(view: &State, operation: &Operation) -> Option<Stri
             "node {name} is back, and its data is newer than the backup; nothing was replaced"
         ));
     }
+
     let mut others = batch(view, operation).into_iter();
     let failed = others.find(|other| other.phase == Phase::Failed)?;
     Some(format!("volume {:?} must be on the same node, and its restore has failed", failed.volume))
@@ -60,15 +63,22 @@ pub(crate) fn failure_reason(view: &State, operation: &Operation) -> Option<Stri
 
 /// The other claims that must be on the same node as these, and whose nodes are up.
 pub(crate) fn companions<'a>(view: &'a State, claims: &BTreeSet<Subject>) -> Vec<&'a Claim> {
+    if !view.pins_volumes() {
+        return Vec::new();
+    }
+
     let mut connected = BTreeSet::new();
-    for own in claims.iter().filter(|_| view.pins_volumes()) {
-        if !connected.contains(own) {
-            connected.extend(Group::around(view, &own.0, own.1).claims);
+    for subject @ (volume, slot) in claims {
+        if !connected.contains(subject) {
+            connected.extend(Group::around(view, volume, *slot).claims);
         }
     }
-    let others = connected.difference(claims);
-    let others = others.filter_map(|(volume, slot)| Some(&**view.claim(volume, *slot)?));
-    others.filter(|c| !is_silent(view, c.node)).collect()
+
+    connected
+        .difference(claims)
+        .filter_map(|(volume, slot)| Some(&**view.claim(volume, *slot)?))
+        .filter(|claim| !is_silent(view, claim.node))
+        .collect()
 }
 
 /// Returns a claim that a restore would leave behind on a node that is up, so that no node could
@@ -77,12 +87,20 @@ pub fn separated_by<'a>(view: &'a State, request: &OperationRequest) -> Option<&
     let RequestKind::Restore(restore) = &request.kind else {
         return None;
     };
-    let to = restore.node.filter(|_| restore.new_name.is_none())?;
+    if restore.new_name.is_some() {
+        return None;
+    }
+
+    let to = restore.node?;
     let slot = slot_of(view, &request.volume, request.slot).ok()?;
-    view.claim(&request.volume, slot).filter(|claim| claim.node != to)?;
-    let others = companions(view, &[(request.volume.clone(), slot)].into());
+    if view.claim(&request.volume, slot)?.node == to {
+        return None;
+    }
+
     // A restore that brings a volume to others of its group repairs a split.
-    let joins_others = others.iter().any(|claim| claim.node == to);
-    let mut left = others.into_iter().filter(|_| !joins_others);
-    left.find(|claim| Some(claim.node) != restore.abandoned)
+    let others = companions(view, &[(request.volume.clone(), slot)].into());
+    if others.iter().any(|claim| claim.node == to) {
+        return None;
+    }
+    others.into_iter().find(|claim| Some(claim.node) != restore.abandoned)
 }

@@ -9,7 +9,7 @@ use template::spec::{TemplateContext, expand_text};
 use types::backup::{Method, PAUSE_DEFAULT, Retention};
 use types::node::Platform;
 use types::one_off::OneOff;
-use types::options::Schedule;
+use types::options::{Concurrency, MissedRuns, Schedule};
 use types::{Claim, NodeId, NodeRole, NodeState, Service, ServiceMode, Target, Task};
 use types::{TaskId, Timestamp};
 
@@ -17,6 +17,12 @@ use crate::settings::BackupSettings;
 
 /// Maximum number of replicas of one service whose volumes are backed up.
 const SLOTS_MAX: u64 = 1_000;
+
+/// The slot of a volume that has a single copy.
+pub(crate) const FIRST_COPY: u64 = 1;
+
+/// Stands for the slot of a volume that cannot have a claim.
+const UNCLAIMED: u64 = 0;
 
 /// What gets backed up: a volume name and the slot of its claim. An empty name stands for the
 /// cluster state.
@@ -44,6 +50,14 @@ pub(crate) struct Scheduled<'a> {
     pub(crate) since: Timestamp,
 }
 
+/// The backup settings that one service gives one copy of a volume.
+struct Declaration<'a> {
+    subject: Subject,
+    service: &'a str,
+    is_read_only: bool,
+    settings: Result<BackupSettings, String>,
+}
+
 /// Parses a cron schedule.
 ///
 /// # Errors
@@ -52,8 +66,8 @@ pub fn calendar(cron: &str, time_zone: &str) -> Result<Calendar, String> {
     let schedule = Schedule {
         cron: cron.to_owned(),
         time_zone: time_zone.to_owned(),
-        concurrency: <_>::default(),
-        missed: <_>::default(),
+        concurrency: Concurrency::default(),
+        missed: MissedRuns::default(),
         history: 0,
     };
     let calendar = Calendar::of(&schedule).map_err(|error| error.to_string())?;
@@ -70,39 +84,58 @@ pub(crate) fn has_settings(service: &Service) -> bool {
 
 /// The names of the services whose volumes are backed up to a target.
 pub fn users_of<'a>(view: &'a State, target: &str) -> BTreeSet<&'a str> {
-    let names_it = |service: &&Arc<Service>| {
-        let mounts = volume_claims::named_volumes(&service.spec);
-        let mut all = mounts.filter_map(|mount| BackupSettings::of("", mount).ok().flatten());
-        all.any(|settings| settings.target.eq_ignore_ascii_case(target))
+    let uses_target = |service: &&Arc<Service>| {
+        volume_claims::named_volumes(&service.spec)
+            .filter_map(|mount| BackupSettings::of("", mount).ok().flatten())
+            .any(|settings| settings.target.eq_ignore_ascii_case(target))
     };
-    let users = view.services().iter().filter(names_it);
-    users.map(|s| s.spec.annotations.name.as_str()).collect()
+    view.services()
+        .iter()
+        .filter(uses_target)
+        .map(|service| service.spec.annotations.name.as_str())
+        .collect()
 }
 
 /// Returns the backup settings that services declare, for each copy of a volume. Slot 0 stands for
 /// a volume that cannot have a claim. If several services mount a volume, writable mounts take
 /// precedence, then the service whose name sorts first.
 pub(crate) fn declared(view: &State) -> BTreeMap<Subject, Result<BackupSettings, String>> {
-    let mut found = Vec::new();
-    for service in view.services().iter().filter(|s| has_settings(s)) {
-        let name = service.spec.annotations.name.as_str();
+    let mut declarations = Vec::new();
+    for service in view.services().iter().filter(|service| has_settings(service)) {
         for task in tasks_of(service) {
-            for one in volume_claims::uses(view, &task) {
-                let mut mounts = volume_claims::named_volumes(&service.spec);
-                let mount =
-                    mounts.find(|m| m.source == one.mount.source && BackupSettings::are_given(m));
-                let settings = mount.and_then(|mount| BackupSettings::of(name, mount).transpose());
-                let settings =
-                    settings.map(|read| read.and_then(|read| expand_command(read, &task)));
-                let rank = (one.mount.readonly, name);
-                let subject = (one.volume, one.slot.unwrap_or(0));
-                found.extend(settings.map(|settings| (rank, subject, settings)));
-            }
+            declarations.extend(declarations_of(view, service, &task));
         }
     }
-    found.sort_by_key(|(rank, ..)| std::cmp::Reverse(*rank));
-    let all = found.into_iter();
-    all.map(|(_, subject, settings)| (subject, settings)).collect()
+
+    // The map keeps the last declaration of each subject.
+    declarations.sort_by_key(|declaration| {
+        std::cmp::Reverse((declaration.is_read_only, declaration.service))
+    });
+    declarations
+        .into_iter()
+        .map(|declaration| (declaration.subject, declaration.settings))
+        .collect()
+}
+
+fn declarations_of<'a>(
+    view: &State,
+    service: &'a Service,
+    task: &Task,
+) -> impl Iterator<Item = Declaration<'a>> {
+    let name = service.spec.annotations.name.as_str();
+    volume_claims::uses(view, task).into_iter().filter_map(move |used| {
+        // A service may mount a volume twice, with the labels on only one of the mounts.
+        let labeled = volume_claims::named_volumes(&service.spec)
+            .find(|mount| mount.source == used.mount.source && BackupSettings::are_given(mount))?;
+        let settings = BackupSettings::of(name, labeled).transpose()?;
+
+        Some(Declaration {
+            subject: (used.volume, used.slot.unwrap_or(UNCLAIMED)),
+            service: name,
+            is_read_only: used.mount.readonly,
+            settings: settings.and_then(|settings| expand_command(settings, task)),
+        })
+    })
 }
 
 /// Returns the services that may start tasks on a volume's next node. A one-off command does not,
@@ -136,52 +169,70 @@ fn expand_command(mut settings: BackupSettings, task: &Task) -> Result<BackupSet
 
 /// Returns all recurring backups. A claimed volume is included only once it has been created.
 pub(crate) fn jobs(view: &State) -> Vec<Job<'_>> {
-    let of_volumes = declared(view).into_iter();
-    let of_volumes =
-        of_volumes.filter_map(|(subject, settings)| of_volume(view, subject, settings));
-    let targets = view.targets().iter();
-    let targets = targets.filter(|t| t.has_cluster_state && t.is_confirmed && !t.is_read_only);
-    let of_cluster = targets.map(|target| {
-        let settings = BackupSettings {
-            target: target.name().to_owned(),
-            cron: None,
-            retention: None,
-            method: Method::Snapshot(PAUSE_DEFAULT),
-        };
-        Job {
-            subject: (String::new(), 1),
-            target: target.name().to_owned(),
-            schedule: resolve_schedule(target, settings, None),
-        }
-    });
-    of_cluster.chain(of_volumes).collect()
+    let volume_jobs = declared(view)
+        .into_iter()
+        .filter_map(|(subject, settings)| volume_job(view, subject, settings));
+    let cluster_jobs = view
+        .targets()
+        .iter()
+        .filter(|target| target.has_cluster_state && target.is_confirmed && !target.is_read_only)
+        .map(|target| cluster_state_job(target));
+    cluster_jobs.chain(volume_jobs).collect()
 }
 
-fn of_volume(
+fn cluster_state_job(target: &Target) -> Job<'_> {
+    let settings = BackupSettings {
+        target: target.name().to_owned(),
+        cron: None,
+        retention: None,
+        method: Method::Snapshot(PAUSE_DEFAULT),
+    };
+    Job {
+        subject: (String::new(), FIRST_COPY),
+        target: target.name().to_owned(),
+        schedule: resolve_schedule(target, settings, None),
+    }
+}
+
+fn volume_job(
     view: &State,
     subject: Subject,
     settings: Result<BackupSettings, String>,
 ) -> Option<Job<'_>> {
-    let claim = view.claim(&subject.0, subject.1).filter(|c| c.created);
-    if claim.is_none() && subject.1 != 0 {
+    let (volume, slot) = &subject;
+    let claim = view.claim(volume, *slot).filter(|claim| claim.created);
+    if claim.is_none() && *slot != UNCLAIMED {
         return None;
     }
-    let named = settings.as_ref().map_or("", |settings| &settings.target);
-    let target = view.target(named).filter(|_| settings.is_ok());
-    let name = target.map_or(named, |target| target.name()).to_owned();
-    // After a failover the task uses a new copy. Backing that up would make the retention policy
-    // delete the backups of the original data.
-    let has_failed_over = claim.is_some_and(|claim| !claim.left_on.is_empty());
-    let schedule = settings.and_then(|settings| match target {
-        _ if has_failed_over => Err("its task has failed over to another copy\nhint: restore the \
-                                     volume, or pin it to the node whose data you want to keep"
-            .to_owned()),
-        _ if claim.is_none() => Err("only pinned local volumes can be backed up".to_owned()),
+
+    let settings = match settings {
+        Ok(settings) => settings,
+        Err(why) => return Some(Job { subject, target: String::new(), schedule: Err(why) }),
+    };
+
+    let target = view.target(&settings.target);
+    let name = target.map_or(settings.target.as_str(), |target| target.name()).to_owned();
+    let schedule = check_claim(claim).and_then(|()| match target {
         Some(target) if target.is_read_only => Err(format!("target {name} is read-only")),
         Some(target) if target.is_confirmed => resolve_schedule(target, settings, claim),
         _ => Err(format!("target {name} does not exist")),
     });
     Some(Job { subject, target: name, schedule })
+}
+
+fn check_claim(claim: Option<&Arc<Claim>>) -> Result<(), String> {
+    let Some(claim) = claim else {
+        return Err("only pinned local volumes can be backed up".to_owned());
+    };
+
+    // After a failover the task uses a new copy. Backing that up would make the retention policy
+    // delete the backups of the original data.
+    if !claim.left_on.is_empty() {
+        let why = "its task has failed over to another copy\nhint: restore the volume, or pin it \
+                   to the node whose data you want to keep";
+        return Err(why.to_owned());
+    }
+    Ok(())
 }
 
 fn resolve_schedule<'a>(
@@ -203,13 +254,13 @@ fn resolve_schedule<'a>(
 
 /// Picks a manager for an operation that needs no volume. After a failure on the manager `failed`,
 /// the next manager is preferred, because the failed one may lack restic.
-pub(crate) fn manager(view: &State, failed: Option<NodeId>) -> Option<NodeId> {
-    let managers = view.nodes().iter().filter(|n| n.role == NodeRole::Manager);
-    let ranked = managers.map(|node| {
+pub(crate) fn choose_manager(view: &State, failed: Option<NodeId>) -> Option<NodeId> {
+    let managers = view.nodes().iter().filter(|node| node.role == NodeRole::Manager);
+    let best = managers.min_by_key(|node| {
+        let is_down = node.status.state == NodeState::Down;
+        let is_ready = node.status.state == NodeState::Ready;
         let had_its_turn = failed.is_some_and(|failed| node.id <= failed);
-        let state = node.status.state;
-        let is_away = (state == NodeState::Down, state != NodeState::Ready);
-        (is_away, had_its_turn, node.id)
+        (is_down, !is_ready, had_its_turn, node.id)
     });
-    ranked.min().map(|(.., id)| id)
+    best.map(|node| node.id)
 }

@@ -35,35 +35,39 @@ impl BackupSettings {
         if let Some(key) = keys(mount).find(|key| !ALL.contains(key)) {
             return Err(format!("unknown label {key}; use {}", ALL.join(", ")));
         }
+
         let target = match label(mount, TARGET) {
             None if Self::are_given(mount) => return Err(format!("label {TARGET} is missing")),
             None | Some("") => return Ok(None),
             Some(target) => target.to_owned(),
         };
+
         let cron = label(mount, CRON);
-        let checked = cron.map(|cron| calendar(cron, "")).transpose();
-        checked.map_err(|why| format!("label {CRON}: {why}"))?;
+        if let Some(cron) = cron {
+            calendar(cron, "").map_err(|why| format!("label {CRON}: {why}"))?;
+        }
+
         let retention = label(mount, KEEP).map(str::parse).transpose();
         Ok(Some(Self {
             target,
             cron: cron.map(str::to_owned),
             retention: retention.map_err(|why| format!("label {KEEP}: {why}"))?,
-            method: method(service, mount)?,
+            method: read_method(service, mount)?,
         }))
     }
 }
 
 fn keys(mount: &Mount) -> impl Iterator<Item = &str> {
     let prefix = TARGET.trim_end_matches(".to");
-    let all = mount.volume.iter().flat_map(|volume| volume.labels.keys());
-    all.map(String::as_str).filter(move |key| key.starts_with(prefix))
+    let label_keys = mount.volume.iter().flat_map(|volume| volume.labels.keys());
+    label_keys.map(String::as_str).filter(move |key| key.starts_with(prefix))
 }
 
 fn label<'a>(mount: &'a Mount, key: &str) -> Option<&'a str> {
     Some(mount.volume.as_ref()?.labels.get(key)?.trim())
 }
 
-fn method(service: &str, mount: &Mount) -> Result<Method, String> {
+fn read_method(service: &str, mount: &Mount) -> Result<Method, String> {
     let command = label(mount, COMMAND).filter(|line| !line.is_empty());
     match (label(mount, HOW), command) {
         (None | Some("command"), Some(line)) => Ok(Method::Command {
@@ -89,13 +93,14 @@ fn method(service: &str, mount: &Mount) -> Result<Method, String> {
     }
 }
 
-fn seconds(mount: &Mount, key: &str, most: Duration) -> Result<Option<Duration>, String> {
+fn seconds(mount: &Mount, key: &str, max: Duration) -> Result<Option<Duration>, String> {
     let Some(text) = label(mount, key) else {
         return Ok(None);
     };
-    let most = most.as_secs();
+
+    let max_secs = max.as_secs();
     match text.strip_suffix('s').unwrap_or(text).parse() {
-        Ok(secs) if (1..=most).contains(&secs) => Ok(Some(Duration::from_secs(secs))),
-        _ => Err(format!("label {key} must be 1s to {most}s in whole seconds, not {text:?}")),
+        Ok(secs) if (1..=max_secs).contains(&secs) => Ok(Some(Duration::from_secs(secs))),
+        _ => Err(format!("label {key} must be 1s to {max_secs}s in whole seconds, not {text:?}")),
     }
 }

@@ -12,7 +12,7 @@ use super::applications::Applications;
 use super::{GroupState, Obstacle, Source};
 use crate::copies::HeldCopy;
 use crate::host_paths;
-use crate::moves::tasks_using;
+use crate::moves::{tasks_using, unmet_constraint};
 use crate::request::check_node;
 use crate::restore_group::companions;
 use crate::schedule::Subject;
@@ -71,12 +71,18 @@ struct Demand<'a> {
     application_nodes: BTreeSet<NodeId>,
 }
 
+/// A volume that is already on a node that is up, and so decides where its group goes.
+struct Anchor {
+    volume: String,
+    node: NodeId,
+}
+
 impl<'a> Destinations<'a> {
     pub(super) fn new(view: &'a State, lost: NodeId) -> Self {
         let others = view.nodes().iter().filter(|node| node.id != lost);
         let load = |node: NodeId| {
-            let claims = view.claims().iter().filter(|c| c.node == node).count();
-            let tasks = view.tasks().on_node(node).filter(|t| t.is_runnable());
+            let claims = view.claims().iter().filter(|claim| claim.node == node).count();
+            let tasks = view.tasks().on_node(node).filter(|task| task.is_runnable());
             Load::of(claims, tasks.map(|task| &**task))
         };
         Self {
@@ -101,86 +107,93 @@ impl<'a> Destinations<'a> {
             volumes,
             tasks,
         };
-        let only = match (self.anchor(claims, volumes), requested) {
-            (Some((volume, node)), Some(to)) if node != to => {
+
+        let required = match self.find_anchor(claims, volumes) {
+            Some(Anchor { volume, node }) if requested.is_some_and(|to| to != node) => {
                 return Err(Obstacle::Elsewhere { volume, node });
             }
-            (anchor, _) => requested.or(anchor.map(|(_, node)| node)),
+            Some(anchor) => Some(anchor.node),
+            None => requested,
         };
-        let (to, warning) = self.best(&demand, only)?;
+        let Rank { node: to, warning, .. } = self.best_node(&demand, required)?;
+
         let load = self.loads.entry(to).or_default();
         *load = load.plus(demand.load);
         self.applications.record(&demand.tasks, to);
         Ok(GroupState::Ready { to, warning })
     }
 
-    /// A volume of the group that is already on a node that is up, and that node.
-    fn anchor(
+    fn find_anchor(
         &self,
         claims: &BTreeSet<Subject>,
         volumes: &[(HeldCopy, Source)],
-    ) -> Option<(String, NodeId)> {
+    ) -> Option<Anchor> {
         let restored = volumes.iter().filter_map(|(copy, source)| match source {
             Source::Restored(slot) => self.view.claim(&copy.volume, *slot),
             Source::Backup | Source::Parent | Source::Empty => None,
         });
-        let mut all = (restored.map(|claim| &**claim)).chain(companions(self.view, claims));
-        let placed = all.next().map(|claim| (claim.volume.clone(), claim.node));
+        let mut placed = restored.map(|claim| &**claim).chain(companions(self.view, claims));
+        if let Some(claim) = placed.next() {
+            return Some(Anchor { volume: claim.volume.clone(), node: claim.node });
+        }
+
         // A replicated volume of the group can only continue on its standby.
-        placed.or_else(|| {
-            claims.iter().find_map(|(volume, _)| {
-                let spec = &self.view.mirror_of(volume)?.spec;
-                let standby = spec.standby.filter(|id| !self.view.is_node_lost(*id))?;
-                (spec.volumes.get(volume)?.stage.is_replicated()).then(|| (volume.clone(), standby))
-            })
+        claims.iter().find_map(|(volume, _)| {
+            let spec = &self.view.mirror_of(volume)?.spec;
+            let standby = spec.standby.filter(|id| !self.view.is_node_lost(*id))?;
+            let is_replicated = spec.volumes.get(volume)?.stage.is_replicated();
+            is_replicated.then(|| Anchor { volume: volume.clone(), node: standby })
         })
     }
 
-    fn best(
-        &self,
-        demand: &Demand<'_>,
-        only: Option<NodeId>,
-    ) -> Result<(NodeId, Option<String>), Obstacle> {
-        let nodes = self.view.nodes().iter().map(|node| &**node);
-        let nodes = nodes.filter(|n| n.id != self.lost && only.is_none_or(|only| only == n.id));
-        let (mut ranked, mut obstacles) = (Vec::new(), Vec::new());
-        for node in nodes {
+    fn best_node(&self, demand: &Demand<'_>, required: Option<NodeId>) -> Result<Rank, Obstacle> {
+        let candidates = self
+            .view
+            .nodes()
+            .iter()
+            .filter(|node| node.id != self.lost && required.is_none_or(|id| id == node.id));
+
+        let mut ranks = Vec::new();
+        let mut obstacles = Vec::new();
+        for node in candidates {
             match self.check(demand, node) {
-                Ok(()) => ranked.push(self.rank(demand, node)),
+                Ok(()) => ranks.push(self.rank(demand, node)),
                 Err(obstacle) => obstacles.push(obstacle),
             }
         }
+
         // A constraint is checked last, so it is the obstacle of the most suitable node.
-        let is_constraint = |obstacle: &Obstacle| matches!(obstacle, Obstacle::Constraint { .. });
-        let best = ranked.into_iter().min().ok_or_else(|| {
-            let nearest = obstacles.into_iter().max_by_key(is_constraint);
-            nearest.unwrap_or_else(|| Obstacle::NoDestination("there is no other node".to_owned()))
-        })?;
-        Ok((best.node, best.warning))
+        ranks.into_iter().min().ok_or_else(|| {
+            obstacles
+                .into_iter()
+                .max_by_key(|obstacle| matches!(obstacle, Obstacle::Constraint { .. }))
+                .unwrap_or_else(|| Obstacle::NoDestination("there is no other node".to_owned()))
+        })
     }
 
     fn check(&self, demand: &Demand<'_>, node: &Node) -> Result<(), Obstacle> {
-        let (view, name) = (self.view, self.view.node_name(node.id));
+        let view = self.view;
+        let name = view.node_name(node.id);
         let refuse = |why: String| Err(Obstacle::NoDestination(why));
         if !node.accepts_tasks() {
             return refuse(format!("node {name} does not accept tasks"));
         }
+
         for (copy, source) in demand.volumes {
             if *source == Source::Backup {
                 check_node(view, node.id, "")
                     .and_then(|node| host_paths::check_node(view, &copy.volume, node))
                     .map_err(|refusal| Obstacle::NoDestination(refusal.cause))?;
             }
-            let mut there = view.claims_of(&copy.volume).filter(|c| c.node == node.id);
-            if there.next().is_some() && !matches!(source, Source::Restored(_)) {
+            let has_claim = view.claims_of(&copy.volume).any(|claim| claim.node == node.id);
+            if has_claim && !matches!(source, Source::Restored(_)) {
                 let volume = &copy.volume;
                 return refuse(format!("node {name} holds another replica's copy of {volume:?}"));
             }
         }
+
         for task in &demand.tasks {
-            let mut all = task.spec().placement.iter().flat_map(|p| &p.constraints);
-            let holds = |one: &String| constraint::check_all(std::slice::from_ref(one), node);
-            if let Some(unmet) = all.find(|one| !holds(one)) {
+            if let Some(unmet) = unmet_constraint(task, node) {
                 return Err(Obstacle::Constraint {
                     service: task.service_annotations().name.clone(),
                     constraint: unmet.clone(),
@@ -194,6 +207,7 @@ impl<'a> Destinations<'a> {
     fn rank(&self, demand: &Demand<'_>, node: &Node) -> Rank {
         let name = self.view.node_name(node.id);
         let load = self.loads.get(&node.id).copied().unwrap_or_default();
+
         let rejection = demand.tasks.iter().find_map(|task| {
             let why = scheduler::explain::rejection_reason(self.view, task, node)?;
             let service = &task.service_annotations().name;
@@ -202,7 +216,8 @@ impl<'a> Destinations<'a> {
         let is_full = !load.plus(demand.load).fits(node);
         let full = || format!("node {name} has no room for all reservations of these services");
         let warning = rejection.or_else(|| is_full.then(full));
-        let mut empty = demand.volumes.iter().filter(|(_, s)| *s == Source::Empty);
+
+        let mut empty = demand.volumes.iter().filter(|(_, source)| *source == Source::Empty);
         Rank {
             has_warning: warning.is_some(),
             has_older_copy: empty.any(|(copy, _)| copy.other_copies.contains(&node.id)),
