@@ -29,21 +29,25 @@ fn held_volume(state: &State, copy: &HeldCopy) -> pb::HeldVolume {
 }
 
 /// Joins the first few names for a message.
-fn listed<T: AsRef<str>>(names: &[T]) -> String {
+fn join_names<T: AsRef<str>>(names: &[T]) -> String {
     const NAMED_MAX: usize = 3;
     let named: Vec<_> = names.iter().take(NAMED_MAX).map(AsRef::as_ref).collect();
-    match (&named[..], names.len() - named.len()) {
-        ([first @ .., last], 0) if !first.is_empty() => format!("{} and {last}", first.join(", ")),
-        (_, 0) => named.concat(),
-        (_, more) => format!("{} and {more} more", named.join(", ")),
+    let omitted = names.len() - named.len();
+    if omitted > 0 {
+        return format!("{} and {omitted} more", named.join(", "));
+    }
+
+    match &named[..] {
+        [] | [_] => named.concat(),
+        [first @ .., last] => format!("{} and {last}", first.join(", ")),
     }
 }
 
 /// A clause about one or several objects, such as "services a and b wait".
-fn clause<T: AsRef<str>>(noun: &str, names: &[T], [one, several]: [&str; 2]) -> Option<String> {
+fn clause<T: AsRef<str>>(noun: &str, names: &[T], [singular, plural]: [&str; 2]) -> Option<String> {
     match names.len() {
         0 => None,
-        1 => Some(format!("{noun} {} {one}", listed(names))),
-        _ => Some(format!("{noun}s {} {several}", listed(names))),
+        1 => Some(format!("{noun} {} {singular}", join_names(names))),
+        _ => Some(format!("{noun}s {} {plural}", join_names(names))),
     }
 }

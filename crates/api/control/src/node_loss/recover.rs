@@ -2,7 +2,7 @@
 //!
 //! A group is recovered in two steps. The first restores its backups. The second, which the caller
 //! requests once those have succeeded, moves the remaining claims. The cluster therefore never
-//! gives up a volume's data by itself.
+//! gives up a volume's data by itself. See `design/backups.md`.
 
 use cluster_state::{Action, Draft, Kind, State, Step};
 use types::claim::INVENTORY_NAMES_MAX;
@@ -27,8 +27,7 @@ const ABANDONED: &str = "an operator has declared it to be off";
 
 /// Describes what a recovery would do now.
 pub fn plan(state: &State, request: &pb::RecoveryRequest) -> Result<pb::RecoveryPlan> {
-    let (recovery, copies) = read(state, request)?;
-    let node = state.nodes().get(recovery.node);
+    let recovery = validate(state, request)?;
     if !is_silent(state, recovery.node) {
         let host = hint::node(state, recovery.node);
         return Err(ControlError::Precondition(format!(
@@ -36,12 +35,14 @@ pub fn plan(state: &State, request: &pb::RecoveryRequest) -> Result<pb::Recovery
              moment; otherwise move its data with `swarmctl node drain --move-volumes {host}`"
         )));
     }
-    let groups = recovery.plan(state, copies);
+
+    let groups = recovery.plan(state, lost_copies(state, recovery.node, request));
+    let node = state.nodes().get(recovery.node);
     let targets = state.targets().iter().filter(|target| target.is_confirmed);
     Ok(pb::RecoveryPlan {
         hostname: state.node_name(recovery.node),
         is_awaited: !state.is_node_lost(recovery.node),
-        groups: groups.iter().map(|g| group(state, &recovery, g)).collect(),
+        groups: groups.iter().map(|group| describe_group(state, &recovery, group)).collect(),
         targets: targets.map(|target| target.name().to_owned()).collect(),
         next_step: node.map_or_else(String::new, |node| hint::remove_node(state, node.id)),
     })
@@ -54,7 +55,9 @@ pub fn abandon(draft: &mut Draft, id: &str) -> Result<()> {
     if node.status.state != NodeState::Unknown {
         return Ok(());
     }
-    (node.status.state, node.status.message) = (NodeState::Down, ABANDONED.to_owned());
+
+    node.status.state = NodeState::Down;
+    node.status.message = ABANDONED.to_owned();
     crud::run(draft, Action::Update(node.into()))
 }
 
@@ -65,12 +68,14 @@ pub fn advance(
     entropy: &mut dyn Entropy,
 ) -> Result<pb::RecoveryProgress> {
     let state = draft.state().clone();
-    let (recovery, copies) = read(&state, request)?;
-    let (requested, others): (Vec<_>, Vec<_>) =
-        (copies.into_iter()).partition(|copy| request.volumes.contains(&copy.volume));
+    let recovery = validate(&state, request)?;
+    let (requested, others): (Vec<_>, Vec<_>) = lost_copies(&state, recovery.node, request)
+        .into_iter()
+        .partition(|copy| request.volumes.contains(&copy.volume));
     if let Some(copy) = requested.first() {
         check_still_lost(&state, recovery.node, copy)?;
     }
+
     let mut started = Vec::new();
     for group in recovery.plan(&state, requested) {
         if let Some(other) = others.iter().find(|copy| group.includes(&copy.volume)) {
@@ -80,16 +85,18 @@ pub fn advance(
                 other.volume
             )));
         }
+
         match &group.state {
             GroupState::Active { operations, .. } => started.extend(operations),
             GroupState::Ready { to, .. } => {
-                started.extend(start(draft, &recovery, &group, *to, entropy)?);
+                started.extend(advance_group(draft, &recovery, &group, *to, entropy)?);
             }
             GroupState::Blocked(why) => {
-                return Err(ControlError::Precondition(problem(&state, &recovery, why)));
+                return Err(ControlError::Precondition(describe_obstacle(&state, &recovery, why)));
             }
         }
     }
+
     let operations = started.into_iter().map(|id| status_of(draft.state(), id));
     Ok(pb::RecoveryProgress { operations: operations.collect::<Result<_>>()? })
 }
@@ -107,7 +114,7 @@ fn check_still_lost(state: &State, node: NodeId, copy: &HeldCopy) -> Result<()> 
 }
 
 /// Starts the restores of a group. If it needs none, moves its claims instead.
-fn start(
+fn advance_group(
     draft: &mut Draft,
     recovery: &Recovery,
     group: &RecoveryGroup,
@@ -124,10 +131,13 @@ fn start(
     if !started.is_empty() {
         return Ok(started);
     }
+
     for (copy, source) in &group.volumes {
         for slot in copy.slots.iter().copied() {
             match source {
-                Source::Restored(restored) => follow(draft, &copy.volume, slot, *restored)?,
+                Source::Restored(restored) => {
+                    share_restored_copy(draft, &copy.volume, slot, *restored)?
+                }
                 Source::Parent | Source::Empty => pin(draft, &copy.volume, slot, to, entropy)?,
                 Source::Backup => {}
             }
@@ -137,18 +147,24 @@ fn start(
 }
 
 /// Lets a replica use the copy that was restored for another one, as it did on the lost node.
-fn follow(draft: &mut Draft, name: &str, slot: u64, restored: u64) -> Result<()> {
+fn share_restored_copy(draft: &mut Draft, name: &str, slot: u64, restored_slot: u64) -> Result<()> {
     let state = draft.state().clone();
-    let claims = state.claim(name, slot).zip(state.claim(name, restored));
-    let (own, restored) = claims.ok_or_else(|| ControlError::not_found(Kind::Claim, name))?;
-    let next =
-        Claim { id: own.id, meta: own.meta, slot, pinned: own.pinned, ..Claim::clone(restored) };
-    crud::run(draft, Action::Update(next.into()))?;
-    let uses_it = |task: &&std::sync::Arc<types::Task>| {
-        let mut all = volume_claims::uses(&state, task).into_iter();
-        all.any(|one| one.volume == name && one.slot == Some(slot))
-    };
-    volume::evict(draft, state.tasks().on_node(own.node).filter(uses_it)).map(drop)
+    let find_claim =
+        |slot| state.claim(name, slot).ok_or_else(|| ControlError::not_found(Kind::Claim, name));
+    let lost = find_claim(slot)?;
+    let restored = find_claim(restored_slot)?;
+
+    let moved =
+        Claim { id: lost.id, meta: lost.meta, slot, pinned: lost.pinned, ..Claim::clone(restored) };
+    crud::run(draft, Action::Update(moved.into()))?;
+
+    // The replica's task waits on the lost node until it is evicted.
+    let waiting = state.tasks().on_node(lost.node).filter(|task| {
+        volume_claims::uses(&state, task)
+            .iter()
+            .any(|used| used.volume == name && used.slot == Some(slot))
+    });
+    volume::evict(draft, waiting).map(drop)
 }
 
 /// Binds a claim to a node that need not have the volume.
@@ -169,8 +185,8 @@ fn pin(
     volume::pin(draft, &request, entropy).map(drop)
 }
 
-/// Validates a request, and returns it with the copies that its node holds.
-fn read(state: &State, request: &pb::RecoveryRequest) -> Result<(Recovery, Vec<HeldCopy>)> {
+/// Validates a request, and returns the operator's choices.
+fn validate(state: &State, request: &pb::RecoveryRequest) -> Result<Recovery> {
     crud::require_level(state, BACKUPS, "recovering a node")?;
     if request.volumes.len() > GROUP_VOLUMES_MAX
         || request.found_backups.len() > INVENTORY_NAMES_MAX
@@ -179,14 +195,22 @@ fn read(state: &State, request: &pb::RecoveryRequest) -> Result<(Recovery, Vec<H
             "a request can name {GROUP_VOLUMES_MAX} volumes and {INVENTORY_NAMES_MAX} backups"
         )));
     }
+
     let node = crud::parse_id::<Node>(&request.node_id)?;
-    let to = Some(&request.destination_id).filter(|id| !id.is_empty());
-    let to = to.map(|id| crud::find(state.nodes(), id)).transpose()?;
-    let recovery = Recovery { node, to: to.map(|node| node.id), allow_empty: request.allow_empty };
-    if recovery.to == Some(node) {
+    let to = match request.destination_id.as_str() {
+        "" => None,
+        id => Some(crud::find(state.nodes(), id)?.id),
+    };
+    if to == Some(node) {
         let text = "the destination must be a different node from the lost one";
         return Err(ControlError::Argument(text.to_owned()));
     }
+
+    Ok(Recovery { node, to, allow_empty: request.allow_empty })
+}
+
+/// Returns the copies that need a recovery, including the backups that the caller has found.
+fn lost_copies(state: &State, node: NodeId, request: &pb::RecoveryRequest) -> Vec<HeldCopy> {
     let mut copies = Copies::of(state);
     for found in &request.found_backups {
         let backup = LastBackup {
@@ -198,18 +222,19 @@ fn read(state: &State, request: &pb::RecoveryRequest) -> Result<(Recovery, Vec<H
         };
         copies.add_backup(&found.volume, backup);
     }
+
     let mut held = copies.on(node);
     held.retain(|copy| !is_replicated(state, &copy.volume));
-    Ok((recovery, held))
+    held
 }
 
 /// Whether a volume's standby may have newer data than any backup.
 fn is_replicated(state: &State, volume: &str) -> bool {
-    let member = (state.mirror_of(volume)).and_then(|mirror| mirror.spec.volumes.get(volume));
+    let member = state.mirror_of(volume).and_then(|mirror| mirror.spec.volumes.get(volume));
     member.is_some_and(|member| member.stage.is_replicated())
 }
 
-fn group(state: &State, recovery: &Recovery, group: &RecoveryGroup) -> pb::RecoveryGroup {
+fn describe_group(state: &State, recovery: &Recovery, group: &RecoveryGroup) -> pb::RecoveryGroup {
     let volume = |(copy, source): &(HeldCopy, Source)| pb::RecoveredVolume {
         volume: Some(held_volume(state, copy)),
         source: match source {
@@ -219,11 +244,14 @@ fn group(state: &State, recovery: &Recovery, group: &RecoveryGroup) -> pb::Recov
         }
         .into(),
     };
-    let mut shown =
-        pb::RecoveryGroup { volumes: group.volumes.iter().map(volume).collect(), ..<_>::default() };
+    let mut shown = pb::RecoveryGroup {
+        volumes: group.volumes.iter().map(volume).collect(),
+        ..pb::RecoveryGroup::default()
+    };
+
     let to = match &group.state {
         GroupState::Ready { to, warning } => {
-            let unconfirmed = || unconfirmed(state, recovery.node, group);
+            let unconfirmed = || warn_of_newer_copy(state, recovery.node, group);
             shown.warning = warning.clone().or_else(unconfirmed).unwrap_or_default();
             to
         }
@@ -232,16 +260,18 @@ fn group(state: &State, recovery: &Recovery, group: &RecoveryGroup) -> pb::Recov
             to
         }
         GroupState::Blocked(why) => {
-            shown.problem = problem(state, recovery, why);
+            shown.problem = describe_obstacle(state, recovery, why);
             return shown;
         }
     };
-    (shown.destination_id, shown.destination) = (to.to_string(), state.node_name(*to));
+
+    shown.destination_id = to.to_string();
+    shown.destination = state.node_name(*to);
     shown
 }
 
 /// Warns if another node may have newer data, of which a restored cluster state knows nothing.
-fn unconfirmed(state: &State, lost: NodeId, group: &RecoveryGroup) -> Option<String> {
+fn warn_of_newer_copy(state: &State, lost: NodeId, group: &RecoveryGroup) -> Option<String> {
     let volumes = group.volumes.iter();
     let mut claims = volumes.flat_map(|(copy, _)| state.claims_of(&copy.volume));
     claims.find_map(|claim| {
@@ -252,7 +282,7 @@ fn unconfirmed(state: &State, lost: NodeId, group: &RecoveryGroup) -> Option<Str
 }
 
 /// Describes an obstacle, with a hint.
-fn problem(state: &State, recovery: &Recovery, obstacle: &Obstacle) -> String {
+fn describe_obstacle(state: &State, recovery: &Recovery, obstacle: &Obstacle) -> String {
     let (cause, hint) = match obstacle {
         Obstacle::TooLarge => (
             format!("more than {GROUP_VOLUMES_MAX} volumes must be on one node"),
@@ -278,7 +308,8 @@ fn problem(state: &State, recovery: &Recovery, obstacle: &Obstacle) -> String {
             format!("bring the node back; {}", hint::start_empty(state, recovery.node)),
         ),
         Obstacle::Constraint { service, constraint, node } => {
-            let (name, quoted) = (state.node_name(*node), constraint.replace('\'', "'\\''"));
+            let name = state.node_name(*node);
+            let quoted = constraint.replace('\'', "'\\''");
             (
                 format!(
                     "node {name} does not satisfy constraint {constraint:?} of service {service}"
@@ -301,5 +332,6 @@ fn problem(state: &State, recovery: &Recovery, obstacle: &Obstacle) -> String {
             "select or add a node that is active".to_owned(),
         ),
     };
+
     format!("{cause}\nhint: {hint}")
 }

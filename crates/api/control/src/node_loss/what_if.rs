@@ -3,6 +3,9 @@
 //! The leader's own stages run on a copy of the cluster state in which the node is down, so the
 //! prediction follows every rule of the orchestrator and the scheduler. The work is bounded by a
 //! budget, and the nodes that hold data are examined first.
+//!
+//! `dry_run` computes the state after a loss, with the failovers that `replication` predicts.
+//! `services` compares it with the state before, and `summary` ranks and describes the result.
 
 pub(crate) mod dry_run;
 mod replication;
@@ -69,6 +72,7 @@ pub(super) fn predict_within(
         let text = format!("the cluster has too many tasks: a prediction may take {work} steps");
         ControlError::TooLarge(text)
     };
+
     let mut budget = Budget(work);
     let sleeping = dry_run::sleeping_services(state);
     let awake = dry_run::wake(state, &sleeping, now);
@@ -83,15 +87,18 @@ pub(super) fn predict_within(
         managers,
         now,
     };
-    let examined = candidates.iter();
-    let examined = examined.map_while(|node| forecast.loss_of(node, &mut budget));
-    let mut nodes: Vec<_> = examined.collect();
+
+    let mut nodes: Vec<_> =
+        candidates.iter().map_while(|node| forecast.loss_of(node, &mut budget)).collect();
     if nodes.is_empty() && !candidates.is_empty() {
         return Err(too_large());
     }
     let nodes_omitted = u32::try_from(candidates.len() - nodes.len()).unwrap_or(u32::MAX);
+
     nodes.sort_by_cached_key(|node| (Reverse(summary::severity(node)), node.hostname.clone()));
-    nodes.truncate(if request.worst_only { 1 } else { usize::MAX });
+    if request.worst_only {
+        nodes.truncate(1);
+    }
     nodes.iter_mut().for_each(shorten);
     Ok(pb::WhatIfResponse { nodes, nodes_omitted, is_single_node: state.nodes().len() == 1 })
 }
@@ -110,10 +117,15 @@ fn candidates<'a>(state: &'a State, id: &str) -> Result<Vec<&'a Node>, ControlEr
             Ok(vec![node])
         };
     }
+
     let claims = state.claims().iter().filter(|claim| claim.pinned);
     let holders: BTreeSet<_> = claims.map(|claim| claim.node).collect();
-    let nodes = state.nodes().iter().map(|node| &**node);
-    let mut nodes: Vec<_> = nodes.filter(|node| !state.is_node_lost(node.id)).collect();
+    let mut nodes: Vec<_> = state
+        .nodes()
+        .iter()
+        .map(|node| &**node)
+        .filter(|node| !state.is_node_lost(node.id))
+        .collect();
     nodes.sort_by_cached_key(|node| {
         let tasks = state.tasks().on_node(node.id).count();
         Reverse((holders.contains(&node.id), tasks))
@@ -137,12 +149,17 @@ struct Forecast<'a> {
 impl Forecast<'_> {
     /// Returns `None` if the budget is used up.
     fn loss_of(&self, node: &Node, budget: &mut Budget) -> Option<pb::NodeImpact> {
-        let (before, quorum) = (self.before, quorum(&self.managers.members, node.id));
+        let before = self.before;
+        let quorum = quorum_without(&self.managers.members, node.id);
         let has_leader = quorum != Quorum::Lost;
+
+        // Let the cluster react to the loss. Without a leader, it does not.
         let down = dry_run::with_node_down(before, node.id, self.now, budget)?;
         let effects = replication::effects(before, node.id, has_leader);
-        let down = replication::fail_over(down, &effects, self.now);
-        let after = if has_leader { dry_run::settle(down, self.now, budget)? } else { down };
+        let failed_over = replication::fail_over(down, &effects, self.now);
+        let after =
+            if has_leader { dry_run::settle(failed_over, self.now, budget)? } else { failed_over };
+
         let comparison = Comparison {
             before,
             after: &after,
@@ -154,16 +171,23 @@ impl Forecast<'_> {
         let mut services = comparison.impacts();
         let mut routes = failed_routes(before, &services, entries == [node.id]);
         let mut volumes = self.copies.on(node.id);
-        volumes.retain(|copy| !copy.is_in_memory && !effects.iter().any(|e| e.keeps(&copy.volume)));
-        let mut replicated: Vec<_> = effects.iter().flat_map(|e| e.impacts(before)).collect();
+        volumes.retain(|copy| {
+            !copy.is_in_memory && !effects.iter().any(|effect| effect.keeps(&copy.volume))
+        });
+        let mut replicated: Vec<_> =
+            effects.iter().flat_map(|effect| effect.impacts(before)).collect();
+
         if !self.stack.is_empty() {
             services.retain(|service| self.is_in_stack(&service.name));
             routes.retain(|route| self.is_in_stack(&route.service));
             volumes.retain(|copy| copy.services.iter().any(|name| self.is_in_stack(name)));
-            replicated.retain(|one| self.is_mounted_by_stack(&one.volume));
+            replicated.retain(|impact| self.is_mounted_by_stack(&impact.volume));
         }
-        replicated.sort_by_key(|one| (!one.successor.is_empty(), !one.is_primary));
+
+        // The lists may be cut short, so the worst entries come first.
+        replicated.sort_by_key(|impact| (!impact.successor.is_empty(), !impact.is_primary));
         volumes.sort_by_key(|copy| (copy.services.is_empty(), copy.backup.is_some()));
+
         let mut impact = pb::NodeImpact {
             node_id: node.id.to_string(),
             hostname: before.node_name(node.id),
@@ -174,25 +198,41 @@ impl Forecast<'_> {
             has_unprotected_hosts: self.has_unprotected_hosts && entries.contains(&node.id),
             services,
             routes,
-            volumes: volumes.iter().map(|c| held_volume(before, c)).collect(),
+            volumes: volumes.iter().map(|copy| held_volume(before, copy)).collect(),
             replicated_volumes: replicated,
             lost_images: lost_images(before, &self.managers.blobs, node.id),
-            ..<_>::default()
+            ..pb::NodeImpact::default()
         };
+
         impact.summary = summary::sentence(&impact);
-        let of_replication = (effects.iter()).find_map(|e| e.remedy(&impact.replicated_volumes));
-        impact.remedy = match of_replication {
-            Some(remedy) => remedy.to_owned(),
-            None => summary::remedy(before, &self.managers.members, node.id, &impact),
-        };
+        impact.remedy = self.remedy(node.id, &effects, &impact);
         Some(impact)
     }
 
+    /// Returns what would help most. A replicated volume that cannot fail over comes first.
+    fn remedy(
+        &self,
+        lost: NodeId,
+        effects: &[replication::Effect<'_>],
+        impact: &pb::NodeImpact,
+    ) -> String {
+        match effects.iter().find_map(|effect| effect.remedy(&impact.replicated_volumes)) {
+            Some(remedy) => remedy.to_owned(),
+            None => summary::remedy(self.before, &self.managers.members, lost, impact),
+        }
+    }
+
     fn is_mounted_by_stack(&self, volume: &str) -> bool {
-        let claim = self.before.claim(volume, 1);
-        let held = claim.map(|claim| self.copies.on(claim.node));
-        let own = held.iter().flatten().filter(|copy| copy.volume == volume);
-        (own.flat_map(|copy| &copy.services)).any(|name| self.is_in_stack(name))
+        // A replicated volume has a single claim, with slot 1.
+        let Some(claim) = self.before.claim(volume, 1) else {
+            return false;
+        };
+        self.copies
+            .on(claim.node)
+            .iter()
+            .filter(|copy| copy.volume == volume)
+            .flat_map(|copy| &copy.services)
+            .any(|name| self.is_in_stack(name))
     }
 
     fn is_in_stack(&self, service: &str) -> bool {
@@ -201,14 +241,14 @@ impl Forecast<'_> {
     }
 }
 
-fn quorum(members: &[Member], lost: NodeId) -> Quorum {
+fn quorum_without(members: &[Member], lost: NodeId) -> Quorum {
     let voters = || members.iter().filter(|member| member.voter);
-    let left = voters().filter(|member| member.reachable && member.node_id != lost);
-    match voters().any(|member| member.node_id == lost) {
-        false => Quorum::Unaffected,
-        true if left.count() > voters().count() / 2 => Quorum::Kept,
-        true => Quorum::Lost,
+    if !voters().any(|member| member.node_id == lost) {
+        return Quorum::Unaffected;
     }
+
+    let remaining = voters().filter(|member| member.reachable && member.node_id != lost).count();
+    if remaining > voters().count() / 2 { Quorum::Kept } else { Quorum::Lost }
 }
 
 /// The nodes that are up and accept the requests of clients.
@@ -226,30 +266,40 @@ fn failed_routes(
     services: &[pb::ServiceImpact],
     is_only_entry: bool,
 ) -> Vec<pb::RouteFailure> {
-    let impacts: BTreeMap<_, _> = services.iter().map(|s| (s.name.as_str(), s)).collect();
-    let routes = crate::ingress::all_routes(state).filter(|_| state.enabled_ingress().is_some());
-    let failures = routes.filter_map(|(service, route)| {
+    if state.enabled_ingress().is_none() {
+        return Vec::new();
+    }
+
+    let impacts: BTreeMap<_, _> =
+        services.iter().map(|impact| (impact.name.as_str(), impact)).collect();
+    let mut failures = Vec::new();
+    for (service, route) in crate::ingress::all_routes(state) {
         let name = &service.spec.annotations.name;
-        // The proxy answers a redirect by itself.
-        let impact = (impacts.get(name.as_str())).filter(|_| route.has_tasks());
-        let (cause, dependency) = match impact {
-            _ if is_only_entry => (Cause::NoEntryNode, ""),
-            Some(impact) if services::is_down(impact) => (Cause::NoTask, ""),
-            Some(impact) if !impact.failed_dependency.is_empty() => {
-                (Cause::Dependency, impact.failed_dependency.as_str())
-            }
-            _ => return None,
-        };
-        Some(pb::RouteFailure {
+        let failure = |cause: Cause, dependency: &str| pb::RouteFailure {
             route: route.address(),
             service: name.clone(),
             cause: cause.into(),
             failed_dependency: dependency.to_owned(),
-        })
-    });
-    let mut all: Vec<_> = failures.collect();
-    all.sort_by(|a, b| (&a.route, &a.service).cmp(&(&b.route, &b.service)));
-    all
+        };
+        if is_only_entry {
+            failures.push(failure(Cause::NoEntryNode, ""));
+            continue;
+        }
+
+        // The proxy answers a redirect by itself.
+        if route.has_tasks()
+            && let Some(impact) = impacts.get(name.as_str())
+        {
+            if services::is_down(impact) {
+                failures.push(failure(Cause::NoTask, ""));
+            } else if !impact.failed_dependency.is_empty() {
+                failures.push(failure(Cause::Dependency, &impact.failed_dependency));
+            }
+        }
+    }
+
+    failures.sort_by(|a, b| (&a.route, &a.service).cmp(&(&b.route, &b.service)));
+    failures
 }
 
 /// The pushed images of which only this manager has some part.
@@ -258,15 +308,21 @@ fn lost_images(
     blobs: &BTreeMap<NodeId, BTreeSet<Blob>>,
     lost: NodeId,
 ) -> Vec<String> {
-    let Some(own) = blobs.get(&lost) else {
+    let Some(lost_blobs) = blobs.get(&lost) else {
         return Vec::new();
     };
-    let others = || blobs.iter().filter(|(node, _)| **node != lost);
-    let is_unique = |blob: &Blob| own.contains(blob) && !others().any(|(_, b)| b.contains(blob));
-    let images = state.stored_images().iter();
-    let pushed = images.filter(|image| image.kind != ImageKind::Copy);
-    let lost = pushed.filter(|image| image.manifest.blobs().iter().any(is_unique));
-    let names: BTreeSet<_> = lost.map(|image| image.manifest.name.clone()).collect();
+    let is_only_copy = |blob: &Blob| {
+        lost_blobs.contains(blob)
+            && !blobs.iter().any(|(node, held)| *node != lost && held.contains(blob))
+    };
+
+    let names: BTreeSet<_> = state
+        .stored_images()
+        .iter()
+        .filter(|image| image.kind != ImageKind::Copy)
+        .filter(|image| image.manifest.blobs().iter().any(is_only_copy))
+        .map(|image| image.manifest.name.clone())
+        .collect();
     names.into_iter().collect()
 }
 
@@ -274,6 +330,7 @@ fn shorten(impact: &mut pb::NodeImpact) {
     fn cut<T>(list: &mut Vec<T>) -> usize {
         list.drain(list.len().min(ENTRIES_MAX)..).count()
     }
+
     let omitted = cut(&mut impact.services)
         + cut(&mut impact.routes)
         + cut(&mut impact.volumes)

@@ -24,6 +24,7 @@ const SKIPPED: [StageKind; 4] = [
 pub(crate) struct Budget(pub(crate) usize);
 
 impl Budget {
+    /// Returns `None` if less than `work` remains.
     fn spend(&mut self, work: usize) -> Option<()> {
         let left = self.0.checked_sub(work);
         self.0 = left.unwrap_or(0);
@@ -57,7 +58,7 @@ pub(super) fn wake(state: &State, services: &BTreeSet<ServiceId>, now: Timestamp
     draft.finish().2
 }
 
-/// Returns the state just after a node has gone down. It pays for indexing that state.
+/// Returns the state just after a node has gone down. The budget is charged for indexing it.
 pub(super) fn with_node_down(
     state: &State,
     node: NodeId,
@@ -65,6 +66,7 @@ pub(super) fn with_node_down(
     budget: &mut Budget,
 ) -> Option<State> {
     budget.spend(state.tasks().len() + state.services().len() + state.nodes().len())?;
+
     let mut down = Node::clone(state.nodes().get(node)?);
     down.status.state = NodeState::Down;
     let mut draft = Draft::new(state, now);
@@ -97,6 +99,7 @@ impl DryRun {
         let now = now.max(state.time());
         let mut stages = stages::create(&state, now);
         stages.retain(|stage| !SKIPPED.contains(&stage.kind()));
+
         let unsettled = state.tasks().iter().filter(|t| next_state(t).is_some());
         Self {
             changed: unsettled.map(|task| task.id).collect(),
@@ -110,30 +113,35 @@ impl DryRun {
 
     /// Gives each stage and the nodes one turn. Returns whether another pass is needed.
     fn pass(&mut self, budget: &mut Budget) -> Option<bool> {
-        let (version, mut has_more) = (self.state.version(), false);
-        for at in 0..self.stages.len() {
-            let plan = self.stages[at].plan(&self.state, self.now, &mut self.entropy);
-            has_more |= plan.wake_at.is_some_and(|at| at <= self.now);
+        let version = self.state.version();
+        let mut has_more = false;
+        for index in 0..self.stages.len() {
+            let plan = self.stages[index].plan(&self.state, self.now, &mut self.entropy);
+            has_more |= plan.wake_at.is_some_and(|wake_at| wake_at <= self.now);
             self.apply(plan.steps, budget)?;
         }
-        let reports = self.reports();
+
+        let reports = self.node_reports();
         self.apply(reports, budget)?;
         Some(has_more || self.state.version() != version)
     }
 
-    fn reports(&mut self) -> Vec<Step> {
+    /// Returns what the nodes that are up report about the tasks that have changed.
+    fn node_reports(&mut self) -> Vec<Step> {
         let changed = std::mem::take(&mut self.changed).into_iter();
         let tasks = changed.filter_map(|id| self.state.tasks().get(id));
         let reports = tasks.filter_map(|task| {
-            task.node_id.filter(|id| !self.state.is_node_lost(*id))?;
+            if self.state.is_node_lost(task.node_id?) {
+                return None;
+            }
+
             let status = Box::new(TaskStatus {
                 state: next_state(task)?,
                 timestamp: self.now,
                 applied_at: self.now,
                 ..task.status.clone()
             });
-            let task = task.id;
-            Some(Step::unguarded(Action::Report { task, status }))
+            Some(Step::unguarded(Action::Report { task: task.id, status }))
         });
         reports.collect()
     }
@@ -141,6 +149,7 @@ impl DryRun {
     fn apply(&mut self, steps: Vec<Step>, budget: &mut Budget) -> Option<()> {
         // An empty plan costs something too, so that every run ends.
         budget.spend(1 + steps.iter().map(|step| step.actions.len()).sum::<usize>())?;
+
         let mut draft = Draft::new(&self.state, self.now);
         for step in steps {
             let _a_leader_drops_it_too = draft.add(step);
@@ -148,10 +157,14 @@ impl DryRun {
         if draft.is_empty() {
             return Some(());
         }
+
         let (_, commit, state) = draft.finish();
-        (self.now, self.state) = (state.time(), state);
+        self.now = state.time();
+        self.state = state;
         for change in &commit.changes {
-            self.stages.iter_mut().for_each(|s| s.observe(change));
+            for stage in &mut self.stages {
+                stage.observe(change);
+            }
             if let Change::Task(diff) = change {
                 self.changed.insert(diff.latest().id);
             }
@@ -162,10 +175,12 @@ impl DryRun {
 
 /// What a healthy node reports next about a task.
 fn next_state(task: &Task) -> Option<TaskState> {
-    let next = match task.desired_state {
-        desired if desired >= TaskState::Shutdown => TaskState::Shutdown,
-        desired if desired >= TaskState::Running => TaskState::Running,
-        _ => TaskState::Ready,
+    let next = if task.desired_state >= TaskState::Shutdown {
+        TaskState::Shutdown
+    } else if task.desired_state >= TaskState::Running {
+        TaskState::Running
+    } else {
+        TaskState::Ready
     };
     (task.is_active() && task.status.state < next).then_some(next)
 }

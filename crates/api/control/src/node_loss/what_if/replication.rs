@@ -13,56 +13,74 @@ use wire::swarm::v1 as pb;
 pub(super) struct Effect<'a> {
     mirror: &'a Mirror,
     is_primary: bool,
-    /// The node on which the volumes continue, or else why they stop and the remedy.
-    outcome: Result<NodeId, (String, String)>,
+    /// The node on which the volumes continue.
+    outcome: Result<NodeId, Outage>,
+}
+
+/// Why the volumes of a group stop.
+struct Outage {
+    cause: String,
+    /// What would let them continue; empty if the remedy lies elsewhere.
+    hint: String,
 }
 
 /// Returns the effects on the groups of which a node has a copy.
 pub(super) fn effects(state: &State, lost: NodeId, has_leader: bool) -> Vec<Effect<'_>> {
-    let all = state.mirrors().iter().map(|mirror| &**mirror);
-    let there = all.filter(|mirror| {
-        let is_new_or_gone = [MirrorPhase::Creating, MirrorPhase::Deleting];
-        mirror.spec.involves(lost) && !is_new_or_gone.contains(&mirror.spec.phase)
-    });
-    let effect = |mirror| Effect {
-        mirror,
-        is_primary: mirror.spec.primary == lost,
-        outcome: outcome(state, mirror, lost, has_leader),
-    };
-    there.map(effect).collect()
+    state
+        .mirrors()
+        .iter()
+        .filter(|mirror| mirror.spec.involves(lost))
+        .filter(|mirror| {
+            !matches!(mirror.spec.phase, MirrorPhase::Creating | MirrorPhase::Deleting)
+        })
+        .map(|mirror| Effect {
+            mirror,
+            is_primary: mirror.spec.primary == lost,
+            outcome: find_successor(state, mirror, lost, has_leader),
+        })
+        .collect()
 }
 
-fn outcome(
+fn find_successor(
     state: &State,
     mirror: &Mirror,
     lost: NodeId,
     has_leader: bool,
-) -> Result<NodeId, (String, String)> {
-    let (spec, status) = (&mirror.spec, mirrors::status(state, mirror));
+) -> Result<NodeId, Outage> {
+    let spec = &mirror.spec;
+    let status = mirrors::status(state, mirror);
     let is_primary = spec.primary == lost;
+
+    // If the standby is lost, a problem matters only if the volumes are already unavailable.
     let is_paired = matches!(status.state, "replicated" | "switching");
-    let problem = if is_paired {
-        mirrors::failover_obstacle(state, mirror).filter(|_| is_primary)
+    let problem = if is_primary && is_paired {
+        mirrors::failover_obstacle(state, mirror)
+    } else if is_primary || status.state == "unavailable" {
+        status.problem
     } else {
-        (status.problem).filter(|_| is_primary || status.state == "unavailable")
+        None
     };
-    match problem {
-        None if !is_primary && has_no_disk(state, mirror) => {
-            let name = state.node_name(spec.primary);
-            Err((
-                format!(
-                    "the disk of node {name} has failed, so the standby has the only current copy"
-                ),
-                format!("let the standby run the tasks, and repair the disk of node {name}"),
-            ))
-        }
-        Some(problem) => Err((problem.cause, problem.hint)),
-        // Only a primary that is already alone needs no decision of the leader.
-        None if !has_leader && (is_primary || spec.phase != MirrorPhase::Alone) => {
-            Err(("neither copy may continue alone without a quorum".to_owned(), String::new()))
-        }
-        None => Ok(spec.peer_of(lost).unwrap_or(spec.primary)),
+    if let Some(problem) = problem {
+        return Err(Outage { cause: problem.cause, hint: problem.hint });
     }
+
+    if !is_primary && has_no_disk(state, mirror) {
+        let name = state.node_name(spec.primary);
+        return Err(Outage {
+            cause: format!(
+                "the disk of node {name} has failed, so the standby has the only current copy"
+            ),
+            hint: format!("let the standby run the tasks, and repair the disk of node {name}"),
+        });
+    }
+
+    // Only a primary that is already alone needs no decision of the leader.
+    if !has_leader && (is_primary || spec.phase != MirrorPhase::Alone) {
+        let cause = "neither copy may continue alone without a quorum".to_owned();
+        return Err(Outage { cause, hint: String::new() });
+    }
+
+    Ok(spec.peer_of(lost).unwrap_or(spec.primary))
 }
 
 /// Whether the primary's disk has failed, so that it serves from the standby's.
@@ -78,13 +96,15 @@ pub(super) fn fail_over(mut state: State, effects: &[Effect<'_>], now: Timestamp
         let (Ok(to), Some(volume)) = (&effect.outcome, effect.volumes().next()) else {
             continue;
         };
+
         let mut entropy = SeededEntropy::new(state.version());
         let step = mirrors::promote(&state, volume, (Some(*to), true), now, &mut entropy);
         let mut draft = Draft::new(&state, now);
         if !step.is_ok_and(|step| draft.add(step).is_ok()) {
             continue;
         }
-        if let Some(report) = mounted(draft.state(), volume) {
+
+        if let Some(report) = mount_report(draft.state(), volume) {
             let _the_tasks_wait_without_it = draft.add(Step::unguarded(report));
         }
         state = draft.finish().2;
@@ -93,7 +113,7 @@ pub(super) fn fail_over(mut state: State, effects: &[Effect<'_>], now: Timestamp
 }
 
 /// Returns the report with which the primary of a volume says that tasks can use its group.
-fn mounted(state: &State, volume: &str) -> Option<Action> {
+fn mount_report(state: &State, volume: &str) -> Option<Action> {
     let mirror = state.mirror_of(volume)?;
     let mut report = state.mirror_report(mirror.spec.primary)?.clone();
     let copy = report.copies.get_mut(&mirror.id)?;
@@ -114,15 +134,15 @@ impl Effect<'_> {
 
     /// What would let the volumes continue, if they stop and one of them is in `shown`.
     pub(super) fn remedy(&self, shown: &[pb::ReplicationImpact]) -> Option<&str> {
-        let is_shown = |name: &String| shown.iter().any(|one| one.volume == *name);
-        let (_, hint) = self.outcome.as_ref().err()?;
-        Some(hint.as_str()).filter(|hint| !hint.is_empty() && self.volumes().any(is_shown))
+        let is_shown = |name: &String| shown.iter().any(|impact| impact.volume == *name);
+        let Outage { hint, .. } = self.outcome.as_ref().err()?;
+        (!hint.is_empty() && self.volumes().any(is_shown)).then_some(hint.as_str())
     }
 
     pub(super) fn impacts(&self, state: &State) -> Vec<pb::ReplicationImpact> {
         let (successor, reason) = match &self.outcome {
             Ok(node) => (state.node_name(*node), String::new()),
-            Err((cause, _)) => (String::new(), cause.clone()),
+            Err(Outage { cause, .. }) => (String::new(), cause.clone()),
         };
         let impact = |volume: &String| pb::ReplicationImpact {
             volume: volume.clone(),

@@ -17,6 +17,20 @@ pub(super) fn is_down(impact: &pb::ServiceImpact) -> bool {
     impact.running_before > 0 && impact.running_after == 0
 }
 
+/// What becomes of a service, and why. A worse outcome sorts later.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Verdict {
+    outcome: Outcome,
+    reason: String,
+}
+
+impl Verdict {
+    fn new(outcome: Outcome, reason: impl Into<String>) -> Self {
+        Self { outcome, reason: reason.into() }
+    }
+}
+
+/// The cluster before the loss of a node, and after it has reacted.
 pub(super) struct Comparison<'a> {
     pub(super) before: &'a State,
     pub(super) after: &'a State,
@@ -30,14 +44,14 @@ pub(super) struct Comparison<'a> {
 impl Comparison<'_> {
     /// The services that the loss affects, the worst first.
     pub(super) fn impacts(&self) -> Vec<pb::ServiceImpact> {
-        let before = running(self.before);
-        let mut after = running(self.after);
+        let before = running_tasks(self.before);
+        let mut after = running_tasks(self.after);
         if !self.has_leader {
             // Only a leader can wake a service.
             after.retain(|service, _| !self.sleeping.contains(service));
         }
 
-        let mut all = BTreeMap::new();
+        let mut impacts = BTreeMap::new();
         // The prediction must not depend on whether a scheduled job happens to be running.
         let services = self.before.services().iter();
         for service in services.filter(|service| service.spec.options.schedule.is_none()) {
@@ -46,40 +60,49 @@ impl Comparison<'_> {
             };
             let after = after.get(&service.id).map_or(&[][..], Vec::as_slice);
             let name = service.spec.annotations.name.as_str();
-            all.insert(name, self.impact(service, before, after));
+            impacts.insert(name, self.impact(service, before, after));
         }
-        for (name, failed) in self.failed_dependencies(&all) {
-            if let Some(impact) = all.get_mut(name) {
+
+        for (name, failed) in self.failed_dependencies(&impacts) {
+            if let Some(impact) = impacts.get_mut(name) {
                 impact.failed_dependency = failed;
             }
         }
+
         let is_affected = |impact: &pb::ServiceImpact| {
             impact.outcome() != Outcome::Stays || !impact.failed_dependency.is_empty()
         };
-        let mut all: Vec<_> = all.into_values().filter(is_affected).collect();
-        all.sort_by_key(|one| {
-            Reverse((is_down(one), !one.failed_dependency.is_empty(), one.outcome))
+        let mut affected: Vec<_> = impacts.into_values().filter(is_affected).collect();
+        affected.sort_by_key(|impact| {
+            Reverse((is_down(impact), !impact.failed_dependency.is_empty(), impact.outcome))
         });
-        all
+        affected
     }
 
     fn impact(&self, service: &Service, before: &[&Task], after: &[&Task]) -> pb::ServiceImpact {
-        let ran: BTreeSet<_> = before.iter().map(|task| task.id).collect();
-        let new = after.iter().filter(|task| !ran.contains(&task.id));
-        let new = new.filter_map(|task| Some(self.after.node_name(task.node_id?)));
-        let destinations: BTreeSet<_> = new.collect();
-        let mut gone = before.iter().filter(|t| t.node_id == Some(self.lost));
-        let (outcome, reason) = if after.len() < before.len() {
-            self.shortfall(service)
-        } else if let Some(data) = gone.find_map(|task| self.data_left_by(task)) {
-            (Outcome::MovesWithoutData, data)
+        let earlier_tasks: BTreeSet<_> = before.iter().map(|task| task.id).collect();
+        let destinations: BTreeSet<_> = after
+            .iter()
+            .filter(|task| !earlier_tasks.contains(&task.id))
+            .filter_map(|task| Some(self.after.node_name(task.node_id?)))
+            .collect();
+
+        let mut lost_tasks = before.iter().filter(|task| task.node_id == Some(self.lost));
+        let Verdict { outcome, reason } = if after.len() < before.len() {
+            self.explain_shortfall(service)
+        } else if let Some(data) = lost_tasks.find_map(|task| self.data_left_by(task)) {
+            Verdict::new(Outcome::MovesWithoutData, data)
         } else if destinations.is_empty() {
-            (Outcome::Stays, String::new())
+            Verdict::new(Outcome::Stays, "")
         } else if let Some(path) = unverified_path(service, before, after) {
-            (Outcome::MovesWithoutData, format!("path {path}, unless that node has it too"))
+            Verdict::new(
+                Outcome::MovesWithoutData,
+                format!("path {path}, unless that node has it too"),
+            )
         } else {
-            (Outcome::Moves, String::new())
+            Verdict::new(Outcome::Moves, "")
         };
+
         pb::ServiceImpact {
             name: service.spec.annotations.name.clone(),
             outcome: outcome.into(),
@@ -93,50 +116,62 @@ impl Comparison<'_> {
 
     /// The data that a task has written on its node.
     fn data_left_by(&self, task: &Task) -> Option<String> {
-        let mut all = volume_claims::uses(self.before, task).into_iter();
-        let written = all.find(|one| {
-            let is_replicated = self.before.mirror_of(&one.volume).is_some();
-            one.slot.is_some() && !one.mount.readonly && !is_replicated
+        let mut volumes = volume_claims::uses(self.before, task).into_iter();
+        let written = volumes.find(|used| {
+            let is_replicated = self.before.mirror_of(&used.volume).is_some();
+            used.slot.is_some() && !used.mount.readonly && !is_replicated
         });
+
         let path = || volume_claims::unpinned_paths(&task.service_spec).next();
         match written {
-            Some(one) if one.is_image() => Some("a volume of its image".to_owned()),
-            Some(one) => Some(format!("volume {}", one.volume)),
+            Some(used) if used.is_image() => Some("a volume of its image".to_owned()),
+            Some(used) => Some(format!("volume {}", used.volume)),
             None => path().map(|path| format!("path {path}")),
         }
     }
 
     /// Why a service runs fewer tasks than before.
-    fn shortfall(&self, service: &Service) -> (Outcome, String) {
-        let tasks = self.after.tasks().of_service(service.id);
-        let stuck = tasks.filter(|task| task.is_runnable() && !runs(self.after, task));
-        let worst = stuck.filter_map(|task| self.obstacle(task)).max();
-        let stops = |why: &str| (Outcome::Stops, why.to_owned());
-        match worst {
-            Some(waits @ (Outcome::Waits, _)) => waits,
-            _ if service.spec.mode.is_global() => stops("it runs one task on each node"),
-            _ if !self.has_leader => stops("no task is replaced without a quorum"),
-            Some(obstacle) => obstacle,
-            None => stops("its restart policy does not replace the task"),
+    fn explain_shortfall(&self, service: &Service) -> Verdict {
+        let worst_obstacle = self
+            .after
+            .tasks()
+            .of_service(service.id)
+            .filter(|task| task.is_runnable() && !runs(self.after, task))
+            .filter_map(|task| self.find_obstacle(task))
+            .max();
+
+        let waits = worst_obstacle.as_ref().is_some_and(|worst| worst.outcome == Outcome::Waits);
+        if !waits && service.spec.mode.is_global() {
+            return Verdict::new(Outcome::Stops, "it runs one task on each node");
         }
+        if !waits && !self.has_leader {
+            return Verdict::new(Outcome::Stops, "no task is replaced without a quorum");
+        }
+
+        worst_obstacle.unwrap_or_else(|| {
+            Verdict::new(Outcome::Stops, "its restart policy does not replace the task")
+        })
     }
 
     /// Why a task that is meant to run does not, if the loss is the cause.
-    fn obstacle(&self, task: &Task) -> Option<(Outcome, String)> {
+    fn find_obstacle(&self, task: &Task) -> Option<Verdict> {
         let earlier = self.before.tasks().get(task.id);
         if earlier.is_some_and(|earlier| !runs(self.before, earlier)) {
             return None;
         }
-        let binding = scheduler::pinning::binding(self.after, task).ok();
-        let required = binding.and_then(|binding| binding.required);
-        Some(match required.filter(|r| r.nodes.iter().eq([&self.lost])) {
-            Some(required) => (Outcome::Waits, format!("volume {}", required.volume)),
-            None if self.after.is_stranded(task) => (
-                Outcome::NoRoom,
-                "no other node is active and satisfies its constraints".to_owned(),
-            ),
-            None => (Outcome::NoRoom, task.status.err.to_string()),
-        })
+
+        if let Ok(binding) = scheduler::pinning::binding(self.after, task)
+            && let Some(required) = binding.required
+            && required.nodes.iter().eq([&self.lost])
+        {
+            return Some(Verdict::new(Outcome::Waits, format!("volume {}", required.volume)));
+        }
+
+        if self.after.is_stranded(task) {
+            let reason = "no other node is active and satisfies its constraints";
+            return Some(Verdict::new(Outcome::NoRoom, reason));
+        }
+        Some(Verdict::new(Outcome::NoRoom, task.status.err.to_string()))
     }
 
     /// For each service that depends on one that is down, directly or not, the name of that one.
@@ -146,26 +181,27 @@ impl Comparison<'_> {
         impacts: &BTreeMap<&str, pb::ServiceImpact>,
     ) -> BTreeMap<&str, String> {
         let mut dependents = BTreeMap::<&str, Vec<&str>>::new();
-        let mut open = Vec::new();
+        let mut unvisited = Vec::new();
         for service in self.before.services().iter() {
             let name = service.spec.annotations.name.as_str();
             for dependency in &service.spec.options.depends_on {
-                let all = dependents.entry(&dependency.service).or_default();
-                all.push(name);
+                dependents.entry(&dependency.service).or_default().push(name);
             }
             if !service.spec.mode.is_job() && impacts.get(name).is_some_and(is_down) {
-                open.push((name, name));
+                unvisited.push((name, name));
             }
         }
-        open.sort_unstable_by_key(|pair| Reverse(*pair));
-        let mut found = BTreeMap::new();
-        while let Some((name, cause)) = open.pop() {
+
+        // Pass each cause on to the dependents. Of several causes, the first by name is reported.
+        unvisited.sort_unstable_by_key(|pair| Reverse(*pair));
+        let mut causes = BTreeMap::new();
+        while let Some((name, cause)) = unvisited.pop() {
             for dependent in dependents.remove(name).unwrap_or_default() {
-                found.entry(dependent).or_insert_with(|| cause.to_owned());
-                open.push((dependent, cause));
+                causes.entry(dependent).or_insert_with(|| cause.to_owned());
+                unvisited.push((dependent, cause));
             }
         }
-        found
+        causes
     }
 }
 
@@ -194,12 +230,12 @@ fn runs(state: &State, task: &Task) -> bool {
         && task.node_id.is_some_and(|node| !state.is_node_lost(node))
 }
 
-fn running(state: &State) -> BTreeMap<ServiceId, Vec<&Task>> {
-    let mut all = BTreeMap::<_, Vec<&Task>>::new();
+fn running_tasks(state: &State) -> BTreeMap<ServiceId, Vec<&Task>> {
+    let mut by_service = BTreeMap::<_, Vec<&Task>>::new();
     for task in state.tasks().iter().filter(|task| runs(state, task)) {
         if let Some(service) = task.service_id {
-            all.entry(service).or_default().push(task);
+            by_service.entry(service).or_default().push(task);
         }
     }
-    all
+    by_service
 }

@@ -14,27 +14,44 @@ use crate::{Member, hint};
 /// The smallest number of managers that keeps a quorum without one of them.
 const MANAGERS_MIN: usize = 3;
 
-/// Orders losses. Data that cannot be restored counts most, because an outage ends.
-pub(super) fn severity(impact: &pb::NodeImpact) -> [usize; 8] {
-    [
-        usize::from(!unprotected(impact).is_empty()),
-        dead_addresses(impact).len(),
-        impact.routes.len(),
-        impact.services.iter().filter(|one| is_down(one)).count(),
-        usize::from(impact.quorum() == Quorum::Lost),
-        impact.lost_images.len(),
-        with(impact, Outcome::Waits).len()
-            + with(impact, Outcome::NoRoom).len()
+/// Orders losses, by the first field that differs. Data that cannot be restored counts most,
+/// because an outage ends.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Severity {
+    loses_data: bool,
+    dead_addresses: usize,
+    failed_routes: usize,
+    services_down: usize,
+    loses_quorum: bool,
+    lost_images: usize,
+    /// The services and replicated volumes that wait for a node.
+    waiting: usize,
+    services_without_data: usize,
+}
+
+pub(super) fn severity(impact: &pb::NodeImpact) -> Severity {
+    Severity {
+        loses_data: !unprotected_volumes(impact).is_empty(),
+        dead_addresses: dead_addresses(impact).len(),
+        failed_routes: impact.routes.len(),
+        services_down: impact.services.iter().filter(|service| is_down(service)).count(),
+        loses_quorum: impact.quorum() == Quorum::Lost,
+        lost_images: impact.lost_images.len(),
+        waiting: services_with(impact, Outcome::Waits).len()
+            + services_with(impact, Outcome::NoRoom).len()
             + stopped_volumes(impact).len(),
-        with(impact, Outcome::MovesWithoutData).len(),
-    ]
+        services_without_data: services_with(impact, Outcome::MovesWithoutData).len(),
+    }
 }
 
 /// The volumes that a service needs and that have no backup.
-fn unprotected(impact: &pb::NodeImpact) -> Vec<&str> {
-    let all = impact.volumes.iter();
-    let found = all.filter(|volume| volume.backup.is_none() && !volume.services.is_empty());
-    found.map(|volume| volume.name.as_str()).collect()
+fn unprotected_volumes(impact: &pb::NodeImpact) -> Vec<&str> {
+    impact
+        .volumes
+        .iter()
+        .filter(|volume| volume.backup.is_none() && !volume.services.is_empty())
+        .map(|volume| volume.name.as_str())
+        .collect()
 }
 
 /// The volumes that a service needs, and whose only backup is a dump, which a recovery cannot load.
@@ -50,9 +67,12 @@ fn only_dumped(impact: &pb::NodeImpact) -> Vec<&str> {
 
 /// The replicated volumes that continue on no other node.
 fn stopped_volumes(impact: &pb::NodeImpact) -> Vec<&str> {
-    let all = impact.replicated_volumes.iter();
-    let stopped = all.filter(|one| one.successor.is_empty());
-    stopped.map(|one| one.volume.as_str()).collect()
+    impact
+        .replicated_volumes
+        .iter()
+        .filter(|replicated| replicated.successor.is_empty())
+        .map(|replicated| replicated.volume.as_str())
+        .collect()
 }
 
 /// The floating addresses that no other node takes over.
@@ -62,19 +82,24 @@ fn dead_addresses(impact: &pb::NodeImpact) -> Vec<&str> {
 }
 
 /// The services with an outcome. One that stops counts only if it has no task elsewhere.
-fn with(impact: &pb::NodeImpact, outcome: Outcome) -> Vec<&str> {
-    let all = impact.services.iter().filter(|s| s.outcome() == outcome);
-    let found = all.filter(|service| outcome != Outcome::Stops || is_down(service));
-    found.map(|service| service.name.as_str()).collect()
+fn services_with(impact: &pb::NodeImpact, outcome: Outcome) -> Vec<&str> {
+    impact
+        .services
+        .iter()
+        .filter(|service| service.outcome() == outcome)
+        .filter(|service| outcome != Outcome::Stops || is_down(service))
+        .map(|service| service.name.as_str())
+        .collect()
 }
 
 pub(super) fn sentence(impact: &pb::NodeImpact) -> String {
-    let mut routes: Vec<_> = impact.routes.iter().map(|r| r.route.as_str()).collect();
+    let mut routes: Vec<_> = impact.routes.iter().map(|failure| failure.route.as_str()).collect();
     routes.dedup();
-    let services = |outcome, verbs| clause("service", &with(impact, outcome), verbs);
-    let is_lost = impact.quorum() == Quorum::Lost;
-    let clauses = [
-        is_lost.then(|| "the cluster loses its quorum".to_owned()),
+    let services = |outcome, verbs| clause("service", &services_with(impact, outcome), verbs);
+    let loses_quorum = impact.quorum() == Quorum::Lost;
+
+    let possible_clauses = [
+        loses_quorum.then(|| "the cluster loses its quorum".to_owned()),
         clause("floating IP", &dead_addresses(impact), ["stops answering", "stop answering"]),
         clause("route", &routes, ["fails", "fail"]),
         clause(
@@ -90,10 +115,11 @@ pub(super) fn sentence(impact: &pb::NodeImpact) -> String {
             ["starts without its data", "start without their data"],
         ),
         clause("image", &impact.lost_images, ["is lost", "are lost"]),
-        clause("volume", &unprotected(impact), ["has no backup", "have no backup"]),
+        clause("volume", &unprotected_volumes(impact), ["has no backup", "have no backup"]),
         clause("volume", &only_dumped(impact), ["has only a dump", "have only dumps"]),
     ];
-    let clauses: Vec<_> = clauses.into_iter().flatten().collect();
+
+    let clauses: Vec<_> = possible_clauses.into_iter().flatten().collect();
     let effects = match &clauses[..] {
         [] => "every service keeps running or moves".to_owned(),
         [only] => only.clone(),
@@ -109,14 +135,15 @@ pub(super) fn remedy(
     node: NodeId,
     impact: &pb::NodeImpact,
 ) -> String {
-    let has = |outcome| !with(impact, outcome).is_empty();
-    let is_only_entry = (impact.routes.iter()).any(|route| route.cause() == Cause::NoEntryNode);
-    if let Some(volume) = unprotected(impact).first() {
-        return protect(state, volume);
+    let has = |outcome| !services_with(impact, outcome).is_empty();
+    let is_only_entry = impact.routes.iter().any(|route| route.cause() == Cause::NoEntryNode);
+    if let Some(volume) = unprotected_volumes(impact).first() {
+        return backup_remedy(state, volume);
     }
     if impact.quorum() == Quorum::Lost {
-        return keep_quorum(state, members);
+        return quorum_remedy(state, members);
     }
+
     let remedy = if is_only_entry {
         "let a second node satisfy the constraints of the ingress"
     } else if !dead_addresses(impact).is_empty() {
@@ -140,11 +167,12 @@ pub(super) fn remedy(
     remedy.to_owned()
 }
 
-fn protect(state: &State, volume: &str) -> String {
+fn backup_remedy(state: &State, volume: &str) -> String {
     let mut schedules = volume_operations::health(state, state.time()).into_iter();
-    if schedules.any(|one| one.volume == volume && !one.cron.is_empty()) {
+    if schedules.any(|status| status.volume == volume && !status.cron.is_empty()) {
         return format!("the first scheduled backup of {volume} has not succeeded yet");
     }
+
     let mut targets = state.targets().iter();
     if targets.any(|target| target.is_confirmed && !target.is_read_only) {
         format!("set x-backup (x-pin: false for a cache), or run `swarmctl volume backup {volume}`")
@@ -153,7 +181,7 @@ fn protect(state: &State, volume: &str) -> String {
     }
 }
 
-fn keep_quorum(state: &State, members: &[Member]) -> String {
+fn quorum_remedy(state: &State, members: &[Member]) -> String {
     let remedy = if members.iter().any(|m| m.voter && !m.reachable) {
         "bring back or replace the managers that are unreachable"
     } else if state.nodes().len() >= MANAGERS_MIN {
