@@ -266,3 +266,17 @@ fn an_unused_volume_fails_no_recovery_and_the_hints_give_it_up() -> Result<()> {
     ctl(&cluster, "node rm n2")?.ok()?;
     Ok(())
 }
+
+#[test]
+fn a_one_off_command_does_not_run_again_when_its_node_is_removed() -> Result<()> {
+    let (mut cluster, _) = with_shop(1)?;
+    let job = on_n2(&cluster, || compose(&cluster, "run -d --pull never --no-deps web")?.ok())?;
+    lose_n2(&mut cluster)?;
+    ctl(&cluster, "node rm --force n2")?.ok()?;
+
+    // Once a later service runs, the leader has dealt with the removal.
+    create(&cluster, "later", "--replicas=1", 1)?;
+    let tasks = cluster.list_tasks(0, job.trim())?;
+    assert!(tasks.len() == 1 && tasks[0].node != "n1", "{tasks:?}");
+    Ok(())
+}
