@@ -54,9 +54,12 @@ impl IngressApi {
 }
 
 fn encode_table(state: &State, node: NodeId) -> Result<pb::ProxyTable, Status> {
-    let json = table::of_node(state, node).map(|table| serde_json::to_vec(&table));
-    let json = json.unwrap_or(Ok(Vec::new()));
-    let json = json.map_err(|error| Status::internal(error.to_string()))?;
+    let json = match table::of_node(state, node) {
+        Some(table) => {
+            serde_json::to_vec(&table).map_err(|error| Status::internal(error.to_string()))?
+        }
+        None => Vec::new(),
+    };
     let addresses = ingress_entry::floating::assignments(state, node);
     Ok(pb::ProxyTable { json: json.into(), addresses: addresses.iter().map(Into::into).collect() })
 }
@@ -64,29 +67,32 @@ fn encode_table(state: &State, node: NodeId) -> Result<pb::ProxyTable, Status> {
 /// Sends a node its routing table after every change.
 async fn stream_tables(
     node: NodeId,
-    (mut state, mut cursor): (Arc<State>, Cursor),
+    mut state: Arc<State>,
+    mut cursor: Cursor,
     out: mpsc::Sender<Result<pb::ProxyTable, Status>>,
 ) {
-    let mut sent = None;
+    let mut last_sent = None;
     loop {
         let routed = state.enabled_ingress().map(|_| table::routed(&state));
-        let rows = routed.as_ref().map_or(0, |_| state.tasks().len());
+        let rows = if routed.is_some() { state.tasks().len() } else { 0 };
         let message = blocking_if_large(rows, || encode_table(&state, node));
         // Do not retain an old state while waiting.
         drop(state);
-        if sent.as_ref() != message.as_ref().ok() {
-            sent = message.as_ref().ok().cloned();
+
+        if last_sent.as_ref() != message.as_ref().ok() {
+            last_sent = message.as_ref().ok().cloned();
             if out.send(message).await.is_err() {
                 return;
             }
         }
+
         tokio::time::sleep(BATCH_INTERVAL).await;
-        let matters = |change: &Change| match &routed {
+        let is_relevant = |change: &Change| match &routed {
             Some(routed) => table::is_affected_by(change, routed),
             None => matches!(change, Change::Ingress(_)),
         };
         let next = tokio::select! {
-            next = cursor.next_where(matters) => next,
+            next = cursor.next_where(is_relevant) => next,
             () = out.closed() => None,
         };
         let Some(next) = next else { return };
@@ -115,6 +121,7 @@ impl rpc::v1::ingress_server::Ingress for IngressApi {
             let why = "the file for the ACME CA holds no PEM certificate";
             return Err(Status::invalid_argument(why));
         }
+
         let enable = move |draft: &mut Draft| {
             let kept = ingress::has_traefik_labels(draft.state());
             settings.has_traefik_labels = request.traefik_labels.unwrap_or(kept);
@@ -181,6 +188,7 @@ impl rpc::v1::ingress_server::Ingress for IngressApi {
         address::check(&state, &new).map_err(error_status)?;
         let checked = Box::pin(super::addresses::providers::check(&state, &new)).await;
         checked.map_err(|error| Status::failed_precondition(error.message))?;
+
         let add = |draft: &mut _| address::add(draft, new, clock::now());
         self.control.edit(add).await?;
         Ok(Response::new(pb::AddAddressResponse {}))
@@ -207,11 +215,11 @@ impl rpc::v1::ingress_server::Ingress for IngressApi {
     ) -> Reply<Self::ListRoutesStream> {
         let state = self.control.read_unmasked().await?;
         let traffic = |service, route: &str| self.scaling.of_route(service, route);
-        let mut all = blocking_if_large(state.tasks().len(), || {
+        let mut routes = blocking_if_large(state.tasks().len(), || {
             status::routes(&state, clock::now(), traffic)
         });
-        control::access::mask_routes(&state, &access::principal(&state)?, &mut all);
-        Ok(Response::new(Box::pin(tokio_stream::iter(all.into_iter().map(Ok)))))
+        control::access::mask_routes(&state, &access::principal(&state)?, &mut routes);
+        Ok(Response::new(Box::pin(tokio_stream::iter(routes.into_iter().map(Ok)))))
     }
 
     async fn watch(
@@ -222,14 +230,17 @@ impl rpc::v1::ingress_server::Ingress for IngressApi {
         // Wait for a read barrier, so that a proxy never receives an older routing table than it
         // already has.
         self.control.read().await?;
+
         let (out, stream) = mpsc::channel(1);
         self.control.table_watchers.register(node, &out);
-        tokio::spawn(stream_tables(node, self.store.subscribe(), out));
+        let (state, cursor) = self.store.subscribe();
+        tokio::spawn(stream_tables(node, state, cursor, out));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 
     async fn report(&self, request: Request<pb::ProxyReport>) -> Reply<pb::ReportProxyResponse> {
-        let (node, report) = (Caller::of(&request)?.node_id()?, request.into_inner());
+        let node = Caller::of(&request)?.node_id()?;
+        let report = request.into_inner();
         let record = |draft: &mut _| ingress::report(draft, node, report);
         self.control.edit(record).await?;
         Ok(Response::new(pb::ReportProxyResponse {}))

@@ -32,9 +32,10 @@ impl ControlApi {
             .on_behalf_of(principal)
             .with_disconnected_nodes(self.table_watchers.disconnected(&state))
             .with_full_client(is_full_client);
+
         let stalled = |_| Status::deadline_exceeded("the client stopped sending changes");
         while let Some(change) =
-            (tokio::time::timeout(CHANGE_WAIT_MAX, changes.message()).await).map_err(stalled)??
+            tokio::time::timeout(CHANGE_WAIT_MAX, changes.message()).await.map_err(stalled)??
         {
             checker.check(change).or_status()?;
             // Thousands may have arrived at once, and heartbeats share this runtime.
@@ -58,9 +59,8 @@ impl ControlApi {
         request: api::ListServicesRequest,
     ) -> Result<Response<BoxStream<api::Service>>, Status> {
         let filters = request.filters.unwrap_or_default();
-        let found = self.view(|state| Ok(service::select(state, &filters)));
-        let found = found.await?.into_inner().into_iter();
-        Ok(streamed(found.map(|one| service::to_api(&one))))
+        let services = self.view(|state| Ok(service::select(state, &filters))).await?.into_inner();
+        Ok(streamed(services.into_iter().map(|service| service::to_api(&service))))
     }
 
     /// Streams configs without their data.
@@ -69,9 +69,9 @@ impl ControlApi {
         request: api::ListConfigsRequest,
     ) -> Result<Response<BoxStream<api::Config>>, Status> {
         let state = self.read().await?;
-        let found = config::list(&state, &request.filters.unwrap_or_default());
-        let found: Vec<_> = found.into_iter().cloned().collect();
-        Ok(streamed(found.into_iter().map(without_data)))
+        let filters = request.filters.unwrap_or_default();
+        let configs: Vec<_> = config::list(&state, &filters).into_iter().cloned().collect();
+        Ok(streamed(configs.into_iter().map(without_data)))
     }
 }
 
@@ -84,6 +84,8 @@ fn streamed<T: 'static>(
 
 fn without_data(config: Arc<Config>) -> api::Config {
     let mut config = api::Config::from(config.as_ref());
-    config.spec.iter_mut().for_each(|spec| spec.data.clear());
+    if let Some(spec) = &mut config.spec {
+        spec.data.clear();
+    }
     config
 }
