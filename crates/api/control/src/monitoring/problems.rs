@@ -70,25 +70,26 @@ pub(super) fn problem(
 
 /// All problems, the critical ones first. None quotes a task's output, so viewers may see them.
 pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> {
-    let mut all = of_managers(state, managers);
-    all.extend(managers.observed.iter().cloned());
-    all.extend(of_nodes(state));
-    all.extend(of_encryption(state));
-    all.extend(of_secrets(state));
-    all.extend(of_webhooks(state));
+    let mut problems = of_managers(state, managers);
+    problems.extend(managers.observed.iter().cloned());
+    problems.extend(of_nodes(state));
+    problems.extend(of_encryption(state));
+    problems.extend(of_secrets(state));
+    problems.extend(of_webhooks(state));
     for tasks in Census::of(state).services.values() {
-        all.extend(of_service(tasks, now));
+        problems.extend(of_service(tasks, now));
     }
-    all.extend(of_data(state, now));
-    all.extend(of_ingress(state, now));
-    all.extend(of_addresses(state));
-    all.extend(super::downgrades::problems(state, now));
+    problems.extend(of_data(state, now));
+    problems.extend(of_ingress(state, now));
+    problems.extend(of_addresses(state));
+    problems.extend(super::downgrades::problems(state, now));
     let violations = crate::access::violations::list(state).into_iter();
-    all.extend(violations.map(|found| problem(found.kind, false, found.object, &found.text)));
-    all.sort_by_cached_key(|problem| (!problem.critical, key(problem)));
-    all.dedup_by_key(|problem| key(problem));
-    super::causes::link(state, &mut all);
-    all
+    problems.extend(violations.map(|found| problem(found.kind, false, found.object, &found.text)));
+
+    problems.sort_by_cached_key(|problem| (!problem.critical, key(problem)));
+    problems.dedup_by_key(|problem| key(problem));
+    super::causes::link(state, &mut problems);
+    problems
 }
 
 /// The hint for a node that does not answer.
@@ -101,31 +102,32 @@ fn unreachable_node_hint(state: &State, node: NodeId) -> String {
 }
 
 fn of_managers(state: &State, managers: &Managers) -> Vec<Problem> {
-    let mut all = Vec::new();
+    let mut problems = Vec::new();
     if !managers.has_quorum {
         let text = "the cluster has no quorum, so nothing can change and no task is replaced\n\
                     hint: start the managers that are down; `swarmctl cluster status` lists them";
-        all.push(problem("no-quorum", true, ("cluster", ""), text));
+        problems.push(problem("no-quorum", true, ("cluster", ""), text));
     }
     for member in managers.members.iter().filter(|m| !m.reachable) {
         let (name, margin) = (state.node_name(member.node_id), managers.margin());
         let hint = unreachable_node_hint(state, member.node_id);
         let text = format!("manager {name} is unreachable; {margin} more may fail\nhint: {hint}");
-        all.push(problem("manager-unreachable", margin == 0, ("node", &name), &text));
+        problems.push(problem("manager-unreachable", margin == 0, ("node", &name), &text));
     }
     for (node, reported) in &managers.problems {
         let name = state.node_name(*node);
         let text = format!("manager {name}: {}\nhint: {DOCTOR}", reported.message);
-        all.push(problem(&reported.kind, true, ("node", &name), &text));
+        problems.push(problem(&reported.kind, true, ("node", &name), &text));
     }
-    all
+    problems
 }
 
 fn of_nodes(state: &State) -> Vec<Problem> {
-    let mut all = Vec::new();
+    let mut problems = Vec::new();
     for node in state.nodes().iter() {
         let name = state.node_name(node.id);
-        let mut add = |kind, text: String| all.push(problem(kind, false, ("node", &name), &text));
+        let mut add =
+            |kind, text: String| problems.push(problem(kind, false, ("node", &name), &text));
         if node.status.state == NodeState::Down {
             let hint = unreachable_node_hint(state, node.id);
             add("node-down", format!("node {name} is down\nhint: {hint}"));
@@ -136,23 +138,25 @@ fn of_nodes(state: &State) -> Vec<Problem> {
             );
         }
     }
+
     for name in crate::volume::nodes_with_full_disk(state) {
         let text = format!("the disk of node {name} is almost full\nhint: {DOCTOR}");
-        all.push(problem("node-disk-full", false, ("node", &name), &text));
+        problems.push(problem("node-disk-full", false, ("node", &name), &text));
     }
-    all
+    problems
 }
 
 fn of_encryption(state: &State) -> Vec<Problem> {
-    let mut all = Vec::new();
+    let mut problems = Vec::new();
     let mode = state.cluster().map(|cluster| cluster.traffic_encryption);
     if mode == Some(TrafficEncryption::Preparing) {
         let text = format!(
             "traffic is not encrypted yet: not all nodes reach each other through WireGuard\n\
              hint: {DOCTOR}"
         );
-        all.push(problem("encryption-pending", false, ("cluster", ""), &text));
+        problems.push(problem("encryption-pending", false, ("cluster", ""), &text));
     }
+
     let nodes = state.nodes().iter();
     for node in nodes.filter(|node| may_send_cleartext(state, node)) {
         let name = state.node_name(node.id);
@@ -161,9 +165,9 @@ fn of_encryption(state: &State) -> Vec<Problem> {
              send cleartext\nhint: start swarmd on {name}, or turn the machine off and remove the \
              node"
         );
-        all.push(problem("node-unencrypted", false, ("node", &name), &text));
+        problems.push(problem("node-unencrypted", false, ("node", &name), &text));
     }
-    all
+    problems
 }
 
 /// Reports the secrets with a driver that earlier releases accepted.
@@ -192,7 +196,8 @@ fn of_webhooks(state: &State) -> impl Iterator<Item = Problem> {
 
 fn of_service(tasks: &ServiceTasks<'_>, now: Timestamp) -> Vec<Problem> {
     let service = tasks.service;
-    let (name, mut all) = (&service.spec.annotations.name, Vec::new());
+    let name = &service.spec.annotations.name;
+    let mut problems = Vec::new();
     let mut add = |kind, critical, what: String| {
         let explain = format!("`swarmctl task explain {name}` shows the cause");
         let hint = match kind {
@@ -201,17 +206,20 @@ fn of_service(tasks: &ServiceTasks<'_>, now: Timestamp) -> Vec<Problem> {
             _ => explain,
         };
         let text = format!("service {name} {what}\nhint: {hint}");
-        all.push(problem(kind, critical, ("service", name), &text));
+        problems.push(problem(kind, critical, ("service", name), &text));
     };
+
     let TaskCounts { desired, running, .. } = tasks.counts;
     if !service.spec.mode.is_job() && running < desired {
         add("replicas-missing", running == 0, format!("runs {running} of {desired} tasks"));
     }
-    let failed = tasks.failed.iter();
-    let crashes = failed.filter(|t| now.since(t.meta.updated_at) < CRASH_WINDOW).count();
+
+    let crashes =
+        tasks.failed.iter().filter(|task| now.since(task.meta.updated_at) < CRASH_WINDOW).count();
     if crashes >= CRASHES_MIN {
         add("crash-loop", false, "has tasks that keep failing".to_owned());
     }
+
     match service.update_status.as_ref().map(|status| status.state) {
         Some(UpdateState::Paused | UpdateState::RollbackPaused) => {
             add("update-paused", false, "has a paused update".to_owned());
@@ -221,7 +229,7 @@ fn of_service(tasks: &ServiceTasks<'_>, now: Timestamp) -> Vec<Problem> {
         }
         _ => {}
     }
-    all
+    problems
 }
 
 /// Returns since when an update has been replacing tasks, or `None` if it is not. A canary's wait
@@ -239,27 +247,28 @@ fn working_since(service: &Service) -> Option<Timestamp> {
 
 fn of_data(state: &State, now: Timestamp) -> Vec<Problem> {
     let request = pb::ListLocalVolumesRequest { problems_only: true, ..<_>::default() };
-    let mut all = Vec::new();
+    let mut problems = Vec::new();
     for volume in crate::volume::list(state, &request) {
         let is_unavailable = (volume.mirror.iter()).any(|group| group.state == "unavailable");
-        all.extend(volume.problems.iter().map(|found| {
-            let (kind, text) = (format!("volume-{}", found.kind), &found.message);
-            let found_one = problem(
-                &kind,
-                found.kind == "missing" || (found.kind == "replication" && is_unavailable),
-                ("volume", &volume.name),
-                text,
-            );
-            Problem { hint: found.hint.clone(), ..found_one }
+        problems.extend(volume.problems.iter().map(|found| {
+            let kind = format!("volume-{}", found.kind);
+            let is_critical =
+                found.kind == "missing" || (found.kind == "replication" && is_unavailable);
+            Problem {
+                hint: found.hint.clone(),
+                ..problem(&kind, is_critical, ("volume", &volume.name), &found.message)
+            }
         }));
     }
+
     for (service, found) in crate::volume::path_problems(state) {
         let kind = format!("volume-{}", found.kind);
-        all.push(Problem {
+        problems.push(Problem {
             hint: found.hint,
             ..problem(&kind, false, ("service", service), &found.message)
         });
     }
+
     for health in crate::volume::backup::health(state, now).iter().filter(|h| !h.problem.is_empty())
     {
         let volume = Some(health.volume.as_str()).filter(|name| !name.is_empty());
@@ -267,9 +276,14 @@ fn of_data(state: &State, now: Timestamp) -> Vec<Problem> {
         // Omit the cause, which may quote a dump command's output. Viewers must not see that.
         let what = health.message.split(':').next().unwrap_or_default();
         let text = format!("{what}\nhint: `swarmctl cluster status` shows the cause");
-        all.push(problem(&format!("backup-{}", health.problem), false, ("backup", &name), &text));
+        problems.push(problem(
+            &format!("backup-{}", health.problem),
+            false,
+            ("backup", &name),
+            &text,
+        ));
     }
-    all
+    problems
 }
 
 fn of_addresses(state: &State) -> impl Iterator<Item = Problem> {
@@ -284,7 +298,7 @@ fn of_addresses(state: &State) -> impl Iterator<Item = Problem> {
 }
 
 fn of_ingress(state: &State, now: Timestamp) -> Vec<Problem> {
-    let mut all = Vec::new();
+    let mut problems = Vec::new();
     for proxy in crate::ingress::status::ingress(state).nodes {
         if proxy.state == "failing" {
             let text = format!(
@@ -292,14 +306,16 @@ fn of_ingress(state: &State, now: Timestamp) -> Vec<Problem> {
                 proxy.node,
                 proxy.problems.join("; ")
             );
-            all.push(problem("proxy-failing", proxy.entry, ("node", &proxy.node), &text));
+            problems.push(problem("proxy-failing", proxy.entry, ("node", &proxy.node), &text));
         }
     }
+
     for (zone, why) in crate::ingress::dns::problems(state) {
         let text =
             format!("DNS zone {zone}: {why}\nhint: `swarmctl ingress dns ls` shows every name");
-        all.push(problem("dns-zone", false, ("dns", zone), &text));
+        problems.push(problem("dns-zone", false, ("dns", zone), &text));
     }
+
     for mut route in crate::ingress::status::routes(state, now, |_, _| <_>::default()) {
         if !route.problem.is_empty() {
             // All users can read problems.
@@ -310,10 +326,10 @@ fn of_ingress(state: &State, now: Timestamp) -> Vec<Problem> {
                 "route {}: {}\nhint: `swarmctl route ls` shows the certificate of every route",
                 route.route, route.problem
             );
-            all.push(problem("route-certificate", is_expired, ("route", &route.route), &text));
+            problems.push(problem("route-certificate", is_expired, ("route", &route.route), &text));
         }
     }
-    all
+    problems
 }
 
 #[cfg(test)]

@@ -29,10 +29,11 @@ pub fn compare(
     let to = find(state, &request.stack, request.to)?;
     let from = match request.from {
         0 => (state.releases_of(&request.stack).into_iter())
-            .find(|r| r.number < to.number && r.state == ReleaseState::Deployed),
+            .find(|release| release.number < to.number && release.state == ReleaseState::Deployed),
         number => Some(find(state, &request.stack, number)?),
     };
-    let members = from.iter().flat_map(|r| &r.members).chain(&to.members);
+
+    let members = from.iter().flat_map(|release| &release.members).chain(&to.members);
     let names: BTreeSet<_> = members.map(|member| member.name.as_str()).collect();
     let mut differences = Vec::new();
     for name in names {
@@ -45,6 +46,7 @@ pub fn compare(
             new: new.chars().take(VALUE_CHARS_MAX).collect(),
         }));
     }
+
     Ok(pb::CompareReleasesResponse { from: from.map_or(0, |from| from.number), differences })
 }
 
@@ -101,6 +103,7 @@ fn take_settings(spec: &mut ServiceSpec) -> Settings {
 
 fn take_container(container: &mut ContainerSpec, settings: &mut Settings) {
     use std::mem::take;
+
     let texts = [
         ("image", take(&mut container.image)),
         ("entrypoint", take(&mut container.command).join(" ")),
@@ -109,12 +112,14 @@ fn take_container(container: &mut ContainerSpec, settings: &mut Settings) {
         ("working_dir", take(&mut container.dir)),
     ];
     settings.extend(texts.map(|(key, value)| (key.to_owned(), value)));
+
     for variable in take(&mut container.env) {
         let (name, value) = variable.split_once('=').unwrap_or((&variable, ""));
         settings.insert(format!("environment.{name}"), value.to_owned());
     }
     let labels = take(&mut container.labels).into_iter();
     settings.extend(labels.map(|(key, value)| (format!("labels.{key}"), value)));
+
     let mounts = container.mounts.iter().map(|mount| {
         let mode = if mount.readonly { ":ro" } else { "" };
         format!("{}:{}{mode}", mount.source, mount.target)
@@ -141,6 +146,7 @@ fn take_sections(old: &mut ServiceSpec, new: &ServiceSpec) -> Vec<&'static str> 
             }
         };
     }
+
     section!("ports", old.endpoint, new.endpoint);
     section!("routes", old.options.routes, new.options.routes);
     section!("depends_on", old.options.depends_on, new.options.depends_on);
@@ -152,6 +158,7 @@ fn take_sections(old: &mut ServiceSpec, new: &ServiceSpec) -> Vec<&'static str> 
     section!("restart", old.task.restart, new.task.restart);
     section!("logging", old.task.log_driver, new.task.log_driver);
     section!("networks", old.task.networks, new.task.networks);
+
     if let Some((old, new)) = old.task.container_mut().zip(new.task.container()) {
         section!("volumes", old.mounts, new.mounts);
         section!("secrets", old.secrets, new.secrets);

@@ -68,7 +68,9 @@ fn default_target<'a>(state: &'a State, newest: &Release) -> Result<&'a Arc<Rele
     match (newest.state, newest.origin) {
         (ReleaseState::Deployed, _) if has_drifted(state, newest) => below += 1,
         (ReleaseState::Deployed, _) => {
-            while let Ok(Origin::Rollback(to)) = find(state, stack, below).map(|r| r.origin) {
+            while let Ok(Origin::Rollback(to)) =
+                find(state, stack, below).map(|release| release.origin)
+            {
                 below = to;
             }
         }
@@ -76,9 +78,12 @@ fn default_target<'a>(state: &'a State, newest: &Release) -> Result<&'a Arc<Rele
         (_, Origin::Rollback(to)) => return find(state, stack, to),
         _ => {}
     }
-    let mut all = state.releases_of(stack).into_iter();
-    let found = all.find(|r| r.number < below && r.state == ReleaseState::Deployed);
-    found.ok_or_else(|| {
+
+    let target = state
+        .releases_of(stack)
+        .into_iter()
+        .find(|release| release.number < below && release.state == ReleaseState::Deployed);
+    target.ok_or_else(|| {
         ControlError::Precondition(format!(
             "stack {stack} has no successful release before release {below}"
         ))
@@ -135,18 +140,21 @@ fn members(state: &State, target: &Release, is_confined: bool) -> Result<Vec<Mem
         }
         members.push(member);
     }
+
     let releases = state.releases_of(target.stack());
     for mut member in current.into_values() {
         let is_deployed_in = |release: &&Arc<Release>| {
             let known = release.member(&member.name);
             release.number > target.number && known.is_some_and(|m| m.action != MemberAction::Keep)
         };
+
         // A service that no release has deployed is not the stack's to remove.
-        match (releases.iter().any(is_deployed_in), member.runs_once) {
-            (false, _) => {}
-            (true, true) => member.state = MemberState::KeptJob,
-            (true, false) => {
-                (member.action, member.state) = (MemberAction::Remove, MemberState::Waiting);
+        if releases.iter().any(is_deployed_in) {
+            if member.runs_once {
+                member.state = MemberState::KeptJob;
+            } else {
+                member.action = MemberAction::Remove;
+                member.state = MemberState::Waiting;
                 member.before = member.spec.take();
             }
         }
@@ -166,17 +174,20 @@ fn restored(
     keep_replicas(service.map(|service| &*service.spec), &mut spec);
     // A rollback neither stops nor starts a service.
     spec.options.stopped = service.and_then(|service| service.spec.options.stopped);
+
     let is_settled = service.is_some_and(|service| {
         let update = service.update_status.as_ref();
         is_same(&service.spec, &spec) && update.is_none_or(|status| status.state.is_over())
     });
-    if let Some(current) = current.filter(|_| is_settled) {
+    if is_settled && let Some(current) = current {
         return current;
     }
+
     if let Some(container) = spec.task.container_mut() {
         let stored = service.and_then(|service| service.spec.task.container());
         container.pull_options = stored.and_then(|stored| stored.pull_options.clone());
     }
+
     let (action, progress) = match service {
         Some(_) if wanted.runs_once => (MemberAction::Keep, MemberState::KeptJob),
         None if wanted.runs_once => (MemberAction::Remove, MemberState::KeptJob),

@@ -49,22 +49,26 @@ pub fn start(
     caller: &Caller,
     entropy: &mut dyn Entropy,
 ) -> Result<pb::Release> {
-    let (state, stack) = (draft.state().clone(), request.stack.as_str());
+    let state = draft.state().clone();
+    let stack = request.stack.as_str();
     let mut release = new_release(&state, stack, caller, entropy)?;
     if release.number - 1 != request.after {
         return Err(ControlError::Outdated(format!(
             "stack {stack} has had another release in the meantime"
         )));
     }
+
     release.revision = printable(&request.revision);
     release.policy = request.policy.unwrap_or_default().into();
     release.members = members(&state, request)?;
+
     if release.number == 1 && services_of(&state, stack).next().is_some() {
         record_baseline(draft, &release, entropy)?;
         release.number = 2;
     }
     // A stack that has never worked has nothing to return to.
     release.policy.rolls_back &= last_good(draft.state(), stack).is_some();
+
     match active(&state, stack).filter(|active| repeats(&release, active)) {
         Some(active) => Ok(summary::of(&state, active)),
         None => {
@@ -87,6 +91,7 @@ pub(super) fn new_release(
         return Err(ControlError::Argument(text));
     }
     caller.principal.require_stack(state, stack)?;
+
     Ok(Release {
         id: ReleaseId::random(entropy),
         meta: Meta::default(),
@@ -154,34 +159,40 @@ fn is_owned(state: &State, stack: &str, service: &Service) -> bool {
 
 /// Returns the members of a deploy: first those that it changes, in the order of the request.
 fn members(state: &State, request: &pb::StartReleaseRequest) -> Result<Vec<Member>> {
-    let mut rest = current_members(state, &request.stack);
+    let mut remaining = current_members(state, &request.stack);
     let superseded = active(state, &request.stack).map(|release| &**release);
     let mut members: Vec<Member> = Vec::new();
-    let mut bytes = 0;
+    let mut total_bytes = 0;
     for wanted in &request.services {
         let spec = service::spec(wanted.spec.clone())?;
-        bytes += encoded_bytes(&spec);
-        check_size(bytes)?;
+        total_bytes += encoded_bytes(&spec);
+        check_size(total_bytes)?;
+
         let name = spec.annotations.name.as_str();
         if members.iter().any(|member| member.name == name) {
             let text = format!("services: {name:?} is listed twice");
             return Err(ControlError::Argument(text));
         }
-        let mut member = rest.remove(name).unwrap_or_else(|| new_member(name));
+
+        let mut member = remaining.remove(name).unwrap_or_else(|| new_member(name));
         let old = service_named(state, name);
-        member.action = old.map_or(MemberAction::Create, |_| MemberAction::Update);
+        member.action = if old.is_some() { MemberAction::Update } else { MemberAction::Create };
         member.before = old.and_then(|old| restore_point(state, old, superseded));
         member.runs_once |= data::is_one_time_job(&spec);
-        (member.state, member.keeps_failure) = (MemberState::Waiting, wanted.keeps_failure);
+        member.state = MemberState::Waiting;
+        member.keeps_failure = wanted.keeps_failure;
         member.spec = Some(spec.into());
         members.push(member);
     }
-    for mut member in request.remove.iter().filter_map(|name| rest.remove(name)) {
-        (member.action, member.state) = (MemberAction::Remove, MemberState::Waiting);
+
+    for mut member in request.remove.iter().filter_map(|name| remaining.remove(name)) {
+        member.action = MemberAction::Remove;
+        member.state = MemberState::Waiting;
         member.before = member.spec.take();
         members.push(member);
     }
-    for mut member in rest.into_values() {
+
+    for mut member in remaining.into_values() {
         if request.unchanged.contains(&member.name) {
             member.state = MemberState::Deploying;
         }
@@ -197,6 +208,7 @@ fn members(state: &State, request: &pb::StartReleaseRequest) -> Result<Vec<Membe
         }
         members.push(member);
     }
+
     inherit_removals(state, superseded, &mut members);
     Ok(members)
 }
@@ -292,20 +304,24 @@ fn check_size(bytes: usize) -> Result<()> {
 /// stored. Returns the draft with the changes.
 fn check(state: &State, release: &mut Release, entropy: &mut dyn Entropy) -> Result<Draft> {
     check_size(release.specs().map(|spec| encoded_bytes(spec)).sum())?;
+
     let mut editor = Editor::new(Draft::new(state, state.time()), release, entropy);
-    let all = 0..release.members.len();
-    let edits: Vec<_> = all.filter_map(|at| forward::edit(release, at)).collect();
-    let changed: Vec<_> = edits.iter().map(|(at, _)| *at).collect();
-    if let Some(((at, _), error)) = editor.apply_all(release, edits).into_iter().next() {
-        let text = format!("service {}: {error}", release.members[at].name);
+    let edits: Vec<_> =
+        (0..release.members.len()).filter_map(|index| forward::edit(release, index)).collect();
+    let changed: Vec<_> = edits.iter().map(|(index, _)| *index).collect();
+    if let Some(((index, _), error)) = editor.apply_all(release, edits).into_iter().next() {
+        let text = format!("service {}: {error}", release.members[index].name);
         return Err(match error {
             ControlError::Forbidden(_) => ControlError::Forbidden(text),
             _ => ControlError::Precondition(text),
         });
     }
-    let (after, stack) = (editor.draft.state(), release.stack().to_owned());
-    for at in changed {
-        let member = &mut release.members[at];
+
+    // Record each spec in the form in which it would be stored.
+    let after = editor.draft.state();
+    let stack = release.stack().to_owned();
+    for index in changed {
+        let member = &mut release.members[index];
         if let Some(service) = service_named(after, &member.name) {
             member.spec = Some(service.spec.clone());
             member.is_owned = is_owned(after, &stack, service);

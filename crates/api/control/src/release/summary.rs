@@ -23,10 +23,14 @@ pub fn get(state: &State, stack: &str, number: u64) -> Result<pb::Release> {
 }
 
 pub(super) fn of(state: &State, release: &Release) -> pb::Release {
-    let containers = release.specs().filter_map(|spec| spec.task.container());
-    let secrets = containers.flat_map(|container| &container.secrets);
-    let secrets: BTreeSet<_> = secrets.map(|secret| secret.secret_name.clone()).collect();
-    let service = |member: &Member| pb::ReleaseService {
+    let secrets: BTreeSet<_> = release
+        .specs()
+        .filter_map(|spec| spec.task.container())
+        .flat_map(|container| &container.secrets)
+        .map(|secret| secret.secret_name.clone())
+        .collect();
+
+    let summarize_member = |member: &Member| pb::ReleaseService {
         name: member.name.clone(),
         image: member.spec.as_deref().map_or("", image_of).to_owned(),
         action: pb::ReleaseAction::from(member.action).into(),
@@ -34,6 +38,7 @@ pub(super) fn of(state: &State, release: &Release) -> pb::Release {
         error: member.error.clone(),
         service_id: service_named(state, &member.name).map_or(String::new(), |s| s.id.to_string()),
     };
+
     pb::Release {
         stack: release.stack().to_owned(),
         number: release.number,
@@ -50,7 +55,7 @@ pub(super) fn of(state: &State, release: &Release) -> pb::Release {
         outcome: outcome(release).to_owned(),
         failure: failure(release),
         notes: [notes(release), release.consequences.clone()].concat(),
-        services: release.members.iter().map(service).collect(),
+        services: release.members.iter().map(summarize_member).collect(),
         is_current: last_good(state, release.stack()).is_some_and(|good| good.id == release.id),
         obstacle: rollback::obstacle(state, release).unwrap_or_default(),
         secrets: secrets.into_iter().collect(),
@@ -84,22 +89,30 @@ fn notes(release: &Release) -> Vec<String> {
     if release.is_active() {
         return notes;
     }
+
     if release.state == ReleaseState::Failed && !release.message.is_empty() {
         notes.push(format!("it was not rolled back: {}", release.message));
     }
-    let mut list = |what: &str, states: &[MemberState]| {
-        let changed = (release.members.iter()).filter(|m| m.action != MemberAction::Keep);
-        let members = changed.filter(|member| states.contains(&member.state));
-        let names: Vec<_> = members.map(|member| member.name.as_str()).collect();
-        notes.extend((!names.is_empty()).then(|| format!("{what}: {}", names.join(", "))));
+
+    let mut note_members = |what: &str, states: &[MemberState]| {
+        let names: Vec<_> = release
+            .members
+            .iter()
+            .filter(|member| member.action != MemberAction::Keep && states.contains(&member.state))
+            .map(|member| member.name.as_str())
+            .collect();
+        if !names.is_empty() {
+            notes.push(format!("{what}: {}", names.join(", ")));
+        }
     };
+
     if matches!(release.state, ReleaseState::Failed | ReleaseState::Interrupted) {
         let changed = [MemberState::Deploying, MemberState::Deployed, MemberState::Failed];
-        list("changed by this release", &changed);
+        note_members("changed by this release", &changed);
         let undone = [MemberState::RollingBack, MemberState::RolledBack];
-        list("rolled back", &undone);
+        note_members("rolled back", &undone);
     }
     let waiting = [MemberState::Waiting];
-    list("not deployed, and left as they were", &waiting);
+    note_members("not deployed, and left as they were", &waiting);
     notes
 }

@@ -65,21 +65,23 @@ pub fn of(
     let Drafted { old, new, impossible, consequences } = draft(state, change, principal, now)?;
     let simulation = scheduler::simulate_until(state, &new, now, is_canceled)
         .ok_or_else(|| ControlError::Unavailable("the dry run was canceled".to_owned()))?;
+
     let mut reply = pb::PlanServiceResponse {
-        service_id: old.map(|s| s.id.to_string()).unwrap_or_default(),
+        service_id: old.map(|service| service.id.to_string()).unwrap_or_default(),
         service_name: new.annotations.name.clone(),
-        version: old.map(|s| api::Version { index: s.meta.version }),
-        old_spec: old.map(|s| api::ServiceSpec::from(s.spec.as_ref())),
+        version: old.map(|service| api::Version { index: service.meta.version }),
+        old_spec: old.map(|service| api::ServiceSpec::from(service.spec.as_ref())),
         new_spec: Some(api::ServiceSpec::from(new.as_ref())),
         impossible,
-        warnings: service::warnings(state, old.map(|s| s.id), &new),
+        warnings: service::warnings(state, old.map(|service| service.id), &new),
         ..Default::default()
     };
-    let missing = crate::ingress::missing(state, old.map(|s| s.id), &new);
+    let missing = crate::ingress::missing(state, old.map(|service| service.id), &new);
     reply.warnings.extend(missing);
     reply.warnings.extend(admission::sentences(&consequences));
+
     count(&mut reply, &simulation);
-    place(&mut reply, state, old.map(|s| s.id), &simulation);
+    place(&mut reply, state, old.map(|service| service.id), &simulation);
     displace(&mut reply, state, &simulation.displaced);
     Ok(reply)
 }
@@ -104,7 +106,7 @@ fn draft<'a>(
     now: Timestamp,
 ) -> Result<Drafted<'a>, ControlError> {
     let mut draft = Draft::new(state, now);
-    let (old, spec, rollback) = match change {
+    let (old, spec, is_rollback) = match change {
         PlannedChange::Create(spec) => (None, spec, false),
         PlannedChange::Update(id, spec) => (Some(crud::find(state.services(), &id)?), spec, false),
         PlannedChange::Rollback(id) => {
@@ -112,12 +114,13 @@ fn draft<'a>(
             (Some(old), ServiceSpec::clone(&old.spec), true)
         }
     };
+
     let mut review = Review::begin(&draft);
     let drafted = match old {
         // The ID is discarded with the draft.
         None => service::create(&mut draft, spec.clone(), now, &mut SeededEntropy::new(now.0)),
         Some(old) => {
-            let update = if rollback {
+            let update = if is_rollback {
                 service::ServiceUpdate::roll_back(old)
             } else {
                 service::ServiceUpdate::to(old, spec.clone())
@@ -126,6 +129,7 @@ fn draft<'a>(
             service::update(&mut draft, update, now)
         }
     };
+
     let old = old.map(AsRef::as_ref);
     match drafted {
         Ok(service) => access::authorize(&mut draft, state, 0, principal).map(|()| Drafted {
@@ -135,8 +139,10 @@ fn draft<'a>(
             consequences: review.finish(&draft),
         }),
         Err(refusal) => {
-            let impossible = only_impossible(state, old.map(|s| s.id), &spec);
-            let impossible = impossible.filter(|_| !rollback).ok_or(refusal)?;
+            if is_rollback {
+                return Err(refusal);
+            }
+            let impossible = only_impossible(state, old.map(|old| old.id), &spec).ok_or(refusal)?;
             Ok(Drafted { old, new: Arc::new(spec), impossible, consequences: Vec::new() })
         }
     }
@@ -179,16 +185,17 @@ fn count(reply: &mut pb::PlanServiceResponse, simulation: &Simulation) {
 fn place(
     reply: &mut pb::PlanServiceResponse,
     state: &State,
-    known: Option<ServiceId>,
+    existing_service: Option<ServiceId>,
     simulation: &Simulation,
 ) {
     let mut nodes: BTreeMap<NodeId, pb::PlannedNode> = BTreeMap::new();
-    let present = known.into_iter().flat_map(|id| state.tasks().of_service(id));
-    for task in present.filter(|t| t.is_runnable()) {
+    let present = existing_service.into_iter().flat_map(|id| state.tasks().of_service(id));
+    for task in present.filter(|task| task.is_runnable()) {
         if let Some(node) = task.node_id {
             nodes.entry(node).or_default().tasks_now += 1;
         }
     }
+
     for outcome in &simulation.outcomes {
         let replaced = outcome.replaces.and_then(|id| state.tasks().get(id)?.node_id);
         if let Some(node) = replaced {
@@ -198,6 +205,7 @@ fn place(
             nodes.entry(node).or_default().tasks_new += 1;
         }
     }
+
     let mut rows: Vec<_> = nodes.into_iter().collect();
     rows.sort_by_key(|(_, row)| std::cmp::Reverse((row.tasks_new, row.tasks_now)));
     reply.nodes_left_off = rows.len().saturating_sub(NODES_MAX) as u64;

@@ -25,6 +25,7 @@ pub(crate) fn restore(
         // A different number would run the job out of turn.
         spec.task.force_update = old.spec.task.force_update;
     }
+
     spec = match origin {
         UpdateOrigin::Failure => admission::restored(draft.state(), &old.spec, &spec),
         // A rollback that a user asks for was admitted as a whole when its release began.
@@ -32,17 +33,22 @@ pub(crate) fn restore(
     };
     crate::ingress::traefik::derive(draft.state(), Some(old), &mut spec)?;
     check_update(draft.state(), old, &spec)?;
+
     let mut service = old.clone();
     let is_previous = old.previous_spec.as_deref() == Some(&spec);
-    let known_version = old.previous_spec_version.filter(|_| is_previous);
+    let known_version = if is_previous { old.previous_spec_version } else { None };
     service.spec_version = known_version.unwrap_or(old.meta.version);
     service.spec = spec.into();
-    let target = match origin {
-        UpdateOrigin::Failure => &service,
-        _ => old,
-    };
-    let target = (Some(target.spec.clone()), Some(target.spec_version));
-    (service.previous_spec, service.previous_spec_version) = target;
+
+    // After a failure, another rollback must not return to the spec that has failed.
+    if matches!(origin, UpdateOrigin::Failure) {
+        service.previous_spec = Some(service.spec.clone());
+        service.previous_spec_version = Some(service.spec_version);
+    } else {
+        service.previous_spec = Some(old.spec.clone());
+        service.previous_spec_version = Some(old.spec_version);
+    }
+
     service.update_status = Some(UpdateStatus {
         state: UpdateState::RollbackStarted,
         started_at: now,
