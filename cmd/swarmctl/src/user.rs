@@ -221,6 +221,7 @@ fn write_context(name: &str, endpoint: &str, issued: &pb::IssuedCredential) -> s
         "Metadata": {"Description": format!("swarmd user {name}")},
         "Endpoints": {"docker": {"Host": endpoint, "SkipTLSVerify": false}},
     });
+
     let mut archive = tar::Builder::new(std::io::stdout().lock());
     for (path, text) in [
         ("meta.json", &meta.to_string()),
@@ -242,8 +243,9 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
     let wanted = filters.get("name");
     let mut users = call("list users", client.users().list(pb::ListUsersRequest {})).await?.users;
     users.retain(|user| {
-        wanted.is_empty() || wanted.iter().any(|w| user.name.starts_with(w.as_str()))
+        wanted.is_empty() || wanted.iter().any(|prefix| user.name.starts_with(prefix.as_str()))
     });
+
     let row = |user: pb::UserSummary| {
         let credentials: Vec<_> = user.credentials.iter().map(describe).collect();
         let fields = [
@@ -255,6 +257,7 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
         ];
         Row::from_iter(fields.map(|(key, value)| (key.to_owned(), value.into())))
     };
+
     let listing = Listing {
         columns: &[
             ("Name", "NAME"),

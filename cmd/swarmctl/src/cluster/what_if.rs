@@ -152,6 +152,7 @@ fn service_effect(service: &ServiceImpact) -> String {
         Outcome::NoRoom => format!("has no room: {reason}"),
         Outcome::Waits => format!("waits for {reason}"),
     };
+
     let before = service.running_before;
     let after = service.running_after;
     if (1..before).contains(&after) {

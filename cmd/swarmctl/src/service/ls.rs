@@ -161,6 +161,7 @@ fn replicas(service: &ServiceRow, status: &ServiceStatus) -> String {
     let running = status.running_tasks;
     let desired = status.desired_tasks;
     let max_per_node = service.max_per_node;
+
     match &service.mode {
         _ if service.is_stopped => format!("{running}/{desired} (stopped)"),
         Some(Mode::ReplicatedJob(job)) => {

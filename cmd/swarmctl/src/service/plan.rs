@@ -202,25 +202,25 @@ struct FieldChange {
 }
 
 fn changes(plan: &PlanServiceResponse) -> Vec<FieldChange> {
-    let flat = |spec: Option<&api::ServiceSpec>| {
+    let fields_of = |spec: Option<&api::ServiceSpec>| {
         let mut fields = BTreeMap::new();
         if let Some(spec) = spec {
             flatten("", &printed(&show::service::spec(spec)), &mut fields);
         }
         fields
     };
-    let old = flat(plan.old_spec.as_ref());
-    let new = flat(plan.new_spec.as_ref());
+    let old = fields_of(plan.old_spec.as_ref());
+    let new = fields_of(plan.new_spec.as_ref());
+
     let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     let get = |fields: &BTreeMap<String, Value>, name: &String| {
         fields.get(name).cloned().unwrap_or(Value::Null)
     };
-    let all = names.into_iter().map(|name| FieldChange {
-        field: name.clone(),
-        old: get(&old, name),
-        new: get(&new, name),
-    });
-    all.filter(|c| c.old != c.new).collect()
+    names
+        .into_iter()
+        .map(|name| FieldChange { field: name.clone(), old: get(&old, name), new: get(&new, name) })
+        .filter(|change| change.old != change.new)
+        .collect()
 }
 
 /// Flattens a JSON value into `out`, keyed by field path. A list without objects stays one field.

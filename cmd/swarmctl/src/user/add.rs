@@ -52,6 +52,7 @@ pub(super) async fn run(client: &Client, args: AddArgs) -> Result<()> {
     };
     let attempt = format!("add user {}", args.name);
     let user = call(&attempt, client.users().add(request)).await?;
+
     let grants =
         if user.grants.is_empty() { grant_separately(client, &args).await? } else { user.grants };
     for stack in &grants {
@@ -60,11 +61,12 @@ pub(super) async fn run(client: &Client, args: AddArgs) -> Result<()> {
     for warning in grants.iter().flat_map(|stack| &stack.warnings) {
         out::note_with_hints(&format!("warning: {warning}"));
     }
+
     if !args.token {
         return out::print(&user.name);
     }
-    let (name, expires) = (user.name, args.expires);
-    out::print(&issue(client, IssueArgs { expires, name }, false).await?.token)?;
+    let issue_args = IssueArgs { expires: args.expires, name: user.name };
+    out::print(&issue(client, issue_args, false).await?.token)?;
     Box::pin(port::ensure_open(client)).await;
     Ok(())
 }
@@ -72,7 +74,7 @@ pub(super) async fn run(client: &Client, args: AddArgs) -> Result<()> {
 /// Grants the hosts and ports with a 0.3.0 leader, which has ignored them. That leader cannot tell
 /// whether adoption is safe, so it is left to the admin.
 async fn grant_separately(client: &Client, args: &AddArgs) -> Result<Vec<pb::StackGrants>> {
-    let mut all = Vec::new();
+    let mut granted = Vec::new();
     for stack in &args.stacks {
         let request = pb::GrantRequest {
             stack: stack.clone(),
@@ -82,6 +84,7 @@ async fn grant_separately(client: &Client, args: &AddArgs) -> Result<Vec<pb::Sta
         };
         let attempt = format!("change the grants of stack {stack} for the new user");
         let mut grants = call(&attempt, client.users().grant(request)).await?;
+
         let is_owned = (grants.objects.iter()).any(|object| object.starts_with("service "));
         if !is_owned && !deploy::services(client, Some(stack)).await?.is_empty() {
             grants.warnings.push(format!(
@@ -89,9 +92,9 @@ async fn grant_separately(client: &Client, args: &AddArgs) -> Result<Vec<pb::Sta
                  over by itself\nhint: use --adopt and --host of the command stack grant"
             ));
         }
-        all.push(grants);
+        granted.push(grants);
     }
-    Ok(all)
+    Ok(granted)
 }
 
 /// Summarizes what the deployers of a stack may use.

@@ -28,13 +28,17 @@ impl Plan {
         let mut lines: Vec<_> = pruned.map(|name| format!("- service {name}")).collect();
         let replaced = self.replaced.iter().map(Named::name);
         lines.extend(replaced.map(|name| format!("- service {name} (its mode changes)")));
-        let networks = self.stack.networks.iter().filter(|n| !self.networks.contains_key(&n.name));
+
+        let networks =
+            self.stack.networks.iter().filter(|network| !self.networks.contains_key(&network.name));
         lines.extend(networks.map(|network| format!("+ network {}", network.name)));
         let files = self.files.iter().filter(|file| file.found.is_none());
         lines.extend(files.map(|file| format!("+ {} {}", file.kind.name(), file.new.name)));
-        for (at, compose::Service { name, image, .. }) in self.stack.services.iter().enumerate() {
+
+        for (index, compose::Service { name, image, .. }) in self.stack.services.iter().enumerate()
+        {
             let before = self.services.get(name);
-            match Box::pin(self.decide(client, at, before)).await? {
+            match Box::pin(self.decide(client, index, before)).await? {
                 (Action::Create, _) => lines.push(format!("+ service {name} ({image})")),
                 (Action::Keep, _) => lines.push(format!("  service {name} (unchanged)")),
                 (Action::Update, spec) => {
@@ -90,12 +94,15 @@ fn changes(old: &Keys, new: &Keys) -> Vec<String> {
             }
             _ => {
                 for (sign, these, others) in [('-', old, new), ('+', new, old)] {
-                    let own = these.iter().filter(|value| !others.contains(value));
-                    lines.extend(own.map(|value| format!("{sign} {key}: {}", shown(key, value))));
+                    let unmatched = these.iter().filter(|value| !others.contains(value));
+                    lines.extend(
+                        unmatched.map(|value| format!("{sign} {key}: {}", shown(key, value))),
+                    );
                 }
             }
         }
     }
+
     // The label repeats the image, unless only the file's name for the image has changed.
     if old.get("image") != new.get("image") {
         lines.retain(|line| !line[2..].starts_with("deploy.labels.com.docker.stack.image:"));

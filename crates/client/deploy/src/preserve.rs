@@ -28,9 +28,11 @@ pub(crate) fn keep(kept: Kept, before: &ServiceSpec, spec: &mut ServiceSpec) -> 
     if let (Some(old), Some(new)) = (&before.endpoint, &mut spec.endpoint) {
         keep_order(&old.ports, &mut new.ports, Clone::clone);
     }
+
     let mut old = before.task.clone().unwrap_or_default();
     let new = spec.task.get_or_insert_default();
     new.force_update = old.force_update;
+
     // Release 0.1.0 stored this for options without a driver; the same file must replace no task.
     if let (Some(old), Some(new)) = (&old.log_driver, &mut new.log_driver)
         && new.name.is_empty()
@@ -39,22 +41,28 @@ pub(crate) fn keep(kept: Kept, before: &ServiceSpec, spec: &mut ServiceSpec) -> 
     {
         new.name.clone_from(&old.name);
     }
+
     keep_order(&old.networks, &mut new.networks, |network| {
         let mut aliases = network.aliases.clone();
         aliases.sort();
         (network.target.clone(), aliases)
     });
-    if let Some(placement) = old.placement.take().filter(|p| keeps_image && !p.platforms.is_empty())
+    if let Some(placement) = old.placement.take()
+        && keeps_image
+        && !placement.platforms.is_empty()
     {
         new.placement.get_or_insert_default().platforms = placement.platforms;
     }
-    let (old, new) = (container_mut(&mut old)?, container_mut(new)?);
+
+    let old = container_mut(&mut old)?;
+    let new = container_mut(new)?;
     if keeps_image {
         new.image.clone_from(&old.image);
     }
     if kept.credentials {
         new.pull_options = old.pull_options.take();
     }
+
     let declared = new.mounts.clone();
     keep_lists(old, new);
     // Labels that were not worth a restart are added when the tasks are replaced anyway.

@@ -119,15 +119,17 @@ impl Plan {
     ) -> Result<Option<(Release, Vec<Step>)>> {
         let history = list(client, &self.stack.name).await?;
         let steps = Box::pin(self.steps(client)).await?;
-        let pruned = self.removed_orphans();
-        let remove: Vec<_> = pruned.cloned().collect();
+        let remove: Vec<_> = self.removed_orphans().cloned().collect();
+
         let is_settled = history.first().is_none_or(|newest| {
             [ReleaseState::Deployed, ReleaseState::RolledBack].contains(&newest.state())
         });
-        let changes = self.options.force || !remove.is_empty() || steps.iter().any(Step::is_change);
-        if is_settled && !changes {
+        let has_changes =
+            self.options.force || !remove.is_empty() || steps.iter().any(Step::is_change);
+        if is_settled && !has_changes {
             return Ok(None);
         }
+
         if let Some(why) = self.obstacle(&steps) {
             out::note(&format!(
                 "warning: this deploy is not recorded as a release, and is not rolled back if it \
@@ -135,10 +137,12 @@ impl Plan {
             ));
             return Ok(None);
         }
+
         for step in &steps {
             warn_of_failed_image(step, &history);
             Box::pin(self.name_image_volumes(client, &step.name, &step.spec)).await;
         }
+
         let mut request = pb::StartReleaseRequest {
             stack: self.stack.name.clone(),
             after: history.first().map_or(0, |newest| newest.number),
@@ -162,6 +166,7 @@ impl Plan {
                 request.unchanged.push(step.name.clone())
             }
         }
+
         let release = call("deploy the stack", client.releases().start(request)).await?;
         Ok(Some((release, steps)))
     }
@@ -206,21 +211,22 @@ fn warn_of_failed_image(step: &Step, history: &[Release]) {
     if before.is_some_and(|before| image(before) == new) {
         return;
     }
-    let has_it = |release: &&Release| {
-        let mut services = release.services.iter();
-        services.any(|service| {
+
+    let deployed_image = |release: &&Release| {
+        release.services.iter().any(|service| {
             service.name == step.name
                 && service.image == new
                 && service.state() != ReleaseServiceState::Waiting
         })
     };
-    let Some(last) = history.iter().find(has_it) else {
+    let Some(last) = history.iter().find(deployed_image) else {
         return;
     };
+
     let number = last.number;
-    let is_left =
+    let reverts_it =
         |later: &Release| later.number > number && (1..number).contains(&later.rollback_to);
-    if last.state() == ReleaseState::RolledBack || history.iter().any(is_left) {
+    if last.state() == ReleaseState::RolledBack || history.iter().any(reverts_it) {
         out::note(&format!(
             "warning: service {} gets image {new} again, which it had in release {number}; that \
              release was rolled back",

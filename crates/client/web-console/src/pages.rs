@@ -158,6 +158,7 @@ impl Snapshot {
                 self.ago(event.at_ns),
             ]
         };
+
         let head = "Object,Event,Details,When";
         let rows = self.events.iter().rev();
         let empty = ("No recent events.", "swarmctl events --follow");

@@ -59,6 +59,7 @@ impl<'a> Context<'a> {
             deployed_paths: Meanings::new(),
             notes: RefCell::default(),
         };
+
         for (_, service) in project.part("services").map()? {
             context.jobs.extend(health::awaited_jobs(&service)?);
             if context.is_compose() {
@@ -68,6 +69,7 @@ impl<'a> Context<'a> {
                 }
             }
         }
+
         if context.is_compose() {
             context.deployed_paths = remembered::deployed_paths(project)?;
         }

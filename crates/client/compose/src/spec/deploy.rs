@@ -95,23 +95,26 @@ fn schedule(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
     Ok(())
 }
 
-fn policy(b: &mut Builder<'_>, prefix: &str, field: &Field<'_>) -> Result<Policy> {
+fn policy(builder: &mut Builder<'_>, prefix: &str, field: &Field<'_>) -> Result<Policy> {
     let actions: &[_] = match prefix {
         "update" => &["pause", "continue", "rollback"],
         _ => &["pause", "continue"],
     };
+
     let mut policy = Policy::default();
     for (key, value) in &non_empty_fields(field)? {
         let flag = &format!("{prefix}-{}", key.replace('_', "-"));
         match *key {
-            "parallelism" => policy.parallelism = b.value(flag, value)?,
-            "delay" => policy.delay = b.duration(flag, value)?,
-            "monitor" => policy.monitor = b.duration(flag, value)?,
-            "failure_action" => policy.failure_action = b.one_of(flag, value, actions)?,
+            "parallelism" => policy.parallelism = builder.value(flag, value)?,
+            "delay" => policy.delay = builder.duration(flag, value)?,
+            "monitor" => policy.monitor = builder.duration(flag, value)?,
+            "failure_action" => policy.failure_action = builder.one_of(flag, value, actions)?,
             "max_failure_ratio" => {
-                policy.max_failure_ratio = b.parsed(flag, value, scalar::ratio)?
+                policy.max_failure_ratio = builder.parsed(flag, value, scalar::ratio)?
             }
-            "order" => policy.order = b.one_of(flag, value, &["stop-first", "start-first"])?,
+            "order" => {
+                policy.order = builder.one_of(flag, value, &["stop-first", "start-first"])?
+            }
             _ => return value.fail("unknown key"),
         }
     }

@@ -70,6 +70,7 @@ fn visit(context: &Context<'_>, field: &Field<'_>, shape: &str) {
     if !field.value.is_object() {
         return;
     }
+
     for (key, value) in field.map().unwrap_or_default() {
         if NAMED.contains(&shape) {
             visit(context, &value, &join(shape, "*"));
@@ -89,18 +90,23 @@ fn warning(key: &str, value: &Value, shape: &str) -> Option<String> {
     if is_anchor && value.get("to").is_none() {
         return None;
     }
+
     if let Some((_, shapes, place)) = KEYS.iter().find(|(name, ..)| *name == key) {
         let warning = format!("the key has no effect here; it belongs {place}");
         return (!shapes.contains(&shape)).then_some(warning);
     }
+
     let key = key.to_lowercase().replace('_', "-");
     let (name, shapes, place) = KEYS.iter().find(|(name, ..)| is_similar(&key, name))?;
-    match shapes.contains(&shape) {
-        true => Some(format!("unknown key; did you mean {name}?")),
-        // Many words resemble a short key, so it is suggested only where it would work.
-        false if name.len() <= "x-scale".len() => None,
-        false => Some(format!("unknown key; did you mean {name} {place}?")),
+    if shapes.contains(&shape) {
+        return Some(format!("unknown key; did you mean {name}?"));
     }
+
+    // Many words resemble a short key, so it is suggested only where it would work.
+    if name.len() <= "x-scale".len() {
+        return None;
+    }
+    Some(format!("unknown key; did you mean {name} {place}?"))
 }
 
 /// Whether a key is another form of a name, or one typing error away from it, or two from a long

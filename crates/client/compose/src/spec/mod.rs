@@ -151,7 +151,9 @@ impl Stack {
                 _ => return part.fail("unknown key"),
             }
         }
-        let (mut services, mut declared) = (Vec::new(), BTreeSet::new());
+
+        let mut services = Vec::new();
+        let mut declared = BTreeSet::new();
         for (name, field) in project.part("services").map()? {
             let full = project.service_name(name);
             if !declared.insert(full.clone()) {
@@ -169,12 +171,14 @@ impl Stack {
                 error.with_hint("enable a profile with --profile")
             });
         }
+
         let networks = networks::declared(&context, &services)?;
         let mut files = files::declared(&context, &services)?;
         let defaults = Defaults {
             is_compose: context.is_compose(),
             settings: Settings::of_project(&context)?,
         };
+
         extensions::check(&context);
         if context.is_compose() {
             one_machine::check(&context)?;
@@ -183,6 +187,7 @@ impl Stack {
         if !notes.unsupported.is_empty() {
             return Err(ComposeError::Unsupported(notes.unsupported));
         }
+
         files.extend(notes.files.into_values());
         let mut stack = Self {
             name: project.name.clone(),

@@ -243,6 +243,7 @@ impl Reader {
     fn item(&mut self, place: &Place, list: &str, item: &Value) {
         let mut rest = item.as_object().cloned().unwrap_or_default();
         let mut take = |field: &str| rest.remove(field).unwrap_or_default();
+
         let (key, name, line) = match list {
             "Env" => {
                 let variable = text(item);
@@ -250,7 +251,8 @@ impl Reader {
                 return self.add(&join("environment", name), variable.clone());
             }
             "Mounts" => {
-                let (source, target) = (self.short(&take("Source")), text(&take("Target")));
+                let source = self.short(&take("Source"));
+                let target = text(&take("Target"));
                 let kind = text(&take("Type"));
                 let mode = if take("ReadOnly") == true { ":ro" } else { "" };
                 if source.is_empty() {
@@ -267,6 +269,7 @@ impl Reader {
             "Ports" => return self.add(&place.key, port(item)),
             _ => return self.add(&place.key, text(item)),
         };
+
         self.add(key, line);
         self.options(place, join(key, &name), rest.into());
     }

@@ -87,16 +87,16 @@ pub(super) async fn find(
     ended: &BTreeSet<String>,
 ) -> Option<Failure> {
     let target = Target::of(service);
-    let all = tasks(client, vec![service.id.clone()]).await;
-    let ranked = all.iter().filter(|task| !ended.contains(&task.id));
-    let (_, _, task) = ranked
+    let service_tasks = tasks(client, vec![service.id.clone()]).await;
+    let candidates = service_tasks.iter().filter(|task| !ended.contains(&task.id));
+    let (_, _, task) = candidates
         .filter_map(|task| {
-            let at = human::to_timestamp(task.status.as_ref()?.timestamp.as_ref());
-            Some((rank(task, target.job)?, at, task))
+            let reported_at = human::to_timestamp(task.status.as_ref()?.timestamp.as_ref());
+            Some((rank(task, target.job)?, reported_at, task))
         })
-        .max_by_key(|(rank, at, _)| (*rank, *at))?;
-    let nodes = list::nodes(client, vec![task.node_id.clone()]).await;
-    let nodes = nodes.unwrap_or_default();
+        .max_by_key(|(rank, reported_at, _)| (*rank, *reported_at))?;
+
+    let nodes = list::nodes(client, vec![task.node_id.clone()]).await.unwrap_or_default();
     let node = nodes.iter().find(|node| node.id == task.node_id);
     let place = node.map_or(String::new(), |node| format!(" on {}", node.name()));
     let name = if target.global || target.job {
@@ -104,6 +104,7 @@ pub(super) async fn find(
     } else {
         format!("{}.{}", target.name, task.slot)
     };
+
     let why = cause(task.status.as_ref().map_or("", |status| &status.err));
     let what = match state(task) {
         TaskState::Rejected => format!("could not start: {why}"),
@@ -113,6 +114,7 @@ pub(super) async fn find(
         TaskState::Running => "is still running".to_owned(),
         _ => format!("failed: {why}"),
     };
+
     let id = short(&task.id);
     Some(Failure {
         headline: escape::line(&format!("{name}{place} {what}")),
@@ -135,9 +137,13 @@ async fn last_lines(client: &Client, task: &str) -> Option<Vec<String>> {
             ..<_>::default()
         }),
     };
-    let (mut logs, deadline) = (client.logs(), Instant::now() + LOG_TIMEOUT);
-    let stream = timeout_at(deadline, call("read the logs", logs.subscribe_logs(request))).await;
-    let (mut stream, mut assembler) = (stream.ok()?.ok()?, Assembler::default());
+
+    let mut logs = client.logs();
+    let deadline = Instant::now() + LOG_TIMEOUT;
+    let reply = timeout_at(deadline, call("read the logs", logs.subscribe_logs(request))).await;
+    let mut stream = reply.ok()?.ok()?;
+
+    let mut assembler = Assembler::default();
     let mut lines = Vec::new();
     let is_complete = loop {
         match timeout_at(deadline, stream.message()).await {
@@ -149,6 +155,7 @@ async fn last_lines(client: &Client, task: &str) -> Option<Vec<String>> {
             end => break matches!(end, Ok(Ok(None))),
         }
     };
+
     lines.extend(assembler.finish());
     lines.sort_by_key(|line| line.at);
     let shown = lines.iter().map(|line| printable(&line.data));

@@ -89,9 +89,10 @@ pub fn apply(spec: &mut ServiceSpec, args: &OptionArgs, edits: &Edits) -> Result
     let is_job = mode::is_job(spec.mode.as_ref());
     let labels = &mut spec.annotations.get_or_insert_default().labels;
     let mut options = lists(labels, edits)?;
+
     if let Some(name) = &args.strategy {
-        let own = (name != STRATEGY_OF_CLUSTER).then_some(name);
-        options.strategy = own.map(|n| word("strategy", n)).transpose()?;
+        let explicit = (name != STRATEGY_OF_CLUSTER).then_some(name);
+        options.strategy = explicit.map(|n| word("strategy", n)).transpose()?;
     }
     if let Some(priority) = args.priority {
         options.priority = priority;
@@ -99,6 +100,7 @@ pub fn apply(spec: &mut ServiceSpec, args: &OptionArgs, edits: &Edits) -> Result
     if let Some(when) = &args.rebalance {
         options.rebalance = word::<Rebalance>("rebalance", when)?;
     }
+
     if let Some(deadline) = args.update_progress_deadline {
         options.progress_deadline = Some(deadline);
     }
@@ -108,6 +110,7 @@ pub fn apply(spec: &mut ServiceSpec, args: &OptionArgs, edits: &Edits) -> Result
     if let Some(deadline) = args.job_deadline {
         options.job_deadline = job_deadline(deadline, is_job)?;
     }
+
     options.canary = args.canary.unwrap_or(options.canary);
     options.error_margin = args.rollback_on_errors.unwrap_or(options.error_margin);
     match args.autoscale.as_deref() {
@@ -116,6 +119,7 @@ pub fn apply(spec: &mut ServiceSpec, args: &OptionArgs, edits: &Edits) -> Result
         None => {}
     }
     schedule(&mut options.schedule, args, is_job)?;
+
     options.put(labels);
     Ok(())
 }
@@ -166,19 +170,21 @@ fn schedule(schedule: &mut Option<Schedule>, args: &OptionArgs, is_job: bool) ->
         },
         None => {}
     }
-    let rest: [(&str, Option<String>); 4] = [
+
+    let dependent_flags: [(&str, Option<String>); 4] = [
         ("schedule-timezone", args.schedule_timezone.clone()),
         ("schedule-concurrency", args.schedule_concurrency.clone()),
         ("schedule-missed", args.schedule_missed.clone()),
         ("schedule-history", args.schedule_history.map(|n| n.to_string())),
     ];
     let Some(schedule) = schedule else {
-        let orphan = rest.iter().find_map(|(flag, v)| Some((flag, v.as_ref()?)));
+        let orphan = dependent_flags.iter().find_map(|(flag, v)| Some((flag, v.as_ref()?)));
         return orphan.map_or(Ok(()), |(flag, value)| {
             let why = "the service has no schedule, give --schedule too";
             Err(SpecError::flag(flag, value, why))
         });
     };
+
     if let Some(zone) = &args.schedule_timezone {
         schedule.time_zone.clone_from(zone);
     }

@@ -129,16 +129,18 @@ impl Convergence {
         let phase = self.progress.phase();
         let failure = self.progress.failure.as_str();
         let name = &self.target.name;
-        let mut again = format!("`swarmctl service update {name}` resumes it");
+
+        let mut advice = format!("`swarmctl service update {name}` resumes it");
         let state = self.progress.update_status.as_ref().map(|u| u.state());
         // Rolling back a rollback would restore the faulty version.
         if state != Some(UpdateState::RollbackPaused) {
-            again.push_str(&format!("; `swarmctl service rollback {name}` goes back"));
+            advice.push_str(&format!("; `swarmctl service rollback {name}` goes back"));
         }
+
         let why = match (phase, failure) {
-            (Phase::Paused, "") => format!("the update is paused; {again}"),
+            (Phase::Paused, "") => format!("the update is paused; {advice}"),
             (Phase::Paused, why) => {
-                format!("the update is paused: {why}; after you fix that, {again}")
+                format!("the update is paused: {why}; after you fix that, {advice}")
             }
             (Phase::Removed, _) => "the service was removed".to_owned(),
             (_, "") => "its tasks failed".to_owned(),

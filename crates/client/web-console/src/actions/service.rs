@@ -55,6 +55,7 @@ impl ServiceAction {
         if self == Self::Restart && service.mode.ends_with("job") {
             (button, text) = ("Run", "A new run of the job starts now.");
         }
+
         let sign = if self == Self::Scale { "=" } else { "" };
         let warnings = match self {
             Self::RollBack => optional(snapshot, rollback_warnings(client, &service.id)).await,
@@ -70,6 +71,7 @@ impl ServiceAction {
             back: path("service", &service.id),
             ..Form::default()
         };
+
         let mut before = Vec::new();
         if self == Self::RollBack
             && let Some(found) = optional(snapshot, specs(client, &service.id)).await
@@ -99,17 +101,20 @@ impl ServiceAction {
     async fn update(self, client: &Client, form: &Fields) -> Result<api::UpdateServiceRequest> {
         let index = form.number("version")?;
         let service = specs(client, form.get("id")).await?;
-        let (mut spec, mut rollback) = (service.spec.unwrap_or_default(), Rollback::None);
+        let mut spec = service.spec.unwrap_or_default();
         if self == Self::Scale && options::read(&spec).0.autoscale.is_some() {
             let why = "this service is autoscaled; change its minimum and maximum instead";
             return Err(CliError::Failed(why.into()));
         }
+
+        let mut rollback = Rollback::None;
         match (self, &mut spec.mode) {
             (Self::Scale, Some(present)) => mode::scale(present, form.number("replicas")?)?,
             (Self::Restart, _) => spec.task.get_or_insert_default().force_update += 1,
             (Self::RollBack, _) => rollback = Rollback::Previous,
             _ => return Err(CliError::Failed("this service cannot be scaled".into())),
         }
+
         Ok(api::UpdateServiceRequest {
             service_id: service.id,
             service_version: Some(api::Version { index }),

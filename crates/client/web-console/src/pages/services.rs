@@ -116,17 +116,21 @@ fn buttons(snapshot: &Snapshot, service: &pb::ServiceSummary) -> Vec<Cell> {
         (restart, "service/restart", !is_one_off(service)),
         ("Roll back", "service/rollback", service.can_roll_back),
     ];
-    let offered = offered.into_iter().filter(|(.., is_offered)| *is_offered);
+
     let object = (service.name.as_str(), service.id.as_str());
-    let buttons = offered.filter_map(|(text, action, _)| snapshot.button(text, action, object));
-    let mut buttons: Vec<_> = buttons.collect();
+    let mut buttons: Vec<_> = offered
+        .into_iter()
+        .filter(|(.., is_offered)| *is_offered)
+        .filter_map(|(text, action, _)| snapshot.button(text, action, object))
+        .collect();
+
     if let Some(promote) = buttons.first_mut()
         && service.canary_waits
     {
         promote.class += " on";
     }
-    let mut tasks = snapshot.overview.tasks.iter();
-    buttons.extend(tasks.find_map(|task| snapshot.shell_button(task)));
+
+    buttons.extend(snapshot.overview.tasks.iter().find_map(|task| snapshot.shell_button(task)));
     buttons
 }
 

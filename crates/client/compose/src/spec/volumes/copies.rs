@@ -45,8 +45,8 @@ pub(super) fn file(b: &mut Builder<'_>, bind: &Bind<'_>, metadata: &Metadata) ->
 }
 
 /// Mounts a directory, and on top of it the volumes of the paths in it that a service writes to.
-pub(super) fn directory(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<()> {
-    let context = b.context;
+pub(super) fn directory(builder: &mut Builder<'_>, bind: &Bind<'_>) -> Result<()> {
+    let context = builder.context;
     let project = context.project;
     let written = context.sources.volumes_in(project, &bind.source);
     let entries = match walk(&project.dir, &project.dir.join(&bind.source), &written) {
@@ -57,25 +57,29 @@ pub(super) fn directory(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<()> {
             return Ok(());
         }
     };
+
     let is_small = |entries: &Entries| {
         let files = entries.iter().filter(|(_, metadata)| metadata.is_file());
-        fit(context, files.map(|(p, m)| (bind.source.join(p), m)))
+        fit(context, files.map(|(path, metadata)| (bind.source.join(path), metadata)))
     };
     match entries.filter(is_small) {
         Some(entries) => {
             // An empty tmpfs hides the image's content.
-            empty_directory(b, bind, &bind.target)?;
+            empty_directory(builder, bind, &bind.target)?;
             for (inside, metadata) in entries {
-                match binds::visible_target(&b.field, bind, &inside)? {
-                    Some(target) if metadata.is_dir() => empty_directory(b, bind, &target)?,
-                    Some(target) => config(b, (&bind.source.join(inside), &metadata), &target)?,
+                match binds::visible_target(&builder.field, bind, &inside)? {
+                    Some(target) if metadata.is_dir() => empty_directory(builder, bind, &target)?,
+                    Some(target) => {
+                        config(builder, (&bind.source.join(inside), &metadata), &target)?
+                    }
                     None => {}
                 }
             }
         }
-        None => binds::copy(b, bind)?,
+        None => binds::copy(builder, bind)?,
     }
-    binds::mount_inner_volumes(b, bind)
+
+    binds::mount_inner_volumes(builder, bind)
 }
 
 /// Whether these files can be configs and secrets, beside those that the project has already.
@@ -98,10 +102,13 @@ fn fit<'a>(
 /// one that cannot be a mount of its own.
 fn walk(project: &Path, root: &Path, skipped: &BTreeSet<PathBuf>) -> io::Result<Option<Entries>> {
     let allowed = [project.canonicalize()?, root.canonicalize()?];
-    let (mut found, mut open, mut count) = (Vec::new(), vec![PathBuf::new()], 0);
+    let mut found = Vec::new();
+    let mut pending_dirs = vec![PathBuf::new()];
+    let mut count = 0;
     let mut stray_link = None;
-    while let Some(dir) = open.pop() {
-        let before = count;
+
+    while let Some(dir) = pending_dirs.pop() {
+        let count_before = count;
         for entry in fs::read_dir(root.join(&dir))? {
             let entry = entry?;
             let inside = dir.join(entry.file_name());
@@ -112,6 +119,7 @@ fn walk(project: &Path, root: &Path, skipped: &BTreeSet<PathBuf>) -> io::Result<
             if skipped.contains(&inside) {
                 continue;
             }
+
             // Never follow a link that leads outside, so that no unrelated local file is uploaded.
             let real = entry.path().canonicalize().unwrap_or_default();
             if !allowed.iter().any(|dir| real.starts_with(dir)) {
@@ -119,17 +127,19 @@ fn walk(project: &Path, root: &Path, skipped: &BTreeSet<PathBuf>) -> io::Result<
                 continue;
             }
             match fs::metadata(real)? {
-                metadata if metadata.is_dir() => open.push(inside),
+                metadata if metadata.is_dir() => pending_dirs.push(inside),
                 metadata if metadata.is_file() && inside.to_str().is_some() => {
                     found.push((inside, metadata))
                 }
                 _ => return Ok(None),
             }
         }
-        if count == before && dir != Path::new("") {
+
+        if count == count_before && dir != Path::new("") {
             found.push((dir.clone(), fs::metadata(root.join(dir))?));
         }
     }
+
     if let Some(link) = stray_link {
         let why = format!("the link {} does not lead into the project", link.display());
         return Err(io::Error::other(why));
@@ -139,8 +149,12 @@ fn walk(project: &Path, root: &Path, skipped: &BTreeSet<PathBuf>) -> io::Result<
 }
 
 /// Mounts one project file as a config or secret, and preserves its owner and mode.
-fn config(b: &mut Builder<'_>, (source, metadata): (&Path, &Metadata), target: &str) -> Result<()> {
-    let context = b.context;
+fn config(
+    builder: &mut Builder<'_>,
+    (source, metadata): (&Path, &Metadata),
+    target: &str,
+) -> Result<()> {
+    let context = builder.context;
     let name = binds::name_of(context.project, source);
     // Configs can be read back from the cluster, so a private file becomes a secret.
     let kind = if metadata.mode() & 0o004 == 0 && metadata.len() < SECRET_BYTES_MAX {
@@ -148,17 +162,19 @@ fn config(b: &mut Builder<'_>, (source, metadata): (&Path, &Metadata), target: &
     } else {
         FileKind::Config
     };
+
     if !context.notes.borrow().files.contains_key(&name) {
         let file =
             File::new(context, kind, name.clone(), Source::File(context.project.dir.join(source)))?;
         context.notes.borrow_mut().files.insert(name.clone(), file);
     }
+
     let file = FileTarget {
         name: target.to_owned(),
         uid: metadata.uid().to_string(),
         gid: metadata.gid().to_string(),
         mode: metadata.mode() & 0o777,
     };
-    files::refer(b, kind, name, file);
+    files::refer(builder, kind, name, file);
     Ok(())
 }

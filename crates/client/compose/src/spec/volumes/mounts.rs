@@ -43,25 +43,26 @@ pub(in crate::spec) fn volumes(b: &mut Builder<'_>, value: &Field<'_>) -> Result
 }
 
 /// Adds an entry of `volumes` of the service `owner`.
-fn volume(b: &mut Builder<'_>, owner: &str, item: &Field<'_>, read_only: bool) -> Result<()> {
-    let context = b.context;
+fn volume(builder: &mut Builder<'_>, owner: &str, item: &Field<'_>, read_only: bool) -> Result<()> {
+    let context = builder.context;
     if let Some(bind) = binds::inside_project(context.project, item)? {
         let is_read_only = read_only || bind.is_read_only;
-        if binds::convert(b, &binds::Bind { is_read_only, ..bind })? {
+        if binds::convert(builder, &binds::Bind { is_read_only, ..bind })? {
             return Ok(());
         }
     }
+
     let mut pairs =
         if item.value.is_object() { long(context, item)? } else { short(context, item)? };
-    let has = |key: &str| pairs.iter().find(|(name, _)| *name == key).map(|(_, v)| v.clone());
-    if has("type").is_some_and(|kind| kind == "volume") && has("source").is_none() {
+    let value_of = |key: &str| pairs.iter().find(|(name, _)| *name == key).map(|(_, v)| v.clone());
+    if value_of("type").is_some_and(|kind| kind == "volume") && value_of("source").is_none() {
         if context.is_compose() {
             // Give the volume a stable name, because Compose keeps an anonymous volume when it
             // replaces the container.
-            let target = has("target").unwrap_or_default();
+            let target = value_of("target").unwrap_or_default();
             pairs.push(("source", anonymous_name(context.project, owner, &target)));
             pairs.push(stack_label(context));
-        } else if owner != b.name {
+        } else if owner != builder.name {
             context.refuse_because(
                 item,
                 "an anonymous volume cannot be shared",
@@ -69,8 +70,11 @@ fn volume(b: &mut Builder<'_>, owner: &str, item: &Field<'_>, read_only: bool) -
             );
         }
     }
-    pairs.extend(read_only.then(|| ("readonly", "true".to_owned())));
-    add(b, item, &pairs)
+
+    if read_only {
+        pairs.push(("readonly", "true".to_owned()));
+    }
+    add(builder, item, &pairs)
 }
 
 /// The name of the volume that stands for an anonymous one, with a template for the slot.
@@ -130,6 +134,7 @@ fn short(context: &Context<'_>, field: &Field<'_>) -> Result<Pairs> {
         named_volume(context, field, source)?
     };
     pairs.push(("target", target.to_owned()));
+
     for option in options.split(',').filter(|option| !option.is_empty()) {
         match option {
             "ro" => pairs.push(("readonly", "true".to_owned())),
@@ -146,7 +151,8 @@ fn short(context: &Context<'_>, field: &Field<'_>) -> Result<Pairs> {
 }
 
 fn long(context: &Context<'_>, field: &Field<'_>) -> Result<Pairs> {
-    let (kind, source) = (field.text_of("type")?, field.text_of("source")?);
+    let kind = field.text_of("type")?;
+    let source = field.text_of("source")?;
     let mut pairs = match kind.as_str() {
         "" | "volume" => named_volume(context, field, &source)?,
         "bind" if source.is_empty() => return field.fail("a bind needs a source"),
@@ -154,6 +160,7 @@ fn long(context: &Context<'_>, field: &Field<'_>) -> Result<Pairs> {
         _ if source.is_empty() => vec![("type", kind)],
         _ => vec![("type", kind), ("source", source)],
     };
+
     for (key, value) in field.map()? {
         match key {
             "type" | "source" => {}
@@ -217,6 +224,7 @@ fn named_volume(context: &Context<'_>, field: &Field<'_>, name: &str) -> Result<
     if name.is_empty() {
         return Ok(pairs);
     }
+
     let Some(declared) = context.declared("volumes", name)? else {
         return field.fail(format!("volume \"{name}\" is not declared under volumes"));
     };
@@ -226,15 +234,16 @@ fn named_volume(context: &Context<'_>, field: &Field<'_>, name: &str) -> Result<
     } else {
         stack_label(context)
     });
+
     for (key, value) in declared.map()? {
-        let each = |flag| {
+        let pairs_for = |flag| {
             let texts = value.pairs()?.into_iter();
             Result::Ok(texts.map(move |text| (flag, context.literal(&text))))
         };
         match key {
             "driver" => pairs.push(("volume-driver", value.text()?)),
-            "driver_opts" => pairs.extend(each("volume-opt")?),
-            "labels" => pairs.extend(each("volume-label")?),
+            "driver_opts" => pairs.extend(pairs_for("volume-opt")?),
+            "labels" => pairs.extend(pairs_for("volume-label")?),
             "x-pin" => pairs.push(("volume-label", format!("{PIN_LABEL}={}", value.boolean()?))),
             "x-copies" => {
                 let copies = settings::copies(&value)?.name();
