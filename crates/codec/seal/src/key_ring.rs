@@ -72,14 +72,20 @@ impl KeyRing {
     /// catches up. A leader accepts an older version too, because versions can decrease when a
     /// cluster is recovered from a shorter log.
     fn is_superseded_by(&self, wanted: &KeyProtection, leads: bool) -> bool {
-        let held = &self.protection;
-        match wanted.unlock_key == held.unlock_key {
-            _ if self.keys.is_empty() => true,
-            // Store the newer version, so that a log replay cannot re-enable an earlier autolock.
-            true if held.unlock_key.is_none() && wanted.version > held.version => true,
-            true => leads && wanted.version < held.version,
-            false => leads || wanted.version > held.version,
+        if self.keys.is_empty() {
+            return true;
         }
+
+        let held = &self.protection;
+        if wanted.unlock_key != held.unlock_key {
+            return leads || wanted.version > held.version;
+        }
+
+        // Store the newer version, so that a log replay cannot re-enable an earlier autolock.
+        if held.unlock_key.is_none() && wanted.version > held.version {
+            return true;
+        }
+        leads && wanted.version < held.version
     }
 
     /// Returns the data keys. The first one encrypts new data.

@@ -64,6 +64,7 @@ fn missing(view: &State, dependency: &Dependency) -> Option<UnmetReason> {
     let Some(service) = view.services().by_name(&dependency.service).next() else {
         return Some(UnmetReason::Service);
     };
+
     let is_job = service.spec.mode.is_job();
     match dependency.condition {
         DependencyCondition::Healthy if is_job => Some(UnmetReason::OtherMode),
@@ -81,6 +82,7 @@ fn missing(view: &State, dependency: &Dependency) -> Option<UnmetReason> {
             if scheduled && run == 0 {
                 return Some(UnmetReason::FirstRun);
             }
+
             let first = match dependency.condition {
                 DependencyCondition::Started => TaskState::Starting,
                 _ => TaskState::Complete,
@@ -118,26 +120,28 @@ fn missing_tasks(
 ) -> Option<UnmetReason> {
     let mut reached = BTreeSet::new();
     let mut live = Vec::new();
-    for task in view.tasks().of_service(service.id).filter(|t| counts(service, t)) {
+    for task in view.tasks().of_service(service.id).filter(|task| counts(service, task)) {
         if goal.contains(&task.status.state) && !view.is_stranded(task) {
             reached.insert(SlotKey::of(task));
         } else if task.desired_state <= TaskState::Complete || task.status.has_failed() {
             live.push(task);
         }
     }
-    live.retain(|t| !reached.contains(&SlotKey::of(t)));
+    live.retain(|task| !reached.contains(&SlotKey::of(task)));
+
     let have = reached.len() as u64;
     let wanted = match service.spec.mode {
         ServiceMode::Replicated { replicas } => Some(replicas),
         ServiceMode::ReplicatedJob { total_completions, .. } => Some(total_completions),
         // The orchestrator creates a task on every eligible node, so count the slots with tasks.
         ServiceMode::Global | ServiceMode::GlobalJob => {
-            let open: BTreeSet<_> = live.iter().map(|t| SlotKey::of(t)).collect();
+            let open: BTreeSet<_> = live.iter().map(|task| SlotKey::of(task)).collect();
             Some(have + open.len() as u64).filter(|n| *n > 0)
         }
     };
-    let newest = |t: &&&Arc<Task>| (SlotKey::of(t), Reverse(t.meta.created_at));
-    let first = live.iter().min_by_key(newest).map(|t| describe(t));
+
+    let newest = |task: &&&Arc<Task>| (SlotKey::of(task), Reverse(task.meta.created_at));
+    let first = live.iter().min_by_key(newest).map(|task| describe(task));
     (wanted.is_none_or(|wanted| have < wanted)).then_some(UnmetReason::Tasks {
         have,
         wanted,
@@ -197,7 +201,8 @@ fn was_allocated(task: &Arc<Task>) -> bool {
 
 impl fmt::Display for UnmetDependency {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (service, goal) = (&self.service, self.condition);
+        let service = &self.service;
+        let goal = self.condition;
         match &self.missing {
             UnmetReason::Service => write!(f, "waits for service {service}, which does not exist")?,
             UnmetReason::OtherMode => {
@@ -226,6 +231,7 @@ impl fmt::Display for UnmetDependency {
                 }
             }
         }
+
         match self.others {
             0 => Ok(()),
             1 => f.write_str(" (and for 1 other service)"),

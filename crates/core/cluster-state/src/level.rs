@@ -116,7 +116,9 @@ impl State {
             | Action::Report { .. }
             | Action::Desire { .. } => return Ok(()),
         };
-        let (have, needed) = (self.feature_level(), *allowed.start());
+
+        let have = self.feature_level();
+        let needed = *allowed.start();
         if allowed.contains(&have) { Ok(()) } else { Err(ApplyError::Level { have, needed }) }
     }
 

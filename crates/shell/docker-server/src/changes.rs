@@ -18,6 +18,7 @@ pub(crate) async fn apply(cx: &Context, change: &Change, mut request: Request) -
         Method::DELETE => Value::Null,
         _ => body::read_json(&mut request).await?,
     };
+
     let state = cx.view().await?.state;
     let auth = request
         .headers()
@@ -30,6 +31,7 @@ pub(crate) async fn apply(cx: &Context, change: &Change, mut request: Request) -
         registry_auth: auth.map_err(|_| ApiError::invalid("X-Registry-Auth: expected base64"))?,
         now: manager::clock::now(),
     };
+
     let control = cx.control()?;
     let mut prepared = input.call(change)?;
     if let Call::UpdateService(update) = &mut prepared {
@@ -43,8 +45,10 @@ async fn call(
     call: Call,
     state: &State,
 ) -> tonic::Result<Response> {
-    let (done, gone) = (body::empty(StatusCode::OK), body::empty(StatusCode::NO_CONTENT));
+    let done = body::empty(StatusCode::OK);
+    let gone = body::empty(StatusCode::NO_CONTENT);
     let created = |id: Option<String>| body::json(StatusCode::CREATED, &json!({"ID": id}));
+
     match call {
         Call::CreateService(request) => {
             let response = control.create_service(*request).await?.into_inner();

@@ -198,6 +198,7 @@ impl Lifecycle {
         let mut expanded = executor::expand(run)?;
         expanded.image = types::image::engine_name(&expanded.image);
         let options = spec::run::allowed(&expanded, &self.offer)?;
+
         let files = self.files.file_paths(run);
         let has_selinux = self.has_selinux.load(Ordering::Relaxed);
         let mut body = spec::create_body(run, &expanded, &files, self.engine.api(), has_selinux)?;
@@ -205,6 +206,7 @@ impl Lifecycle {
         spec::add_search_domains(&mut body, run, &crate::dns_search::node_resolv_conf());
         spec::fit_cpus(&mut body, self.nano_cpus.load(Ordering::Relaxed));
         spec::keep_log_driver(&mut body, run, self.info.last().as_deref());
+
         self.check_files(run)?;
         let pull_error = self.images.refresh(&self.engine, &expanded, self.pull).await;
         Box::pin(self.join_owner(run, &mut body)).await?;
@@ -212,6 +214,8 @@ impl Lifecycle {
             Created::Yes => return Ok(()),
             Created::ImageMissing(engine_words) => tracing::debug!(engine_words, "pulling"),
         }
+
+        // The engine lacks the image, so fetch it and try once more.
         let fetched = self.images.fetch_or_copy(&self.engine, &expanded, pull_error);
         body.image = Some(Box::pin(fetched).await?);
         match Box::pin(self.create(run, &expanded.mounts, body)).await? {
@@ -249,24 +253,30 @@ impl Lifecycle {
             ImageVolumes::Unknown(why) => return Ok(Created::ImageMissing(why)),
             known => matches!(known, ImageVolumes::Added),
         };
+
         let gate = Box::pin(Gate::of(&self.engine, mounts)).await?;
         gate.wait().await?;
         // Check before each attempt, because a volume can be removed during a pull.
         check_mounts(&self.engine, mounts).await?;
         host_path::prepare(&self.engine, mounts, self.files.offset()).await?;
+
         let _copies_held = self.copies.hold(mounts).await;
         self.fill_volumes(run, mounts, &mut body).await?;
         // Seeding replaces the directory of a volume, which is then bound again.
         gate.wait().await?;
-        let (this, run, name) = (Arc::clone(self), run.clone(), task_name(&run.task));
+
+        let this = Arc::clone(self);
+        let run = run.clone();
+        let name = task_name(&run.task);
         let entry = self.tasks.entry(run.id());
         let guard = entry.lock_operations().await;
         shielded(async move {
             let _one_at_a_time = guard;
             let _networks_held = this.networks.ensure_created(&this.engine, &run).await?;
+
             let platform = image::asked_platform(run.container()?);
-            let options = CreateContainerOptionsBuilder::default().name(&name);
-            let options = options.platform(&platform).build();
+            let options =
+                CreateContainerOptionsBuilder::default().name(&name).platform(&platform).build();
             let docker = this.engine.docker();
             let create = docker.create_container(Some(options), body);
             match this.limiter.call(create).await {
@@ -338,6 +348,7 @@ impl Lifecycle {
             }
             begun => begun?,
         };
+
         let mut changes = entry.subscribe();
         loop {
             changes.mark_unchanged();
@@ -347,6 +358,7 @@ impl Lifecycle {
                     if Box::pin(self.stop_if_never_ready(run, &started.container)).await? {
                         continue;
                     }
+
                     self.record_process(&entry, &started.container);
                     let process = (started.container.pid, ProcessStage::Listening);
                     self.networks.set_process(run.id(), Some(process));
@@ -384,6 +396,7 @@ impl Lifecycle {
                 }
                 Phase::Created => {}
             }
+
             wait_for_change(&mut changes, RECHECK_INTERVAL).await;
         }
     }
@@ -415,11 +428,13 @@ impl Lifecycle {
             // A reboot empties the tmpfs.
             self.check_files(run)?;
         }
+
         let mounts = executor::expand(run)?.mounts;
         let cleared = Box::pin(writers::check(&self.engine, run, &mounts)).await?;
         Box::pin(self.check_owner(run, entry)).await?;
         self.networks.ready(run).await?;
         let _networks_held = self.networks.ensure_created(&self.engine, run).await?;
+
         let id = entry.container().ok_or(ExecError::NotFound(task))?;
         Box::pin(Gate::of(&self.engine, &mounts)).await?.check()?;
         let docker = self.engine.docker();
@@ -453,6 +468,7 @@ impl Lifecycle {
         let mut changes = entry.subscribe();
         let mut last_seen: Option<ContainerStatus> = None;
         let mut absent_since: Option<Instant> = None;
+
         let exit = loop {
             changes.mark_unchanged();
             match self.phase(task).await {
@@ -488,7 +504,9 @@ impl Lifecycle {
                     absent_since = None;
                     entry.observed().is_watched = true;
                     last_seen = container_of(phase).or(last_seen);
-                    last_seen.iter().for_each(|c| self.record_process(&entry, c));
+                    if let Some(container) = &last_seen {
+                        self.record_process(&entry, container);
+                    }
                     let pid = last_seen.as_ref().map(|container| container.pid);
                     self.networks.set_process(task, pid.zip(Some(ProcessStage::Listening)));
                 }
@@ -499,12 +517,12 @@ impl Lifecycle {
                     }
                 }
             }
-            let pause = match absent_since {
-                Some(_) => OUTAGE_RECHECK_INTERVAL,
-                None => RECHECK_INTERVAL,
-            };
+
+            let pause =
+                if absent_since.is_some() { OUTAGE_RECHECK_INTERVAL } else { RECHECK_INTERVAL };
             wait_for_change(&mut changes, pause).await;
         };
+
         self.mark_terminated(task, &changes);
         Ok(exit)
     }
@@ -520,6 +538,7 @@ impl Lifecycle {
                 Err(error) => tracing::debug!(%task, %error, "looking at the list"),
             }
         }
+
         let Some(container) = self.listed(task).await? else {
             return Ok(None);
         };

@@ -64,6 +64,7 @@ impl Connection {
             Server::Task => Cause::NotHttp2,
             Server::Proxy => Cause::NodeUnreachable,
         };
+
         let mut builder = http2::Builder::new(TokioExecutor::new());
         builder
             .timer(TokioTimer::new())
@@ -77,11 +78,14 @@ impl Connection {
             .keep_alive_while_idle(true);
         let opened = Box::pin(builder.handshake(TokioIo::new(io))).await;
         let (sender, mut connection) = opened.map_err(|_| failed)?;
+
+        // No stream may be opened before the server's settings have arrived.
         while connection.current_max_send_streams() == 0 {
             if timeout(SETTINGS_POLL_PERIOD, &mut connection).await.is_ok() {
                 return Err(failed);
             }
         }
+
         let streams_max = Arc::new(AtomicUsize::new(connection.current_max_send_streams()));
         let published = streams_max.clone();
         tokio::spawn(std::future::poll_fn(move |cx| {

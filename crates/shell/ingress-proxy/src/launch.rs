@@ -56,11 +56,13 @@ pub(crate) fn launch(dir: &Path, control: UnixListener, pid_file: File) -> io::R
             .stderr(File::create(dir.join("log"))?)
             .spawn()
     };
+
     let run = |copy: File| spawn(&path_of(&copy));
     let mut child = copy_on_disk(dir)
         .and_then(run)
         .or_else(|_| copy_in_memory().and_then(run))
         .or_else(|_| spawn(PROGRAM))?;
+
     std::thread::spawn(move || child.wait());
     Ok(())
 }

@@ -78,6 +78,7 @@ fn classify(mut error: TrySendError<Request<Body>>) -> Cause {
     if error.take_message().is_some() {
         return Cause::NotAccepting;
     }
+
     let error = error.into_error();
     let cause = error.source().and_then(|cause| cause.downcast_ref::<h2::Error>());
     // A graceful `GOAWAY` and `REFUSED_STREAM` both mean that the server has not processed the
@@ -86,6 +87,7 @@ fn classify(mut error: TrySendError<Request<Body>>) -> Cause {
         let is_shutdown = cause.is_go_away() && cause.reason() == Some(h2::Reason::NO_ERROR);
         cause.is_remote() && (is_shutdown || cause.reason() == Some(h2::Reason::REFUSED_STREAM))
     });
+
     if is_unprocessed {
         Cause::NotAccepting
     } else if error.is_parse() {

@@ -267,6 +267,7 @@ impl ReplicatedStore {
             }
             capacity_freed.await;
         };
+
         let answer = match drafted.outcome {
             Ok((result, Some(proposal))) => {
                 return proposal.await.map(|()| result).map_err(WriteError::Log);
@@ -274,6 +275,7 @@ impl ReplicatedStore {
             Ok((result, None)) => Ok(result),
             Err(refusal) => Err(WriteError::Refused(refusal)),
         };
+
         if self.wait_for_basis(drafted.basis).await && confirm(drafted.basis.leadership).await {
             answer
         } else {
@@ -309,12 +311,14 @@ impl ReplicatedStore {
         let Some(edit) = edit.take() else {
             return Ok(None);
         };
+
         let basis = leading.core.basis();
         let outcome = match edit(&mut draft) {
             Ok(result) if draft.is_empty() => Ok((result, None)),
             Ok(result) => {
                 let accepted = leading.core.accept(draft);
-                let entry = accepted.map_err(|e| WriteError::TooLarge { bytes: e.bytes })?;
+                let entry =
+                    accepted.map_err(|error| WriteError::TooLarge { bytes: error.bytes })?;
                 Ok((result, Some(self.propose(basis.leadership, entry))))
             }
             Err(refusal) => Err(refusal),
@@ -362,12 +366,13 @@ impl ReplicatedStore {
         let mut dropped = 0;
         let mut steps = plan.steps.into_iter().peekable();
         while steps.peek().is_some() {
-            let accepted = self.with_leadership(leadership, |l| {
-                let mut accepted = l.core.accept_steps(&mut steps, l.clock.now());
+            let accepted = self.with_leadership(leadership, |leading| {
+                let mut accepted = leading.core.accept_steps(&mut steps, leading.clock.now());
                 let entries = accepted.entries.drain(..);
                 proposals.extend(entries.map(|entry| self.propose(leadership, entry)));
                 accepted
             })?;
+
             for reason in &accepted.dropped {
                 tracing::debug!(%reason, "step of a plan dropped");
             }

@@ -249,12 +249,14 @@ where
     let caller = admitted.caller();
     let is_revocable = !matches!(caller.kind, CallerKind::Anonymous | CallerKind::LocalSocket);
     request.extensions_mut().insert(caller);
+
     // A response is interrupted only while it is read. A caller who stops reading must not keep a
     // command and its input, so the request ends too.
     if is_revocable && admitted.decision.row.method == EXEC {
         let interrupt = Box::pin(access_revoked(shared.clone(), admitted.clone()));
         request = request.map(|body| Body::new(InterruptibleBody::access_revoked(body, interrupt)));
     }
+
     let serve = admitted.decision.row.serve;
     let leader = serve.is_by_leader().then(|| shared.view.leader());
     let answered = on_behalf_of(admitted.call_info.call().login(), inner.call(request));
@@ -271,6 +273,7 @@ where
     if !is_revocable {
         return answered.await;
     }
+
     let mut interrupt: Interrupt = Box::pin(access_revoked(shared, admitted));
     tokio::select! {
         biased;
@@ -402,18 +405,21 @@ impl<V: ClusterView> Shared<V> {
             .get::<PeerInfo>()
             .ok_or_else(|| Status::internal("the connection does not say who is calling"))?;
         let peer = self.peer(info)?;
-        let trusted = peer.may_forward();
-        let forwarded = match received.forwarded.filter(|_| trusted).transpose() {
+
+        let claimed = if peer.may_forward() { received.forwarded } else { None };
+        let forwarded = match claimed.transpose() {
             Ok(forwarded) => forwarded,
             Err(unreadable) => return Err(Status::permission_denied(unreadable.to_string())),
         };
         let remote_addr = if forwarded.is_some() { received.remote_addr } else { info.addr() };
+
         // Only methods in the policy table have a static name.
         let path = request.uri().path();
         let method = policy::row(path).map(|row| row.method).ok_or_else(|| {
             let method = path.to_owned();
             status(&Denied::UnknownMethod { method })
         })?;
+
         let call_info = CallInfo { method, peer, forwarded, hops: received.hops, remote_addr };
         self.decide(call_info).map_err(|denied| status(&denied))
     }

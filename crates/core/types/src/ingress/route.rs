@@ -204,11 +204,12 @@ impl Route {
                 "the value of {key:?} has a line break or another control character"
             ));
         }
+
         match key {
             "scheme" => {
-                let mut all = [Scheme::Https, Scheme::Http, Scheme::Both].into_iter();
+                let mut schemes = [Scheme::Https, Scheme::Http, Scheme::Both].into_iter();
                 let invalid = || format!("scheme {value:?} is not https, http or both");
-                self.scheme = all.find(|s| s.name() == value).ok_or_else(invalid)?;
+                self.scheme = schemes.find(|s| s.name() == value).ok_or_else(invalid)?;
             }
             "match" => self.rule = Some(value.to_owned()),
             "priority" => {
@@ -282,6 +283,7 @@ impl Route {
             self.port != 0 || has_protocol || self.check.is_some() || self.drain.is_some();
         let mut keys = self.middlewares.iter();
         let needs_port = for_tasks || !keys.any(|(key, _)| middleware::is_answer(key));
+
         let problem = match &self.redirect {
             _ if self.host.is_empty() => "a host is required",
             _ if self.host == ANY_HOST && self.certificate.is_some() => {
@@ -323,10 +325,13 @@ fn host(text: &str) -> Result<String, String> {
     };
     let last = name.rsplit('.').next().unwrap_or_default();
     let is_name = name.split('.').all(is_label) && !last.bytes().all(|b| b.is_ascii_digit());
-    match host.len() <= HOST_BYTES_MAX && (is_name || host.parse::<Ipv4Addr>().is_ok()) {
-        true => Ok(host),
-        false if !text.is_ascii() => Err(format!("write the host {text:?} in Punycode (xn--…)")),
-        false => Err(format!("{text:?} is not a host name or an IPv4 address")),
+
+    if host.len() <= HOST_BYTES_MAX && (is_name || host.parse::<Ipv4Addr>().is_ok()) {
+        Ok(host)
+    } else if !text.is_ascii() {
+        Err(format!("write the host {text:?} in Punycode (xn--…)"))
+    } else {
+        Err(format!("{text:?} is not a host name or an IPv4 address"))
     }
 }
 
@@ -396,10 +401,10 @@ impl Route {
             ("weight", self.weight.map(|weight| weight.to_string())),
             ("sticky", self.sticky.then(|| "true".to_owned())),
         ];
-        let set = fields.into_iter();
-        let set = set.filter_map(|(key, value)| Some((key, value?)));
-        let middlewares = self.middlewares.iter();
-        set.chain(middlewares.map(|(key, value)| (key.as_str(), value.clone()))).collect()
+
+        let present = fields.into_iter().filter_map(|(key, value)| Some((key, value?)));
+        let middlewares = self.middlewares.iter().map(|(key, value)| (key.as_str(), value.clone()));
+        present.chain(middlewares).collect()
     }
 }
 
