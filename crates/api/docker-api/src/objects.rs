@@ -11,6 +11,7 @@ use control::task::TaskFilter;
 use docker_json::object::printed;
 use docker_json::show::{self, Fields, secret_config};
 use serde_json::{Value, json};
+use types::message::remove_health_output;
 use types::{Config, Node, NodeId, Secret, Service, Task};
 use wire::api;
 
@@ -222,12 +223,9 @@ fn as_sent(spec: &api::ServiceSpec) -> Option<Value> {
 
 /// Removes the output of health checks from a task or a service, for a read-only socket.
 pub fn redact_health_output(mut object: Value) -> Value {
-    const FAILED: &str = "its health check failed";
     for path in ["/Status/Err", "/Status/Message", "/UpdateStatus/Message"] {
-        if let Some(Value::String(text)) = object.pointer_mut(path)
-            && let Some(at) = text.find(FAILED)
-        {
-            text.truncate(at + FAILED.len());
+        if let Some(Value::String(text)) = object.pointer_mut(path) {
+            remove_health_output(text);
         }
     }
     object

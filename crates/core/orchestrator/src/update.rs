@@ -18,6 +18,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{State, Step};
+use types::message::{
+    due_to_task, quote_status, rollback_completed, update_paused, update_rolled_back,
+};
 use types::service::{CanaryPhase, FailureAction, UpdateConfig, UpdateState, UpdateStatus};
 use types::{Entropy, Service, SlotKey, Task, TaskId, TaskState, Timestamp, UpdateOrigin};
 
@@ -224,10 +227,9 @@ fn failure_reason(
         let ratio = failed.len() as f32 / slot_index.update_total().max(1) as f32;
         if ratio > config.max_failure_ratio {
             let ended = service_view.view.tasks().get(*task);
-            let status =
-                ended.map_or_else(String::new, |task| format!(": {}", describe_status(task)));
+            let status = ended.map(|task| describe_status(task));
             let name = task_name(service_view, *key, *task);
-            return Some(format!("due to failure or early termination of task {name}{status}"));
+            return Some(due_to_task(&name, status.as_deref()));
         }
     }
 
@@ -249,9 +251,7 @@ fn task_name(service_view: &ServiceView<'_>, key: SlotKey, task: TaskId) -> Stri
 }
 
 fn describe_status(task: &Task) -> String {
-    let state = task.status.state;
-    let error = &task.status.err;
-    if error.is_empty() { format!("it is {state}") } else { format!("it is {state}: {error}") }
+    quote_status("it", task.status.state, &task.status.err)
 }
 
 /// Formats a duration in seconds up to two minutes, and in minutes above that.
@@ -290,14 +290,14 @@ fn apply_failure_action(
         return pause(UpdateState::RollbackPaused, format!("rollback paused {reason}"));
     }
     if action != FailureAction::Rollback {
-        return pause(UpdateState::Paused, format!("update paused {reason}"));
+        return pause(UpdateState::Paused, update_paused(reason));
     }
     let Some(previous_spec) = &service_view.service.previous_spec else {
-        let message = format!("update paused {reason}; there is no previous spec to go to");
+        let message = update_paused(&format!("{reason}; there is no previous spec to go to"));
         return pause(UpdateState::Paused, message);
     };
     if let Some(why) = dependencies::removed(service_view.view, previous_spec) {
-        let message = format!("update paused {reason}; it cannot be rolled back: {why}");
+        let message = update_paused(&format!("{reason}; it cannot be rolled back: {why}"));
         return pause(UpdateState::Paused, message);
     }
 
@@ -311,7 +311,7 @@ fn apply_failure_action(
     status.started_at = service_view.next_update().started_at();
     status.stated_origin = Some(UpdateOrigin::Failure);
     // At feature level 1, only this message records the origin.
-    status.message = format!("update rolled back {reason}");
+    status.message = update_rolled_back(reason);
     UpdatePlan::status(service)
 }
 
@@ -348,7 +348,7 @@ fn complete(service_view: &ServiceView<'_>) -> UpdatePlan {
     (status.state, status.message) = match service_view.update_state() {
         // Keep the reason for the rollback in the final message.
         UpdateState::RollbackStarted if status.origin() == Some(UpdateOrigin::Failure) => {
-            (UpdateState::RollbackCompleted, format!("rollback completed; {}", status.message))
+            (UpdateState::RollbackCompleted, rollback_completed(&status.message))
         }
         UpdateState::RollbackStarted => {
             (UpdateState::RollbackCompleted, "rollback completed".to_owned())

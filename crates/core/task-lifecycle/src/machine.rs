@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backoff::Backoff;
+use types::message::VANISHED;
 use types::task::{ContainerStatus, message};
 use types::{Task, TaskReason, TaskState, TaskStatus, Timestamp, defaults};
 
@@ -29,7 +30,6 @@ use crate::interlock::Presence;
 use crate::limits::{RETRY_PAUSE, RETRY_PAUSE_MAX};
 
 /// The error message for a task that no longer existed when the agent started.
-const VANISHED: &str = "it was removed from its node while swarmd was not running";
 
 /// The state of one task on this node.
 #[derive(Debug)]
@@ -501,7 +501,8 @@ impl TaskMachine {
                     self.fail(TaskReason::Lost, text, now);
                 } else {
                     // A prune or a reboot removed it, which does not count as a restart attempt.
-                    self.fail(TaskReason::Interrupted, VANISHED.to_owned(), now);
+                    let error = format!("{VANISHED} while swarmd was not running");
+                    self.fail(TaskReason::Interrupted, error, now);
                 }
             }
             (Operation::Prepare, Failure::Fatal(text)) => {

@@ -16,6 +16,7 @@ use run_options::{Pull, RunOptions};
 use tokio::time::timeout_at;
 use types::ContainerSpec;
 use types::container::PullOptions;
+use types::message::{PULL_FAILED, PULL_STALLED};
 use types::node::{Platform, UNKNOWN_TAG};
 
 use crate::engine::{Engine, is_not_found, root_cause};
@@ -340,13 +341,13 @@ impl Layers {
 
 fn stalled(image: &str) -> ExecError {
     let secs = STALL_TIME_MAX.as_secs();
-    ExecError::retry(format!("the pull of image {image:?} made no progress for {secs} s; retrying"))
+    ExecError::retry(format!("{PULL_STALLED} {image:?} made no progress for {secs} s; retrying"))
 }
 
 /// The engine reports the status of a registry only as text.
 fn refused(image: &str, why: String) -> ExecError {
     if REGISTRY_BUSY.iter().any(|words| why.contains(words)) {
-        ExecError::retry(format!("cannot pull image {image:?}; retrying: {why}"))
+        ExecError::retry(format!("{PULL_FAILED} {image:?}; retrying: {why}"))
     } else {
         ExecError::rejected(why)
     }

@@ -17,6 +17,7 @@ use image_archive::load::{self, Part};
 use serde_json::Value;
 use tokio::sync::mpsc;
 use types::image::{self, Blob, Sha256};
+use types::message::LOAD_FAILED;
 
 use crate::engine::Engine;
 
@@ -142,11 +143,11 @@ async fn send(
     };
 
     let post = async {
-        let response = post(engine, chunks).await.map_err(|error| {
-            ExecError::retry(format!("cannot load the image into the engine: {error}"))
-        })?;
+        let response = post(engine, chunks)
+            .await
+            .map_err(|error| ExecError::retry(format!("{LOAD_FAILED} into the engine: {error}")))?;
         match refusal(&response) {
-            Some(why) => Err(ExecError::rejected(format!("cannot load the image: {why}"))),
+            Some(why) => Err(ExecError::rejected(format!("{LOAD_FAILED}: {why}"))),
             None => Ok(()),
         }
     };

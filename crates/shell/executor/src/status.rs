@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use types::message;
 use types::node::Platform;
 use types::service::PortConfig;
 use types::task::ContainerStatus;
@@ -50,22 +51,20 @@ impl Exit {
 impl fmt::Display for Exit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.cause {
-            ExitCause::Ended => write!(f, "task: non-zero exit ({})", self.code)?,
+            ExitCause::Ended => f.write_str(&message::non_zero_exit(self.code))?,
             ExitCause::OutOfMemory => {
-                write!(f, "killed for using more memory than its limit ({})", self.code)?;
+                write!(f, "{} than its limit ({})", message::OUT_OF_MEMORY, self.code)?;
             }
-            ExitCause::Unhealthy => f.write_str("its health check failed")?,
-            ExitCause::Stopped => f.write_str("its container was told to stop")?,
+            ExitCause::Unhealthy => f.write_str(message::UNHEALTHY)?,
+            ExitCause::Stopped => f.write_str(message::STOPPED)?,
             ExitCause::Interrupted if self.code < 0 => {
-                f.write_str("ended by a restart of its engine or machine")?;
+                f.write_str(message::INTERRUPTED)?;
             }
-            ExitCause::Interrupted => {
-                write!(f, "ended by a restart of its engine or machine ({})", self.code)?
-            }
+            ExitCause::Interrupted => write!(f, "{} ({})", message::INTERRUPTED, self.code)?,
             ExitCause::OwnerEnded => {
-                f.write_str("stopped with the task whose network namespace it shared")?;
+                f.write_str(message::OWNER_ENDED)?;
             }
-            ExitCause::Lost => f.write_str("it is gone and its exit code is not known")?,
+            ExitCause::Lost => f.write_str(message::LOST)?,
         }
 
         if !self.detail.is_empty() {

@@ -4,6 +4,7 @@
 //! hidden values is not enough. Of a node's error, only a known opening is shown.
 
 use cluster_state::State;
+use types::message;
 use types::task::{DEADLINE_EXCEEDED, DISPLACED, EVICTED};
 use types::{Task, TaskState};
 use wire::swarm::v1::Event;
@@ -13,27 +14,24 @@ use super::mask::HIDDEN;
 
 /// The openings of errors that quote nothing hidden before their first colon and space.
 const PUBLIC_OPENINGS: [&str; 17] = [
-    "task: non-zero exit (",
-    "killed for using more memory",
-    "its health check failed",
-    "its container was told to stop",
-    "ended by a restart of its engine or machine",
-    "it is gone and its exit code is not known",
-    "it was removed from its node",
-    "stopped with the task whose network namespace it shared",
-    "waits until service ",
-    "cannot pull image",
-    "cannot load the image",
+    message::NON_ZERO_EXIT,
+    message::OUT_OF_MEMORY,
+    message::UNHEALTHY,
+    message::STOPPED,
+    message::INTERRUPTED,
+    message::LOST,
+    message::VANISHED,
+    message::OWNER_ENDED,
+    message::WAITS_FOR_OWNER,
+    message::PULL_FAILED,
+    message::PULL_STALLED,
+    message::LOAD_FAILED,
     "cannot fetch the image",
-    "the pull of image",
     "pull access denied",
     DISPLACED,
     EVICTED,
     DEADLINE_EXCEEDED,
 ];
-
-/// What precedes the name of a dependency in the error of a task that waits for it.
-const DEPENDENCY: &str = "waits for service ";
 
 /// Returns the part of a node's error that everybody may see.
 fn public_part(error: &str) -> &str {
@@ -57,12 +55,12 @@ pub(super) fn message(text: &str, mut is_own: bool, owns: impl Fn(&str) -> bool)
         let clause = &text[start..colon];
         let rest = colon + ": ".len();
         start = rest;
-        if let Some((_, named)) = clause.split_once(DEPENDENCY) {
+        if let Some((_, named)) = clause.split_once(message::WAITS_FOR_SERVICE) {
             is_own = owns(named.split(' ').next().unwrap_or_default());
         }
 
         // Until a task is assigned, its error comes from a manager, not from a node.
-        let state = clause.rsplit_once(" is ").and_then(|(_, word)| TaskState::from_name(word));
+        let state = message::parse_quoted_state(clause);
         if !is_own && state.is_some_and(|state| state > TaskState::Pending) {
             return format!("{}{}", &text[..rest], public_part(&text[rest..]));
         }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use cluster_state::{Draft, Kind, State};
 use types::entropy::SeededEntropy;
+use types::message::update_rolled_back;
 use types::options::{DependencyCondition, Stopped};
 use types::release::Release;
 use types::{Entropy, Service, ServiceSpec, UpdateOrigin};
@@ -201,7 +202,7 @@ fn run(
             let number = release.number;
             let message = match origin {
                 UpdateOrigin::Failure => {
-                    format!("update rolled back because release {number} failed")
+                    update_rolled_back(&format!("because release {number} failed"))
                 }
                 _ => format!("rollback of the stack in release {number}"),
             };

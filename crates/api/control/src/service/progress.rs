@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use cluster_state::{Change, State};
 use orchestrator::TaskInspector;
+use types::message::{WAITS_FOR_NODE, WAITS_FOR_RESTART, parse_rollback_reason};
 use types::node::{Availability, Membership};
 use types::service::{UpdateState, UpdateStatus};
 use types::{Node, NodeState, Service, ServiceId, ServiceMode, SlotKey, Task, TaskState, defaults};
@@ -205,8 +206,8 @@ fn failure_message(
             if service.previous_spec.is_some() {
                 return String::new();
             }
-            match update.message.split_once("; update rolled back ") {
-                Some((_, reason)) => format!("the update was rolled back {reason}"),
+            match parse_rollback_reason(&update.message) {
+                Some(reason) => format!("the update was rolled back {reason}"),
                 None => "the update failed and was rolled back".into(),
             }
         }
@@ -400,9 +401,9 @@ pub fn reason(task: &Task) -> String {
     }
     match task.status.state {
         TaskState::Ready if task.desired_state <= TaskState::Ready => {
-            "waiting for the restart delay, or for the task it replaces to stop".into()
+            format!("{WAITS_FOR_RESTART}, or for the task it replaces to stop")
         }
-        TaskState::Assigned => "waiting for its node to accept it".into(),
+        TaskState::Assigned => format!("{WAITS_FOR_NODE} it"),
         _ => String::new(),
     }
 }

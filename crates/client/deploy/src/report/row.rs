@@ -10,17 +10,13 @@ use std::time::Duration;
 
 use docker_cli::spec::mode;
 use manager_client::wait;
+use types::message::{self, FailedTask, NonZeroExit};
 use wire::api::update_status::UpdateState;
 use wire::api::{self, TaskState};
 use wire::swarm::v1::service_progress::Phase;
 use wire::swarm::v1::{ServiceProgress, TaskProgress};
 
 use crate::plan::{Action, is_scheduled};
-
-/// How the managers begin the reason of a task that waits for a dependency.
-const DEPENDENCY_PREFIX: &str = "waits for service ";
-/// How they begin the reason of a task that replaces a failed one.
-const RETRY_PREFIX: &str = "trying again after a failure: ";
 
 /// The symbol of a line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -361,23 +357,21 @@ fn version_index(version: Option<api::Version>) -> Option<u64> {
 /// Returns the service of this deploy that a task waits for. That service has a line of its own, so
 /// the rest of the reason adds nothing, unless it says that the wait will not end by itself.
 fn awaited_service<'a>(reason: &str, rows: &'a [Row]) -> Option<&'a str> {
-    let (name, rest) = reason.strip_prefix(DEPENDENCY_PREFIX)?.split_once([' ', ','])?;
-    let first_link = rest.split(DEPENDENCY_PREFIX).next().unwrap_or_default();
-    let is_stuck = first_link.contains(", but it is ") || first_link.contains("its schedule");
-    if is_stuck {
+    let dependency = message::parse_dependency_wait(reason)?;
+    if dependency.is_stuck {
         return None;
     }
 
-    let row = rows.iter().find(|row| row.name == name)?;
+    let row = rows.iter().find(|row| row.name == dependency.service)?;
     Some(&row.short)
 }
 
 /// Returns why a task is blocked, unless the wait is a normal part of starting.
 fn obstacle(reason: &str) -> Option<String> {
     let is_routine = reason.is_empty()
-        || reason.starts_with("waiting for its node to accept")
-        || reason.starts_with("waiting for the restart delay");
-    match reason.strip_prefix(RETRY_PREFIX) {
+        || reason.starts_with(message::WAITS_FOR_NODE)
+        || reason.starts_with(message::WAITS_FOR_RESTART);
+    match message::parse_retry(reason) {
         Some(error) => Some(format!("retrying after {}", cause(error))),
         None => (!is_routine).then(|| reason.to_owned()),
     }
@@ -385,29 +379,18 @@ fn obstacle(reason: &str) -> Option<String> {
 
 /// Rewords the error of a task whose program has exited, which has Docker's wording.
 pub(super) fn cause(error: &str) -> String {
-    let exit = error.strip_prefix("task: non-zero exit (");
-    match exit.and_then(|rest| rest.split_once(')')) {
-        Some((code, rest)) => format!("exit code {code}{rest}"),
+    match message::parse_non_zero_exit(error) {
+        Some(NonZeroExit { code, rest }) => format!("exit code {code}{rest}"),
         None => error.to_owned(),
     }
 }
 
 /// Rewords why an update was paused, for a service that has been rolled back since.
 pub(crate) fn undone_cause(error: &str) -> String {
-    match parse_paused_update(error) {
-        Some((name, why)) => format!("task {name} failed: {}", cause(why)),
+    match message::parse_paused_update(error) {
+        Some(FailedTask { name, error }) => format!("task {name} failed: {}", cause(error)),
         None => error.to_owned(),
     }
-}
-
-/// Returns the name and the error of the task that has paused an update.
-fn parse_paused_update(error: &str) -> Option<(&str, &str)> {
-    // The rest has the form `ID (NAME): it is STATE: ERROR`.
-    let task = error.strip_prefix("update paused due to failure or early termination of task ")?;
-    let (_id, after_id) = task.split_once(" (")?;
-    let (name, status) = after_id.split_once("): it is ")?;
-    let (_state, task_error) = status.split_once(": ")?;
-    Some((name, task_error))
 }
 
 fn activity(task: &TaskProgress) -> Option<String> {

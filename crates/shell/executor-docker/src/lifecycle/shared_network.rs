@@ -13,6 +13,7 @@ use executor::{ExecError, LABEL_SERVICE_NAME, TaskRun};
 use futures_util::future::{join_all, try_join_all};
 use tokio::time::{Instant, sleep, timeout};
 use types::TaskId;
+use types::message::WAITS_FOR_OWNER;
 use types::shared_network::{self, LABEL, SHAREABLE};
 
 use super::{KILL_TIMEOUT, Lifecycle};
@@ -79,7 +80,7 @@ impl Lifecycle {
         }
 
         Err(ExecError::retry(format!(
-            "waits until service {name}, whose network namespace it joins, {condition} on this node"
+            "{WAITS_FOR_OWNER}{name}, whose network namespace it joins, {condition} on this node"
         )))
     }
 

@@ -8,6 +8,7 @@ use bollard::query_parameters::{
 };
 use executor::ExecError;
 use tokio::time::timeout;
+use types::message::UNHEALTHY;
 use types::{TaskId, defaults};
 
 use super::{KILL_TIMEOUT, Lifecycle, OUTAGE_RECHECK_INTERVAL, RECHECK_INTERVAL, wait_for_change};
@@ -78,7 +79,7 @@ impl Lifecycle {
         };
         // If the engine is unreachable, return that temporary error instead.
         self.phase(task).await?;
-        Err(ExecError::rejected(format!("its health check failed, and it does not die: {error}")))
+        Err(ExecError::rejected(format!("{UNHEALTHY}, and it does not die: {error}")))
     }
 
     pub(super) async fn send_kill(&self, id: &str) -> Result<(), Error> {

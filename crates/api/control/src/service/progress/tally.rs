@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use cluster_state::State;
 use orchestrator::TaskInspector;
+use types::message::retry_after;
 use types::task::{DEADLINE_EXCEEDED, RestartCondition};
 use types::{Service, SlotKey, Task, TaskId, TaskState};
 
@@ -198,7 +199,7 @@ impl Slot<'_> {
                 "" => failed.status.message.as_ref(),
                 err => err,
             };
-            return format!("trying again after a failure: {why}");
+            return retry_after(&why);
         }
 
         super::reason(task)
