@@ -45,8 +45,10 @@ impl Source {
         if names.is_empty() {
             return refusal.to_owned();
         }
-        let (cause, hint) = refusal.split_at(refusal.find("\nhint:").unwrap_or(refusal.len()));
-        format!("{cause} (set by {}){hint}", names.join(", "))
+
+        let mut refusal = types::Refusal::from_message(refusal);
+        refusal.cause = format!("{} (set by {})", refusal.cause, names.join(", "));
+        refusal.to_string()
     }
 }
 

@@ -32,18 +32,4 @@ pub use nodes::{orders, report};
 pub use placement::{choose_pair, failover_obstacle, lacks_space};
 pub use requests::{promote, remove_volume, verify};
 pub use status::{Status, status};
-
-/// Why something cannot be done, and the remedy.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal {
-    /// The cause, in lower case.
-    pub cause: String,
-    /// What the user can do.
-    pub hint: String,
-}
-
-impl Refusal {
-    fn new(cause: impl Into<String>, hint: impl Into<String>) -> Self {
-        Self { cause: cause.into(), hint: hint.into() }
-    }
-}
+pub use types::Refusal;

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use types::Refusal;
+
 use super::{listed, name_of};
 use crate::doctor::collect::Evidence;
 use crate::doctor::report::{Check, DoctorReport};
@@ -21,8 +23,8 @@ pub(super) fn evaluate(evidence: &Evidence, report: &mut DoctorReport) {
             continue;
         }
 
-        let parts = why.split_once("\nhint: ");
-        let (cause, fix) = parts.unwrap_or((why, "correct that, or drain the node"));
+        let Refusal { cause, hint } = Refusal::from_message(why);
+        let fix = if hint.is_empty() { "correct that, or drain the node" } else { hint.as_str() };
         let problem = format!("the node has a copy of a replicated volume, but {cause}");
         report.check(Check::Disks, name).fail(problem, fix);
     }

@@ -7,6 +7,7 @@ use cluster_state::State;
 use ingress_entry::eligibility::{self, public_addresses};
 use ingress_entry::floating::{self, Unfit};
 use ingress_entry::records;
+use types::Refusal;
 use types::ingress::address::{FloatingAddress, Phase};
 use types::{Node, NodeId};
 use wire::swarm::v1 as pb;
@@ -42,8 +43,7 @@ fn describe(state: &State, address: &FloatingAddress) -> pb::AddressStatus {
     standby.truncate(STANDBY_MAX);
 
     let condition = condition_of(state, address, standby.is_empty());
-    let (problem, hint) =
-        condition.problem.split_once("\nhint: ").unwrap_or((&condition.problem, ""));
+    let Refusal { cause: problem, hint } = Refusal::from_message(&condition.problem);
 
     let provider = address.provider.as_ref();
     let holder = address.holder.filter(|id| state.nodes().contains(*id));
@@ -55,8 +55,8 @@ fn describe(state: &State, address: &FloatingAddress) -> pb::AddressStatus {
         standby,
         changed_at_ns: address.changed_at.0,
         reason: address.reason.lines().next().unwrap_or_default().to_owned(),
-        problem: problem.to_owned(),
-        hint: hint.to_owned(),
+        problem,
+        hint,
     }
 }
 
