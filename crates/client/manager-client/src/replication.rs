@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use types::mirror::ReplicationState;
 use wire::swarm::v1::{
     DiskState, ListMirrorsRequest, LocalVolume, MemberStage, MirrorCopy, MirrorMember, MirrorStatus,
 };
@@ -12,10 +13,7 @@ use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 
 /// The state in which both copies are current.
-pub const REPLICATED: &str = "replicated";
-
-/// The states in which the primary serves its tasks.
-const SERVING: [&str; 3] = [REPLICATED, "degraded", "syncing"];
+pub const REPLICATED: &str = ReplicationState::Replicated.name();
 
 const POLL_PERIOD: Duration = Duration::from_millis(250);
 
@@ -111,7 +109,9 @@ fn result_of_drain(due: &[MirrorStatus]) -> Option<Result<()>> {
 
 /// Whether the drain of a group's primary has yet to exchange the roles.
 fn must_switch_over(group: &MirrorStatus) -> bool {
-    group.can_fail_over || group.state == "switching" || has_one_copy(group)
+    group.can_fail_over
+        || known_state(group) == Some(ReplicationState::Switching)
+        || has_one_copy(group)
 }
 
 /// Whether the primary serves its tasks from the only current copy.
@@ -142,7 +142,12 @@ pub fn is_standby(group: &MirrorStatus, node_id: &str) -> bool {
 
 /// Whether tasks can use the primary copy.
 pub fn is_serving(group: &MirrorStatus) -> bool {
-    SERVING.contains(&group.state.as_str())
+    known_state(group).is_some_and(ReplicationState::is_serving)
+}
+
+/// The state of a group, unless a newer manager reports one that this client does not know.
+pub fn known_state(group: &MirrorStatus) -> Option<ReplicationState> {
+    ReplicationState::from_name(&group.state)
 }
 
 /// The state of a group with its progress, such as `syncing 40%`.
@@ -161,7 +166,9 @@ pub fn state_of(group: &MirrorStatus, volume: &str) -> String {
     let member = group.volumes.iter().find(|one| one.volume == volume);
     match member.and_then(change) {
         Some(change) if group.state == REPLICATED => change.to_owned(),
-        Some(change) if group.state != "creating" => format!("{change}, {}", state(group)),
+        Some(change) if known_state(group) != Some(ReplicationState::Creating) => {
+            format!("{change}, {}", state(group))
+        }
         _ => state(group),
     }
 }

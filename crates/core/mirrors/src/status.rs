@@ -2,7 +2,7 @@
 
 use cluster_state::State;
 use types::NodeId;
-use types::mirror::{CopyReport, DiskState, LinkState, Mirror, MirrorPhase};
+use types::mirror::{CopyReport, DiskState, LinkState, Mirror, MirrorPhase, ReplicationState};
 
 use crate::Refusal;
 use crate::placement::{choose_node, failover_obstacle, group_of, standby_has_room};
@@ -11,7 +11,7 @@ use crate::requests::is_usable;
 /// The state of a mirror in a user's terms.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
-    /// One of `creating`, `replicated`, `switching`, `degraded`, `syncing` and `unavailable`.
+    /// The name of a [`ReplicationState`].
     pub state: &'static str,
     /// The progress of a resync or a comparison.
     pub percent: Option<u32>,
@@ -31,9 +31,9 @@ pub fn status(view: &State, mirror: &Mirror) -> Status {
     let (state, problem) = state_and_problem(view, mirror, primary);
 
     Status {
-        state,
+        state: state.name(),
         percent,
-        can_fail_over: state == "replicated" && problem.is_none(),
+        can_fail_over: state == ReplicationState::Replicated && problem.is_none(),
         problem: with_node_error(view, mirror, problem).or_else(|| explain_differences(mirror)),
     }
 }
@@ -42,30 +42,30 @@ fn state_and_problem(
     view: &State,
     mirror: &Mirror,
     primary: Option<&CopyReport>,
-) -> (&'static str, Option<Refusal>) {
+) -> (ReplicationState, Option<Refusal>) {
     let phase = mirror.spec.phase;
     if matches!(phase, MirrorPhase::Creating | MirrorPhase::Deleting)
         && mirror.epoch == view.epoch()
     {
-        return ("creating", None);
+        return (ReplicationState::Creating, None);
     }
     if let Some(problem) = explain_unavailable(view, mirror) {
-        return ("unavailable", Some(problem));
+        return (ReplicationState::Unavailable, Some(problem));
     }
 
     let is_connected = primary.is_some_and(CopyReport::is_connected);
     match phase {
-        MirrorPhase::Switching => ("switching", None),
+        MirrorPhase::Switching => (ReplicationState::Switching, None),
         MirrorPhase::Paired => match explain_failed_disk(view, mirror) {
-            Some(problem) => ("degraded", Some(problem)),
-            None => ("replicated", explain_no_failover(view, mirror)),
+            Some(problem) => (ReplicationState::Degraded, Some(problem)),
+            None => (ReplicationState::Replicated, explain_no_failover(view, mirror)),
         },
         MirrorPhase::Syncing | MirrorPhase::Confirming if is_connected => {
             let cause = "it has one current copy until the standby is rebuilt";
             let hint = "keep the primary's node running until then";
-            ("syncing", Some(Refusal::new(cause, hint)))
+            (ReplicationState::Syncing, Some(Refusal::new(cause, hint)))
         }
-        _ => ("degraded", Some(explain_degraded(view, mirror))),
+        _ => (ReplicationState::Degraded, Some(explain_degraded(view, mirror))),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Volumes with their backups.
 
 use manager_client::replication;
+use types::mirror::ReplicationState;
 use wire::swarm::v1::{self as pb, volume_location::Status};
 
 use super::{Snapshot, operations};
@@ -115,10 +116,11 @@ fn copy_status(volume: &pb::LocalVolume, location: &pb::VolumeLocation) -> Cell 
         return Cell::badge(tone, role);
     };
 
-    let tone = match group.state.as_str() {
-        state if state == "unavailable" || !location.node_is_up => tone::BAD,
-        replication::REPLICATED if group.can_fail_over => tone::GOOD,
-        replication::REPLICATED | "degraded" => tone::WARN,
+    let tone = match replication::known_state(group) {
+        _ if !location.node_is_up => tone::BAD,
+        Some(ReplicationState::Unavailable) => tone::BAD,
+        Some(ReplicationState::Replicated) if group.can_fail_over => tone::GOOD,
+        Some(ReplicationState::Replicated | ReplicationState::Degraded) => tone::WARN,
         _ => tone::BUSY,
     };
 

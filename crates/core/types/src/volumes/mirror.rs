@@ -2,11 +2,13 @@
 
 mod label;
 mod report;
+mod state;
 
 use std::collections::BTreeMap;
 
 pub use self::label::{REPLICATED_LABEL, REPLICATED_WITH_LABEL, Replication, SIZE_MAX, SIZE_MIN};
 pub use self::report::{CopyReport, Device, DiskState, LinkState, NodeReport};
+pub use self::state::ReplicationState;
 use crate::id::{MirrorId, NodeId};
 use crate::meta::Meta;
 use crate::secret::SecretBytes;
