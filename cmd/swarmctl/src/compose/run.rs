@@ -6,7 +6,7 @@ use std::io::{stderr, stdout};
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 
-use clap::{Args, FromArgMatches};
+use clap::Args;
 use compose::{Dialect, Host, Overrides, Project};
 use deploy::{OneOffOptions, Plan};
 use nix::unistd::{dup, dup2_stdout};
@@ -18,7 +18,7 @@ use self::job::Job;
 use super::build::{self, Builds};
 use super::start::Start;
 use super::streams::StreamArgs;
-use super::up::{self, UpArgs};
+use super::up::{self, PartialUp, UpArgs};
 use super::{ProjectArgs, lifecycle, report};
 use crate::client::Client;
 use crate::error::{CliError, Result};
@@ -170,18 +170,13 @@ impl RunArgs {
     }
 
     /// Returns the flags of a `compose up` that deploys only these services.
-    fn up_args(&self, services: Vec<String>) -> Result<UpArgs> {
-        let mut line = vec!["up".to_owned(), "--detach".to_owned(), "--no-deps".to_owned()];
-        line.extend(self.pull.iter().map(|when| format!("--pull={when}")));
-        line.extend(self.quiet.then(|| "--quiet-pull".to_owned()));
-        line.extend(self.with_registry_auth.then(|| "--with-registry-auth".to_owned()));
-        line.push("--".to_owned());
-        line.extend(services);
-
-        // Parsing a command line gives every other flag its default.
-        let matches = UpArgs::augment_args(clap::Command::new("up")).try_get_matches_from(line);
-        let args = matches.and_then(|matches| UpArgs::from_arg_matches(&matches));
-        args.map_err(|why| CliError::Usage(why.to_string()))
+    fn up_args(&self, services: Vec<String>) -> UpArgs {
+        UpArgs::from(PartialUp {
+            services,
+            pull: self.pull.clone(),
+            quiet: self.quiet,
+            with_registry_auth: self.with_registry_auth,
+        })
     }
 }
 
@@ -233,7 +228,7 @@ async fn start_dependencies(
     }
 
     let dry_run = false;
-    Box::pin(up::run(Ok(client.clone()), files, &args.up_args(names)?, dry_run)).await
+    Box::pin(up::run(Ok(client.clone()), files, &args.up_args(names), dry_run)).await
 }
 
 async fn create_job(

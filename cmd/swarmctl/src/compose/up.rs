@@ -18,7 +18,7 @@ use crate::service::logs::ProjectLogsArgs;
 use crate::wait::WaitArgs;
 
 /// Flags of `compose up`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(super) struct UpArgs {
     /// Return when the services run, instead of following their output
     #[arg(short, long)]
@@ -97,6 +97,29 @@ pub(super) fn pull_policy(when: Option<&str>) -> Option<Pull> {
         "missing" => Some(Pull::Changed),
         "never" => Some(Pull::Never),
         _ => None,
+    }
+}
+
+/// The services that another command deploys without their dependencies, and without following
+/// their output.
+pub(super) struct PartialUp {
+    pub(super) services: Vec<String>,
+    pub(super) pull: Option<String>,
+    pub(super) quiet: bool,
+    pub(super) with_registry_auth: bool,
+}
+
+impl From<PartialUp> for UpArgs {
+    fn from(partial: PartialUp) -> Self {
+        Self {
+            detach: true,
+            no_deps: true,
+            services: partial.services,
+            pull: partial.pull,
+            quiet_pull: partial.quiet,
+            with_registry_auth: partial.with_registry_auth,
+            ..Self::default()
+        }
     }
 }
 
