@@ -153,5 +153,8 @@ mod tests {
         let log = "ready\n--token SWMTKN-1-a-b m:1 SWMKEY-1-c\nerr=its health check failed: pw\n";
         let expected = "ready\n--token SWMTKN-[redacted]\nerr=its health check failed[redacted]\n";
         assert_eq!(redacted(log), expected);
+
+        let current = format!("err={}: hunter2\n", types::message::UNHEALTHY);
+        assert!(!redacted(&current).contains("hunter2"));
     }
 }

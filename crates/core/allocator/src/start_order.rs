@@ -10,6 +10,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use cluster_state::State;
+use types::message::{NOT_RUN_YET, WAITS_FOR_SERVICE, WRONG_MODE, quote_status};
 use types::options::{Dependency, DependencyCondition};
 use types::service::UpdateState;
 use types::{Service, ServiceMode, ServiceSpec, SlotKey, Task, TaskState};
@@ -164,11 +165,7 @@ fn describe(task: &Task) -> String {
     let service = &task.service_annotations().name;
     let state = task.status.state;
     let name = format!("{service}.{}", SlotKey::of(task));
-    if task.status.err.is_empty() {
-        format!("{name} is {state}")
-    } else {
-        format!("{name} is {state}: {}", task.status.err)
-    }
+    quote_status(&name, state, &task.status.err)
 }
 
 /// Whether an earlier task of the slot was allocated. For a job, only the same run counts.
@@ -204,7 +201,9 @@ impl fmt::Display for UnmetDependency {
         let service = &self.service;
         let goal = self.condition;
         match &self.missing {
-            UnmetReason::Service => write!(f, "waits for service {service}, which does not exist")?,
+            UnmetReason::Service => {
+                write!(f, "{WAITS_FOR_SERVICE}{service}, which does not exist")?
+            }
             UnmetReason::OtherMode => {
                 let (is, instead) = match goal {
                     DependencyCondition::Completed => ("not a job", DependencyCondition::Healthy),
@@ -212,16 +211,15 @@ impl fmt::Display for UnmetDependency {
                 };
                 write!(
                     f,
-                    "waits for service {service} to be {goal}, but it is {is}: depend on \
+                    "{WAITS_FOR_SERVICE}{service} to be {goal}{WRONG_MODE}{is}: depend on \
                      {service}:{instead}"
                 )?;
             }
-            UnmetReason::FirstRun => write!(
-                f,
-                "waits for service {service} to be {goal}: its schedule has not run it yet"
-            )?,
+            UnmetReason::FirstRun => {
+                write!(f, "{WAITS_FOR_SERVICE}{service} to be {goal}: {NOT_RUN_YET}")?
+            }
             UnmetReason::Tasks { have, wanted, first } => {
-                write!(f, "waits for service {service} to be {goal}: ")?;
+                write!(f, "{WAITS_FOR_SERVICE}{service} to be {goal}: ")?;
                 match wanted {
                     Some(wanted) => write!(f, "{have} of {wanted} tasks are")?,
                     None => f.write_str("it has no task yet")?,

@@ -11,8 +11,8 @@ use crate::requests::is_usable;
 /// The state of a mirror in a user's terms.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
-    /// The name of a [`ReplicationState`].
-    pub state: &'static str,
+    /// The state that users see.
+    pub state: ReplicationState,
     /// The progress of a resync or a comparison.
     pub percent: Option<u32>,
     /// Whether the tasks would start on the standby if the primary's node were lost now.
@@ -31,7 +31,7 @@ pub fn status(view: &State, mirror: &Mirror) -> Status {
     let (state, problem) = state_and_problem(view, mirror, primary);
 
     Status {
-        state: state.name(),
+        state,
         percent,
         can_fail_over: state == ReplicationState::Replicated && problem.is_none(),
         problem: with_node_error(view, mirror, problem).or_else(|| explain_differences(mirror)),

@@ -29,8 +29,6 @@ use crate::input::{Attempt, Command, CommandOutcome, Ended, Failure, Run, Starte
 use crate::interlock::Presence;
 use crate::limits::{RETRY_PAUSE, RETRY_PAUSE_MAX};
 
-/// The error message for a task that no longer existed when the agent started.
-
 /// The state of one task on this node.
 #[derive(Debug)]
 pub(crate) struct TaskMachine {

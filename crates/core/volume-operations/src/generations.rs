@@ -2,11 +2,12 @@
 
 use cluster_state::State;
 use types::Claim;
+use types::Refusal;
 use types::generation::Generation;
 use types::operation::OperationOutcome;
 use volume_claims::{Data, next_generation, obstacle};
 
-use crate::request::{Refusal, Result};
+use crate::request::Result;
 
 /// Refuses to read a copy that may be superseded. Its backup or its move would look like the newest
 /// data.

@@ -1,9 +1,9 @@
 //! Volumes that are host paths or memory, and the nodes that can work on them.
 
 use cluster_state::State;
-use types::{Labels, NodeId, host_path};
+use types::{Labels, NodeId, Refusal, host_path};
 
-use crate::request::{Refusal, Result};
+use crate::request::Result;
 
 /// The driver options with which a service declares a volume as a host path or as memory.
 ///

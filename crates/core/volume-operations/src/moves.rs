@@ -13,13 +13,13 @@ use std::collections::BTreeSet;
 use cluster_state::{Action, State};
 use types::one_off::OneOff;
 use types::operation::{Move, OperationKind, OperationOutcome, Phase};
-use types::{Availability, Claim, Meta, Node, NodeId, Operation, OperationId, Task};
+use types::{Availability, Claim, Meta, Node, NodeId, Operation, OperationId, Refusal, Task};
 use volume_claims::{Data, Group, next_generation, single_namespace};
 
 use crate::generations::check_current;
 use crate::history::History;
 use crate::progress::fail;
-use crate::request::{Refusal, Result, busy, check_capacity, check_node, slot_of};
+use crate::request::{Result, busy, check_capacity, check_node, slot_of};
 use crate::schedule::{Subject, lasting_services, tasks_of};
 
 /// Maximum number of claims that move together.

@@ -2,10 +2,9 @@
 
 use cluster_state::{Action, State};
 use types::operation::{Integrity, OperationOutcome, Phase};
-use types::{Claim, ClaimId, Entropy, NodeId, Operation};
+use types::{Claim, ClaimId, Entropy, NodeId, Operation, Refusal};
 
 use crate::generations::after_restore;
-use crate::request::Refusal;
 
 /// The action that ends an operation with a failure.
 pub(crate) fn fail(operation: &Operation, message: String) -> Action {

@@ -2,9 +2,9 @@
 
 use cluster_state::State;
 use types::mirror::{MemberStage, MirrorPhase};
-use types::{NodeId, Operation};
+use types::{NodeId, Operation, Refusal};
 
-use crate::request::{Refusal, Result};
+use crate::request::Result;
 
 /// Refuses to copy a replicated volume to another node, where it would have no standby.
 pub(crate) fn check_move(view: &State, volume: &str) -> Result<()> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use cluster_state::{Action, State};
 use types::backup::{Method, PAUSE_DEFAULT};
 use types::operation::{OperationKind, OperationOutcome, Phase, Restore, Verify};
-use types::{Claim, Meta, NodeId, Operation, OperationId, Target};
+use types::{Claim, Meta, NodeId, Operation, OperationId, Refusal, Target};
 
 use crate::history::History;
 use crate::progress::fail;
@@ -16,21 +16,6 @@ use crate::settings::BackupSettings;
 const ACTIVE_MAX: usize = 1_000;
 
 const SELECT_NODE: &str = "select the node to restore on with --node";
-
-/// Why a request is refused.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal {
-    /// What is wrong.
-    pub cause: String,
-    /// What the operator can do.
-    pub hint: String,
-}
-
-impl Refusal {
-    pub(crate) fn new(cause: impl Into<String>, hint: impl Into<String>) -> Self {
-        Self { cause: cause.into(), hint: hint.into() }
-    }
-}
 
 pub(crate) type Result<T> = std::result::Result<T, Refusal>;
 

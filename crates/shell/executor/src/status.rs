@@ -2,11 +2,10 @@
 
 use std::fmt;
 
-use types::message;
 use types::node::Platform;
 use types::service::PortConfig;
 use types::task::ContainerStatus;
-use types::{TaskId, Timestamp};
+use types::{TaskId, Timestamp, message};
 
 /// An image reference that its registry has resolved.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

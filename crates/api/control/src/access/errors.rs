@@ -4,9 +4,8 @@
 //! hidden values is not enough. Of a node's error, only a known opening is shown.
 
 use cluster_state::State;
-use types::message;
 use types::task::{DEADLINE_EXCEEDED, DISPLACED, EVICTED};
-use types::{Task, TaskState};
+use types::{Task, TaskState, message};
 use wire::swarm::v1::Event;
 
 use super::Principal;

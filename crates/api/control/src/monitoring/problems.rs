@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use cluster_state::State;
 use types::data_path::TrafficEncryption;
+use types::mirror::ReplicationState;
 use types::service::{CanaryPhase, UpdateState};
-use types::{NodeId, NodeState, Service, Timestamp};
+use types::{NodeId, NodeState, Refusal, Service, Timestamp};
 use wire::swarm::v1::{self as pb, Problem};
 
 use super::census::{Census, ServiceTasks};
@@ -56,14 +57,14 @@ pub(super) fn problem(
     (object_kind, name): (&str, &str),
     text: &str,
 ) -> Problem {
-    let (message, hint) = text.split_once("\nhint: ").unwrap_or((text, ""));
+    let Refusal { cause: message, hint } = Refusal::from_message(text);
     Problem {
         kind: kind.to_owned(),
         critical,
         object_kind: object_kind.to_owned(),
         object_name: name.to_owned(),
-        message: message.to_owned(),
-        hint: hint.to_owned(),
+        message,
+        hint,
         cause: String::new(),
     }
 }
@@ -249,7 +250,8 @@ fn of_data(state: &State, now: Timestamp) -> Vec<Problem> {
     let request = pb::ListLocalVolumesRequest { problems_only: true, ..<_>::default() };
     let mut problems = Vec::new();
     for volume in crate::volume::list(state, &request) {
-        let is_unavailable = (volume.mirror.iter()).any(|group| group.state == "unavailable");
+        let is_unavailable =
+            (volume.mirror.iter()).any(|group| group.state == ReplicationState::Unavailable.name());
         problems.extend(volume.problems.iter().map(|found| {
             let kind = format!("volume-{}", found.kind);
             let is_critical =

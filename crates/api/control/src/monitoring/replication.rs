@@ -1,7 +1,7 @@
 //! The figures of replicated volumes, for metrics.
 
 use cluster_state::State;
-use types::mirror::MirrorPhase;
+use types::mirror::{MirrorPhase, ReplicationState};
 
 /// What is measured about one replicated volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,15 +26,18 @@ pub fn figures(state: &State) -> Vec<Figures<'_>> {
         let status = mirrors::status(state, mirror);
         let has_standby = mirror.spec.standby.is_some_and(|node| !state.is_node_lost(node));
         let current_copies = match status.state {
-            "replicated" | "switching" => 1 + usize::from(has_standby),
-            "degraded" | "syncing" => 1,
-            _ => 0,
+            ReplicationState::Replicated | ReplicationState::Switching => {
+                1 + usize::from(has_standby)
+            }
+            ReplicationState::Degraded | ReplicationState::Syncing => 1,
+            ReplicationState::Creating | ReplicationState::Unavailable => 0,
         };
-        let rebuild_percent = if status.state == "syncing" { status.percent } else { None };
+        let rebuild_percent =
+            if status.state == ReplicationState::Syncing { status.percent } else { None };
 
         figures.extend(mirror.spec.volumes.keys().map(|volume| Figures {
             volume,
-            state: status.state,
+            state: status.state.name(),
             current_copies,
             can_fail_over: status.can_fail_over,
             rebuild_percent,

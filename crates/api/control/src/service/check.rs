@@ -170,7 +170,7 @@ impl Checker {
                 });
                 self.answer.first_nodes = named.collect();
             }
-            Err((cause, hint)) => self.answer.refusals.push(format!("{cause}\nhint: {hint}")),
+            Err(refusal) => self.answer.refusals.push(refusal.to_string()),
         }
         self.answer
     }

@@ -64,20 +64,19 @@ pub(super) fn find_conflict(
 /// no claim yet. `later` services count as well, unless they would make a group impossible.
 ///
 /// # Errors
-/// With the cause and the hint, if the deployed services of a group cannot share a node.
+/// If the deployed services of a group cannot share a node.
 pub(crate) fn first_nodes(
     state: &State,
     deployed: &[ServiceId],
     later: &[(ServiceId, Arc<ServiceSpec>)],
     mode: CheckMode,
-) -> Result<BTreeMap<ServiceId, NodeId>, (String, String)> {
+) -> Result<BTreeMap<ServiceId, NodeId>, Refusal> {
     if !state.pins_volumes() || mode == CheckMode::Offline {
         return Ok(BTreeMap::new());
     }
 
     let mut groups = Groups::of(state);
-    let mut chosen =
-        choose_nodes(state, &groups, deployed).map_err(|refusal| (refusal.cause, refusal.hint))?;
+    let mut chosen = choose_nodes(state, &groups, deployed)?;
 
     for (id, spec) in later.iter().take(LATER_MAX) {
         let mut extended = groups.clone();

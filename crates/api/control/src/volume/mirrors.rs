@@ -11,7 +11,9 @@ use cluster_state::{Draft, State, Step};
 use mirrors::Refusal;
 use types::claim::is_volume_name;
 use types::level::REPLICATED_VOLUMES;
-use types::mirror::{DiskState, MIRRORS_MAX, Mirror, MirrorPhase, NodeReport, VOLUMES_MAX};
+use types::mirror::{
+    DiskState, MIRRORS_MAX, Mirror, MirrorPhase, NodeReport, ReplicationState, VOLUMES_MAX,
+};
 use types::{Entropy, NodeId};
 use wire::swarm::v1 as pb;
 
@@ -48,7 +50,7 @@ pub fn list(state: &State, request: &pb::ListMirrorsRequest) -> pb::ListMirrorsR
 pub fn status(state: &State, mirror: &Mirror) -> pb::MirrorStatus {
     let spec = &mirror.spec;
     let status = mirrors::status(state, mirror);
-    let is_syncing = status.state == "syncing";
+    let is_syncing = status.state == ReplicationState::Syncing;
     let (problem, hint) =
         status.problem.map(|problem| (problem.cause, problem.hint)).unwrap_or_default();
     let was_verified = mirror.verified_at > mirror.meta.created_at;
@@ -57,7 +59,7 @@ pub fn status(state: &State, mirror: &Mirror) -> pb::MirrorStatus {
         id: mirror.id.to_string(),
         volumes: wire::mirror::spec(spec).volumes,
         size_bytes: spec.size,
-        state: status.state.to_owned(),
+        state: status.state.name().to_owned(),
         primary: Some(describe_copy(state, mirror, spec.primary, is_syncing)),
         standby: spec.standby.map(|node| describe_copy(state, mirror, node, is_syncing)),
         percent: status.percent,

@@ -11,6 +11,7 @@ use manager_client::out::{escape, human};
 use manager_client::resolve::Named;
 use manager_client::wait::Target;
 use tokio::time::{Instant, timeout_at};
+use types::message::UNHEALTHY;
 use wire::api::{self, Task, TaskState};
 
 use super::row::cause;
@@ -20,9 +21,6 @@ const LINES_MAX: usize = 15;
 const LINE_CHARS_MAX: usize = 400;
 /// The node of a failed task may be the reason why it failed.
 const LOG_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How the error of a task with a failed health check begins.
-const UNHEALTHY: &str = "its health check failed";
 
 const UNHEALTHY_REMEDY: &str = "an unhealthy task gets no traffic and is replaced; correct the \
     check, raise its `start_period`, or turn it off with `healthcheck: {disable: true}`";

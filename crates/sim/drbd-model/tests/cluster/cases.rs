@@ -233,7 +233,7 @@ fn reports_one_copy_while_a_paused_standby_cannot_relieve_a_primary_without_a_di
     pair.pass(10).unwrap();
     assert!(pair.world.is_serving(5).unwrap());
     let status = mirrors::status(pair.world.state(), &pair.world.mirror().unwrap());
-    assert_eq!((status.state, status.can_fail_over), ("degraded", false));
+    assert_eq!((status.state.name(), status.can_fail_over), ("degraded", false));
     let cause = status.problem.unwrap().cause;
     assert!(cause.contains("has failed"), "{cause}");
 

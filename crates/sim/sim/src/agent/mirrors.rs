@@ -10,7 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster_state::{Diff, State};
 use drbd_model::Fleet;
 use invariants::{Verdict, Violation};
-use types::mirror::{Device, DiskState, MemberStage, Mirror, MirrorPhase, NodeReport};
+use types::mirror::{
+    Device, DiskState, MemberStage, Mirror, MirrorPhase, NodeReport, ReplicationState,
+};
 use types::{NodeId, Task, TaskId};
 use wire::swarm::v1 as pb;
 
@@ -305,5 +307,5 @@ fn serves_from_standby(state: &State, mirror: &Mirror) -> bool {
     let primary = state.mirror_copy(mirror.id, mirror.spec.primary);
     primary.is_some_and(|copy| copy.spec == mirror.spec && copy.device.is_some_and(is_served))
         && ::mirrors::failover_obstacle(state, mirror).is_some()
-        && ::mirrors::status(state, mirror).state == "degraded"
+        && ::mirrors::status(state, mirror).state == ReplicationState::Degraded
 }

@@ -7,9 +7,8 @@ use cluster_state::State;
 use ingress_entry::eligibility::{self, public_addresses};
 use ingress_entry::floating::{self, Unfit};
 use ingress_entry::records;
-use types::Refusal;
 use types::ingress::address::{FloatingAddress, Phase};
-use types::{Node, NodeId};
+use types::{Node, NodeId, Refusal};
 use wire::swarm::v1 as pb;
 
 /// The number of standby nodes that a status names.

@@ -5,8 +5,8 @@
 
 use cluster_state::{Action, Draft, State, Step};
 use types::entropy::SeededEntropy;
-use types::mirror::{DiskState, Mirror, MirrorPhase};
-use types::{NodeId, Timestamp};
+use types::mirror::{DiskState, Mirror, MirrorPhase, ReplicationState};
+use types::{NodeId, Refusal, Timestamp};
 use wire::swarm::v1 as pb;
 
 /// The effect on one group of volumes.
@@ -14,14 +14,7 @@ pub(super) struct Effect<'a> {
     mirror: &'a Mirror,
     is_primary: bool,
     /// The node on which the volumes continue.
-    outcome: Result<NodeId, Outage>,
-}
-
-/// Why the volumes of a group stop.
-struct Outage {
-    cause: String,
-    /// What would let them continue; empty if the remedy lies elsewhere.
-    hint: String,
+    outcome: Result<NodeId, Refusal>,
 }
 
 /// Returns the effects on the groups of which a node has a copy.
@@ -46,27 +39,28 @@ fn find_successor(
     mirror: &Mirror,
     lost: NodeId,
     has_leader: bool,
-) -> Result<NodeId, Outage> {
+) -> Result<NodeId, Refusal> {
     let spec = &mirror.spec;
     let status = mirrors::status(state, mirror);
     let is_primary = spec.primary == lost;
 
     // If the standby is lost, a problem matters only if the volumes are already unavailable.
-    let is_paired = matches!(status.state, "replicated" | "switching");
+    let is_paired =
+        matches!(status.state, ReplicationState::Replicated | ReplicationState::Switching);
     let problem = if is_primary && is_paired {
         mirrors::failover_obstacle(state, mirror)
-    } else if is_primary || status.state == "unavailable" {
+    } else if is_primary || status.state == ReplicationState::Unavailable {
         status.problem
     } else {
         None
     };
     if let Some(problem) = problem {
-        return Err(Outage { cause: problem.cause, hint: problem.hint });
+        return Err(problem);
     }
 
     if !is_primary && has_no_disk(state, mirror) {
         let name = state.node_name(spec.primary);
-        return Err(Outage {
+        return Err(Refusal {
             cause: format!(
                 "the disk of node {name} has failed, so the standby has the only current copy"
             ),
@@ -77,7 +71,7 @@ fn find_successor(
     // Only a primary that is already alone needs no decision of the leader.
     if !has_leader && (is_primary || spec.phase != MirrorPhase::Alone) {
         let cause = "neither copy may continue alone without a quorum".to_owned();
-        return Err(Outage { cause, hint: String::new() });
+        return Err(Refusal { cause, hint: String::new() });
     }
 
     Ok(spec.peer_of(lost).unwrap_or(spec.primary))
@@ -135,14 +129,14 @@ impl Effect<'_> {
     /// What would let the volumes continue, if they stop and one of them is in `shown`.
     pub(super) fn remedy(&self, shown: &[pb::ReplicationImpact]) -> Option<&str> {
         let is_shown = |name: &String| shown.iter().any(|impact| impact.volume == *name);
-        let Outage { hint, .. } = self.outcome.as_ref().err()?;
+        let Refusal { hint, .. } = self.outcome.as_ref().err()?;
         (!hint.is_empty() && self.volumes().any(is_shown)).then_some(hint.as_str())
     }
 
     pub(super) fn impacts(&self, state: &State) -> Vec<pb::ReplicationImpact> {
         let (successor, reason) = match &self.outcome {
             Ok(node) => (state.node_name(*node), String::new()),
-            Err(Outage { cause, .. }) => (String::new(), cause.clone()),
+            Err(Refusal { cause, .. }) => (String::new(), cause.clone()),
         };
         let impact = |volume: &String| pb::ReplicationImpact {
             volume: volume.clone(),

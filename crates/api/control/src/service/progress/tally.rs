@@ -199,7 +199,7 @@ impl Slot<'_> {
                 "" => failed.status.message.as_ref(),
                 err => err,
             };
-            return retry_after(&why);
+            return retry_after(why);
         }
 
         super::reason(task)
