@@ -4,6 +4,7 @@
 
 mod auth;
 mod headers;
+mod input;
 mod options;
 mod rewrite;
 #[cfg(test)]
@@ -16,6 +17,7 @@ use types::route::middleware::MiddlewareKey;
 
 pub use self::auth::{BasicAuth, ForwardAuth, HashKind};
 pub use self::headers::{Cors, Header};
+pub use self::input::{has_false_denial, read_route};
 use self::options::{Options, list};
 pub use self::rewrite::{Redirect, Rewrite, Rewritten};
 use crate::network::{self, Network};

@@ -1,9 +1,10 @@
 //! `x-routes` and `x-scale` of a service.
 
 use docker_cli::flags::lists::List;
+use ingress_routes::middleware::read_route;
 use types::autoscale::Autoscale;
 use types::route::middleware::{MIDDLEWARES, kind};
-use types::route::{Route, quote};
+use types::route::quote;
 
 use super::context::is_external;
 use super::files::{FileKind, name_in_cluster};
@@ -14,8 +15,7 @@ use crate::field::Field;
 /// Reads a list of routes, each a string or a mapping.
 pub(super) fn convert(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
     for item in field.items() {
-        let mut route: Route = text(&item)?.parse().or_else(|why: String| item.fail(why))?;
-        ingress_routes::middleware::check(&route).or_else(|why| item.fail(why))?;
+        let mut route = read_route(&text(&item)?).or_else(|why| item.fail(why))?;
         if let Some(name) = &route.certificate {
             route.certificate = Some(secret(b, name, &item)?);
         }

@@ -26,10 +26,9 @@ pub(super) fn edit(routes: &mut BTreeMap<String, Route>, edits: &Edits) -> Resul
     let mut added = Vec::new();
     for text in edits.added(List::Route) {
         let invalid = |why: String| SpecError::flag(&edits.flag(List::Route), text, why);
-        let mut route: Route = text.parse().map_err(invalid)?;
+        let mut route = ingress_routes::middleware::read_route(text).map_err(invalid)?;
         // A route that is copied from `service inspect` becomes the user's own.
         route.router = None;
-        ingress_routes::middleware::check(&route).map_err(invalid)?;
         let address = route.address();
         if added.contains(&address) {
             return Err(invalid(format!("the route {address} is given twice")));
