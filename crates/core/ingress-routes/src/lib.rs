@@ -6,12 +6,15 @@
 mod cause;
 pub mod certificate;
 pub mod console;
+pub mod header_name;
 mod matcher;
 pub mod middleware;
 pub mod network;
 pub mod path;
+mod path_map;
 mod pattern;
 pub mod proxy_protocol;
+mod readings;
 mod request;
 pub mod retry;
 mod route_options;
@@ -20,6 +23,7 @@ mod table;
 
 pub use cause::Cause;
 pub use matcher::{Matcher, Miss, wildcard_of};
+pub use path_map::Overlap;
 pub use pattern::{Pattern, TooLong};
 pub use request::{Headers, Request};
 pub use route_options::{AuthService, RouteOptions};

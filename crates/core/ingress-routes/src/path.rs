@@ -2,13 +2,19 @@
 
 use std::borrow::Cow;
 
-use percent_encoding::percent_decode_str;
+use percent_encoding::{percent_decode_str, percent_encode_byte};
 
 /// The path that every entry node answers with status 200, for load balancers.
 pub const HEALTH: &str = "/.well-known/swarmd/health";
 
 /// Where an ACME CA fetches the answer to a challenge.
 pub(crate) const CHALLENGES: &str = "/.well-known/acme-challenge";
+
+/// The characters that separate segments for some server.
+pub(crate) const SLASHES: [char; 2] = ['/', '\\'];
+
+/// The characters at which some server ends the name of a segment.
+pub(crate) const NAME_ENDS: [char; 4] = [';', '?', '#', '\0'];
 
 /// Strips a prefix of whole segments from a path.
 pub fn below<'a>(prefix: &str, path: &'a str) -> Option<&'a str> {
@@ -18,39 +24,116 @@ pub fn below<'a>(prefix: &str, path: &'a str) -> Option<&'a str> {
 
 /// Strips a prefix from a path, whatever the case of its letters.
 pub(crate) fn strip_ignoring_case<'a>(prefix: &str, path: &'a str) -> Option<&'a str> {
-    let (head, rest) = path.split_at_checked(prefix.len())?;
-    head.eq_ignore_ascii_case(prefix).then_some(rest)
-}
-
-/// Returns what the most lenient server would make of a path. It decodes twice, takes a backslash
-/// for a slash, and drops empty segments, parameters and trailing dots and spaces.
-///
-/// Returns `None` if the result depends on which of these steps a server takes, and in which order.
-pub fn canonical(path: &str) -> Option<Cow<'_, str>> {
-    let is_plain = !path.contains(['%', '\\', ';']) && !path.ends_with('.');
-    if is_plain && !path.contains("//") && !path.contains("./") {
-        return Some(path.into());
-    }
-    let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-    let mut segments = Vec::new();
-    for written in path.split('/') {
-        let decoded = decode(&decode(written));
-        let (name, rest) = decoded.split_once([';', '?', '#', '\0']).unwrap_or((&decoded, ""));
-        let names = name.split(['/', '\\']).map(str::trim);
-        if rest.contains(['/', '\\']) || names.clone().any(|name| name == "..") {
+    let mut rest = path.chars();
+    for wanted in prefix.chars() {
+        let given = rest.next()?;
+        let is_same = given.eq_ignore_ascii_case(&wanted)
+            || (!given.is_ascii() && given.to_lowercase().eq(wanted.to_lowercase()));
+        if !is_same {
             return None;
         }
-        let names = names.map(|name| name.trim_end_matches('.'));
-        segments.extend(names.filter(|name| !name.is_empty()).map(str::to_owned));
     }
-    let is_directory = path.ends_with('/') && !segments.is_empty();
-    let end = if is_directory { "/" } else { "" };
-    Some(format!("/{}{end}", segments.join("/")).into())
+    Some(rest.as_str())
 }
 
-/// Like [`canonical`], for the path of a route or a rule.
-pub(crate) fn canonical_pattern(path: &str) -> Cow<'_, str> {
-    canonical(path).unwrap_or(path.into())
+/// Puts a slash in front of a path that has none.
+pub(crate) fn rooted(path: &str) -> String {
+    format!("/{}", path.strip_prefix('/').unwrap_or(path))
+}
+
+/// Returns whether browsers encode a byte although it has no meaning in a path.
+fn is_sent_encoded(byte: u8) -> bool {
+    matches!(byte, b' ' | b'"' | b'<' | b'>' | b'^' | b'{' | b'|' | b'}' | 0x80..)
+}
+
+/// Returns whether a browser sends a path differently from how it is typed.
+pub(crate) fn needs_encoding(typed: &str) -> bool {
+    typed.bytes().any(is_sent_encoded)
+}
+
+/// Encodes a path as a browser does.
+pub(crate) fn as_sent(typed: &str) -> String {
+    let mut sent = String::new();
+    for byte in typed.bytes() {
+        if is_sent_encoded(byte) {
+            sent.push_str(percent_encode_byte(byte));
+        } else {
+            sent.push(byte.into());
+        }
+    }
+    sent
+}
+
+/// Reverses [`as_sent`]. Slashes and all other characters stay encoded.
+pub(crate) fn as_typed(sent: &str) -> Cow<'_, str> {
+    let Some((start, escapes)) = sent.split_once('%') else {
+        return sent.into();
+    };
+
+    let mut typed = start.as_bytes().to_vec();
+    for part in escapes.split('%') {
+        let byte = part.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
+        let (first, rest) = match byte {
+            Some(byte) if is_sent_encoded(byte) => (byte, &part[2..]),
+            _ => (b'%', part),
+        };
+        typed.push(first);
+        typed.extend(rest.bytes());
+    }
+    String::from_utf8_lossy(&typed).into_owned().into()
+}
+
+/// Returns whether all servers read a path alike, apart from its case.
+pub(crate) fn is_plain(path: &str) -> bool {
+    let mut previous = 0;
+    for byte in path.bytes() {
+        if matches!((previous, byte), (_, b'%' | b'\\' | b';' | 0x80..) | (b'/' | b'.', b'/')) {
+            return false;
+        }
+        previous = byte;
+    }
+    previous != b'.'
+}
+
+/// Decodes a path as a server behind another decoding proxy does.
+pub(crate) fn decode_twice(path: &str) -> String {
+    let once: Vec<u8> = percent_decode_str(path).collect();
+    percent_encoding::percent_decode(&once).decode_utf8_lossy().into_owned()
+}
+
+/// Returns the segments of a decoded path, without their parameters and surrounding spaces.
+fn segment_names(decoded: &str) -> impl Iterator<Item = &str> {
+    decoded.split(SLASHES).map(|segment| segment.split(NAME_ENDS).next().unwrap_or_default().trim())
+}
+
+/// Drops the empty segments, parameters, and trailing dots and spaces of a decoded path.
+pub(crate) fn tidy(decoded: &str) -> String {
+    let mut tidied = String::with_capacity(decoded.len());
+    for name in segment_names(decoded) {
+        if !tidied.ends_with('/') {
+            tidied.push('/');
+        }
+        tidied.push_str(name.trim_end_matches(|c: char| c == '.' || c.is_whitespace()));
+    }
+    tidied
+}
+
+/// Returns what the most lenient server makes of the path of a route or a rule.
+pub(crate) fn canonical(path: &str) -> Cow<'_, str> {
+    if is_plain(path) {
+        return path.into();
+    }
+
+    // A prefix such as `/.` must not come to stand for its whole directory.
+    let decoded = decode_twice(path);
+    let tidied = tidy(&decoded);
+    let has_lost_name = tidied.ends_with('/') && !decoded.ends_with('/');
+    if has_lost_name { decoded.into() } else { tidied.into() }
+}
+
+/// Returns whether any server may find the segment `..` in a path.
+pub fn may_ascend(path: &str) -> bool {
+    !is_plain(path) && segment_names(&decode_twice(path)).any(|name| name == "..")
 }
 
 /// Whether a path has a segment `.` or `..`, also with encoded dots. No browser sends such a path.

@@ -2,15 +2,26 @@
 
 use std::net::IpAddr;
 
+use crate::header_name;
+
 /// The headers of a request.
 pub trait Headers {
     /// Calls `visit` with each value of a header, whose name is in lower case.
     fn for_each(&self, name: &str, visit: &mut dyn FnMut(&str));
+
+    /// Like [`Self::for_each`], with the headers that a task may take for this one.
+    fn for_each_spelling(&self, name: &str, visit: &mut dyn FnMut(&str));
 }
 
 impl<const N: usize> Headers for [(&str, &str); N] {
     fn for_each(&self, name: &str, visit: &mut dyn FnMut(&str)) {
         for (_, value) in self.iter().filter(|(given, _)| *given == name) {
+            visit(value);
+        }
+    }
+
+    fn for_each_spelling(&self, name: &str, visit: &mut dyn FnMut(&str)) {
+        for (_, value) in self.iter().filter(|(given, _)| header_name::is_same(given, name)) {
             visit(value);
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use types::route::Scheme;
-use types::route::middleware::{MiddlewareKey, is_protection};
+use types::route::middleware::{MiddlewareKey, is_protection, kind};
 
 use crate::table::Backend;
 
@@ -60,6 +60,27 @@ impl RouteOptions {
     /// Returns whether some clients are refused.
     pub fn is_protected(&self) -> bool {
         self.middlewares.iter().any(|(key, _)| is_protection(key))
+    }
+
+    pub(crate) fn has_forward_auth(&self) -> bool {
+        self.middlewares.iter().any(|(key, _)| key == "forward-auth")
+    }
+
+    /// Returns whether two routes admit the same requests.
+    pub(crate) fn has_same_checks(&self, other: &Self) -> bool {
+        // One URL can name different services in two stacks.
+        self.checks().eq(other.checks()) && self.auth_service_ids().eq(other.auth_service_ids())
+    }
+
+    /// Returns the protections, the limits, and the headers by which a login service may decide.
+    fn checks(&self) -> impl Iterator<Item = &MiddlewareKey> {
+        self.middlewares.iter().filter(|(key, _)| {
+            is_protection(key) || matches!(kind(key), "max-body" | "rate-limit" | "request-header")
+        })
+    }
+
+    fn auth_service_ids(&self) -> impl Iterator<Item = &String> {
+        self.auth_services.values().map(|service| &service.id)
     }
 
     pub(crate) fn is_default(&self) -> bool {

@@ -3,6 +3,7 @@
 
 mod keys;
 mod parse;
+mod paths;
 #[cfg(test)]
 mod tests;
 
@@ -13,8 +14,8 @@ use percent_encoding::percent_decode_str;
 
 pub use self::keys::hide_keys;
 use crate::network::{self, Network};
-use crate::path;
 use crate::pattern::{Pattern, TooLong};
+use crate::readings::Suffix;
 use crate::request::Request;
 
 /// A condition for requests.
@@ -88,24 +89,13 @@ fn query_matches(query: &str, name: &str, wanted: &Text) -> Result<bool, TooLong
 }
 
 impl Test {
-    fn matches(&self, request: &Request<'_>, is_lenient: bool) -> Result<bool, TooLong> {
-        let given = request.path;
+    fn matches(&self, request: &Request<'_>) -> Result<bool, TooLong> {
         Ok(match self {
             Self::Host(Text::Exactly(host)) => host_matches(host, request.host),
             Self::Host(text) => text.matches(request.host)?,
-            Self::Path(Text::Exactly(path)) if is_lenient => {
-                let (path, given) = (path::canonical_pattern(path), given.trim_end_matches('/'));
-                path.trim_end_matches('/').eq_ignore_ascii_case(given)
-            }
-            Self::Path(text) if is_lenient => {
-                text.matches(given)? || text.matches(&given.to_ascii_lowercase())?
-            }
-            Self::Path(text) => text.matches(given)?,
-            Self::PathPrefix(prefix) if is_lenient => {
-                path::strip_ignoring_case(&path::canonical_pattern(prefix), given).is_some()
-            }
-            Self::PathPrefix(prefix) => given.starts_with(prefix.as_str()),
-            Self::Method(method) if is_lenient => method.eq_ignore_ascii_case(request.method),
+            Self::Path(Text::Exactly(path)) => Suffix::Nothing.matches(path, request.path),
+            Self::Path(Text::Like(pattern)) => pattern.is_path_match(request.path)?,
+            Self::PathPrefix(prefix) => Suffix::Anything.matches(prefix, request.path),
             Self::Method(method) => method == request.method,
             Self::Header(name, text) => {
                 let mut found = Ok(false);
@@ -167,14 +157,14 @@ impl Node {
         }
     }
 
-    fn matches(&self, request: &Request<'_>, is_lenient: bool) -> Result<bool, TooLong> {
+    fn matches(&self, request: &Request<'_>) -> Result<bool, TooLong> {
         match self {
-            Self::Test(test) => test.matches(request, is_lenient),
-            Self::Not(inner) => Ok(!inner.matches(request, is_lenient)?),
+            Self::Test(test) => test.matches(request),
+            Self::Not(inner) => Ok(!inner.matches(request)?),
             Self::All(parts) | Self::Any(parts) => {
                 let is_all = matches!(self, Self::All(_));
                 for part in parts {
-                    if part.matches(request, is_lenient)? != is_all {
+                    if part.matches(request)? != is_all {
                         return Ok(!is_all);
                     }
                 }
@@ -217,10 +207,9 @@ impl Node {
 }
 
 impl Rule {
-    /// Returns whether a request satisfies the rule. If `is_lenient`, its path must be
-    /// [canonical](path::canonical), and is compared as the most lenient server would.
-    pub fn matches(&self, request: &Request<'_>, is_lenient: bool) -> Result<bool, TooLong> {
-        self.0.matches(request, is_lenient)
+    /// Returns whether a request satisfies the rule.
+    pub fn matches(&self, request: &Request<'_>) -> Result<bool, TooLong> {
+        self.0.matches(request)
     }
 
     /// Returns the hosts that the rule asks for by name.

@@ -118,6 +118,9 @@ pub struct Owner {
     pub id: String,
     /// Its name.
     pub name: String,
+    /// The deployers' stack that owns it, or `None` for an admin's service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stack: Option<String>,
     /// Its share among the routes with this host and path.
     pub weight: Option<u16>,
     /// Whether a cookie keeps a client with one task.
@@ -140,6 +143,19 @@ impl Route {
         let (own, its) = (&self.options, &other.options);
         (&self.host, &self.path) == (&other.host, &other.path)
             && (own.scheme, &own.rule, own.priority) == (its.scheme, &its.rule, its.priority)
+    }
+
+    /// Returns the port of its tasks, or `None` if the proxy answers its requests.
+    pub(crate) fn port(&self) -> Option<u16> {
+        match self.target {
+            Target::Tasks { port: 0, .. } | Target::Redirect(_) => None,
+            Target::Tasks { port, .. } => Some(port),
+        }
+    }
+
+    /// Returns whether two routes lead to the same port of the same service.
+    pub(crate) fn has_same_tasks(&self, other: &Self) -> bool {
+        self.port().is_some() && self.port() == other.port() && self.owner.id == other.owner.id
     }
 
     /// Whether its tasks answer ACME challenges themselves.

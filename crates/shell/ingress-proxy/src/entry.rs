@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use http::header::{CONTENT_TYPE, UPGRADE};
 use http::request::Parts;
-use http::{Request, Response, StatusCode};
+use http::{Request, Response, StatusCode, Uri};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use ingress_routes::{Cause, Entry, Miss, Route, Target, path};
@@ -31,6 +31,8 @@ struct Arrival {
     visitor: Visitor,
     has_tls: bool,
     head: Parts,
+    /// The path and query before any middleware, if the route has some.
+    original_uri: Option<Uri>,
     body: Incoming,
     upgrade: Option<OnUpgrade>,
 }
@@ -81,6 +83,7 @@ fn receive(
         has_tls: client.has_tls,
         upgrade: upgrade.filter(|_| head.headers.contains_key(UPGRADE)),
         head,
+        original_uri: None,
         body,
     })
 }
@@ -171,6 +174,7 @@ async fn pass(
     mut arrival: Arrival,
     record: &mut RequestRecord<'_>,
 ) -> Response<Body> {
+    arrival.original_uri = Some(arrival.head.uri.clone());
     let port = https_port(view, &arrival.visitor.host, &arrival);
     let mut passage = Passage::new(proxy, &services[0].0, &arrival.visitor, port);
     let mut response = match chain.enter(&mut passage, &mut arrival.head).await {
@@ -220,8 +224,9 @@ async fn deliver(
     let mut exchange = Exchange {
         visitor: arrival.visitor,
         head: arrival.head,
+        original_uri: arrival.original_uri,
         payload,
         upgrade: arrival.upgrade,
     };
-    forward(proxy, services, &mut exchange, record).await
+    forward(proxy, view, services, &mut exchange, record).await
 }

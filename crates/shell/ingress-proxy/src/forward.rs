@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use http::header::SET_COOKIE;
 use http::request::Parts;
-use http::{HeaderMap, Response, StatusCode};
+use http::{HeaderMap, Response, StatusCode, Uri};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use ingress_routes::retry::{Attempts, Failure};
-use ingress_routes::{Cause, Miss, Owner, Route, path};
+use ingress_routes::{Cause, Miss, Owner, Route, header_name, path};
 use tokio::time::{Instant, timeout};
 
 use crate::body::{Body, Payload, plain};
@@ -39,6 +39,8 @@ pub(crate) struct Visitor {
 pub(crate) struct Exchange {
     pub(crate) visitor: Visitor,
     pub(crate) head: Parts,
+    /// The path and query that the client sent, if the request has passed middleware.
+    pub(crate) original_uri: Option<Uri>,
     pub(crate) payload: Payload,
     pub(crate) upgrade: Option<OnUpgrade>,
 }
@@ -60,6 +62,12 @@ impl ingress_routes::Headers for Headers<'_> {
     fn for_each(&self, name: &str, visit: &mut dyn FnMut(&str)) {
         for value in self.0.get_all(name) {
             visit(&String::from_utf8_lossy(value.as_bytes()));
+        }
+    }
+
+    fn for_each_spelling(&self, name: &str, visit: &mut dyn FnMut(&str)) {
+        for given in self.0.keys().filter(|given| header_name::is_same(given.as_str(), name)) {
+            self.for_each(given.as_str(), visit);
         }
     }
 }
@@ -116,9 +124,10 @@ fn wait_timeout(service: &Owner) -> Duration {
     }
 }
 
-/// Forwards a request that has passed the middleware of `services`.
+/// Forwards a request that has passed the middleware of `services`, which are in `first_view`.
 pub(crate) async fn forward(
     proxy: &Proxy,
+    first_view: &View,
     services: &[ServiceRoute],
     exchange: &mut Exchange,
     record: &mut RequestRecord<'_>,
@@ -127,6 +136,7 @@ pub(crate) async fn forward(
     if let Some(response) = try_once(proxy, services, exchange, &mut progress, record).await {
         return response;
     }
+
     let passed = &services[0].0;
     while let Some(view) = proxy.view() {
         let services = if passed.options.middlewares.is_empty() {
@@ -136,8 +146,11 @@ pub(crate) async fn forward(
             same_routes(&view, passed)
         };
         let Some(services) = services else { break };
-        let now = &services[0].0.options;
-        if now.is_protected() && now.middlewares != passed.options.middlewares {
+
+        let current = &services[0].0.options;
+        let has_new_protection =
+            current.is_protected() && current.middlewares != passed.options.middlewares;
+        if has_new_protection || is_protected_by_new_route(exchange, first_view, &view) {
             record.cause.get_or_insert(Cause::NoTask);
             return plain(StatusCode::SERVICE_UNAVAILABLE, "the route has changed\n");
         }
@@ -146,6 +159,23 @@ pub(crate) async fn forward(
         }
     }
     not_found()
+}
+
+/// Returns whether a route that was added or changed while a request waited protects its path.
+fn is_protected_by_new_route(exchange: &Exchange, first_view: &View, view: &View) -> bool {
+    let Some(uri) = &exchange.original_uri else {
+        return false;
+    };
+    let mut head = exchange.head.clone();
+    head.uri = uri.clone();
+
+    // Middleware may have changed the headers, so only a difference between the views counts.
+    let options_in = |view| exchange.visitor.lookup(view, &head).map(|found| &found[0].0.options);
+    match (options_in(first_view), options_in(view)) {
+        (Ok(before), Ok(now)) => now.is_protected() && now.middlewares != before.middlewares,
+        (Err(_), Ok(now)) => now.is_protected(),
+        (before, Err(_)) => before.is_ok(),
+    }
 }
 
 /// Finds the successors of a route in a newer view.

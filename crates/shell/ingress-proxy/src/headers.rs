@@ -11,6 +11,7 @@ use http::header::{
 use http::request::Parts;
 use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, Version};
+use ingress_routes::header_name;
 
 /// Proxies use headers with this prefix among themselves. Clients and tasks cannot set them.
 const HOP_PREFIX: &str = "swarm-hop-";
@@ -214,10 +215,14 @@ pub(crate) fn forward(
 ) -> IpAddr {
     let is_trusted = trusts(peer);
     remove_where(headers, |name| {
-        let is_claim = |name: &str| name.starts_with("x-forwarded-") || name == "x-real-ip";
-        // CGI and similar interfaces treat an underscore as a dash. No proxy writes one.
-        let is_disguised = name.contains('_') && is_claim(&name.replace('_', "-"));
-        is_disguised || (!is_trusted && (name == "forwarded" || is_claim(name)))
+        let is_claim = header_name::starts_with(name, "x-forwarded-")
+            || header_name::is_same(name, "x-real-ip");
+        if is_trusted {
+            // No proxy writes such a spelling, so it comes from the client.
+            is_claim && header_name::is_unusual(name)
+        } else {
+            is_claim || name == "forwarded"
+        }
     });
     headers.reserve(FORWARDING_HEADERS);
     let client = add_addresses(headers, peer, trusts);

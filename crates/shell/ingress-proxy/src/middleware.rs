@@ -18,7 +18,7 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Uri};
 use ingress_routes::middleware::{self, Compress, Cors, Header, Middleware, Redirect, Rewrite};
 use ingress_routes::network::{self, Network};
-use ingress_routes::{Cause, Route, TooLong, path};
+use ingress_routes::{Cause, Route, TooLong, header_name, path};
 
 use self::basic_auth::BasicAuth;
 pub(crate) use self::basic_auth::hashing_permits;
@@ -111,12 +111,9 @@ fn set_or_remove(headers: &mut HeaderMap, name: &HeaderName, value: Option<&Head
     };
 }
 
-/// Removes a request header, also where the client has spelled it with underscores.
+/// Removes a request header, also where the client has spelled it with other punctuation.
 fn remove_spellings(headers: &mut HeaderMap, name: &HeaderName) {
-    let dashed = |byte| if byte == b'_' { b'-' } else { byte };
-    headers::remove_where(headers, |given| {
-        (given.bytes().map(dashed)).eq(name.as_str().bytes().map(dashed))
-    });
+    headers::remove_where(headers, |given| header_name::is_same(given, name.as_str()));
 }
 
 fn add_vary(headers: &mut HeaderMap, name: &'static str) {
@@ -279,7 +276,10 @@ fn rewrite(settings: &Rewrite, head: &mut Parts) -> Option<Response<Body>> {
         Err(TooLong) => return Some(too_long()),
     };
     // Removing `/api` from `/api../x` must not lead out of a prefix that is added next.
-    if path::has_dot_segment(&new.path) || path::has_hidden_dot_segment(&new.path) {
+    if path::has_dot_segment(&new.path)
+        || path::has_hidden_dot_segment(&new.path)
+        || path::may_ascend(&new.path)
+    {
         return Some(plain(StatusCode::BAD_REQUEST, headers::DOT_SEGMENT));
     }
     if let Some((name, value)) = new.header {

@@ -233,6 +233,7 @@ impl hyper::service::Service<Request<Incoming>> for Handler {
         let (busy, proxy, caller) =
             (self.activity.begin(), self.proxy.clone(), self.caller.clone());
         let is_http1 = request.version() < Version::HTTP_2;
+        let is_head = request.method() == http::Method::HEAD;
         let has_body = !request.body().is_end_stream();
         let is_shared = matches!(caller, Caller::Proxy(_));
         Box::pin(async move {
@@ -240,6 +241,10 @@ impl hyper::service::Service<Request<Incoming>> for Handler {
                 Caller::Client(client) => entry::serve(&proxy, client, request).await,
                 Caller::Proxy(peer) => hop_server::serve(&proxy, &peer, request).await,
             };
+            if is_head && !is_http1 {
+                crate::body::omit_for_head(&mut response);
+            }
+
             // A retired proxy closes an HTTP/1.1 connection after a response. Closing it while it
             // is idle could break a request that the client is just sending.
             let is_tunnel = response.status() == StatusCode::SWITCHING_PROTOCOLS;

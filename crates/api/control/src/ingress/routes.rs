@@ -1,7 +1,7 @@
 //! Checks the routes and the ports of a service, and warns of those that are probably mistakes.
 
 use cluster_state::State;
-use ingress_routes::{middleware, path};
+use ingress_routes::{Overlap, middleware};
 use types::ingress::{IngressSettings, middleware_plugin};
 use types::route::Route;
 use types::service::{PortConfig, Protocol, PublishMode};
@@ -138,18 +138,21 @@ fn check_ports(state: &State, spec: &ServiceSpec) -> Result<()> {
     }
 }
 
-/// Returns whether an open route reaches the paths of a protected one under another address.
-fn leads_around(open: &Route, protected: &Route) -> bool {
-    let reached = |route: &Route| {
-        if route.strip { String::new() } else { route.path.clone() }
+/// Describes how an open route reaches the paths of a protected one under another address.
+fn describe_overlap(overlap: Overlap, protected: &Route) -> String {
+    let consequence = match overlap {
+        Overlap::Served => "",
+        Overlap::PartlyRefused => ", so its requests for the protected paths get status 400",
+        Overlap::Refused => ", so its requests get status 400; give it a protection of its own",
     };
-    !open.is_protected()
-        && protected.is_protected()
-        && open.has_tasks()
-        && open.port == protected.port
-        && open.rule.is_none()
-        && (open.host != protected.host || open.strip)
-        && path::below(&reached(open), &reached(protected)).is_some()
+    format!("reaches the same port as {} without its protection{consequence}", protected.address())
+}
+
+/// Returns why a route is closed, if it only leads around the protection of another.
+pub(super) fn bypass_problem(spec: &ServiceSpec, route: &Route) -> Option<String> {
+    let is_bypassed = |other: &&Route| Overlap::between(route, other) == Some(Overlap::Refused);
+    let protected = spec.options.routes.values().find(is_bypassed)?;
+    Some(format!("it {}", describe_overlap(Overlap::Refused, protected)))
 }
 
 /// Returns the warnings about a service's routes.
@@ -160,12 +163,20 @@ pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec)
     }
     for route in routes.values() {
         let address = route.address();
-        if let Some(protected) = routes.values().find(|other| leads_around(route, other)) {
+        let overlap = routes
+            .values()
+            .filter_map(|other| Some((Overlap::between(route, other)?, other)))
+            .max_by_key(|(overlap, _)| *overlap);
+        if let Some((overlap, protected)) = overlap {
+            all.push(format!("route {address} {}", describe_overlap(overlap, protected)));
+        }
+
+        if middleware::has_false_denial(route) {
             all.push(format!(
-                "route {address} reaches the same port as {} without its protection",
-                protected.address()
+                "route {address} refuses all requests, because deny in a label ignores its value"
             ));
         }
+
         let mut others = all_routes(state).filter(|(service, _)| Some(service.id) != id);
         let differs = |other: &Route| other.middlewares != route.middlewares;
         if let Some((other, _)) = others.find(|(_, o)| o.collides_with(route) && differs(o)) {

@@ -217,6 +217,8 @@ fn entry_route(state: &State, served: &Served<'_>) -> ingress_routes::Route {
         owner: Owner {
             id: service.id.to_string(),
             name: service.spec.annotations.name.clone(),
+            stack: crate::access::owning_stack(state, Some(service.id), &service.spec)
+                .map(|stack| stack.annotations.name.clone()),
             weight: route.weight,
             is_sticky: route.sticky,
             may_sleep: (service.spec.options.autoscale).is_some_and(|policy| policy.min == 0),

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 use super::*;
-use crate::{RouteOptions, Target};
+use crate::{Overlap, RouteOptions, Target};
 
 fn index(routes: impl IntoIterator<Item = types::route::Route>) -> Matcher<usize> {
     Matcher::new(routes.into_iter().enumerate().map(|(at, route)| {
@@ -12,8 +12,8 @@ fn index(routes: impl IntoIterator<Item = types::route::Route>) -> Matcher<usize
             options: RouteOptions::of(&route),
             host: route.host,
             path: route.path,
-            strip: false,
-            target: Target::Redirect(String::new()),
+            strip: route.strip,
+            target: Target::Tasks { port: route.port, h2c: false, backends: Vec::new() },
             owner: <_>::default(),
         };
         (route, at)
@@ -86,6 +86,115 @@ fn no_spelling_of_a_protected_path_reaches_an_open_route() {
     assert_eq!(exempt.ask("https://a/x.css"), Ok(1));
     assert_eq!(exempt.ask("https://a/admin;.css"), Err(Miss::Ambiguous));
     assert_eq!(exempt.ask("https://a/X.CSS"), Ok(0));
+}
+
+/// Asserts which paths of the host `a` get the first route, and which are refused.
+#[track_caller]
+fn assert_paths(routes: &[&str], served: &[&str], refused: &[&str]) {
+    let routes = parsed(routes);
+    for path in served {
+        assert_eq!(routes.ask(&format!("https://a{path}")), Ok(0), "{path}");
+    }
+    for path in refused {
+        assert_eq!(routes.ask(&format!("https://a{path}")), Err(Miss::Ambiguous), "{path}");
+    }
+}
+
+#[test]
+fn an_encoded_link_is_served_unless_it_may_be_a_protected_path() {
+    let links = ["/login;returnUrl=%2Fhome", "/click/https%3A%2F%2Fb.test%2F%23%2Fprices"];
+    assert_paths(&["a:80,match=PathPrefix(`/`)"], &links, &[]);
+    assert_paths(&["a:80,match=PathRegexp(`^/(login|click)`)"], &links, &[]);
+    assert_paths(&["a:80", "a/x/admin:80,deny"], &links, &["/x;y%2Fadmin"]);
+    assert_paths(&["a:80", "a,match=PathRegexp(`^/Admin$`),deny"], &links, &["/admin/"]);
+    assert_paths(&["a:80", "a,match=PathPrefix(`/.`),deny"], &["/x", "/x.y"], &["/%2Egit"]);
+}
+
+#[test]
+fn an_exception_holds_only_if_every_server_reads_it_as_one() {
+    let guard = "a,match=PathPrefix(`/admin/`) && !PathPrefix(`/admin/public`),deny";
+    let served = ["/admin/public/a%20b", "/Admin_guide.pdf"];
+    assert_paths(&["a:80", guard], &served, &["/%61dmin/PUBLIC", "//admin%2F"]);
+    assert_paths(&["a:80", "a,match=Path(`/büro`),deny"], &[], &["/B%C3%9CRO", "/b%C3%BCro%00/x"]);
+    assert_paths(&["a:80", "a,match=\"Header(`X_Tier`, `gold`)\",deny"], &[], &["/"]);
+}
+
+#[test]
+fn a_login_service_is_not_asked_about_a_path_that_the_task_reads_differently() {
+    assert_paths(
+        &["a:80,forward-auth=http://auth,strip-prefix=/app"],
+        &["/app", "/app/a%2Fb", "/public/a..b"],
+        &["/public/..%2Fadmin", "/public/%252e%252e/admin", "/public/..%3B/admin", "/appadmin"],
+    );
+}
+
+#[test]
+fn no_rewrite_leads_to_a_protected_path() {
+    let app = "a:80,match=PathPrefix(`/app`),strip-prefix=/app";
+    let app_admin = "a:80,match=PathPrefix(`/app/admin`),allow=::1,strip-prefix=/app";
+    assert_paths(&[app, app_admin], &["/app", "/app/x", "/apps"], &["/appadmin", "/app%41dmin"]);
+    assert_paths(&["a:80", app_admin], &["/", "/x"], &["/admin"]);
+
+    for open in ["a/v1:80,strip", "a:80,strip-regex=^/v\\d", "a:80,rewrite=^/v./(.*) /$1"] {
+        assert_paths(&[open, "a/admin:80,allow=::1"], &["/v1/x"], &["/v1/admin", "/v1//Admin/x"]);
+        assert_paths(&[open, "a/admin:81,allow=::1"], &["/v1/admin"], &[]);
+    }
+    assert_paths(&["a/v1:80,strip", "a:80", "a/admin,deny"], &["/v1/x"], &["/v1/admin"]);
+    assert_paths(&["a/v1:80,strip,allow=::2", "a/admin:80,allow=::1"], &[], &["/v1/admin"]);
+    assert_paths(&["a/v1:80,strip,allow=::1", "a/admin:80,hsts,allow=::1"], &["/v1/admin"], &[]);
+}
+
+#[test]
+fn a_narrower_route_is_an_exception_to_a_protected_site() {
+    let site = "a:80,allow=::1";
+    for open in [
+        "a/v1/docs:80,strip-prefix=/v1",
+        "a/v1:80,strip-prefix=/v1,add-prefix=/public",
+        "a:80,match=Path(`/v1/docs`),rewrite=^.*$ /manual",
+        "a:80,match=ClientIP(`192.0.2.1`) && PathPrefix(`/v1`),strip-prefix=/v1",
+        "a/v1:80,strip,allow=192.0.2.1",
+    ] {
+        assert_paths(&[open, site], &["/v1/docs"], &[]);
+    }
+    assert_paths(&["a/v1:80,strip", site], &[], &["/v1", "/v1/docs"]);
+    assert_paths(&["a:80", "a/staff:80,strip,allow=::1"], &["/", "/docs"], &[]);
+}
+
+#[test]
+fn an_overlap_says_what_happens_to_the_requests_of_the_open_route() {
+    for (open, protected, expected) in [
+        ("a:80", "a/admin:80", None),
+        ("a/app:80,strip", "a/app/admin:80,strip-prefix=/app", None),
+        ("a/v1/docs:80,strip-prefix=/v1", "a:80", None),
+        ("a:80,strip-prefix=/v1", "a/admin:80", Some(Overlap::PartlyRefused)),
+        ("a/v1:80,strip", "a:80", Some(Overlap::Refused)),
+        ("a:80", "a/staff:80,strip", Some(Overlap::Served)),
+        ("b:80,match=PathPrefix(`/v1`),strip-prefix=/v1", "a/admin:80", Some(Overlap::Served)),
+    ] {
+        let protected = format!("{protected},allow=::1").parse().unwrap();
+        assert_eq!(Overlap::between(&open.parse().unwrap(), &protected), expected, "{open}");
+    }
+}
+
+#[test]
+fn a_protected_wildcard_wins_by_priority_unless_it_is_another_deployers() {
+    let routes = parsed(&[
+        "a.test:80,scheme=both,priority=10",
+        "*.test:80,match=PathPrefix(`/admin`),priority=20,allow=::1",
+        "*.test:80,match=PathPrefix(`/open`),priority=20",
+        "*.test:80,priority=5,allow=::1",
+    ]);
+    assert_eq!(routes.ask("https://a.test/admin"), Ok(1));
+    assert_eq!(routes.ask("https://a.test//admin"), Err(Miss::Ambiguous));
+    assert!(matches!(routes.ask("http://a.test/admin"), Err(Miss::NeedsHttps(_))));
+    assert_eq!(routes.ask("https://a.test/open"), Ok(0));
+    assert_eq!(routes.ask("https://a.test//x"), Ok(0));
+
+    let of_deployer = Matcher::new(routes.iter().cloned().map(|(mut route, index)| {
+        route.owner.stack = (index > 0).then(|| "shop".to_owned());
+        (route, index)
+    }));
+    assert_eq!(of_deployer.ask("https://a.test/admin"), Ok(0));
 }
 
 #[test]

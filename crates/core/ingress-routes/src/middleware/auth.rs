@@ -5,6 +5,7 @@ use std::fmt;
 use super::Result;
 use super::headers::{name, names};
 use super::options::Options;
+use crate::header_name;
 use crate::pattern::Pattern;
 
 /// Each step doubles the time of a check. At 14, one takes about a second.
@@ -164,16 +165,19 @@ impl ForwardAuth {
 
     /// Returns whether only the service may give the task a header, whose name is in lower case.
     pub fn owns_header(&self, name: &str) -> bool {
-        // CGI and similar interfaces treat an underscore as a dash.
-        let dashed = name.replace('_', "-");
-        let is_like = |pattern: &Pattern| {
-            let mut spellings = [name, &dashed].into_iter();
-            spellings.any(|name| pattern.is_match(name) != Ok(false))
+        if self.response_headers.iter().any(|listed| header_name::is_same(listed, name)) {
+            return true;
+        }
+        let Some(pattern) = &self.response_pattern else {
+            return false;
         };
-        let mut listed = self.response_headers.iter();
-        listed.any(|own| own.replace('_', "-") == dashed)
-            || (super::headers::name(name).is_ok()
-                && name != "host"
-                && self.response_pattern.as_ref().is_some_and(is_like))
+        if name == "host" || super::headers::name(name).is_err() {
+            return false;
+        }
+
+        let matches = |spelling: &str| pattern.is_match(spelling) != Ok(false);
+        let mut separators = ["-", "_", "."].into_iter();
+        matches(name)
+            || separators.any(|separator| matches(&header_name::with_separator(name, separator)))
     }
 }

@@ -2,9 +2,12 @@
 
 use super::Result;
 use super::options::{Options, list};
+use crate::path::rooted;
 use crate::pattern::{Pattern, TooLong};
 
 const REPLACEMENT_BYTES_MAX: usize = 512;
+
+const PREFIX_HEADER: &str = "x-forwarded-prefix";
 
 /// Reads `REGEX REPLACEMENT`.
 fn substitution(value: &str) -> Result<(Pattern, String)> {
@@ -94,10 +97,6 @@ impl Redirect {
     }
 }
 
-fn rooted(path: &str) -> String {
-    format!("/{}", path.strip_prefix('/').unwrap_or(path))
-}
-
 /// A change of the path that the task sees.
 #[derive(Debug, Clone)]
 pub enum Rewrite {
@@ -120,8 +119,16 @@ pub struct Rewritten<'a> {
     pub header: Option<(&'static str, &'a str)>,
 }
 
+impl<'a> Rewritten<'a> {
+    /// Returns the prefix that was removed, unless the path was changed in another way.
+    pub(crate) fn stripped_prefix(&self) -> Option<&'a str> {
+        let (name, value) = self.header?;
+        (name == PREFIX_HEADER).then_some(value)
+    }
+}
+
 impl Rewrite {
-    pub(super) fn new(kind: &str, value: &str) -> Result<Self> {
+    pub(crate) fn new(kind: &str, value: &str) -> Result<Self> {
         let is_path = |text: &str| {
             let in_path = |b: u8| b.is_ascii_graphic() && !b"\"#<>?`".contains(&b);
             text.starts_with('/') && text.bytes().all(in_path)
@@ -137,11 +144,22 @@ impl Rewrite {
         }
     }
 
+    /// Returns the literal prefixes that the rewrite looks for.
+    pub(crate) fn prefixes(&self) -> Vec<String> {
+        match self {
+            Self::AddPrefix(_) => Vec::new(),
+            Self::StripPrefix(prefixes) => prefixes.clone(),
+            Self::StripMatch(pattern) | Self::Replace(pattern, _) => {
+                vec![rooted(&pattern.leading_literal())]
+            }
+        }
+    }
+
     /// Rewrites a path, or returns `None` if it stays as it is.
     pub fn apply<'a>(&self, path: &'a str) -> std::result::Result<Option<Rewritten<'a>>, TooLong> {
         let strip = |length: usize| Rewritten {
             path: rooted(&path[length..]),
-            header: Some(("x-forwarded-prefix", &path[..length])),
+            header: Some((PREFIX_HEADER, &path[..length])),
         };
         Ok(match self {
             Self::AddPrefix(prefix) => {

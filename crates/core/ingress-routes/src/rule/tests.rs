@@ -6,7 +6,7 @@ use proptest::test_runner::RngSeed;
 use super::*;
 
 fn holds(rule: &Rule, host: &str, target: &str) -> bool {
-    rule.matches(&Request::get(host, target), false).unwrap()
+    rule.matches(&Request::get(host, target)).unwrap()
 }
 
 #[test]
@@ -21,6 +21,10 @@ fn both_syntaxes_match_as_in_traefik() {
         ("HostRegexp(`^[b-z]{1,3}\\.test$`)", "/", false),
         ("PathPrefix(`/u/{id:[0-9]+}/`)", "/u/12/x", true),
         ("Path(`/u/{id}`)", "/u/12/x", false),
+        ("PathPrefix(`/büro`)", "/b%C3%bcro/x", true),
+        ("Path(`/my files`) && Path(`/my%20files`)", "/my%20files", true),
+        ("PathRegexp(`^/bü.o$`)", "/b%C3%BCro", true),
+        ("Path(`/ü/x`)", "/%C3%BC%2Fx", false),
         ("Headers(`X-Tier`, `gold`)", "/", true),
         ("HeaderRegexp(`X-Tier`, `^s`)", "/", false),
         ("Query(`a=1`, `b=x y`)", "/?b=x+y&a=%31", true),

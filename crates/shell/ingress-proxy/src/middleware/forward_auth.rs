@@ -10,7 +10,7 @@ use http::uri::Authority;
 use http::{HeaderMap, Request, Response, StatusCode, Uri};
 use https_client::Client;
 use hyper::body::Incoming;
-use ingress_routes::{Cause, Upstream, middleware};
+use ingress_routes::{Cause, Upstream, header_name, middleware};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
@@ -90,7 +90,7 @@ impl ForwardAuth {
         let (sent, wanted) = (&mut question.headers, &self.settings.request_headers);
         headers::remove_where(sent, |name| {
             let is_wanted = |one: &String| one.eq_ignore_ascii_case(name);
-            name.replace('_', "-").starts_with("x-original-")
+            header_name::starts_with(name, "x-original-")
                 || [CONNECTION, CONTENT_LENGTH, TE, UPGRADE].iter().any(|own| own == name)
                 || !(wanted.is_empty() || wanted.iter().any(is_wanted))
         });

@@ -3,6 +3,8 @@
 use std::io::Read;
 
 use flate2::read::GzDecoder;
+use http_body_util::BodyExt;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use ingress_routes::{AuthService, Route, RouteOptions, Target, path};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -79,7 +81,7 @@ async fn basic_authentication_admits_only_its_users_and_forgets_a_removed_one() 
     for login in ["", WRONG_LOGIN, "Authorization: Basic Ym9iOnNlY3JldA==\r\n"] {
         assert_contains(&pair.ask("GET /", login).await, "www-authenticate: Basic realm=");
     }
-    let seen = pair.ask("GET /", &format!("{LOGIN}X_User: forged\r\n")).await;
+    let seen = pair.ask("GET /", &format!("{LOGIN}X_User: forged\r\nX.User: forged\r\n")).await;
     assert_contains(&seen, r#""x-user": "ann""#);
     assert!(!seen.contains("forged") && !seen.contains("authorization"), "{seen}");
     assert_contains(&pair.upgrade("websocket").await.1, " 401 ");
@@ -87,22 +89,63 @@ async fn basic_authentication_admits_only_its_users_and_forgets_a_removed_one() 
     assert_contains(&pair.ask("GET /", LOGIN).await, " 401 ");
 }
 
-#[tokio::test]
-async fn a_request_that_waits_for_a_task_does_not_slip_past_a_new_protection() {
-    let mut pair = Pair::new().await;
+/// Returns the answer to a request for `/v1/admin` whose routes change while it waits for a task.
+async fn answer_after_change(mut pair: Pair, change: impl FnOnce(&mut Vec<Route>)) -> String {
     let ready = pair.entry.table.entry.as_ref().unwrap().routes[0].target.clone();
     pair.edit(|entry| {
         if let Target::Tasks { backends, .. } = &mut entry.routes[0].target {
             backends.clear();
         }
     });
-    let waiting = pair.begin("GET /", "").await;
+    let waiting = pair.begin("GET /v1/admin", "").await;
     let is_open = |all: Vec<crate::metrics::ProxyMetrics>| all[0].routes.iter().any(|r| r.open > 0);
     while !is_open(crate::take_metrics(pair.entry.dir.path())) {
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
-    pair.edit(|entry| (entry.routes[0].target, entry.routes[0].options) = (ready, options("deny")));
-    assert_contains(&finish(waiting, b"").await, "the route has changed");
+
+    pair.edit(|entry| {
+        entry.routes[0].target = ready;
+        change(&mut entry.routes);
+    });
+    finish(waiting, b"").await
+}
+
+#[tokio::test]
+async fn a_request_that_waits_for_a_task_does_not_slip_past_a_new_protection() {
+    let protect = |routes: &mut Vec<Route>| routes[0].options = options("deny");
+    assert_contains(&answer_after_change(Pair::new().await, protect).await, "route has changed");
+
+    for (path, expected) in
+        [("/v1/admin", "has changed"), ("/admin", "has changed"), ("/other", " 200 ")]
+    {
+        let add_route = |routes: &mut Vec<Route>| {
+            let path = path.to_owned();
+            routes.push(Route { path, options: options("deny"), ..routes[0].clone() });
+        };
+        let pair = Pair::with("strip-prefix=/v1").await;
+        assert_contains(&answer_after_change(pair, add_route).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_response_to_head_over_http2_has_no_body() {
+    let pair = Pair::with(&format!("compress,compress.min-size=1,basic-auth={USER}")).await;
+    let io = TokioIo::new(pair.connect(tls::H2).await);
+    let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), io);
+    let (mut sender, connection) = Box::pin(handshake).await.unwrap();
+    tokio::spawn(connection);
+
+    let health = format!("proxy{}", path::HEALTH);
+    for (url, status) in [("proxy/", 401), ("proxy/%2e%2e", 400), ("other/", 404), (&health, 200)] {
+        let request = http::Request::head(format!("https://{url}"))
+            .header("accept-encoding", "gzip")
+            .body(http_body_util::Empty::<bytes::Bytes>::new());
+        let response = sender.send_request(request.unwrap()).await.unwrap();
+
+        assert_eq!(response.status(), status);
+        assert_ne!(response.headers()["content-length"], "0");
+        assert_eq!(response.into_body().collect().await.unwrap().to_bytes(), "");
+    }
 }
 
 #[tokio::test]
@@ -124,9 +167,10 @@ async fn forward_authentication_describes_the_request_and_owns_its_headers() {
     let mut pair = Pair::new().await;
     pair.edit(|entry| entry.trusted_proxies = vec![(LOCALHOST, 8)]);
     let claims = "X-Forwarded-Uri: /forged\r\nX-Forwarded-Host: forged\r\nCookie: a=1\r\n\
-        X-Original-URL: forged\r\nContent-Length: 2\r\n";
+        X-Original-URL: forged\r\nX.Original~URL: forged\r\nX.Forwarded.Uri: forged\r\n\
+        Content-Length: 2\r\n";
     let mut asked = pair.authenticate_with("HTTP/1.0 200 OK\r\nRemote-User: ann\r\n\r\n").await;
-    let claims = format!("{claims}Remote_User: eve\r\nRemote-User: eve\r\n");
+    let claims = format!("{claims}Remote_User: eve\r\nRemote.User: eve\r\nRemote-User: eve\r\n");
     let seen = finish(pair.begin("POST /x?y", &claims).await, b"ab").await;
     assert_contains(&seen, r#""remote-user": "ann""#);
     assert!(seen.contains("size=2") && !seen.contains("eve"), "{seen}");

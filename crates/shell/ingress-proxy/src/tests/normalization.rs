@@ -12,8 +12,8 @@ const CLIENT: [u8; 4] = [198, 18, 0, 7];
 
 /// Header names that a proxy interprets, in the spellings that servers treat alike.
 const NAME: &str = "host|connection|upgrade|te|keep-alive|transfer-encoding|content-length|expect|\
-    proxy-connection|proxy-authorization|cookie|forwarded|x[-_]real[-_]ip|own-[ab]|\
-    x[-_]forwarded[-_](for|host|proto|prefix)|swarm-hop-(target|ticket|reserve|failure)";
+    proxy-connection|proxy-authorization|cookie|forwarded|x[-_.~]real[-_.+]ip|own-[ab]|\
+    x[-_.!]forwarded[-_.*](for|host|proto|prefix)|swarm-hop-(target|ticket|reserve|failure)";
 
 /// Header values that mix meaningful tokens with arbitrary ones.
 const VALUE: &str = "((upgrade|WebSocket|h2c|close|trailers|host|own-a|x-forwarded-for|x-real-ip|\
