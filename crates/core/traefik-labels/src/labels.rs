@@ -13,6 +13,10 @@ pub const PORT_LABEL: &str = "traefik.swarmd.port";
 /// service of a stack must have it, because only the reader of the whole file knows of them.
 pub const PROXIES_LABEL: &str = "traefik.swarmd.proxies";
 
+/// The label of a Traefik service that names the entry points that are public although their ports
+/// are not published, as behind a tunnel. Only an admin may set it.
+pub const PUBLIC_LABEL: &str = "traefik.swarmd.public";
+
 /// The value of [`PROXIES_LABEL`] for a file without a Traefik service.
 pub(crate) const NO_PROXIES: &str = "none";
 
@@ -114,6 +118,11 @@ impl Labels {
     /// Returns whether there is a router for HTTP.
     pub fn has_routers(&self) -> bool {
         !self.routers.is_empty()
+    }
+
+    /// Returns the entry points that a router names, as they are written.
+    pub fn entry_points_of(&self, router: &str) -> Option<&str> {
+        self.routers.get(router)?.get("entrypoints").map(String::as_str)
     }
 
     /// Returns the names in [`PROXIES_LABEL`], or `None` if it is missing or empty.

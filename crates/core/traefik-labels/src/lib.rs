@@ -7,6 +7,7 @@ mod labels;
 mod logins;
 mod middlewares;
 mod router;
+mod scheme;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -15,9 +16,9 @@ use std::fmt;
 
 use types::route::Route;
 
-pub use labels::{Labels, PORT_LABEL, PROXIES_LABEL, is_sensitive};
+pub use labels::{Labels, PORT_LABEL, PROXIES_LABEL, PUBLIC_LABEL, is_sensitive};
 pub use logins::{LoginSource, is_login_url, login_sources};
-pub use settings::{Published, Settings, below_mount, is_traefik, static_file_names};
+pub use settings::{Exposure, Published, Settings, below_mount, is_traefik, static_file_names};
 
 /// A service with its labels.
 #[derive(Debug, Clone, Default)]
@@ -32,6 +33,8 @@ pub struct Service {
     pub port: Option<u16>,
     /// Its static configuration, if it is Traefik itself.
     pub settings: Option<Settings>,
+    /// The routes that the cluster has stored for it.
+    pub stored_routes: Vec<Route>,
 }
 
 /// What a service's labels may refer to.
@@ -61,6 +64,14 @@ impl fmt::Display for Refusal {
     }
 }
 
+impl Refusal {
+    /// Describes a router in [`Translation::tolerated`].
+    pub fn as_warning(&self) -> String {
+        let Self { router, cause, .. } = self;
+        format!("Traefik router {router:?} is still served to everyone, but {cause}")
+    }
+}
+
 /// The result for one service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Translation {
@@ -68,6 +79,8 @@ pub struct Translation {
     pub routes: Vec<Route>,
     /// The routers that are not served.
     pub refusals: Vec<Refusal>,
+    /// The routers that would be refused, but keep the routes that they have.
+    pub tolerated: Vec<Refusal>,
     /// What else differs from Traefik.
     pub warnings: Vec<String>,
 }

@@ -8,6 +8,7 @@ use types::route::{ANY_HOST, Route, Scheme};
 
 use crate::labels::{NO_PROXIES, Options, PORT_LABEL, PROXIES_LABEL, boolean, list};
 use crate::middlewares::{Chain, Failure};
+use crate::scheme::{Evidence, Listener, Reach};
 use crate::settings::{self, Settings};
 use crate::{Context, Refusal, Service, Translation};
 
@@ -79,6 +80,14 @@ fn missing_proxy(service: &Service, context: Context<'_>) -> Option<Failure> {
         ),
         is_pending: true,
     })
+}
+
+fn value_of<'a>(options: &'a Options, path: &str) -> &'a str {
+    options.get(path).map_or("", String::as_str)
+}
+
+fn has_key(route: &Route, wanted: &str) -> bool {
+    route.middlewares.iter().any(|(key, _)| key == wanted)
 }
 
 fn denial(route: Route, refusal: &Refusal) -> Route {
@@ -173,7 +182,8 @@ impl<'a> Translator<'a> {
                 return false;
             }
         };
-        let model = obstacle.map_or_else(|| self.model(name, options), |why| Err(why.clone()));
+        let model =
+            obstacle.map_or_else(|| self.model(name, options, &routes), |why| Err(why.clone()));
         let routes: Vec<_> = match model {
             Ok(None) => Vec::new(),
             Ok(Some(model)) => (routes.into_iter())
@@ -194,51 +204,109 @@ impl<'a> Translator<'a> {
         true
     }
 
-    /// Returns what the routes of a router have in common, or `None` if it gets no requests.
-    fn model(&mut self, name: &str, options: &Options) -> Result<Option<Route>, Failure> {
-        let get = |option: &str| options.get(option).map_or("", String::as_str);
-        let is_known = |path: &&String| ROUTER_OPTIONS.iter().any(|own| path.starts_with(own));
+    /// Returns what the `routes` of a router have in common, or `None` if it gets no requests.
+    fn model(
+        &mut self,
+        name: &str,
+        options: &Options,
+        routes: &[Route],
+    ) -> Result<Option<Route>, Failure> {
+        let is_known = |path: &&String| ROUTER_OPTIONS.iter().any(|known| path.starts_with(known));
         if let Some(path) = options.keys().find(|path| !is_known(path)) {
             return Err(format!("it has the option {path}, which the ingress does not have").into());
         }
-        settings::check_tls_options(get("tls.options"))?;
-        let has_tls = options.keys().any(|path| path.starts_with("tls"))
-            && boolean(get("tls")) != Some(false);
+        settings::check_tls_options(value_of(options, "tls.options"))?;
+
         let mut route = Route {
             router: Some(name.replace(char::is_control, " ")),
-            middlewares: Chain::keys(self.service, self.context, get("middlewares"))?,
+            middlewares: Chain::keys(self.service, self.context, value_of(options, "middlewares"))?,
             ..Route::default()
         };
-        let has = |kind: &str| route.middlewares.iter().any(|(key, _)| key == kind);
-        let (is_upgrade, is_redirect) = (has("redirect-scheme"), has("redirect-url"));
-        let named = get("entrypoints").to_ascii_lowercase();
-        let mut named: Vec<_> = list(&named).collect();
-        if named.is_empty() && self.proxies.is_empty() && is_upgrade && !has_tls {
-            named.push("web");
-        }
-        let Some(scheme) = settings::scheme(&self.proxies, &named, has_tls)? else {
+        let Some(scheme) = self.scheme(&route, options, routes)? else {
             return Ok(None);
         };
         route.scheme = scheme;
-        let has_no_task = self.service.settings.is_some() || get("service").starts_with("noop@");
-        if has_no_task && !is_upgrade && !is_redirect {
+
+        let target = value_of(options, "service");
+        if self.reaches_tasks(&route, options, scheme) {
+            self.target(target, &mut route)?;
+        } else if !has_key(&route, "redirect-scheme") && !has_key(&route, "redirect-url") {
             // Such a router commonly keeps a path of another router from being served.
-            if get("service").starts_with("noop@") {
+            if target.starts_with("noop@") {
                 route.middlewares = vec![("deny".to_owned(), String::new())];
                 return Ok(Some(route));
             }
             self.warn(format!("Traefik router {name:?} is left out, because it leads to Traefik"));
             return Ok(None);
         }
-        let only_redirects = is_upgrade && scheme == Scheme::Http;
-        if !has_no_task && !only_redirects {
-            self.target(get("service"), &mut route)?;
-        }
+
         middleware::check(&route)?;
         // What a label can hold, but the text of a route cannot, must not reach the log.
         let stored = Route { host: ANY_HOST.to_owned(), ..route.clone() };
         stored.to_string().parse::<Route>()?;
         Ok(Some(route))
+    }
+
+    fn reaches_tasks(&self, model: &Route, options: &Options, scheme: Scheme) -> bool {
+        let only_redirects = scheme == Scheme::Http && has_key(model, "redirect-scheme");
+        let is_noop = value_of(options, "service").starts_with("noop@");
+        self.service.settings.is_none() && !is_noop && !only_redirects
+    }
+
+    /// Returns the schemes of a router, or `None` if its entry points only redirect.
+    fn scheme(
+        &mut self,
+        model: &Route,
+        options: &Options,
+        routes: &[Route],
+    ) -> Result<Option<Scheme>, Failure> {
+        let has_tls = options.keys().any(|path| path.starts_with("tls"))
+            && boolean(value_of(options, "tls")) != Some(false);
+        let entry_points = value_of(options, "entrypoints").to_ascii_lowercase();
+        let mut names: Vec<_> = list(&entry_points).collect();
+        if names.is_empty()
+            && self.proxies.is_empty()
+            && !has_tls
+            && has_key(model, "redirect-scheme")
+        {
+            names.push("web");
+        }
+
+        let listener = Listener { proxies: &self.proxies, names: &names, has_tls };
+        let cause = match listener.reach(Evidence::Required)? {
+            Reach::Public(scheme) => return Ok(Some(scheme)),
+            Reach::Redirected => return Ok(None),
+            Reach::Private => listener.describe_private(),
+        };
+
+        // Release 0.4.0 asked for no evidence, and an upgrade must not take its sites down. A router
+        // that reaches no task stays as it was too, because its denial could cover other routers.
+        match listener.reach(Evidence::Presumed)? {
+            Reach::Redirected => Ok(None),
+            Reach::Public(scheme) if !self.reaches_tasks(model, options, scheme) => {
+                Ok(Some(scheme))
+            }
+            Reach::Public(scheme) if self.is_served(model, routes, scheme) => {
+                let router = model.router.clone().unwrap_or_default();
+                self.result.tolerated.push(Refusal { router, cause, is_pending: false });
+                Ok(Some(scheme))
+            }
+            _ => Err(Failure { cause, is_pending: listener.has_outdated_proxy() }),
+        }
+    }
+
+    /// Returns whether stored routes serve all requests of a router already.
+    fn is_served(&self, model: &Route, routes: &[Route], scheme: Scheme) -> bool {
+        routes.iter().all(|route| {
+            self.service.stored_routes.iter().any(|stored| {
+                // Of two routers for the same requests, only one has a route.
+                let is_twin = stored.middlewares == model.middlewares && stored.scheme == scheme;
+                stored.has_tasks()
+                    && (&stored.host, &stored.rule) == (&route.host, &route.rule)
+                    && stored.scheme.overlaps(scheme)
+                    && (stored.router == model.router || is_twin)
+            })
+        })
     }
 
     /// Finds the options of the Traefik service that a router names.

@@ -1,10 +1,14 @@
 //! The static configuration of a Traefik service, as far as it decides who can reach a router.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use types::route::Scheme;
+use crate::labels::{Labels, Options, PUBLIC_LABEL, add, boolean, list};
 
-use crate::labels::{Labels, Options, add, boolean, list};
+pub(crate) const HTTP: u16 = 80;
+pub(crate) const HTTPS: u16 = 443;
+
+/// The flag of a summary that lists the public ports, since its service publishes none.
+const PUBLIC_PORTS_FLAG: &str = "swarmd.publicports";
 
 /// A port that a Traefik service publishes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,24 +19,55 @@ pub struct Published {
     pub port: u16,
 }
 
+/// How clients reach a Traefik service.
+#[derive(Debug, Clone, Copy)]
+pub struct Exposure<'a> {
+    /// The TCP ports that it publishes.
+    pub ports: &'a [Published],
+    /// Whether it listens on the addresses of its node.
+    pub uses_host_network: bool,
+    /// Its labels, which may declare entry points public.
+    pub labels: &'a Labels,
+}
+
 /// The static configuration of Traefik.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Settings {
-    entry_points: BTreeMap<String, EntryPoint>,
+    pub(crate) entry_points: BTreeMap<String, EntryPoint>,
+    /// Which of the ports 80 and 443 are public for an entry point that is not defined.
+    pub(crate) public_ports: BTreeSet<u16>,
+    pub(crate) origin: Origin,
     needs_enable: bool,
     constraint: String,
     /// The path of a configuration file that could not be read.
     pub unread_file: Option<String>,
 }
 
+/// Who wrote the settings. A *summary* is the result of [`Settings::to_arguments`], which
+/// `swarmctl` deploys in place of a Traefik service.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// The user, at some earlier time.
+    #[default]
+    User,
+    /// The user, in the change that is being applied.
+    UserJustNow,
+    Summary,
+    /// A summary of release 0.4.0, which does not say whether ports were published.
+    OutdatedSummary,
+}
+
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct EntryPoint {
-    /// The port on which everybody reaches it, or 0.
-    port: u16,
-    is_default: bool,
-    redirects: bool,
-    middlewares: String,
-    tls_options: String,
+pub(crate) struct EntryPoint {
+    /// The port in the container.
+    target: u16,
+    /// The port that clients use, or 0 if only some addresses have it.
+    pub(crate) port: u16,
+    pub(crate) is_public: bool,
+    pub(crate) is_default: bool,
+    pub(crate) redirects: bool,
+    pub(crate) middlewares: String,
+    pub(crate) tls_options: String,
 }
 
 /// Returns whether a service is Traefik, by its image or its arguments. Its variables prove
@@ -88,10 +123,10 @@ pub fn below_mount<'a>(target: &str, path: &'a str) -> Option<&'a str> {
 }
 
 /// Guesses the port of an entry point from its name. Any other name may be that of a private one.
-fn usual_port(name: &str) -> Option<u16> {
+pub(crate) fn usual_port(name: &str) -> Option<u16> {
     match name.replace(['-', '_'], "").as_str() {
-        "web" | "http" | "webinsecure" | "insecure" => Some(80),
-        "websecure" | "websecured" | "https" | "secure" | "webssl" | "webtls" => Some(443),
+        "web" | "http" | "webinsecure" | "insecure" => Some(HTTP),
+        "websecure" | "websecured" | "https" | "secure" | "webssl" | "webtls" => Some(HTTPS),
         _ => None,
     }
 }
@@ -103,7 +138,7 @@ impl Settings {
         arguments: &[String],
         variables: &[String],
         file: &[(String, String)],
-        ports: &[Published],
+        exposure: Exposure<'_>,
     ) -> Self {
         let mut options = flags(arguments);
         for (name, value) in variables.iter().filter_map(|text| text.split_once('=')) {
@@ -114,6 +149,7 @@ impl Settings {
         for (path, value) in file {
             add(&mut options, &path.to_ascii_lowercase(), value);
         }
+
         let mut settings = Self::default();
         for (path, value) in &options {
             match path.splitn(3, '.').collect::<Vec<_>>()[..] {
@@ -130,26 +166,91 @@ impl Settings {
                 _ => {}
             }
         }
-        settings.publish(ports);
+
+        if let Some(ports) = flags(arguments).get(PUBLIC_PORTS_FLAG) {
+            settings.read_summary(ports);
+        } else {
+            if exposure.ports.is_empty() && arguments == settings.to_traefik_flags() {
+                settings.origin = Origin::OutdatedSummary;
+            }
+            settings.publish(exposure);
+        }
+        settings.declare_public(exposure.labels);
         settings
     }
 
-    /// Replaces the ports of the entry points with those that clients use.
-    fn publish(&mut self, ports: &[Published]) {
-        let outside = |inner: u16| {
-            let mut own = ports.iter().filter(|one| one.target == inner);
-            let usual = own.clone().find(|one| [80, 443].contains(&one.port));
-            usual.or(own.next()).map(|one| one.port)
-        };
-        let taken: Vec<_> = (self.entry_points.values().filter_map(|e| outside(e.port))).collect();
+    /// Completes the settings from a summary, in which a private entry point has port 0.
+    fn read_summary(&mut self, public_ports: &str) {
+        self.origin = Origin::Summary;
+        self.public_ports = list(public_ports).filter_map(|port| port.parse().ok()).collect();
         for entry_point in self.entry_points.values_mut() {
-            entry_point.port = match outside(entry_point.port) {
-                Some(port @ (0 | 80 | 443)) => port,
+            entry_point.is_public = entry_point.port != 0;
+        }
+    }
+
+    /// Replaces the ports of the entry points with those that clients use.
+    fn publish(&mut self, exposure: Exposure<'_>) {
+        let published_as = |target: u16| {
+            if exposure.uses_host_network {
+                return Some(target);
+            }
+            exposure
+                .ports
+                .iter()
+                .filter(|published| published.target == target)
+                .map(|published| published.port)
+                .min_by_key(|port| ![HTTP, HTTPS].contains(port))
+        };
+        let is_public = |target: &u16| published_as(*target).is_some_and(|port| port != 0);
+        self.public_ports = [HTTP, HTTPS].into_iter().filter(is_public).collect();
+
+        let taken: Vec<_> = self
+            .entry_points
+            .values()
+            .filter_map(|entry_point| published_as(entry_point.port))
+            .collect();
+        for entry_point in self.entry_points.values_mut() {
+            entry_point.is_public = is_public(&entry_point.port);
+            entry_point.port = match published_as(entry_point.port) {
+                Some(port @ (0 | HTTP | HTTPS)) => port,
                 // With 8080:80, the entry point is still the one for HTTP, unless another is.
                 _ if taken.contains(&entry_point.port) => 0,
                 _ => entry_point.port,
             };
         }
+    }
+
+    /// Makes the entry points public that [`PUBLIC_LABEL`] names.
+    fn declare_public(&mut self, labels: &Labels) {
+        let Some(names) = labels.others.get(PUBLIC_LABEL) else {
+            return;
+        };
+
+        for name in list(&names.to_ascii_lowercase()) {
+            let Some(entry_point) = self.entry_points.get_mut(name) else {
+                self.public_ports.extend(usual_port(name));
+                continue;
+            };
+            entry_point.is_public = true;
+            entry_point.port = [entry_point.port, entry_point.target]
+                .into_iter()
+                .find(|port| [HTTP, HTTPS].contains(port))
+                .or(usual_port(name))
+                .unwrap_or(HTTPS);
+        }
+    }
+
+    /// Notes that the current change has written these settings, so that they apply in full. An
+    /// outdated summary is exempt, because a rollback restores it together with its routers.
+    pub fn mark_as_changed(&mut self) {
+        if self.origin == Origin::User {
+            self.origin = Origin::UserJustNow;
+        }
+    }
+
+    /// Returns whether release 0.4.0 may have derived routes from these settings.
+    pub(crate) fn keeps_served_routes(&self) -> bool {
+        matches!(self.origin, Origin::User | Origin::OutdatedSummary)
     }
 
     /// Returns whether any entry point is configured.
@@ -159,6 +260,21 @@ impl Settings {
 
     /// Returns flags from which [`Self::new`] reads the same settings, without ports or a file.
     pub fn to_arguments(&self) -> Vec<String> {
+        // Managers of release 0.4.0 also take port 0 for private.
+        let mut summary = self.clone();
+        for entry_point in summary.entry_points.values_mut() {
+            if !entry_point.is_public {
+                entry_point.port = 0;
+            }
+        }
+
+        let ports: Vec<_> = self.public_ports.iter().map(u16::to_string).collect();
+        let mut arguments = summary.to_traefik_flags();
+        arguments.push(format!("--{PUBLIC_PORTS_FLAG}={}", ports.join(",")));
+        arguments
+    }
+
+    fn to_traefik_flags(&self) -> Vec<String> {
         let exposes = !self.needs_enable;
         let mut all = vec![format!("--providers.docker.exposedbydefault={exposes}")];
         let mut push = |key: String, value: &str| {
@@ -198,8 +314,9 @@ impl EntryPoint {
             "address" => {
                 let address = value.trim_matches('"').trim_end_matches("/tcp");
                 let (host, port) = address.rsplit_once(':').unwrap_or_default();
-                let is_public = ["", "0.0.0.0", "[::]"].contains(&host);
-                self.port = port.parse().ok().filter(|_| is_public).unwrap_or(0);
+                let has_all_addresses = ["", "0.0.0.0", "[::]"].contains(&host);
+                self.target = port.parse().unwrap_or(0);
+                self.port = if has_all_addresses { self.target } else { 0 };
             }
             "asdefault" => self.is_default = boolean(value) == Some(true),
             "http.tls.options" => value.clone_into(&mut self.tls_options),
@@ -221,57 +338,4 @@ pub(crate) fn check_tls_options(name: &str) -> Result<(), String> {
             "the TLS options {name:?} are in a file of Traefik, and may require client certificates"
         )),
     }
-}
-
-/// Returns the schemes of a router with these entry points, or `None` if no request reaches it.
-/// Without a Traefik service, plain HTTP is served only if the router has no other entry point.
-pub(crate) fn scheme(
-    proxies: &[&Settings],
-    named: &[&str],
-    has_tls: bool,
-) -> Result<Option<Scheme>, String> {
-    if let Some(path) = proxies.iter().find_map(|one| one.unread_file.as_ref()) {
-        return Err(format!(
-            "the Traefik service's {path} cannot be read, and may put middleware on an entry point"
-        ));
-    }
-    let known: Vec<_> = proxies.iter().flat_map(|one| &one.entry_points).collect();
-    let has_default = known.iter().any(|(_, one)| one.is_default);
-    let used = known.iter().filter(|(name, one)| match named {
-        [] => one.is_default || !has_default,
-        _ => named.contains(&name.as_str()),
-    });
-    let (mut http, mut https, mut is_public) = (false, false, false);
-    for (name, one) in used.filter(|(_, one)| [80, 443].contains(&one.port)) {
-        is_public = true;
-        if one.port == 80 && one.redirects {
-            continue;
-        }
-        if !one.middlewares.is_empty() {
-            return Err(format!(
-                "the Traefik service puts the middleware {} on its entry point {name:?}; name it \
-                 in the routers instead",
-                one.middlewares
-            ));
-        }
-        check_tls_options(&one.tls_options)?;
-        (http, https) = (http || one.port == 80, https || one.port == 443);
-    }
-    let unknown = named.iter().filter(|name| !known.iter().any(|(own, _)| own == *name));
-    let guessed = unknown.filter_map(|name| usual_port(name)).max();
-    // A Traefik without settings has one entry point, on port 80.
-    let default = if proxies.is_empty() { 443 } else { 80 };
-    let guessed = guessed.or((named.is_empty() && known.is_empty()).then_some(default));
-    if !is_public && guessed.is_none() {
-        return Err(format!(
-            "its entry points ({}) are not known to be public ones on port 80 or 443",
-            named.join(", ")
-        ));
-    }
-    Ok(match (http || guessed == Some(80), https || guessed == Some(443)) {
-        (false, false) => None,
-        (true, false) if !has_tls => Some(Scheme::Http),
-        (true, true) if !has_tls => Some(Scheme::Both),
-        _ => Some(Scheme::Https),
-    })
 }

@@ -24,12 +24,26 @@ fn service(text: &str) -> Service {
     }
 }
 
-fn traefik(flags: &str, ports: &[(u16, u16)]) -> Service {
+const PUBLISHED: &[(u16, u16)] = &[(80, 80), (443, 443)];
+
+fn settings(arguments: &[String], ports: &[(u16, u16)], labels: &Labels) -> Settings {
+    let ports: Vec<_> = ports.iter().map(|&(port, target)| Published { target, port }).collect();
+    let exposure = Exposure { ports: &ports, uses_host_network: false, labels };
+    Settings::new(arguments, &[], &[], exposure)
+}
+
+/// Returns a Traefik service as `swarmctl` deploys it, with `public` as its declaration.
+fn declared_traefik(flags: &str, ports: &[(u16, u16)], public: &str) -> Service {
     let flags: Vec<_> = flags.split_whitespace().map(str::to_owned).collect();
-    let ports = ports.iter().map(|&(port, target)| Published { target, port });
-    let settings = Settings::new(&flags, &[], &[], &ports.collect::<Vec<_>>());
-    assert_eq!(Settings::new(&settings.to_arguments(), &[], &[], &[]), settings);
-    Service { settings: Some(settings), ..Service::default() }
+    let labels = Labels::new([(PUBLIC_LABEL, public)]);
+    let summary = settings(&flags, ports, &labels).to_arguments();
+    let stored = settings(&summary, &[], &labels);
+    assert_eq!(stored.to_arguments(), summary);
+    Service { settings: Some(stored), ..Service::default() }
+}
+
+fn traefik(flags: &str, ports: &[(u16, u16)]) -> Service {
+    declared_traefik(flags, ports, "")
 }
 
 fn beside(own: &Service, others: &[&Service]) -> Translation {
@@ -120,15 +134,23 @@ fn entry_points_decide_the_scheme_or_refuse_the_router() {
     let redirected = format!("{both} --entrypoints.web.http.redirections.entrypoint.to=tls");
     let guarded = format!("{both} --entrypoints.tls.http.middlewares=sso@docker");
     for (flags, ports, router, expected) in [
-        (both, &[][..], "", Ok("scheme=both")),
-        (both, &[], "r.a.tls=true", Ok("port=8000")),
+        (both, PUBLISHED, "", Ok("scheme=both")),
+        (both, PUBLISHED, "r.a.tls=true", Ok("port=8000")),
         (both, &[(8080, 80)], "r.a.entrypoints=web", Ok("scheme=http")),
-        (&redirected, &[], "", Ok("port=8000")),
-        (&guarded, &[], "r.a.entrypoints=web", Ok("scheme=http")),
-        (&guarded, &[], "r.a.entrypoints=tls", Err("middleware sso@docker")),
-        (&guarded, &[], "", Err("on its entry point \"tls\"")),
+        (&redirected, PUBLISHED, "", Ok("port=8000")),
+        (&guarded, PUBLISHED, "r.a.entrypoints=web", Ok("scheme=http")),
+        (&guarded, PUBLISHED, "r.a.entrypoints=tls", Err("middleware sso@docker")),
+        (&guarded, PUBLISHED, "", Err("on its entry point \"tls\"")),
         (both, &[(0, 80)], "r.a.entrypoints=web", Err("not known to be public")),
-        ("--entrypoints.web.address=10.0.0.1:80", &[], "", Err("not known to be public")),
+        ("--entrypoints.web.address=10.0.0.1:80", PUBLISHED, "", Err("not known to be public")),
+        (both, &[], "", Err(PUBLIC_LABEL)),
+        (both, &[(0, 443)], "r.a.tls=true", Err(PUBLIC_LABEL)),
+        (both, &[(80, 80), (0, 443)], "r.a.tls=true", Err(PUBLIC_LABEL)),
+        (both, &[(80, 80), (0, 443)], "", Ok("scheme=http")),
+        (&redirected, &[(80, 80), (0, 443)], "", Err(PUBLIC_LABEL)),
+        ("", &[], "", Err(PUBLIC_LABEL)),
+        ("", &[(80, 80)], "r.a.entrypoints=websecure", Err(PUBLIC_LABEL)),
+        ("", PUBLISHED, "r.a.entrypoints=websecure", Ok("port=8000")),
         ("--entrypoints.a.address=:8000", &[(80, 8000)], "", Ok("scheme=http")),
     ] {
         let app = service(&format!("r.a.rule=Host(`a.test`)\n{router}"));
@@ -141,10 +163,33 @@ fn entry_points_decide_the_scheme_or_refuse_the_router() {
 }
 
 #[test]
+fn a_declaration_opens_only_the_entry_points_that_it_names() {
+    let flags = "--entrypoints.tunnel.address=127.0.0.1:80 --entrypoints.vpn.address=:443";
+    let proxy = declared_traefik(flags, &[], "Tunnel, https");
+    let on = |name: &str| {
+        beside(&service(&format!("r.a.rule=Host(`a.test`)\nr.a.entrypoints={name}")), &[&proxy])
+    };
+
+    assert_eq!(texts(&on("tunnel")), ["host=a.test,port=8000,scheme=http"]);
+    assert!(on("vpn").refusals[0].cause.contains("(vpn) are not known"));
+}
+
+#[test]
+fn the_redirect_of_a_traefik_from_0_4_0_does_not_become_a_denial_for_all_hosts() {
+    let flags = ["--providers.docker.exposedbydefault=true", "--entrypoints.web.address=:80"];
+    let mut proxy = service(
+        "r.all.rule=HostRegexp(`.+`)\nr.all.middlewares=tls\nm.tls.redirectscheme.scheme=https",
+    );
+    proxy.settings = Some(settings(&flags.map(str::to_owned), &[], &proxy.labels));
+    assert_eq!(beside(&proxy, &[]), Translation::default());
+}
+
+#[test]
 fn a_service_that_traefik_would_not_expose_gets_no_route() {
     let rule = [("traefik.http.routers.a.rule", "Host(`a.test`)")];
     let unmarked = Service { labels: Labels::new(rule), ..Service::default() };
-    let count = |own: &Service, flags: &str| beside(own, &[&traefik(flags, &[])]).routes.len();
+    let count =
+        |own: &Service, flags: &str| beside(own, &[&traefik(flags, PUBLISHED)]).routes.len();
     assert_eq!(beside(&unmarked, &[]).routes, []);
     assert_eq!(count(&unmarked, "--providers.docker"), 1);
     assert_eq!(count(&unmarked, "--providers.swarm.exposedByDefault=false"), 0);
@@ -178,7 +223,7 @@ fn entry_points_are_read_from_every_form_of_command() {
     ] {
         assert!(is_traefik("own/proxy", &arguments));
         let proxy = Service {
-            settings: Some(Settings::new(&arguments, &[], &[], &[])),
+            settings: Some(settings(&arguments, PUBLISHED, &Labels::default())),
             ..Service::default()
         };
         let result = beside(&service("r.a.rule=Host(`a.test`)"), &[&proxy]);

@@ -69,7 +69,8 @@ fn require_owned(is_owned: bool, kind: &str, name: &str, stack: &Stack) -> Verdi
 pub(super) fn labels(given: &Labels, stack: &Stack, known: impl Fn(&str) -> bool) -> Verdict {
     for (key, value) in given {
         let lower = key.to_lowercase();
-        let is_reserved = RESERVED.iter().any(|prefix| lower.starts_with(prefix));
+        let is_reserved = RESERVED.iter().any(|prefix| lower.starts_with(prefix))
+            || lower.trim() == traefik_labels::PUBLIC_LABEL;
         let is_foreign = key == STACK_LABEL && *value != stack.annotations.name;
         let is_refused = (is_reserved && !known(key)) || is_foreign || key.contains("{{");
         admin_only(is_refused, &format!("the label {key:?}"))?;

@@ -238,20 +238,24 @@ fn of_route(
     }
 }
 
-/// Returns a row for each refused Traefik router that has no route to report it.
+/// Returns a row for each refused Traefik router that has no route to report it, and for each one
+/// that is served although it would be refused.
 fn refused_routers(state: &State) -> Vec<pb::RouteStatus> {
     let mut rows = Vec::new();
-    for (id, refusals) in traefik::refusals(state) {
+    for (id, translation) in traefik::translations(state) {
         let Some(service) = state.services().get(id) else {
             continue;
         };
         let routes = || service.spec.options.routes.values();
         let is_unseen = |name: &String| !routes().any(|r| r.router.as_ref() == Some(name));
-        let unseen = refusals.iter().filter(|one| is_unseen(&one.router));
-        rows.extend(unseen.map(|refusal| pb::RouteStatus {
+        let unseen = translation.refusals.iter().filter(|one| is_unseen(&one.router));
+        let problems = unseen
+            .map(|refusal| (refusal, refusal.to_string()))
+            .chain(translation.tolerated.iter().map(|refusal| (refusal, refusal.as_warning())));
+        rows.extend(problems.map(|(refusal, problem)| pb::RouteStatus {
             route: format!("router {}", refusal.router),
             service: service.spec.annotations.name.clone(),
-            problem: refusal.to_string(),
+            problem,
             ..<_>::default()
         }));
     }
@@ -270,6 +274,9 @@ pub fn routes(
     let older = older_entry_node(state);
     let all = all_routes(state).map(|(service, route)| {
         let mut status = of_host(&route.host);
+        if let Some(text) = routes::bypass_problem(&service.spec, route) {
+            status.problem = text;
+        }
         let outdated = older.as_ref().filter(|_| route.is_extended());
         let outdated = outdated.map(|node| format!("entry node {node} needs swarmd 0.4.0 for it"));
         if let Some(text) =

@@ -33,7 +33,7 @@ pub(super) struct Catalog {
 }
 
 /// Reads the static configuration of a service that is Traefik.
-fn settings(spec: &ServiceSpec, container: &ContainerSpec) -> Option<Settings> {
+fn settings(spec: &ServiceSpec, container: &ContainerSpec, labels: &Labels) -> Option<Settings> {
     let arguments = [&container.command[..], &container.args[..]].concat();
     if !traefik_labels::is_traefik(&container.image, &arguments) {
         return None;
@@ -43,7 +43,13 @@ fn settings(spec: &ServiceSpec, container: &ContainerSpec) -> Option<Settings> {
         target: one.target_port as u16,
         port: if one.is_scoped() || one.is_on_localhost() { 0 } else { one.published_port as u16 },
     });
-    let mut settings = Settings::new(&arguments, &container.env, &[], &ports.collect::<Vec<_>>());
+    let exposure = traefik_labels::Exposure {
+        ports: &ports.collect::<Vec<_>>(),
+        uses_host_network: spec.attachments().iter().any(|network| network.target == "host"),
+        labels,
+    };
+    let mut settings = Settings::new(&arguments, &container.env, &[], exposure);
+
     let mounts = container.mounts.iter().map(|mount| mount.target.as_str());
     let configs = container.configs.iter().filter_map(|one| match &one.target {
         ConfigTarget::File(file) => Some(file),
@@ -80,7 +86,7 @@ fn describe(spec: &ServiceSpec) -> Option<traefik_labels::Service> {
     }
     let container = spec.task.container();
     let labels = labels_of(spec);
-    let settings = container.and_then(|container| settings(spec, container));
+    let settings = container.and_then(|container| settings(spec, container, &labels));
     let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     let ports = ports.filter(|port| port.protocol == types::service::Protocol::Tcp);
     (!labels.is_empty() || settings.is_some()).then(|| traefik_labels::Service {
@@ -89,6 +95,7 @@ fn describe(spec: &ServiceSpec) -> Option<traefik_labels::Service> {
         port: ports.map(|port| port.target_port as u16).min(),
         labels,
         settings,
+        stored_routes: Vec::new(),
     })
 }
 
@@ -145,9 +152,13 @@ impl Catalog {
 
     /// Translates the labels of a spec, and drops the routes that it may not have.
     fn translate(&self, state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Translation {
-        let Some(service) = describe(spec).filter(|_| has_traefik_labels(state)) else {
+        let Some(mut service) = describe(spec).filter(|_| has_traefik_labels(state)) else {
             return Translation::default();
         };
+        if let Some(stored) = id.and_then(|id| state.services().get(id)) {
+            service.stored_routes = routes_on_same_entry_points(stored, &service.labels);
+        }
+
         let mut stack = owning_stack(state, id, spec).map(|stack| Stack::clone(stack));
         let owner = stack.as_ref().map(|stack| stack.id);
         if let Some((stack, (its, newcomer))) = stack.as_mut().zip(self.newcomer)
@@ -211,6 +222,25 @@ impl Catalog {
             self.derive(state, id, spec);
         })
     }
+}
+
+/// Returns the routes of a service and of its rollback target whose routers keep their entry points.
+fn routes_on_same_entry_points(stored: &Service, labels: &Labels) -> Vec<Route> {
+    let mut routes = Vec::new();
+    for spec in std::iter::once(&stored.spec).chain(&stored.previous_spec) {
+        let Some(described) = describe(spec) else { continue };
+        let is_unchanged = |router: &str| {
+            described.labels.entry_points_of(router) == labels.entry_points_of(router)
+        };
+        routes.extend(
+            spec.options
+                .routes
+                .values()
+                .filter(|route| route.router.as_deref().is_some_and(is_unchanged))
+                .cloned(),
+        );
+    }
+    routes
 }
 
 /// Returns whether the requests of a new route were served before, with the same middleware.
@@ -306,8 +336,14 @@ pub(crate) fn follow(draft: &mut Draft, before: &State, changed: ServiceId) -> R
         describe(&service?.spec).filter(|described| described.settings.is_some())
     };
     catalog.removed_proxy = as_proxy(old).filter(|_| as_proxy(new).is_none());
-    for (_, its, _) in catalog.services.iter_mut().filter(|(id, ..)| *id == changed) {
+    let old_settings = as_proxy(old).and_then(|proxy| proxy.settings);
+    for (_, its, described) in catalog.services.iter_mut().filter(|(id, ..)| *id == changed) {
         *its = owner;
+        if described.settings != old_settings
+            && let Some(settings) = &mut described.settings
+        {
+            settings.mark_as_changed();
+        }
     }
     let affected = catalog.services.iter().filter(|(id, ..)| *id != changed);
     let affected = affected.filter(|(_, its, _)| owner.is_none() || *its == owner);
@@ -346,16 +382,22 @@ fn translation(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Tran
 
 /// Returns where a service's routes differ from what Traefik would do with its labels.
 pub(super) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<String> {
-    translation(state, id, spec).warnings
+    let Translation { mut warnings, tolerated, .. } = translation(state, id, spec);
+    warnings.extend(tolerated.iter().map(Refusal::as_warning));
+    warnings
 }
 
 /// Returns the refused routers of all services.
 pub(crate) fn refusals(state: &State) -> BTreeMap<ServiceId, Vec<Refusal>> {
+    translations(state).into_iter().map(|(id, translation)| (id, translation.refusals)).collect()
+}
+
+/// Translates the labels of all services.
+pub(super) fn translations(state: &State) -> BTreeMap<ServiceId, Translation> {
     if !has_traefik_labels(state) {
         return BTreeMap::new();
     }
     let catalog = Catalog::of(state);
     let services = catalog.services.iter().flat_map(|(id, ..)| state.services().get(*id));
-    let all = services.map(|s| (s.id, catalog.translate(state, Some(s.id), &s.spec).refusals));
-    all.collect()
+    services.map(|s| (s.id, catalog.translate(state, Some(s.id), &s.spec))).collect()
 }

@@ -89,6 +89,7 @@ impl Project {
                 labels: Labels::new(labels(&model)),
                 port: ports.chain(lowest_exposed(&model)).min(),
                 settings: settings::read(self, host, name, &model),
+                stored_routes: Vec::new(),
             };
             members.push(Member { name: name.clone(), model, service });
         }

@@ -40,6 +40,7 @@ fn a_mapping_keeps_the_order_of_its_middleware_and_takes_lists() {
         rate-limit: 5/s
         allow: [10.0.0.0/8, '::1']
         compress: false
+        deny: 'False'
         hsts:
         request-header: {X-Gone: , X-Set: 'a, b'}
         response-header:
@@ -99,7 +100,9 @@ fn a_middleware_on_an_entry_point_refuses_its_routers_in_both_dialects() {
 
 #[test]
 fn a_middleware_in_the_env_file_of_traefik_refuses_its_routers() {
-    let file = format!("services:\n  proxy:\n    image: traefik\n    env_file: proxy.env{APP}");
+    let file = format!(
+        "services:\n  proxy:\n    image: traefik\n    ports: ['443:443']\n    env_file: proxy.env{APP}"
+    );
     let variables =
         "TRAEFIK_ENTRYPOINTS_TLS_ADDRESS=:443\nTRAEFIK_ENTRYPOINTS_TLS_HTTP_MIDDLEWARES=sso";
     let dir = Dir::with(&[("compose.yaml", &file), ("proxy.env", variables)]);
@@ -112,4 +115,29 @@ fn a_middleware_in_the_env_file_of_traefik_refuses_its_routers() {
     let refused = dir.load(&options).unwrap().replace_traefik(&dir.host());
     let why = refused.unwrap_err().to_string();
     assert!(why.contains("sso on its entry point"), "{why}");
+}
+
+#[test]
+fn only_a_traefik_that_everyone_reaches_has_its_routers_served() {
+    for (key, is_public) in [
+        ("expose: [443]", false),
+        ("ports: ['80:80', '10.8.0.1:443:443']", false),
+        ("ports: ['443:443/udp']", false),
+        ("ports: ['443:443']", true),
+        ("network_mode: host", true),
+        ("networks: [outside]", true),
+        ("labels: [traefik.swarmd.public=tls]", true),
+    ] {
+        let file = format!(
+            "networks: {{outside: {{name: host, external: true}}}}\nservices:\n  proxy:\n    \
+             image: traefik\n    command: --entrypoints.tls.address=:443\n    {key}{APP}"
+        );
+        let dir = Dir::with(&[("compose.yaml", &file)]);
+        match dir.load(&Options::default()).unwrap().replace_traefik(&dir.host()) {
+            Ok(()) => assert!(is_public, "{key}"),
+            Err(why) => {
+                assert!(!is_public && why.to_string().contains("be public"), "{key}: {why}")
+            }
+        }
+    }
 }

@@ -168,6 +168,7 @@ pub(super) fn traefik(name: &str, flag: &str) -> ServiceSpec {
     let mut spec = plain(name);
     let flags = ["--entrypoints.websecure.address=:443", flag];
     container_mut(&mut spec).args = flags.map(str::to_owned).into();
+    label(&mut spec, traefik_labels::PUBLIC_LABEL, "websecure");
     spec
 }
 
@@ -210,6 +211,58 @@ fn a_router_of_a_stack_is_served_only_beside_the_traefik_of_its_file() {
     let alone = web(Some("none"));
     world.update(&ADMIN, "site_web", |s| *s = alone).unwrap();
     assert!(world.serves("site_web"));
+}
+
+#[test]
+fn only_an_admins_declaration_opens_an_unpublished_entry_point_and_only_while_it_lasts() {
+    let mut world = World::new();
+    world.serve_labels();
+    let of_deployer = world.create(&deployer("shop"), traefik("shop_proxy", "--ping"));
+    forbidden(of_deployer, traefik_labels::PUBLIC_LABEL);
+
+    world.create(&ADMIN, traefik("proxy", "--ping")).unwrap();
+    world.create(&ADMIN, with_labels("web", &[ROUTER])).unwrap();
+    world.update(&ADMIN, "web", |spec| scale(spec, 2)).unwrap();
+    assert!(world.serves("web"));
+
+    world.update(&ADMIN, "proxy", |spec| container_mut(spec).labels.clear()).unwrap();
+    assert!(!world.serves("web"));
+    world.roll_back(&ADMIN, "web").unwrap();
+    assert!(!world.serves("web"));
+    let other = with_labels("other", &["routers.r.rule=Host(`b.test`)"]);
+    refused(world.create(&ADMIN, other), "not known to be public");
+
+    world.update(&ADMIN, "proxy", |spec| attach(spec, "host")).unwrap();
+    assert!(world.serves("web"));
+}
+
+#[test]
+fn a_route_of_0_4_0_is_reported_and_stays_until_its_traefik_is_deployed_again() {
+    let summary = |flags: &[&str]| {
+        let mut spec = plain("proxy");
+        let flags = ["--providers.docker.exposedbydefault=true"].iter().chain(flags);
+        container_mut(&mut spec).args = flags.map(|flag| (*flag).to_owned()).collect();
+        spec
+    };
+    let outdated = summary(&["--entrypoints.tls.address=:443"]);
+    let public = summary(&["--entrypoints.tls.address=:443", "--swarmd.publicports=443"]);
+    let private = summary(&["--entrypoints.tls.address=:0", "--swarmd.publicports="]);
+
+    // A rollback to a release that 0.4.0 has deployed leads to the state after an upgrade.
+    let mut world = World::new();
+    world.serve_labels();
+    world.create(&ADMIN, public).unwrap();
+    world.create(&ADMIN, with_labels("web", &[ROUTER])).unwrap();
+    world.update(&ADMIN, "proxy", |spec| *spec = outdated).unwrap();
+
+    world.update(&ADMIN, "web", |spec| scale(spec, 2)).unwrap();
+    world.create(&ADMIN, with_labels("new", &["routers.r.rule=Host(`b.test`)"])).unwrap();
+    assert!(world.serves("web") && !world.serves("new"));
+    let rows = ingress::status::routes(&world.state, Timestamp::ZERO, |_, _| Default::default());
+    assert!(rows.iter().any(|row| row.service == "web" && row.problem.contains("still served")));
+
+    world.update(&ADMIN, "proxy", |spec| *spec = private).unwrap();
+    assert!(!world.serves("web"));
 }
 
 #[test]

@@ -3,9 +3,11 @@
 use std::path::Path;
 
 use serde_json::Value;
-use traefik_labels::{Published, Settings, below_mount, is_traefik, static_file_names};
+use traefik_labels::{
+    Exposure, Labels, Published, Settings, below_mount, is_traefik, static_file_names,
+};
 
-use super::{items, port};
+use super::{items, labels, port};
 use crate::error::Result;
 use crate::field::{Field, join};
 use crate::host::Host;
@@ -110,6 +112,30 @@ fn file_variables(project: &Project, host: &Host, service: &Field<'_>) -> Result
     Ok(variables)
 }
 
+fn published_ports(service: &Value) -> Vec<Published> {
+    let read = |mapping: &Value| {
+        let address = mapping["host_ip"].as_str().unwrap_or_default();
+        let is_public = ["", "0.0.0.0", "::"].contains(&address);
+        let target = port(&mapping["target"])?;
+        let published = port(&mapping["published"])?;
+        Some(Published { target, port: if is_public { published } else { 0 } })
+    };
+    items(service, "ports")
+        .filter(|mapping| mapping["protocol"] == "tcp")
+        .filter_map(read)
+        .collect()
+}
+
+fn uses_host_network(project: &Project, service: &Value) -> bool {
+    let is_host = |key: &String| {
+        let network = &project.model["networks"][key];
+        let name = network["name"].as_str().or(network["external"]["name"].as_str());
+        name.map_or(key == "host" && network["external"] == true, |name| name == "host")
+    };
+    service["network_mode"] == "host"
+        || service["networks"].as_object().is_some_and(|networks| networks.keys().any(is_host))
+}
+
 /// Returns the settings of a service in canonical form, if it is Traefik.
 pub(super) fn read(
     project: &Project,
@@ -127,15 +153,14 @@ pub(super) fn read(
     let mut unread = from_files.is_err().then(|| "env_file".to_owned());
     let own = Field::at("", &service["environment"]).pairs();
     let variables = [from_files.unwrap_or_default(), own.unwrap_or_default()].concat();
-    let ports = items(service, "ports").filter(|one| one["protocol"] == "tcp");
-    let ports = ports.filter_map(|one| {
-        let is_public =
-            ["", "0.0.0.0", "::"].contains(&one["host_ip"].as_str().unwrap_or_default());
-        let port = (port(&one["target"])?, port(&one["published"])?);
-        Some(Published { target: port.0, port: if is_public { port.1 } else { 0 } })
-    });
-    let ports: Vec<_> = ports.collect();
-    let has_flags = Settings::new(&arguments, &variables, &[], &ports).has_entry_points();
+
+    let exposure = Exposure {
+        ports: &published_ports(service),
+        uses_host_network: uses_host_network(project, service),
+        labels: &Labels::new(labels(service)),
+    };
+    let has_flags = Settings::new(&arguments, &variables, &[], exposure).has_entry_points();
+
     let mut keys = Keys::new();
     for name in static_file_names(&arguments) {
         let mounts = items(service, "volumes").map(|one| from_mount(project, host, one, &name));
@@ -154,7 +179,9 @@ pub(super) fn read(
             }
         }
     }
-    let mut settings = Settings::new(&arguments, &variables, &keys, &ports);
+
+    let mut settings = Settings::new(&arguments, &variables, &keys, exposure);
+    settings.mark_as_changed();
     let is_built_in = !service["build"].is_null() && !settings.has_entry_points();
     settings.unread_file = unread.or(is_built_in.then(|| "configuration in its image".to_owned()));
     Some(settings)
