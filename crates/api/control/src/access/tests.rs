@@ -11,6 +11,7 @@ mod inside_tasks;
 mod middleware;
 mod nodes;
 mod project_data;
+mod protected_paths;
 mod protection;
 mod quota;
 mod refusals;
