@@ -28,12 +28,14 @@ impl Certificates {
         old: Option<&Self>,
         sessions: &Arc<ServerSessionMemoryCache>,
     ) -> (Self, Vec<String>) {
-        let (mut loaded, mut problems) = (Self::default(), Vec::new());
+        let mut loaded = Self::default();
+        let mut problems = Vec::new();
         let before = |host: &str| old.and_then(|old| old.0.get(host));
+
         for (host, pem) in &entry.certificates {
-            let same = before(host).filter(|old| old.pem == *pem);
-            let same = same.map(|old| old.config.clone());
-            match same.map_or_else(|| tls::public(pem, sessions.clone()), Ok) {
+            let unchanged =
+                before(host).filter(|old| old.pem == *pem).map(|old| old.config.clone());
+            match unchanged.map_or_else(|| tls::public(pem, sessions.clone()), Ok) {
                 Ok(config) => {
                     let pem = pem.clone();
                     loaded.0.insert(host.clone(), Loaded { pem, config });
@@ -41,8 +43,11 @@ impl Certificates {
                 Err(why) => problems.push(format!("cannot use the certificate of {host}: {why}")),
             }
         }
+
         for host in entry.routes.iter().map(|route| &route.host) {
-            if let Some(old) = before(host).filter(|_| loaded.for_name(host).is_none()) {
+            if let Some(old) = before(host)
+                && loaded.for_name(host).is_none()
+            {
                 loaded.0.insert(host.clone(), old.clone());
             }
         }

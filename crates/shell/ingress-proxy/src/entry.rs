@@ -1,4 +1,12 @@
 //! Handles a client's request on an entry node: routing, redirects and middleware.
+//!
+//! [`serve`] takes a request through these steps, of which each may answer it:
+//!
+//! ```text
+//! receive ─> route_request ─> pass_middleware ─> deliver ─> forward
+//! ```
+//!
+//! A route without middleware skips the third. See `design/ingress.md`.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -46,13 +54,15 @@ pub(crate) async fn serve(
     let Some((view, entry)) = view.as_deref().and_then(|view| Some((view, view.entry()?))) else {
         return not_found();
     };
+
     // A load balancer's check may have no host, and does not count as traffic.
     if request.uri().path() == path::HEALTH {
         return plain(StatusCode::OK, "ok\n");
     }
+
     let mut record = RequestRecord::begin(proxy, entry, client.address, &request);
     let response = match receive(entry, client, request) {
-        Ok(arrival) => answer(proxy, (view, entry), arrival, &mut record).await,
+        Ok(arrival) => route_request(proxy, view, entry, arrival, &mut record).await,
         Err((status, why)) => plain(status, why),
     };
     record.status = response.status().as_u16();
@@ -67,63 +77,80 @@ fn receive(
     let has_upgrade = request.headers().contains_key(UPGRADE);
     let upgrade = has_upgrade.then(|| hyper::upgrade::on(&mut request));
     let (mut head, body) = request.into_parts();
+
     // hyper limits only its buffer, which may be somewhat larger than configured.
     if headers::size(&head) > HEADER_BYTES_MAX as usize {
         let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
         return Err((status, "the headers are too large\n"));
     }
     let host = headers::normalize(&mut head).map_err(|why| (StatusCode::BAD_REQUEST, why))?;
+
     let trusts = |address| entry.trusts(address);
     let claimed = head.headers.get(headers::FORWARDED_PROTO);
     let is_secure =
         client.has_tls || (trusts(client.address) && claimed.is_some_and(|p| p == "https"));
     let address = headers::forward(&mut head.headers, client.address, is_secure, trusts);
+
     Ok(Arrival {
         visitor: Visitor { host, address, is_secure },
         has_tls: client.has_tls,
-        upgrade: upgrade.filter(|_| head.headers.contains_key(UPGRADE)),
+        upgrade: if head.headers.contains_key(UPGRADE) { upgrade } else { None },
         head,
         original_uri: None,
         body,
     })
 }
 
-async fn answer(
+async fn route_request(
     proxy: &Proxy,
-    (view, entry): (&View, &Entry),
+    view: &View,
+    entry: &Entry,
     arrival: Arrival,
     record: &mut RequestRecord<'_>,
 ) -> Response<Body> {
-    let (host, head) = (arrival.visitor.host.as_str(), &arrival.head);
+    let host = arrival.visitor.host.as_str();
+    let head = &arrival.head;
     let has_path = |route: &Route| !route.path.is_empty() || route.options.rule.is_some();
     if path::has_hidden_dot_segment(head.uri.path()) && view.routes.of_host(host).any(has_path) {
         return plain(StatusCode::BAD_REQUEST, headers::DOT_SEGMENT);
     }
+
     let found = arrival.visitor.lookup(view, head);
-    let token = path::challenge_token(head.uri.path());
-    let token = token.filter(|_| !entry.thumbprint.is_empty() && view.routes.has_host(host));
-    // The cluster's answer to an ACME challenge, also in case a task does not know the token.
-    let challenge = token.map(|token| format!("{token}.{}", entry.thumbprint));
+    let challenge = challenge_answer(view, entry, host, head);
     let is_for_task = found.is_ok_and(|services| services[0].0.takes_challenges());
-    if let Some(answer) = challenge.as_ref().filter(|_| !is_for_task) {
+    if let Some(answer) = &challenge
+        && !is_for_task
+    {
         return plain(StatusCode::OK, answer.clone());
     }
+
     let services = match found {
         Ok(services) => services,
         Err(miss) => return refuse(view, miss, &arrival, record),
     };
     record.meter = Some(services[0].1.meter.clone());
     let response = match &services[0].1.chain {
-        None => deliver(proxy, view, services, (arrival, None), record).await,
-        Some(chain) => Box::pin(pass(proxy, view, (services, chain), arrival, record)).await,
-    };
-    match challenge.filter(|_| !response.status().is_success()) {
-        Some(answer) => {
-            record.cause = None;
-            plain(StatusCode::OK, answer)
+        None => deliver(proxy, view, services, arrival, None, record).await,
+        Some(chain) => {
+            Box::pin(pass_middleware(proxy, view, services, chain, arrival, record)).await
         }
-        None => response,
+    };
+
+    // A task that takes challenges does not know the tokens of the cluster's own orders.
+    if let Some(answer) = challenge
+        && !response.status().is_success()
+    {
+        record.cause = None;
+        return plain(StatusCode::OK, answer);
     }
+    response
+}
+
+/// Returns the cluster's answer if a request is an ACME challenge for a routed host.
+fn challenge_answer(view: &View, entry: &Entry, host: &str, head: &Parts) -> Option<String> {
+    let token = path::challenge_token(head.uri.path())?;
+    let can_answer = !entry.thumbprint.is_empty() && view.routes.has_host(host);
+    can_answer.then(|| format!("{token}.{}", entry.thumbprint))
 }
 
 fn refuse(
@@ -142,8 +169,8 @@ fn refuse(
         }
         Miss::NeedsHttps(route) => {
             let mut routes = view.routes.with_host(&route.host).iter();
-            let own = routes.find(|(other, _)| std::ptr::eq(other, route));
-            record.meter = own.map(|(_, pool)| pool.meter.clone());
+            let matched = routes.find(|(other, _)| std::ptr::eq(other, route));
+            record.meter = matched.map(|(_, pool)| pool.meter.clone());
             match &route.target {
                 Target::Redirect(other) if route.options.middlewares.is_empty() => {
                     to_https(view, other, stripped_path(route, &arrival.head), arrival)
@@ -155,10 +182,14 @@ fn refuse(
 }
 
 fn https_port(view: &View, host: &str, arrival: &Arrival) -> u16 {
-    let is_own =
+    let is_served_here =
         host == arrival.visitor.host || (view.routes.of_host(host)).any(|route| route.host != "*");
-    let entry = view.entry().filter(|_| is_own);
-    entry.map_or(443, |entry| redirect::public_https_port(entry, arrival.has_tls, &arrival.head))
+    match view.entry() {
+        Some(entry) if is_served_here => {
+            redirect::public_https_port(entry, arrival.has_tls, &arrival.head)
+        }
+        _ => 443,
+    }
 }
 
 fn to_https(view: &View, host: &str, target: Option<String>, arrival: &Arrival) -> Response<Body> {
@@ -167,16 +198,18 @@ fn to_https(view: &View, host: &str, target: Option<String>, arrival: &Arrival) 
 }
 
 /// Takes a request through the middleware of its route, and its response back.
-async fn pass(
+async fn pass_middleware(
     proxy: &Proxy,
     view: &View,
-    (services, chain): (&[ServiceRoute], &middleware::Chain),
+    services: &[ServiceRoute],
+    chain: &middleware::Chain,
     mut arrival: Arrival,
     record: &mut RequestRecord<'_>,
 ) -> Response<Body> {
     arrival.original_uri = Some(arrival.head.uri.clone());
     let port = https_port(view, &arrival.visitor.host, &arrival);
     let mut passage = Passage::new(proxy, &services[0].0, &arrival.visitor, port);
+
     let mut response = match chain.enter(&mut passage, &mut arrival.head).await {
         Some(response) => {
             record.cause = passage.cause;
@@ -184,7 +217,7 @@ async fn pass(
         }
         None => {
             let limit = passage.body_limit.map(BodyLimit::new);
-            let response = deliver(proxy, view, services, (arrival, limit.clone()), record).await;
+            let response = deliver(proxy, view, services, arrival, limit.clone(), record).await;
             if limit.is_some_and(|limit| limit.is_exceeded()) {
                 record.cause = None;
                 middleware::too_large()
@@ -193,6 +226,7 @@ async fn pass(
             }
         }
     };
+
     chain.leave(&passage, &mut response);
     response
 }
@@ -202,7 +236,8 @@ async fn deliver(
     proxy: &Proxy,
     view: &View,
     services: &[ServiceRoute],
-    (arrival, limit): (Arrival, Option<Arc<BodyLimit>>),
+    arrival: Arrival,
+    limit: Option<Arc<BodyLimit>>,
     record: &mut RequestRecord<'_>,
 ) -> Response<Body> {
     let route = &services[0].0;
@@ -216,11 +251,13 @@ async fn deliver(
         }
         Target::Tasks { .. } => {}
     }
+
     let kind = arrival.head.headers.get(CONTENT_TYPE);
     let is_grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
     let Some(payload) = Payload::read(arrival.body, is_grpc, limit).await else {
         return plain(StatusCode::REQUEST_TIMEOUT, "the body did not arrive\n");
     };
+
     let mut exchange = Exchange {
         visitor: arrival.visitor,
         head: arrival.head,

@@ -88,6 +88,7 @@ impl Visitor {
             client: self.address,
             headers: &Headers(&head.headers),
         };
+
         match view.routes.lookup(&request) {
             // An ACME CA uses plain HTTP.
             Err(Miss::NeedsHttps(route)) if route.takes_challenges() => {
@@ -105,7 +106,11 @@ pub(crate) fn not_found() -> Response<Body> {
 
 /// Returns the path and query without the route's prefix, if the route strips it.
 pub(crate) fn stripped_path(route: &Route, head: &Parts) -> Option<String> {
-    let rest = path::below(&route.path, head.uri.path()).filter(|_| route.strip)?;
+    if !route.strip {
+        return None;
+    }
+
+    let rest = path::below(&route.path, head.uri.path())?;
     let path = if rest.is_empty() { "/" } else { rest };
     Some(match head.uri.query() {
         Some(query) => format!("{path}?{query}"),
@@ -200,6 +205,8 @@ async fn try_once(
     let (route, pool) = choice.service;
     record.set_meter(&pool.meter);
     let open = pool.meter.open();
+
+    // Without a task to try, wait for the next table, and then try all tasks again.
     let Some(endpoint) = choice.endpoint else {
         let since = progress.waiting_since.get_or_insert_with(Instant::now);
         let permit = pool.waiting.try_acquire();
@@ -212,8 +219,9 @@ async fn try_once(
         progress.tried.clear();
         return None;
     };
+
     record.set_task(&endpoint.task);
-    let failure = match attempt(proxy, route, (endpoint, open), exchange).await {
+    let failure = match attempt(proxy, route, endpoint, open, exchange).await {
         Ok(mut response) => {
             let is_error = response.status().is_server_error();
             endpoint.load.record_response(is_error);
@@ -225,6 +233,7 @@ async fn try_once(
         }
         Err(cause) => record.cause.insert(cause).failure(),
     };
+
     // A broken request may be the client's fault, which must not count against the task.
     match failure {
         Failure::Unsent => endpoint.load.fail(),
@@ -233,15 +242,18 @@ async fn try_once(
         }
         Failure::Broken => {}
     }
+
     progress.tried.push(endpoint.task.clone());
-    let (method, has_body) = (exchange.head.method.as_str(), exchange.payload.reclaim());
+    let method = exchange.head.method.as_str();
+    let has_body = exchange.payload.reclaim();
     let may_retry = progress.attempts.may_retry(failure, method, has_body);
     (!may_retry).then(|| plain(StatusCode::BAD_GATEWAY, "the task did not answer\n"))
 }
 
 /// Sets the cookie that sends the client's next requests to the same task.
 fn set_sticky_cookie(response: &mut Response<Body>, endpoint: &Endpoint, is_secure: bool) {
-    let (cookie, secure) = (&endpoint.cookie, if is_secure { " Secure;" } else { "" });
+    let cookie = &endpoint.cookie;
+    let secure = if is_secure { " Secure;" } else { "" };
     if let Ok(value) = format!("{cookie}; Path=/;{secure} HttpOnly; SameSite=Lax").try_into() {
         response.headers_mut().append(SET_COOKIE, value);
     }
@@ -250,7 +262,8 @@ fn set_sticky_cookie(response: &mut Response<Body>, endpoint: &Endpoint, is_secu
 async fn attempt(
     proxy: &Proxy,
     route: &Route,
-    (endpoint, open): (&Endpoint, MeterGuard),
+    endpoint: &Endpoint,
+    open: MeterGuard,
     exchange: &mut Exchange,
 ) -> Result<Response<Body>, Cause> {
     let mut head = exchange.head.clone();
@@ -258,8 +271,10 @@ async fn attempt(
         head.uri = uri;
         headers::set(&mut head.headers, "x-forwarded-prefix", &route.path);
     }
+
     let counted = endpoint.load.count();
     let (response, held) = send(proxy, endpoint, head, &exchange.payload).await?;
+
     let end = match (&endpoint.link, &held) {
         (_, (_, Some(lease))) => lease.stream_end(),
         (Some(link), _) if response.status() == StatusCode::SWITCHING_PROTOCOLS => {

@@ -36,9 +36,12 @@ pub(crate) fn remove_where(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -
 }
 
 pub(crate) fn tokens(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
-    let values = headers.get_all(name).into_iter();
-    let values = values.filter_map(|value| value.to_str().ok());
-    values.flat_map(|value| value.split(',')).map(str::trim)
+    headers
+        .get_all(name)
+        .into_iter()
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|value| value.split(','))
+        .map(str::trim)
 }
 
 pub(crate) fn has_token(headers: &HeaderMap, name: HeaderName, token: &str) -> bool {
@@ -108,6 +111,7 @@ fn authority(head: &Parts) -> Result<Authority, &'static str> {
     let (header, None) = (given.next(), given.next()) else {
         return Err("the request has more than one Host header\n");
     };
+
     let header = header.map(|value| Authority::try_from(value.as_bytes()));
     let invalid = "the request has no valid host\n";
     let authority = match (head.uri.authority(), header.transpose().map_err(|_| invalid)?) {
@@ -115,6 +119,7 @@ fn authority(head: &Parts) -> Result<Authority, &'static str> {
         (Some(target), _) => target.clone(),
         (None, header) => header.ok_or(invalid)?,
     };
+
     let port = authority.as_str().strip_prefix(authority.host());
     let is_plain = port.is_some_and(|port| port.is_empty() || authority.port_u16().is_some());
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:[]".contains(&byte);
@@ -143,6 +148,8 @@ pub(crate) fn normalize(head: &mut Parts) -> Result<String, &'static str> {
     if headers.contains_key(TRANSFER_ENCODING) && headers.contains_key(CONTENT_LENGTH) {
         return Err("the request has conflicting lengths\n");
     }
+
+    // Of the hop-by-hop headers, only an upgrade and the wish for trailers are forwarded.
     let is_upgrade = head.version == Version::HTTP_11 && has_token(headers, CONNECTION, "upgrade");
     let protocols = is_upgrade.then(|| upgrade_protocols(headers)).flatten();
     let takes_trailers = has_token(headers, TE, "trailers");
@@ -154,6 +161,8 @@ pub(crate) fn normalize(head: &mut Parts) -> Result<String, &'static str> {
     if takes_trailers {
         headers.insert(TE, HeaderValue::from_static("trailers"));
     }
+
+    // Convert what HTTP/2 writes differently.
     if headers.get_all(COOKIE).iter().nth(1).is_some() {
         join(headers, COOKIE, b"; ", None);
     }
@@ -195,6 +204,7 @@ fn real_ip(headers: &HeaderMap, peer: IpAddr, trusts: impl Fn(IpAddr) -> bool) -
         let with_port = || text.parse::<SocketAddr>().ok().map(|address| address.ip());
         text.parse::<IpAddr>().ok().or_else(with_port)
     };
+
     let mut client = peer;
     for address in entries.map_while(parse) {
         if !trusts(client) {
@@ -224,24 +234,30 @@ pub(crate) fn forward(
             is_claim || name == "forwarded"
         }
     });
+
     headers.reserve(FORWARDING_HEADERS);
     let client = add_addresses(headers, peer, trusts);
     let (scheme, port) = if is_secure { ("https", "443") } else { ("http", "80") };
     let scheme = HeaderValue::from_static(scheme);
     headers.entry(FORWARDED_PROTO).or_insert(scheme);
+
     let Some(host) = headers.get(HOST).cloned() else {
         return client;
     };
     // A port that a trusted proxy has left out is unknown.
     if !is_trusted {
-        let given = host.to_str().ok().and_then(|host| host.rsplit_once(':'));
-        let given = given.map(|(_, port)| port).filter(|port| !port.ends_with(']'));
-        let given = given.and_then(|port| port.try_into().ok());
-        let port = given.unwrap_or(HeaderValue::from_static(port));
+        let port = port_of(&host).unwrap_or(HeaderValue::from_static(port));
         headers.insert(FORWARDED_PORT, port);
     }
     headers.entry(FORWARDED_HOST).or_insert(host);
     client
+}
+
+/// Returns the port in a `Host` header.
+fn port_of(host: &HeaderValue) -> Option<HeaderValue> {
+    let (_, port) = host.to_str().ok()?.rsplit_once(':')?;
+    let is_end_of_ipv6_address = port.ends_with(']');
+    if is_end_of_ipv6_address { None } else { port.try_into().ok() }
 }
 
 /// Sets `X-Real-IP`, appends the peer to `X-Forwarded-For`, and returns the client's address.
@@ -252,6 +268,7 @@ fn add_addresses(headers: &mut HeaderMap, peer: IpAddr, trusts: impl Fn(IpAddr) 
         join(headers, FORWARDED_FOR, b", ", Some(&peer.to_string()));
         return client;
     }
+
     // Some proxies name the client only in `X-Real-IP`.
     let named: Option<IpAddr> = headers.get(REAL_IP).and_then(|v| v.to_str().ok()?.parse().ok());
     if let Ok(value) = HeaderValue::try_from(peer.to_string()) {

@@ -113,6 +113,7 @@ impl HopClient {
             let name = ServerName::from(self.address.ip());
             let handshake = TlsConnector::from(config).connect(name, stream);
             let mut stream = timeout(CONNECT_TIMEOUT, handshake).await??;
+
             // Wait for the server's greeting byte. In TLS 1.3, a client learns only from the next
             // message whether its certificate was accepted. Without this wait, a rejection would
             // look like a failure of a request that was already sent.
@@ -133,6 +134,7 @@ impl HopClient {
         if let Some(monitor) = current.upgrade().filter(|m| !m.failed.is_cancelled()) {
             return monitor;
         }
+
         let failed = CancellationToken::new();
         let checks = tokio::spawn(self.clone().check_until_lost(failed.clone()));
         let monitor = Arc::new(LinkMonitor { failed, _checks: AbortOnDropHandle::new(checks) });
@@ -159,17 +161,20 @@ impl HopClient {
         payload: &Payload,
     ) -> Result<(Response<Incoming>, Option<StreamSlot>), Cause> {
         head.headers.insert(TARGET, target.clone());
+
+        // A tunnel needs an HTTP/1.1 connection of its own.
         if head.headers.contains_key(UPGRADE) {
             let connect = async { upstream::http1(self.open(tls::HTTP1).await?).await };
             let mut sender = Box::pin(connect).await?;
-            return Ok((checked(sender.send(head, payload.body()).await)?, None));
+            return Ok((check_response(sender.send(head, payload.body()).await)?, None));
         }
+
         let (mut sender, slot) = self.shared_stream().await?;
         if matches!(payload, Payload::Stream { .. }) {
             let ticket = Box::pin(reserve(&mut sender, target)).await?;
             head.headers.insert(TICKET, ticket);
         }
-        Ok((checked(sender.send(head, payload.body()).await)?, Some(slot)))
+        Ok((check_response(sender.send(head, payload.body()).await)?, Some(slot)))
     }
 }
 
@@ -180,7 +185,7 @@ async fn reserve(sender: &mut Sender, target: &HeaderValue) -> Result<HeaderValu
         headers::set(&mut ask.headers, name, value);
     }
     ask.headers.insert(TARGET, target.clone());
-    match checked(sender.send(ask, body::whole("")).await) {
+    match check_response(sender.send(ask, body::whole("")).await) {
         Ok(mut answer) => answer.headers_mut().remove(TICKET).ok_or(Cause::NotAccepting),
         Err(cause) if cause.failure() == Failure::Unsent => Err(cause),
         Err(_) => Err(Cause::NodeUnreachable),
@@ -188,11 +193,12 @@ async fn reserve(sender: &mut Sender, target: &HeaderValue) -> Result<HeaderValu
 }
 
 /// Turns the other proxy's report of a failure into an error.
-fn checked(sent: Result<Response<Incoming>, Cause>) -> Result<Response<Incoming>, Cause> {
+fn check_response(sent: Result<Response<Incoming>, Cause>) -> Result<Response<Incoming>, Cause> {
     let response = sent.map_err(|cause| match cause {
         Cause::ConnectionClosed => Cause::NodeLost,
         other => other,
     })?;
+
     let general = match response.headers().get(FAILURE) {
         None => return Ok(response),
         Some(word) if word == "unsent" => Cause::NotAccepting,
@@ -207,22 +213,27 @@ fn checked(sent: Result<Response<Incoming>, Cause>) -> Result<Response<Incoming>
 #[derive(Default)]
 pub(crate) struct Reservations {
     last: AtomicU64,
-    held: Mutex<HashMap<String, (Admission, Instant)>>,
+    held: Mutex<HashMap<String, Reservation>>,
+}
+
+struct Reservation {
+    admission: Admission,
+    since: Instant,
 }
 
 impl Reservations {
     pub(crate) fn hold(&self, admission: Admission) -> String {
         let ticket = self.last.fetch_add(1, Ordering::Relaxed).to_string();
-        lock(&self.held).insert(ticket.clone(), (admission, Instant::now()));
+        lock(&self.held).insert(ticket.clone(), Reservation { admission, since: Instant::now() });
         ticket
     }
 
     pub(crate) fn redeem(&self, headers: &HeaderMap) -> Option<Admission> {
         let ticket = headers.get(TICKET)?.to_str().ok()?;
-        lock(&self.held).remove(ticket).map(|(held, _)| held)
+        lock(&self.held).remove(ticket).map(|reservation| reservation.admission)
     }
 
     pub(crate) fn sweep(&self) {
-        lock(&self.held).retain(|_, (_, since)| since.elapsed() < RESERVATION_TIMEOUT);
+        lock(&self.held).retain(|_, reservation| reservation.since.elapsed() < RESERVATION_TIMEOUT);
     }
 }

@@ -21,30 +21,34 @@ pub(crate) async fn serve(
     let is_allowed = proxy.view().is_some_and(|view| view.is_entry(caller));
     let served =
         if is_allowed { deliver(proxy, request).await } else { Err(Cause::NodeUnreachable) };
-    served.unwrap_or_else(|cause| {
-        let mut response = body::plain(StatusCode::BAD_GATEWAY, "");
-        let word = match cause.failure() {
-            Failure::Unsent => "unsent",
-            Failure::Broken => "broken",
-        };
-        headers::set(response.headers_mut(), FAILURE, word);
-        headers::set(response.headers_mut(), CAUSE, cause.code());
-        response
-    })
+    served.unwrap_or_else(report_failure)
+}
+
+/// Tells the entry proxy why a request has failed, and whether it may have reached the task.
+fn report_failure(cause: Cause) -> Response<Body> {
+    let mut response = body::plain(StatusCode::BAD_GATEWAY, "");
+    let word = match cause.failure() {
+        Failure::Unsent => "unsent",
+        Failure::Broken => "broken",
+    };
+    headers::set(response.headers_mut(), FAILURE, word);
+    headers::set(response.headers_mut(), CAUSE, cause.code());
+    response
 }
 
 fn destination(headers: &HeaderMap) -> Option<(&str, Upstream)> {
     let mut words = headers.get(TARGET)?.to_str().ok()?.split(' ');
-    let (task, port) = (words.next()?, words.next()?.parse().ok()?);
+    let task = words.next()?;
+    let port = words.next()?.parse().ok()?;
     let protocol = words.next()?;
-    let (h2c, tls) = (protocol == "h2c", protocol == "https");
-    Some((task, Upstream { port, h2c, tls }))
+    Some((task, Upstream { port, h2c: protocol == "h2c", tls: protocol == "https" }))
 }
 
 async fn deliver(proxy: &Proxy, mut request: Request<Incoming>) -> Result<Response<Body>, Cause> {
     let has_upgrade = request.headers().contains_key(UPGRADE);
     let upgrade = has_upgrade.then(|| hyper::upgrade::on(&mut request));
     let (mut head, incoming) = request.into_parts();
+
     let admission = match proxy.reservations.redeem(&head.headers) {
         Some(admission) => admission,
         None => {
@@ -53,10 +57,12 @@ async fn deliver(proxy: &Proxy, mut request: Request<Incoming>) -> Result<Respon
         }
     };
     if head.headers.contains_key(RESERVE) {
-        let (mut response, ticket) = (Response::default(), proxy.reservations.hold(admission));
+        let ticket = proxy.reservations.hold(admission);
+        let mut response = Response::default();
         headers::set(response.headers_mut(), TICKET, &ticket);
         return Ok(response);
     }
+
     headers::normalize(&mut head).map_err(|_| Cause::NotAccepting)?;
     let body = Payload::stream(incoming, true, None).body();
     let (response, lease) = admission.send(head, body).await?;

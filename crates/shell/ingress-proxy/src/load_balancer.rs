@@ -51,8 +51,12 @@ fn by_cookie<'a>(
     let mut sticky = services.iter().filter(|(route, _)| route.owner.is_sticky);
     sticky.find_map(|service| {
         // Other cookies may hold bytes that are not text.
-        let sent = headers.get(COOKIE)?.as_bytes().split(|byte| *byte == b';');
-        let sent: Vec<_> = sent.map(<[u8]>::trim_ascii).collect();
+        let sent: Vec<_> = headers
+            .get(COOKIE)?
+            .as_bytes()
+            .split(|byte| *byte == b';')
+            .map(<[u8]>::trim_ascii)
+            .collect();
         let is_named = |endpoint: &&Endpoint| sent.contains(&endpoint.cookie.as_bytes());
         let endpoint = untried(&service.1.endpoints, tried).find(is_named)?;
         (!endpoint.load.failed_recently()).then_some(Choice {
@@ -69,11 +73,13 @@ fn by_weight<'a>(services: &'a [ServiceRoute], tried: &[String]) -> Option<&'a S
     if let [only] = services {
         return Some(only);
     }
+
     let can_serve = |(route, pool): &&ServiceRoute| {
         route.is_asleep() || untried(&pool.endpoints, tried).next().is_some()
     };
     let weight = |service: &ServiceRoute| usize::from(service.0.owner.weight.unwrap_or(1));
     let able: Vec<_> = services.iter().filter(can_serve).collect();
+
     let Some(mut draw) = random().checked_rem(able.iter().copied().map(weight).sum()) else {
         return able.first().copied().or(services.first());
     };
@@ -90,14 +96,17 @@ pub(crate) fn by_load<'a>(all: &'a [Endpoint], tried: &[String]) -> Option<&'a E
     if all.len() == 1 {
         return untried.last();
     }
-    let healthy = untried.clone().filter(|one| !one.load.failed_recently());
+    let healthy = untried.clone().filter(|endpoint| !endpoint.load.failed_recently());
     two_choices(healthy).or_else(|| two_choices(untried))
 }
 
 fn two_choices<'a>(all: impl Iterator<Item = &'a Endpoint> + Clone) -> Option<&'a Endpoint> {
-    let (count, random) = (all.clone().count(), random());
+    let count = all.clone().count();
+    let random = random();
+
+    // The second index is a random distance after the first, so the two differ if they can.
     let first = random.checked_rem(count)?;
     let second = (first + 1 + (random / count) % (count - 1).max(1)) % count;
-    let pair = [first, second].into_iter().filter_map(|at| all.clone().nth(at));
+    let pair = [first, second].into_iter().filter_map(|index| all.clone().nth(index));
     pair.min_by_key(|endpoint| endpoint.load.open())
 }

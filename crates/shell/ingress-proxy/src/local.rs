@@ -94,25 +94,22 @@ impl LocalTasks {
     /// Sets the tasks that take new requests.
     pub(crate) fn set(&self, reachable: &Reachable, table: &BTreeMap<String, LocalTask>) {
         let mut tasks = lock(&self.0);
+
+        // A task that has left the table stays known until its last request has ended.
         tasks.retain(|id, task| {
             if !reachable.contains_key(id) {
                 task.ports.clear();
             }
             !task.ports.is_empty() || task.open() > 0
         });
+
         for (id, (ip, numbers)) in reachable {
             let task = tasks.entry(id.clone()).or_default();
             task.ends_idle_streams = table.get(id).is_some_and(|task| task.ends_idle_streams);
             let ports = &mut task.ports;
             ports.retain(|number, port| numbers.contains(number) && port.address.ip() == *ip);
             for &number in numbers {
-                ports.entry(number).or_insert_with(|| {
-                    Arc::new(Port {
-                        address: SocketAddr::new(*ip, number),
-                        idle: Default::default(),
-                        h2c: H2Pool::default(),
-                    })
-                });
+                ports.entry(number).or_insert_with(|| Port::new(SocketAddr::new(*ip, number)));
             }
         }
     }
@@ -154,6 +151,7 @@ impl LocalTasks {
         let mut lease = self.lease(task, to.port).ok_or(Cause::NotAccepting)?;
         let port = &lease.port;
         let address = port.address;
+
         let sender = if to.h2c {
             let (sender, stream) = port.h2c.get(connect(address), Server::Task).await?;
             lease._stream = Some(stream);
@@ -203,12 +201,17 @@ impl Lease {
 }
 
 impl Port {
+    fn new(address: SocketAddr) -> Arc<Self> {
+        Arc::new(Self { address, idle: Default::default(), h2c: H2Pool::default() })
+    }
+
     /// Takes this worker's newest connection that has finished its last exchange.
     fn reuse(&self, has_tls: bool) -> Option<http1::SendRequest<Body>> {
         let mut idle = lock(&self.idle[WorkerId::current().index()]);
-        let is_usable = |one: &Reusable| one.has_tls == has_tls && one.sender.is_ready();
-        let at = idle.iter().rposition(|one| is_usable(one) && one.is_fresh())?;
-        Some(idle.remove(at).sender)
+        let index = idle.iter().rposition(|connection| {
+            connection.has_tls == has_tls && connection.sender.is_ready() && connection.is_fresh()
+        })?;
+        Some(idle.remove(index).sender)
     }
 }
 
@@ -220,14 +223,15 @@ impl Admission {
         body: Body,
     ) -> Result<(Response<Incoming>, Lease), Cause> {
         let has_body = !body.is_end_stream();
-        let has_login = headers::has_connection_login(&head.headers, AUTHORIZATION);
+        let sends_login = headers::has_connection_login(&head.headers, AUTHORIZATION);
         let response = self.sender.send(head, body).await?;
+
         // A server that rejects or redirects a request may leave its body unread, and then close
         // the connection without notice.
         let may_close = has_body && response.status().as_u16() >= 300;
         // The next client on this connection would inherit the login.
         let has_login =
-            has_login || headers::has_connection_login(response.headers(), WWW_AUTHENTICATE);
+            sends_login || headers::has_connection_login(response.headers(), WWW_AUTHENTICATE);
         if let Sender::Http1(sender) = self.sender
             && !may_close
             && !has_login

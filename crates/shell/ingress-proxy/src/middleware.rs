@@ -200,7 +200,11 @@ impl Step {
 impl Chain {
     /// Returns `None` for a route without middleware.
     pub(crate) fn of(route: &Route) -> Option<Arc<Self>> {
-        let keys = Some(&route.options.middlewares).filter(|keys| !keys.is_empty())?;
+        let keys = &route.options.middlewares;
+        if keys.is_empty() {
+            return None;
+        }
+
         let parsed = middleware::parse(keys).ok();
         let steps: Option<Vec<_>> = parsed.and_then(|all| all.into_iter().map(Step::new).collect());
         Some(Arc::new(Self(steps.unwrap_or_else(|| vec![Step::Unknown]))))
@@ -263,6 +267,7 @@ fn redirect(settings: &Redirect, passage: &Passage<'_>, head: &Parts) -> Option<
         Ok(location) => location?,
         Err(TooLong) => return Some(too_long()),
     };
+
     let status = StatusCode::from_u16(settings.status(head.method.as_str()));
     let mut response = plain(status.unwrap_or(StatusCode::FOUND), "");
     let value = HeaderValue::try_from(location).ok();
@@ -275,6 +280,7 @@ fn rewrite(settings: &Rewrite, head: &mut Parts) -> Option<Response<Body>> {
         Ok(new) => new?,
         Err(TooLong) => return Some(too_long()),
     };
+
     // Removing `/api` from `/api../x` must not lead out of a prefix that is added next.
     if path::has_dot_segment(&new.path)
         || path::has_hidden_dot_segment(&new.path)
@@ -282,6 +288,7 @@ fn rewrite(settings: &Rewrite, head: &mut Parts) -> Option<Response<Body>> {
     {
         return Some(plain(StatusCode::BAD_REQUEST, headers::DOT_SEGMENT));
     }
+
     if let Some((name, value)) = new.header {
         headers::set(&mut head.headers, name, value);
     }

@@ -38,10 +38,12 @@ pub fn main() -> io::Result<()> {
     control.local_addr()?;
     let mut pid_file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
     writeln!(pid_file, "{}", std::process::id())?;
+
     // Signals for the daemon's terminal or process group are not meant for the proxy.
     setsid()?;
     prctl::set_name(c"swarmd-proxy")?;
     drop_privileges()?;
+
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let workers = Workers::start(cores)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -62,7 +64,8 @@ fn drop_privileges() -> nix::Result<()> {
 }
 
 pub(crate) async fn run(control: UnixListener, pid_file: File, workers: Workers) {
-    let (proxy, workers) = (Proxy::new(), Arc::new(workers));
+    let proxy = Proxy::new();
+    let workers = Arc::new(workers);
     let controller = Controller {
         proxy: proxy.clone(),
         runtime: Handle::current(),
@@ -70,6 +73,7 @@ pub(crate) async fn run(control: UnixListener, pid_file: File, workers: Workers)
         listeners: BTreeMap::new(),
     };
     std::thread::spawn(move || controller.serve(&control));
+
     let upkeep = async {
         loop {
             sleep(UPKEEP_PERIOD).await;
@@ -96,9 +100,14 @@ struct Controller {
     runtime: Handle,
     /// The workers end with [`run`], which this thread outlives.
     workers: Weak<Workers>,
-    /// The listening sockets and their accept tasks. Only the accept task holds a strong reference
-    /// to its socket, so the port closes when the proxy retires.
-    listeners: BTreeMap<Port, (Weak<OwnedFd>, AbortOnDropHandle<()>)>,
+    listeners: BTreeMap<Port, Listener>,
+}
+
+/// A port on which the proxy accepts connections.
+struct Listener {
+    /// Only the accept task holds a strong reference, so the port closes when the proxy retires.
+    socket: Weak<OwnedFd>,
+    _accept_task: AbortOnDropHandle<()>,
 }
 
 impl Controller {
@@ -115,14 +124,18 @@ impl Controller {
 
     fn answer(&mut self, stream: &UnixStream) -> io::Result<()> {
         let (call, sockets) = control::receive(stream)?;
-        let (mut reply, mut shared) = (Reply::default(), Vec::<Arc<OwnedFd>>::new());
+
+        let mut reply = Reply::default();
+        let mut shared: Vec<Arc<OwnedFd>> = Vec::new();
         match call {
             Call::Ping => {}
             Call::Share => {
                 reply.identity = self.proxy.view().map(|view| view.identity.clone());
-                let open = self.listeners.iter();
-                let open = open.filter_map(|(port, (fd, _))| Some((*port, fd.upgrade()?)));
-                (reply.ports, shared) = open.unzip();
+                (reply.ports, shared) = self
+                    .listeners
+                    .iter()
+                    .filter_map(|(port, listener)| Some((*port, listener.socket.upgrade()?)))
+                    .unzip();
             }
             Call::Configure { table, reachable, identity } => {
                 self.proxy.local_tasks.set(&reachable, &table.tasks);
@@ -138,6 +151,7 @@ impl Controller {
             Call::Drain(task) => reply.open = self.proxy.local_tasks.drain(&task),
             Call::TakeFigures => reply.figures = self.proxy.take_metrics(),
         }
+
         let shared: Vec<_> = shared.iter().map(|fd| fd.as_fd()).collect();
         control::send(stream, &reply, &shared)
     }
@@ -147,14 +161,17 @@ impl Controller {
         let listener = std::net::TcpListener::from(socket.try_clone()?);
         listener.set_nonblocking(true)?;
         let listener = tokio::net::TcpListener::from_std(listener)?;
-        let (socket, proxy) = (Arc::new(socket), self.proxy.clone());
+
+        let socket = Arc::new(socket);
+        let proxy = self.proxy.clone();
         let shared = Arc::downgrade(&socket);
         let workers = self.workers.upgrade().ok_or(io::ErrorKind::NotConnected)?;
         let task = tokio::spawn(async move {
             let _held = socket;
             server::listen(proxy, &workers, port, listener).await;
         });
-        self.listeners.insert(port, (shared, AbortOnDropHandle::new(task)));
+        self.listeners
+            .insert(port, Listener { socket: shared, _accept_task: AbortOnDropHandle::new(task) });
         Ok(())
     }
 }

@@ -77,10 +77,11 @@ pub(crate) fn relay(
     guard: impl Send + 'static,
 ) -> Result<Response<Body>, Cause> {
     let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
-    let protocols = is_upgrade.then(|| headers::upgrade_protocols(response.headers()));
+    let protocols = is_upgrade.then(|| headers::upgrade_protocols(response.headers())).flatten();
     headers::normalize_response(response.headers_mut());
     *response.version_mut() = Version::HTTP_11;
-    let Some(protocols) = protocols else {
+
+    if !is_upgrade {
         let may_end = !matches!(end, StreamEnd::Never) && is_event_stream(response.headers());
         return Ok(response.map(|incoming| {
             if may_end {
@@ -89,7 +90,8 @@ pub(crate) fn relay(
                 body::with_guard(incoming, guard)
             }
         }));
-    };
+    }
+
     let (caller, protocols) = caller.zip(protocols).ok_or(Cause::UnexpectedUpgrade)?;
     let callee = hyper::upgrade::on(&mut response);
     tokio::spawn(async move {

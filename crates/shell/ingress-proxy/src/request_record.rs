@@ -65,7 +65,8 @@ impl RequestFields {
         };
         let header = |name: &str| request.headers().get(name).map(HeaderValue::as_bytes);
         let host = request.uri().host().map(str::as_bytes).or(header(HOST.as_str()));
-        let forwarded_for = header("x-forwarded-for").filter(|_| is_trusted);
+        let forwarded_for = if is_trusted { header("x-forwarded-for") } else { None };
+
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         Self {
             time: now.unwrap_or_default().as_millis() as f64 / 1_000.0,
@@ -87,11 +88,12 @@ impl<'a> RequestRecord<'a> {
         client: IpAddr,
         request: &Request<B>,
     ) -> Self {
-        let entry = Some(entry).filter(|entry| entry.has_access_log);
         Self {
             proxy,
             since: Instant::now(),
-            fields: entry.map(|entry| RequestFields::new(client, entry.trusts(client), request)),
+            fields: entry
+                .has_access_log
+                .then(|| RequestFields::new(client, entry.trusts(client), request)),
             status: STATUS_ABANDONED,
             meter: None,
             task: String::new(),
@@ -117,6 +119,7 @@ impl Drop for RequestRecord<'_> {
         let meter = self.meter.as_ref().unwrap_or(&self.proxy.unmatched);
         let wait = self.since.elapsed();
         meter.record_response(self.status, wait, self.cause);
+
         let Some(fields) = &self.fields else { return };
         let line = Line {
             fields,

@@ -7,7 +7,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Request, Response, StatusCode, Version};
+use http::{Method, Request, Response, StatusCode, Version};
 use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -68,14 +68,17 @@ pub(crate) async fn listen(
 ) {
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let _listening = proxy.connections.token();
+
     let accept = async {
         while let Ok(permit) = permits.clone().acquire_owned().await {
             let Ok((stream, from)) = listener.accept().await else {
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             };
+
             // The worker registers the socket with its own runtime.
-            let (stream, counted) = (stream.into_std(), (permit, proxy.connections.token()));
+            let stream = stream.into_std();
+            let counted = (permit, proxy.connections.token());
             let proxy = proxy.clone();
             workers.spawn(async move {
                 let watched = MonitoredStream {
@@ -84,7 +87,7 @@ pub(crate) async fn listen(
                     _counted: counted,
                     linger: None,
                 };
-                connection(proxy, port, watched, from.ip().to_canonical()).await
+                serve_connection(proxy, port, watched, from.ip().to_canonical()).await
             });
         }
     };
@@ -93,11 +96,17 @@ pub(crate) async fn listen(
 
 /// Returns the client IP address. If the PROXY protocol is enabled, a trusted load balancer must
 /// send its header, and no other peer may.
-async fn client_of(proxy: &Proxy, io: &mut MonitoredStream, peer: IpAddr) -> io::Result<IpAddr> {
-    let speaks = |entry: &ingress_routes::Entry| entry.has_proxy_protocol && entry.trusts(peer);
-    if !proxy.view().is_some_and(|view| view.entry().is_some_and(speaks)) {
+async fn read_client_address(
+    proxy: &Proxy,
+    io: &mut MonitoredStream,
+    peer: IpAddr,
+) -> io::Result<IpAddr> {
+    let expects_header =
+        |entry: &ingress_routes::Entry| entry.has_proxy_protocol && entry.trusts(peer);
+    if !proxy.view().is_some_and(|view| view.entry().is_some_and(expects_header)) {
         return Ok(peer);
     }
+
     let mut bytes = Vec::new();
     loop {
         match proxy_protocol::read(&bytes) {
@@ -112,7 +121,7 @@ async fn client_of(proxy: &Proxy, io: &mut MonitoredStream, peer: IpAddr) -> io:
     }
 }
 
-async fn connection(
+async fn serve_connection(
     proxy: Arc<Proxy>,
     port: Port,
     mut io: MonitoredStream,
@@ -120,12 +129,14 @@ async fn connection(
 ) -> io::Result<()> {
     let address = match port {
         Port::Hop => peer,
-        _ => timeout(HEADER_TIMEOUT, client_of(&proxy, &mut io, peer)).await??,
+        _ => timeout(HEADER_TIMEOUT, read_client_address(&proxy, &mut io, peer)).await??,
     };
+
     io.stream.set_nodelay(true)?;
     // Enable TCP keepalive, the only way to detect that the client of an idle WebSocket has
     // vanished.
     SockRef::from(&io.stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_TIME))?;
+
     let has_tls = port != Port::Http;
     let mut handler = Handler {
         proxy,
@@ -136,17 +147,21 @@ async fn connection(
         Box::pin(serve_http1(io, handler)).await;
         return Ok(());
     }
+
     let mut io = timeout(HEADER_TIMEOUT, Box::pin(handshake(&handler.proxy, port, io))).await??;
     let session = io.get_ref().1;
     let is_h2 = session.alpn_protocol() == Some(tls::H2);
     if port == Port::Hop {
-        let certificate = session.peer_certificates().and_then(<[_]>::first);
-        let certificate = certificate.ok_or(io::ErrorKind::PermissionDenied)?;
+        let certificate = session
+            .peer_certificates()
+            .and_then(<[_]>::first)
+            .ok_or(io::ErrorKind::PermissionDenied)?;
         handler.caller = Caller::Proxy(tls::fingerprint(certificate).into());
         // Tells the other proxy that its certificate was accepted.
         io.write_all(&[1]).await?;
         io.flush().await?;
     }
+
     if is_h2 {
         Box::pin(serve_http2(io, handler)).await
     } else {
@@ -180,6 +195,7 @@ async fn serve_http1(io: impl Io, handler: Handler) {
         Caller::Client(_) => builder.max_buf_size(HEADER_BYTES_MAX as usize),
         Caller::Proxy(_) => builder.max_headers(200),
     };
+
     let connection = builder.serve_connection(TokioIo::new(io), handler);
     tokio::select! {
         _ = connection.with_upgrades() => {}
@@ -188,7 +204,9 @@ async fn serve_http1(io: impl Io, handler: Handler) {
 }
 
 async fn serve_http2(io: impl Io, handler: Handler) {
-    let (activity, proxy) = (handler.activity.clone(), handler.proxy.clone());
+    let activity = handler.activity.clone();
+    let proxy = handler.proxy.clone();
+
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder.timer(TokioTimer::new());
     match handler.caller {
@@ -207,12 +225,15 @@ async fn serve_http2(io: impl Io, handler: Handler) {
             .max_pending_accept_reset_streams(usize::MAX)
             .max_local_error_reset_streams(None),
     };
+
     let mut connection = pin!(builder.serve_connection(TokioIo::new(io), handler));
     tokio::select! {
         _ = connection.as_mut() => return,
         timed_out = activity.timed_out(true) => if timed_out == TimeoutKind::Slow { return },
         () = proxy.retired.cancelled() => {}
     }
+
+    // The connection is idle or the proxy has retired. Open streams may still finish.
     connection.as_mut().graceful_shutdown();
     let given_up = async {
         sleep(HEADER_TIMEOUT).await;
@@ -230,19 +251,22 @@ impl hyper::service::Service<Request<Incoming>> for Handler {
     type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
-        let (busy, proxy, caller) =
-            (self.activity.begin(), self.proxy.clone(), self.caller.clone());
+        let busy = self.activity.begin();
+        let proxy = self.proxy.clone();
+        let caller = self.caller.clone();
+
         let is_http1 = request.version() < Version::HTTP_2;
-        let is_head = request.method() == http::Method::HEAD;
+        let is_head = request.method() == Method::HEAD;
         let has_body = !request.body().is_end_stream();
         let is_shared = matches!(caller, Caller::Proxy(_));
+
         Box::pin(async move {
             let mut response = match caller {
                 Caller::Client(client) => entry::serve(&proxy, client, request).await,
                 Caller::Proxy(peer) => hop_server::serve(&proxy, &peer, request).await,
             };
             if is_head && !is_http1 {
-                crate::body::omit_for_head(&mut response);
+                body::omit_for_head(&mut response);
             }
 
             // A retired proxy closes an HTTP/1.1 connection after a response. Closing it while it
@@ -251,6 +275,7 @@ impl hyper::service::Service<Request<Incoming>> for Handler {
             if is_http1 && !is_tunnel && proxy.retired.is_cancelled() {
                 headers::set(response.headers_mut(), "connection", "close");
             }
+
             busy.set_uploading(is_http1 && has_body && !is_tunnel);
             Ok(response.map(|body| {
                 if is_shared {

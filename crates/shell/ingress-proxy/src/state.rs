@@ -166,7 +166,9 @@ impl Proxy {
     }
 
     pub(crate) fn take_metrics(&self) -> ProxyMetrics {
-        let (view, (log, log_dropped)) = (self.view(), self.log.take());
+        let view = self.view();
+        let (log, log_dropped) = self.log.take();
+
         let pools = view.iter().flat_map(|view| view.routes.iter());
         let meters = pools.map(|(_, pool)| &pool.meter).chain([&self.unmatched]);
         let loads = view.iter().flat_map(|view| &view.loads);
@@ -189,15 +191,10 @@ impl Proxy {
         table: Table,
         identity: KeyedChain,
     ) -> Result<Vec<String>, BoxError> {
-        let old = self.view();
-        let old = old.as_deref().filter(|old| old.identity == identity);
-        let mut links = HashMap::new();
-        for (node, peer) in &table.peers {
-            let known = old.and_then(|old| old.links.get(node));
-            let known = known.filter(|link| link.leads_to(peer)).cloned();
-            let link = known.unwrap_or_else(|| Arc::new(HopClient::new(peer, &identity)));
-            links.insert(node.clone(), link);
-        }
+        let previous_view = self.view();
+        let old = previous_view.as_deref().filter(|old| old.identity == identity);
+        let links = links_to_peers(&table, &identity, old);
+
         let mut pools =
             PoolBuilder { node: &table.node, links: &links, loads: HashMap::new(), old };
         let routes = table.entry.iter().flat_map(|entry| &entry.routes);
@@ -208,11 +205,17 @@ impl Proxy {
         }
         let routes = Matcher::new(routes.map(|route| (route.clone(), pools.pool(route))));
         let loads = pools.loads;
+
         let load =
             |entry| Certificates::load(entry, old.map(|old| &old.certificates), &self.sessions);
         let (certificates, problems) = table.entry.as_ref().map(load).unwrap_or_default();
-        let callers = table.peers.values().filter(|peer| peer.is_entry);
-        let callers = callers.map(|peer| peer.fingerprint.clone()).collect();
+
+        let callers = table
+            .peers
+            .values()
+            .filter(|peer| peer.is_entry)
+            .map(|peer| peer.fingerprint.clone())
+            .collect();
         self.view.send_replace(Some(Arc::new(View {
             hop: tls::hop_server(&identity, callers)?,
             table,
@@ -235,12 +238,13 @@ impl Proxy {
         local: IpAddr,
     ) -> Option<Arc<ServerConfig>> {
         let name = name.map(|name| name.trim_end_matches('.'));
-        let own = match name {
+        let configured = match name {
             Some(name) => view.certificates.for_name(name),
             None => view.certificates.for_address(local),
         };
+
         let generate = || tls::public(&tls::generate_identity().ok()?, self.sessions.clone()).ok();
-        own.or_else(|| {
+        configured.or_else(|| {
             view.routes.of_host(name.unwrap_or_default()).next()?;
             self.placeholder.get_or_init(generate).clone()
         })
@@ -254,6 +258,23 @@ impl Proxy {
             link.sweep();
         }
     }
+}
+
+/// Returns a client for each proxy of a table. Those of the old view keep their connections.
+fn links_to_peers(
+    table: &Table,
+    identity: &KeyedChain,
+    old: Option<&View>,
+) -> HashMap<String, Arc<HopClient>> {
+    let mut links = HashMap::new();
+    for (node, peer) in &table.peers {
+        let link = match old.and_then(|old| old.links.get(node)) {
+            Some(known) if known.leads_to(peer) => known.clone(),
+            _ => Arc::new(HopClient::new(peer, identity)),
+        };
+        links.insert(node.clone(), link);
+    }
+    links
 }
 
 /// Builds the pools of a new view, with the counters and the middleware of the old one.
@@ -272,7 +293,9 @@ impl PoolBuilder<'_> {
             } else {
                 Some(self.links.get(&backend.node)?.clone())
             };
-            let (task, upstream) = (backend.task.clone(), backend.upstream.unwrap_or(default));
+
+            let task = backend.task.clone();
+            let upstream = backend.upstream.unwrap_or(default);
             let known = self.old.and_then(|old| old.loads.get(&task)).cloned();
             let load = self.loads.entry(task.clone());
             Some(Endpoint {
@@ -295,9 +318,13 @@ impl PoolBuilder<'_> {
             }
             Target::Redirect(_) => Vec::new(),
         };
-        for endpoint in endpoints.iter_mut().filter(|_| route.owner.is_sticky) {
-            endpoint.cookie = sticky::cookie(route, &endpoint.task);
+        if route.owner.is_sticky {
+            for endpoint in &mut endpoints {
+                endpoint.cookie = sticky::cookie(route, &endpoint.task);
+            }
         }
+
+        // A route that stays keeps its counters, its waiting requests and its remembered logins.
         let siblings = self.old.map(|old| old.routes.with_host(&route.host));
         let before = (siblings.unwrap_or_default().iter())
             .find(|(other, _)| other.owner.id == route.owner.id && other.is_same_as(route));

@@ -2,6 +2,9 @@
 //!
 //! A proxy has the files `NAME.sock` and `NAME.pid` in one directory. `NAME` begins with the build
 //! of its program. A proxy without a PID file is retired, and still finishes its requests.
+//!
+//! The daemon calls [`Supervisor::reconcile`] periodically. It retires the proxy of an older build
+//! only after the new one has its table and its sockets. See `design/ingress.md`.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -71,10 +74,24 @@ pub struct Supervisor {
     listeners: BTreeMap<Port, TcpListener>,
     /// Caches the processes that occupy needed ports, because finding one scans all processes.
     port_owners: BTreeMap<SocketAddr, Option<String>>,
-    /// The current proxy's name, the configuration that it last received, and its errors.
-    applied: Option<(String, ProxyConfig, Vec<String>)>,
+    applied: Option<Applied>,
     /// When a proxy recently ended by itself.
     crashes: Vec<Instant>,
+}
+
+/// The configuration that the current proxy last received.
+struct Applied {
+    proxy: String,
+    config: ProxyConfig,
+    /// The errors that the proxy found in it.
+    problems: Vec<String>,
+}
+
+/// The result of opening and closing ports.
+struct Bound {
+    has_changed: bool,
+    /// Why some ports are not open.
+    problems: Vec<String>,
 }
 
 fn call(
@@ -154,7 +171,9 @@ impl Supervisor {
     /// Adopts the sockets and the identity of a running proxy, and cleans up after proxies that
     /// have exited. Returns the names of the running ones.
     fn discover(&mut self) -> io::Result<Vec<String>> {
-        let (mut running, mut failure) = (names(&self.dir), None);
+        let mut running = names(&self.dir);
+        let mut failure = None;
+
         running.retain(|name| {
             let adopts = self.identity.is_none() && pid_file(&self.dir, name).exists();
             let request = if adopts { Call::Share } else { Call::Ping };
@@ -165,12 +184,7 @@ impl Supervisor {
                     self.listeners.extend(reply.ports.into_iter().zip(sockets));
                 }
                 Err(error) if has_ended(&error) => {
-                    if fs::remove_file(pid_file(&self.dir, name)).is_ok() {
-                        let output = fs::read_to_string(self.dir.join("log")).unwrap_or_default();
-                        tracing::warn!(output, "the ingress proxy has ended; restarting it");
-                        self.crashes.push(Instant::now());
-                    }
-                    let _tried_again = fs::remove_file(self.dir.join(format!("{name}.sock")));
+                    self.clean_up_after(name);
                     return false;
                 }
                 // The proxy must not be retired before it has handed over its sockets.
@@ -182,6 +196,16 @@ impl Supervisor {
         failure.map_or(Ok(running), Err)
     }
 
+    /// Removes the files of a proxy that has exited. Unless it was retired, that is a crash.
+    fn clean_up_after(&mut self, name: &str) {
+        if fs::remove_file(pid_file(&self.dir, name)).is_ok() {
+            let output = fs::read_to_string(self.dir.join("log")).unwrap_or_default();
+            tracing::warn!(output, "the ingress proxy has ended; restarting it");
+            self.crashes.push(Instant::now());
+        }
+        let _tried_again = fs::remove_file(self.dir.join(format!("{name}.sock")));
+    }
+
     /// Ensures that a proxy of this build runs with the given configuration. Call it periodically.
     ///
     /// # Errors
@@ -189,22 +213,26 @@ impl Supervisor {
     pub fn reconcile(&mut self, desired: &ProxyConfig) -> io::Result<ProxyStatus> {
         let mut others = self.discover()?;
         let is_serving = |name: &String| pid_file(&self.dir, name).exists();
-        let own = others.iter().position(|name| name.starts_with(&self.build) && is_serving(name));
+        let current =
+            others.iter().position(|name| name.starts_with(&self.build) && is_serving(name));
+
         let identity = match &self.identity {
             Some(identity) => identity.clone(),
             None => tls::generate_identity().map_err(io::Error::other)?,
         };
         self.identity = Some(identity.clone());
         let fingerprint = tls::fingerprint_of(&identity);
-        let (has_other_sockets, mut problems) = self.bind(&desired.table);
-        let name = match own {
-            Some(at) => others.swap_remove(at),
+
+        let Bound { has_changed: has_other_sockets, mut problems } = self.bind(&desired.table);
+        let name = match current {
+            Some(index) => others.swap_remove(index),
             None => self.start()?,
         };
-        let applied = self.applied.take().filter(|(applied, ..)| *applied == name);
+
+        let applied = self.applied.take().filter(|applied| applied.proxy == name);
         let must_listen = has_other_sockets || applied.is_none();
         let proxy_problems = match applied {
-            Some((_, applied, proxy_problems)) if applied == *desired => proxy_problems,
+            Some(applied) if applied.config == *desired => applied.problems,
             _ => {
                 let configure = configuration(desired, identity);
                 for other in &others {
@@ -213,33 +241,39 @@ impl Supervisor {
                 call(&self.dir, &name, &configure, &[])?.0.problems
             }
         };
+
         if must_listen {
             let (ports, sockets): (_, Vec<_>) =
                 self.listeners.iter().map(|(port, socket)| (*port, socket.as_fd())).unzip();
             call(&self.dir, &name, &Call::Listen(ports), &sockets)?;
         }
+
+        // The current proxy accepts connections now, so the others can retire.
         for other in others {
             if fs::remove_file(pid_file(&self.dir, &other)).is_ok() {
                 tracing::info!("replaced the ingress proxy; the old one finishes its requests");
             }
         }
+
         problems.extend(proxy_problems.iter().cloned());
-        self.crashes.retain(|at| at.elapsed() < CRASH_WINDOW);
+        self.crashes.retain(|crash| crash.elapsed() < CRASH_WINDOW);
         if self.crashes.len() >= CRASHES_MIN {
             problems.push("the proxy crashes repeatedly; see the daemon's log".to_owned());
         }
-        self.applied = Some((name, desired.clone(), proxy_problems));
+        self.applied =
+            Some(Applied { proxy: name, config: desired.clone(), problems: proxy_problems });
         Ok(ProxyStatus { fingerprint, problems })
     }
 
-    /// Opens and closes ports. Returns whether any changed, and why some are not open.
-    fn bind(&mut self, table: &Table) -> (bool, Vec<String>) {
+    /// Opens the ports that a table needs, and closes the others.
+    fn bind(&mut self, table: &Table) -> Bound {
         let mut desired = BTreeMap::from([(Port::Hop, self.addresses.hop)]);
         if let Some(entry) = &table.entry {
-            let at = |port| SocketAddr::new(self.addresses.public, port);
-            desired.insert(Port::Http, at(entry.http_port));
-            desired.insert(Port::Https, at(entry.https_port));
+            let public = |port| SocketAddr::new(self.addresses.public, port);
+            desired.insert(Port::Http, public(entry.http_port));
+            desired.insert(Port::Https, public(entry.https_port));
         }
+
         let before = self.listeners.len();
         self.listeners.retain(|port, socket| {
             let both = socket.local_addr().ok().zip(desired.get(port));
@@ -248,15 +282,17 @@ impl Supervisor {
                 bound == *desired || (are_any && bound.port() == desired.port())
             })
         });
-        let (mut has_changed, mut problems) = (self.listeners.len() != before, Vec::new());
+        let mut has_changed = self.listeners.len() != before;
+
+        let mut problems = Vec::new();
         desired.retain(|port, _| !self.listeners.contains_key(port));
         let mut known = std::mem::take(&mut self.port_owners);
         for (port, address) in desired {
             match listen(address) {
                 Ok(socket) => has_changed |= self.listeners.insert(port, socket).is_none(),
                 Err(why) => {
-                    let port_owner = known.remove(&address);
-                    let port_owner = port_owner.unwrap_or_else(|| port_owner::of(address));
+                    let port_owner =
+                        known.remove(&address).unwrap_or_else(|| port_owner::of(address));
                     let why = match &port_owner {
                         Some(program) => format!("{program} listens on it"),
                         None => why.to_string(),
@@ -266,7 +302,7 @@ impl Supervisor {
                 }
             }
         }
-        (has_changed, problems)
+        Bound { has_changed, problems }
     }
 
     fn start(&self) -> io::Result<String> {
@@ -300,6 +336,7 @@ fn listen(mut address: SocketAddr) -> io::Result<TcpListener> {
         }
         other => other?,
     };
+
     if address.is_ipv6() {
         socket.set_only_v6(false)?;
     }

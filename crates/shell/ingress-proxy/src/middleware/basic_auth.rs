@@ -72,23 +72,23 @@ impl BasicAuth {
             Some(header) => self.identify(proxy, header).await,
             None => Ok(None),
         };
-        let (status, text, name, value) = match user {
+
+        match user {
             Ok(Some(user)) => {
                 self.admit(user, head);
-                return None;
+                None
             }
             Ok(None) => {
-                let (status, value) = (StatusCode::UNAUTHORIZED, self.challenge.clone());
-                (status, "a login is required\n", WWW_AUTHENTICATE, value)
+                let mut response = plain(StatusCode::UNAUTHORIZED, "a login is required\n");
+                response.headers_mut().insert(WWW_AUTHENTICATE, self.challenge.clone());
+                Some(response)
             }
             Err(Busy) => {
-                let (status, value) = (StatusCode::TOO_MANY_REQUESTS, HeaderValue::from(1));
-                (status, "too many logins\n", RETRY_AFTER, value)
+                let mut response = plain(StatusCode::TOO_MANY_REQUESTS, "too many logins\n");
+                response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(1));
+                Some(response)
             }
-        };
-        let mut response = plain(status, text);
-        response.headers_mut().insert(name, value);
-        Some(response)
+        }
     }
 
     fn admit(&self, user: usize, head: &mut Parts) {
@@ -103,6 +103,7 @@ impl BasicAuth {
         }
     }
 
+    /// Returns the position of the user whose correct login a header has.
     async fn identify(&self, proxy: &Proxy, header: &HeaderValue) -> Result<Option<usize>, Busy> {
         let key: [u8; 32] = Sha256::digest(header).into();
         let remembered = || lock(&self.known).get(&key).copied();
@@ -112,12 +113,14 @@ impl BasicAuth {
         let Some((name, password)) = credentials(header) else {
             return Ok(None);
         };
+
         let _waiting = self.waiting.try_acquire().or(Err(Busy))?;
         let _turn = self.turn.acquire().await.or(Err(Busy))?;
         // A browser sends many requests at once with a new login.
         if let Some(user) = remembered() {
             return Ok(Some(user));
         }
+
         let users = &self.settings.users;
         let user = users.iter().position(|(known, _)| known.as_bytes() == name);
         // An unknown name takes as long as a wrong password.
@@ -127,8 +130,10 @@ impl BasicAuth {
             let _held_even_if_the_client_leaves = permit;
             password::verify(&password, &hash)
         });
-        let is_correct = verified.await.unwrap_or(false);
-        let user = user.filter(|_| is_correct);
+        if !verified.await.unwrap_or(false) {
+            return Ok(None);
+        }
+
         if let Some(user) = user {
             lock(&self.known).insert(key, user);
         }

@@ -34,7 +34,8 @@ pub(super) fn is_accepted(head: &Parts) -> bool {
 }
 
 pub(super) fn apply(settings: &Compress, is_accepted: bool, response: &mut Response<Body>) {
-    let (status, size) = (response.status().as_u16(), response.body().size_hint());
+    let status = response.status().as_u16();
+    let size = response.body().size_hint();
     let headers = response.headers_mut();
     let kind = headers.get(CONTENT_TYPE).and_then(|v| v.to_str().ok());
     if !is_accepted
@@ -45,10 +46,12 @@ pub(super) fn apply(settings: &Compress, is_accepted: bool, response: &mut Respo
     {
         return;
     }
+
     add_vary(headers, "Accept-Encoding");
     if size.exact().is_some_and(|size| size < settings.min_size.max(1)) {
         return;
     }
+
     headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     headers.remove(CONTENT_LENGTH);
     headers.remove(ACCEPT_RANGES);
@@ -57,6 +60,7 @@ pub(super) fn apply(settings: &Compress, is_accepted: bool, response: &mut Respo
     if let Some(weak) = tag.filter(|tag| tag.starts_with('"')).map(|tag| format!("W/{tag}")) {
         headers::set(headers, "etag", &weak);
     }
+
     *response.body_mut() = Body::new(Gzip {
         plain: std::mem::take(response.body_mut()),
         encoder: Some(GzEncoder::new(Vec::new(), Compression::new(LEVEL))),
@@ -103,6 +107,7 @@ impl HttpBody for Gzip {
                     this.is_flushed = true;
                 }
             }
+
             let output = std::mem::take(encoder.get_mut());
             if has_ended {
                 this.encoder = None;
@@ -111,6 +116,6 @@ impl HttpBody for Gzip {
                 return Poll::Ready(Some(Ok(Frame::data(output.into()))));
             }
         }
-        Poll::Ready(this.trailers.take().map(|all| Ok(Frame::trailers(all))))
+        Poll::Ready(this.trailers.take().map(|trailers| Ok(Frame::trailers(trailers))))
     }
 }

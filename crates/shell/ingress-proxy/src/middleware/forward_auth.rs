@@ -72,13 +72,16 @@ impl ForwardAuth {
             let text = "the authentication service did not answer\n";
             return Some(plain(StatusCode::SERVICE_UNAVAILABLE, text));
         };
+
         let (answer, body) = answer.into_parts();
         if answer.status.is_success() {
             self.admit(&answer.headers, passage, &mut head.headers);
             return None;
         }
+
         let mut response = Response::new(body::whole(body));
-        (*response.status_mut(), *response.headers_mut()) = (answer.status, answer.headers);
+        *response.status_mut() = answer.status;
+        *response.headers_mut() = answer.headers;
         Some(response)
     }
 
@@ -86,14 +89,18 @@ impl ForwardAuth {
     /// trusted proxy's own claims, because services decide by it.
     fn question(&self, passage: &Passage<'_>, head: &Parts) -> Parts {
         let (mut question, ()) = Request::new(()).into_parts();
-        (question.uri, question.headers) = (self.target.clone(), head.headers.clone());
-        let (sent, wanted) = (&mut question.headers, &self.settings.request_headers);
+        question.uri = self.target.clone();
+        question.headers = head.headers.clone();
+
+        let sent = &mut question.headers;
+        let wanted = &self.settings.request_headers;
         headers::remove_where(sent, |name| {
-            let is_wanted = |one: &String| one.eq_ignore_ascii_case(name);
+            let is_wanted = |listed: &String| listed.eq_ignore_ascii_case(name);
             header_name::starts_with(name, "x-original-")
-                || [CONNECTION, CONTENT_LENGTH, TE, UPGRADE].iter().any(|own| own == name)
+                || [CONNECTION, CONTENT_LENGTH, TE, UPGRADE].iter().any(|framing| framing == name)
                 || !(wanted.is_empty() || wanted.iter().any(is_wanted))
         });
+
         let host = head.headers.get(HOST).and_then(|host| host.to_str().ok());
         let scheme = if passage.is_secure { "https" } else { "http" };
         for (name, value) in [
@@ -116,6 +123,7 @@ impl ForwardAuth {
                 request.append(name, value.clone());
             }
         }
+
         for cookie in answer.get_all(SET_COOKIE) {
             let name = cookie.as_bytes().split(|byte| *byte == b'=').next();
             if (self.settings.cookies.iter()).any(|wanted| Some(wanted.as_bytes()) == name) {
@@ -133,7 +141,9 @@ impl ForwardAuth {
     ) -> Option<Response<Bytes>> {
         let upstream =
             Upstream { port: self.settings.port, h2c: false, tls: self.settings.is_https };
-        let (mut tried, payload) = (Vec::new(), Payload::Whole(Bytes::new()));
+        let mut tried = Vec::new();
+        let payload = Payload::Whole(Bytes::new());
+
         loop {
             let view = proxy.view()?;
             let endpoints = view.auth_services.get(service)?;
@@ -142,7 +152,9 @@ impl ForwardAuth {
                 tried.clear();
                 continue;
             };
-            let (endpoint, _counted) = (endpoint.with_upstream(upstream), endpoint.load.count());
+
+            let endpoint = endpoint.with_upstream(upstream);
+            let _counted = endpoint.load.count();
             match send(proxy, &endpoint, question.clone(), &payload).await {
                 Ok((response, _held)) => return read(response).await,
                 Err(_) => endpoint.load.fail(),

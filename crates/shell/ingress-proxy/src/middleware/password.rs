@@ -23,6 +23,7 @@ pub(super) fn verify(password: &[u8], hash: &str) -> bool {
         }
         None => return false,
     };
+
     // The time that it takes to compare digests says nothing about the hashes.
     Sha256::digest(computed) == Sha256::digest(hash)
 }
@@ -32,6 +33,7 @@ fn md5_crypt(password: &[u8], magic: &str, salt: &str) -> String {
     const DIGITS: &[u8] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
     const ORDER: [&[usize]; 6] =
         [&[0, 6, 12], &[1, 7, 13], &[2, 8, 14], &[3, 9, 15], &[4, 10, 5], &[11]];
+
     let salt_bytes = salt.as_bytes();
     let alternate = Md5::digest([password, salt_bytes, password].concat());
     let mut input = [password, magic.as_bytes(), salt_bytes].concat();
@@ -41,6 +43,7 @@ fn md5_crypt(password: &[u8], magic: &str, salt: &str) -> String {
         input.push(if bits & 1 == 1 { 0 } else { password[0] });
         bits >>= 1;
     }
+
     let mut sum = Md5::digest(input);
     for round in 0..1_000 {
         let (first, last) = match round % 2 {
@@ -51,6 +54,8 @@ fn md5_crypt(password: &[u8], magic: &str, salt: &str) -> String {
         let again = if round % 7 == 0 { &[] } else { password };
         sum = Md5::digest([first, salt, again, last].concat());
     }
+
+    // The format has its own Base64, with the bytes in this order.
     let mut hash = format!("{magic}{salt}$");
     for group in ORDER {
         let bits = group.iter().fold(0, |bits, at| bits << 8 | usize::from(sum[*at]));
