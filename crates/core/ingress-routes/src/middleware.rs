@@ -95,6 +95,7 @@ impl Compress {
             "application/gzip",
             "application/zstd",
         ];
+
         let kind = content_type.split(';').next().unwrap_or_default().trim();
         let is_in = |kinds: &[String]| kinds.iter().any(|one| one.eq_ignore_ascii_case(kind));
         let is_skipped = kind != "image/svg+xml" && SKIPPED.iter().any(|s| kind.starts_with(s));
@@ -127,6 +128,7 @@ pub fn parse(keys: &[MiddlewareKey]) -> Result<Vec<Middleware>> {
     if keys.len() > KEYS_MAX || bytes > BYTES_MAX {
         return Err(format!("a route can have {KEYS_MAX} middleware keys with 32 KiB of values"));
     }
+
     let build = |mut options: Options<'_>| {
         let built = build(&mut options).and_then(|built| options.finish().map(|()| built));
         built.map_err(|why| format!("{}: {why}", options.kind))
@@ -199,6 +201,7 @@ fn size(text: &str) -> Result<u64> {
 fn rate_limit(value: &str, options: &mut Options<'_>) -> Result<RateLimit> {
     const PERIOD_MAX: Duration = Duration::from_secs(24 * 60 * 60);
     const REFILL_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
     let (count, period) = value.split_once('/').unwrap_or((value, "s"));
     let period = match period.trim() {
         "s" | "sec" | "second" => duration("1s"),
@@ -207,15 +210,23 @@ fn rate_limit(value: &str, options: &mut Options<'_>) -> Result<RateLimit> {
         "d" | "day" => duration("1d"),
         other => duration(other),
     };
-    let rate = (count.trim().parse::<NonZeroU32>().ok()).zip(period.filter(|p| *p <= PERIOD_MAX));
-    let rate = rate.map(|(count, period)| (count, period / count.get()));
-    let Some((count, interval)) = rate.filter(|(_, interval)| !interval.is_zero()) else {
+
+    let rate = || {
+        let count = count.trim().parse::<NonZeroU32>().ok()?;
+        let interval = period.filter(|period| *period <= PERIOD_MAX)? / count.get();
+        (!interval.is_zero()).then_some(RateLimit { interval, burst: count })
+    };
+    let Some(RateLimit { interval, burst: default_burst }) = rate() else {
         return Err(format!(
             "{value:?} is not a rate such as 100/s or 30/5m, with a period of at most a day"
         ));
     };
-    let burst = options.take("burst").map_or(Ok(count), str::parse).ok();
-    let burst = burst.filter(|burst| interval * burst.get() <= REFILL_MAX);
-    let burst = burst.ok_or("burst must be from 1 to the number of requests in a year")?;
+
+    let burst = options
+        .take("burst")
+        .map_or(Ok(default_burst), str::parse)
+        .ok()
+        .filter(|burst| interval * burst.get() <= REFILL_MAX)
+        .ok_or("burst must be from 1 to the number of requests in a year")?;
     Ok(RateLimit { interval, burst })
 }

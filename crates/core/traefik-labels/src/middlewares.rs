@@ -190,7 +190,10 @@ fn intersect(first: &str, second: &str) -> Result<String, String> {
         let all: Option<Vec<Network>> = text.split(' ').map(network::parse).collect();
         all.ok_or("or an earlier allow list has an invalid network")
     };
-    let (first, second) = (parse(first)?, parse(second)?);
+    let first = parse(first)?;
+    let second = parse(second)?;
+
+    // Two networks either are disjoint, or one contains the other.
     let pairs = first.iter().flat_map(|a| second.iter().map(move |b| (*a, *b)));
     let common = pairs.filter_map(|(a, b)| {
         let (wide, narrow) = if a.1 <= b.1 { (a, b) } else { (b, a) };
@@ -225,6 +228,7 @@ impl Definition {
         };
         this.rest.remove(&this.kind);
         this.convert()?;
+
         let is_ignored = |path: &&String| IGNORED.iter().any(|start| path.starts_with(start));
         match this.rest.keys().find(|path| !is_ignored(path)) {
             Some(path) => Err(format!("has the option {path}, which the ingress does not have")),
@@ -336,6 +340,7 @@ impl Definition {
         if list(&users).any(|user| user.contains(' ')) {
             return Err("has a user with a space in its name or hash".to_owned());
         }
+
         self.push("basic-auth", words(&users));
         let realm = self.take("realm").unwrap_or("traefik".to_owned());
         self.push("basic-auth.realm", realm);
@@ -380,10 +385,12 @@ impl Definition {
                 }
             }
         }
+
         if self.is_set("sslredirect")? {
             self.push("redirect-scheme", "https");
             self.push("redirect-scheme.permanent", "");
         }
+
         // The first key for a header wins, and a custom value beats a fixed one.
         for (option, name, fixed) in SECURITY_HEADERS.into_iter().rev() {
             let value = match fixed {
@@ -399,27 +406,28 @@ impl Definition {
 
     fn hsts(&mut self) -> Result<(), String> {
         let seconds = self.take("stsseconds").filter(|seconds| seconds != "0");
-        let (is_forced, has_subdomains) =
-            (self.is_set("forcestsheader")?, self.is_set("stsincludesubdomains")?);
+        let is_forced = self.is_set("forcestsheader")?;
+        let has_subdomains = self.is_set("stsincludesubdomains")?;
         let is_preloaded = self.is_set("stspreload")?;
-        match seconds {
-            Some(seconds) if is_forced => {
-                let subdomains = if has_subdomains { "; includeSubDomains" } else { "" };
-                let preload = if is_preloaded { "; preload" } else { "" };
-                let header = format!("Strict-Transport-Security: max-age={seconds}");
-                self.push("response-header", format!("{header}{subdomains}{preload}"));
-            }
-            Some(seconds) => {
-                self.push("hsts", seconds);
-                for (is_set, key) in
-                    [(has_subdomains, "hsts.subdomains"), (is_preloaded, "hsts.preload")]
-                {
-                    if is_set {
-                        self.push(key, "");
-                    }
-                }
-            }
-            None => {}
+        let Some(seconds) = seconds else {
+            return Ok(());
+        };
+
+        // The key `hsts` sends nothing over plain HTTP.
+        if is_forced {
+            let subdomains = if has_subdomains { "; includeSubDomains" } else { "" };
+            let preload = if is_preloaded { "; preload" } else { "" };
+            let header = format!("Strict-Transport-Security: max-age={seconds}");
+            self.push("response-header", format!("{header}{subdomains}{preload}"));
+            return Ok(());
+        }
+
+        self.push("hsts", seconds);
+        if has_subdomains {
+            self.push("hsts.subdomains", "");
+        }
+        if is_preloaded {
+            self.push("hsts.preload", "");
         }
         Ok(())
     }
@@ -428,6 +436,7 @@ impl Definition {
         if !self.rest.keys().any(|path| path.starts_with("headers.accesscontrol")) {
             return Ok(());
         }
+
         let origins = words(&self.take("accesscontrolalloworiginlist").unwrap_or_default());
         // Traefik compares origins as text, so one without a scheme never matches.
         let origins = origins.split(' ').filter(|o| o.contains("://") || ["*", "null"].contains(o));

@@ -1,4 +1,8 @@
 //! Translates the routers of one service.
+//!
+//! A router's rule gives one route for each host. Its other options give a *model*, the keys that
+//! those routes share. If there can be no model, the routes become *denials*, which refuse their
+//! requests. See `design/ingress.md`.
 
 use std::cmp::Reverse;
 
@@ -45,6 +49,7 @@ pub(crate) fn translate(service: &Service, context: Context<'_>) -> Translation 
     if labels.is_empty() || labels.is_enabled() == Some(false) {
         return translator.result;
     }
+
     let obstacle = match translator.find_proxies() {
         Ok(true) => match &labels.unknown {
             Some(key) => Some(format!("Traefik has no label {key}").into()),
@@ -53,9 +58,10 @@ pub(crate) fn translate(service: &Service, context: Context<'_>) -> Translation 
         Ok(false) => return translator.result,
         Err(cause) => Some(cause.into()),
     };
+
     let mut is_understood = true;
     for (name, options) in &labels.routers {
-        is_understood &= translator.router(name, options, obstacle.as_ref());
+        is_understood &= translator.add_router(name, options, obstacle.as_ref());
     }
     translator.finish(is_understood)
 }
@@ -70,6 +76,7 @@ fn missing_proxy(service: &Service, context: Context<'_>) -> Option<Failure> {
         );
         return service.stack.is_some().then(|| cause.into());
     };
+
     let all = context.proxies.iter().copied().chain([service]);
     let exists = |name: &str| (all.clone()).any(|one| one.settings.is_some() && one.name == name);
     let name = names.into_iter().find(|name| !exists(name))?;
@@ -84,6 +91,15 @@ fn missing_proxy(service: &Service, context: Context<'_>) -> Option<Failure> {
 
 fn value_of<'a>(options: &'a Options, path: &str) -> &'a str {
     options.get(path).map_or("", String::as_str)
+}
+
+/// Returns the priority of a router. As in Traefik, the default is the length of its rule.
+fn priority_of(options: &Options, rule: &str) -> Result<i64, String> {
+    match options.get("priority").map(|text| text.parse()) {
+        None | Some(Ok(0)) => Ok(rule.len() as i64),
+        Some(Ok(priority)) => Ok(priority),
+        Some(Err(_)) => Err("its priority is not a whole number".to_owned()),
+    }
 }
 
 fn has_key(route: &Route, wanted: &str) -> bool {
@@ -130,19 +146,31 @@ impl<'a> Translator<'a> {
     /// Finds the Traefik services of this stack, or else of any, and those that the labels name.
     /// Returns whether the service is exposed at all.
     fn find_proxies(&mut self) -> Result<bool, String> {
-        let (own, labels) = (self.service, &self.service.labels);
-        let all = self.context.proxies.iter().copied().chain([own]);
-        let all = all.filter_map(|one| Some((one, one.settings.as_ref()?)));
-        let has_own = all.clone().any(|(one, _)| one.stack == own.stack);
+        let service = self.service;
+        let labels = &service.labels;
+        let proxies = self
+            .context
+            .proxies
+            .iter()
+            .copied()
+            .chain([service])
+            .filter_map(|proxy| Some((proxy, proxy.settings.as_ref()?)));
+        let stack_has_proxy = proxies.clone().any(|(proxy, _)| proxy.stack == service.stack);
         let named = labels.proxies().unwrap_or_default();
-        let applies =
-            |one: &Service| !has_own || one.stack == own.stack || named.contains(one.name.as_str());
-        let mut is_exposed = labels.is_enabled() == Some(true);
-        for (at, (_, one)) in all.filter(|(one, _)| applies(one)).enumerate() {
-            let exposes = one.exposes(labels)?;
-            is_exposed = exposes || (at > 0 && is_exposed);
-            self.proxies.extend(exposes.then_some(one));
+        let applies = |proxy: &Service| {
+            !stack_has_proxy || proxy.stack == service.stack || named.contains(proxy.name.as_str())
+        };
+
+        let mut has_proxy = false;
+        for (_, settings) in proxies.filter(|(proxy, _)| applies(proxy)) {
+            has_proxy = true;
+            if settings.exposes(labels)? {
+                self.proxies.push(settings);
+            }
         }
+
+        let is_exposed =
+            if has_proxy { !self.proxies.is_empty() } else { labels.is_enabled() == Some(true) };
         if !is_exposed && !labels.routers.is_empty() {
             self.warn(match labels.is_enabled() {
                 None => "its Traefik routers are not served without traefik.enable=true".to_owned(),
@@ -161,7 +189,7 @@ impl<'a> Translator<'a> {
     }
 
     /// Adds the routes of a router. Returns `false` if it is unknown which requests it is for.
-    fn router(&mut self, name: &str, options: &Options, obstacle: Option<&Failure>) -> bool {
+    fn add_router(&mut self, name: &str, options: &Options, obstacle: Option<&Failure>) -> bool {
         let Some(text) = options.get("rule") else {
             self.warn(format!("Traefik router {name:?} has no rule, and is not served"));
             return true;
@@ -171,9 +199,8 @@ impl<'a> Translator<'a> {
             self.warn(format!("Traefik router {name:?} is left out, because it leads to {target}"));
             return true;
         }
-        let priority = options.get("priority").map_or(Ok(0), |text| text.parse::<i64>());
-        let priority = priority.map_err(|_| "its priority is not a whole number".to_owned());
-        let priority = priority.map(|given| if given == 0 { text.len() as i64 } else { given });
+
+        let priority = priority_of(options, text);
         let rule = text.parse::<Rule>().map_err(|why| format!("its rule is invalid: {why}"));
         let routes = match rule.and_then(|rule| by_host(&rule, priority?)) {
             Ok(routes) => routes,
@@ -182,6 +209,7 @@ impl<'a> Translator<'a> {
                 return false;
             }
         };
+
         let model =
             obstacle.map_or_else(|| self.model(name, options, &routes), |why| Err(why.clone()));
         let routes: Vec<_> = match model {
@@ -229,7 +257,7 @@ impl<'a> Translator<'a> {
 
         let target = value_of(options, "service");
         if self.reaches_tasks(&route, options, scheme) {
-            self.target(target, &mut route)?;
+            self.set_target(target, &mut route)?;
         } else if !has_key(&route, "redirect-scheme") && !has_key(&route, "redirect-url") {
             // Such a router commonly keeps a path of another router from being served.
             if target.starts_with("noop@") {
@@ -315,6 +343,7 @@ impl<'a> Translator<'a> {
         let lower = reference.to_ascii_lowercase();
         let (name, provider) = lower.split_once('@').unwrap_or((&lower, "docker"));
         let mut neighbors = self.context.neighbors.iter();
+
         match own.get(name) {
             _ if !["docker", "swarm"].contains(&provider) => {
                 Err(format!("its service {reference:?} is not in labels"))
@@ -332,7 +361,8 @@ impl<'a> Translator<'a> {
         }
     }
 
-    fn target(&mut self, reference: &str, route: &mut Route) -> Result<(), String> {
+    /// Sets the port, the protocol and the stickiness of a route from its router's service.
+    fn set_target(&mut self, reference: &str, route: &mut Route) -> Result<(), String> {
         let options = self.service_options(reference)?.into_iter().flatten();
         for (path, value) in options {
             let option = path.strip_prefix("loadbalancer.").unwrap_or_default();
@@ -355,20 +385,26 @@ impl<'a> Translator<'a> {
                 }
             }
         }
+
         if route.port == 0 {
-            let exposed = self.service.labels.others.get(PORT_LABEL);
-            let exposed = exposed.and_then(|text| text.parse().ok());
-            let known = [exposed, self.service.port].into_iter().flatten();
-            let lowest = known.filter(|port| *port != 0).min();
-            route.port = lowest.unwrap_or(PORT_DEFAULT);
-            if lowest.is_none() {
-                self.warn(format!(
-                    "its Traefik labels name no port, so port {PORT_DEFAULT} is used; set \
-                     traefik.http.services.NAME.loadbalancer.server.port for another"
-                ));
-            }
+            route.port = self.default_port();
         }
         Ok(())
+    }
+
+    /// Returns the lowest port that the service is known to listen on, or else guesses one.
+    fn default_port(&mut self) -> u16 {
+        let exposed = self.service.labels.others.get(PORT_LABEL).and_then(|text| text.parse().ok());
+        let known = [exposed, self.service.port].into_iter().flatten();
+        if let Some(lowest) = known.filter(|port| *port != 0).min() {
+            return lowest;
+        }
+
+        self.warn(format!(
+            "its Traefik labels name no port, so port {PORT_DEFAULT} is used; set \
+             traefik.http.services.NAME.loadbalancer.server.port for another"
+        ));
+        PORT_DEFAULT
     }
 
     fn finish(mut self, is_understood: bool) -> Translation {
@@ -382,34 +418,45 @@ impl<'a> Translator<'a> {
             let cause = "the labels of Traefik 1 are not supported".to_owned();
             self.refuse("frontend", cause.into());
         }
-        let mut all = std::mem::take(&mut self.result.routes);
+
         // A rule that could not be read may have protected any request of the other routers.
-        if let Some(refusal) = self.result.refusals.first().filter(|_| !is_understood) {
-            all = all.into_iter().map(|route| denial(route, refusal)).collect();
+        let mut routes = std::mem::take(&mut self.result.routes);
+        if !is_understood && let Some(refusal) = self.result.refusals.first() {
+            routes = routes.into_iter().map(|route| denial(route, refusal)).collect();
         }
-        // Of two routers for the same requests, the one with the higher priority is kept, and else
-        // the stricter one.
-        let is_denial = |route: &Route| crate::refusal_of(route).is_some();
-        all.sort_by_key(|r| {
-            Reverse((is_denial(r), r.priority, r.is_protected(), r.scheme != Scheme::Both))
-        });
-        let kept = &mut self.result.routes;
-        for mut route in all {
-            let mut same = kept.iter().filter(|other| {
-                (&other.host, &other.rule) == (&route.host, &route.rule)
-                    && other.scheme.overlaps(route.scheme)
-            });
-            match (route.scheme, same.next().map(|other| other.scheme), same.next()) {
-                (_, None, _) => {}
-                (Scheme::Both, Some(Scheme::Https), None) => route.scheme = Scheme::Http,
-                (Scheme::Both, Some(Scheme::Http), None) => route.scheme = Scheme::Https,
-                _ => continue,
-            }
-            kept.push(route);
-        }
-        kept.sort_by_cached_key(Route::address);
+
+        self.result.routes = without_collisions(routes);
         self.result
     }
+}
+
+/// Of two routes for the same requests, keeps a denial, or else the one with the higher priority, or
+/// else the stricter one.
+fn without_collisions(mut routes: Vec<Route>) -> Vec<Route> {
+    routes.sort_by_key(|route| {
+        let is_denial = crate::refusal_of(route).is_some();
+        Reverse((is_denial, route.priority, route.is_protected(), route.scheme != Scheme::Both))
+    });
+
+    let mut kept: Vec<Route> = Vec::new();
+    for mut route in routes {
+        let taken: Vec<_> = kept
+            .iter()
+            .filter(|other| other.host == route.host && other.rule == route.rule)
+            .map(|other| other.scheme)
+            .filter(|scheme| scheme.overlaps(route.scheme))
+            .collect();
+        route.scheme = match (route.scheme, &taken[..]) {
+            (scheme, []) => scheme,
+            (Scheme::Both, [Scheme::Https]) => Scheme::Http,
+            (Scheme::Both, [Scheme::Http]) => Scheme::Https,
+            _ => continue,
+        };
+        kept.push(route);
+    }
+
+    kept.sort_by_cached_key(Route::address);
+    kept
 }
 
 /// Returns whether a route only sends plain requests for any host to HTTPS. The ingress does that

@@ -107,9 +107,9 @@ fn flags(arguments: &[String]) -> Options {
 
 /// Returns the paths in its container at which Traefik looks for its configuration file.
 pub fn static_file_names(arguments: &[String]) -> Vec<String> {
-    let given = flags(arguments).remove("configfile");
-    let given =
-        given.map(|path| format!("/{}", path.trim_start_matches("./").trim_start_matches('/')));
+    let given = flags(arguments)
+        .remove("configfile")
+        .map(|path| format!("/{}", path.trim_start_matches("./").trim_start_matches('/')));
     let directories = ["/etc/traefik", "/root/.config", ""].into_iter();
     let usual =
         directories.flat_map(|d| ["toml", "yaml", "yml"].map(|e| format!("{d}/traefik.{e}")));
@@ -281,14 +281,15 @@ impl Settings {
             all.extend((!value.is_empty()).then(|| format!("--{key}={value}")));
         };
         push("providers.docker.constraints".to_owned(), &self.constraint);
-        for (name, one) in &self.entry_points {
+
+        for (name, entry_point) in &self.entry_points {
             let key = |option: &str| format!("entrypoints.{name}.{option}");
             let flag = |is_set, value| if is_set { value } else { "" };
-            push(key("address"), &format!(":{}", one.port));
-            push(key("asdefault"), flag(one.is_default, "true"));
-            push(key("http.redirections.entrypoint.to"), flag(one.redirects, ":443"));
-            push(key("http.middlewares"), &one.middlewares);
-            push(key("http.tls.options"), &one.tls_options);
+            push(key("address"), &format!(":{}", entry_point.port));
+            push(key("asdefault"), flag(entry_point.is_default, "true"));
+            push(key("http.redirections.entrypoint.to"), flag(entry_point.redirects, ":443"));
+            push(key("http.middlewares"), &entry_point.middlewares);
+            push(key("http.tls.options"), &entry_point.tls_options);
         }
         all
     }

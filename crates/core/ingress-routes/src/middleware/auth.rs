@@ -33,6 +33,7 @@ impl HashKind {
             let cost = text.parse::<u32>();
             text.len() == 2 && cost.is_ok_and(|cost| (4..=BCRYPT_COST_MAX).contains(&cost))
         };
+
         match hash.split('$').collect::<Vec<_>>()[..] {
             ["", "2a" | "2b" | "2y", cost, rest] if is_cost(cost) && is_digest(rest, 53) => {
                 Some(Self::Bcrypt)
@@ -87,8 +88,12 @@ impl BasicAuth {
         if users.is_empty() {
             return Err(NO_USER.to_owned());
         }
-        let realm = options.take("realm").unwrap_or("restricted");
-        let realm = realm.replace('\\', "\\\\").replace('"', "\\\"");
+
+        let realm = options
+            .take("realm")
+            .unwrap_or("restricted")
+            .replace('\\', "\\\\")
+            .replace('"', "\\\"");
         Ok(Self {
             users,
             challenge: format!("Basic realm=\"{realm}\""),
@@ -119,6 +124,15 @@ pub struct ForwardAuth {
     response_pattern: Option<Pattern>,
 }
 
+/// Returns whether the host of a URL is a name, an IPv4 address, or an IPv6 address in brackets.
+fn is_valid_host(host: &str) -> bool {
+    if let Some(address) = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        return address.parse::<std::net::Ipv6Addr>().is_ok();
+    }
+    !host.is_empty()
+        && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+}
+
 impl ForwardAuth {
     pub(super) fn new(url: &str, options: &mut Options<'_>) -> Result<Self> {
         let invalid = || "write a URL such as http://auth:9091/verify, without a login".to_owned();
@@ -129,20 +143,18 @@ impl ForwardAuth {
             Some((host, port)) if !port.ends_with(']') => (host, port.parse().unwrap_or(0)),
             _ => (authority, if is_https { 443 } else { 80 }),
         };
-        let in_name = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
-        let bracketed = host.strip_prefix('[').and_then(|h| h.strip_suffix(']'));
-        let is_host = (!host.is_empty() && host.bytes().all(in_name))
-            || bracketed.is_some_and(|text| text.parse::<std::net::Ipv6Addr>().is_ok());
+
         let in_target = |b: u8| b.is_ascii_graphic() && !b"\"#<>`".contains(&b);
         if !(is_https || scheme == "http")
-            || !is_host
+            || !is_valid_host(host)
             || port == 0
             || !target.bytes().all(in_target)
         {
             return Err(invalid());
         }
-        let pattern = options.take("response-headers-regex");
-        let pattern = pattern.map(|text| Pattern::new(&format!("(?i){text}")));
+
+        let pattern =
+            options.take("response-headers-regex").map(|text| Pattern::new(&format!("(?i){text}")));
         Ok(Self {
             is_https,
             authority: authority.to_owned(),

@@ -49,7 +49,9 @@ impl Header {
         let Some((given, value)) = text.split_once(':') else {
             return Err("write NAME: VALUE, or NAME: to remove the header".to_owned());
         };
-        let (name, value) = (name(given)?, value.trim().to_owned());
+        let name = name(given)?;
+        let value = value.trim().to_owned();
+
         let in_host = |b: u8| b.is_ascii_alphanumeric() || b"-_.:[]".contains(&b);
         if value.contains(char::is_control) {
             Err(format!("the value of {name} has a line break"))
@@ -62,8 +64,9 @@ impl Header {
 }
 
 pub(super) fn hsts(value: &str, options: &mut Options<'_>) -> Result<String> {
-    let age = duration(if ["", "true"].contains(&value) { "365d" } else { value });
-    let age = age.ok_or_else(|| format!("{value:?} is not a duration such as 180d"))?;
+    let age = duration(if ["", "true"].contains(&value) { "365d" } else { value })
+        .ok_or_else(|| format!("{value:?} is not a duration such as 180d"))?;
+
     let mut header = format!("max-age={}", age.as_secs());
     for (option, directive) in [("subdomains", "; includeSubDomains"), ("preload", "; preload")] {
         if options.flag(option)? {
@@ -91,6 +94,7 @@ impl Cors {
         if let Some(text) = origins.iter().find(|text| !is_origin(text)) {
             return Err(format!("{text:?} is not * or an origin such as https://app.example.com"));
         }
+
         let max_age = options.take("max-age").map(|text| {
             let invalid = || format!("max-age {text:?} is not a duration such as 1h");
             duration(text).map(|age| age.as_secs().to_string()).ok_or_else(invalid)
@@ -108,6 +112,7 @@ impl Cors {
         ];
         headers.retain(|(_, value)| !value.is_empty());
         preflight_headers.retain(|(_, value)| !value.is_empty());
+
         Ok(Self {
             origins,
             pattern: options.take("origin-regex").map(Pattern::new).transpose()?,

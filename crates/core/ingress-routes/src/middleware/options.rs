@@ -15,6 +15,15 @@ pub(super) struct Options<'a> {
     known: Vec<&'static str>,
 }
 
+/// An option that has not been given to its middleware yet.
+struct LooseOption<'a> {
+    /// The number of middlewares before it.
+    position: usize,
+    kind: &'a str,
+    name: &'a str,
+    value: &'a str,
+}
+
 /// Splits a list at commas and spaces.
 pub(super) fn list(text: &str) -> impl Iterator<Item = &str> {
     text.split([',', ' ']).filter(|item| !item.is_empty())
@@ -23,16 +32,17 @@ pub(super) fn list(text: &str) -> impl Iterator<Item = &str> {
 /// Gives each option to the nearest middleware of its kind before it, or else to the first one
 /// after it. Repeated allow lists and users are merged, since no client could satisfy both.
 pub(super) fn group(keys: &[MiddlewareKey]) -> Result<Vec<Options<'_>>> {
-    let mut all: Vec<Options<'_>> = Vec::new();
+    let mut middlewares: Vec<Options<'_>> = Vec::new();
     let mut options = Vec::new();
     for (key, value) in keys {
-        let is_list = ["allow", "basic-auth"].contains(&key.as_str());
         if let Some((kind, name)) = key.split_once('.') {
-            options.push((all.len(), kind, name, value));
-        } else if let Some(first) = all.iter_mut().find(|one| is_list && one.kind == key) {
+            options.push(LooseOption { position: middlewares.len(), kind, name, value });
+        } else if ["allow", "basic-auth"].contains(&key.as_str())
+            && let Some(first) = middlewares.iter_mut().find(|earlier| earlier.kind == key)
+        {
             first.value = format!("{},{value}", first.value);
         } else {
-            all.push(Options {
+            middlewares.push(Options {
                 kind: key,
                 value: value.clone(),
                 given: BTreeMap::new(),
@@ -40,16 +50,18 @@ pub(super) fn group(keys: &[MiddlewareKey]) -> Result<Vec<Options<'_>>> {
             });
         }
     }
-    for (position, kind, name, value) in options {
-        let (before, after) = all.split_at_mut(position);
-        let mut nearest = before.iter_mut().rev().chain(after);
-        let owner = nearest.find(|one| one.kind == kind);
-        let owner = owner.ok_or_else(|| format!("{kind}.{name} needs the key {kind}"))?;
+
+    for LooseOption { position, kind, name, value } in options {
+        let (before, after) = middlewares.split_at_mut(position);
+        let mut nearest_first = before.iter_mut().rev().chain(after);
+        let Some(owner) = nearest_first.find(|middleware| middleware.kind == kind) else {
+            return Err(format!("{kind}.{name} needs the key {kind}"));
+        };
         if owner.given.insert(name, value).is_some() {
             return Err(format!("{kind}.{name} is given twice"));
         }
     }
-    Ok(all)
+    Ok(middlewares)
 }
 
 impl<'a> Options<'a> {

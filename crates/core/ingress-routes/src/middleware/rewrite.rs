@@ -68,6 +68,7 @@ impl Redirect {
     ) -> std::result::Result<Option<String>, TooLong> {
         let scheme = if is_secure { "https" } else { "http" };
         let url = format!("{scheme}://{authority}{target}");
+
         let location = match &self.to {
             Destination::Https(_) if is_secure => None,
             Destination::Https(port) => {
@@ -85,14 +86,15 @@ impl Redirect {
                 let is_absolute = to.starts_with("https://") || to.starts_with("http://");
                 from.replace(path, to)?.map(|new| {
                     if is_absolute && new.starts_with("http") {
-                        format!("{new}{query}")
-                    } else {
-                        // With its own host in front, a path such as `//other.test` stays a path.
-                        format!("{scheme}://{authority}{}{query}", rooted(&new))
+                        return format!("{new}{query}");
                     }
+                    // With its own host in front, a path such as `//other.test` stays a path.
+                    format!("{scheme}://{authority}{}{query}", rooted(&new))
                 })
             }
         };
+
+        // A redirect to the same URL would never end.
         Ok(location.filter(|location| *location != url))
     }
 }

@@ -76,10 +76,12 @@ impl Parser<'_> {
             self.rest = text;
             return self.expected("a matcher such as Host(`example.com`)");
         }
+
         let mut arguments = Vec::new();
         while arguments.is_empty() || self.eat(",") {
             arguments.push(self.string()?);
         }
+
         let function = name.to_ascii_lowercase();
         let tests = match (function.as_str(), &arguments[..]) {
             ("header" | "headers", [name, value]) => {
@@ -100,6 +102,7 @@ impl Parser<'_> {
                 tests.collect::<Result<_>>()?
             }
         };
+
         let nodes = tests.into_iter().map(Node::Test).collect();
         Ok(Node::join(function == "query", nodes))
     }
@@ -182,11 +185,13 @@ fn from_template(mut text: &str, default: &str) -> Option<String> {
         if !rest.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_') {
             return None;
         }
+
         let mut depth = 1;
         let end = rest.find(|c: char| {
             depth += i32::from(c == '{') - i32::from(c == '}');
             depth == 0
         })?;
+
         let variable = rest[..end].split_once(':').map_or(default, |(_, own)| own);
         pattern += &format!("{}(?:{variable})", regex_lite::escape(literal));
         text = &rest[end + 1..];
