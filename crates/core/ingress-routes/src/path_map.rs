@@ -144,7 +144,7 @@ impl PathMap {
         Ok(current)
     }
 
-    /// Returns `/app/admin` for `/appadmin` if `/app` is stripped, because the task cannot tell them
+    /// Returns `/app/admin` for `/appadmin` if `/app` is stripped, since the task cannot tell them
     /// apart. Returns `None` if no prefix ends within a segment.
     pub(crate) fn with_implied_slash(&self, public: &str) -> Result<Option<String>, TooLong> {
         let mut stripped = String::new();

@@ -307,7 +307,7 @@ impl<'a> Translator<'a> {
             Reach::Private => listener.describe_private(),
         };
 
-        // Release 0.4.0 asked for no evidence, and an upgrade must not take its sites down. A router
+        // Release 0.4.0 asked for no evidence, and its sites must survive an upgrade. A router
         // that reaches no task stays as it was too, because its denial could cover other routers.
         match listener.reach(Evidence::Presumed)? {
             Reach::Redirected => Ok(None),
@@ -430,7 +430,7 @@ impl<'a> Translator<'a> {
     }
 }
 
-/// Of two routes for the same requests, keeps a denial, or else the one with the higher priority, or
+/// Of two routes for the same requests, keeps a denial, else the one with the higher priority, or
 /// else the stricter one.
 fn without_collisions(mut routes: Vec<Route>) -> Vec<Route> {
     routes.sort_by_key(|route| {

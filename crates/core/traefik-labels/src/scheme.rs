@@ -55,7 +55,8 @@ impl Listener<'_> {
     pub(crate) fn reach(self, evidence: Evidence) -> Result<Reach, String> {
         if let Some(path) = self.proxies.iter().find_map(|proxy| proxy.unread_file.as_ref()) {
             return Err(format!(
-                "the Traefik service's {path} cannot be read, and may put middleware on an entry point"
+                "the Traefik service's {path} cannot be read, and may put middleware on an \
+                 entry point"
             ));
         }
 

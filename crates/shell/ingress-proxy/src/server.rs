@@ -279,8 +279,8 @@ impl hyper::service::Service<Request<Incoming>> for Handler {
             busy.set_uploading(is_http1 && has_body && !is_tunnel);
             Ok(response.map(|body| {
                 if is_shared {
-                    // A connection between proxies is not monitored for stalled responses, because the
-                    // entry proxy monitors the client.
+                    // A connection between proxies is not monitored for stalled responses,
+                    // because the entry proxy monitors the client.
                     body::with_guard(body, busy)
                 } else {
                     Body::new(body::MonitoredBody { body, busy })

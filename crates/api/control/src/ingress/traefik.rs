@@ -224,7 +224,7 @@ impl Catalog {
     }
 }
 
-/// Returns the routes of a service and of its rollback target whose routers keep their entry points.
+/// Returns the current and previous routes of a service whose routers keep their entry points.
 fn routes_on_same_entry_points(stored: &Service, labels: &Labels) -> Vec<Route> {
     let mut routes = Vec::new();
     for spec in std::iter::once(&stored.spec).chain(&stored.previous_spec) {

@@ -101,7 +101,8 @@ fn a_middleware_on_an_entry_point_refuses_its_routers_in_both_dialects() {
 #[test]
 fn a_middleware_in_the_env_file_of_traefik_refuses_its_routers() {
     let file = format!(
-        "services:\n  proxy:\n    image: traefik\n    ports: ['443:443']\n    env_file: proxy.env{APP}"
+        "services:\n  proxy:\n    image: traefik\n    ports: ['443:443']\n    \
+         env_file: proxy.env{APP}"
     );
     let variables =
         "TRAEFIK_ENTRYPOINTS_TLS_ADDRESS=:443\nTRAEFIK_ENTRYPOINTS_TLS_HTTP_MIDDLEWARES=sso";

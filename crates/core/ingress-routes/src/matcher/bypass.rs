@@ -3,7 +3,7 @@
 //! A request can get there in three ways:
 //!
 //! 1. The task reads its path differently: `//admin` misses the route `/admin`.
-//! 2. Its route rewrites the path: `/v1/admin` becomes `/admin`. The task's path is therefore mapped
+//! 2. Its route rewrites the path: `/v1/admin` becomes `/admin`. The task's path is mapped
 //!    back through each route to the same tasks, and each such *alias* is looked up too.
 //! 3. A service for forward authentication approves one path, and the task reads another.
 //!
