@@ -336,6 +336,7 @@ fn whatever_a_task_would_read_as_a_protected_path_has_passed_its_guard() {
 
         let mut unguarded = 0;
         for _ in 0..DEPLOYS {
+            world.set_update_state("web", UpdateState::Completed);
             let next = Site::random(&mut random);
             world.update(&ADMIN, "web", |spec| *spec = next.spec()).unwrap();
             match random.below(4) {
