@@ -228,7 +228,9 @@ fn of_route(
         route: route.address(),
         service: service.spec.annotations.name.clone(),
         target: route.redirect.clone().or(port).unwrap_or_default(),
-        ready_tasks: serving(state, service.id).count() as u32,
+        ready_tasks: serving(state, service.id)
+            .filter(|(_, node)| !state.is_node_lost(*node))
+            .count() as u32,
         weight: route.weight.map(u32::from),
         responses,
         errors,

@@ -299,3 +299,25 @@ fn no_restore_is_promised_for_a_dump() {
     assert!(impact.summary.ends_with("volume data has only a dump"), "{}", impact.summary);
     assert!(impact.remedy.contains("--allow-empty"), "{}", impact.remedy);
 }
+
+#[test]
+fn a_task_that_waits_on_a_lost_node_is_not_ready_for_its_route() {
+    let mut world = World::new();
+    world.enable_ingress(&[]);
+    world.deploy_on(2, routed(service("wiki", &["pages"]), None));
+    world.create(ingress::Proxy {
+        id: id(2),
+        meta: types::Meta::default(),
+        address: "127.0.0.1:1".parse().unwrap(),
+        fingerprint: String::new(),
+        problems: Vec::new(),
+        addresses: Vec::new(),
+    });
+    let ready_tasks = |world: &World| {
+        crate::ingress::status::routes(&world.state, NOW, |_, _| Default::default())[0].ready_tasks
+    };
+    assert_eq!(ready_tasks(&world), 1);
+
+    world.set(2, NodeState::Down);
+    assert_eq!(ready_tasks(&world), 0);
+}
