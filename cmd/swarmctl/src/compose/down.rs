@@ -37,7 +37,8 @@ pub(super) async fn run(
     let deployed = project.deployed(client, &args.services).await?;
     let (removed, kept): (Vec<_>, Vec<_>) =
         deployed.services.iter().partition(|(name, _)| is_removed(&deployed, name, args));
-    let mut services: Vec<_> = removed.iter().map(|(_, s)| (*s).clone()).collect();
+    let mut services: Vec<_> = removed.iter().map(|(_, service)| (*service).clone()).collect();
+
     // The jobs of one-off commands go with their service, or with the whole project.
     for (origin, job) in deploy::one_offs(client, &deployed.name).await? {
         let is_named = |name: &String| deployed.full_name(name) == origin;
@@ -45,7 +46,8 @@ pub(super) async fn run(
             services.push(job);
         }
     }
-    let removed: Vec<_> = services.iter().map(|s| s.name().to_owned()).collect();
+
+    let removed: Vec<_> = services.iter().map(|service| service.name().to_owned()).collect();
     let kept: Vec<_> = kept.iter().map(|(name, _)| name.as_str()).collect();
     let volumes = if args.volumes {
         let owners = owners(&deployed, args);
@@ -53,11 +55,13 @@ pub(super) async fn run(
     } else {
         Vec::new()
     };
+
     if dry_run {
         let services = removed.iter().map(|name| format!("- service {name}"));
         let volumes = volumes.iter().map(|name| format!("- volume {name}"));
         return services.chain(volumes).try_for_each(|line| out::print(&line));
     }
+
     if args.timeout.is_some() {
         if deploy::feature_level(client).await? < STOPPED_SERVICES {
             out::note(&format!(
@@ -67,6 +71,7 @@ pub(super) async fn run(
             stop::stop(client, services.clone(), args.timeout, false).await?
         }
     }
+
     match remove(client, &deployed.name, (&services, &kept), args).await {
         Err(CliError::NoSuch { kind: "stack", .. }) if volumes.is_empty() => {
             let project = &deployed.name;

@@ -34,9 +34,11 @@ pub(super) async fn run(
 ) -> Result<()> {
     let mut deployed = project.deployed(client, &[]).await?;
     deployed.require(&args.services)?;
+
     let mut wanted = args.services.clone();
     let mut next = 0;
-    while let Some(files) = deployed.project.as_ref().filter(|_| !args.no_deps)
+    while !args.no_deps
+        && let Some(files) = &deployed.project
         && let Some(name) = wanted.get(next)
     {
         let mut dependents = files.restarted_with(name);
@@ -44,6 +46,7 @@ pub(super) async fn run(
         wanted.extend(dependents);
         next += 1;
     }
+
     // A job runs again only if it is named, and a scheduled one only when it is due.
     deployed.services.retain(|name, service| {
         !is_job(service) || (args.services.contains(name) && options_of(service).schedule.is_none())
@@ -52,22 +55,25 @@ pub(super) async fn run(
     for service in &services {
         deploy::require_named_volumes(client, service).await?;
     }
+
     if let Some(files) = &mut deployed.project {
         // A restart needs no file of the project, so one that cannot be read must not prevent it.
         let _only_a_warning = Box::pin(warn_of_edits(client, files, &services)).await;
     }
+
     if args.timeout.is_some() && !dry_run {
         stop::stop(client, services.clone(), args.timeout, dry_run).await?;
         let stopped = deploy::services(client, Some(&deployed.name)).await?;
         let is_selected = |id: &String| services.iter().any(|service| service.id == *id);
         services = stopped.into_iter().filter(|s| is_selected(&s.id)).collect();
     }
-    let how = Start {
+
+    let start = Start {
         forced: services.iter().map(|service| service.id.clone()).collect(),
         dry_run,
         ..Start::default()
     };
-    how.run(client, &services).await
+    start.run(client, &services).await
 }
 
 async fn warn_of_edits(client: &Client, project: &mut Project, services: &[Service]) -> Result<()> {

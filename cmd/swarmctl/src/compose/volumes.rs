@@ -31,11 +31,13 @@ pub(super) async fn to_delete(
             Scope::Anonymous => anonymous_names_of(deployed, owner)?,
         });
     }
+
     let services: Vec<_> = owners.iter().map(|owner| deployed.full_name(owner)).collect();
     let is_owned = |volume: &str| match types::image_volume::parse(volume) {
         Some(name) => services.iter().any(|service| service == name.service),
         None => names.iter().any(|name| name.matches(volume)),
     };
+
     let mut to_delete = Vec::new();
     for volume in volume::list(client, ListLocalVolumesRequest::default()).await? {
         if volume.locations.is_empty() || !is_owned(&volume.name) {

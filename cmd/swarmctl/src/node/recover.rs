@@ -50,6 +50,7 @@ pub(super) async fn run(client: &Client, args: &RecoverArgs) -> Result<()> {
     if let Some(name) = &args.to {
         request.destination_id = resolve::node(client, name).await?.id;
     }
+
     let attempt = format!("recover node {}", args.node);
     let mut plan = call(&attempt, client.node_loss().plan_recovery(request.clone())).await?;
     let search = recovery::unrecorded_backups(client, &plan).await;
@@ -62,22 +63,26 @@ pub(super) async fn run(client: &Client, args: &RecoverArgs) -> Result<()> {
         plan = call(&attempt, client.node_loss().plan_recovery(request.clone())).await?;
     }
     show::plan(&plan, args.allow_empty)?;
+
     let possible = || plan.groups.iter().filter(|group| group.problem.is_empty());
     let needed = plan.groups.iter().filter(|group| !recovery::is_skipped(group)).count();
-    let acts = possible().next().is_some() || (plan.is_awaited && needed == 0);
-    if acts {
+    let has_work = possible().next().is_some() || (plan.is_awaited && needed == 0);
+    if has_work {
         if !args.yes {
             confirm(&plan)?;
         }
         abandon(client, &request.node_id).await?;
     }
+
     let recovered = recover_all(client, &request, possible()).await?;
     if !recovered.is_empty() {
         crate::image::lost::warn(client).await;
     }
-    let patience = if acts { FAILOVER_TIME } else { Duration::ZERO };
+
+    let patience = if has_work { FAILOVER_TIME } else { Duration::ZERO };
     let waiting = Box::pin(not_failed_over(client, &request.node_id, patience)).await?;
     waiting.iter().for_each(show::replicated);
+
     match needed - recovered.len() {
         0 if !waiting.is_empty() => Err(CliError::Failed(format!(
             "cannot {attempt}: it is still the primary of replicated volumes"
@@ -143,6 +148,7 @@ async fn recover_all<'a>(
         let operations = advance(client, &request).await;
         started.push((group, request, operations));
     }
+
     let mut recovered = Vec::new();
     for (group, request, operations) in started {
         match finish(client, &request, operations).await {
@@ -173,12 +179,14 @@ async fn finish(
                 Err(error) => errors.push(error),
             }
         }
+
         if let Some(last) = errors.pop() {
             for error in errors {
                 out::note_with_hints(&format!("error: {error}"));
             }
             return Err(last);
         }
+
         operations = advance(client, request).await?;
     }
     Ok(())

@@ -135,8 +135,10 @@ pub(crate) fn since(text: &str) -> std::result::Result<Since, String> {
     if let Ok(seconds) = text.parse::<u64>() {
         return Ok(Since::At(Timestamp::from_secs(seconds)));
     }
-    let moment = text.parse::<prost_types::Timestamp>();
-    let moment = moment.map_err(|_| "expected 2026-01-02T13:23:37Z, seconds or a duration ago")?;
+
+    let moment = text
+        .parse::<prost_types::Timestamp>()
+        .map_err(|_| "expected 2026-01-02T13:23:37Z, seconds or a duration ago")?;
     let time = text.split_once(['T', 't', ' ']).map(|(_, time)| time);
     if !time.is_some_and(|time| time.contains(['Z', 'z', '+', '-'])) {
         let why = "the time has no zone: write it as 2026-01-02T13:23:37Z, or with an offset such \
@@ -206,7 +208,7 @@ impl ProjectLogsArgs {
 }
 
 async fn show(client: &Client, selector: api::LogSelector, args: &LogsArgs) -> Result<()> {
-    let mut reading = LogReader {
+    let mut reader = LogReader {
         follows: args.common.follow && !end::is_reached(client, &selector).await,
         client: client.clone(),
         selector,
@@ -223,11 +225,13 @@ async fn show(client: &Client, selector: api::LogSelector, args: &LogsArgs) -> R
         seen: LogCursor::new(human::now(), args.common.tail == Tail::All),
         is_first: true,
     };
-    let ended = reading.read_to_end().await;
-    for line in std::mem::take(&mut reading.assembler).finish() {
-        reading.printer.take(line).await?;
+
+    let ended = reader.read_to_end().await;
+    for line in std::mem::take(&mut reader.assembler).finish() {
+        reader.printer.take(line).await?;
     }
-    reading.printer.flush().await?;
+    reader.printer.flush().await?;
+
     match ended {
         Err(StreamError::Status(status))
             if Refusal::of(&status) == Some(Refusal::IncompleteLogs) =>
@@ -318,6 +322,7 @@ impl LogReader<'_> {
         let mut stream =
             answer.map_err(|e| StreamError::Status(map_transport_error(e)))?.into_inner();
         self.is_first = false;
+
         loop {
             let Ok(batch) = tokio::time::timeout(IDLE_CHECK_INTERVAL, stream.message()).await
             else {
@@ -329,6 +334,7 @@ impl LogReader<'_> {
             };
             let batch = batch.map_err(|e| StreamError::Status(map_transport_error(e)))?;
             let Some(batch) = batch else { return Ok(()) };
+
             for message in batch.messages {
                 if !self.seen.is_new(&message) {
                     continue;
@@ -433,6 +439,7 @@ impl Printer<'_> {
         if self.args.details && !line.attrs.is_empty() {
             text.extend_from_slice(format!("{} ", escape::line(&line.attrs)).as_bytes());
         }
+
         let to_stderr = line.stderr && !self.args.merges_streams;
         let escapes = if to_stderr { self.escapes_errors } else { self.escapes };
         if escapes {
@@ -441,6 +448,7 @@ impl Printer<'_> {
             text.extend_from_slice(&line.data)
         }
         text.push(b'\n');
+
         if to_stderr {
             std::io::stderr().write_all(&text)?;
         } else {

@@ -69,17 +69,22 @@ pub(super) async fn warn_of_drain(client: &Client, node_ids: &[String]) {
     if tasks.is_empty() {
         return;
     }
+
     let filters = list_services_request::Filters {
         id_prefixes: list::by_ids(tasks.iter().map(|task| &task.service_id)),
         ..<_>::default()
     };
     let services = list::services(client, filters).await.unwrap_or_default();
     let nodes = list::nodes(client, node_ids.to_vec()).await;
+
     for node in nodes.unwrap_or_default() {
-        let there = tasks.iter().filter(|task| task.node_id == node.id);
-        let there: BTreeSet<_> = there.map(|task| &task.service_id).collect();
+        let services_on_node: BTreeSet<_> = tasks
+            .iter()
+            .filter(|task| task.node_id == node.id)
+            .map(|task| &task.service_id)
+            .collect();
         let hostname = node.description.map_or(node.id, |d| d.hostname);
-        for service in services.iter().filter(|s| there.contains(&s.id)) {
+        for service in services.iter().filter(|service| services_on_node.contains(&service.id)) {
             warn(service, &hostname);
         }
     }

@@ -92,28 +92,35 @@ async fn explain_lost_copy(client: &Client, name: &str) -> Option<CliError> {
 async fn remove(client: &Client, name: &str, args: &RmArgs) -> Result<()> {
     let attempt = format!("remove volume {name}");
     let all = super::find(client, name).await?.locations;
-    let pair: Vec<_> = all.iter().filter(|at| is_replica(at)).cloned().collect();
+    let pair: Vec<_> = all.iter().filter(|location| is_replica(location)).cloned().collect();
     let locations = select_locations(all, args)
         .map_err(|why| CliError::Failed(format!("cannot {attempt}: {why}")))?;
-    let release = async |at: &VolumeLocation, dry_run| {
+
+    let release = async |location: &VolumeLocation, dry_run| {
         let request = ReleaseVolumeRequest {
             name: name.to_owned(),
-            node_id: if is_replica(at) { String::new() } else { at.node_id.clone() },
+            node_id: if is_replica(location) { String::new() } else { location.node_id.clone() },
             force: args.force,
             dry_run,
         };
         call(&attempt, client.volumes().release(request)).await
     };
-    for at in &locations {
-        release(at, true).await?;
+
+    // Delete nothing unless the leader would release every copy.
+    for location in &locations {
+        release(location, true).await?;
     }
-    for at in locations.iter().filter(|at| !is_replica(at)) {
-        let path =
-            if at.node_is_up { host_paths::path_on(client, &at.node_id, name).await } else { None };
-        match delete_when_unused(client, &attempt, name, at).await {
+
+    for location in locations.iter().filter(|location| !is_replica(location)) {
+        let path = if location.node_is_up {
+            host_paths::path_on(client, &location.node_id, name).await
+        } else {
+            None
+        };
+        match delete_when_unused(client, &attempt, name, location).await {
             Ok(Ok(())) => {}
             Ok(Err(Refusal { is_in_use, mut why })) => {
-                let node = &at.hostname;
+                let node = &location.hostname;
                 if is_in_use {
                     why.push_str("\nhint: remove these containers on that node first");
                 }
@@ -121,19 +128,22 @@ async fn remove(client: &Client, name: &str, args: &RmArgs) -> Result<()> {
             }
             Err(_) if args.force => out::note(&format!(
                 "warning: the data of volume {name} was not deleted on node {}",
-                at.hostname
+                location.hostname
             )),
             Err(error) => return Err(error),
         }
-        release(at, false).await?;
+
+        release(location, false).await?;
         if let Some(path) = path {
-            let node = &at.hostname;
+            let node = &location.hostname;
             out::note(&format!("the data stays in {path} on node {node}"));
         }
     }
-    if let Some(primary) = locations.iter().find(|at| is_replica(at)) {
-        for at in pair.iter().filter(|at| at.node_is_up) {
-            let _best_effort = call(&attempt, engine::remove_ended_tasks(client, name, at)).await;
+
+    if let Some(primary) = locations.iter().find(|location| is_replica(location)) {
+        for location in pair.iter().filter(|location| location.node_is_up) {
+            let _best_effort =
+                call(&attempt, engine::remove_ended_tasks(client, name, location)).await;
         }
         release(primary, false).await?;
         wait_for_deletion(client, name, &pair).await;
@@ -161,12 +171,12 @@ async fn wait_for_deletion(client: &Client, name: &str, pair: &[VolumeLocation])
 
 /// The copies that the flags select. The primary stands for both copies of a replicated volume.
 fn select_locations(
-    mut all: Vec<VolumeLocation>,
+    mut locations: Vec<VolumeLocation>,
     args: &RmArgs,
 ) -> Result<Vec<VolumeLocation>, String> {
     if let Some(node) = &args.node {
-        all.retain(|at| at.hostname == *node || at.node_id == *node);
-        if all.iter().any(is_replica) {
+        locations.retain(|location| location.hostname == *node || location.node_id == *node);
+        if locations.iter().any(is_replica) {
             return Err(
                 "its two replicated copies can only be deleted together\nhint: leave out --node; \
                  to keep one copy, deploy it with `x-replicated: false`"
@@ -174,28 +184,30 @@ fn select_locations(
             );
         }
     }
-    all.retain(|at| at.status() != Status::Standby);
-    let is_claimed = all.iter().any(|at| !at.slots.is_empty());
-    let current = (all.iter()).find(|at| is_claimed && at.status() == Status::Current);
-    match (all.len(), &args.node) {
+
+    locations.retain(|location| location.status() != Status::Standby);
+    let is_claimed = locations.iter().any(|location| !location.slots.is_empty());
+    let current =
+        (locations.iter()).find(|location| is_claimed && location.status() == Status::Current);
+    match (locations.len(), &args.node) {
         (0, Some(node)) => Err(format!("node {node} does not have it")),
         (0, None) => Err("no node has it".to_owned()),
         (2.., Some(node)) => Err(format!("several nodes are named {node}\nhint: use the node ID")),
         (2.., None)
             if !args.all_nodes
-                && let Some(at) = current =>
+                && let Some(location) = current =>
         {
             Err(format!(
                 "node {} ({}) has the current data, although no claim names it\nhint: pin it \
                  to that node, or select the copy to delete with --node",
-                at.hostname, at.node_id
+                location.hostname, location.node_id
             ))
         }
         (nodes @ 2.., None) if !args.all_nodes => Err(format!(
             "{nodes} nodes have a volume of this name\nhint: select one with --node, or all with \
              --all-nodes"
         )),
-        _ => Ok(all),
+        _ => Ok(locations),
     }
 }
 

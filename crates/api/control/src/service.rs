@@ -74,6 +74,7 @@ fn create_in_mode(
     registry_login::resolve(None, &mut spec);
     validate::counts(&spec, None)?;
     traefik::derive(draft.state(), None, &mut spec)?;
+
     validate::service(&spec)?;
     check_level(draft.state(), &spec)?;
     validate::service_refs(draft.state(), None, &spec)?;
@@ -83,11 +84,13 @@ fn create_in_mode(
     crate::ingress::check(draft.state(), None, &spec)?;
     scaling::check(&spec)?;
     warn(draft.state(), None, &spec);
+
     let job = JobStatus { iteration: 0, last_execution: now };
     let id = ServiceId::random(entropy);
     let id = crud::id_neighborhood(draft, State::services).map_or(id, |place| id.near(place));
     let service =
         Service { job_status: spec.mode.is_job().then_some(job), ..Service::new(id, spec) };
+
     let before = draft.state().clone();
     let created = crud::create(draft, service, State::services)?;
     bindings::follow(draft, &before, created.id)?;
@@ -182,6 +185,7 @@ fn apply_update(
     let old = crud::find(draft.state().services(), &update.id)?.clone();
     let mut service = Service::clone(&old);
     service.meta.version = update.version;
+
     // The transaction's time identifies the update. The clock may be behind the cluster state.
     let transaction_time = draft.state().time();
     if update.rollback {
@@ -190,15 +194,18 @@ fn apply_update(
         scaling::keep_replicas(Some(&old.spec), &mut update.spec);
         registry_login::resolve(Some(&old), &mut update.spec);
         escaped::keep(&old.spec, &mut update.spec);
+
         // The limits come first, because admission compares every mount with every other.
         validate::counts(&update.spec, Some(&old.spec))?;
         update.spec = admission::admit(draft.state(), &old.spec, update.spec, update.author);
         traefik::derive(draft.state(), Some(&old), &mut update.spec)?;
+
         check_update(draft.state(), &old, &update.spec)?;
         volume::mirrors::check_size(draft.state(), &old, &update.spec)?;
         warn(draft.state(), Some(old.id), &update.spec);
         revise(&mut service, update.spec, transaction_time);
     }
+
     service.job_status = orchestrator::job_after_update(&old, &service.spec, now);
     crate::one_off::check_update(&old, &service)?;
     store(draft, service)
@@ -238,25 +245,30 @@ fn check_level(state: &State, spec: &ServiceSpec) -> Result<()> {
     if let Some(what) = validate::lenient_part(spec) {
         crud::require_level(state, types::level::LENIENT_SPECS, what)?;
     }
+
     let generic = spec.task.reservations().map_or(&[][..], |r| &r.generic);
     if types::resources::required_by_kind(generic).len() < generic.len() {
         let what = "reserving a kind of generic resource twice";
         crud::require_level(state, types::level::REPEATED_RESOURCES, what)?;
     }
-    let affinities = spec.options.affinities.iter();
-    let mut affinities = affinities.filter_map(|text| affinity::parse(text).ok());
+
+    let mut affinities =
+        spec.options.affinities.iter().filter_map(|text| affinity::parse(text).ok());
     if affinities.any(|affinity| matches!(affinity.key(), affinity::Key::ContainerLabel(_))) {
         let what = "an affinity to labels of containers";
         crud::require_level(state, STANDALONE_CONTAINERS, what)?;
     }
+
     let mut preferences = spec.task.placement.iter().flat_map(|p| &p.preferences);
     if preferences.any(|Spread { descriptor }| !descriptor.to_lowercase().contains(".labels.")) {
         crud::require_level(state, SPREAD_OVER_NODES, "spreading over nodes")?;
     }
+
     if types::shared_network::Role::of(spec).is_some() {
         let what = "a shared network namespace";
         crud::require_level(state, types::level::SHARED_NETWORKS, what)?;
     }
+
     for (level, feature) in types::settings::required_levels(spec) {
         crud::require_level(state, level, feature)?;
     }

@@ -58,8 +58,10 @@ impl Plan {
         // Do not wait for the tasks of pruned services.
         let detached = WaitArgs { detach: true, ..WaitArgs::default() };
         let pruned = service::remove_all(client, &orphans, &detached).await;
-        let replaced: Vec<_> = self.replaced.iter().map(|s| s.name().to_owned()).collect();
+        let replaced: Vec<_> =
+            self.replaced.iter().map(|service| service.name().to_owned()).collect();
         service::remove_all(client, &replaced, &detached).await?;
+
         // The timeout is for all waits together.
         let mut waited = Duration::ZERO;
         let remaining = |detach, waited| WaitArgs {
@@ -67,34 +69,40 @@ impl Plan {
             timeout: wait.timeout.map(|timeout| timeout.saturating_sub(waited)),
             quiet: wait.quiet,
         };
+
         let nodes = Box::pin(self.nodes(client)).await?;
         let waves = order::waves(&nodes, !wait.detach);
-        let mut open = BTreeMap::new();
+        let mut not_awaited = BTreeMap::new();
         for (number, wave) in waves.iter().enumerate() {
-            for &at in &wave.send {
+            for &index in &wave.send {
                 let mut target =
-                    retry_on_conflict(async || Box::pin(self.send(client, at)).await).await?;
+                    retry_on_conflict(async || Box::pin(self.send(client, index)).await).await?;
                 let mut edges = nodes.iter().flat_map(|node| &node.dependencies);
                 target.is_dependency =
-                    edges.any(|edge| edge.0 == at && edge.1 != DependencyCondition::Started);
+                    edges.any(|edge| edge.0 == index && edge.1 != DependencyCondition::Started);
                 // A deploy starts no run of a scheduled job, so it waits for none.
-                if !is_scheduled(&self.stack.services[at].spec) {
-                    open.insert(at, target);
+                if !is_scheduled(&self.stack.services[index].spec) {
+                    not_awaited.insert(index, target);
                 }
             }
+
             if !wave.wait.is_empty() {
-                let targets = wave.wait.iter().filter_map(|at| open.remove(at)).collect();
+                let targets =
+                    wave.wait.iter().filter_map(|index| not_awaited.remove(index)).collect();
                 let began = Instant::now();
                 let converged = wait::converge(client, targets, &remaining(false, waited)).await;
                 waited += Duration::from_secs(began.elapsed().as_secs());
-                let held = waves[number + 1..].iter().flat_map(|wave| &wave.send);
-                let held = held.filter(|at| nodes[**at].action != Action::Keep);
+                let held = waves[number + 1..]
+                    .iter()
+                    .flat_map(|wave| &wave.send)
+                    .filter(|index| nodes[**index].action != Action::Keep);
                 converged.map_err(|error| self.with_held(error, held))?;
             }
         }
+
         pruned?;
-        let (targets, rest) = (open.into_values().collect(), remaining(wait.detach, waited));
-        wait::converge(client, targets, &rest).await
+        let targets = not_awaited.into_values().collect();
+        wait::converge(client, targets, &remaining(wait.detach, waited)).await
     }
 
     /// Does what follows a deploy, and cannot fail it.
@@ -157,12 +165,13 @@ impl Plan {
         Ok(nodes)
     }
 
-    async fn send(&self, client: &Client, at: usize) -> Result<Target> {
-        let name = &self.stack.services[at].name;
+    async fn send(&self, client: &Client, index: usize) -> Result<Target> {
+        let name = &self.stack.services[index].name;
         let before = exact_match(resolve::service(client, name).await, name)?;
-        let (action, spec) = self.decide(Some(client), at, before.as_ref()).await?;
+        let (action, spec) = self.decide(Some(client), index, before.as_ref()).await?;
         Box::pin(self.name_image_volumes(client, name, &spec)).await;
-        let (done, service) = match before {
+
+        let (verb, service) = match before {
             None => ("created", service::create(client, spec).await?),
             Some(same) if action == Action::Keep && !needs_login(&same, &spec) => {
                 ("unchanged", same)
@@ -175,14 +184,15 @@ impl Plan {
                     ..<_>::default()
                 };
                 let attempt = format!("update service {name}");
-                let done = match action {
+                let verb = match action {
                     Action::Keep => "unchanged",
                     Action::Create | Action::Update => "updated",
                 };
-                (done, service::update(client, &attempt, request).await?)
+                (verb, service::update(client, &attempt, request).await?)
             }
         };
-        out::print(&format!("{done} service {name}"))?;
+
+        out::print(&format!("{verb} service {name}"))?;
         Ok(Target { is_unchanged: action == Action::Keep, ..Target::of(&service) })
     }
 }

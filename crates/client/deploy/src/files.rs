@@ -57,11 +57,12 @@ impl File {
     ) -> Result<()> {
         let filters = Filters::parse(&[format!("name={}", self.declared)], &["name"])?;
         let listed = self.kind.list(client, &filters).await?.into_iter();
-        let versions = listed.filter_map(|entry| Some((self.version_of(&entry)?, entry)));
-        let mut versions: Vec<_> = versions.collect();
+        let mut versions: Vec<_> =
+            listed.filter_map(|entry| Some((self.version_of(&entry)?, entry))).collect();
         let Some(newest) = versions.iter().map(|(version, _)| *version).max() else {
             return Ok(());
         };
+
         // After a rollback, the services use an earlier version than the newest.
         let is_used = |entry: &Entry| deployed.values().any(|service| uses(service, &entry.id));
         versions.retain(|(version, entry)| *version == newest || is_used(entry));
@@ -73,7 +74,9 @@ impl File {
                 break;
             }
         }
-        let (kind, name) = (self.kind.name(), &self.declared);
+
+        let kind = self.kind.name();
+        let name = &self.declared;
         if self.found.is_none() {
             if self.has_fixed_name {
                 return Err(CliError::Failed(format!(

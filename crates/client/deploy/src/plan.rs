@@ -181,6 +181,7 @@ impl Plan {
             let id = kind.find(client, &name).await?.id;
             self.file_ids.insert((kind, name), id);
         }
+
         for name in self.external_networks() {
             let found = resolve::network(client, &name).await;
             let network = found.map_err(|error| self.explain_missing(&name, error))?;
@@ -190,20 +191,25 @@ impl Plan {
             let found = exact_match(resolve::network(client, name).await, name)?;
             self.networks.extend(found.map(|found| (name.clone(), found)));
         }
+
         for service in remove::services(client, Some(&self.stack.name)).await? {
             self.services.insert(service.name().to_owned(), service);
         }
         for compose::Service { name, .. } in &self.stack.services {
             if !self.services.contains_key(name) {
                 let found = exact_match(resolve::service(client, name).await, name)?;
-                found.iter().try_for_each(conflicts::check_owner)?;
-                self.services.extend(found.map(|found| (name.clone(), found)));
+                if let Some(service) = found {
+                    conflicts::check_owner(&service)?;
+                    self.services.insert(name.clone(), service);
+                }
             }
         }
+
         for file in &mut self.files {
             file.choose_version(client, &self.services).await?;
-            let key = (file.kind, file.declared.clone());
-            self.file_ids.extend(file.found.as_ref().map(|found| (key, found.id.clone())));
+            if let Some(found) = &file.found {
+                self.file_ids.insert((file.kind, file.declared.clone()), found.id.clone());
+            }
         }
         Ok(())
     }
@@ -224,6 +230,7 @@ impl Plan {
         if is_compose || self.stack.has_places() {
             self.level = feature_level(client).await?;
         }
+
         let may_be_replicated = self.stack.has_places() && self.level >= REPLICATED_VOLUMES;
         let volumes = if is_compose || may_be_replicated {
             Volumes::list(client).await?
@@ -233,12 +240,14 @@ impl Plan {
         replication::reconcile(&mut self.stack, &volumes);
         self.place()?;
         conflicts::check(self)?;
+
         if is_compose {
             self.pulled = crate::pulls::pending(client, &self.stack.name).await?;
             Box::pin(self.attach_seeds(Some(client), &volumes)).await?;
             Box::pin(self.find_image_volumes(client, &volumes)).await?;
             self.find_replaced();
         }
+
         self.put_in_sequence();
         self.images = self.pin_images(client).await?;
         check::with_cluster(client, self).await?;
@@ -303,21 +312,23 @@ impl Plan {
     /// The spec to send for the service at a position of the stack.
     pub(crate) fn spec(
         &self,
-        at: usize,
+        index: usize,
         before: Option<&Service>,
         ids: &FileIds,
     ) -> Result<ServiceSpec> {
-        let service = &self.stack.services[at];
+        let service = &self.stack.services[index];
         let mut spec = service.spec.clone();
-        self.images[at].apply(&mut spec)?;
+        self.images[index].apply(&mut spec)?;
         if self.options.with_registry_auth {
             registry::attach(&mut spec)?;
         }
+
         let task = spec.task.get_or_insert_default();
         let declared = service.spec.task.as_ref().and_then(|task| task.placement.as_ref());
         if declared.is_some_and(|placement| !placement.platforms.is_empty()) {
             task.placement = declared.cloned();
         }
+
         for attachment in &mut task.networks {
             if let Some(network) = self.networks.get(&attachment.target) {
                 attachment.target.clone_from(&network.id);
@@ -326,9 +337,10 @@ impl Plan {
         self.bind_files(container_mut(task)?, ids);
         let deployed = before.and_then(|service| service.spec.as_ref());
         self.name_first_node(&service.name, deployed, &mut container_mut(task)?.mounts);
+
         // The flag overrides `pull_policy: never`.
         if service.pull == Some(Pull::Never)
-            && self.options.pull.is_some_and(|it| it != Pull::Never)
+            && self.options.pull.is_some_and(|pull| pull != Pull::Never)
         {
             container_mut(task)?.labels.remove(&run_options::label("pull"));
         }
@@ -339,9 +351,10 @@ impl Plan {
             let labels = &mut spec.annotations.get_or_insert_default().labels;
             labels.insert(compose::SOURCES_LABEL.to_owned(), sources);
         }
+
         if let Some(before) = deployed {
             let kept = Kept {
-                image: !self.resolves(service, Some(before)) && !self.images[at].is_stored(),
+                image: !self.resolves(service, Some(before)) && !self.images[index].is_stored(),
                 credentials: !self.options.with_registry_auth,
             };
             keep(kept, before, &mut spec)?;
@@ -350,6 +363,7 @@ impl Plan {
                 defer_new_labels(before, &mut spec);
             }
         }
+
         if self.options.dialect == Dialect::Compose {
             crate::rollout::set_defaults(&mut spec, service.has_update_policy, deployed);
         }
@@ -364,6 +378,7 @@ impl Plan {
                 name.clone_from(&file.new.name);
             }
         };
+
         for secret in &mut container.secrets {
             bind(Kind::Secret, &mut secret.secret_name, &mut secret.secret_id);
         }
@@ -383,13 +398,14 @@ impl Plan {
     pub(crate) async fn decide(
         &self,
         client: Option<&Client>,
-        at: usize,
+        index: usize,
         before: Option<&Service>,
     ) -> Result<(Action, ServiceSpec)> {
-        let mut spec = self.spec(at, before, &self.file_ids)?;
+        let mut spec = self.spec(index, before, &self.file_ids)?;
         let Some((client, before)) = client.zip(before) else {
             return Ok((Action::Create, spec));
         };
+
         let is_compose = self.options.dialect == Dialect::Compose;
         let is_scheduled = is_scheduled(&spec);
         let (action, is_forced) = if self.options.force {
@@ -400,11 +416,11 @@ impl Plan {
         } else if mode::is_job(spec.mode.as_ref()) && !is_scheduled {
             // An update runs a job again, and would cut off a run that is under way.
             // A run without a running task may be waiting for the new login.
-            let runs = progress(client, before).await.is_some_and(|p| {
-                p.phase() == Phase::Converging
-                    && (p.tasks_running > 0 || !refreshes_login(before, &spec))
+            let is_running = progress(client, before).await.is_some_and(|current| {
+                current.phase() == Phase::Converging
+                    && (current.tasks_running > 0 || !refreshes_login(before, &spec))
             });
-            (if runs { Action::Keep } else { Action::Update }, false)
+            (if is_running { Action::Keep } else { Action::Update }, false)
         } else if is_compose
             && !is_scheduled
             && progress(client, before).await.is_some_and(has_stopped)
@@ -413,6 +429,7 @@ impl Plan {
         } else {
             (Action::Keep, false)
         };
+
         spec.task.get_or_insert_default().force_update += u64::from(is_forced);
         Ok((action, spec))
     }

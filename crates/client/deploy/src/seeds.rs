@@ -251,6 +251,7 @@ impl Plan {
             Ok(SeedSize::Bytes(bytes)) => bytes,
             Err(_) => return Ok(Change::Unknown),
         };
+
         let is_same = match &content.secrets[..] {
             [] => None,
             [ticket] if target_of(ticket) == seed::ticket_target(&seed.volume) => {
@@ -262,6 +263,7 @@ impl Plan {
                 Err(_) => None,
             },
         };
+
         Ok(match is_same {
             Some(true) => Change::None,
             Some(false) => Change::Edited,

@@ -155,16 +155,20 @@ impl<'a> TakeOver<'a> {
         let services: Vec<_> = stack.services.iter().map(|s| s.name.clone()).collect();
         let (found, failures) = Box::pin(search(client, &stack.name)).await?;
         let deployed = deployed(client, &stack.name, &services).await?;
+
         let is_replaced = |old: &Container| {
             let mut missing = services.iter().filter(|name| !deployed.contains(name));
             !old.is_running && !missing.any(|name| names.get(name) == Some(&old.service))
         };
-        if !deployed.is_empty() && found.iter().flat_map(|one| &one.containers).all(is_replaced) {
+        if !deployed.is_empty()
+            && found.iter().flat_map(|project| &project.containers).all(is_replaced)
+        {
             out::note(
                 "Docker Compose no longer runs the project, so there is nothing to take over",
             );
             return Ok(None);
         }
+
         let found = only(found, &failures).map_err(|why| refusal(&stack.name, why))?;
         let level = types::level::STORED_CONTENT;
         if !found.can_adopt || feature_level(client).await? < level {
@@ -175,9 +179,12 @@ impl<'a> TakeOver<'a> {
             );
             return Err(refusal(&stack.name, why));
         }
-        let specs = stack.services.iter();
-        let specs = specs.filter_map(|s| Some((names.get(&s.name)?.as_str(), &s.spec)));
-        let specs: BTreeMap<_, _> = specs.collect();
+
+        let specs: BTreeMap<_, _> = stack
+            .services
+            .iter()
+            .filter_map(|service| Some((names.get(&service.name)?.as_str(), &service.spec)))
+            .collect();
         let adoptions = survey::adoptions(&found.containers, &specs);
         for old in found.containers.iter().filter(|old| old.is_running) {
             if !specs.contains_key(old.service.as_str()) {
@@ -187,7 +194,8 @@ impl<'a> TakeOver<'a> {
                 ));
             }
         }
-        let mut this = Self {
+
+        let mut take_over = Self {
             adoptions: adoptions.map_err(|why| refusal(&stack.name, why))?,
             node: found.node,
             stack: stack.name.clone(),
@@ -196,11 +204,13 @@ impl<'a> TakeOver<'a> {
             containers: found.containers,
             leftovers: Vec::new(),
         };
-        this.refuse_conversions(stack)?;
-        Box::pin(this.check_volumes()).await?;
-        let is_adopted = |name: &str| this.adoptions.iter().any(|one| one.volume == name);
+        take_over.refuse_conversions(stack)?;
+        Box::pin(take_over.check_volumes()).await?;
+
+        let is_adopted =
+            |name: &str| take_over.adoptions.iter().any(|adoption| adoption.volume == name);
         stack.seeds.retain(|seed| !is_adopted(&seed.volume));
-        Ok(Some(this))
+        Ok(Some(take_over))
     }
 
     /// A take-over that fails gives the data back, which it cannot do after a conversion.
@@ -222,23 +232,24 @@ impl<'a> TakeOver<'a> {
     /// Refuses to choose between the project's data and other data in a volume of the same name.
     async fn check_volumes(&mut self) -> Result<()> {
         let volumes = Volumes::list(self.node.client).await?;
-        for one in &mut self.adoptions {
-            let name = one.volume.clone();
-            for at in volumes.copies(&name) {
-                let is_here = at.node_id == self.node.id;
-                let is_other = match one.origin.source() {
-                    None => !is_here && !at.slots.is_empty(),
-                    Some(_) => !is_here || !self.node.has_begun(one).await?,
+        for adoption in &mut self.adoptions {
+            let name = adoption.volume.clone();
+            for location in volumes.copies(&name) {
+                let is_here = location.node_id == self.node.id;
+                let has_other_data = match adoption.origin.source() {
+                    None => !is_here && !location.slots.is_empty(),
+                    Some(_) => !is_here || !self.node.has_begun(adoption).await?,
                 };
-                if is_other {
+                if has_other_data {
                     let why = format!(
                         "volume {name} has other data on node {}\nhint: if you do not need that \
                          data, remove the project from the cluster, and then that volume",
-                        at.hostname
+                        location.hostname
                     );
                     return Err(refusal(&self.stack, why));
                 }
-                one.is_pinned &= !(is_here && at.status() == Status::Shared);
+
+                adoption.is_pinned &= !(is_here && location.status() == Status::Shared);
                 self.leftovers.push(name.clone());
             }
         }
@@ -269,7 +280,9 @@ impl<'a> TakeOver<'a> {
             _ = tokio::signal::ctrl_c() => Err(CliError::Failed("interrupted".to_owned())),
             result = Box::pin(self.replace(plan, wait, &mut progress)) => result,
         };
-        let (project, node) = (&self.stack, &self.node.name);
+
+        let project = &self.stack;
+        let node = &self.node.name;
         let cause = match result {
             Ok(release) => {
                 out::note(&format!("took over project {project} on node {node}"));
@@ -277,6 +290,7 @@ impl<'a> TakeOver<'a> {
             }
             Err(cause) => cause,
         };
+
         out::note_with_hints(&format!("swarmctl: {cause}"));
         out::note(&format!("giving project {project} back to Docker Compose"));
         let outcome = match Box::pin(self.undo(&progress)).await {
@@ -286,6 +300,7 @@ impl<'a> TakeOver<'a> {
                  data is on node {node}; deploy with --take-over again to continue"
             ),
         };
+
         let text = format!("the take-over failed, and {outcome}");
         Err(match cause {
             CliError::NotConverged(_) => CliError::NotConverged(text),
@@ -349,14 +364,15 @@ impl<'a> TakeOver<'a> {
     async fn undo(&self, progress: &Progress) -> Result<()> {
         // The old containers must never run beside a task, or without their data.
         self.remove_services().await?;
-        for (at, one) in self.adoptions.iter().enumerate().take(progress.filled) {
-            let has_failed = at + 1 == progress.filled && !progress.is_deploying;
-            match self.node.give_back(one).await {
+        for (index, adoption) in self.adoptions.iter().enumerate().take(progress.filled) {
+            let has_failed = index + 1 == progress.filled && !progress.is_deploying;
+            match self.node.give_back(adoption).await {
                 // The node refuses both directions, so the data has never left.
                 Err(error) if has_failed && is_refusal(&error) => {}
                 result => result?,
             }
         }
+
         // A container that does not start must not keep the others down.
         let mut started = Ok(());
         for old in &self.containers {
@@ -364,11 +380,12 @@ impl<'a> TakeOver<'a> {
                 started = started.and(Box::pin(self.start_again(old, policy)).await);
             }
         }
-        let is_new = |one: &&Adoption| {
-            one.origin.source().is_some() && !self.leftovers.contains(&one.volume)
+
+        let is_new = |adoption: &&Adoption| {
+            adoption.origin.source().is_some() && !self.leftovers.contains(&adoption.volume)
         };
-        for one in self.adoptions[..progress.created].iter().filter(is_new) {
-            if let Err(why) = self.node.discard(one).await {
+        for adoption in self.adoptions[..progress.created].iter().filter(is_new) {
+            if let Err(why) = self.node.discard(adoption).await {
                 out::note(&format!("warning: {why}"));
             }
         }

@@ -66,12 +66,14 @@ pub async fn image(client: &Client, image: &str, before: &str, args: &SpecArgs) 
         }
         return Ok(pinned);
     }
+
     let as_named = Pinned::as_named(image);
     // Do not pin an image that nodes never pull. Their local copy may have a different digest, or
     // no digest.
     if args.no_resolve_image || args.run.never_pulls(&types::Labels::new()) {
         return Ok(as_named);
     }
+
     // Fall back to the current digest, because nodes that pulled by digest do not have the tag.
     let kept =
         is_pinned(before, image).then(|| Pinned { image: before.to_owned(), platforms: None });
@@ -83,11 +85,12 @@ pub async fn image(client: &Client, image: &str, before: &str, args: &SpecArgs) 
             if kept.is_none() && image != before {
                 unknown_tag::check(client, image, &why).await?;
             }
-            let then = match &kept {
+
+            let consequence = match &kept {
                 Some(_) => "the service keeps the one it has",
                 None => "each node finds out by itself, and they may run different ones",
             };
-            out::note(&format!("warning: {why}; {then}"));
+            out::note(&format!("warning: {why}; {consequence}"));
             Ok(kept.unwrap_or(as_named))
         }
     }

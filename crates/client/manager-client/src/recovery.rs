@@ -34,6 +34,7 @@ pub async fn unrecorded_backups(client: &Client, plan: &RecoveryPlan) -> Search 
             copies.extend(volume.slots.iter().map(|slot| (volume.name.clone(), *slot)));
         }
     }
+
     let mut search = Search::default();
     for target in &plan.targets {
         for (volume, slot) in &copies {
@@ -67,6 +68,7 @@ async fn newest(
     let attempt = format!("look for a backup of volume {volume} in target {target}");
     let started = call(&attempt, client.backups().start(request)).await?;
     let listed = operation::follow(client, &attempt, started, |_| {}).await?;
+
     let newest = listed.outcome.unwrap_or_default().snapshots.pop();
     Ok(newest.map(|snapshot| VolumeBackup {
         volume: volume.to_owned(),

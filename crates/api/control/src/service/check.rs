@@ -123,12 +123,15 @@ impl Checker {
                 BYTES_MAX >> 20
             )));
         }
+
         let unknown = || ControlError::Argument("change: is required".into());
         let change = proposed.change.ok_or_else(unknown)?;
         let subject = subject(&change);
         let is_service = matches!(change, Change::Service(_));
-        let (before, from) = (self.draft.state().clone(), self.draft.changes().len());
-        let tried = match change {
+
+        let before = self.draft.state().clone();
+        let first_change = self.draft.changes().len();
+        let applied = match change {
             Change::Network(spec) => self.network(spec),
             Change::Secret(spec) => self.secret(spec),
             Change::Config(spec) => self.config(spec),
@@ -140,14 +143,15 @@ impl Checker {
             }
             Change::RemoveServiceId(id) => service::remove(&mut self.draft, &id),
         };
-        let tried = tried.and_then(|()| {
-            let changes = &self.draft.changes()[from..];
+        let authorized = applied.and_then(|()| {
+            let changes = &self.draft.changes()[first_change..];
             if access::is_unchanged_service(&before, changes, &self.principal) {
                 return Ok(());
             }
-            access::authorize(&mut self.draft, &before, from, &self.principal)
+            access::authorize(&mut self.draft, &before, first_change, &self.principal)
         });
-        if let Err(refusal) = tried {
+
+        if let Err(refusal) = authorized {
             self.has_rejected_dependency |= !is_service;
             push_message(&mut self.answer.refusals, &subject, &refusal.to_string());
         }
@@ -244,7 +248,9 @@ impl Checker {
     fn service(&mut self, mut spec: api::ServiceSpec, subject: &str) -> Result<()> {
         let state = self.draft.state();
         fill_in_ids(state, &mut spec)?;
-        let (spec, now) = (service::spec(Some(spec))?, state.time());
+        let spec = service::spec(Some(spec))?;
+        let now = state.time();
+
         let stored = match named(state.services(), &spec.annotations.name) {
             Some((id, version)) => {
                 self.review.note_wanted(&spec);
@@ -256,6 +262,7 @@ impl Checker {
                 service::create_in_mode(&mut self.draft, spec, self.mode, now, &mut self.entropy)?
             }
         };
+
         self.services.push(stored.id);
         for warning in service::warnings(self.draft.state(), Some(stored.id), &stored.spec) {
             push_message(&mut self.answer.warnings, subject, &warning);

@@ -43,7 +43,7 @@ impl Project {
     /// # Errors
     /// If a value is invalid, or a file cannot be read.
     pub fn override_service(&mut self, host: &Host, name: &str, given: &Overrides) -> Result<()> {
-        let mut over = json!({
+        let mut overrides = json!({
             "environment": self.variables_of(host, given)?,
             "labels": given.labels,
             "user": given.user,
@@ -54,17 +54,19 @@ impl Project {
             "ports": given.ports,
         });
         if let Some(entrypoint) = &given.entrypoint {
-            over["entrypoint"] = entrypoint.as_str().into();
+            overrides["entrypoint"] = entrypoint.as_str().into();
         }
         if given.entrypoint.is_some() || !given.command.is_empty() {
-            over["command"] = given.command.clone().into();
+            overrides["command"] = given.command.clone().into();
         }
-        let mut document = json!({"services": {name: over}});
+
+        let mut document = json!({"services": {name: overrides}});
         canonical::document(&mut document, &mut self.warnings)?;
         if given.ports.is_some() {
             merge::discard(&mut self.model["services"][name], &["ports".to_owned()]);
         }
         merge::merge(&mut self.model, document, &[]);
+
         self.selection.selected.retain(|other| other == name);
         let service = &mut self.model["services"][name];
         canonical::complete((name, service), self.dialect, &mut self.warnings)
@@ -106,6 +108,7 @@ impl Project {
                      run it with -T, and pipe its output to `tar -xC out`",
                 ));
             }
+
             // A relative path begins at the working directory, and not at the project's.
             mounts.push(if text.starts_with('.') {
                 format!("{}/{text}", host.dir.display())

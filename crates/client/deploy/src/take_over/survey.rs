@@ -46,33 +46,38 @@ fn items(value: &Value) -> impl Iterator<Item = &Value> {
 /// Reads the engine's list, and sorts it so that containers follow those that they depend on. The
 /// containers of `docker compose run` are left out.
 pub(super) fn containers(list: &Value) -> Vec<Container> {
-    let label = |one: &Value, key| text(&one["Labels"][format!("com.docker.compose.{key}")]);
+    let label = |listed: &Value, key| text(&listed["Labels"][format!("com.docker.compose.{key}")]);
     let mount = |mount: &Value| OldMount {
         volume: text(&mount["Name"]),
         source: text(&mount["Source"]),
         target: text(&mount["Destination"]),
         is_writable: mount["RW"] == true,
     };
-    let container = |one: &Value| Container {
-        id: text(&one["Id"]),
-        name: text(&one["Names"][0]).trim_start_matches('/').to_owned(),
-        service: label(one, "service"),
-        is_running: ["running", "paused", "restarting"].contains(&text(&one["State"]).as_str()),
-        number: label(one, "container-number").parse().unwrap_or(1),
-        dependencies: (label(one, "depends_on").split(','))
+    let container = |listed: &Value| Container {
+        id: text(&listed["Id"]),
+        name: text(&listed["Names"][0]).trim_start_matches('/').to_owned(),
+        service: label(listed, "service"),
+        is_running: ["running", "paused", "restarting"].contains(&text(&listed["State"]).as_str()),
+        number: label(listed, "container-number").parse().unwrap_or(1),
+        dependencies: (label(listed, "depends_on").split(','))
             .filter_map(|entry| entry.split(':').next().map(str::to_owned))
             .collect(),
-        mounts: items(&one["Mounts"]).map(mount).collect(),
+        mounts: items(&listed["Mounts"]).map(mount).collect(),
     };
+
     // The containers of an image that Compose built inherit its project and service labels.
-    let is_service = |one: &&Value| label(one, "oneoff") == "False";
-    let mut open: Vec<_> = items(list).filter(is_service).map(container).collect();
-    open.sort_by_key(|one| (one.service.clone(), one.number));
+    let is_service = |listed: &&Value| label(listed, "oneoff") == "False";
+    let mut unsorted: Vec<_> = items(list).filter(is_service).map(container).collect();
+    unsorted.sort_by_key(|container| (container.service.clone(), container.number));
+
+    // Dependencies come first. A cycle is broken at the first remaining container.
     let mut sorted = Vec::new();
-    while !open.is_empty() {
-        let waits = |one: &Container| open.iter().any(|o| one.dependencies.contains(&o.service));
-        let next = open.iter().position(|one| !waits(one)).unwrap_or(0);
-        sorted.push(open.remove(next));
+    while !unsorted.is_empty() {
+        let waits = |container: &Container| {
+            unsorted.iter().any(|other| container.dependencies.contains(&other.service))
+        };
+        let next = unsorted.iter().position(|container| !waits(container)).unwrap_or(0);
+        sorted.push(unsorted.remove(next));
     }
     sorted
 }
@@ -85,13 +90,14 @@ pub(super) fn adoptions(
     containers: &[Container],
     specs: &BTreeMap<&str, &wire::api::ServiceSpec>,
 ) -> Result<Vec<Adoption>, String> {
-    let mut all = Vec::<Adoption>::new();
+    let mut adoptions = Vec::<Adoption>::new();
     for container in containers {
         let Some(wire_spec) = specs.get(container.service.as_str()) else {
             continue;
         };
         let spec = decode_declared(wire_spec)
             .map_err(|why| format!("service {}: {why}", container.service))?;
+
         for old in &container.mounts {
             let found = adoption(container, old, &spec, wire_spec).map_err(|()| {
                 format!(
@@ -103,10 +109,14 @@ pub(super) fn adoptions(
                 )
             })?;
             let Some(new) = found else { continue };
+
             let shares_data =
                 |known: &Adoption| new.origin.source().is_some() && known.origin == new.origin;
-            match all.iter_mut().find(|k| k.volume == new.volume || shares_data(k)) {
-                None => all.push(new),
+            match adoptions
+                .iter_mut()
+                .find(|known| known.volume == new.volume || shares_data(known))
+            {
+                None => adoptions.push(new),
                 Some(known) if (&known.volume, &known.origin) == (&new.volume, &new.origin) => {
                     known.is_pinned |= new.is_pinned;
                 }
@@ -120,7 +130,7 @@ pub(super) fn adoptions(
             }
         }
     }
-    Ok(all)
+    Ok(adoptions)
 }
 
 impl Container {
@@ -145,11 +155,14 @@ fn adoption(
 ) -> Result<Option<Adoption>, ()> {
     let mut mounts = spec.task.container().into_iter().flat_map(|c| &c.mounts);
     let new = mounts.find(|mount| mount.target == old.target);
+
     let found = if is_anonymous(&old.volume) {
-        let slot = match spec.mode {
-            _ if spec.mode.is_global() => 0,
-            _ if spec.mode.is_job() => container.number.saturating_sub(1),
-            _ => container.number,
+        let slot = if spec.mode.is_global() {
+            0
+        } else if spec.mode.is_job() {
+            container.number.saturating_sub(1)
+        } else {
+            container.number
         };
         let volume = volume_at(wire_spec, slot, &old.target);
         volume.map(|volume| (volume, Origin::Volume(old.volume.clone())))
@@ -157,6 +170,7 @@ fn adoption(
         let named = new.filter(|new| new.kind == MountKind::Volume);
         named.and_then(|new| Some((new.source.clone(), origin(old, new)?)))
     };
+
     let hides_data = old.is_writable && new.is_some_and(|new| new.kind == MountKind::Volume);
     match found {
         Some((volume, origin)) => Ok(Some(Adoption {

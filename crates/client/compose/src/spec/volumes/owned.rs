@@ -73,10 +73,12 @@ impl Project {
         let Some(field) = self.part("services").get(service)? else {
             return Ok(names);
         };
+
         for item in field.items_of("volumes")? {
             if item.value["type"] != "volume" {
                 continue;
             }
+
             let source = item.text_of("source")?;
             if source.is_empty() {
                 let name = mounts::anonymous_name(self, service, &item.text_of("target")?);
