@@ -216,12 +216,15 @@ fn every_role_gets_the_routes_of_the_table_and_only_its_own_stack() -> Result<()
             let allows = console_row(path).is_some_and(|r| r.allows(CallerKind::User(role)));
             let target = format!("{path}?id={id}&slot=0&number=1");
             let output = console.status(user, &target)?;
-            let status = match allows {
-                false => " 403",
+            let status = if !allows {
+                " 403"
+            } else if ["/operation", "/volume/restore"].contains(path) {
                 // This cluster has no such operation, and the node is not down.
-                true if ["/operation", "/volume/restore"].contains(path) => " 404",
-                true if *path == "/node/recover" => " 400",
-                true => " 200",
+                " 404"
+            } else if *path == "/node/recover" {
+                " 400"
+            } else {
+                " 200"
             };
             assert!(output.ends_with(status), "{user} {path}: {output}");
             if role == Role::Viewer {

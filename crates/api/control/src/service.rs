@@ -277,14 +277,16 @@ fn check_level(state: &State, spec: &ServiceSpec) -> Result<()> {
 
 /// Returns warnings for settings that are valid but probably unintended.
 pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<String> {
-    let problems = validate::service_warnings(spec).into_iter();
-    let problems = problems.chain(validate::capacity_warnings(state, id, spec));
-    let problems = problems.map(|p| p.to_string());
-    let problems = problems.chain(crate::ingress::warnings(state, id, spec));
-    let problems = problems.chain(scaling::warning(spec));
-    let problems = problems.chain(crate::access::warnings(state, spec));
-    let problems = problems.chain(crate::access::shared_network::warning(state, spec));
-    let problems = problems.chain(escaped::originals(spec).map(|name| {
+    let general = validate::service_warnings(spec)
+        .into_iter()
+        .chain(validate::capacity_warnings(state, id, spec))
+        .map(|problem| problem.to_string())
+        .chain(crate::ingress::warnings(state, id, spec))
+        .chain(scaling::warning(spec))
+        .chain(crate::access::warnings(state, spec))
+        .chain(crate::access::shared_network::warning(state, spec));
+
+    let problems = general.chain(escaped::originals(spec).map(|name| {
         format!(
             "{} was stored before the name was reserved, and has no effect; to use the setting, \
              remove the name in one update and add it in the next",

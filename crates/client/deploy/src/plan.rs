@@ -278,8 +278,7 @@ impl Plan {
 
     /// Returns the declared image, the deployed image, and whether to resolve the tag.
     fn lookup_of<'a>(&'a self, service: &'a compose::Service) -> (&'a str, &'a str, bool) {
-        let before = self.services.get(&service.name);
-        let before = before.and_then(|service| service.spec.as_ref());
+        let before = self.services.get(&service.name).and_then(|service| service.spec.as_ref());
         let image = before.and_then(container).map_or("", |c| &c.image);
         (&service.image, image, self.resolves(service, before))
     }
@@ -296,9 +295,11 @@ impl Plan {
 
     /// Returns the changes in order, for validation, which finds secrets and configs by name.
     pub(crate) fn changes(&self) -> Result<Vec<Change>> {
-        let pruned = self.removed_orphans();
-        let pruned = pruned.map(|name| &self.services[name]).chain(&self.replaced);
-        let pruned = pruned.map(|service| Change::RemoveServiceId(service.id.clone()));
+        let pruned = self
+            .removed_orphans()
+            .map(|name| &self.services[name])
+            .chain(&self.replaced)
+            .map(|service| Change::RemoveServiceId(service.id.clone()));
         let networks = self.stack.networks.iter().map(|n| Change::Network(n.spec.clone()));
         let files = self.files.iter().map(|file| files::change(file.kind, &file.new));
         let mut changes: Vec<_> = pruned.chain(networks).chain(files).collect();

@@ -157,8 +157,7 @@ pub(crate) fn is_up_to_date(service: &Service, spec: &ServiceSpec) -> bool {
 
 /// Returns whether the only difference is a login that may equal the service's hidden one.
 pub(crate) fn refreshes_login(service: &Service, spec: &ServiceSpec) -> bool {
-    let old = service.spec.as_ref().and_then(normalized);
-    let old = old.filter(registry_login::is_hidden);
+    let old = service.spec.as_ref().and_then(normalized).filter(registry_login::is_hidden);
     old.zip(normalized(spec))
         .is_some_and(|(old, new)| old != new && registry_login::is_refresh(&old, &new))
 }

@@ -41,8 +41,8 @@ impl Content {
         let options = mount.volume_options.as_ref()?;
         let label = |key| Some((key, options.labels.get(key)?.clone()));
         let labels = [PARTS_LABEL, OWNER_LABEL].into_iter().filter_map(label);
-        let secrets = container.secrets.iter();
-        let secrets = secrets.filter(|secret| seed::is_target_of(volume, target_of(secret)));
+        let secrets =
+            container.secrets.iter().filter(|secret| seed::is_target_of(volume, target_of(secret)));
         Some(Self {
             labels: labels.collect(),
             secrets: secrets.cloned().collect(),
@@ -59,8 +59,7 @@ impl Content {
         let mut is_mounted = false;
         for mount in container.mounts.iter_mut().filter(|m| m.source == volume) {
             let options = mount.volume_options.get_or_insert_default();
-            let labels = self.labels.iter();
-            let labels = labels.map(|(key, value)| ((*key).to_owned(), value.clone()));
+            let labels = self.labels.iter().map(|(key, value)| ((*key).to_owned(), value.clone()));
             options.labels.extend(labels);
             if self.is_file && options.subpath.is_empty() {
                 FILE.clone_into(&mut options.subpath);
@@ -94,7 +93,7 @@ fn reference(secret: &str, target: String) -> SecretReference {
 }
 
 fn unreadable(seed: &Seed, why: impl std::fmt::Display) -> CliError {
-    let (field, shown) = (&seed.field, &seed.shown);
+    let Seed { field, shown, .. } = seed;
     CliError::Failed(format!(
         "{field}: {shown} cannot be copied to a volume: {why}\nhint: if Docker Compose runs the \
          project on a node, --take-over uses its data where it is"
@@ -118,7 +117,8 @@ impl Plan {
                 self.attach_copy(client, &seed).await?;
                 continue;
             }
-            let (name, shown) = (&seed.volume, &seed.shown);
+            let name = &seed.volume;
+            let shown = &seed.shown;
             let copy = volumes.copies(name).first().copied();
             if let Some((client, at)) = client.zip(copy)
                 && let Some(path) = Box::pin(self.path_in_place(client, &seed, at)).await
@@ -134,7 +134,8 @@ impl Plan {
             // A volume that is not pinned may be created again on another node.
             let is_final =
                 copy.is_some_and(|at| [Status::Pinned, Status::Shared].contains(&at.status()));
-            if let Some((client, at)) = client.zip(copy).filter(|_| is_final || deployed.is_some())
+            if (is_final || deployed.is_some())
+                && let Some((client, at)) = client.zip(copy)
             {
                 let is_new_mount = deployed.is_none();
                 let content = deployed.unwrap_or_default();
@@ -178,8 +179,10 @@ impl Plan {
     /// Gives each service the content that it has, and `shared` if it is new to the volume.
     fn keep_content(&mut self, volume: &str, shared: &Content) -> Result<()> {
         for service in &mut self.stack.services {
-            let before = self.services.get(&service.name);
-            let before = before.and_then(|deployed| container(deployed.spec.as_ref()?));
+            let before = self
+                .services
+                .get(&service.name)
+                .and_then(|deployed| container(deployed.spec.as_ref()?));
             let own = before.and_then(|before| Content::of(before, volume));
             let content = own.as_ref().unwrap_or(shared);
             let task = service.spec.task.get_or_insert_default();
@@ -310,7 +313,8 @@ enum Change {
 
 impl Change {
     fn describe(&self, seed: &Seed, node: &str) -> String {
-        let (shown, name) = (&seed.shown, &seed.volume);
+        let shown = &seed.shown;
+        let name = &seed.volume;
         let place = format!("kept in volume {name}, on node {node}");
         match self {
             Self::None => format!("the data of {shown} is {place}"),

@@ -89,7 +89,8 @@ async fn ask<'a>(
 /// Asks all nodes for the containers of a project. Also returns the failures.
 async fn search<'a>(client: &'a Client, project: &str) -> Result<(Vec<Found<'a>>, Vec<String>)> {
     let nodes = list::nodes(client, Vec::new()).await?.into_iter();
-    let (mut found, mut failures) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut failures = Vec::new();
     for answer in
         join_all(nodes.flat_map(types::Node::try_from).map(|node| ask(client, node, project))).await
     {
@@ -125,8 +126,8 @@ fn refusal(stack: &str, why: impl std::fmt::Display) -> CliError {
 impl Plan {
     /// Warns if a new service's project still runs under Docker Compose on a node.
     pub async fn warn_of_docker_compose(&self, client: &Client) {
-        let (project, mut services) = (&self.stack.name, self.stack.services.iter());
-        if services.all(|service| self.services.contains_key(&service.name)) {
+        let project = &self.stack.name;
+        if self.stack.services.iter().all(|service| self.services.contains_key(&service.name)) {
             return;
         }
         let (found, _) = Box::pin(search(client, project)).await.unwrap_or_default();
@@ -331,7 +332,8 @@ impl<'a> TakeOver<'a> {
             self.node.pin(one).await?;
         }
         for old in self.containers.iter().rev() {
-            let (name, path) = (&old.name, format!("containers/{}/json", old.id));
+            let name = &old.name;
+            let path = format!("containers/{}/json", old.id);
             let attempt = format!("inspect container {name}");
             let found = self.node.ask(&attempt, ("GET", &path), None).await?.json();
             let policy = found["HostConfig"]["RestartPolicy"].clone();

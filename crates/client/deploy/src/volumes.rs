@@ -15,7 +15,8 @@ impl Volumes {
     /// Lists the volumes. A leader that is too old for that knows of none.
     pub(crate) async fn list(client: &Client) -> Result<Self> {
         const ATTEMPT: &str = "list volumes";
-        let (mut volumes, mut all) = (client.volumes(), Vec::new());
+        let mut volumes = client.volumes();
+        let mut all = Vec::new();
         let request = ListLocalVolumesRequest::default();
         let mut stream = match call(ATTEMPT, volumes.list(request)).await {
             Err(error) if error.is_unimplemented() => return Ok(Self::default()),

@@ -65,15 +65,20 @@ fn of_service(
         (Some(old), Some(new)) => (old.clone(), new.clone()),
         _ => return vec![("service".to_owned(), image(old), image(new))],
     };
-    let (had, has) = (take_settings(&mut old), take_settings(&mut new));
-    let keys: BTreeSet<_> = had.keys().chain(has.keys()).collect();
+    let old_settings = take_settings(&mut old);
+    let new_settings = take_settings(&mut new);
+    let keys: BTreeSet<_> = old_settings.keys().chain(new_settings.keys()).collect();
     let value = |settings: &Settings, key| settings.get(key).cloned().unwrap_or_default();
-    let changed = keys.into_iter().filter(|key| had.get(*key) != has.get(*key));
-    let mut rows: Vec<_> =
-        changed.map(|key| (key.clone(), value(&had, key), value(&has, key))).collect();
-    let rest = take_sections(&mut old, &new).into_iter();
-    let rest = rest.chain((!is_same(&old, &new)).then_some("other settings"));
-    let rest: Vec<_> = rest.filter(|key| rows.iter().all(|row| row.0 != *key)).collect();
+    let changed = keys.into_iter().filter(|key| old_settings.get(*key) != new_settings.get(*key));
+    let mut rows: Vec<_> = changed
+        .map(|key| (key.clone(), value(&old_settings, key), value(&new_settings, key)))
+        .collect();
+
+    let rest: Vec<_> = take_sections(&mut old, &new)
+        .into_iter()
+        .chain((!is_same(&old, &new)).then_some("other settings"))
+        .filter(|key| rows.iter().all(|row| row.0 != *key))
+        .collect();
     let changed = |key: &str| (key.to_owned(), String::new(), "changed".to_owned());
     rows.extend(rest.into_iter().map(changed));
     rows

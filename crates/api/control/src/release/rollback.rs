@@ -24,7 +24,8 @@ pub fn roll_back(
     caller: &Caller,
     entropy: &mut dyn Entropy,
 ) -> Result<pb::RollbackReleaseResponse> {
-    let (state, stack) = (draft.state().clone(), request.stack.as_str());
+    let state = draft.state().clone();
+    let stack = request.stack.as_str();
     let mut release = start::new_release(&state, stack, caller, entropy)?;
     let nothing = |why: String| pb::RollbackReleaseResponse { release: None, warnings: vec![why] };
     let newest = find(&state, stack, release.number - 1)?;
@@ -108,8 +109,8 @@ fn has_drifted(state: &State, release: &Release) -> bool {
 /// Returns why a stack cannot return to a release.
 pub(super) fn obstacle(state: &State, release: &Release) -> Option<String> {
     if release.state != ReleaseState::Deployed {
-        let good = last_good(state, release.stack());
-        let good = good.map(|good| format!("; release {} did", good.number));
+        let good =
+            last_good(state, release.stack()).map(|good| format!("; release {} did", good.number));
         return Some(format!("it did not succeed{}", good.unwrap_or_default()));
     }
     let mut members = release.members.iter().filter(|member| !member.runs_once);
@@ -206,7 +207,8 @@ fn restored(
 }
 
 fn data_warning(state: &State, member: &Member) -> Option<String> {
-    let (service, spec) = (service_named(state, &member.name)?, member.spec.as_ref()?);
+    let service = service_named(state, &member.name)?;
+    let spec = member.spec.as_ref()?;
     let is_downgrade = image_of(&service.spec) != image_of(spec);
     (is_downgrade && data::has_data(state, &service.spec)).then(|| {
         format!(

@@ -164,7 +164,8 @@ fn only_impossible(
 fn count(reply: &mut pb::PlanServiceResponse, simulation: &Simulation) {
     let replaced = simulation.outcomes.iter().filter(|o| o.replaces.is_some());
     reply.tasks_replaced = replaced.count() as u64;
-    let (placed, left_off) = (simulation.outcomes.len(), simulation.left_off);
+    let placed = simulation.outcomes.len();
+    let left_off = simulation.left_off;
     reply.tasks_created = (placed + left_off) as u64 - reply.tasks_replaced;
     reply.warnings.extend(
         (left_off > 0)

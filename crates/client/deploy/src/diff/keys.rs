@@ -137,9 +137,12 @@ fn snake_case(name: &str) -> String {
         "NanoCPUs" => "cpus",
         name => name.trim_end_matches("Bytes"),
     };
-    let (mut key, mut is_in_word) = (String::new(), false);
+    let mut key = String::new();
+    let mut is_in_word = false;
     for c in name.chars() {
-        key.extend((c.is_ascii_uppercase() && is_in_word).then_some('_'));
+        if c.is_ascii_uppercase() && is_in_word {
+            key.push('_');
+        }
         key.push(c.to_ascii_lowercase());
         is_in_word = c.is_ascii_lowercase();
     }
@@ -165,8 +168,7 @@ fn text(value: &Value) -> String {
         Value::Null => String::new(),
         Value::Array(items) => items.iter().map(text).collect::<Vec<_>>().join("="),
         Value::Object(fields) => {
-            let fields = fields.iter();
-            let fields = fields.map(|(name, value)| match value {
+            let fields = fields.iter().map(|(name, value)| match value {
                 Value::Object(_) => text(value),
                 _ => format!("{}={}", snake_case(name), text(value)),
             });
@@ -298,13 +300,15 @@ impl Reader {
 
 /// Formats a number with its unit.
 fn quantity(name: &str, number: &serde_json::Number) -> String {
-    if let Some(bytes) = number.as_u64().filter(|_| name.ends_with("Bytes")) {
+    if name.ends_with("Bytes")
+        && let Some(bytes) = number.as_u64()
+    {
         return human::bytes(bytes);
     }
+
     // The layout of `inspect --pretty` knows which numbers are durations.
     let shown = pretty::layout(&json!({name: number}));
-    let shown = shown.split_once(':');
-    shown.map_or(number.to_string(), |(_, text)| text.trim().to_owned())
+    shown.split_once(':').map_or(number.to_string(), |(_, text)| text.trim().to_owned())
 }
 
 /// Formats a port in the short syntax, with what that syntax cannot say behind it.

@@ -194,8 +194,10 @@ fn origin(old: &OldMount, new: &Mount) -> Option<Origin> {
         return (old.volume == new.source).then(|| Origin::Itself(Labels::new()));
     }
     if let Some(path) = new.host_path() {
-        let options = new.local_options().filter(|_| Path::new(path) == Path::new(&old.source));
-        return options.cloned().map(Origin::Itself);
+        if Path::new(path) != Path::new(&old.source) {
+            return None;
+        }
+        return new.local_options().cloned().map(Origin::Itself);
     }
     options.labels.get(DIRECTORY_LABEL)?;
     Some(match options.subpath.as_str() {

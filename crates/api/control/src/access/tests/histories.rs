@@ -166,15 +166,15 @@ impl History {
         let name = self.pick(&SERVICES);
         let ((author, who), spec) = (self.actor(name), self.spec(name));
         let exists = self.world.state.services().by_name(name).next().is_some();
-        let deployed = match exists {
-            true if who == ADMIN && self.bug == Some(Bug::TrustAdmins) => {
-                let mut service = Service::clone(&self.world.service(name));
-                orchestrator::revise(&mut service, spec, Timestamp::ZERO);
-                self.world.store(Action::Update(service.into()));
-                Ok(self.world.service(name))
-            }
-            true => self.world.update(&who, name, |old| *old = spec),
-            false => self.world.create(&who, spec),
+        let deployed = if !exists {
+            self.world.create(&who, spec)
+        } else if who == ADMIN && self.bug == Some(Bug::TrustAdmins) {
+            let mut service = Service::clone(&self.world.service(name));
+            orchestrator::revise(&mut service, spec, Timestamp::ZERO);
+            self.world.store(Action::Update(service.into()));
+            Ok(self.world.service(name))
+        } else {
+            self.world.update(&who, name, |old| *old = spec)
         };
         let spec = deployed.ok()?.spec.clone();
         // An admin may give a stack's service what the stack is not granted.
