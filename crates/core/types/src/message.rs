@@ -132,7 +132,7 @@ pub struct DependencyWait<'a> {
 pub fn parse_dependency_wait(reason: &str) -> Option<DependencyWait<'_>> {
     let (service, rest) = reason.strip_prefix(WAITS_FOR_SERVICE)?.split_once([' ', ','])?;
 
-    // The reason may go on to quote what the dependency itself waits for.
+    // The reason may also quote what the dependency itself waits for.
     let first_link = rest.split(WAITS_FOR_SERVICE).next().unwrap_or_default();
     let is_stuck = first_link.contains(WRONG_MODE) || first_link.contains(NOT_RUN_YET);
     Some(DependencyWait { service, is_stuck })
