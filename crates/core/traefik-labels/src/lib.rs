@@ -68,7 +68,7 @@ impl Refusal {
     /// Describes a router in [`Translation::tolerated`].
     pub fn as_warning(&self) -> String {
         let Self { router, cause, .. } = self;
-        format!("Traefik router {router:?} is still served to everyone, but {cause}")
+        format!("Traefik router {router:?} is served to everyone, but {cause}")
     }
 }
 
@@ -79,7 +79,7 @@ pub struct Translation {
     pub routes: Vec<Route>,
     /// The routers that are not served.
     pub refusals: Vec<Refusal>,
-    /// The routers that would be refused, but keep the routes that they have.
+    /// The routers that are served although their entry points are not known to be public.
     pub tolerated: Vec<Refusal>,
     /// What else differs from Traefik.
     pub warnings: Vec<String>,

@@ -10,7 +10,7 @@ use ingress_routes::middleware;
 use ingress_routes::rule::{Remainder, Rule};
 use types::route::{ANY_HOST, Route, Scheme};
 
-use crate::labels::{NO_PROXIES, Options, PORT_LABEL, PROXIES_LABEL, boolean, list};
+use crate::labels::{NO_PROXIES, Options, PORT_LABEL, PROXIES_LABEL, PUBLIC_LABEL, boolean, list};
 use crate::middlewares::{Chain, Failure};
 use crate::scheme::{Evidence, Listener, Reach};
 use crate::settings::{self, Settings};
@@ -307,20 +307,37 @@ impl<'a> Translator<'a> {
             Reach::Private => listener.describe_private(),
         };
 
+        // The ingress redirects plain requests anyway, and a denial would also close HTTPS.
+        let only_redirects = has_key(model, "redirect-scheme") && listener.is_for_plain_http();
+        let is_presumed = matches!(listener.reach(Evidence::Presumed)?, Reach::Public(_))
+            && !self.has_private_router();
+
         // Release 0.4.0 asked for no evidence, and its sites must survive an upgrade. A router
         // that reaches no task stays as it was too, because its denial could cover other routers.
-        match listener.reach(Evidence::Presumed)? {
+        match listener.reach(Evidence::Waived)? {
             Reach::Redirected => Ok(None),
             Reach::Public(scheme) if !self.reaches_tasks(model, options, scheme) => {
                 Ok(Some(scheme))
             }
-            Reach::Public(scheme) if self.is_served(model, routes, scheme) => {
+            Reach::Public(scheme) if is_presumed || self.is_served(model, routes, scheme) => {
                 let router = model.router.clone().unwrap_or_default();
                 self.result.tolerated.push(Refusal { router, cause, is_pending: false });
                 Ok(Some(scheme))
             }
-            _ => Err(Failure { cause, is_pending: listener.has_outdated_proxy() }),
+            _ if only_redirects => Ok(None),
+            _ => Err(cause.into()),
         }
+    }
+
+    /// Returns whether the cluster has found a router of the service to be private. Scaling its
+    /// Traefik to zero, or rolling that back to a placeholder, must not open the service.
+    fn has_private_router(&self) -> bool {
+        // A stored denial has only a text. The name of the label in it is the same in all releases.
+        self.service
+            .stored_routes
+            .iter()
+            .filter_map(crate::refusal_of)
+            .any(|refusal| refusal.cause.contains(PUBLIC_LABEL))
     }
 
     /// Returns whether stored routes serve all requests of a router already.

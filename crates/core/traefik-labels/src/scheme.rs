@@ -23,8 +23,10 @@ pub(crate) struct Listener<'a> {
 pub(crate) enum Evidence {
     /// Its port is published, or an admin declares it public.
     Required,
-    /// Nothing says otherwise, as in release 0.4.0. This only keeps routes that are served already.
+    /// The same, but a placeholder counts as publishing the ports of its entry points.
     Presumed,
+    /// None, as in release 0.4.0. This only keeps routes that are served already.
+    Waived,
 }
 
 /// Whether requests reach a router.
@@ -46,7 +48,11 @@ struct Tally {
 
 impl Evidence {
     fn is_waived_for(self, proxy: &Settings) -> bool {
-        self == Self::Presumed && proxy.keeps_served_routes()
+        match self {
+            Self::Required => false,
+            Self::Presumed => proxy.origin == Origin::Placeholder,
+            Self::Waived => proxy.keeps_served_routes(),
+        }
     }
 }
 
@@ -73,7 +79,8 @@ impl Listener<'_> {
 
         // A public port 80 does not make public what Traefik serves over HTTPS elsewhere.
         let needs_https = self.has_tls || !tally.has_http;
-        if needs_https && !tally.has_https && tally.has_private && !is_waived {
+        let keeps_old_result = is_waived && evidence == Evidence::Waived;
+        if needs_https && !tally.has_https && tally.has_private && !keeps_old_result {
             return Ok(Reach::Private);
         }
 
@@ -95,12 +102,12 @@ impl Listener<'_> {
                     continue;
                 }
 
-                let is_public = entry_point.is_public || evidence.is_waived_for(proxy);
-                if !is_public || ![HTTP, HTTPS].contains(&entry_point.port) {
-                    tally.has_private = true;
-                } else if entry_point.port == HTTP && entry_point.redirects {
+                let is_presumed = entry_point.port != 0 && evidence.is_waived_for(proxy);
+                if entry_point.redirects && entry_point.port != HTTPS {
                     tally.has_redirect = true;
-                } else {
+                } else if !entry_point.is_public && !is_presumed {
+                    tally.has_private = true;
+                } else if [HTTP, HTTPS].contains(&entry_point.port) {
                     check_protections(name, entry_point)?;
                     tally.add_public(entry_point.port);
                 }
@@ -129,9 +136,11 @@ impl Listener<'_> {
         self.names.iter().filter(|name| !is_defined(name)).filter_map(|name| usual_port(name)).max()
     }
 
-    /// Returns whether deploying a Traefik service again may show that its ports are published.
-    pub(crate) fn has_outdated_proxy(self) -> bool {
-        self.proxies.iter().any(|proxy| proxy.origin == Origin::OutdatedSummary)
+    /// Returns whether the router names only entry points that are commonly for plain HTTP.
+    pub(crate) fn is_for_plain_http(self) -> bool {
+        !self.has_tls
+            && !self.names.is_empty()
+            && self.names.iter().all(|name| usual_port(name) == Some(HTTP))
     }
 
     /// Explains [`Reach::Private`].
@@ -142,8 +151,11 @@ impl Listener<'_> {
         };
         let advice = if self.proxies.is_empty() {
             String::new()
-        } else if self.has_outdated_proxy() {
-            "; deploy the Traefik service again, with a swarmctl newer than 0.4.0".to_owned()
+        } else if self.proxies.iter().any(|proxy| proxy.origin == Origin::Placeholder) {
+            format!(
+                "; deploy the Traefik service with its ports and a swarmctl newer than 0.4.0, or \
+                 have an admin name the public ones in its label {PUBLIC_LABEL}"
+            )
         } else {
             format!(
                 "; if everyone may reach them, as through a public tunnel, an admin can name them \

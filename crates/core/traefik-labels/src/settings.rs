@@ -26,6 +26,8 @@ pub struct Exposure<'a> {
     pub ports: &'a [Published],
     /// Whether it listens on the addresses of its node.
     pub uses_host_network: bool,
+    /// Whether it has no replicas, so that its ports may have been removed for the ingress.
+    pub is_idle: bool,
     /// Its labels, which may declare entry points public.
     pub labels: &'a Labels,
 }
@@ -53,8 +55,9 @@ pub(crate) enum Origin {
     /// The user, in the change that is being applied.
     UserJustNow,
     Summary,
-    /// A summary of release 0.4.0, which does not say whether ports were published.
-    OutdatedSummary,
+    /// A service without replicas, ports or a declaration, which does not show what the real
+    /// Traefik published. `swarmctl` 0.4.0 writes these, and so do the users of other tools.
+    Placeholder,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -170,8 +173,11 @@ impl Settings {
         if let Some(ports) = flags(arguments).get(PUBLIC_PORTS_FLAG) {
             settings.read_summary(ports);
         } else {
-            if exposure.ports.is_empty() && arguments == settings.to_traefik_flags() {
-                settings.origin = Origin::OutdatedSummary;
+            let has_evidence = !exposure.ports.is_empty()
+                || exposure.uses_host_network
+                || exposure.labels.others.contains_key(PUBLIC_LABEL);
+            if exposure.is_idle && !has_evidence {
+                settings.origin = Origin::Placeholder;
             }
             settings.publish(exposure);
         }
@@ -240,8 +246,7 @@ impl Settings {
         }
     }
 
-    /// Notes that the current change has written these settings, so that they apply in full. An
-    /// outdated summary is exempt, because a rollback restores it together with its routers.
+    /// Notes that the current change has written these settings, so that they apply in full.
     pub fn mark_as_changed(&mut self) {
         if self.origin == Origin::User {
             self.origin = Origin::UserJustNow;
@@ -250,7 +255,7 @@ impl Settings {
 
     /// Returns whether release 0.4.0 may have derived routes from these settings.
     pub(crate) fn keeps_served_routes(&self) -> bool {
-        matches!(self.origin, Origin::User | Origin::OutdatedSummary)
+        matches!(self.origin, Origin::User | Origin::Placeholder)
     }
 
     /// Returns whether any entry point is configured.
@@ -260,6 +265,10 @@ impl Settings {
 
     /// Returns flags from which [`Self::new`] reads the same settings, without ports or a file.
     pub fn to_arguments(&self) -> Vec<String> {
+        if self.origin == Origin::Placeholder {
+            return self.to_traefik_flags();
+        }
+
         // Managers of release 0.4.0 also take port 0 for private.
         let mut summary = self.clone();
         for entry_point in summary.entry_points.values_mut() {

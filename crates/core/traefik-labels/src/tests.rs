@@ -28,7 +28,7 @@ const PUBLISHED: &[(u16, u16)] = &[(80, 80), (443, 443)];
 
 fn settings(arguments: &[String], ports: &[(u16, u16)], labels: &Labels) -> Settings {
     let ports: Vec<_> = ports.iter().map(|&(port, target)| Published { target, port }).collect();
-    let exposure = Exposure { ports: &ports, uses_host_network: false, labels };
+    let exposure = Exposure { ports: &ports, uses_host_network: false, is_idle: false, labels };
     Settings::new(arguments, &[], &[], exposure)
 }
 
@@ -132,6 +132,7 @@ fn a_refused_router_is_named_and_its_requests_reach_no_other_router() {
 fn entry_points_decide_the_scheme_or_refuse_the_router() {
     let both = "--entrypoints.web.address=:80 --entryPoints.tls.address :443";
     let redirected = format!("{both} --entrypoints.web.http.redirections.entrypoint.to=tls");
+    let with_other_port = both.replace(":443", ":8443");
     let guarded = format!("{both} --entrypoints.tls.http.middlewares=sso@docker");
     for (flags, ports, router, expected) in [
         (both, PUBLISHED, "", Ok("scheme=both")),
@@ -148,6 +149,7 @@ fn entry_points_decide_the_scheme_or_refuse_the_router() {
         (both, &[(80, 80), (0, 443)], "r.a.tls=true", Err(PUBLIC_LABEL)),
         (both, &[(80, 80), (0, 443)], "", Ok("scheme=http")),
         (&redirected, &[(80, 80), (0, 443)], "", Err(PUBLIC_LABEL)),
+        (&with_other_port, &[(80, 80), (8443, 8443)], "r.a.tls=true", Ok("port=8000")),
         ("", &[], "", Err(PUBLIC_LABEL)),
         ("", &[(80, 80)], "r.a.entrypoints=websecure", Err(PUBLIC_LABEL)),
         ("", PUBLISHED, "r.a.entrypoints=websecure", Ok("port=8000")),
@@ -159,6 +161,27 @@ fn entry_points_decide_the_scheme_or_refuse_the_router() {
             Ok(end) => assert!(texts(&result)[0].ends_with(end), "{flags}: {result:?}"),
             Err(cause) => assert!(result.refusals[0].cause.contains(cause), "{result:?}"),
         }
+    }
+}
+
+#[test]
+fn a_redirect_on_an_unpublished_port_does_not_close_the_public_router() {
+    let both = "--entrypoints.web.address=:80 --entrypoints.tls.address=:443";
+    for (flag, label) in [
+        ("", "r.plain.middlewares=up"),
+        ("--entrypoints.web.http.redirections.entrypoint.to=tls", ""),
+    ] {
+        let app = service(&format!(
+            "r.app.rule=Host(`a.test`)
+             r.app.entrypoints=tls
+             r.plain.rule=Host(`a.test`)
+             r.plain.entrypoints=web
+             m.up.redirectscheme.scheme=https
+             {label}"
+        ));
+        let result = beside(&app, &[&traefik(&format!("{both} {flag}"), &[(443, 443)])]);
+        assert_eq!(texts(&result), ["host=a.test,port=8000"]);
+        assert_eq!(result.refusals, []);
     }
 }
 

@@ -46,6 +46,7 @@ fn settings(spec: &ServiceSpec, container: &ContainerSpec, labels: &Labels) -> O
     let exposure = traefik_labels::Exposure {
         ports: &ports.collect::<Vec<_>>(),
         uses_host_network: spec.attachments().iter().any(|network| network.target == "host"),
+        is_idle: spec.mode == types::ServiceMode::Replicated { replicas: 0 },
         labels,
     };
     let mut settings = Settings::new(&arguments, &container.env, &[], exposure);

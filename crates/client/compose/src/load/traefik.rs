@@ -210,14 +210,18 @@ impl Project {
         let is_rival = |a: &Route, b: &Route| {
             a.host == b.host && a.priority != b.priority && a.scheme.overlaps(b.scheme)
         };
+        let may_outrank_hosts = |route: &Route| {
+            route.host == ANY_HOST || (route.host.starts_with("*.") && route.is_protected())
+        };
         let needs_priority = |own: &Route| {
-            own.rule.is_some() || routes.iter().any(|r| r.host == ANY_HOST || is_rival(own, r))
+            own.rule.is_some() || routes.iter().any(|r| may_outrank_hosts(r) || is_rival(own, r))
         };
         let mut problems = Vec::new();
         for (member, translation) in &all {
             let name = &member.name;
             problems.extend(translation.refusals.iter().map(|one| problem(member, one)));
-            let warnings = translation.warnings.iter();
+            let tolerated = translation.tolerated.iter().map(Refusal::as_warning);
+            let warnings = translation.warnings.iter().cloned().chain(tolerated);
             self.warnings.extend(warnings.map(|text| format!("service {name}: {text}")));
             let own = translation.routes.iter().map(|route| Route {
                 router: None,

@@ -119,12 +119,38 @@ fn a_middleware_in_the_env_file_of_traefik_refuses_its_routers() {
 }
 
 #[test]
+fn a_translation_keeps_the_priority_by_which_a_wildcard_protects_a_host() {
+    let file = "services:
+  web:
+    image: web
+    labels:
+      - traefik.enable=true
+      - traefik.http.routers.site.rule=Host(`a.shop.test`)
+      - traefik.http.routers.admin.rule=Host(`*.shop.test`) && PathPrefix(`/admin`)
+      - traefik.http.routers.admin.middlewares=lan
+      - traefik.http.middlewares.lan.ipallowlist.sourcerange=10.0.0.0/8
+";
+    let dir = Dir::with(&[("compose.yaml", file)]);
+    let mut project = dir.load(&Options::default()).unwrap();
+    project.translate_traefik(&dir.host()).unwrap();
+
+    let routes = project.model["services"]["web"]["x-routes"].as_array().unwrap();
+    assert_eq!(routes.iter().filter(|route| route["priority"].is_number()).count(), 2);
+}
+
+#[test]
 fn only_a_traefik_that_everyone_reaches_has_its_routers_served() {
     for (key, is_public) in [
         ("expose: [443]", false),
         ("ports: ['80:80', '10.8.0.1:443:443']", false),
         ("ports: ['443:443/udp']", false),
         ("ports: ['443:443']", true),
+        ("ports: ['443']", true),
+        ("ports: [{target: 443, published: 443, mode: host}]", true),
+        ("ports: ['[::]:443-444:443-444']", true),
+        ("deploy: {replicas: 0}", true),
+        ("deploy: {replicas: 0}\n    ports: ['127.0.0.1:443:443']", false),
+        ("deploy: {replicas: 0, labels: [traefik.swarmd.public=other]}", false),
         ("network_mode: host", true),
         ("networks: [outside]", true),
         ("labels: [traefik.swarmd.public=tls]", true),

@@ -231,38 +231,65 @@ fn only_an_admins_declaration_opens_an_unpublished_entry_point_and_only_while_it
     assert!(!world.serves("web"));
     let other = with_labels("other", &["routers.r.rule=Host(`b.test`)"]);
     refused(world.create(&ADMIN, other), "not known to be public");
+    world.update(&ADMIN, "proxy", |spec| scale(spec, 0)).unwrap();
+    assert!(!world.serves("web"));
 
     world.update(&ADMIN, "proxy", |spec| attach(spec, "host")).unwrap();
     assert!(world.serves("web"));
 }
 
-#[test]
-fn a_route_of_0_4_0_is_reported_and_stays_until_its_traefik_is_deployed_again() {
-    let summary = |flags: &[&str]| {
-        let mut spec = plain("proxy");
-        let flags = ["--providers.docker.exposedbydefault=true"].iter().chain(flags);
-        container_mut(&mut spec).args = flags.map(|flag| (*flag).to_owned()).collect();
-        spec
-    };
-    let outdated = summary(&["--entrypoints.tls.address=:443"]);
-    let public = summary(&["--entrypoints.tls.address=:443", "--swarmd.publicports=443"]);
-    let private = summary(&["--entrypoints.tls.address=:0", "--swarmd.publicports="]);
+/// Returns a Traefik service without replicas and ports.
+fn idle_traefik(flags: &str) -> ServiceSpec {
+    let mut spec = plain("proxy");
+    container_mut(&mut spec).args = flags.split(' ').map(str::to_owned).collect();
+    scale(&mut spec, 0);
+    spec
+}
 
-    // A rollback to a release that 0.4.0 has deployed leads to the state after an upgrade.
+#[test]
+fn the_routers_of_a_placeholder_are_served_and_reported_until_it_proves_private() {
+    let placeholder = idle_traefik("--entrypoints.tls.address=:443");
+    let public = idle_traefik("--entrypoints.tls.address=:443 --swarmd.publicports=443");
+    let private = idle_traefik("--entrypoints.tls.address=:0 --swarmd.publicports=");
+    let is_reported = |world: &World| {
+        ingress::status::routes(&world.state, Timestamp::ZERO, |_, _| Default::default())
+            .iter()
+            .any(|row| row.service == "web" && row.problem.contains("served to everyone"))
+    };
+
     let mut world = World::new();
     world.serve_labels();
-    world.create(&ADMIN, public).unwrap();
+    world.create(&ADMIN, placeholder.clone()).unwrap();
     world.create(&ADMIN, with_labels("web", &[ROUTER])).unwrap();
-    world.update(&ADMIN, "proxy", |spec| *spec = outdated).unwrap();
+    assert!(world.serves("web") && is_reported(&world));
 
-    world.update(&ADMIN, "web", |spec| scale(spec, 2)).unwrap();
-    world.create(&ADMIN, with_labels("new", &["routers.r.rule=Host(`b.test`)"])).unwrap();
-    assert!(world.serves("web") && !world.serves("new"));
-    let rows = ingress::status::routes(&world.state, Timestamp::ZERO, |_, _| Default::default());
-    assert!(rows.iter().any(|row| row.service == "web" && row.problem.contains("still served")));
+    for closed in [private, placeholder] {
+        world.update(&ADMIN, "proxy", |spec| *spec = closed).unwrap();
+        world.update(&ADMIN, "web", |spec| scale(spec, 2)).unwrap();
+        assert!(!world.serves("web"));
+    }
 
-    world.update(&ADMIN, "proxy", |spec| *spec = private).unwrap();
-    assert!(!world.serves("web"));
+    world.update(&ADMIN, "proxy", |spec| *spec = public).unwrap();
+    assert!(world.serves("web") && !is_reported(&world));
+}
+
+#[test]
+fn a_placeholder_whose_https_is_private_keeps_its_routes_but_gets_no_new_one() {
+    let with_https_on = |port: u16| {
+        idle_traefik(&format!("--entrypoints.web.address=:80 --entrypoints.tls.address=:{port}"))
+    };
+    let tls = "routers.r.tls=true";
+
+    // This leads to the routes that 0.4.0 stores for `127.0.0.1:443:443`.
+    let mut world = World::new();
+    world.serve_labels();
+    world.create(&ADMIN, with_https_on(443)).unwrap();
+    world.create(&ADMIN, with_labels("web", &[ROUTER, tls])).unwrap();
+    world.update(&ADMIN, "proxy", |spec| *spec = with_https_on(0)).unwrap();
+    assert!(world.serves("web"));
+
+    let new = with_labels("new", &["routers.r.rule=Host(`b.test`)", tls]);
+    refused(world.create(&ADMIN, new), "not known to be public");
 }
 
 #[test]

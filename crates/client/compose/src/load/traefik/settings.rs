@@ -117,7 +117,8 @@ fn published_ports(service: &Value) -> Vec<Published> {
         let address = mapping["host_ip"].as_str().unwrap_or_default();
         let is_public = ["", "0.0.0.0", "::"].contains(&address);
         let target = port(&mapping["target"])?;
-        let published = port(&mapping["published"])?;
+        // Everyone can also reach a port whose number the engine chooses.
+        let published = port(&mapping["published"]).filter(|port| *port != 0).unwrap_or(target);
         Some(Published { target, port: if is_public { published } else { 0 } })
     };
     items(service, "ports")
@@ -134,6 +135,12 @@ fn uses_host_network(project: &Project, service: &Value) -> bool {
     };
     service["network_mode"] == "host"
         || service["networks"].as_object().is_some_and(|networks| networks.keys().any(is_host))
+}
+
+/// Returns whether a service has no replicas, and does not join the network of a VPN client.
+fn is_idle(service: &Value) -> bool {
+    let replicas = Field::at("", &service["deploy"]["replicas"]).text();
+    replicas.is_ok_and(|count| count == "0") && service["network_mode"].is_null()
 }
 
 /// Returns the settings of a service in canonical form, if it is Traefik.
@@ -157,6 +164,7 @@ pub(super) fn read(
     let exposure = Exposure {
         ports: &published_ports(service),
         uses_host_network: uses_host_network(project, service),
+        is_idle: is_idle(service),
         labels: &Labels::new(labels(service)),
     };
     let has_flags = Settings::new(&arguments, &variables, &[], exposure).has_entry_points();
