@@ -10,6 +10,8 @@ use std::borrow::Cow;
 use types::route::Route;
 use types::route::middleware::MiddlewareKey;
 
+use crate::RouteOptions;
+use crate::matcher::wildcard_of;
 use crate::middleware::Rewrite;
 use crate::path;
 use crate::pattern::TooLong;
@@ -173,12 +175,27 @@ pub enum Overlap {
     Served,
 }
 
+/// Returns whether each of two routes has a protection that the other lacks.
+fn have_rival_protections(first: &Route, second: &Route) -> bool {
+    let first = RouteOptions::of(first);
+    let second = RouteOptions::of(second);
+    !first.has_protections_of(&second) && !second.has_protections_of(&first)
+}
+
 impl Overlap {
     /// Compares two routes of one service, for a warning. It looks only at their prefixes; the
     /// [`Matcher`](crate::Matcher) decides about each request.
     pub fn between(open: &Route, protected: &Route) -> Option<Self> {
         let shares_tasks = open.has_tasks() && open.port == protected.port;
-        if !shares_tasks || open.is_protected() || !protected.is_protected() {
+        if !shares_tasks || !protected.is_protected() {
+            return None;
+        }
+
+        let is_outranked = wildcard_of(&open.host).as_ref() == Some(&protected.host)
+            && open.host != protected.host
+            && open.priority.is_some()
+            && open.priority < protected.priority;
+        if open.is_protected() && !(is_outranked && have_rival_protections(open, protected)) {
             return None;
         }
 
@@ -192,8 +209,14 @@ impl Overlap {
         let has_pattern = rule_of(protected).is_some_and(|rule| rule.has_path_pattern());
 
         let compare = |outer: &Mount, inner: &Mount| {
+            if open.is_protected() {
+                let is_nested = path::below(&outer.public, &inner.public).is_some()
+                    || path::below(&inner.public, &outer.public).is_some();
+                return is_nested.then_some(Self::PartlyRefused);
+            }
+
             let rest = path::below(&outer.internal, &inner.internal)?;
-            if open.host != protected.host {
+            if open.host != protected.host && !is_outranked {
                 Some(Self::Served)
             } else if inner.public.strip_prefix(&outer.public) == Some(rest) {
                 // Both routes have these paths at one address, so their precedence decides.

@@ -66,6 +66,20 @@ impl RouteOptions {
         self.middlewares.iter().any(|(key, _)| key == "forward-auth")
     }
 
+    pub(crate) fn denies(&self) -> bool {
+        self.middlewares.iter().any(|(key, _)| key == "deny")
+    }
+
+    /// Returns whether every client that this route admits has passed the other's protections.
+    pub(crate) fn has_protections_of(&self, other: &Self) -> bool {
+        let asks_same_services =
+            other.auth_service_ids().all(|wanted| self.auth_service_ids().any(|id| id == wanted));
+        let mut protections = other.middlewares.iter().filter(|(key, _)| is_protection(key));
+
+        self.denies()
+            || (asks_same_services && protections.all(|key| self.middlewares.contains(key)))
+    }
+
     /// Returns whether two routes admit the same requests.
     pub(crate) fn has_same_checks(&self, other: &Self) -> bool {
         // One URL can name different services in two stacks.

@@ -118,7 +118,9 @@ pub struct Owner {
     pub id: String,
     /// Its name.
     pub name: String,
-    /// The deployers' stack that owns it, or `None` for an admin's service.
+    /// Whether only admins control it. A leader of release 0.4.0 sets neither this nor `stack`.
+    pub is_admins: bool,
+    /// The deployers' stack that owns it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stack: Option<String>,
     /// Its share among the routes with this host and path.
@@ -129,6 +131,13 @@ pub struct Owner {
     pub may_sleep: bool,
     /// Whether an update or a rollback is replacing its tasks, so that one will soon be ready.
     pub is_updating: bool,
+}
+
+impl Owner {
+    /// Returns whether those who control this service are known to control the other too.
+    pub(crate) fn has_authority_over(&self, other: &Self) -> bool {
+        self.is_admins || self.id == other.id || (self.stack.is_some() && self.stack == other.stack)
+    }
 }
 
 impl Route {

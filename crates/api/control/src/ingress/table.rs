@@ -209,6 +209,8 @@ fn entry_route(state: &State, served: &Served<'_>) -> ingress_routes::Route {
     let mut options = RouteOptions { auth_services: asked.collect(), ..RouteOptions::of(route) };
     auth_service::rename_for_proxy(&mut options.middlewares, &served.logins);
 
+    let stack = crate::access::owning_stack(state, Some(service.id), &service.spec);
+
     ingress_routes::Route {
         host: route.host.clone(),
         path: route.path.clone(),
@@ -217,8 +219,8 @@ fn entry_route(state: &State, served: &Served<'_>) -> ingress_routes::Route {
         owner: Owner {
             id: service.id.to_string(),
             name: service.spec.annotations.name.clone(),
-            stack: crate::access::owning_stack(state, Some(service.id), &service.spec)
-                .map(|stack| stack.annotations.name.clone()),
+            is_admins: stack.is_none(),
+            stack: stack.map(|stack| stack.annotations.name.clone()),
             weight: route.weight,
             is_sticky: route.sticky,
             may_sleep: (service.spec.options.autoscale).is_some_and(|policy| policy.min == 0),

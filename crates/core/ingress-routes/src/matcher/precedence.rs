@@ -232,14 +232,45 @@ impl<'a, T> Hit<'a, T> {
         if !specific.can_be_outranked() || route.options.priority <= rival.options.priority {
             return false;
         }
-        if route.host == ANY_HOST && self.serves_scheme {
-            return true;
+
+        // Plain HTTP must not lead around a protection.
+        let answers = self.serves_scheme || route.options.scheme == Scheme::Https;
+        let protects = answers && route.options.is_protected();
+        if route.host == ANY_HOST {
+            return self.serves_scheme || protects;
         }
 
         // A deployer's wildcard must not take the requests for another owner's host.
-        let has_authority = route.owner.stack.is_none() || route.owner.stack == rival.owner.stack;
-        let answers = self.serves_scheme || route.options.scheme == Scheme::Https;
-        route.options.is_protected() && has_authority && answers
+        protects && route.owner.has_authority_over(&rival.owner) && self.is_bypassed_by(specific)
+    }
+
+    /// Returns whether the route of a named host would lead around this protected wildcard.
+    fn is_bypassed_by(&self, named: &Self) -> bool {
+        let route = self.route();
+        let rival = named.route();
+        if rival.options.has_protections_of(&route.options) {
+            return false;
+        }
+
+        let is_own_target =
+            |other| self.routes.iter().any(|(route, _)| route.has_same_tasks(other));
+        if named.routes.iter().any(|(other, _)| is_own_target(other)) {
+            return true;
+        }
+
+        // Other tasks are a site of their own. A wildcard can keep visitors from a part of it, but
+        // it replaces neither the whole site nor its login.
+        let is_partial = !route.path.is_empty() || route.options.rule.is_some();
+        is_partial && (route.options.denies() || !rival.options.is_protected())
+    }
+
+    /// Returns whether this hit takes the place of a more specific one. A wildcard that wins but
+    /// lacks the other's protection leaves it among the hits, so that the request is refused.
+    fn replaces(&self, specific: &Self) -> bool {
+        let route = self.route();
+        self.outranks(specific)
+            && (route.host == ANY_HOST
+                || route.options.has_protections_of(&specific.route().options))
     }
 }
 
@@ -256,7 +287,7 @@ impl<'a, T> Hits<'a, T> {
         };
 
         let may_stay = |hit: &Hit<'a, T>| {
-            general.certain.is_none() || general.iter().any(|rival| !rival.outranks(hit))
+            general.certain.is_none() || general.iter().any(|rival| !rival.replaces(hit))
         };
         let may_win = |hit: &Hit<'a, T>| {
             self.certain.is_none() || self.iter().any(|rival| hit.outranks(&rival))

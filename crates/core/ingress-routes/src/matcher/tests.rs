@@ -164,6 +164,9 @@ fn a_narrower_route_is_an_exception_to_a_protected_site() {
 fn an_overlap_says_what_happens_to_the_requests_of_the_open_route() {
     for (open, protected, expected) in [
         ("a:80", "a/admin:80", None),
+        ("a.test:80,priority=1", "*.test/admin:80,priority=2", None),
+        ("a.test:80", "*.test/admin:80,priority=2", Some(Overlap::Served)),
+        ("a.test:80,priority=1,allow=::2", "*.test:80,priority=2", Some(Overlap::PartlyRefused)),
         ("a/app:80,strip", "a/app/admin:80,strip-prefix=/app", None),
         ("a/v1/docs:80,strip-prefix=/v1", "a:80", None),
         ("a:80,strip-prefix=/v1", "a/admin:80", Some(Overlap::PartlyRefused)),
@@ -190,11 +193,44 @@ fn a_protected_wildcard_wins_by_priority_unless_it_is_another_deployers() {
     assert_eq!(routes.ask("https://a.test/open"), Ok(0));
     assert_eq!(routes.ask("https://a.test//x"), Ok(0));
 
-    let of_deployer = Matcher::new(routes.iter().cloned().map(|(mut route, index)| {
-        route.owner.stack = (index > 0).then(|| "shop".to_owned());
-        (route, index)
-    }));
-    assert_eq!(of_deployer.ask("https://a.test/admin"), Ok(0));
+    // The last owner is how a leader of 0.4.0 describes any service.
+    for (is_admins, stack, expected) in
+        [(true, None, 1), (false, Some("shop"), 0), (false, None, 0)]
+    {
+        let owned = Matcher::new(routes.iter().cloned().map(|(mut route, index)| {
+            if index > 0 {
+                route.owner.id = "other".to_owned();
+                route.owner.is_admins = is_admins;
+                route.owner.stack = stack.map(str::to_owned);
+            }
+            (route, index)
+        }));
+        assert_eq!(owned.ask("https://a.test/admin"), Ok(expected));
+    }
+}
+
+#[test]
+fn a_wildcard_takes_neither_the_login_of_a_named_host_nor_another_whole_site() {
+    const NAMED: Result<usize, Miss<'_>> = Ok(0);
+    const WILDCARD: Result<usize, Miss<'_>> = Ok(1);
+
+    for (named, wildcard, expected) in [
+        (":80", ":80,allow=::1", WILDCARD),
+        (":80,basic-auth=ann", "/admin:80,allow=::1", Err(Miss::Ambiguous)),
+        (":80,basic-auth=ann", "/admin:80,allow=::1,basic-auth=ann", WILDCARD),
+        (":80,basic-auth=ann,allow=::1", "/admin:80,allow=::1", NAMED),
+        (":80,basic-auth=ann", "/admin,deny", WILDCARD),
+        (",deny", "/admin:80,allow=::1", NAMED),
+        (":81", "/admin:80,allow=::1", WILDCARD),
+        (":81", ":80,allow=::1", NAMED),
+        (":81", ",deny", NAMED),
+        (":81,basic-auth=ann", "/admin:80,allow=::1", NAMED),
+    ] {
+        let named = format!("a.test{named},priority=1");
+        let wildcard = format!("*.test{wildcard},priority=2");
+        let routes = parsed(&[&named, &wildcard]);
+        assert_eq!(routes.ask("https://a.test/admin"), expected, "{named} beside {wildcard}");
+    }
 }
 
 #[test]
