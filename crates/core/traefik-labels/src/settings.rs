@@ -215,12 +215,14 @@ impl Settings {
             .values()
             .filter_map(|entry_point| published_as(entry_point.port))
             .collect();
+        let is_taken = |port: u16| [HTTP, HTTPS].contains(&port) && taken.contains(&port);
+
         for entry_point in self.entry_points.values_mut() {
             entry_point.is_public = is_public(&entry_point.port);
             entry_point.port = match published_as(entry_point.port) {
                 Some(port @ (0 | HTTP | HTTPS)) => port,
                 // With 8080:80, the entry point is still the one for HTTP, unless another is.
-                _ if taken.contains(&entry_point.port) => 0,
+                _ if is_taken(entry_point.port) => 0,
                 _ => entry_point.port,
             };
         }
