@@ -1,0 +1,170 @@
+//! Generated histories of a compose project, on real processes with the simulated executor.
+//!
+//! ```text
+//! seed ─generator─> history ─runner─> commands at the site ─observer─> tasks ─oracle─> findings
+//! ```
+//!
+//! See "Generated histories" in `design/testing.md`.
+
+mod container;
+mod generator;
+mod history;
+mod observer;
+mod oracle;
+mod project;
+mod runner;
+mod site;
+
+use std::env;
+use std::ops::Range;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use integration::{Binaries, Release, program_or_skip};
+
+use crate::generator::{Scope, generate};
+use crate::history::History;
+use crate::oracle::Fault;
+use crate::project::{Protection, SourceKind};
+use crate::runner::{Finding, Report, play};
+use crate::site::SOON;
+
+/// The patience where faults are expected. A wrong verdict there fails no test of this build.
+const SHORT_PATIENCE: Duration = Duration::from_secs(10);
+
+/// A fault of release 0.4.0 that the generator has to find by itself.
+struct KnownFault {
+    fault: Fault,
+    /// The beginnings of steps that its shrunk history has, which tell it from similar faults.
+    steps: &'static [&'static str],
+}
+
+const FAULTS_OF_0_4_0: [KnownFault; 5] = [
+    // A rollback starts a second database on the volume of a renamed one.
+    KnownFault { fault: Fault::WritersRemain, steps: &["rename db", "break"] },
+    // A service that mounts a parent directory empties the database.
+    KnownFault {
+        fault: Fault::FileMissing(SourceKind::ProjectPath),
+        steps: &["mount db ./data/db", "mount backup ."],
+    },
+    // A migration that was rolled back keeps the old version from starting tasks.
+    KnownFault { fault: Fault::ServiceDown, steps: &["break migrate"] },
+    // A rollback ends backups, and unmounts volumes.
+    KnownFault { fault: Fault::ProtectionLost(Protection::Backups), steps: &["rollback"] },
+    KnownFault { fault: Fault::MountRemoved, steps: &["rollback"] },
+];
+
+impl KnownFault {
+    fn matches(&self, fault: Fault, history: &History) -> bool {
+        let has_step = |start: &&str| history.0.iter().any(|step| step.text.starts_with(start));
+        fault == self.fault && self.steps.iter().all(has_step)
+    }
+}
+
+#[test]
+fn a_few_histories_harm_no_data() -> Result<()> {
+    explore(0..4, Scope::Basic)
+}
+
+#[test]
+#[ignore = "soak: plays many histories, with backups and lost nodes"]
+fn many_histories_harm_no_data() -> Result<()> {
+    if program_or_skip("restic")?.is_none() {
+        return Ok(());
+    }
+
+    let seeds = env::var("HISTORY_SEEDS").unwrap_or_else(|_| "0..100".to_owned());
+    let (start, end) = seeds.split_once("..").context("HISTORY_SEEDS must be START..END")?;
+    explore(start.parse()?..end.parse()?, Scope::Full)
+}
+
+#[test]
+#[ignore = "soak: searches and shrinks the faults of an earlier release"]
+fn the_faults_of_release_0_4_0_are_found() -> Result<()> {
+    let (Some(programs), Some(_)) = (Release::V0_4_0.programs()?, program_or_skip("restic")?)
+    else {
+        return Ok(());
+    };
+
+    let mut missing = Vec::from(FAULTS_OF_0_4_0);
+    for seed in 0..300 {
+        // Node events take long, and none of these faults needs one.
+        let mut history = generate(seed, Scope::Full)?;
+        history.0.retain(|step| !matches!(step.action, history::Action::AddWorkers));
+        if !missing.iter().any(|known| known.matches(known.fault, &history)) {
+            continue;
+        }
+
+        for finding in play(&history, &programs, SHORT_PATIENCE)?.findings {
+            let fault = finding.violation.fault;
+            if missing.iter().any(|known| known.matches(fault, &finding.history)) {
+                let shrunk = shrink(&finding, &programs);
+                println!("seed {seed}: {fault:?}: HISTORY='{shrunk}'");
+                missing.retain(|known| !known.matches(fault, &shrunk));
+            }
+        }
+    }
+
+    let faults: Vec<Fault> = missing.iter().map(|known| known.fault).collect();
+    ensure!(faults.is_empty(), "no history shows {faults:?}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs a history in the variable HISTORY"]
+fn replay() -> Result<()> {
+    let history: History = env::var("HISTORY").context("read HISTORY")?.parse()?;
+    let report = play(&history, &Binaries::built()?, patience()?)?;
+
+    print_report(&report);
+    ensure!(report.findings.is_empty(), "the history harms the application");
+    Ok(())
+}
+
+/// Plays the history of each seed, and shrinks those that fail.
+fn explore(seeds: Range<u64>, scope: Scope) -> Result<()> {
+    let programs = Binaries::built()?;
+    let mut failed_seeds = Vec::new();
+    let mut deploys = 0;
+
+    for seed in seeds.clone() {
+        let history = generate(seed, scope)?;
+        println!("seed {seed}: {history}");
+        let report = play(&history, &programs, patience()?)?;
+        deploys += report.deploys;
+
+        if let Some(finding) = report.findings.first() {
+            failed_seeds.push(seed);
+            print_report(&report);
+            if env::var_os("HISTORY_NO_SHRINK").is_none() {
+                println!("shrunk: HISTORY='{}'", shrink(finding, &programs));
+            }
+        }
+    }
+
+    ensure!(failed_seeds.is_empty(), "the seeds {failed_seeds:?} harm the application");
+    ensure!(deploys >= seeds.count(), "only {deploys} deploys have succeeded");
+    Ok(())
+}
+
+fn shrink(finding: &Finding, programs: &Binaries) -> History {
+    let is_same_fault = |other: &Finding| other.violation.fault == finding.violation.fault;
+    finding.history.clone().shrink(|candidate| {
+        play(candidate, programs, SHORT_PATIENCE)
+            .is_ok_and(|report| report.findings.iter().any(is_same_fault))
+    })
+}
+
+fn patience() -> Result<Duration> {
+    match env::var("HISTORY_PATIENCE") {
+        Ok(seconds) => Ok(Duration::from_secs(seconds.parse().context("read HISTORY_PATIENCE")?)),
+        Err(_) => Ok(SOON),
+    }
+}
+
+fn print_report(report: &Report) {
+    println!("{}", report.transcript);
+    for Finding { violation, history } in &report.findings {
+        println!("fault {:?}: {}\n  after HISTORY='{history}'", violation.fault, violation.detail);
+    }
+}
