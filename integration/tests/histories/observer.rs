@@ -8,7 +8,7 @@ use std::time::Instant;
 use anyhow::{Result, bail};
 use rpc::api::watch_client::WatchClient;
 use tokio::runtime::{Builder, Runtime};
-use types::{Service, ServiceId, Task, TaskId, TaskState};
+use types::{Service, ServiceId, ServiceMode, Task, TaskId, TaskState};
 use wire::api::object::Object;
 use wire::api::watch_message::Event;
 use wire::api::watch_request::WatchEntry;
@@ -79,7 +79,7 @@ impl View {
             .collect()
     }
 
-    /// Describes a service whose current spec does not run or a task in transition, if there is one.
+    /// Describes a task in transition, or a service whose current spec does not run.
     pub(crate) fn unsettled(&self) -> Option<String> {
         for task in self.tasks.values() {
             let container = Container::of(&task.service_spec);
@@ -94,7 +94,8 @@ impl View {
         for service in self.services.values() {
             let container = Container::of(&service.spec);
             let mut tasks = self.tasks.values().filter(|task| task.service_id == Some(service.id));
-            if !container.is_job && !tasks.any(|task| self.is_current(task)) {
+            let needs_task = matches!(service.spec.mode, ServiceMode::Replicated { replicas: 1.. });
+            if needs_task && !tasks.any(|task| self.is_current(task)) {
                 return Some(format!("{} has no running task", container.service));
             }
         }

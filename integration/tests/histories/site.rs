@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use integration::{Binaries, Cluster, Output};
+use integration::{Binaries, Cluster, Output, TaskRow};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -148,13 +148,15 @@ impl Site {
         Ok(releases.lines().next_back().unwrap_or_default().to_owned())
     }
 
-    /// Scales a service to zero, and waits until its slots are forgotten.
+    /// Scales a service to zero, and waits until its current tasks are removed.
     fn remove_replicas(&mut self, service: &str) -> Result<()> {
         if self.swarmctl(&format!("service scale -d {service}=0"))?.code != 0 {
             return Ok(());
         }
         self.cluster.wait("the tasks to be removed", SOON, |cluster| {
-            Ok(cluster.list_tasks(MANAGER, service)?.is_empty().then_some(()))
+            let tasks = cluster.list_tasks(MANAGER, service)?;
+            let is_history = |task: &TaskRow| task.state == "failed" || task.desired == "shutdown";
+            Ok(tasks.iter().all(is_history).then_some(()))
         })
     }
 
