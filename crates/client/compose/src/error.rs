@@ -47,6 +47,7 @@ impl ComposeError {
         Self::Invalid(Problem { path: path.to_owned(), why: why.to_string(), ..Problem::default() })
     }
 
+    /// Adds a hint to an `Invalid` error that has none yet. Other errors are unchanged.
     pub(crate) fn with_hint(mut self, hint: &'static str) -> Self {
         if let Self::Invalid(problem) = &mut self {
             problem.hint.get_or_insert(hint);

@@ -175,7 +175,7 @@ pub(crate) fn quoted(words: &[String]) -> String {
     words.iter().map(word).collect::<Vec<_>>().join(" ")
 }
 
-/// `key=value` pairs in one value of a flag.
+/// Joins `key=value` pairs into the value of a flag such as `--mount`, with CSV quoting.
 pub(crate) fn keyed(pairs: &[(&str, String)]) -> String {
     let pair = |(key, value): &(&str, String)| {
         if value.contains([',', '"']) {

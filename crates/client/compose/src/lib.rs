@@ -5,6 +5,9 @@
 //!
 //! Both steps know two [`Dialect`]s, because `docker compose` and `docker stack` read the same file
 //! differently.
+//!
+//! The *model* is a JSON tree with the structure of a compose file. The *path* of a value in it is
+//! a string such as `services.web.ports[0]`.
 
 mod error;
 mod field;

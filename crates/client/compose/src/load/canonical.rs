@@ -58,9 +58,9 @@ fn service(service: &Field<'_>, warnings: &mut Vec<String>) -> Result<Value> {
                 let texts = field.texts()?.into_iter();
                 texts.filter(|text| !text.is_empty()).collect()
             }
-            "env_file" => each(&field, |item| Ok(long(item, "path")))?,
-            "secrets" | "configs" => each(&field, |item| Ok(long(item, "source")))?,
-            "volumes" => each(&field, |item| volume(item, warnings))?,
+            "env_file" => map_items(&field, |item| Ok(long(item, "path")))?,
+            "secrets" | "configs" => map_items(&field, |item| Ok(long(item, "source")))?,
+            "volumes" => map_items(&field, |item| volume(item, warnings))?,
             "build" => long(&field, "context"),
             "ports" => ports(&field)?,
             "extra_hosts" => hosts(&field)?,
@@ -78,7 +78,7 @@ fn default_dependency() -> Value {
     json!({"condition": "service_started", "required": true})
 }
 
-fn each(list: &Field<'_>, item: impl FnMut(&Field<'_>) -> Result<Value>) -> Result<Value> {
+fn map_items(list: &Field<'_>, item: impl FnMut(&Field<'_>) -> Result<Value>) -> Result<Value> {
     list.items().iter().map(item).collect()
 }
 

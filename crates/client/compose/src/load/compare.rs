@@ -125,6 +125,7 @@ fn last_key(path: &str) -> &str {
     path.rsplit('.').next().unwrap_or_default()
 }
 
+/// Returns a string for comparison, in which `80` equals `"80"` and all empty values are equal.
 fn text(value: &Value) -> String {
     let field = Field::at("", value);
     if field.is_empty() {

@@ -40,16 +40,16 @@ pub(super) fn find(reader: &Reader<'_>, options: &Options) -> Result<Discovered>
         (None, Some(file)) if file.has_root() => file.parent().unwrap_or(file).to_owned(),
         _ => host.dir.clone(),
     };
-    let start = project_dir(&files);
+    let search_dir = project_dir(&files);
 
     if options.dialect == Dialect::Stack {
         if files.is_empty() {
             let missing = || {
                 ComposeError::invalid("", "no compose file is here; name one with --compose-file")
             };
-            files.push(first_in(&start, &STACK_FILES).ok_or_else(missing)?);
+            files.push(first_in(&search_dir, &STACK_FILES).ok_or_else(missing)?);
         }
-        return Ok(Discovered { files, dir: start, variables });
+        return Ok(Discovered { files, dir: search_dir, variables });
     }
 
     // Read the variables first, because they may name the compose files.
@@ -67,14 +67,17 @@ pub(super) fn find(reader: &Reader<'_>, options: &Options) -> Result<Discovered>
             Vec::new()
         }
     };
-    reader.add_variables(&[&env_files[..], &default_env_file(&start)].concat(), &mut variables)?;
+    reader.add_variables(
+        &[&env_files[..], &default_env_file(&search_dir)].concat(),
+        &mut variables,
+    )?;
 
     if files.is_empty() {
         let separator = variables.get("COMPOSE_PATH_SEPARATOR").filter(|s| !s.is_empty());
         files = split_path_list(host, variables.get("COMPOSE_FILE"), separator.map_or(":", |s| s));
     }
     if files.is_empty() {
-        let found = start.ancestors().find_map(|dir| first_in(dir, &COMPOSE_FILES));
+        let found = search_dir.ancestors().find_map(|dir| first_in(dir, &COMPOSE_FILES));
         files.push(found.ok_or_else(|| {
             ComposeError::invalid("", "there is no compose file in this directory or above it")
                 .with_hint("create compose.yaml, or name a file with -f")
@@ -84,7 +87,7 @@ pub(super) fn find(reader: &Reader<'_>, options: &Options) -> Result<Discovered>
 
     // The files may be in another directory, which has a `.env` file of its own.
     let dir = clean(&project_dir(&files));
-    if dir != clean(&start) {
+    if dir != clean(&search_dir) {
         reader.add_variables(&default_env_file(&dir), &mut variables)?;
     }
     Ok(Discovered { files, dir, variables })
@@ -105,14 +108,14 @@ fn first_in(dir: &Path, names: &[&str]) -> Option<PathBuf> {
 }
 
 fn absolute(host: &Host, paths: &[PathBuf]) -> Vec<PathBuf> {
-    let whole = |path: &PathBuf| {
+    let to_absolute = |path: &PathBuf| {
         if path == Path::new(STDIN) {
             path.clone()
         } else {
             host.dir.join(path).components().collect()
         }
     };
-    paths.iter().map(whole).collect()
+    paths.iter().map(to_absolute).collect()
 }
 
 fn split_path_list(host: &Host, list: Option<&String>, separator: &str) -> Vec<PathBuf> {

@@ -26,6 +26,7 @@ pub(super) struct Interpolator {
     dialect: Dialect,
     /// Variables that are not set and have no default.
     pub unset: RefCell<BTreeSet<String>>,
+    /// The number of bytes that variables have inserted so far.
     inserted: Cell<usize>,
 }
 
@@ -93,6 +94,7 @@ impl Interpolator {
         Ok(out)
     }
 
+    /// Returns the value of a variable. If it is not set, records that and returns an empty string.
     fn or_empty(&self, name: &str, lookup: Lookup<'_>) -> String {
         lookup(name).unwrap_or_else(|| {
             self.unset.borrow_mut().insert(name.to_owned());
@@ -100,11 +102,12 @@ impl Interpolator {
         })
     }
 
+    /// Expands the text between `${` and `}`: a name, and optionally an operator and its operand.
     fn braced(&self, text: &str, path: &str, lookup: Lookup<'_>) -> Result<String> {
         let (name, rest) = split_name(text);
-        let is_strict = rest.starts_with(':');
+        let has_colon = rest.starts_with(':');
         let rest = rest.strip_prefix(':').unwrap_or(rest);
-        let value = lookup(name).filter(|value| !is_strict || !value.is_empty());
+        let value = lookup(name).filter(|value| !has_colon || !value.is_empty());
 
         let operand = || match &rest[1..] {
             text if self.dialect == Dialect::Stack && is_literal(text, lookup) => Ok(text.into()),
@@ -119,7 +122,7 @@ impl Interpolator {
         }
 
         match (rest.chars().next(), value) {
-            (None, _) if !is_strict => Ok(self.or_empty(name, lookup)),
+            (None, _) if !has_colon => Ok(self.or_empty(name, lookup)),
             (Some('-' | '?'), Some(value)) => Ok(value),
             (Some('-'), None) | (Some('+'), Some(_)) => operand(),
             (Some('+'), None) => Ok(String::new()),
@@ -168,6 +171,7 @@ fn find_closing_brace(text: &str, dialect: Dialect) -> std::result::Result<usize
             _ => {}
         }
     }
+    // The braces are unbalanced, as in `${A:-{}`. The dialects end the variable differently.
     let unbalanced = match dialect {
         Dialect::Compose => text.rfind('}'),
         Dialect::Stack => text.find('}'),

@@ -48,6 +48,7 @@ pub(super) fn unique(key: &str, list: Value) -> Value {
     let mut kept = Vec::new();
     let mut positions = HashMap::new();
     for item in items {
+        // A new identity gets the position past the end, so its item is appended.
         let position = identity(key, &item).map(|id| *positions.entry(id).or_insert(kept.len()));
         match position.and_then(|position| kept.get_mut(position)) {
             Some(old) => *old = item,
@@ -57,6 +58,7 @@ pub(super) fn unique(key: &str, list: Value) -> Value {
     kept.into()
 }
 
+/// Returns what identifies an item of the list at `key`, or `None` if duplicates are kept.
 fn identity(key: &str, item: &Value) -> Option<String> {
     let text = |key: &str| item.get(key).and_then(Value::as_str);
     let file = |dir: &str| {

@@ -82,6 +82,7 @@ fn normalized(key: &str, value: Value) -> Value {
     }
 }
 
+/// Converts an item of a list in [`PAIRS`] to an entry of the equivalent mapping.
 fn pair(key: &str, item: &str) -> Option<(String, Value)> {
     let pair = match key {
         "depends_on" | "networks" => None,

@@ -20,6 +20,7 @@ pub(super) fn parse(text: &str) -> Option<Value> {
 }
 
 fn integer(text: &str) -> Option<Value> {
+    // Negative zero is left to `fraction`, which keeps the sign.
     if text == "-0" {
         return None;
     }

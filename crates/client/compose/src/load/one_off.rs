@@ -72,23 +72,24 @@ impl Project {
         canonical::complete((name, service), self.dialect, &mut self.warnings)
     }
 
+    /// Returns the variables of `env_files` and `env`. Those of `env` take precedence.
     fn variables_of(&self, host: &Host, given: &Overrides) -> Result<Map<String, Value>> {
-        let mut all = Variables::new();
+        let mut collected = Variables::new();
         let outer = |name: &str| self.variables.get(name).cloned();
         for path in &given.env_files {
             let shown = path.display().to_string();
             let text = host.text(&host.dir.join(path));
             let unreadable = |why| ComposeError::Unreadable(format!("cannot read {shown}: {why}"));
             let (text, interpolator) = (text.map_err(unreadable)?, Interpolator::new(self.dialect));
-            dotenv::parse((&shown, &text), &interpolator, &outer, &mut all)?;
+            dotenv::parse((&shown, &text), &interpolator, &outer, &mut collected)?;
         }
         for text in &given.env {
-            all.extend(match text.split_once('=') {
+            collected.extend(match text.split_once('=') {
                 Some((name, value)) => Some((name.to_owned(), value.to_owned())),
                 None => outer(text).map(|value| (text.clone(), value)),
             });
         }
-        Ok(all.into_iter().map(|(k, v)| (k, v.into())).collect())
+        Ok(collected.into_iter().map(|(k, v)| (k, v.into())).collect())
     }
 
     /// Returns the mounts with absolute paths, and declares the volumes that the files do not.
@@ -119,7 +120,7 @@ impl Project {
         Ok(mounts)
     }
 
-    /// Returns the services that depend on one with `restart: true`.
+    /// Returns the services whose `depends_on` entry for `service` has `restart: true`.
     pub fn restarted_with(&self, service: &str) -> Vec<String> {
         let services = self.model["services"].as_object().into_iter().flatten();
         let restarts = |value: &Value| {

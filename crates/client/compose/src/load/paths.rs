@@ -27,7 +27,7 @@ pub(super) fn map_model(model: &mut Value, change: &dyn Fn(&str) -> String) {
     }
     for part in ["secrets", "configs"] {
         for (_, file) in entries(model, part) {
-            map(file.get_mut("file"), change);
+            map_if_string(file.get_mut("file"), change);
         }
     }
 }
@@ -43,16 +43,20 @@ pub(super) fn name_build_contexts(model: &mut Value) {
 
 /// Changes each path of a service.
 pub(super) fn map_service(service: &mut Value, change: &dyn Fn(&str) -> String) {
-    for (key, long) in [("env_file", "path"), ("label_file", ""), ("build", "context")] {
+    for (key, path_key) in [("env_file", "path"), ("label_file", ""), ("build", "context")] {
         for item in items(service.get_mut(key)) {
-            if item.is_object() { map(item.get_mut(long), change) } else { map(Some(item), change) }
+            if item.is_object() {
+                map_if_string(item.get_mut(path_key), change)
+            } else {
+                map_if_string(Some(item), change)
+            }
         }
     }
     for volume in items(service.get_mut("volumes")) {
         if volume.get("type").is_some_and(|kind| kind == "bind") {
-            map(volume.get_mut("source"), change);
+            map_if_string(volume.get_mut("source"), change);
         }
-        map(Some(volume), &|text| match volume_parts(text) {
+        map_if_string(Some(volume), &|text| match volume_parts(text) {
             Some((source, ..)) if is_path(source) => change(source) + &text[source.len()..],
             _ => text.to_owned(),
         });
@@ -67,7 +71,7 @@ fn items(value: Option<&mut Value>) -> &mut [Value] {
     }
 }
 
-fn map(value: Option<&mut Value>, change: &dyn Fn(&str) -> String) {
+fn map_if_string(value: Option<&mut Value>, change: &dyn Fn(&str) -> String) {
     if let Some(Value::String(path)) = value {
         *path = change(path);
     }

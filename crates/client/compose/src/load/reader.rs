@@ -52,6 +52,7 @@ pub(super) struct Reader<'a> {
     pub warnings: Vec<String>,
     pub included: IncludedVariables,
     files_read: usize,
+    /// The number of values that `extends` has copied so far.
     copied: usize,
 }
 
@@ -104,6 +105,7 @@ impl<'a> Reader<'a> {
         yaml::documents(&shown, &text, self.dialect)
     }
 
+    /// Reads and prepares the documents of a file, and counts the file toward [`FILES_MAX`].
     fn documents(&mut self, path: &Path, variables: &Variables) -> Result<Vec<Document>> {
         self.files_read += 1;
         if self.files_read > FILES_MAX {
@@ -119,9 +121,11 @@ impl<'a> Reader<'a> {
         Ok(documents)
     }
 
+    /// Interpolates a document and, in the Compose dialect, converts it to canonical form.
     fn prepare(&mut self, value: &mut Value, variables: &Variables) -> Result<()> {
         let whole = Field::at("", value);
         for part in RESOURCES.into_iter().chain(["services"]) {
+            // Only the error matters: looking up any key fails if the section is not a mapping.
             whole.get(part)?.map(|part| part.get("")).transpose()?;
         }
         let lookup = |name: &str| variables.get(name).cloned();
@@ -224,8 +228,9 @@ impl<'a> Reader<'a> {
         Ok(model)
     }
 
-    /// Keeps the variables of an `include` for the keys that name a variable without `$`. A nested
-    /// `include` has come first, and has more variables.
+    /// Records the variables of an `include` for keys that look one up later, such as `environment:
+    /// [NAME]`. An existing entry is kept: it comes from a nested `include`, which sees more
+    /// variables.
     fn remember_variables(&mut self, model: &Value, variables: Variables) {
         let variables = Arc::new(variables);
         for part in ["services", "secrets", "configs"] {
@@ -338,6 +343,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Returns the merged documents of a file that `extends` names. `bases` caches the result.
     fn base_file(
         &mut self,
         path: &Path,

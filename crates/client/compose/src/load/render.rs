@@ -94,6 +94,7 @@ fn yaml(value: &Value, depth: usize, out: &mut String) {
     match value {
         Value::Object(fields) if !fields.is_empty() => {
             for (key, value) in fields {
+                // The first key of a list item stays on the line of its dash.
                 let start = if out.ends_with(" -") { " " } else { &line };
                 out.push_str(&format!("{start}{}:", scalar(key)));
                 yaml(value, depth + 1, out);

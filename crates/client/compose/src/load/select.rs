@@ -27,6 +27,7 @@ pub(super) fn select(
     {
         profiles.extend(listed.split(',').map(|profile| profile.trim().to_owned()));
     }
+    // Naming a service on the command line enables its profiles.
     for name in &options.services {
         let missing = || ComposeError::invalid("", format!("no such service: {name}"));
         profiles.extend(profiles_of(&services.get(name)?.ok_or_else(missing)?)?);
@@ -62,6 +63,7 @@ pub(super) fn select(
             continue;
         }
 
+        // The service whose network namespace this one joins is a required dependency.
         let owner = joined
             .zip(service.get("network_mode")?)
             .map(|(other, field)| (other.to_owned(), field, true));

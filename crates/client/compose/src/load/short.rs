@@ -42,6 +42,7 @@ pub(crate) fn is_path(source: &str) -> bool {
 }
 
 pub(crate) fn is_propagation(option: &str) -> bool {
+    // Each mode has a recursive form, such as `rshared`.
     let option = option.strip_prefix('r').unwrap_or(option);
     matches!(option, "private" | "shared" | "slave")
 }

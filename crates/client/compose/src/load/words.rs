@@ -16,9 +16,9 @@ pub(super) fn split(text: &str) -> Result<(Vec<String>, Option<char>), &'static 
                 let next = chars.next().ok_or("nothing follows a backslash")?;
                 word.get_or_insert_default().push(next);
             }
-            ('"' | '\'', Some(open)) if c == open => closer = None,
-            (_, Some(open)) => {
-                if c == open {
+            ('"' | '\'', Some(closing)) if c == closing => closer = None,
+            (_, Some(closing)) => {
+                if c == closing {
                     closer = None;
                 }
                 word.get_or_insert_default().push(c);
@@ -33,6 +33,7 @@ pub(super) fn split(text: &str) -> Result<(Vec<String>, Option<char>), &'static 
             }
             (' ' | '\t' | '\r' | '\n', None) => words.extend(word.take()),
             (';' | '&' | '|' | '<' | '>', None) => {
+                // In `2>file`, the digit belongs to the redirection and is not an argument.
                 let is_descriptor = |word: &String| word.starts_with(|c: char| c.is_ascii_digit());
                 words.extend(word.filter(|word| c != '>' || !is_descriptor(word)));
                 return Ok((words, Some(c)));

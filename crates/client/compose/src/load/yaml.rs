@@ -208,6 +208,7 @@ impl<'a> Reader<'a> {
         };
 
         let value = apply_tag(value, tag, mark)?;
+        // The parser reports 0 for a value without an anchor.
         if anchor > 0 {
             self.anchors.insert(anchor, value.clone());
         }

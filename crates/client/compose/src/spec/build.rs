@@ -62,6 +62,7 @@ fn is_remote(text: &str) -> bool {
     text.contains("://") || text.starts_with("git@") || text.starts_with("github.com/")
 }
 
+/// Returns a remote location unchanged, and a local path as an absolute one.
 fn location(context: &Context<'_>, field: &Field<'_>, text: &str) -> Result<String> {
     Ok(if is_remote(text) {
         text.to_owned()
@@ -76,6 +77,7 @@ impl Build {
         self.flags.extend(flags);
     }
 
+    /// Converts one key of the `build` section to flags.
     fn setting(&mut self, context: &Context<'_>, key: &str, value: &Field<'_>) -> Result<()> {
         let flag = key.replace('_', "-");
         match key {

@@ -21,10 +21,11 @@ impl Stack {
     }
 }
 
+/// Returns the command that creates a secret or config.
 fn file(file: &File) -> String {
     let (before, from) = match &file.source {
         Source::File(path) => (String::new(), path.display().to_string()),
-        Source::Text(text) => (format!("printf %s {} | ", word(text)), "-".to_owned()),
+        Source::Text(text) => (format!("printf %s {} | ", shell_word(text)), "-".to_owned()),
         Source::Variable(name, _) => (format!("printf %s \"${name}\" | "), "-".to_owned()),
     };
     let labels = file.label_pairs.iter().map(|label| format!("--label={label}"));
@@ -34,12 +35,12 @@ fn file(file: &File) -> String {
 }
 
 fn command(verb: &str, words: &[String]) -> String {
-    let words: Vec<_> = words.iter().map(|text| word(text)).collect();
+    let words: Vec<_> = words.iter().map(|text| shell_word(text)).collect();
     format!("swarmctl {verb} {}", words.join(" "))
 }
 
 /// Quotes a word for the shell if necessary.
-fn word(text: &str) -> String {
+fn shell_word(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_=/.,:@%+".contains(c);
     if !text.is_empty() && text.chars().all(is_plain) {
         text.to_owned()

@@ -94,6 +94,7 @@ pub(super) fn env_files(builder: &mut Builder<'_>, value: &Field<'_>) -> Result<
         builder.flag("env-file", file.path.display());
         variables.extend(file.raw(builder.context.host, project.variables_at(&value.path))?);
     }
+    // Prepend the variables, so that those of `environment` override them.
     builder.container.env.splice(0..0, variables);
     Ok(())
 }

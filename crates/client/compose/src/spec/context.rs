@@ -23,7 +23,7 @@ pub(super) struct Notes {
     pub files: BTreeMap<String, File>,
     /// The sources that volumes begin with, by volume name.
     pub seeds: BTreeMap<String, Seed>,
-    /// What the sources that must be remembered stand for.
+    /// The node path or config that each bind source resolved to. See [`remembered`].
     pub meanings: Meanings,
 }
 

@@ -5,16 +5,16 @@ use super::service::Builder;
 use crate::error::Result;
 use crate::field::Field;
 
-pub(super) fn credentials(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+pub(super) fn credentials(builder: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     for (kind, value) in value.map()? {
         let source = match kind {
-            "config" => name_in_cluster(b.context, FileKind::Config, &value.text()?, &value)?,
+            "config" => name_in_cluster(builder.context, FileKind::Config, &value.text()?, &value)?,
             "file" | "registry" => value.text()?,
             _ => return value.fail("unknown key"),
         };
         let spec = format!("{kind}://{source}");
-        b.flag("credential-spec", &spec);
-        b.args.container.credential_spec = Some(spec);
+        builder.flag("credential-spec", &spec);
+        builder.args.container.credential_spec = Some(spec);
     }
     Ok(())
 }

@@ -61,6 +61,7 @@ pub(super) fn is_job(service: &Field<'_>) -> bool {
     }
 }
 
+/// Makes a scheduled service without a `mode` a job. Fails if its `mode` rules out a schedule.
 fn imply_job(b: &mut Builder<'_>, schedule: &Field<'_>) -> Result<()> {
     let mode = b.field.value["deploy"]["mode"].as_str().unwrap_or_default();
     if mode.is_empty() && is_job(&b.field) {
@@ -95,6 +96,7 @@ fn schedule(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
     Ok(())
 }
 
+/// Converts `update_config` or `rollback_config`. `prefix` is `update` or `rollback`.
 fn policy(builder: &mut Builder<'_>, prefix: &str, field: &Field<'_>) -> Result<Policy> {
     let actions: &[_] = match prefix {
         "update" => &["pause", "continue", "rollback"],
@@ -173,6 +175,7 @@ pub(super) fn restart(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     match (text.split_once(':').unwrap_or((&text, "")), b.context.is_compose()) {
         (_, true) if has_restart_policy(b) => {}
         (_, false) if has_restart_policy(b) => b.context.ignore(value.path.clone()),
+        // A service restarts on any exit by default, so there is nothing to set.
         (("always" | "unless-stopped", _), _) => {}
         (("on-failure", attempts), _) => {
             condition(b, "on-failure");
@@ -224,7 +227,7 @@ fn resources(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Converts one resource limit or reservation.
+/// Converts one resource limit or reservation. `which` is `limit` or `reserve`, and the resource.
 pub(super) fn amount(b: &mut Builder<'_>, which: (&str, &str), value: &Field<'_>) -> Result<()> {
     match which {
         ("limit", "cpus") => {
@@ -247,6 +250,7 @@ pub(super) fn amount(b: &mut Builder<'_>, which: (&str, &str), value: &Field<'_>
     Ok(())
 }
 
+/// Converts a limit on the number of processes, where -1 means no limit.
 pub(super) fn pids(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     if value.text()? != "-1" {
         b.args.resources.limit_pids = b.value("limit-pids", value)?;

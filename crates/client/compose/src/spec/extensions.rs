@@ -6,6 +6,8 @@ use serde_json::Value;
 use super::context::Context;
 use crate::field::{Field, join};
 
+// The shapes of the mappings that have our keys. A shape is a path with `*` for names and without
+// list positions.
 const TOP: &str = "";
 const SERVICE: &str = "services.*";
 const DEPLOY: &str = "services.*.deploy";
@@ -14,20 +16,20 @@ const PORT: &str = "services.*.ports";
 const MOUNT: &str = "services.*.volumes";
 const VOLUME: &str = "volumes.*";
 
-const OF_DATA: &str = "on a volume or a mount";
-const OF_PROJECT_DATA: &str = "on a volume or a mount, or at the top level";
+const ON_VOLUME_OR_MOUNT: &str = "on a volume or a mount";
+const ON_VOLUME_MOUNT_OR_TOP: &str = "on a volume or a mount, or at the top level";
 
 /// Each key, the mappings in which it is read, and how to tell the user.
 const KEYS: [(&str, &[&str], &str); 14] = [
-    ("x-backup", &[TOP, MOUNT, VOLUME], OF_PROJECT_DATA),
+    ("x-backup", &[TOP, MOUNT, VOLUME], ON_VOLUME_MOUNT_OR_TOP),
     ("x-canary", &[UPDATE], "in deploy.update_config"),
     ("x-constraints", &[PORT], "on a port"),
-    ("x-copies", &[TOP, MOUNT, VOLUME], OF_PROJECT_DATA),
-    ("x-exclusive", &[MOUNT, VOLUME], OF_DATA),
+    ("x-copies", &[TOP, MOUNT, VOLUME], ON_VOLUME_MOUNT_OR_TOP),
+    ("x-exclusive", &[MOUNT, VOLUME], ON_VOLUME_OR_MOUNT),
     ("x-first-start-deadline", &[UPDATE], "in deploy.update_config"),
     ("x-interface", &[PORT], "on a port"),
     ("x-job-deadline", &[DEPLOY], "in deploy"),
-    ("x-pin", &[MOUNT, VOLUME], OF_DATA),
+    ("x-pin", &[MOUNT, VOLUME], ON_VOLUME_OR_MOUNT),
     ("x-replicated", &[VOLUME], "on a volume"),
     ("x-rollback-on-errors", &[UPDATE], "in deploy.update_config"),
     ("x-routes", &[SERVICE], "on a service"),
@@ -85,7 +87,8 @@ fn visit(context: &Context<'_>, field: &Field<'_>, shape: &str) {
 }
 
 fn warning(key: &str, value: &Value, shape: &str) -> Option<String> {
-    // Mappings and lists at the top level hold YAML anchors, whatever they are called.
+    // Mappings and lists at the top level hold YAML anchors, whatever they are called. The
+    // exception is a mapping with `to`, which looks like the settings of `x-backup`.
     let is_anchor = shape == TOP && (value.is_array() || value.is_object());
     if is_anchor && value.get("to").is_none() {
         return None;
@@ -130,6 +133,8 @@ fn is_within(a: &[u8], b: &[u8], errors: u8) -> bool {
     let Some(errors) = errors.checked_sub(1).filter(|_| a != b) else {
         return a == b;
     };
+    // Try each edit at the first difference. A pair is the number of bytes that the edit consumes
+    // of `a` and of `b`.
     let is_swapped = matches!((a, b), ([p, q, ..], [r, s, ..]) if p == s && q == r);
     let skips = [(1, 0), (0, 1), (1, 1)].into_iter();
     skips.chain(is_swapped.then_some((2, 2))).any(|(i, j)| {

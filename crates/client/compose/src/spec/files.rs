@@ -138,8 +138,9 @@ pub(super) fn name_in_cluster(
         ));
     };
     let full = context.project.full_name(name, &declared)?;
-    let is_ours = context.is_compose() && !is_external(&declared)? && !has_fixed_name(&declared)?;
-    Ok(if is_ours { names::valid_file_name(&full) } else { full })
+    let may_rename =
+        context.is_compose() && !is_external(&declared)? && !has_fixed_name(&declared)?;
+    Ok(if may_rename { names::valid_file_name(&full) } else { full })
 }
 
 /// `secrets` or `configs` of a service.
@@ -248,6 +249,7 @@ fn file(context: &Context<'_>, kind: FileKind, name: String, field: &Field<'_>) 
     let mut file = File::new(context, kind, name, source)?;
     file.has_fixed_name = has_fixed_name(field)?;
     file.template_driver = template_driver.or(file.template_driver);
+    // Prepend the user's labels, so that they cannot override the stack label.
     file.label_pairs.splice(0..0, pairs);
     file.labels = labels(&file.label_pairs).or_else(|why| field.fail(format!("labels: {why}")))?;
     Ok(file)

@@ -35,6 +35,7 @@ const fn key(name: &'static str, compose: Rule, stack: Rule, note: &'static str)
     Key { name, compose, stack, note }
 }
 
+/// A key that both dialects convert in the same way.
 const fn both(name: &'static str, convert: Convert, note: &'static str) -> Key {
     key(name, Rule::Convert(convert), Rule::Convert(convert), note)
 }
@@ -53,6 +54,7 @@ const fn refused(name: &'static str, hint: &'static str) -> Key {
     key(name, Rule::Refused, Rule::Refused, hint)
 }
 
+/// A key that both dialects support without a conversion of its own.
 const fn loaded(name: &'static str, note: &'static str) -> Key {
     key(name, Rule::Elsewhere, Rule::Elsewhere, note)
 }

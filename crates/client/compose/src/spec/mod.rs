@@ -71,7 +71,8 @@ pub struct Stack {
     pub seeds: Vec<Seed>,
     /// The selected services.
     pub services: Vec<Service>,
-    /// The other services with data, which may connect the volumes of the selected ones.
+    /// The unselected services that have mounts. Sharing a volume with them can tie selected
+    /// services to the same node.
     pub unselected: Vec<Service>,
     /// What applies to all volumes and host paths.
     pub(crate) defaults: Defaults,

@@ -52,6 +52,7 @@ pub(super) fn derived(text: &str) -> String {
 fn hashed(text: &str, bytes_max: usize) -> String {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     let mut slug = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-");
+    // Leave room for the hyphen and the eight digits of the hash.
     slug.truncate(bytes_max - 9);
     format!("{slug}-{:08x}", types::hash::fnv1a(text))
 }

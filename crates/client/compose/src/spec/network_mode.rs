@@ -1,4 +1,7 @@
 //! The key `network_mode`: a network of the node, or the network namespace of another service.
+//!
+//! A service with `network_mode: service:NAME` is a *member*. The service whose namespace it ends
+//! up in is its *owner*.
 
 use std::collections::BTreeSet;
 
@@ -122,6 +125,7 @@ fn bridge(builder: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     Ok(())
 }
 
+/// Makes the service a member of the namespace of `owner`, and lets it start after the owner.
 fn join(builder: &mut Builder<'_>, value: &Field<'_>, owner: &str) -> Result<()> {
     let context = builder.context;
     let Some(declared) = context.declared("services", owner)? else {
@@ -135,7 +139,7 @@ fn join(builder: &mut Builder<'_>, value: &Field<'_>, owner: &str) -> Result<()>
     }
 
     let full_name = context.project.service_name(owner);
-    set(builder, format!("{SERVICE_PREFIX}{full_name}"));
+    set_network_mode(builder, format!("{SERVICE_PREFIX}{full_name}"));
 
     let dependency = &builder.field.value["depends_on"][owner];
     if is_tunnel_with_check(&declared) && dependency["condition"] != "service_healthy" {
@@ -154,7 +158,8 @@ fn join(builder: &mut Builder<'_>, value: &Field<'_>, owner: &str) -> Result<()>
     Ok(())
 }
 
-/// Whether a service may change its routes after it has started, and says when it is done.
+/// Whether a service looks like a VPN client: it may change its routes after it has started, and
+/// has a health check that can tell when it is done.
 fn is_tunnel_with_check(service: &Field<'_>) -> bool {
     let added = service.value["cap_add"].to_string().to_uppercase();
     let check = &service.value["healthcheck"];
@@ -162,7 +167,7 @@ fn is_tunnel_with_check(service: &Field<'_>) -> bool {
     may_route && !check["test"].is_null() && check["disable"] != true
 }
 
-fn set(builder: &mut Builder<'_>, mode: String) {
+fn set_network_mode(builder: &mut Builder<'_>, mode: String) {
     builder.flag("network-mode", &mode);
     builder.args.run.network_mode = Some(mode);
 }
@@ -172,7 +177,7 @@ pub(super) fn finish(builder: &mut Builder<'_>) -> Result<()> {
     let context = builder.context;
     if context.is_compose() {
         if context.network_modes.owners.contains(builder.name) {
-            set(builder, SHAREABLE.to_owned());
+            set_network_mode(builder, SHAREABLE.to_owned());
         }
     } else if let Ok(Some(owner)) = owner(context.project, builder.name)
         && let Some(value) = builder.field.get("network_mode")?

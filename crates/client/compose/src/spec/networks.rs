@@ -125,6 +125,8 @@ pub(super) fn declared(context: &Context<'_>, services: &[Service]) -> Result<Ve
         {
             return field.fail(format!("another network is also named {name} in the cluster"));
         }
+        // Removing the name from `used` ensures that a network with two declarations is created
+        // once.
         if !is_external(&field)? && !NODE_NETWORKS.contains(&name.as_str()) && used.remove(&name) {
             networks.push(network(context, name, &field)?);
         }

@@ -37,6 +37,7 @@ fn is_bound(builder: &Builder<'_>, field: &Field<'_>, address: &str) -> bool {
     })
 }
 
+/// Converts the short syntax to a `--publish` value, without an address that restricts nothing.
 fn short(builder: &Builder<'_>, field: &Field<'_>) -> Result<String> {
     let text = field.text()?;
     Ok(match text.rsplitn(3, ':').collect::<Vec<_>>()[..] {
@@ -48,6 +49,7 @@ fn short(builder: &Builder<'_>, field: &Field<'_>) -> Result<String> {
     })
 }
 
+/// Converts the long syntax to a `--publish` value.
 fn long(builder: &Builder<'_>, field: &Field<'_>) -> Result<String> {
     let mut pairs = Vec::new();
     for (key, value) in field.map()? {

@@ -108,10 +108,10 @@ pub(super) fn requests(builder: &mut Builder<'_>, value: &Field<'_>) -> Result<(
 }
 
 /// Converts a device request to a `--gpus` value. Returns `None` if the request is not for GPUs, or
-/// has `options`.
+/// has `options`. `is_gpu` says that the enclosing key already implies GPUs.
 fn gpu_request(item: &Field<'_>, mut is_gpu: bool) -> Result<Option<String>> {
     let mut fields = Vec::new();
-    let mut has_choice = false;
+    let mut has_count_or_ids = false;
     for (key, value) in item.map()?.iter().filter(|(_, value)| !value.is_empty()) {
         let name = match *key {
             "count" | "driver" | "capabilities" => *key,
@@ -120,7 +120,7 @@ fn gpu_request(item: &Field<'_>, mut is_gpu: bool) -> Result<Option<String>> {
             _ if key.starts_with("x-") => continue,
             _ => return value.fail("unknown key"),
         };
-        has_choice |= matches!(name, "count" | "device");
+        has_count_or_ids |= matches!(name, "count" | "device");
         fields.extend(value.texts()?.iter().map(|text| format!("{name}={text}")));
     }
 
@@ -130,7 +130,7 @@ fn gpu_request(item: &Field<'_>, mut is_gpu: bool) -> Result<Option<String>> {
         return Ok(Some("0".to_owned()));
     }
     // Unlike `docker run`, Compose takes all GPUs by default.
-    if !has_choice {
+    if !has_count_or_ids {
         fields.push("count=all".to_owned());
     }
 

@@ -171,6 +171,7 @@ impl Builder<'_> {
                 "an image is required: nodes cannot build one",
                 keys::BUILD_HINT,
             ),
+            // The key `provider` has already been refused, with a more useful message.
             None if self.field.get("provider")?.is_some() => {}
             None => return self.field.fail("an image is required"),
         }

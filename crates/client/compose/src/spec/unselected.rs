@@ -1,5 +1,7 @@
 //! The services that a command does not select. Their mounts still count, so that a spec and the
 //! node of a group do not depend on which services are deployed first.
+//!
+//! A group is a set of services that must run on the same node because they share data.
 
 use serde_json::Value;
 

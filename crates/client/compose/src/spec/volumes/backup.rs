@@ -10,10 +10,12 @@ use crate::spec::context::Context;
 /// Reads the name of a target, a mapping of settings, or `false`. The manager checks the values.
 pub(super) fn labels(context: &Context<'_>, field: &Field<'_>) -> Result<Pairs> {
     let label = |key: &str, text: &str| {
+        // All backup labels share a prefix, and the label of the target is that prefix plus `to`.
         let prefix = types::backup::label::TARGET.trim_end_matches("to");
         ("volume-label", format!("{prefix}{key}={}", context.literal(text)))
     };
 
+    // An empty target turns backups off.
     if *field.value == false {
         return Ok(vec![label("to", "")]);
     }

@@ -28,6 +28,7 @@ const SECRET_BYTES_MAX: u64 = 500 << 10;
 /// Files and empty directories, by their paths in a bound directory.
 type Entries = Vec<(PathBuf, Metadata)>;
 
+/// Mounts an empty, read-only tmpfs at `target`.
 pub(super) fn empty_directory(b: &mut Builder<'_>, bind: &Bind<'_>, target: &str) -> Result<()> {
     let target = b.context.literal(target);
     let pairs =
@@ -37,7 +38,7 @@ pub(super) fn empty_directory(b: &mut Builder<'_>, bind: &Bind<'_>, target: &str
 
 /// Mounts a single file.
 pub(super) fn file(b: &mut Builder<'_>, bind: &Bind<'_>, metadata: &Metadata) -> Result<()> {
-    if fit(b.context, [(bind.source.clone(), metadata)]) {
+    if fit_in_configs(b.context, [(bind.source.clone(), metadata)]) {
         config(b, (&bind.source, metadata), &bind.target)
     } else {
         binds::copy(b, bind)
@@ -60,7 +61,7 @@ pub(super) fn directory(builder: &mut Builder<'_>, bind: &Bind<'_>) -> Result<()
 
     let is_small = |entries: &Entries| {
         let files = entries.iter().filter(|(_, metadata)| metadata.is_file());
-        fit(context, files.map(|(path, metadata)| (bind.source.join(path), metadata)))
+        fit_in_configs(context, files.map(|(path, metadata)| (bind.source.join(path), metadata)))
     };
     match entries.filter(is_small) {
         Some(entries) => {
@@ -83,7 +84,7 @@ pub(super) fn directory(builder: &mut Builder<'_>, bind: &Bind<'_>) -> Result<()
 }
 
 /// Whether these files can be configs and secrets, beside those that the project has already.
-fn fit<'a>(
+fn fit_in_configs<'a>(
     context: &Context<'_>,
     files: impl IntoIterator<Item = (PathBuf, &'a Metadata)>,
 ) -> bool {
@@ -135,6 +136,7 @@ fn walk(project: &Path, root: &Path, skipped: &BTreeSet<PathBuf>) -> io::Result<
             }
         }
 
+        // An empty directory needs its own entry, because no file's mount would create it.
         if count == count_before && dir != Path::new("") {
             found.push((dir.clone(), fs::metadata(root.join(dir))?));
         }
@@ -156,7 +158,8 @@ fn config(
 ) -> Result<()> {
     let context = builder.context;
     let name = binds::name_of(context.project, source);
-    // Configs can be read back from the cluster, so a private file becomes a secret.
+    // Configs can be read back from the cluster, so a file that is not world-readable becomes a
+    // secret if it fits in one.
     let kind = if metadata.mode() & 0o004 == 0 && metadata.len() < SECRET_BYTES_MAX {
         FileKind::Secret
     } else {

@@ -42,7 +42,8 @@ pub(in crate::spec) fn volumes(b: &mut Builder<'_>, value: &Field<'_>) -> Result
     value.items().iter().try_for_each(|item| volume(b, owner, item, false))
 }
 
-/// Adds an entry of `volumes` of the service `owner`.
+/// Adds an entry of `volumes` of the service `owner`, which is another service if the entry comes
+/// through `volumes_from`. `read_only` forces the mount to be read-only.
 fn volume(builder: &mut Builder<'_>, owner: &str, item: &Field<'_>, read_only: bool) -> Result<()> {
     let context = builder.context;
     if let Some(bind) = binds::inside_project(context.project, item)? {
@@ -90,11 +91,12 @@ fn target_of(item: &Field<'_>) -> String {
 
 /// Adds the mounts of `volumes_from`, except where the service has one of its own.
 pub(in crate::spec) fn inherit(b: &mut Builder<'_>) -> Result<()> {
-    let own = b.field.items_of("volumes")?;
-    let mut targets: std::collections::BTreeSet<_> = own.iter().map(target_of).collect();
-    let mut open = vec![(b.field.clone(), false)];
+    let own_volumes = b.field.items_of("volumes")?;
+    let mut targets: std::collections::BTreeSet<_> = own_volumes.iter().map(target_of).collect();
+    // Each service is paired with whether a `:ro` on the way to it makes its mounts read-only.
+    let mut unvisited = vec![(b.field.clone(), false)];
     let mut count = 0;
-    while let Some((service, read_only)) = open.pop() {
+    while let Some((service, read_only)) = unvisited.pop() {
         for entry in service.items_of("volumes_from")? {
             let text = entry.text()?;
             let (name, mode) = text.split_once(':').unwrap_or((&text, ""));
@@ -117,7 +119,7 @@ pub(in crate::spec) fn inherit(b: &mut Builder<'_>) -> Result<()> {
                     volume(b, name, &item, read_only)?;
                 }
             }
-            open.push((other, read_only));
+            unvisited.push((other, read_only));
         }
     }
     Ok(())

@@ -1,4 +1,8 @@
 //! Feeds the converted services into the model of [`places`], and writes its decisions back.
+//!
+//! A *place* is a named volume, a project directory or a host path that can hold data. [`record`]
+//! collects the mounts of places during the conversion. [`Stack::place`] then gives each mount its
+//! final form: a bind mount, or a volume with labels.
 
 use types::claim::EXTERNAL_LABEL;
 use types::container::{Mount, MountKind};

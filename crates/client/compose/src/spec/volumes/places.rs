@@ -30,7 +30,7 @@ use crate::error::{ComposeError, Result};
 /// What applies to all places of a project.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Defaults {
-    /// Whether one name is one copy, as under `docker compose`.
+    /// Whether a place has a single copy in the cluster by default, as under `docker compose`.
     pub is_compose: bool,
     pub settings: Settings,
 }
@@ -72,7 +72,7 @@ pub(super) struct Decision {
 /// Where the tasks that mount a place may run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Placement {
-    /// As the label says.
+    /// As `x-copies` or its default says. The mount carries the value in a label.
     Labelled(Copies),
     /// As `x-pin` alone says.
     Pin(bool),
@@ -213,6 +213,7 @@ impl Model<'_> {
 
     /// Whether a host path has keys that need a claim: a backup, or the one-writer rule.
     fn needs_claim(&self, usage: &Use<'_>) -> bool {
+        // `x-backup: false` is stored as an empty target.
         let off = format!("{BACKUP_TARGET}=");
         let is_on = |labels: &Pairs| labels.iter().all(|(_, label)| *label != off);
         let asks_for_claim = |keys: &Settings| {

@@ -144,9 +144,9 @@ impl Seed {
         };
 
         while let Some((path, relative)) = unvisited.pop() {
-            let is_hollow = self.mount_points.contains(&relative);
+            let is_mount_point = self.mount_points.contains(&relative);
             let name = root.iter().chain(&relative).collect();
-            let children = Entry::visit(&path, name, is_hollow, &mut each).map_err(|why| {
+            let children = Entry::visit(&path, name, is_mount_point, &mut each).map_err(|why| {
                 if relative.as_os_str().is_empty() || relative == Path::new(FILE) {
                     why
                 } else {
@@ -171,7 +171,7 @@ impl Entry {
     fn visit(
         path: &Path,
         name: PathBuf,
-        is_hollow: bool,
+        is_mount_point: bool,
         each: &mut impl FnMut(&Self) -> io::Result<()>,
     ) -> io::Result<Vec<PathBuf>> {
         let metadata = fs::symlink_metadata(path)?;
@@ -184,14 +184,14 @@ impl Entry {
         }
 
         let is_listed = metadata.is_dir();
-        let is_read = metadata.is_file() && !is_hollow;
+        let is_read = metadata.is_file() && !is_mount_point;
         each(&Self {
             name,
             size: if is_read { metadata.len() } else { 0 },
             source: Some((path.to_owned(), metadata)),
         })?;
 
-        if !is_listed || is_hollow {
+        if !is_listed || is_mount_point {
             return Ok(Vec::new());
         }
         let mut names = fs::read_dir(path)?
@@ -202,12 +202,12 @@ impl Entry {
     }
 
     fn owner(&self) -> Owner {
-        let of = |(_, metadata): &(PathBuf, Metadata)| Owner {
+        let owner_of = |(_, metadata): &(PathBuf, Metadata)| Owner {
             uid: metadata.uid(),
             gid: metadata.gid(),
             mode: metadata.mode() & 0o7777,
         };
-        self.source.as_ref().map_or(Owner::ROOT, of)
+        self.source.as_ref().map_or(Owner::ROOT, owner_of)
     }
 
     fn append_to(
@@ -242,6 +242,7 @@ impl Entry {
                 header.set_entry_type(EntryType::Regular);
                 let mut content = fs::File::open(path)?.take(self.size);
                 archive.append_data(&mut header, &self.name, &mut content)?;
+                // A remainder means that the file is now shorter than its header says.
                 match content.limit() {
                     0 => Ok(()),
                     _ => Err(io::Error::other("it changed while it was read")),

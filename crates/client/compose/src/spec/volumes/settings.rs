@@ -8,7 +8,8 @@ use crate::error::Result;
 use crate::field::Field;
 use crate::spec::context::Context;
 
-/// What the user has said about a place. `None` leaves a setting to the volume or the project.
+/// The keys of a volume, project directory or host path. `None` leaves a setting to the volume's
+/// declaration or the project.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Settings {
     pub copies: Option<Copies>,
@@ -77,6 +78,7 @@ impl Settings {
     /// # Errors
     /// Returns the key for which the two differ.
     pub(super) fn merge(&mut self, other: &Self) -> std::result::Result<(), &'static str> {
+        /// Stores `new` if nothing is known yet. Returns false if both are set and differ.
         fn agree<T: Clone + PartialEq>(known: &mut Option<T>, new: Option<&T>) -> bool {
             new.is_none_or(|new| known.get_or_insert_with(|| new.clone()) == new)
         }
