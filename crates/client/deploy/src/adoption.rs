@@ -28,7 +28,8 @@ const SETTLE_POLL_PERIOD: Duration = Duration::from_millis(250);
 /// Where the data of a volume is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// In the volume of that name, or at the host path that these driver options bind.
+    /// Already in the volume: in an existing one if these driver options are empty, and otherwise
+    /// at the host path that they bind.
     Itself(Labels),
     /// In an anonymous volume, whose directory is exchanged.
     Volume(String),
@@ -92,7 +93,8 @@ impl<'a> Node<'a> {
         Self { client, id: node.id.to_string(), name: node.hostname().to_owned() }
     }
 
-    /// Sends `METHOD PATH[?QUERY]`. `attempt` describes it in errors.
+    /// Sends `METHOD PATH[?QUERY]`. `attempt` describes it in errors. An error status from the
+    /// engine is reported so that [`is_refusal`] recognizes it.
     pub(crate) async fn ask(
         &self,
         attempt: &str,
@@ -192,6 +194,7 @@ impl<'a> Node<'a> {
         }
     }
 
+    /// Has the node give `volume` the data of `source`, whose `kind` is `volume` or `file`.
     async fn adopt(&self, volume: &str, kind: &str, source: &str) -> Result<()> {
         let target = format!("volumes/{volume}/adopt?{}", parameter(kind, source));
         let attempt = format!("adopt {kind} {source}");

@@ -25,13 +25,14 @@ pub(crate) async fn with_cluster(client: &Client, plan: &mut Plan) -> Result<()>
         Err(error) if error.is_unimplemented() => {}
         answer => return report_result(&answer?),
     }
+    // The leader is too old to check a stack, so the client does it.
     name_log_drivers(plan);
     let listed = ListedObjects {
         nodes: list::nodes(client, Vec::new()).await?,
         networks: list::networks(client, <_>::default()).await?,
         services: list::services(client, <_>::default()).await?,
     };
-    locally(Checker::with_listed(listed, out::human::now()), plan)
+    check_locally(Checker::with_listed(listed, out::human::now()), plan)
 }
 
 /// Fails if a service has a volume with initial content, and the cluster's feature level does not
@@ -57,7 +58,8 @@ async fn require_seeding(client: &Client, plan: &Plan) -> Result<()> {
     )))
 }
 
-/// Names the key for a leader of an earlier release, which would reject only a label.
+/// Fails if a service joins another's network namespace and the feature level is too low. An older
+/// leader would refuse too, but its error would name a label instead of `network_mode`.
 fn require_shared_networks(plan: &Plan) -> Result<()> {
     let mut services = plan.stack.services.iter();
     match services.find(|service| crate::sequence::joined(&service.spec).is_some()) {
@@ -79,18 +81,18 @@ fn require_shared_networks(plan: &Plan) -> Result<()> {
 pub(crate) fn without_cluster(plan: &Plan) -> Result<()> {
     let checker =
         Checker::offline(out::human::now()).map_err(|error| CliError::Failed(error.to_string()))?;
-    locally(checker, plan)
+    check_locally(checker, plan)
 }
 
-fn locally(mut checker: Checker, plan: &Plan) -> Result<()> {
+fn check_locally(mut checker: Checker, plan: &Plan) -> Result<()> {
     let mut changes = plan.changes()?;
     // Insert the placeholders after the stack's own networks. Otherwise a placeholder network could
     // be allocated a subnet that one of those networks requests.
-    let at = changes.partition_point(|change| !matches!(change, Change::Service(_)));
-    changes.splice(at..at, placeholders(plan));
+    let first_service = changes.partition_point(|change| !matches!(change, Change::Service(_)));
+    changes.splice(first_service..first_service, placeholders(plan));
     for change in changes {
-        let taken = checker.check(ProposedChange { change: Some(change) });
-        taken.map_err(|error| CliError::Failed(error.to_string()))?;
+        let checked = checker.check(ProposedChange { change: Some(change) });
+        checked.map_err(|error| CliError::Failed(error.to_string()))?;
     }
     report_result(&checker.finish())
 }
@@ -125,6 +127,7 @@ fn name_log_drivers(plan: &mut Plan) {
     }
 }
 
+/// Prints the warnings of a check, and fails if it refused any change.
 pub(crate) fn report_result(answer: &CheckChangesResponse) -> Result<()> {
     for warning in &answer.warnings {
         out::note(&format!("warning: {warning}"));

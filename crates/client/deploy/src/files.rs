@@ -27,7 +27,7 @@ pub(crate) struct File {
     has_fixed_name: bool,
     /// The existing object that has the same value, if any.
     pub found: Option<Entry>,
-    /// The archive that this secret is the ticket of.
+    /// The archive to upload, if this secret is a ticket, which holds an archive's encryption key.
     pub upload: Option<crate::seeds::Upload>,
 }
 
@@ -92,6 +92,7 @@ impl File {
         Ok(())
     }
 
+    /// Returns which version of this file an existing object is, or `None` if it is unrelated.
     fn version_of(&self, entry: &Entry) -> Option<u32> {
         match entry.name.strip_prefix(&self.declared)? {
             "" => Some(1),
@@ -121,8 +122,8 @@ pub(crate) fn uses(service: &Service, id: &str) -> bool {
     let Some(Runtime::Container(container)) = task.and_then(|task| task.runtime.as_ref()) else {
         return false;
     };
-    container.secrets.iter().any(|one| one.secret_id == id)
-        || container.configs.iter().any(|one| one.config_id == id)
+    container.secrets.iter().any(|reference| reference.secret_id == id)
+        || container.configs.iter().any(|reference| reference.config_id == id)
 }
 
 pub(crate) fn kind(kind: FileKind) -> Kind {

@@ -89,6 +89,7 @@ async fn probe_node(
         let mut request = node_engine::request(&node.id.to_string(), "GET", probe::OPERATION);
         path.clone_into(&mut request.query);
         let sent = Box::pin(node_engine::send(client, request, None));
+        // After one timeout, skip the node's other paths instead of waiting for each.
         let Ok(response) = timeout(PROBE_TIMEOUT, sent).await else {
             break;
         };

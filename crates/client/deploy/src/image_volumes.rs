@@ -117,6 +117,7 @@ impl Plan {
 
     /// Adds the label that keeps the image's volumes. The label alone never replaces the tasks of a
     /// deployed service, so a service that lacks it gets it once `spec` differs in another way.
+    /// `is_final` says that `spec` is complete enough for that comparison with `before`.
     pub(crate) fn label_image_volumes(
         &self,
         before: Option<&ServiceSpec>,

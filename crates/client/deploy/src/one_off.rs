@@ -155,6 +155,7 @@ fn to_job(mut spec: ServiceSpec, options: &OneOffOptions) -> ServiceSpec {
 /// Removes the backup settings of a mount. As under Docker Compose, an anonymous volume starts
 /// empty, and is deleted with the container.
 fn detach_from_replicas(mount: &mut Mount) {
+    // `compose up` gives an anonymous volume a name with a template for the slot.
     let is_anonymous = mount.kind == MountKind::Volume && mount.source.contains("{{");
     if is_anonymous {
         mount.source.clear();
@@ -208,6 +209,7 @@ async fn refuse_second_writer(client: &Client, job: &ServiceSpec, volumes: &Volu
     Ok(())
 }
 
+/// Whether a task is meant to run and has not ended.
 fn is_wanted(task: &api::Task) -> bool {
     let state = task.status.as_ref().map(api::TaskStatus::state);
     task.desired_state() <= TaskState::Complete && state <= Some(TaskState::Running)
@@ -228,8 +230,9 @@ fn first_replica(tasks: &[api::Task]) -> Option<&api::Task> {
 /// prefers. The job then must neither move that claim nor turn it into a pin.
 fn follow_data(job: &mut ServiceSpec, volumes: &Volumes, tasks: &[api::Task]) {
     // A login that the user may not read cannot be copied, but the service's node has the image.
-    let is_bound = mounts(job).next().is_some() || control::image::registry_login::is_hidden(job);
-    if !is_bound {
+    let needs_same_node =
+        mounts(job).next().is_some() || control::image::registry_login::is_hidden(job);
+    if !needs_same_node {
         return;
     }
 

@@ -1,5 +1,8 @@
 //! Fits the data of a stack to the cluster: which services keep the placement that they have, and
 //! on which node services that share new volumes meet.
+//!
+//! Such services form a *group*. The leader chooses the group's *first node* when it checks the
+//! plan, and the client writes that choice into a label of each new mount.
 
 use compose::{ComposeError, Dialect, Problem};
 use docker_cli::spec::build::container_mut;

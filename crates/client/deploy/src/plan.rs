@@ -72,6 +72,7 @@ pub struct Plan {
     pub(crate) files: Vec<File>,
     /// The cluster's feature level, if the specs depend on it.
     pub(crate) level: u32,
+    /// The anonymous volumes of deployed tasks, which get names before the tasks are replaced.
     pub(crate) unnamed: Unnamed,
     /// The services that the cluster has under the names or with the label of the stack.
     pub(crate) services: BTreeMap<String, Service>,
@@ -225,6 +226,8 @@ impl Plan {
         }
     }
 
+    /// Completes the plan with what depends on the cluster, such as mounts, initial content and
+    /// image digests, and then validates it.
     async fn check(&mut self, client: &Client) -> Result<()> {
         let is_compose = self.options.dialect == Dialect::Compose;
         if is_compose || self.stack.has_places() {
@@ -303,9 +306,9 @@ impl Plan {
         let networks = self.stack.networks.iter().map(|n| Change::Network(n.spec.clone()));
         let files = self.files.iter().map(|file| files::change(file.kind, &file.new));
         let mut changes: Vec<_> = pruned.chain(networks).chain(files).collect();
-        for (at, service) in self.stack.services.iter().enumerate() {
+        for (index, service) in self.stack.services.iter().enumerate() {
             let before = self.services.get(&service.name);
-            changes.push(Change::Service(self.spec(at, before, &FileIds::new())?));
+            changes.push(Change::Service(self.spec(index, before, &FileIds::new())?));
         }
         Ok(changes)
     }
@@ -326,6 +329,7 @@ impl Plan {
 
         let task = spec.task.get_or_insert_default();
         let declared = service.spec.task.as_ref().and_then(|task| task.placement.as_ref());
+        // A platform in the file takes precedence over the platforms of the image.
         if declared.is_some_and(|placement| !placement.platforms.is_empty()) {
             task.placement = declared.cloned();
         }
@@ -359,6 +363,8 @@ impl Plan {
                 credentials: !self.options.with_registry_auth,
             };
             keep(kept, before, &mut spec)?;
+            // Only now can the spec be compared with the deployed one, so decide on the label
+            // again.
             self.label_image_volumes(deployed, &mut spec, true)?;
             if !self.options.force {
                 defer_new_labels(before, &mut spec);
@@ -395,7 +401,8 @@ impl Plan {
         }
     }
 
-    /// Chooses the action and the spec for the service at index `at`.
+    /// Chooses the action and the spec for the service at `index`. `before` is the deployed
+    /// service.
     pub(crate) async fn decide(
         &self,
         client: Option<&Client>,
@@ -431,6 +438,7 @@ impl Plan {
             (Action::Keep, false)
         };
 
+        // Raising this counter replaces the tasks even if nothing else differs.
         spec.task.get_or_insert_default().force_update += u64::from(is_forced);
         Ok((action, spec))
     }

@@ -17,6 +17,7 @@ use wire::api::{ContainerSpec, Mount, Service, ServiceSpec};
 pub(crate) struct Kept {
     /// The digest, if the file names the same image.
     pub image: bool,
+    /// The registry login.
     pub credentials: bool,
 }
 
@@ -85,7 +86,8 @@ pub(crate) fn defer_new_labels(before: &ServiceSpec, spec: &mut ServiceSpec) {
     }
 }
 
-/// The leader derives routes from Traefik's labels, and discards those that it is sent.
+/// Copies the routes that the leader derived from Traefik's labels, so that their absence from the
+/// file is not seen as a change. The leader discards them and derives them again.
 fn keep_derived_routes(before: &ServiceSpec, spec: &mut ServiceSpec) {
     let is_derived = |(key, text): &(&String, &String)| {
         key.starts_with(LABEL_PREFIX) && text.parse().is_ok_and(|r: Route| r.router.is_some())
@@ -97,7 +99,7 @@ fn keep_derived_routes(before: &ServiceSpec, spec: &mut ServiceSpec) {
     }
 }
 
-/// The autoscaler decides how many replicas there are.
+/// Keeps the number of replicas that the autoscaler has chosen.
 fn keep_replicas(before: &ServiceSpec, spec: &mut ServiceSpec) {
     if let Some(mut new) = normalized(spec).filter(|new| new.options.autoscale.is_some()) {
         control::service::scaling::keep_replicas(normalized(before).as_ref(), &mut new);
@@ -162,6 +164,7 @@ pub(crate) fn refreshes_login(service: &Service, spec: &ServiceSpec) -> bool {
         .is_some_and(|(old, new)| old != new && registry_login::is_refresh(&old, &new))
 }
 
+/// Replaces `new` with `old` if both have the same items, as compared by their `normalized` form.
 fn keep_order<T: Clone, K: Eq + Hash>(old: &[T], new: &mut Vec<T>, normalized: impl Fn(&T) -> K) {
     let set = |items: &[T]| items.iter().map(&normalized).collect::<HashSet<_>>();
     if set(old) == set(new) {

@@ -38,6 +38,7 @@ fn keep_replication(stack: &mut Stack, volumes: &Volumes) -> Vec<String> {
         let name = &volume.name;
         let has_data = !volumes.copies(name).is_empty();
 
+        // The guard of the first arm also changes `stack`: it adds the missing key.
         match (requested.get(name), replicated_size(volume)) {
             (None, Some(size)) if stack.keep_replicated(name, size) => Some(format!(
                 "warning: volume {name} stays replicated, although it has no x-replicated\nhint: \

@@ -38,6 +38,7 @@ fn may_surge(spec: &ServiceSpec) -> bool {
 
 /// Lets the replicas of a service without a policy be replaced together. A service that updates
 /// start-first also rolls back that way, because the failure of another service may roll it back.
+/// `has_policy` says whether the file has an `update_config` or a `rollback_config`.
 ///
 /// A policy alone does not justify an update, so a deployed service that lacks it gets it with its
 /// next new tasks.

@@ -2,6 +2,11 @@
 //!
 //! A source is copied only once. After that, a service keeps the references that it has, so that an
 //! edit of the source restarts nothing.
+//!
+//! A *source* is a file or directory of the project that a service binds, and a [`Seed`] packs it
+//! into an archive. A small archive is split into *parts*, which are secrets. A large one is stored
+//! with the managers, and the service gets a *ticket*: a secret with the archive's key. A read-only
+//! source is the exception to copying once: each of its versions gets a new volume.
 
 mod edited;
 mod in_place;
@@ -50,6 +55,7 @@ impl Content {
         })
     }
 
+    /// The content of an archive in `parts` secrets. With zero parts, `secrets` holds a ticket.
     fn archive(parts: usize, secrets: Vec<SecretReference>) -> Self {
         Self { labels: vec![(PARTS_LABEL, parts.to_string())], secrets, is_file: false }
     }
@@ -120,11 +126,11 @@ impl Plan {
             let name = &seed.volume;
             let shown = &seed.shown;
             let copy = volumes.copies(name).first().copied();
-            if let Some((client, at)) = client.zip(copy)
-                && let Some(path) = Box::pin(self.path_in_place(client, &seed, at)).await
+            if let Some((client, location)) = client.zip(copy)
+                && let Some(path) = Box::pin(self.path_in_place(client, &seed, location)).await
             {
                 if self.deployed_content(name).is_none() {
-                    let node = &at.hostname;
+                    let node = &location.hostname;
                     warn(&seed, &format!("the data of {shown} is kept in {path}, on node {node}"));
                 }
                 self.bind_in_place(name, &path)?;
@@ -132,17 +138,18 @@ impl Plan {
             }
             let deployed = self.deployed_content(name);
             // A volume that is not pinned may be created again on another node.
-            let is_final =
-                copy.is_some_and(|at| [Status::Pinned, Status::Shared].contains(&at.status()));
+            let is_final = copy.is_some_and(|location| {
+                [Status::Pinned, Status::Shared].contains(&location.status())
+            });
             if (is_final || deployed.is_some())
-                && let Some((client, at)) = client.zip(copy)
+                && let Some((client, location)) = client.zip(copy)
             {
                 let is_new_mount = deployed.is_none();
                 let content = deployed.unwrap_or_default();
                 let change = Box::pin(self.change(client, &seed, &content)).await?;
                 // The deploy that added the mount has said where the data is.
                 if is_new_mount || !matches!(change, Change::None) {
-                    warn(&seed, &change.describe(&seed, &at.hostname));
+                    warn(&seed, &change.describe(&seed, &location.hostname));
                 }
                 self.keep_content(name, &content)?;
                 continue;
@@ -172,8 +179,8 @@ impl Plan {
     /// The content that the deployed services give a volume, if one of them mounts it.
     fn deployed_content(&self, volume: &str) -> Option<Content> {
         let specs = self.services.values().flat_map(|service| &service.spec);
-        let all = specs.filter_map(|spec| Content::of(container(spec)?, volume));
-        all.max_by_key(|content| content.labels.len())
+        let contents = specs.filter_map(|spec| Content::of(container(spec)?, volume));
+        contents.max_by_key(|content| content.labels.len())
     }
 
     /// Gives each service the content that it has, and `shared` if it is new to the volume.
@@ -183,8 +190,8 @@ impl Plan {
                 .services
                 .get(&service.name)
                 .and_then(|deployed| container(deployed.spec.as_ref()?));
-            let own = before.and_then(|before| Content::of(before, volume));
-            let content = own.as_ref().unwrap_or(shared);
+            let existing = before.and_then(|before| Content::of(before, volume));
+            let content = existing.as_ref().unwrap_or(shared);
             let task = service.spec.task.get_or_insert_default();
             content.add_to(container_mut(task)?, volume);
             for secret in &content.secrets {
@@ -195,6 +202,8 @@ impl Plan {
         Ok(())
     }
 
+    /// Plans the content of a new volume: only an owner if the source is empty, secrets if it fits
+    /// in them, and otherwise an archive on the managers.
     async fn new_content(&mut self, client: Option<&Client>, seed: &Seed) -> Result<Content> {
         let used: usize = self.files.iter().map(|file| file.new.data.len()).sum();
         match seed.size().map_err(|why| unreadable(seed, why))? {
@@ -214,6 +223,7 @@ impl Plan {
         }
     }
 
+    /// Adds the parts of a seed's archive to the plan as secrets.
     async fn in_secrets(&mut self, client: Option<&Client>, seed: &Seed) -> Result<Content> {
         let parts = seed.parts(&self.stack.name);
         let mut secrets = Vec::new();

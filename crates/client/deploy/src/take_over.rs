@@ -59,9 +59,11 @@ pub struct TakeOver<'a> {
 /// What a take-over has begun to change.
 #[derive(Default)]
 struct Progress {
+    /// How many of the adoptions have their volume.
     created: usize,
     /// The restart policies of the containers, by ID.
     policies: BTreeMap<String, Value>,
+    /// How many of the adoptions have begun to move data, including one that failed.
     filled: usize,
     is_deploying: bool,
 }
@@ -113,6 +115,7 @@ impl Found<'_> {
     }
 }
 
+/// Returns the names in `wanted` that are services of the stack in the cluster.
 async fn deployed(client: &Client, stack: &str, wanted: &[String]) -> Result<Vec<String>> {
     let services = remove::services(client, Some(stack)).await?;
     let names = services.iter().map(|service| service.name().to_owned());
@@ -157,6 +160,7 @@ impl<'a> TakeOver<'a> {
         let (found, failures) = Box::pin(search(client, &stack.name)).await?;
         let deployed = deployed(client, &stack.name, &services).await?;
 
+        // A container is replaced if it is stopped and its service is not waiting to be deployed.
         let is_replaced = |old: &Container| {
             let mut missing = services.iter().filter(|name| !deployed.contains(name));
             !old.is_running && !missing.any(|name| names.get(name) == Some(&old.service))
@@ -170,7 +174,8 @@ impl<'a> TakeOver<'a> {
             return Ok(None);
         }
 
-        let found = only(found, &failures).map_err(|why| refusal(&stack.name, why))?;
+        let found =
+            require_single_node(found, &failures).map_err(|why| refusal(&stack.name, why))?;
         let level = types::level::STORED_CONTENT;
         if !found.can_adopt || feature_level(client).await? < level {
             let why = format!(
@@ -214,10 +219,11 @@ impl<'a> TakeOver<'a> {
         Ok(Some(take_over))
     }
 
-    /// A take-over that fails gives the data back, which it cannot do after a conversion.
+    /// Refuses to adopt a volume that would be converted to a replicated one. A failed take-over
+    /// could not give its data back.
     fn refuse_conversions(&self, stack: &Stack) -> Result<()> {
         let requested = crate::replication::requested(stack);
-        let mut names = self.adoptions.iter().map(|one| &one.volume);
+        let mut names = self.adoptions.iter().map(|adoption| &adoption.volume);
         match names.find(|name| matches!(requested.get(*name), Some(Replication::Size(_)))) {
             Some(name) => Err(refusal(
                 &self.stack,
@@ -231,6 +237,7 @@ impl<'a> TakeOver<'a> {
     }
 
     /// Refuses to choose between the project's data and other data in a volume of the same name.
+    /// Also records the volumes that exist already, and leaves those on shared storage unpinned.
     async fn check_volumes(&mut self) -> Result<()> {
         let volumes = Volumes::list(self.node.client).await?;
         for adoption in &mut self.adoptions {
@@ -262,9 +269,9 @@ impl<'a> TakeOver<'a> {
         let node = &self.node.name;
         let running = self.containers.iter().filter(|old| old.is_running);
         let stops = running.map(|old| format!("- container {} (stopped on node {node})", old.name));
-        let volumes = self.adoptions.iter().map(|one| match one.origin.source() {
-            Some(source) => format!("+ volume {} (from {source} on node {node})", one.volume),
-            None => format!("  volume {} (kept on node {node})", one.volume),
+        let volumes = self.adoptions.iter().map(|adoption| match adoption.origin.source() {
+            Some(source) => format!("+ volume {} (from {source} on node {node})", adoption.volume),
+            None => format!("  volume {} (kept on node {node})", adoption.volume),
         });
         stops.chain(volumes).collect()
     }
@@ -309,28 +316,31 @@ impl<'a> TakeOver<'a> {
         })
     }
 
+    /// Stops the old containers, adopts their data and applies the plan. `progress` records the
+    /// steps for [`Self::undo`].
     async fn replace(
         &self,
         mut plan: Plan,
         wait: &WaitArgs,
         progress: &mut Progress,
     ) -> Result<Option<u64>> {
-        for one in &self.adoptions {
-            if let Origin::Directory(path) = &one.origin {
-                plan.bind_in_place(&one.volume, path)?;
+        for adoption in &self.adoptions {
+            if let Origin::Directory(path) = &adoption.origin {
+                plan.bind_in_place(&adoption.volume, path)?;
             }
         }
         // A task that waits for an old container would start as soon as that stops.
         self.remove_services().await?;
         plan.services.retain(|name, _| !self.services.contains(name));
 
-        for one in &self.adoptions {
-            self.node.create(&self.stack, one).await?;
+        for adoption in &self.adoptions {
+            self.node.create(&self.stack, adoption).await?;
             progress.created += 1;
         }
-        for one in &self.adoptions {
-            self.node.pin(one).await?;
+        for adoption in &self.adoptions {
+            self.node.pin(adoption).await?;
         }
+        // Stop each container before those that it depends on.
         for old in self.containers.iter().rev() {
             let name = &old.name;
             let path = format!("containers/{}/json", old.id);
@@ -346,9 +356,9 @@ impl<'a> TakeOver<'a> {
                 out::print(&format!("stopped container {name}"))?;
             }
         }
-        for one in &self.adoptions {
+        for adoption in &self.adoptions {
             progress.filled += 1;
-            self.node.fill(one).await?;
+            self.node.fill(adoption).await?;
         }
         progress.is_deploying = true;
         let deploy = Box::pin(plan.apply(self.node.client, wait));
@@ -356,7 +366,8 @@ impl<'a> TakeOver<'a> {
             return deploy.await;
         }
 
-        // The cluster tolerates crash loops until a timeout that it knows, so this one stays here.
+        // Enforce the default timeout in the client. If the cluster knew of it, it would tolerate a
+        // crash loop for that long while the project is down.
         timeout(DEPLOY_TIMEOUT, deploy).await.unwrap_or_else(|_| {
             let minutes = DEPLOY_TIMEOUT.as_secs() / 60;
             Err(CliError::NotConverged(format!("the services do not run after {minutes} minutes")))
@@ -426,7 +437,10 @@ impl<'a> TakeOver<'a> {
 }
 
 /// The one node that has the project.
-fn only<'a>(mut found: Vec<Found<'a>>, failures: &[String]) -> Result<Found<'a>, String> {
+fn require_single_node<'a>(
+    mut found: Vec<Found<'a>>,
+    failures: &[String],
+) -> Result<Found<'a>, String> {
     let names: Vec<_> = found.iter().map(|one| one.node.name.clone()).collect();
     match (found.pop(), failures.first()) {
         (Some(one), _) if found.is_empty() => Ok(one),

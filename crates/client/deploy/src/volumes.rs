@@ -38,10 +38,10 @@ impl Volumes {
     /// The copies of a volume that exist, those with a claim first.
     pub(crate) fn copies(&self, name: &str) -> Vec<&VolumeLocation> {
         let named = self.0.iter().filter(|volume| volume.name == name);
-        let mut all: Vec<_> = named.flat_map(|volume| &volume.locations).collect();
-        all.retain(|at| !at.is_planned && at.status() != Status::Missing);
-        all.sort_by_key(|at| at.slots.is_empty());
-        all
+        let mut existing: Vec<_> = named.flat_map(|volume| &volume.locations).collect();
+        existing.retain(|location| !location.is_planned && location.status() != Status::Missing);
+        existing.sort_by_key(|location| location.slots.is_empty());
+        existing
     }
 }
 

@@ -109,6 +109,7 @@ const LABELS: &[(&str, &str)] = &[
 /// A place in the JSON and in the compose file.
 #[derive(Clone, Default)]
 struct Place {
+    /// The path in Docker's JSON, in the notation of [`FIELDS`].
     path: String,
     key: String,
     /// The key of the volume, network or file that the place is in. Known keys are relative to it.
@@ -132,6 +133,7 @@ fn join(parent: &str, child: &str) -> String {
     format!("{parent}{dot}{child}")
 }
 
+/// Converts a field's name to snake case, and drops its unit: `MemoryBytes` becomes `memory`.
 fn snake_case(name: &str) -> String {
     let name = match name {
         "NanoCPUs" => "cpus",
@@ -189,6 +191,7 @@ impl Reader {
         self.keys.entry(key.to_owned()).or_default().push(value);
     }
 
+    /// Returns a name without the prefix of the stack.
     fn short(&self, name: &Value) -> String {
         let name = text(name);
         name.strip_prefix(&self.prefix).unwrap_or(&name).to_owned()
@@ -232,8 +235,8 @@ impl Reader {
             _ if label.starts_with(LABEL_PREFIX) && value.contains(",router=") => {}
             _ if label.starts_with(LABEL_PREFIX) => self.add("x-routes", value),
             Some(key) if key == "depends_on" => {
-                for one in value.split(',') {
-                    self.add(&key, self.short(&one.into()));
+                for dependency in value.split(',') {
+                    self.add(&key, self.short(&dependency.into()));
                 }
             }
             Some(key) => self.add(&join(&place.item, &key), value),
@@ -292,6 +295,7 @@ impl Reader {
         self.options(place, key, json!({"File": file}));
     }
 
+    /// Reads the options of a list item as keys below `key`.
     fn options(&mut self, list: &Place, key: String, options: Value) {
         let place = Place { path: list.path.clone(), key: key.clone(), item: key };
         self.read(&place, "", &options);

@@ -34,6 +34,7 @@ pub async fn follow(
         Follower { release, lines, is_detached: wait.detach, last_contact: Instant::now() };
 
     let timeout = wait.timeout.unwrap_or_default();
+    // Ctrl+C only ends the wait. The state of the release then decides the result.
     let has_timed_out = tokio::select! {
         ended = Box::pin(follower.run(client)) => ended.map(|()| false)?,
         () = sleep(timeout), if wait.timeout.is_some() => true,

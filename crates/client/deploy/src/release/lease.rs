@@ -32,6 +32,7 @@ pub async fn with_lease<T>(
 ) -> Result<T> {
     let mut request = ReleaseLeaseRequest {
         stack: stack.to_owned(),
+        // A new `RandomState` has random keys, so this is a random number.
         token: RandomState::new().hash_one(std::process::id()),
         local_user: local_user(),
         give_up: false,
@@ -91,6 +92,7 @@ async fn acquire(
     }
 }
 
+/// Renews the lease until the future is dropped.
 async fn renew(client: &Client, request: &ReleaseLeaseRequest) -> std::convert::Infallible {
     loop {
         sleep(LEASE_TIME / 10).await;

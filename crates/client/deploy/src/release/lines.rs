@@ -21,7 +21,8 @@ pub(super) fn take_due(lines: &mut Vec<Line>, release: &Release) -> Vec<Line> {
         !named.any(is_pending)
     };
 
-    // The lines keep their order if the unchanged services wait for the next change.
+    // Hold back the lines of unchanged services until a change is due, so that they do not all
+    // appear ahead of the changed ones.
     let has_changes = lines.iter().any(|line| line.is_change);
     let has_due_change = lines.iter().any(|line| line.is_change && is_due(line));
     let is_running = release.finished_at_ns == 0;

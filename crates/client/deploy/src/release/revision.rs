@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 /// have changed. It is empty if there is no repository, or git is not installed.
 pub(super) fn of(dir: &Path) -> String {
     let mut git = Command::new("git");
+    // Excluding all tags makes git print the commit even if it has a tag.
     git.args(["describe", "--always", "--dirty", "--exclude=*"]);
     git.current_dir(dir).stdin(Stdio::null());
     let output = git.output().ok().filter(|output| output.status.success());

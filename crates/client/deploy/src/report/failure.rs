@@ -40,9 +40,13 @@ pub(super) struct Failure {
 }
 
 impl Failure {
+    /// Whether this failure is at least as informative as `other`. A task that has ended ranks
+    /// higher, and then one that has output.
     pub(super) fn tells_as_much_as(&self, other: &Self) -> bool {
-        let worth = |one: &Self| (one.has_ended, one.output.iter().any(|all| !all.is_empty()));
-        worth(self) >= worth(other)
+        let detail_rank = |failure: &Self| {
+            (failure.has_ended, failure.output.iter().any(|lines| !lines.is_empty()))
+        };
+        detail_rank(self) >= detail_rank(other)
     }
 }
 
@@ -51,6 +55,7 @@ fn state(task: &Task) -> TaskState {
 }
 
 async fn tasks(client: &Client, service_ids: Vec<String>) -> Vec<Task> {
+    // An empty filter would match all tasks.
     if service_ids.is_empty() {
         return Vec::new();
     }
@@ -78,7 +83,8 @@ fn rank(task: &Task, is_job: bool) -> Option<u8> {
     }
 }
 
-/// Returns the latest failed task of a service, except those in `ended`.
+/// Returns the task that best explains a service's failure, or the latest of several. `ended` has
+/// the tasks that had ended before the deploy, which are ignored.
 pub(super) async fn find(
     client: &Client,
     service: &api::Service,

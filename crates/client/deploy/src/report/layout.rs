@@ -76,7 +76,7 @@ pub(super) fn live(
     let mut rows: Vec<_> =
         statuses.iter().zip(leading_columns(statuses, size.width, Some(time))).collect();
 
-    // If not all services fit, hide the finished ones first, and then the waiting ones.
+    // Leave one line each for the title, the count of hidden services and the cursor.
     let room = size.height.saturating_sub(3).max(1);
     let hidden = rows.len().saturating_sub(room);
     if hidden > 0 {

@@ -260,6 +260,7 @@ impl Row {
 
     /// Returns the line after the deploy has ended.
     pub(super) fn final_status(&self, rows: &[Self], has_succeeded: bool) -> Status {
+        // At the latest possible time, every monitor period has passed.
         let status = self.status(rows, Duration::MAX);
         let counts =
             self.progress.as_ref().map(|progress| self.task_counts(progress)).unwrap_or_default();

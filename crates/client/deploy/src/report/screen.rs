@@ -247,6 +247,7 @@ impl Overlay for Screen {
 
     fn print(&self, text: &str) -> Result<()> {
         let state = self.state();
+        // On a terminal, omit a line such as `updated service web`, which the live view shows too.
         let is_in_view = |name: &str| state.services.iter().any(|names| names.contains(name));
         let repeats_view = state.live_view.is_some()
             && std::io::stdout().is_terminal()

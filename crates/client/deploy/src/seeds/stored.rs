@@ -113,6 +113,7 @@ impl Plan {
         let key = Key::generate();
         let seed = seed.clone();
         let stem: String = seed.volume.chars().take(STEM_BYTES_MAX).collect();
+        // The first 48 bits of the key's ID tell the versions of a source apart.
         let name = format!("{stem}-{:012x}", u64::from_be_bytes(key.id()) >> 16);
 
         // The value is known only once the archive is encrypted.

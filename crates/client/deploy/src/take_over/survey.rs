@@ -21,6 +21,7 @@ pub(super) struct Container {
     /// The name of its service in the files.
     pub service: String,
     pub is_running: bool,
+    /// Which replica of its service it is, counted from 1.
     number: u64,
     dependencies: Vec<String>,
     mounts: Vec<OldMount>,
@@ -157,6 +158,7 @@ fn adoption(
     let new = mounts.find(|mount| mount.target == old.target);
 
     let found = if is_anonymous(&old.volume) {
+        // Global tasks have slot 0. The slots of a job count from 0, and those of replicas from 1.
         let slot = if spec.mode.is_global() {
             0
         } else if spec.mode.is_job() {
@@ -183,6 +185,7 @@ fn adoption(
     }
 }
 
+/// Whether a mount is a read-only copy of project files.
 fn is_copy(mount: &Mount) -> bool {
     mount.volume_flag(types::seed::COPY_LABEL) == Some(true)
 }
@@ -199,6 +202,7 @@ fn origin(old: &OldMount, new: &Mount) -> Option<Origin> {
         }
         return new.local_options().cloned().map(Origin::Itself);
     }
+    // Any other bind mount is adopted only by a volume that stands for a path in the project.
     options.labels.get(DIRECTORY_LABEL)?;
     Some(match options.subpath.as_str() {
         "" => Origin::Directory(old.source.clone()),
