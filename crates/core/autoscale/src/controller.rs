@@ -70,7 +70,7 @@ impl ServiceChange {
 }
 
 /// Returns the start time of the update in progress.
-fn update_of(service: &Service) -> Option<Timestamp> {
+fn update_started_at(service: &Service) -> Option<Timestamp> {
     let status = service.update_status.as_ref()?;
     (status.state == UpdateState::Updating).then_some(status.started_at)
 }
@@ -105,6 +105,7 @@ impl Controller {
         is_urgent
     }
 
+    /// Counts a task's responses toward the error rate of its service's old or new version.
     fn record_task(
         &mut self,
         state: &State,
@@ -116,7 +117,8 @@ impl Controller {
         let Some(service) = service.filter(|service| service.spec.options.error_margin > 0) else {
             return;
         };
-        let (update, rates) = (update_of(service), self.error_rates.entry(service.id).or_default());
+        let (update, rates) =
+            (update_started_at(service), self.error_rates.entry(service.id).or_default());
         rates.set_update(update);
         let is_outdated = TaskInspector::new(state, service, &[]).is_outdated(task);
         let is_over = service.update_status.iter().all(|s| s.state.is_over());
@@ -151,17 +153,17 @@ impl Controller {
         self.error_rates
             .retain(|id, _| options(id).is_some_and(|settings| settings.error_margin > 0));
 
-        let is_complete = self.traffic.is_complete(state, now);
+        let have_all_reported = self.traffic.is_complete(state, now);
         let mut changes = Vec::new();
         for service in state.services().iter().filter(|service| is_watched(service)) {
             let rollback = self.error_rates.get_mut(&service.id).and_then(|rates| {
-                rates.set_update(update_of(service));
+                rates.set_update(update_started_at(service));
                 rates.rollback_reason(service.spec.options.error_margin)
             });
             let scale = service.spec.options.autoscale.and_then(|policy| {
                 let mut sample = sample(state, service, &policy, now, cpu)?;
                 sample.load.requests = self.traffic.open(service.id, now);
-                if policy.needs_routes() && !is_complete {
+                if policy.needs_routes() && !have_all_reported {
                     sample.hold = Some("the requests of some entry nodes are unknown");
                 }
                 self.scaler(service.id, now).decide(&policy, sample, now)
@@ -174,9 +176,9 @@ impl Controller {
     }
 
     /// Records that a change was committed.
-    pub fn confirm(&mut self, order: ServiceChange) {
-        if let ChangeKind::Scale(decision) = order.change {
-            self.scaler(order.service.id, decision.at).remember(decision);
+    pub fn confirm(&mut self, committed: ServiceChange) {
+        if let ChangeKind::Scale(decision) = committed.change {
+            self.scaler(committed.service.id, decision.at).remember(decision);
         }
     }
 

@@ -29,6 +29,7 @@ pub struct ResponseCounts {
 }
 
 impl ResponseCounts {
+    /// Adds `other`, whose errors are capped at its number of responses.
     pub(crate) fn plus(self, other: Self) -> Self {
         Self {
             responses: self.responses.saturating_add(other.responses),
@@ -77,6 +78,8 @@ pub(crate) struct ErrorRates {
 }
 
 impl ErrorRates {
+    /// Records the start time of the update in progress. If that changes, the responses of the new
+    /// tasks are discarded.
     pub(crate) fn set_update(&mut self, update: Option<Timestamp>) {
         if std::mem::replace(&mut self.update, update) != update {
             self.new = Series::default();
@@ -103,8 +106,8 @@ impl ErrorRates {
         let baseline = ResponseCounts { responses: old.responses.max(BASELINE_MIN), ..old };
         let gap = new.rate() - baseline.rate();
         let pooled = new.plus(baseline).rate();
-        let shares = 1.0 / new.responses.max(1) as f64 + 1.0 / baseline.responses as f64;
-        let standard_error = (pooled * (1.0 - pooled) * shares).sqrt();
+        let inverse_sizes = 1.0 / new.responses.max(1) as f64 + 1.0 / baseline.responses as f64;
+        let standard_error = (pooled * (1.0 - pooled) * inverse_sizes).sqrt();
         let is_worse = new.errors >= ERRORS_MIN
             && gap * 100.0 >= f64::from(margin)
             && gap >= SCORE_MIN * standard_error;

@@ -30,7 +30,7 @@ pub struct FailingRoute {
     pub cause: String,
 }
 
-/// A period in which at least half of the responses of each last minute were errors.
+/// A period during which at least half of the responses were errors, over a sliding minute.
 #[derive(Debug)]
 pub(crate) struct Outage {
     began: Timestamp,

@@ -58,6 +58,7 @@ pub(crate) struct Scaler {
     /// The replica counts that were needed within the cooldown, oldest first. A count is kept only
     /// while it exceeds all later ones, so the first entry is the maximum.
     needs: VecDeque<(Timestamp, u64)>,
+    /// The replica count of the previous sample.
     replicas: Option<u64>,
     /// The last time at which there was a request, or may have been one.
     busy_at: Timestamp,
@@ -71,9 +72,10 @@ pub(crate) struct Scaler {
 fn replicas_needed(policy: &Autoscale, load: Load, percent: u64) -> u64 {
     let requests = policy.requests.map(|target| (load.requests, target * 1_000));
     let cpu = policy.milli_cpus.map(|target| (load.cpu, target));
-    let each = requests.into_iter().chain(cpu);
-    let each = each.map(|(load, target)| load.saturating_mul(100).div_ceil(target * percent));
-    each.max().unwrap_or(0)
+    let per_target = requests.into_iter().chain(cpu);
+    let per_target =
+        per_target.map(|(load, target)| load.saturating_mul(100).div_ceil(target * percent));
+    per_target.max().unwrap_or(0)
 }
 
 fn describe(policy: &Autoscale, load: Load) -> String {
@@ -119,8 +121,10 @@ impl Scaler {
         self.decisions.push_back(decision);
     }
 
+    /// Records a load, and returns the mean of the latest ones.
     fn mean(&mut self, now: Timestamp, load: Load) -> Load {
-        // Extra runs for a scale-up from zero must not shorten the averaging window.
+        // A request for a service without replicas causes an extra call between two periods. Skip
+        // its sample, which would shorten the averaging window.
         if self.loads.back().is_none_or(|(at, _)| now.since(*at) >= PERIOD / 2) {
             self.loads.push_back((now, load));
         }
@@ -134,7 +138,7 @@ impl Scaler {
 
     /// Records the needed replica count, and returns the highest one within the cooldown.
     fn peak(&mut self, now: Timestamp, need: u64, cooldown: Duration) -> u64 {
-        self.needs.retain(|(at, more)| *more > need && now.since(*at) < cooldown);
+        self.needs.retain(|(at, earlier_need)| *earlier_need > need && now.since(*at) < cooldown);
         self.needs.push_back((now, need));
         self.needs.front().map_or(need, |(_, peak)| *peak)
     }

@@ -15,7 +15,7 @@ const REPORT_AGE_MAX: Duration = Duration::from_secs(10);
 /// The window of the response counts that are displayed for a route.
 const ROUTE_WINDOW: Duration = Duration::from_secs(60);
 
-/// The length of the code of a cause.
+/// The maximum length of [`RouteTraffic::cause`]. A longer one is ignored.
 const CAUSE_BYTES_MAX: usize = 32;
 
 /// What an entry node has seen since its last report.
@@ -113,14 +113,15 @@ impl Traffic {
         self.outages.retain(|key, _| self.routes.contains_key(key));
     }
 
+    /// Starts, continues or ends the outage of a route, after its report has been recorded.
     fn follow_outage(&mut self, report: &RouteTraffic, now: Timestamp) {
         if report.outcomes.responses == 0 {
             return;
         }
         let key = (report.service, report.route.clone());
         let recent = self.of_route(report.service, &report.route, now);
-        let is_proxys = !report.cause.is_empty();
-        let cause = if is_proxys { &recent.cause[..] } else { "" };
+        let has_proxy_failed = !report.cause.is_empty();
+        let cause = if has_proxy_failed { &recent.cause[..] } else { "" };
         let before = self.outages.remove(&key);
         let after = Outage::after(before, now, report.outcomes, cause, recent.counts);
         self.outages.extend(after.map(|outage| (key, outage)));
@@ -139,6 +140,7 @@ impl Traffic {
             .collect()
     }
 
+    /// Returns the open requests of each service on a node, unless its report is too old.
     fn fresh(&self, node: NodeId, now: Timestamp) -> Option<&BTreeMap<ServiceId, u64>> {
         let (at, open) = self.nodes.get(&node)?;
         (now.since(*at) <= REPORT_AGE_MAX).then_some(open)
