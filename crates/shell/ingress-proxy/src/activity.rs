@@ -103,6 +103,7 @@ impl Activity {
         }
     }
 
+    /// Records incoming bytes. If no request is open, they start the timeout of the next head.
     fn received(&self) {
         let mut times = lock(&self.0);
         if times.open == 0 {
@@ -110,6 +111,7 @@ impl Activity {
         }
     }
 
+    /// Records whether a write was blocked, and returns its result unchanged.
     fn wrote<T>(&self, result: Poll<T>) -> Poll<T> {
         let mut times = lock(&self.0);
         if result.is_pending() {
@@ -154,6 +156,7 @@ impl Drop for ActiveRequest {
 pub(crate) struct MonitoredStream {
     pub(crate) stream: TcpStream,
     pub(crate) activity: Arc<Activity>,
+    /// Counts toward the port's connection limit, and keeps a retired proxy from exiting.
     pub(crate) _counted: (OwnedSemaphorePermit, TaskTrackerToken),
     /// The deadline of a lingering close in progress.
     pub(crate) linger: Option<Pin<Box<Sleep>>>,

@@ -49,6 +49,7 @@ pub(crate) fn with_guard<B>(body: B, guard: impl Send + 'static) -> Body
 where
     B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
 {
+    // The closure captures the guard, so the body owns it even if no error ever occurs.
     let convert = move |error: B::Error| {
         let _held = &guard;
         io::Error::other(error)
@@ -169,6 +170,7 @@ impl Payload {
             let Some(body) = lock(unread).take() else {
                 return false;
             };
+            // Move the body to a new cell, out of reach of the failed attempt.
             *unread = Arc::new(Mutex::new(Some(body)));
         }
         true
@@ -190,6 +192,7 @@ impl Payload {
     }
 }
 
+/// One attempt's view of a streamed body. Its first poll moves the body from `unread` to `taken`.
 struct Streamed {
     unread: Arc<Mutex<Option<Incoming>>>,
     taken: Option<Incoming>,

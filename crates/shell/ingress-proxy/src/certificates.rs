@@ -61,11 +61,12 @@ impl Certificates {
     }
 
     /// Returns the certificate for a client that connects to an IP address, and so sends no name.
-    /// Behind NAT the local address has none, and that of the lowest other address is used.
+    /// Behind NAT, the local address has no certificate. The certificate of the IP address that
+    /// sorts first is then used.
     pub(crate) fn for_address(&self, local: IpAddr) -> Option<Arc<ServerConfig>> {
         let addresses = self.0.keys().filter(|host| host.parse::<IpAddr>().is_ok());
-        let own = self.0.get(&local.to_string());
-        let found = own.or_else(|| self.0.get(addresses.min()?));
+        let exact = self.0.get(&local.to_string());
+        let found = exact.or_else(|| self.0.get(addresses.min()?));
         found.map(|loaded| loaded.config.clone())
     }
 }

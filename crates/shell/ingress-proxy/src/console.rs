@@ -22,6 +22,7 @@ pub(crate) fn working_directory(dir: &Path) -> io::Result<PathBuf> {
     let inner = dir.join(NAME);
     let mut builder = fs::DirBuilder::new();
     builder.recursive(true).mode(0o700).create(&inner)?;
+    // The proxy may run as `nobody`, and must be able to reach the socket in this directory.
     fs::set_permissions(&inner, Permissions::from_mode(0o711))?;
     Ok(inner)
 }

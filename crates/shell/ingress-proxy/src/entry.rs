@@ -69,6 +69,7 @@ pub(crate) async fn serve(
     response
 }
 
+/// Validates and normalizes a request, and adds the forwarding headers.
 fn receive(
     entry: &Entry,
     client: Client,
@@ -153,6 +154,7 @@ fn challenge_answer(view: &View, entry: &Entry, host: &str, head: &Parts) -> Opt
     can_answer.then(|| format!("{token}.{}", entry.thumbprint))
 }
 
+/// Answers a request that no route serves as it is, with an error or a redirect to HTTPS.
 fn refuse(
     view: &View,
     miss: Miss<'_>,
@@ -181,6 +183,7 @@ fn refuse(
     }
 }
 
+/// Returns the port for a redirect to `host`: this proxy's if it serves the host, otherwise 443.
 fn https_port(view: &View, host: &str, arrival: &Arrival) -> u16 {
     let is_served_here =
         host == arrival.visitor.host || (view.routes.of_host(host)).any(|route| route.host != "*");
@@ -252,6 +255,7 @@ async fn deliver(
         Target::Tasks { .. } => {}
     }
 
+    // A gRPC stream may be silent for a long time, so its body has no stall timeout.
     let kind = arrival.head.headers.get(CONTENT_TYPE);
     let is_grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
     let Some(payload) = Payload::read(arrival.body, is_grpc, limit).await else {

@@ -1,4 +1,8 @@
 //! Forwards a routed request to a task, waits for one, and retries.
+//!
+//! `services` is always the matched route, once for each service that shares it. Each retry looks
+//! the route up again in the newest [`View`]. Middleware runs only once, so a request is refused if
+//! its route has gained other protection in the meantime.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -245,8 +249,8 @@ async fn try_once(
 
     progress.tried.push(endpoint.task.clone());
     let method = exchange.head.method.as_str();
-    let has_body = exchange.payload.reclaim();
-    let may_retry = progress.attempts.may_retry(failure, method, has_body);
+    let can_resend_body = exchange.payload.reclaim();
+    let may_retry = progress.attempts.may_retry(failure, method, can_resend_body);
     (!may_retry).then(|| plain(StatusCode::BAD_GATEWAY, "the task did not answer\n"))
 }
 

@@ -86,6 +86,7 @@ impl Connection {
             }
         }
 
+        // The server may change its limit, so the task that drives the connection republishes it.
         let streams_max = Arc::new(AtomicUsize::new(connection.current_max_send_streams()));
         let published = streams_max.clone();
         tokio::spawn(std::future::poll_fn(move |cx| {
@@ -95,6 +96,7 @@ impl Connection {
         Ok(Self { sender, streams_max, slots: StreamSlot::default() })
     }
 
+    /// Counts the clones of `slots`, of which each open stream holds one.
     fn open_streams(&self) -> usize {
         Arc::strong_count(&self.slots.0) - 1
     }

@@ -106,6 +106,7 @@ pub(crate) fn has_connection_login(headers: &HeaderMap, name: HeaderName) -> boo
     schemes.any(|scheme| ["ntlm", "negotiate"].iter().any(|s| scheme.eq_ignore_ascii_case(s)))
 }
 
+/// Returns the host and port of a request. If both the URI and `Host` name them, they must agree.
 fn authority(head: &Parts) -> Result<Authority, &'static str> {
     let mut given = head.headers.get_all(HOST).iter();
     let (header, None) = (given.next(), given.next()) else {
@@ -120,6 +121,7 @@ fn authority(head: &Parts) -> Result<Authority, &'static str> {
         (None, header) => header.ok_or(invalid)?,
     };
 
+    // Reject user information before the host, and anything but a valid port after it.
     let port = authority.as_str().strip_prefix(authority.host());
     let is_plain = port.is_some_and(|port| port.is_empty() || authority.port_u16().is_some());
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:[]".contains(&byte);

@@ -147,6 +147,7 @@ impl HopClient {
         let mut failures = 0;
         while failures < MONITOR_FAILURES_MAX {
             sleep(MONITOR_PERIOD).await;
+            // A success resets the count.
             failures = self.shared_stream().await.map_or(failures + 1, |_| 0);
         }
         failed.cancel();
@@ -178,7 +179,8 @@ impl HopClient {
     }
 }
 
-/// Reserves a task, and returns the ticket. No failure of this has reached the task.
+/// Reserves a task, and returns the ticket. The task has received nothing if this fails, so every
+/// error allows a retry.
 async fn reserve(sender: &mut Sender, target: &HeaderValue) -> Result<HeaderValue, Cause> {
     let (mut ask, ()) = Request::new(()).into_parts();
     for (name, value) in [("host", "proxy"), (RESERVE, "1")] {

@@ -64,6 +64,7 @@ async fn deliver(proxy: &Proxy, mut request: Request<Incoming>) -> Result<Respon
     }
 
     headers::normalize(&mut head).map_err(|_| Cause::NotAccepting)?;
+    // The body may pause and has no size limit here, because the entry proxy enforces both.
     let body = Payload::stream(incoming, true, None).body();
     let (response, lease) = admission.send(head, body).await?;
     relay::relay(response, upgrade, lease.stream_end(), lease)

@@ -17,8 +17,8 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 /// The path of the running executable, which stays valid after its file is replaced.
 pub(crate) const PROGRAM: &str = "/proc/self/exe";
 
-/// Each HTTP/2 connection has a buffer of 16 KiB, and commonly uses only its start. Without a
-/// random offset, that is one page.
+/// Stops jemalloc from placing large allocations at a random offset. Each HTTP/2 connection has a
+/// buffer of 16 KiB and commonly uses only its start, which then occupies a single page.
 const ALLOCATOR_SETTINGS: &str = "cache_oblivious:false";
 
 fn path_of(file: &File) -> String {
@@ -63,6 +63,7 @@ pub(crate) fn launch(dir: &Path, control: UnixListener, pid_file: File) -> io::R
         .or_else(|_| copy_in_memory().and_then(run))
         .or_else(|_| spawn(PROGRAM))?;
 
+    // Reap the proxy when it exits, so that it does not stay a zombie.
     std::thread::spawn(move || child.wait());
     Ok(())
 }

@@ -8,6 +8,10 @@
 //! ```
 //!
 //! [`process::main`] is the process, and [`Supervisor`] is the daemon's side of it.
+//!
+//! An *entry* proxy accepts requests from clients. If the chosen task is on another node, the
+//! request makes a *hop* to that node's proxy. The *table* is the routing configuration from the
+//! leader. A *retired* proxy accepts no connections, and exits when its open ones have ended.
 
 mod access_log;
 mod activity;

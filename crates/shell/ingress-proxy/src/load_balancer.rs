@@ -20,6 +20,7 @@ pub(crate) struct Choice<'a> {
     pub(crate) has_cookie: bool,
 }
 
+/// Returns a random number. Each `RandomState` has different keys.
 fn random() -> usize {
     RandomState::new().hash_one(()) as usize
 }
@@ -78,12 +79,13 @@ fn by_weight<'a>(services: &'a [ServiceRoute], tried: &[String]) -> Option<&'a S
         route.is_asleep() || untried(&pool.endpoints, tried).next().is_some()
     };
     let weight = |service: &ServiceRoute| usize::from(service.0.owner.weight.unwrap_or(1));
-    let able: Vec<_> = services.iter().filter(can_serve).collect();
+    let available: Vec<_> = services.iter().filter(can_serve).collect();
 
-    let Some(mut draw) = random().checked_rem(able.iter().copied().map(weight).sum()) else {
-        return able.first().copied().or(services.first());
+    // The remainder is undefined if no service can serve, or all that can have weight 0.
+    let Some(mut draw) = random().checked_rem(available.iter().copied().map(weight).sum()) else {
+        return available.first().copied().or(services.first());
     };
-    able.into_iter().find(|service| {
+    available.into_iter().find(|service| {
         let is_hit = draw < weight(service);
         draw = draw.saturating_sub(weight(service));
         is_hit

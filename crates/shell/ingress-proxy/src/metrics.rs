@@ -65,11 +65,11 @@ pub struct RequestCounts {
 impl RequestCounts {
     /// Adds other counts.
     pub fn add(&mut self, other: &Self) {
-        let own = [&mut self.begun, &mut self.open_micros, &mut self.wait_micros];
-        let own = own.into_iter().chain(&mut self.classes).chain(&mut self.buckets);
+        let totals = [&mut self.begun, &mut self.open_micros, &mut self.wait_micros];
+        let totals = totals.into_iter().chain(&mut self.classes).chain(&mut self.buckets);
         let more = [other.begun, other.open_micros, other.wait_micros];
         let more = more.into_iter().chain(other.classes).chain(other.buckets);
-        own.zip(more).for_each(|(sum, n)| *sum = sum.saturating_add(n));
+        totals.zip(more).for_each(|(sum, n)| *sum = sum.saturating_add(n));
     }
 
     /// Returns the number of responses.
@@ -107,6 +107,8 @@ fn micros(time: Duration) -> u64 {
 }
 
 impl MeterState {
+    /// Adds the time that the open requests have spent since the last call, and returns the current
+    /// time. It must be called before `open` changes.
     fn accumulate(&mut self) -> Instant {
         let now = Instant::now();
         let before = std::mem::replace(&mut self.summed_at, now);

@@ -99,6 +99,7 @@ pub(crate) fn unknown_key() -> Response<Body> {
     plain(StatusCode::SERVICE_UNAVAILABLE, text)
 }
 
+/// Converts a configured header. An empty value becomes `None`, which removes the header.
 fn header(Header { name, value }: Header) -> Option<(HeaderName, Option<HeaderValue>)> {
     let value = HeaderValue::try_from(value).ok()?;
     Some((name.try_into().ok()?, Some(value).filter(|v| !v.is_empty())))
@@ -246,6 +247,7 @@ fn add_cors_headers(cors: &Cors, origin: Option<&HeaderValue>, headers: &mut Hea
     }
 }
 
+/// Answers a CORS preflight request. Returns `None` for any other request.
 fn preflight(cors: &Cors, head: &Parts) -> Option<Response<Body>> {
     let origin = head.headers.get(ORIGIN)?;
     if head.method != Method::OPTIONS || !head.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD) {
@@ -259,6 +261,7 @@ fn preflight(cors: &Cors, head: &Parts) -> Option<Response<Body>> {
     Some(response)
 }
 
+/// Returns the redirect for a request, or `None` if the rule does not apply to it.
 fn redirect(settings: &Redirect, passage: &Passage<'_>, head: &Parts) -> Option<Response<Body>> {
     let authority = head.headers.get(HOST)?.to_str().ok()?;
     let target = head.uri.path_and_query()?.as_str();
@@ -275,6 +278,7 @@ fn redirect(settings: &Redirect, passage: &Passage<'_>, head: &Parts) -> Option<
     Some(response)
 }
 
+/// Rewrites the path in `head`. Returns a response only if the request must be rejected.
 fn rewrite(settings: &Rewrite, head: &mut Parts) -> Option<Response<Body>> {
     let new = match settings.apply(head.uri.path()) {
         Ok(new) => new?,

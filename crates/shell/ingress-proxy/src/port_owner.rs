@@ -15,6 +15,7 @@ fn listener(line: &str) -> Option<(SocketAddr, String)> {
         return None;
     };
     let (ip, port) = local.split_once(':')?;
+    // The kernel prints the address as 32-bit words in hexadecimal, in the machine's byte order.
     let mut bytes = Vec::new();
     for at in (0..ip.len()).step_by(8) {
         bytes.extend(u32::from_str_radix(ip.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
@@ -45,12 +46,12 @@ fn inode_at(wanted: SocketAddr) -> Option<String> {
 /// Returns `NAME (PID N)` of the listening process, if it is visible to this one.
 pub(crate) fn of(address: SocketAddr) -> Option<String> {
     let socket = format!("socket:[{}]", inode_at(address)?);
-    let is_it =
+    let is_listening_socket =
         |fd: fs::DirEntry| fs::read_link(fd.path()).is_ok_and(|to| to == Path::new(&socket));
     let describe = |process: fs::DirEntry| {
         let pid: u32 = process.file_name().to_str()?.parse().ok()?;
         let mut files = fs::read_dir(process.path().join("fd")).ok()?.flatten();
-        let name = files.any(is_it).then(|| process.path().join("comm"))?;
+        let name = files.any(is_listening_socket).then(|| process.path().join("comm"))?;
         let name = fs::read_to_string(name).ok()?;
         Some(format!("{} (PID {pid})", name.trim().escape_debug()))
     };

@@ -35,6 +35,7 @@ const UPKEEP_PERIOD: Duration = Duration::from_millis(250);
 /// Fails if the proxy cannot start.
 pub fn main() -> io::Result<()> {
     let control = UnixListener::from(io::stdin().as_fd().try_clone_to_owned()?);
+    // Fail early if standard input is not a socket, as when a user runs this command.
     control.local_addr()?;
     let mut pid_file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
     writeln!(pid_file, "{}", std::process::id())?;

@@ -235,6 +235,7 @@ async fn serve_http2(io: impl Io, handler: Handler) {
 
     // The connection is idle or the proxy has retired. Open streams may still finish.
     connection.as_mut().graceful_shutdown();
+    // The idle timeout may have expired already, so give the shutdown some time first.
     let given_up = async {
         sleep(HEADER_TIMEOUT).await;
         activity.timed_out(true).await

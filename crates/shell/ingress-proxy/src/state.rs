@@ -125,6 +125,7 @@ impl Load {
         *errors += u64::from(is_error);
     }
 
+    /// Makes the load balancer avoid this task for [`FAILURE_COOLDOWN`].
     pub(crate) fn fail(&self) {
         *lock(&self.failed_at) = Some(Instant::now());
     }
@@ -245,6 +246,7 @@ impl Proxy {
 
         let generate = || tls::public(&tls::generate_identity().ok()?, self.sessions.clone()).ok();
         configured.or_else(|| {
+            // A host without a route gets no placeholder, so its handshake fails.
             view.routes.of_host(name.unwrap_or_default()).next()?;
             self.placeholder.get_or_init(generate).clone()
         })

@@ -65,6 +65,7 @@ pub struct ProxyStatus {
 pub struct Supervisor {
     dir: PathBuf,
     addresses: Addresses,
+    /// The prefix of this build's proxy names, made of the executable's size and modification time.
     pub(crate) build: String,
     /// Starts a proxy with its control socket and its PID file.
     pub(crate) launch: fn(&Path, UnixListener, File) -> io::Result<()>,
@@ -105,7 +106,7 @@ fn call(
     control::receive(&stream)
 }
 
-fn names(dir: &Path) -> Vec<String> {
+fn proxy_names(dir: &Path) -> Vec<String> {
     let files = fs::read_dir(dir).into_iter().flatten().flatten();
     let name = |file: fs::DirEntry| Some(file.file_name().to_str()?.strip_suffix(".sock")?.into());
     files.filter_map(name).collect()
@@ -117,7 +118,7 @@ fn pid_file(dir: &Path, name: &str) -> PathBuf {
 
 /// Tells all proxies in `dir` to close their ports, finish their requests and exit.
 pub fn retire_all(dir: &Path) {
-    for name in names(dir) {
+    for name in proxy_names(dir) {
         let _already_retired = fs::remove_file(pid_file(dir, &name));
     }
 }
@@ -130,13 +131,13 @@ pub fn drain_task(dir: &Path, task: &str) -> usize {
         Ok((reply, _)) => reply.open,
         Err(error) => usize::from(!has_ended(&error)),
     };
-    names(dir).iter().map(open).sum()
+    proxy_names(dir).iter().map(open).sum()
 }
 
 /// Collects and resets the metrics of all proxies in `dir` that respond.
 pub fn take_metrics(dir: &Path) -> Vec<ProxyMetrics> {
     let take = |name: &String| Some(call(dir, name, &Call::TakeFigures, &[]).ok()?.0.figures);
-    names(dir).iter().filter_map(take).collect()
+    proxy_names(dir).iter().filter_map(take).collect()
 }
 
 fn has_ended(error: &io::Error) -> bool {
@@ -171,7 +172,7 @@ impl Supervisor {
     /// Adopts the sockets and the identity of a running proxy, and cleans up after proxies that
     /// have exited. Returns the names of the running ones.
     fn discover(&mut self) -> io::Result<Vec<String>> {
-        let mut running = names(&self.dir);
+        let mut running = proxy_names(&self.dir);
         let mut failure = None;
 
         running.retain(|name| {
@@ -235,6 +236,8 @@ impl Supervisor {
             Some(applied) if applied.config == *desired => applied.problems,
             _ => {
                 let configure = configuration(desired, identity);
+                // The other proxies still serve their open connections, so they need the new table
+                // too.
                 for other in &others {
                     let _it_may_just_end = call(&self.dir, other, &configure, &[]);
                 }

@@ -21,6 +21,8 @@ impl<T> TaskStream<T> {
         Self { inner, was_reset: false, is_read_closed: false }
     }
 
+    /// Swallows a write error that means that the task has closed the connection, unless reading
+    /// has ended too. A reset is remembered, and reported at the end of the response.
     fn defer_error(&mut self, error: io::Error) -> io::Result<()> {
         match error.kind() {
             _ if self.is_read_closed => return Err(error),

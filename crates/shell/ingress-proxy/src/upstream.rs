@@ -75,6 +75,7 @@ impl Sender {
 }
 
 fn classify(mut error: TrySendError<Request<Body>>) -> Cause {
+    // hyper returns the request only if it has sent nothing of it.
     if error.take_message().is_some() {
         return Cause::NotAccepting;
     }

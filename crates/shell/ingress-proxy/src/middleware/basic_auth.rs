@@ -36,7 +36,9 @@ pub(super) struct BasicAuth {
     user_header: Option<HeaderName>,
     /// The position of the user, by the digest of a correct `Authorization` header.
     known: Mutex<LruCache<[u8; 32], usize>>,
+    /// Limits the number of logins that wait for `turn`.
     waiting: Semaphore,
+    /// Lets one login of this route be checked at a time.
     turn: Semaphore,
 }
 
@@ -123,7 +125,8 @@ impl BasicAuth {
 
         let users = &self.settings.users;
         let user = users.iter().position(|(known, _)| known.as_bytes() == name);
-        // An unknown name takes as long as a wrong password.
+        // Check an unknown name against the first user's hash, so that it takes as long as a wrong
+        // password. It is rejected even if the password matches, because `user` is `None`.
         let hash = users[user.unwrap_or(0)].1.clone();
         let permit = proxy.hashing.clone().acquire_owned().await.or(Err(Busy))?;
         let verified = tokio::task::spawn_blocking(move || {

@@ -55,7 +55,7 @@ pub(super) fn apply(settings: &Compress, is_accepted: bool, response: &mut Respo
     headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     headers.remove(CONTENT_LENGTH);
     headers.remove(ACCEPT_RANGES);
-    // A strong tag promises the same bytes.
+    // A strong ETag promises identical bytes, so it must become weak after compression.
     let tag = headers.get(ETAG).and_then(|tag| tag.to_str().ok());
     if let Some(weak) = tag.filter(|tag| tag.starts_with('"')).map(|tag| format!("W/{tag}")) {
         headers::set(headers, "etag", &weak);

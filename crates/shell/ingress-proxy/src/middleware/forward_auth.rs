@@ -116,6 +116,8 @@ impl ForwardAuth {
         question
     }
 
+    /// Replaces the request headers that the service controls with those of its answer, and keeps
+    /// the configured cookies for the response.
     fn admit(&self, answer: &HeaderMap, passage: &mut Passage<'_>, request: &mut HeaderMap) {
         headers::remove_where(request, |name| self.settings.owns_header(name));
         for (name, value) in answer {

@@ -24,7 +24,7 @@ pub(super) fn verify(password: &[u8], hash: &str) -> bool {
         None => return false,
     };
 
-    // The time that it takes to compare digests says nothing about the hashes.
+    // Compare digests, so that the timing does not reveal how much of the hash matched.
     Sha256::digest(computed) == Sha256::digest(hash)
 }
 
