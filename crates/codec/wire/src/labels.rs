@@ -64,11 +64,12 @@ fn is_route(key: &str, value: &str) -> bool {
 
 /// Whether two words differ in at most two neighbouring letters.
 fn is_typo_of(word: &str, option: &str) -> bool {
+    // The difference is what remains of the longer word without the common prefix and suffix.
     let (word, option) = (word.as_bytes(), option.as_bytes());
     let same = |(a, b): &(&u8, &u8)| a.eq_ignore_ascii_case(b);
-    let head = word.iter().zip(option).take_while(same).count();
-    let ends = word[head..].iter().rev().zip(option[head..].iter().rev());
-    word.len().max(option.len()) - head - ends.take_while(same).count() <= 2
+    let prefix_length = word.iter().zip(option).take_while(same).count();
+    let ends = word[prefix_length..].iter().rev().zip(option[prefix_length..].iter().rev());
+    word.len().max(option.len()) - prefix_length - ends.take_while(same).count() <= 2
 }
 
 #[cfg(test)]

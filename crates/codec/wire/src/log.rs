@@ -222,6 +222,7 @@ fn node_ids(run: &[Action]) -> Bytes {
     column(run.iter().filter_map(id))
 }
 
+/// Encodes a report without `applied_by` and `applied_at`, which its run stores only once.
 fn report_item(action: &Action) -> Option<report::Item> {
     let Action::Report { task, status } = action else {
         return None;

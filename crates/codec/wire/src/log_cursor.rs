@@ -16,6 +16,7 @@ use crate::convert::read_timestamp;
 /// requested again.
 const LAG_MAX: Duration = Duration::from_secs(60);
 
+/// A task ID, and whether the stream is standard error.
 type Key = (String, bool);
 
 /// The latest timestamp seen, and the number of messages that had it.
@@ -65,6 +66,8 @@ impl LogCursor {
         true
     }
 
+    /// Returns whether a resumed stream's message must be skipped, and counts it off. The first new
+    /// message of a task's stream ends the skipping for that stream.
     fn is_repeated(&mut self, key: &Key, at: Timestamp) -> bool {
         let Some(repeated) = self.repeated.as_mut() else {
             return false;

@@ -50,7 +50,8 @@ pub(crate) fn origin_of_number(number: i32) -> Option<UpdateOrigin> {
     }
 }
 
-/// Encodes a status for the agent's local storage.
+/// Encodes a status for the agent's local storage. The reason is appended as a second message. Each
+/// message can be decoded from the whole, because protobuf skips the other's fields.
 pub fn encode_status(status: &TaskStatus) -> Vec<u8> {
     let mut bytes = api::TaskStatus::from(status).encode_to_vec();
     let reason = number(status.stated_reason);

@@ -2,6 +2,10 @@
 //!
 //! The writer holds one frame at a time, and the reader accepts chunks of any size. Checksums,
 //! encryption and files are the caller's responsibility.
+//!
+//! A stream is the magic bytes, a header frame, frames of items, and an end frame with the number
+//! of items. An item is an object or a *revision*: one version of a service's spec, which is stored
+//! once for all tasks that share it.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -182,6 +186,7 @@ fn put_length(length: usize, out: &mut Vec<u8>) {
     let _written = prost::encode_length_delimiter(length, out);
 }
 
+/// Whether a task's spec was already written as a revision, so that the task can omit it.
 fn has_revision(revisions: &BTreeMap<(ServiceId, u64), Arc<ServiceSpec>>, task: &Task) -> bool {
     let Some(spec) = task.service_id.zip(task.spec_version).and_then(|key| revisions.get(&key))
     else {
@@ -344,12 +349,12 @@ impl Reader {
 }
 
 fn check_magic(magic: &[u8; MAGIC.len()]) -> Result<(), SnapshotError> {
-    let format = magic.len() - 1;
-    if magic[..format] != MAGIC[..format] {
+    let format_index = magic.len() - 1;
+    if magic[..format_index] != MAGIC[..format_index] {
         return Err(SnapshotError::Magic);
     }
-    if !(1..=FORMAT).contains(&magic[format]) {
-        return Err(SnapshotError::Format { found: magic[format] });
+    if !(1..=FORMAT).contains(&magic[format_index]) {
+        return Err(SnapshotError::Format { found: magic[format_index] });
     }
     Ok(())
 }

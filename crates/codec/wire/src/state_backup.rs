@@ -79,7 +79,7 @@ pub fn write<E>(
             return chunk;
         };
         let mut record = ((chunk.len() + OVERHEAD_BYTES) as u32).to_be_bytes().to_vec();
-        sealer.seal(&context(line.as_bytes(), number), &chunk, &mut record);
+        sealer.seal(&associated_data(line.as_bytes(), number), &chunk, &mut record);
         record.into()
     };
     let chunks = (0..).zip(snapshot::Writer::new(state)).map(stored);
@@ -124,7 +124,7 @@ pub fn read(
     }
 }
 
-fn context(line: &[u8], number: u64) -> Vec<u8> {
+fn associated_data(line: &[u8], number: u64) -> Vec<u8> {
     [line, &number.to_be_bytes()].concat()
 }
 
@@ -135,7 +135,7 @@ fn open(line: &[u8], mut records: &[u8], key: Option<&Key>) -> Result<Vec<u8>, B
     while let Some((length, rest)) = records.split_first_chunk() {
         let split = rest.split_at_checked(u32::from_be_bytes(*length) as usize);
         let (record, rest) = split.ok_or(BackupError::Damaged)?;
-        match opener.open(&context(line, number), record) {
+        match opener.open(&associated_data(line, number), record) {
             Ok(chunk) => stream.extend(chunk),
             Err(OpenError::NoKey) => return Err(BackupError::WrongKey),
             Err(OpenError::Broken) => return Err(BackupError::Damaged),

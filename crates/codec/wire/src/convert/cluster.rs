@@ -119,6 +119,7 @@ impl TryFrom<api::ExternalCa> for ExternalCa {
     type Error = ConvertError;
 
     fn try_from(ca: api::ExternalCa) -> Result<Self> {
+        // There is only one protocol, so the number is checked but not stored.
         let CaProtocol::Cfssl = enumeration::<CaProtocol, _>("protocol", ca.protocol)?;
         Ok(Self { url: ca.url, options: ca.options, ca_cert: ca.ca_cert })
     }

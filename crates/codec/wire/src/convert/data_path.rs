@@ -154,6 +154,7 @@ impl TryFrom<v1::ReportDataPathRequest> for DataPathReport {
     }
 }
 
+/// A message without a key removes the peer, and becomes `None`.
 impl TryFrom<encryption_changed::Peer> for (NodeId, Option<Peer>) {
     type Error = ConvertError;
 

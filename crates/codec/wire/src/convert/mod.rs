@@ -147,6 +147,7 @@ where
     items.into_iter().enumerate().map(convert).collect()
 }
 
+/// Converts a nested message, and prepends `field` to the path of an error.
 fn inner<A, D>(field: &str, value: A) -> Result<D>
 where
     D: TryFrom<A>,

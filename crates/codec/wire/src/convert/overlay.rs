@@ -1,4 +1,7 @@
 //! The network updates that managers send to nodes.
+//!
+//! The messages call a node of the routing mesh a *gate*. A gate, backend or reservation that has
+//! only its ID stands for a removal, and is converted to `None`.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -181,6 +184,8 @@ fn gate((node, gate): &(NodeId, Option<MeshNode>)) -> mesh_changed::Gate {
 fn backend((task, backend): &(TaskId, Option<Backend>)) -> mesh_changed::Backend {
     let known = backend.as_ref();
     let mut endpoint: Option<api::Endpoint> = known.map(|known| (&*known.endpoint).into());
+    // Move restricted ports to fields of their own. A node of an older release does not know the
+    // restriction, and would publish them on all addresses.
     let mut hide = |is_hidden: fn(&str) -> bool| {
         let ports = endpoint.iter_mut().map(|endpoint| &mut endpoint.ports);
         let hidden = ports.flat_map(|ports| ports.extract_if(.., |port| is_hidden(&port.name)));

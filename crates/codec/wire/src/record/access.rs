@@ -82,7 +82,8 @@ pub(crate) fn stack(stack: &Stack) -> v1::StackRecord {
     }
 }
 
-fn set<T: Ord>(
+/// Reads concatenated IDs into a set.
+fn read_id_set<T: Ord>(
     field: &'static str,
     bytes: &[u8],
     read: fn(&[u8]) -> Option<T>,
@@ -105,10 +106,10 @@ pub(crate) fn read_stack(record: v1::StackRecord) -> Result<Stack> {
             memory_bytes: record.quota_memory_bytes,
         },
         owned: Owned {
-            services: set("services", &record.services, ServiceId::from_bytes)?,
-            networks: set("networks", &record.networks, NetworkId::from_bytes)?,
-            secrets: set("secrets", &record.secrets, SecretId::from_bytes)?,
-            configs: set("configs", &record.configs, ConfigId::from_bytes)?,
+            services: read_id_set("services", &record.services, ServiceId::from_bytes)?,
+            networks: read_id_set("networks", &record.networks, NetworkId::from_bytes)?,
+            secrets: read_id_set("secrets", &record.secrets, SecretId::from_bytes)?,
+            configs: read_id_set("configs", &record.configs, ConfigId::from_bytes)?,
             volumes: record.volumes.into_iter().collect(),
             images: record.images.into_iter().collect(),
         },

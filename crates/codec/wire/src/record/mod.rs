@@ -2,6 +2,9 @@
 //!
 //! Unlike the API conversions, this form is lossless, and decoding rejects anything that this
 //! version would not have written.
+//!
+//! By convention, a function that is named after a value, such as `status`, encodes it. Its
+//! counterpart `read_status` decodes it.
 
 mod access;
 mod dns_zone;

@@ -75,6 +75,7 @@ pub(crate) fn read_object(record: v1::ObjectRecord, shared: &mut dyn Shared) -> 
 
     let origin = known("update_origin", record.update_origin, reason::origin_of_number)?;
     let canary = known("canary_phase", record.canary_phase, canary_of_number)?;
+    // Only a service may have guards, a canary phase or an update origin.
     Ok(match record.object.ok_or(RecordError::Unknown("object"))? {
         Record::Service(row) => read_service(*row, origin, canary, record.guards)?.into(),
         _ if record.guards.is_some() => return Err(RecordError::Unknown("guards")),
@@ -167,6 +168,7 @@ fn read_cluster(record: v1::ClusterRecord) -> Result<Cluster> {
     })
 }
 
+/// Encodes a node as SwarmKit's plain message, unless it has data for which that has no fields.
 fn node(node: &types::Node) -> object_record::Object {
     let data_path = Some(&node.data_path).filter(|path| **path != Default::default());
     match &node.certificate.previous_key[..] {

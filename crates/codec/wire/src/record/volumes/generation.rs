@@ -1,4 +1,6 @@
 //! Copy records, as managers and nodes store and exchange them.
+//!
+//! A copy record says which generation of a volume's data a node knows of, and which node holds it.
 
 use types::NodeId;
 use types::generation::{CopyRecord, CopyRecords};
@@ -8,7 +10,7 @@ use crate::swarm::v1;
 
 /// Writes copy records.
 pub fn records(all: &CopyRecords) -> Vec<v1::CopyRecord> {
-    let one = |((volume, slot), record): (&(String, u64), &CopyRecord)| v1::CopyRecord {
+    let convert = |((volume, slot), record): (&(String, u64), &CopyRecord)| v1::CopyRecord {
         volume: volume.clone(),
         slot: *slot,
         generation: record.generation,
@@ -16,7 +18,7 @@ pub fn records(all: &CopyRecords) -> Vec<v1::CopyRecord> {
         current: record.is_current,
         origin: record.origin.clone(),
     };
-    all.iter().map(one).collect()
+    all.iter().map(convert).collect()
 }
 
 /// Reads copy records.
@@ -24,7 +26,7 @@ pub fn records(all: &CopyRecords) -> Vec<v1::CopyRecord> {
 /// # Errors
 /// If a node ID is invalid.
 pub fn read_records(all: impl IntoIterator<Item = v1::CopyRecord>) -> Result<CopyRecords> {
-    let one = |stored: v1::CopyRecord| {
+    let convert = |stored: v1::CopyRecord| {
         let record = CopyRecord {
             generation: stored.generation,
             holder: id("holder_id", &stored.holder_id, NodeId::from_bytes)?,
@@ -33,5 +35,5 @@ pub fn read_records(all: impl IntoIterator<Item = v1::CopyRecord>) -> Result<Cop
         };
         Ok(((stored.volume, stored.slot), record))
     };
-    all.into_iter().map(one).collect()
+    all.into_iter().map(convert).collect()
 }

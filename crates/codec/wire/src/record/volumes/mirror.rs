@@ -1,4 +1,7 @@
 //! Mirrors, as they are stored and exchanged with nodes.
+//!
+//! A mirror is a device that replicates volumes from a primary node to a standby. The leader sends
+//! each node an *order* with the mirror's spec, and the node reports the state of its copy.
 
 use types::id::MirrorId;
 use types::mirror::{

@@ -17,17 +17,17 @@ use crate::swarm::v1::{self, OperationPhase, RepositoryIntegrity};
 
 /// Writes the credentials of a target.
 pub fn credentials(target: &Target) -> Vec<v1::TargetCredential> {
-    let one = |(name, value): (&String, &SecretBytes)| v1::TargetCredential {
+    let convert = |(name, value): (&String, &SecretBytes)| v1::TargetCredential {
         name: name.clone(),
         value: Bytes::copy_from_slice(value.expose()),
     };
-    target.credentials.iter().map(one).collect()
+    target.credentials.iter().map(convert).collect()
 }
 
 /// Reads the credentials of a target.
 pub fn read_credentials(all: &[v1::TargetCredential]) -> BTreeMap<String, SecretBytes> {
-    let one = |c: &v1::TargetCredential| (c.name.clone(), SecretBytes::new(&c.value[..]));
-    all.iter().map(one).collect()
+    let convert = |c: &v1::TargetCredential| (c.name.clone(), SecretBytes::new(&c.value[..]));
+    all.iter().map(convert).collect()
 }
 
 /// The settings of a target without its credentials and its password.
