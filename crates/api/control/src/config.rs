@@ -30,6 +30,7 @@ pub fn update(draft: &mut Draft, id: &str, version: u64, spec: ConfigSpec) -> Re
     let old = crud::find(draft.state().configs(), id)?;
     let mut config = Config::clone(old);
     validate::counts(&spec, Some(&config.spec))?;
+    // Substitute the stored annotations, so that the comparison covers only the other fields.
     let given = ConfigSpec { annotations: config.spec.annotations.clone(), ..spec.clone() };
     crud::check_only_labels_change(
         "config",

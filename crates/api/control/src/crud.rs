@@ -148,11 +148,11 @@ pub(crate) fn require_level(state: &State, needed: u32, what: &str) -> Result<()
 /// Rejects an update of a secret or config that changes more than its labels.
 pub(crate) fn check_only_labels_change(
     kind: &str,
-    same: bool,
+    is_content_unchanged: bool,
     old: &Annotations,
     new: &Annotations,
 ) -> Result<(), ControlError> {
-    if same && old.name == new.name && old.indices == new.indices {
+    if is_content_unchanged && old.name == new.name && old.indices == new.indices {
         return Ok(());
     }
     Err(ControlError::Immutable(format!(

@@ -36,8 +36,9 @@ pub fn of(state: &State, task: &Task, examples_max: usize, now: Timestamp) -> pb
         ..Default::default()
     };
 
-    // A standby shares ports and reservations with the task that it will replace. The scheduler's
-    // filters would report those as taken, so their verdict is omitted for a standby.
+    // A standby is a task that is prepared while its predecessor still runs, and shares that task's
+    // ports and reservations. The scheduler's filters would report those as taken, so their verdict
+    // is omitted.
     let is_standby = task.is_active() && state.predecessor(task).is_some();
     if !is_standby && let Some(mut explanation) = scheduling::task(state, task.id, now) {
         let examples = if examples_max == 0 { scheduling::EXAMPLES_MAX } else { examples_max };

@@ -85,6 +85,7 @@ impl Prefixes {
             return true;
         }
         let text = text();
+        // No prefix begins with another, so only the last one that sorts up to the text can match.
         let before = &self.0[..self.0.partition_point(|prefix| *prefix <= text)];
         before.last().is_some_and(|prefix| text.starts_with(prefix))
     }

@@ -151,6 +151,7 @@ pub fn commit(
         None => crud::run(draft, Action::Create(new.into()))?,
     }
 
+    // Delete only the unused images that have no tag.
     prune(draft, false)?;
     Ok(reference)
 }
@@ -295,7 +296,8 @@ pub fn of_node(state: &State, node: NodeId) -> impl Iterator<Item = &Arc<StoredI
     images.filter(move |image| named.contains(image.reference().as_str()))
 }
 
-/// Lists all images by name, each with the number of `holdings` that contain all its blobs.
+/// Lists all images by name. `holdings` has the blobs of each manager, and a manager counts as a
+/// copy of an image if it has all its blobs.
 pub fn list(state: &State, holdings: &[BTreeSet<Blob>]) -> Vec<pb::ImageSummary> {
     let users = Users::of(state);
     let summary = |image: &Arc<StoredImage>| {

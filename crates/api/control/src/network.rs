@@ -82,6 +82,7 @@ pub fn remove(draft: &mut Draft, id: &str, name: &str) -> Result<()> {
             && networks.any(|attached| attached.network.id == network.id)
     };
     let tasks = draft.state().tasks().iter().filter(uses_network);
+    // Report an attached container in preference to a task, because it will not end by itself.
     if let Some(task) = tasks.max_by_key(|task| task.is_attachment()) {
         if task.is_attachment() {
             return Err(attachment::in_use(draft.state(), &network, task));

@@ -254,6 +254,7 @@ fn check_removal(state: &State, node: &Node, force: bool, members: &[Member]) ->
     check_quorum(node, members)
 }
 
+/// Revokes a node's certificates, and forgets revocations whose certificates have long expired.
 fn blacklist(draft: &mut Draft, node: &Node, now: Timestamp) -> Result<()> {
     let Some(cluster) = draft.state().cluster().cloned() else {
         return Ok(());

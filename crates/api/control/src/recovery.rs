@@ -35,7 +35,7 @@ pub enum ClusterAlive {
     Unverified(String),
 }
 
-/// Returns whether the cluster has a quorum, as the manager on `own` sees it. The leader counts the
+/// Returns whether the cluster has a quorum, as the manager `own_id` sees it. The leader counts the
 /// reachable voters. A follower only checks that there is a leader, because a leader without a
 /// quorum steps down.
 pub fn has_quorum(members: &[Member], own_id: NodeId) -> bool {

@@ -2,6 +2,9 @@
 //!
 //! [`start`] and [`roll_back`] only check and record a release. [`ReleaseKeeper`], a stage of the
 //! leader's pipeline, then changes the services, judges the result, and undoes a failed release.
+//!
+//! The *members* of a release are the services of its stack. Each has the spec that the release
+//! gives it and, while the release is under way, the spec that a rollback would restore.
 
 mod checks;
 mod compare;
@@ -76,6 +79,7 @@ fn find<'a>(state: &'a State, stack: &str, number: u64) -> Result<&'a Arc<Releas
     }))
 }
 
+/// Finds a service by its exact name. The index of names ignores case.
 fn service_named<'a>(state: &'a State, name: &str) -> Option<&'a Arc<Service>> {
     let mut named = state.services().by_name(name);
     named.find(|service| service.name() == name)
@@ -88,7 +92,7 @@ fn image_of(spec: &ServiceSpec) -> &str {
 /// Returns whether two specs are equal apart from their logins, forced updates and the routes that
 /// the leader derives from Traefik's labels.
 pub fn is_same(one: &ServiceSpec, other: &ServiceSpec) -> bool {
-    let essence = |spec: &ServiceSpec| {
+    let comparable = |spec: &ServiceSpec| {
         let mut spec = spec.clone();
         spec.task.force_update = 0;
         let routes = &mut spec.options.routes;
@@ -98,7 +102,7 @@ pub fn is_same(one: &ServiceSpec, other: &ServiceSpec) -> bool {
         }
         spec
     };
-    one == other || essence(one) == essence(other)
+    one == other || comparable(one) == comparable(other)
 }
 
 /// Returns the size of a spec, as it counts towards the limit of a release.

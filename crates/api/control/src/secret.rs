@@ -31,6 +31,7 @@ pub fn update(draft: &mut Draft, id: &str, version: u64, spec: SecretSpec) -> Re
     let mut secret = Secret::clone(old);
     validate::counts(&spec, Some(&secret.spec))?;
     let given = SecretSpec { annotations: secret.spec.annotations.clone(), ..spec.clone() };
+    // Clients cannot read a secret's value, so an empty one stands for the stored value.
     let same_data = spec.data.is_empty() || spec.data == secret.spec.data;
     let given = SecretSpec { data: secret.spec.data.clone(), ..given };
     crud::check_only_labels_change(

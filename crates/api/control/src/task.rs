@@ -189,6 +189,8 @@ impl TaskFilter {
     }
 }
 
+/// Applies a filter of IDs. `requested` tells whether there is a filter, because `valid_ids` is
+/// also empty if all requested IDs are invalid.
 fn matches_id<T: Ord>(requested: &[String], valid_ids: &BTreeSet<T>, id: Option<T>) -> bool {
     requested.is_empty() || id.is_some_and(|id| valid_ids.contains(&id))
 }

@@ -13,6 +13,8 @@ const MESSAGE_BYTES_MAX: usize = 2 << 20;
 
 /// The parsed filters of a watch request.
 pub struct WatchFilter {
+    /// Alternatives, each with a kind, a bit mask of actions, and selectors that must all match. No
+    /// kind and a mask of 0 match everything.
     entries: Vec<(Option<Kind>, i32, Vec<api::select_by::By>)>,
     include_old: bool,
 }
@@ -157,7 +159,7 @@ fn selects(by: &api::select_by::By, change: &Change) -> bool {
         By::IdPrefix(prefix) => id.starts_with(prefix.as_str()),
         By::Name(wanted) => name.eq_ignore_ascii_case(wanted),
         By::NamePrefix(prefix) => name.to_lowercase().starts_with(&prefix.to_lowercase()),
-        other => selects_more(other, change),
+        other => selects_within_kind(other, change),
     }
 }
 
@@ -196,7 +198,7 @@ fn id_and_name(change: &Change) -> (String, String) {
 }
 
 /// Applies the selectors that exist only for some kinds. They never match other kinds.
-fn selects_more(by: &api::select_by::By, change: &Change) -> bool {
+fn selects_within_kind(by: &api::select_by::By, change: &Change) -> bool {
     use api::select_by::By;
     match (by, change) {
         (By::ServiceId(id), Change::Task(diff)) => {

@@ -1,5 +1,8 @@
 //! Hands a stack the objects that admins deployed under its name before it had deployers, and
 //! takes them back.
+//!
+//! To *adopt* an object is to enter it in the stack's record, which lets the stack's deployers
+//! change it. A service is *privileged* if it has settings that only an admin may use.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -117,6 +120,7 @@ fn adopt(draft: &mut Draft, name: &str) -> Result<()> {
 /// Nothing is adopted if a service is privileged: its volumes, secrets and networks could give a
 /// deployer its privileges, so an admin must decide that. Neither is it if a route would break.
 pub(super) fn adopt_if_safe(draft: &mut Draft, name: &str) -> Result<Vec<String>> {
+    // Work on a copy, so that an early return leaves the caller's draft unchanged.
     let mut trial = draft.clone();
     adopt(&mut trial, name)?;
     let adopted = &trial.state().clone();

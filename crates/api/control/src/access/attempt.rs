@@ -3,6 +3,9 @@
 //! [`authorize`] authorizes the changes of an edit. An edit that fails or changes nothing has none,
 //! but its response may still quote any object, or confirm a guess at a secret. So a confined
 //! principal gets such a response only from the masked state.
+//!
+//! A principal is *confined* if it is not an admin. The *masked* state is the cluster state without
+//! the values that the principal may not read.
 
 use cluster_state::{Draft, State};
 

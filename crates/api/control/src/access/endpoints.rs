@@ -141,7 +141,8 @@ pub(super) fn check_deployer(
     Ok(())
 }
 
-/// Rejects an admin's new host if the deployers of a different stack could take its requests.
+/// Rejects an admin's new host if the deployers of a different stack could take its requests. Also
+/// removes the host from the previous specs of other stacks, so no rollback restores it.
 pub(super) fn admit(draft: &mut Draft, old: Option<&Service>, service: &Service) -> Result<()> {
     let state = draft.state().clone();
     let added = new_hosts(old, &service.spec);
@@ -200,6 +201,7 @@ pub(super) fn grant(draft: &mut Draft, old: &Stack, new: &Stack) -> Result<Vec<S
         }
     }
 
+    // Other stacks must not regain these hosts by rolling a service back.
     for stack in other_stacks(&state, new) {
         forget_hosts(draft, stack, |host| gained.iter().any(|granted| covers(granted, host)))?;
     }
@@ -210,6 +212,7 @@ pub(super) fn grant(draft: &mut Draft, old: &Stack, new: &Stack) -> Result<Vec<S
     Ok(warnings)
 }
 
+/// Refuses a port that a service outside the stack publishes. Warns if nodes use it by default.
 fn check_port(state: &State, stack: &Stack, port: u32) -> Result<Option<String>> {
     let protocols = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp].into_iter();
     let mut users = protocols.flat_map(|protocol| state.services_publishing(protocol, port..=port));
@@ -235,18 +238,19 @@ struct Grant<'a> {
     holder: &'a str,
 }
 
-/// Names the first host or port of a spec that is granted to one of `stacks`.
+/// Names the first host or port of a spec that is granted to one of `stacks`. `is_granted` decides
+/// that for a host.
 fn find_grant<'a>(
     mut stacks: impl Iterator<Item = &'a Arc<Stack>>,
     spec: &ServiceSpec,
-    host_counts: impl Fn(&Stack, &str) -> bool,
+    is_granted: impl Fn(&Stack, &str) -> bool,
 ) -> Option<Grant<'a>> {
     let hosts = hosts(spec);
     let ports = ports(spec);
 
     stacks.find_map(|stack| {
         let holder = stack.name();
-        if let Some(host) = hosts.iter().find(|host| host_counts(stack, host)) {
+        if let Some(host) = hosts.iter().find(|host| is_granted(stack, host)) {
             return Some(Grant { kind: "host", value: (*host).to_owned(), holder });
         }
         let port = ports.intersection(&stack.ports).next()?;

@@ -126,6 +126,7 @@ fn with_changes(state: &State, old: &Stack, request: &pb::GrantRequest) -> Resul
 /// Returns a host as it is stored, if it is valid and no other stack has it.
 fn grantable_host(state: &State, stack: &Stack, given: &str) -> Result<String> {
     let host = given.to_lowercase();
+    // Validate the host with the parser of routes. The port is only a placeholder.
     let route = format!("host={host},port=1").parse::<Route>();
     if !route.is_ok_and(|route| route.host == host && host != ANY_HOST) {
         return invalid(format!("{given:?} is not a host name"));

@@ -43,7 +43,7 @@ pub(super) fn network(stack: &Stack, spec: &NetworkSpec) -> Verdict {
         ["", "default"].contains(&driver.name.as_str()) && driver.options.is_empty()
     };
     admin_only(!driver.iter().all(is_default), "an IPAM driver")?;
-    // A node may route the subnet, which could then hide one of its own.
+    // A node may add a route for the subnet, which could shadow one of the node's own networks.
     admin_only(!configs.is_empty(), "a fixed subnet")
 }
 

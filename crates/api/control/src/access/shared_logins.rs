@@ -66,8 +66,8 @@ fn is_granted_url(state: &State, stack: &Stack, url: &str) -> bool {
         .any(|service| traefik::labels_of(&service.spec).login_urls().any(|known| known == url))
 }
 
-/// A name that means no service yet is accepted, because it is looked up only among those that the
-/// stack may use.
+/// Checks that forward authentication goes to a service that the stack owns or was granted. A name
+/// that matches no service yet is accepted, because it is later looked up only among those.
 fn check_host(state: &State, stack: &Stack, login: &ForwardAuth) -> Verdict {
     let Some(name) = login.service() else {
         let host = &login.host;

@@ -2,6 +2,9 @@
 //!
 //! Each service in a namespace has the network access of all others, and reaches what they serve on
 //! localhost. So if one of them is privileged, all of them are.
+//!
+//! The *owner* of a namespace is the service that creates it, and its *members* are those that join
+//! it. A namespace is *open* while deployers may join it, and otherwise *closed*.
 
 use std::sync::Arc;
 

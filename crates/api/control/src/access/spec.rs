@@ -55,6 +55,7 @@ const SYSCTLS: [&str; 4] = [
 const TMPFS_OPTIONS: [&str; 10] =
     ["exec", "noexec", "nosuid", "nodev", "rw", "ro", "uid", "gid", "size", "mode"];
 
+/// Refuses the feature that `what` describes if the spec uses it.
 pub(super) fn admin_only(is_used: bool, what: &str) -> Verdict {
     if is_used { Err(format!("only an admin may use {what}")) } else { Ok(()) }
 }

@@ -153,6 +153,8 @@ fn unavailable(error: ca::Error) -> ControlError {
     ControlError::Unavailable(error.to_string())
 }
 
+/// Creates the record of a stack unless it exists. Refuses a name under which objects could be
+/// mistaken for those of another stack, as with `shop` and `shop_admin`.
 fn ensure_stack(draft: &mut Draft, name: &str, entropy: &mut dyn Entropy) -> Result<()> {
     let state = draft.state();
     if state.stack(name).is_some() {

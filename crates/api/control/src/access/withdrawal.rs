@@ -157,6 +157,7 @@ pub(super) fn forget_hosts(
 fn remove_routes(spec: &mut ServiceSpec, is_lost: impl Fn(&str) -> bool) {
     let options = &mut spec.options;
     options.routes.retain(|_, route| !is_lost(&route.host));
+    // `drain` returns the drain time, which exists only while some route leads to the tasks.
     if options.drain().is_none() {
         options.error_margin = 0;
         options.autoscale.take_if(|policy| policy.needs_routes());

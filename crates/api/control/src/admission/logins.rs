@@ -46,7 +46,7 @@ fn routes_of(spec: Option<&ServiceSpec>) -> BTreeMap<&String, &Route> {
 /// Returns the most specific route that takes the requests for the address of `requests`.
 fn serving<'a>(state: &'a State, requests: &Route) -> Option<&'a Route> {
     let wildcard = requests.host.split_once('.').map(|(_, domain)| format!("*.{domain}"));
-    let takes_them = |route: &&Route| {
+    let matches_address = |route: &&Route| {
         let has_host = route.host == requests.host
             || route.host == ANY_HOST
             || Some(&route.host) == wildcard.as_ref();
@@ -65,7 +65,7 @@ fn serving<'a>(state: &'a State, requests: &Route) -> Option<&'a Route> {
         .services()
         .iter()
         .flat_map(|service| service.spec.options.routes.values())
-        .filter(takes_them)
+        .filter(matches_address)
         .max_by_key(precedence)
 }
 

@@ -108,13 +108,13 @@ fn with_known_root(
     key: &SecretBytes,
     is_external: bool,
 ) -> Option<RootCa> {
-    let goes_back = !is_same(given, Signer::of(roots).certificate);
-    let mut next = if goes_back {
+    let reverts_rotation = !is_same(given, Signer::of(roots).certificate);
+    let mut next = if reverts_rotation {
         is_same(given, &roots.ca_cert).then(|| rotation::revert(roots))?
     } else {
         roots.clone()
     };
-    if !key.is_empty() || (is_external && !goes_back) {
+    if !key.is_empty() || (is_external && !reverts_rotation) {
         if rotation::phase(&next) != Some(Phase::Reissue) {
             next.ca_key = key.clone();
         }
@@ -125,6 +125,7 @@ fn with_known_root(
     Some(next)
 }
 
+/// Refuses a new root that has the key of a current root, or that a node still reports.
 fn check_unused(state: &State, roots: &RootCa, given: &[u8]) -> Result<()> {
     let issuer = Issuer::of(given).map_err(refused)?;
     let has_key = |root| Issuer::of(root).is_ok_and(|root| root.public_key == issuer.public_key);

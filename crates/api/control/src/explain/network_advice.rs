@@ -43,6 +43,6 @@ pub(crate) fn hints(view: &State, task: &Task) -> Vec<String> {
 }
 
 fn carries_networks(node: &Node) -> bool {
-    let own = PluginDescription::overlay_networks();
-    node.description.iter().any(|d| d.engine.plugins.contains(&own))
+    let overlay_plugin = PluginDescription::overlay_networks();
+    node.description.iter().any(|d| d.engine.plugins.contains(&overlay_plugin))
 }

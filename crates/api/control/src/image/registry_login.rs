@@ -73,6 +73,8 @@ pub(crate) fn resolve(old: Option<&Service>, spec: &mut ServiceSpec) {
     let Some(sent) = login_of(new) else { return };
     let specs =
         old.into_iter().flat_map(|old| std::iter::once(&old.spec).chain(&old.previous_spec));
+    // Find the specs that the login came with, whose images tell which registry it is for. A login
+    // that no stored spec has comes with the new spec.
     let mut sources: Vec<&ContainerSpec> = specs
         .filter_map(|spec| spec.task.container())
         .filter(|stored| sent == PLACEHOLDER || login_of(stored) == Some(sent))

@@ -256,6 +256,7 @@ impl Planner<'_> {
         };
 
         let is_acme = source != Source::Local;
+        // The certificates of the local CA are stored with an empty ACME directory.
         let directory = if is_acme { ingress.settings.acme_directory.as_str() } else { "" };
         let row = row(state, host);
         let issued = row.and_then(|row| row.issued.as_ref());
@@ -348,7 +349,8 @@ pub(super) fn retry_now(draft: &mut Draft) -> Result<()> {
     edit_attempts(draft, |attempts| attempts.next = Timestamp::ZERO)
 }
 
-/// Returns whether an order is resumed after one more failure.
+/// Returns whether an order is resumed after one more failure. The count spans orders, so it is
+/// every eighth failure that drops the order even though it is transient.
 pub fn keeps_order(before: &Attempts, is_transient: bool) -> bool {
     is_transient && before.failures % RESUMPTIONS_MAX != RESUMPTIONS_MAX - 1
 }

@@ -65,6 +65,7 @@ pub fn publish(draft: &mut Draft, wanted: Option<Console>) -> Result<pb::Publish
 fn validate_console(state: &State, mut console: Console) -> Result<Console> {
     console.host.make_ascii_lowercase();
     let host = &console.host;
+    // Validate the host with the parser of routes. The port is only a placeholder.
     let route = format!("host={host},port=1").parse::<Route>();
     if !route.is_ok_and(|route| route.host == *host) || host.starts_with('*') {
         return invalid(format!("{host:?} is not a host name"));

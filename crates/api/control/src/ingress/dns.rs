@@ -1,5 +1,8 @@
 //! DNS zones: adding and removing them, and adopting names. `ingress_entry::records` decides what
 //! is written. See `design/dns-records.md`.
+//!
+//! To *adopt* a name is to let the cluster replace its *foreign* records, which somebody else
+//! wrote.
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -1,6 +1,10 @@
 //! Decides whether a route may lead to a task that was deployed with different routes.
 //!
 //! Rules cannot be compared in general, so the answer is yes only where that is easy to prove.
+//!
+//! A *protection* is a middleware that restricts access: a login, an allow list or `deny`. A route
+//! *covers* another if it has every kind of protection that the other has. Otherwise the other is
+//! *stricter*.
 
 use std::cmp::Reverse;
 

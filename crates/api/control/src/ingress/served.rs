@@ -96,6 +96,7 @@ fn of_service<'a>(state: &State, resolver: &Resolver<'_>, service: &'a Service) 
     served.collect()
 }
 
+/// Returns the routes without their resolved login services. Their middleware is unchanged.
 fn without_logins(routes: &[ResolvedRoute]) -> Vec<&Route> {
     routes.iter().map(|resolved| &resolved.route).collect()
 }
@@ -142,6 +143,7 @@ fn strengthen(new: &mut ResolvedRoute, old: &ResolvedRoute) {
 /// Gives routes that share their requests the same middleware, because a request passes it before
 /// its service is chosen.
 fn unify_shared_routes(routes: &mut [Served<'_>]) {
+    // The lead of an address supplies its middleware: a protected route first, then the heaviest.
     let mut leads: Vec<_> =
         routes.iter().filter(|served| !served.route.middlewares.is_empty()).cloned().collect();
     leads.sort_by_key(|lead| Reverse((lead.route.is_protected(), lead.route.weight)));

@@ -143,7 +143,8 @@ fn store(draft: &mut Draft, settings: IngressSettings, entropy: &mut dyn Entropy
     crud::run(draft, Action::Update(ingress.into()))
 }
 
-/// An external account binding is used once, so the account outlives its removal.
+/// Whether the ACME account stays valid under new settings. An external account binding is used
+/// only to register, so removing it keeps the account.
 fn is_same_account(old: &IngressSettings, new: &IngressSettings) -> bool {
     old.acme_directory == new.acme_directory
         && old.acme_email == new.acme_email

@@ -1,5 +1,8 @@
 //! Links each problem to its root cause, so that clients can show one problem with its
 //! consequences.
+//!
+//! A problem is identified by its key, `KIND OBJECT_KIND OBJECT_NAME`, such as `node-down node n1`.
+//! The cluster has an empty name, so its keys end with a space.
 
 use std::collections::{BTreeMap, BTreeSet};
 

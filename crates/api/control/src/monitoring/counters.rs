@@ -18,6 +18,7 @@ pub struct Counters {
     pub starts: u64,
     /// The total time that the started tasks took from creation to running.
     pub start_time: Duration,
+    /// For each of [`START_BOUNDS`], the number of tasks that started within it.
     within: [u64; START_BOUNDS.len()],
 }
 

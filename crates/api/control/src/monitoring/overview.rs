@@ -187,6 +187,7 @@ fn service_summary(state: &State, tasks: &ServiceTasks<'_>, now: Timestamp) -> p
         running: counts.running,
         completed: counts.completed,
         update: update.into(),
+        // Try the promotion on a copy, only to learn whether it is possible.
         can_promote: spec.options.canary > 0 && orchestrator::promote(&mut service.clone()),
         canary_waits: service.is_canary_held(),
         can_roll_back: service.previous_spec.is_some(),

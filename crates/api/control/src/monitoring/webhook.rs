@@ -174,6 +174,7 @@ impl PendingNotifications {
         self.0 = differing.map(since).collect();
         let due = self.0.iter().filter(|(_, since)| now.since(**since) >= webhook.delay);
         let due: BTreeSet<_> = due.map(|((key, _), _)| key.clone()).collect();
+        // The symmetric difference adds the problems that began, and removes those that ended.
         (!due.is_empty()).then(|| &webhook.reported ^ &due)
     }
 }

@@ -120,8 +120,8 @@ pub fn attach(
 }
 
 /// Returns whether an attachment has, or will get, an address that satisfies the request.
-fn has_suitable_address(task: &Task, had: &Attachment, wanted: &Attachment) -> bool {
-    let held = address(task).map_or(had.address, ipv4_without_prefix);
+fn has_suitable_address(task: &Task, existing: &Attachment, wanted: &Attachment) -> bool {
+    let held = address(task).map_or(existing.address, ipv4_without_prefix);
     !task.status.state.is_terminal() && (wanted.address.is_none() || wanted.address == held)
 }
 
@@ -147,8 +147,9 @@ pub fn outcome(state: &State, id: TaskId) -> Option<Result<String>> {
 /// # Errors
 /// If the cluster state rejects the change.
 pub fn detach(draft: &mut Draft, node: NodeId, endpoint: &str) -> Result<()> {
-    let its = of_node(draft.state(), node).filter(|(_, had)| had.endpoint == endpoint);
-    let ids: Vec<_> = its.map(|(task, _)| task.id).collect();
+    let matching =
+        of_node(draft.state(), node).filter(|(_, attachment)| attachment.endpoint == endpoint);
+    let ids: Vec<_> = matching.map(|(task, _)| task.id).collect();
     ids.into_iter().try_for_each(|id| crud::remove(draft, Key::Task(id)))
 }
 

@@ -12,6 +12,7 @@ use types::{Node, ServiceSpec};
 /// to an address, an interface or certain nodes.
 pub(crate) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    // A port's name encodes its scope. Later entries win in the map, so reversing keeps the first.
     let scoped = ports.rev().filter(|port| port.is_scoped());
     let first_of_each: BTreeMap<_, _> = scoped.map(|port| (&port.name, port)).collect();
     let warnings = first_of_each.into_values().filter_map(|port| {

@@ -3,6 +3,9 @@
 //! A group is recovered in two steps. The first restores its backups. The second, which the caller
 //! requests once those have succeeded, moves the remaining claims. The cluster therefore never
 //! gives up a volume's data by itself. See `design/backups.md`.
+//!
+//! A *group* is a set of volumes that must be on the same node, and a *claim* binds one copy of a
+//! volume to its node.
 
 use cluster_state::{Action, Draft, Kind, State, Step};
 use types::claim::INVENTORY_NAMES_MAX;
@@ -228,7 +231,8 @@ fn lost_copies(state: &State, node: NodeId, request: &pb::RecoveryRequest) -> Ve
     held
 }
 
-/// Whether a volume's standby may have newer data than any backup.
+/// Whether a volume is replicated. It is not recovered from a backup, because its standby may have
+/// newer data.
 fn is_replicated(state: &State, volume: &str) -> bool {
     let member = state.mirror_of(volume).and_then(|mirror| mirror.spec.volumes.get(volume));
     member.is_some_and(|member| member.stage.is_replicated())

@@ -326,6 +326,7 @@ fn lost_images(
     names.into_iter().collect()
 }
 
+/// Cuts each list to [`ENTRIES_MAX`], and records how many entries that omits.
 fn shorten(impact: &mut pb::NodeImpact) {
     fn cut<T>(list: &mut Vec<T>) -> usize {
         list.drain(list.len().min(ENTRIES_MAX)..).count()

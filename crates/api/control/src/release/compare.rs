@@ -27,6 +27,7 @@ pub fn compare(
     request: &pb::CompareReleasesRequest,
 ) -> Result<pb::CompareReleasesResponse> {
     let to = find(state, &request.stack, request.to)?;
+    // Without a number, compare with the last release that succeeded before `to`.
     let from = match request.from {
         0 => (state.releases_of(&request.stack).into_iter())
             .find(|release| release.number < to.number && release.state == ReleaseState::Deployed),
@@ -74,6 +75,7 @@ fn of_service(
         .map(|key| (key.clone(), value(&old_settings, key), value(&new_settings, key)))
         .collect();
 
+    // Each step removes the differences that it names, so whatever remains is "other settings".
     let rest: Vec<_> = take_sections(&mut old, &new)
         .into_iter()
         .chain((!is_same(&old, &new)).then_some("other settings"))

@@ -65,6 +65,7 @@ impl<'a> Editor<'a> {
         release: &Release,
         mut edits: Vec<MemberEdit>,
     ) -> Vec<(MemberEdit, ControlError)> {
+        // Removals go first.
         edits.sort_by_key(|(_, edit)| !matches!(edit, Edit::Remove));
         loop {
             let count = edits.len();

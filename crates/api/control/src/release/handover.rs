@@ -53,7 +53,8 @@ pub(super) fn gives_up_data(release: &Release, member: &Member) -> bool {
     })
 }
 
-/// Stops the writers in `conflicts` whose own changes are among those that are `held`.
+/// Stops the writers in `conflicts` whose own changes must wait. `held` has the indexes of the
+/// members whose changes wait.
 pub(super) fn stop_held_writers(
     editor: &mut Editor<'_>,
     release: &Release,

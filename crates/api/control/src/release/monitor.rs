@@ -106,7 +106,8 @@ impl Monitor {
     }
 
     /// Returns the verdict on a service that has converged before. After an exit, it must converge
-    /// again. Exits do not add up while it `is_excused`.
+    /// again. `is_excused` says that something it may need is still starting, so exits do not add
+    /// up.
     pub(super) fn judge_again(
         &mut self,
         view: &Arc<State>,
@@ -120,6 +121,7 @@ impl Monitor {
             return Verdict::Converged;
         }
 
+        // Reset the counts but keep the entries, so that the service still has to converge again.
         if is_excused {
             self.relapses.values_mut().for_each(|count| *count = 0);
         }

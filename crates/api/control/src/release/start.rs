@@ -110,6 +110,7 @@ pub(super) fn new_release(
     })
 }
 
+/// Removes control characters, and cuts the text to [`TEXT_CHARS_MAX`].
 pub(super) fn printable(text: &str) -> String {
     let chars = text.chars().filter(|c| !types::text::is_control(*c));
     chars.take(TEXT_CHARS_MAX).collect()

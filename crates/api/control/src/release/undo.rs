@@ -81,12 +81,14 @@ fn record_verdict(state: &State, member: &mut Member, verdict: Option<&Verdict>)
     }
 }
 
-/// After its own failure action, a service still reports the failure of the update.
+/// Whether a service was rolled back by its own failure action. It then still reports the failure
+/// of the update, which must not be taken for a failure of the rollback.
 fn has_restored_itself(service: &Service) -> bool {
     service.previous_spec.is_none()
         && service.update_status.as_ref().is_some_and(|status| status.state.is_over())
 }
 
+/// Whether the release changes a service's image, and the service has the new one now.
 fn has_new_image(member: &Member, service: &Service) -> bool {
     let image = Some(image_of(&service.spec));
     member.spec.as_deref().map(image_of) == image && member.before.as_deref().map(image_of) != image

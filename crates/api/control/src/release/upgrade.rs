@@ -79,7 +79,8 @@ pub(super) fn may_be_half_converted(state: &State, service: &Service) -> bool {
     is_on_first_attempt || was_stopped_as_unhealthy(state, service)
 }
 
-/// A scheduled job, or a service without replicas, converges without running anything.
+/// Whether a task with the current image has run. Convergence does not prove that: a scheduled job,
+/// or a service without replicas, converges without running anything.
 fn has_run(state: &State, service: &Service) -> bool {
     let is_job = service.spec.mode.is_job();
     tasks_on_image(state, service).any(|task| {

@@ -107,7 +107,8 @@ impl Watch {
         let is_stalled = stall_deadline.is_some_and(|deadline| deadline <= now);
         verdicts.is_overdue = is_stalled && was_idle && converging.is_empty();
 
-        // Many programs crash until their database is up.
+        // Many programs crash until their database is up. While any service is on its first attempt
+        // to start, the others therefore cannot reach the limit of a crash loop.
         if converging.iter().any(|member| self.monitors[&member.key].is_coming_up()) {
             self.monitors.values_mut().for_each(Monitor::allow_more_attempts);
         }
@@ -267,7 +268,8 @@ fn has_check_deadline(release: &Release, member: &Member, service: &Service) -> 
         && service.spec.options.progress_deadline.is_none()
 }
 
-/// A renamed service has no update that its first failure would pause.
+/// Whether a new service was stopped as unhealthy when its image first started on existing data, as
+/// after a rename. A new service has no rolling update that would pause and report this.
 fn has_failed_first_start(view: &State, member: &Member, service: &Service) -> bool {
     member.action == MemberAction::Create
         && was_stopped_as_unhealthy(view, service)

@@ -34,6 +34,8 @@ impl Leases {
             return Vec::new();
         }
         for service in state.services().iter() {
+            // `None` starts a whole lease now, so that of an auto-removed service runs from its
+            // end.
             let renewed = match OneOff::of(&service.spec) {
                 None | Some(OneOff::Kept) => continue,
                 Some(OneOff::AutoRemove) if !has_ended(state, service) => None,

@@ -80,9 +80,9 @@ pub fn of(
     reply.warnings.extend(missing);
     reply.warnings.extend(admission::sentences(&consequences));
 
-    count(&mut reply, &simulation);
-    place(&mut reply, state, old.map(|service| service.id), &simulation);
-    displace(&mut reply, state, &simulation.displaced);
+    add_task_counts(&mut reply, &simulation);
+    add_node_rows(&mut reply, state, old.map(|service| service.id), &simulation);
+    add_displaced_tasks(&mut reply, state, &simulation.displaced);
     Ok(reply)
 }
 
@@ -161,7 +161,7 @@ fn only_impossible(
     (is_valid && !problems.is_empty()).then(|| texts.collect())
 }
 
-fn count(reply: &mut pb::PlanServiceResponse, simulation: &Simulation) {
+fn add_task_counts(reply: &mut pb::PlanServiceResponse, simulation: &Simulation) {
     let replaced = simulation.outcomes.iter().filter(|o| o.replaces.is_some());
     reply.tasks_replaced = replaced.count() as u64;
     let placed = simulation.outcomes.len();
@@ -183,7 +183,7 @@ fn count(reply: &mut pb::PlanServiceResponse, simulation: &Simulation) {
     reply.waiting = waits.collect();
 }
 
-fn place(
+fn add_node_rows(
     reply: &mut pb::PlanServiceResponse,
     state: &State,
     existing_service: Option<ServiceId>,
@@ -218,7 +218,7 @@ fn place(
     reply.nodes = named.collect();
 }
 
-fn displace(reply: &mut pb::PlanServiceResponse, state: &State, displaced: &[TaskId]) {
+fn add_displaced_tasks(reply: &mut pb::PlanServiceResponse, state: &State, displaced: &[TaskId]) {
     let tasks = displaced.iter().filter_map(|id| state.tasks().get(*id));
     let rows = tasks.take(DISPLACED_MAX).map(|t| pb::PlannedDisplacement {
         task_id: t.id.to_string(),

@@ -42,6 +42,7 @@ fn is_capped(policy: &Autoscale, spec: &ServiceSpec) -> bool {
     };
 
     let limit_nanos = u64::try_from(limits.nano_cpus).unwrap_or(0);
+    // A thousandth of a core is 1,000,000 nano-CPUs, and 110% of that is 1,100,000.
     limit_nanos > 0 && limit_nanos <= target_millis * 1_100_000
 }
 

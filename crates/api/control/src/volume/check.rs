@@ -291,10 +291,7 @@ pub(super) fn first_task(id: Option<ServiceId>, spec: &ServiceSpec) -> Task {
 }
 
 /// The volumes of a task under the mode of its own spec, not that of the stored service.
-pub(super) fn uses<'autoscale>(
-    state: &State,
-    task: &'autoscale Task,
-) -> Vec<VolumeUse<'autoscale>> {
+pub(super) fn uses<'a>(state: &State, task: &'a Task) -> Vec<VolumeUse<'a>> {
     volume_claims::uses_under(state, task, task.service_spec.mode)
 }
 

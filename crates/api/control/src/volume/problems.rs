@@ -60,14 +60,18 @@ fn cause_of_wait(state: &State, task: &Task) -> Option<(String, String)> {
     match scheduler::pinning::binding(state, task) {
         Ok(binding) => {
             let required = binding.required?;
-            let hint = on_required(state, &required);
+            let hint = remedy_for_required_node(state, &required);
             Some((required.volume, hint))
         }
         Err(conflict) => Some((conflict.volume().to_owned(), on_conflict(state, &conflict))),
     }
 }
 
-fn on_required(state: &State, RequiredNodes { volume, nodes }: &RequiredNodes) -> String {
+/// The remedy for a task that cannot run on the node that has its volume.
+fn remedy_for_required_node(
+    state: &State,
+    RequiredNodes { volume, nodes }: &RequiredNodes,
+) -> String {
     if state.mirror_of(volume).is_some() {
         return super::mirrors::remedy(state, volume);
     }
@@ -76,7 +80,7 @@ fn on_required(state: &State, RequiredNodes { volume, nodes }: &RequiredNodes) -
     let node = nodes.first().and_then(|id| state.nodes().get(*id));
     let Some(node) = node.filter(|node| !state.is_node_lost(node.id)) else {
         let lost = nodes.first();
-        return lost.map_or(elsewhere, |lost| on_lost(state, volume, *lost));
+        return lost.map_or(elsewhere, |lost| remedy_for_lost_node(state, volume, *lost));
     };
     let host = host(state, node.id);
     let elsewhere = if state.inventories().contains(node.id) {
@@ -91,7 +95,7 @@ fn on_required(state: &State, RequiredNodes { volume, nodes }: &RequiredNodes) -
 }
 
 /// The remedy for a volume whose node is down or has been removed.
-fn on_lost(state: &State, volume: &str, lost: NodeId) -> String {
+fn remedy_for_lost_node(state: &State, volume: &str, lost: NodeId) -> String {
     if let Some(new) = volume_operations::rejoined_holder(state, lost, volume) {
         let pin = hint::use_rejoined(volume, new);
         return format!("the machine has joined again; {pin}");
@@ -108,11 +112,11 @@ fn on_lost(state: &State, volume: &str, lost: NodeId) -> String {
 }
 
 /// The remedy for volumes of one task that are on different nodes, if a command can join them.
-fn on_split(state: &State, sides: [&RequiredNodes; 2]) -> Option<String> {
+fn remedy_for_split(state: &State, sides: [&RequiredNodes; 2]) -> Option<String> {
     let [a, b] = sides.map(|side| Some((side.volume.as_str(), *side.nodes.first()?)));
     let sides = [a?, b?];
     if let Some((volume, lost)) = sides.iter().find(|(_, node)| state.is_node_lost(*node)) {
-        return Some(on_lost(state, volume, *lost));
+        return Some(remedy_for_lost_node(state, volume, *lost));
     }
     let [(_, to), (volume, from)] = sides;
     let is_claimed = state.claims_of(volume).map(|c| c.node).eq([from]);
@@ -121,11 +125,12 @@ fn on_split(state: &State, sides: [&RequiredNodes; 2]) -> Option<String> {
     can_move.then(|| format!("bring them together with `swarmctl volume move {volume} {to}`"))
 }
 
+/// The remedy for a task whose volumes allow it no node.
 pub(super) fn on_conflict(state: &State, conflict: &VolumeConflict) -> String {
     let volume = conflict.volume();
     let pin = format!("`swarmctl volume pin {volume} NODE`");
     match conflict {
-        VolumeConflict::Split(a, b) => on_split(state, [a, b])
+        VolumeConflict::Split(a, b) => remedy_for_split(state, [a, b])
             .unwrap_or_else(|| format!("copy the data of both volumes to one node and run {pin}")),
         VolumeConflict::Ambiguous(_) => format!("select the copy to use with {pin}"),
         VolumeConflict::NoCommonNode(_) => "let one node satisfy all of these services".to_owned(),
@@ -164,6 +169,7 @@ fn missing(state: &State, claim: &Claim) -> Option<pb::VolumeProblem> {
     })
 }
 
+/// Reports a volume whose claim has moved to another node without its data.
 fn left_behind(state: &State, claim: &Claim) -> Option<pb::VolumeProblem> {
     let first = *claim.left_on.first()?;
     let (earlier, now) = (host(state, first), host(state, claim.node));

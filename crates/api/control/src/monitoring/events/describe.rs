@@ -71,6 +71,7 @@ pub(super) fn warning(action: &str, message: impl Into<String>) -> Event {
     Event { warning: true, ..info(action, message) }
 }
 
+/// Adds the object that an event is about.
 pub(super) fn about(kind: &str, id: &dyn ToString, name: &str, event: Event) -> Event {
     Event { kind: kind.into(), object_id: id.to_string(), name: name.into(), ..event }
 }

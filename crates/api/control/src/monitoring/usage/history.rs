@@ -152,6 +152,7 @@ impl History {
 
     pub(super) fn import(&mut self, now: Duration, messages: &[pb::UsageSeries]) {
         for message in messages.iter().take(SERIES_MAX + 1) {
+            // The series of the machine has an empty task ID.
             let series = match message.task_id.parse() {
                 Ok(task) => self.tasks.entry(task).or_default(),
                 Err(_) => &mut self.machine,

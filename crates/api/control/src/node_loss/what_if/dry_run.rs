@@ -24,7 +24,7 @@ const SKIPPED: [StageKind; 4] = [
 pub(crate) struct Budget(pub(crate) usize);
 
 impl Budget {
-    /// Returns `None` if less than `work` remains.
+    /// Deducts `work`. If less remains, empties the budget and returns `None`.
     fn spend(&mut self, work: usize) -> Option<()> {
         let left = self.0.checked_sub(work);
         self.0 = left.unwrap_or(0);
@@ -53,7 +53,7 @@ pub(super) fn wake(state: &State, services: &BTreeSet<ServiceId>, now: Timestamp
     for service in services.iter().filter_map(|id| state.services().get(*id)) {
         let mut service = Service::clone(service);
         orchestrator::rescale(&mut service, 1);
-        let _a_leader_drops_it_too = draft.add(Step::unguarded(Action::Update(service.into())));
+        let _dropped_if_rejected = draft.add(Step::unguarded(Action::Update(service.into())));
     }
     draft.finish().2
 }
@@ -151,8 +151,9 @@ impl DryRun {
         budget.spend(1 + steps.iter().map(|step| step.actions.len()).sum::<usize>())?;
 
         let mut draft = Draft::new(&self.state, self.now);
+        // A step that is rejected is dropped, as on a real leader.
         for step in steps {
-            let _a_leader_drops_it_too = draft.add(step);
+            let _dropped_if_rejected = draft.add(step);
         }
         if draft.is_empty() {
             return Some(());

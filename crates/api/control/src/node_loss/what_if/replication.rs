@@ -92,6 +92,7 @@ pub(super) fn fail_over(mut state: State, effects: &[Effect<'_>], now: Timestamp
         };
 
         let mut entropy = SeededEntropy::new(state.version());
+        // Force the promotion, because no node confirms the steps of a failover in a dry run.
         let step = mirrors::promote(&state, volume, (Some(*to), true), now, &mut entropy);
         let mut draft = Draft::new(&state, now);
         if !step.is_ok_and(|step| draft.add(step).is_ok()) {
