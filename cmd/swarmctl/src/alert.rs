@@ -138,7 +138,7 @@ async fn list_problems(client: &Client, args: &ListArgs) -> Result<()> {
     let mut problems = response.problems;
     problems.retain(|problem| is_wanted(&filters, "kind", &problem.kind));
 
-    // Many problems share a hint, which is printed once.
+    // Many problems share a hint, which is printed once. The empty hint counts as seen already.
     let mut seen = BTreeSet::from([""]);
     let hints: Vec<_> = problems
         .iter()

@@ -342,6 +342,7 @@ impl Command {
             Self::User(command) => Box::pin(crate::user::run(&client, command)).await,
             Self::Alert(command) => Box::pin(crate::alert::run(&client, command)).await,
             Self::Import(args) => Box::pin(swarm_import::run(&client, &args)).await,
+            // `Cli::run` handles these commands itself.
             Self::Version(_)
             | Self::Completion { .. }
             | Self::Doctor(_)

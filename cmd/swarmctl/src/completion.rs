@@ -100,6 +100,7 @@ fn kind_after(root: &Command, words: &[String]) -> Option<String> {
     let flag = command.get_arguments().find(is_last);
     if let Some(flag) = flag.filter(|f| f.get_action().takes_values() && !f.is_require_equals_set())
     {
+        // The first word of a flag names the type, as in `--network-add`.
         return Some(flag.get_long()?.split('-').next()?.to_owned());
     }
     command

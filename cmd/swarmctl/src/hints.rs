@@ -85,6 +85,7 @@ pub(crate) fn improve(
     }
 }
 
+/// Suggests the equivalent of an unknown subcommand.
 fn command(root: &Command, words: &[String], unknown: &str) -> Option<String> {
     let (before, typed) = words.split_at(words.iter().position(|word| word == unknown)?);
     match (help::named(root, before).1.as_str(), unknown) {
@@ -106,6 +107,7 @@ fn command(root: &Command, words: &[String], unknown: &str) -> Option<String> {
     })
 }
 
+/// Suggests the equivalent of an unknown flag, with or without the suffix `-add`.
 fn flag(command: &Command, unknown: &str) -> Option<String> {
     let known = FLAGS.iter().find(|(aliases, _)| aliases.contains(&unknown));
     let name = known.map_or(unknown.trim_start_matches('-'), |(_, name)| name);

@@ -108,6 +108,7 @@ pub(crate) struct EnableArgs {
 }
 
 impl EnableArgs {
+    /// Returns the `old` settings with the given flags applied.
     fn apply(self, old: IngressSettings) -> Result<IngressSettings> {
         let clean_list = |given: Vec<String>| {
             let trimmed = given.iter().map(|text| text.trim().to_owned());

@@ -132,6 +132,7 @@ fn text(Figures { overview, usage }: &Figures) -> String {
         vec![name, node.state.clone(), cpu, memory, tasks]
     };
     let task = |task: &TaskSummary| {
+        // A task's percentage refers to one core, and a node's to all of its cores.
         let [cpu, memory] = figures(&task.id, 1_000_000_000);
         let state = if task.lost { "lost" } else { &task.state };
         let name = task.name.clone();

@@ -112,6 +112,7 @@ pub(crate) struct GrantArgs {
     stack: String,
 }
 
+/// Parses a duration, which may also be a number of days such as `90d`.
 fn lifetime(text: &str) -> Result<Duration, String> {
     match text.strip_suffix('d').map(str::parse::<u16>) {
         Some(Ok(days)) => Ok(Duration::from_secs(u64::from(days) * 24 * 3_600)),

@@ -104,6 +104,7 @@ fn is_unready(status: &EncryptionStatus, node: &NodeEncryption) -> bool {
 
 type IsWaiting = fn(&EncryptionStatus, &NodeEncryption) -> bool;
 
+/// Returns the host names of the nodes that are not down and for which `is_waiting` holds.
 fn waiting(status: &EncryptionStatus, is_waiting: IsWaiting) -> Vec<&str> {
     let nodes = status.nodes.iter();
     let nodes = nodes.filter(|node| !node.is_down && is_waiting(status, node));

@@ -189,6 +189,7 @@ fn row(member: &Member) -> Vec<String> {
     ]
 }
 
+/// Formats the name of a protobuf enum value, or returns `unknown` if it equals `unspecified`.
 fn word(name: &str, unspecified: &str) -> String {
     if name == unspecified { "unknown".into() } else { show::dashed(name) }
 }

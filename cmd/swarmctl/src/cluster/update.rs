@@ -174,6 +174,7 @@ async fn check_level(client: &Client, level: u32) -> Result<()> {
     Err(CliError::flag("feature-level", &level.to_string(), why))
 }
 
+/// Applies the flags that belong to the cluster's spec, and returns the message to print.
 async fn change(client: &Client, args: &UpdateArgs, key: &KeyChange) -> Result<&'static str> {
     let cluster = current_cluster(client).await?;
     let spec = updated_cluster_spec(cluster.spec.clone().unwrap_or_default(), args)?;

@@ -99,6 +99,7 @@ fn describe_node_loss(node: &NodeImpact, now: Timestamp) -> String {
         add(format!("and {} more", node.entries_omitted), String::new());
     }
 
+    // The leader's summary begins with a lowercase "if", which is capitalized here.
     let sentence = node.summary.strip_prefix("if").unwrap_or(&node.summary);
     let mut text = format!("If{}.\n{}", escape::line(sentence), table::align(&rows));
     if !node.remedy.is_empty() {

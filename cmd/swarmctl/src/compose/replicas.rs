@@ -60,8 +60,8 @@ pub(super) async fn select(
     let all = of(client, service).await?;
     let has_slots = all.iter().all(|task| task.slot > 0);
     let selected = (1..).zip(all).filter(|(place, task): &(u64, Task)| {
-        let own = if has_slots { task.slot } else { *place };
-        index.is_none_or(|index| index == 0 || index == own)
+        let task_index = if has_slots { task.slot } else { *place };
+        index.is_none_or(|index| index == 0 || index == task_index)
     });
     Ok(selected.map(|(_, task)| task).collect())
 }

@@ -35,6 +35,7 @@ pub(super) async fn run(
     let mut deployed = project.deployed(client, &[]).await?;
     deployed.require(&args.services)?;
 
+    // Add the services that restart with a wanted one, transitively. The list is its own queue.
     let mut wanted = args.services.clone();
     let mut next = 0;
     while !args.no_deps

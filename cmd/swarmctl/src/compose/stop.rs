@@ -57,6 +57,7 @@ pub(super) async fn stop(
         lifecycle::require_level(client, STOPPED_SERVICES, "stopping a service").await?;
     }
 
+    // The label's value is the time after which tasks are killed, or `true` for their own setting.
     let value =
         timeout.map_or("true".to_owned(), |seconds| format!("{}ms", u64::from(seconds) * 1000));
     let mark_stopped = |spec: &mut ServiceSpec| {

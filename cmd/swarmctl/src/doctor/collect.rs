@@ -164,6 +164,8 @@ fn reachable(evidence: &Evidence) -> Vec<String> {
 
 fn request_for(survey: &SurveyResponse, id: &str) -> ExamineRequest {
     let is_peer = |node: &&SurveyedNode| node.id != id && node.answers_probes && !node.is_down;
+    // Each node begins with the nodes after itself, so that the probes of a large cluster spread
+    // out.
     let at = survey.nodes.iter().position(|node| node.id == id);
     let (before, after) = survey.nodes.split_at(at.unwrap_or_default());
     let peers = after.iter().chain(before).filter(is_peer).take(PEERS_MAX);

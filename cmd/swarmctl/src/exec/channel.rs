@@ -118,6 +118,7 @@ impl Channel {
     }
 }
 
+/// Replaces the refusal of an older daemon with the version that the call needs.
 fn explain(attempt: &str, error: CliError) -> CliError {
     if TOO_OLD.iter().any(|text| error.to_string().contains(text)) {
         CliError::Failed(format!(

@@ -5,7 +5,7 @@ use wire::swarm::v1::{ImageKind, ImageSummary, ListImagesRequest};
 use crate::client::{Client, call};
 use crate::out;
 
-/// Lists them. If the request fails, no image is known to be lost.
+/// Lists the lost images. If the request fails, no image is known to be lost.
 async fn list(client: &Client) -> Vec<ImageSummary> {
     let mut store = client.image_store();
     let listed = call("list images", store.list(ListImagesRequest {})).await;
@@ -14,7 +14,7 @@ async fn list(client: &Client) -> Vec<ImageSummary> {
     images
 }
 
-/// Whether a name means such an image.
+/// Whether a name is the tag of a lost image.
 pub(crate) async fn includes(client: &Client, name: &str) -> bool {
     let wanted = types::image::qualified(name);
     list(client).await.iter().any(|image| {
@@ -22,7 +22,7 @@ pub(crate) async fn includes(client: &Client, name: &str) -> bool {
     })
 }
 
-/// Warns of those that a service needs.
+/// Warns of the lost images that a service needs.
 pub(crate) async fn warn(client: &Client) {
     let mut images = list(client).await;
     images.retain(|image| !image.services.is_empty());

@@ -227,6 +227,7 @@ fn select_image<'a>(
 
     let platforms: BTreeSet<_> =
         candidates.iter().map(|(platform, _)| platform.to_string()).collect();
+    // The entries are one image if they have the same names and each has its own platform.
     let is_one_image = platforms.len() == candidates.len()
         && images.iter().all(|image| image.names == images[0].names);
     if !is_named && !is_one_image {
@@ -323,12 +324,14 @@ async fn try_push(
         .await
         .map_err(|status| CliError::call(&what, &map_transport_error(status)))?;
 
+    // One of the blobs is the image's configuration.
     let layers = manifest.blobs().len() - 1;
     let sent = missing.iter().filter(|b| **b != manifest.config).count();
     out::note(&format!("{name}: stored; sent {sent} of {layers} layers"));
     Ok(committed.into_inner())
 }
 
+/// Sends a blob in chunks. The first one names the blob, and the last one is empty.
 async fn send(mut content: impl Read, blob: Blob, sink: mpsc::Sender<BlobChunk>) -> io::Result<()> {
     let mut first = Some(blob.into());
     loop {

@@ -74,6 +74,7 @@ pub(super) async fn run(client: &Client, command: Command) -> Result<()> {
     }
 }
 
+/// Replaces an older manager's "unimplemented" with the version that floating addresses need.
 fn with_old_managers(error: CliError) -> CliError {
     if error.is_unimplemented() {
         CliError::Failed("floating addresses need swarmd 0.4.0 on all managers".to_owned())

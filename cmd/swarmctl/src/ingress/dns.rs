@@ -261,8 +261,8 @@ pub(super) fn problems(status: &IngressStatus) -> impl Iterator<Item = String> {
         if !zone.problem.is_empty() {
             return Some(format!("DNS zone {}: {}", zone.name, zone.problem));
         }
-        let mut own = zone.names.iter().filter(|name| !name.addresses.is_empty());
-        let name = own.find(|name| !name.problem.is_empty())?;
+        let mut managed = zone.names.iter().filter(|name| !name.addresses.is_empty());
+        let name = managed.find(|name| !name.problem.is_empty())?;
         Some(format!("DNS name {}: {}", name.host, name.problem))
     })
 }

@@ -125,8 +125,8 @@ fn row(node: &Node, local_node_id: &str) -> Row {
     let mut row = Row::new();
     row.insert("ID".into(), json!(node.id));
     row.insert("Hostname".into(), node.name().into());
-    row.insert("Status".into(), capital(state.as_str_name()).into());
-    row.insert("Availability".into(), capital(availability.as_str_name()).into());
+    row.insert("Status".into(), capitalize(state.as_str_name()).into());
+    row.insert("Availability".into(), capitalize(availability.as_str_name()).into());
     row.insert("ManagerStatus".into(), manager_status(node).into());
     row.insert(
         "EngineVersion".into(),
@@ -167,7 +167,7 @@ fn manager_status(node: &Node) -> &'static str {
     }
 }
 
-fn capital(name: &str) -> String {
+fn capitalize(name: &str) -> String {
     let (first, rest) = name.split_at(1);
     first.to_uppercase() + &rest.to_lowercase()
 }

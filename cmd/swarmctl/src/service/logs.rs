@@ -267,6 +267,7 @@ struct LogReader<'a> {
     printer: Printer<'a>,
     assembler: Assembler,
     seen: LogCursor,
+    /// Whether no stream has opened yet. Only the first one uses `--tail` and `--since`.
     is_first: bool,
     /// Whether to wait for new output. This becomes `false` once the selected tasks have ended.
     follows: bool,
@@ -277,16 +278,16 @@ impl LogReader<'_> {
     async fn read_to_end(&mut self) -> Result<(), StreamError> {
         let mut failing_since: Option<Instant> = None;
         loop {
-            let lines = self.seen.count();
-            let followed = self.follows;
-            let is_last = self.args.common.follow && !followed;
+            let seen_before = self.seen.count();
+            let was_following = self.follows;
+            let is_last = self.args.common.follow && !was_following;
             let ended = self.one_stream().await;
-            if followed && !self.follows {
+            if was_following && !self.follows {
                 // A final stream without `follow` fetches the lines still in transit.
                 self.seen.interrupted();
                 continue;
             }
-            if self.seen.count() > lines {
+            if self.seen.count() > seen_before {
                 failing_since = None;
             }
             let why = match ended {

@@ -107,9 +107,9 @@ async fn inspect_one(client: &Client, name: &str) -> Result<Value> {
     let service = answer.service.unwrap_or_default();
     let mut tasks = Vec::new();
     if options::next_run(&service, human::now()).is_some() {
-        let own =
+        let filters =
             list_tasks_request::Filters { service_ids: vec![service.id.clone()], ..<_>::default() };
-        tasks = list::tasks(client, &own, true).await?;
+        tasks = list::tasks(client, &filters, true).await?;
     }
     Ok(show::service::service(&service, &tasks))
 }

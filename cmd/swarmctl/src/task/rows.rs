@@ -19,6 +19,7 @@ pub(super) struct Rows<'a> {
     client: &'a Client,
     /// The name prefixes to match. An empty list matches all tasks.
     names: &'a [String],
+    /// Whether services and nodes are shown by ID instead of by name.
     by_ids: bool,
     is_quiet: bool,
     view: TaskFormatter,
@@ -27,6 +28,7 @@ pub(super) struct Rows<'a> {
     gone: BTreeSet<String>,
     /// The first task of each job's latest run, which gives the run's start time.
     firsts: BTreeMap<String, Task>,
+    /// The tasks that are not rendered yet.
     held: Vec<ListedTask>,
     printer: Printer,
 }
@@ -169,6 +171,7 @@ impl<'a> Rows<'a> {
     }
 }
 
+/// Returns the IDs that have not been looked up yet.
 fn unknown<'a, T>(
     ids: impl Iterator<Item = &'a String>,
     known: &BTreeMap<String, T>,
@@ -177,6 +180,7 @@ fn unknown<'a, T>(
     ids.filter(|id| !id.is_empty() && !known.contains_key(*id) && !gone.contains(*id)).collect()
 }
 
+/// Returns the IDs that a lookup did not find.
 fn missing<T>(
     asked: BTreeSet<&String>,
     known: &BTreeMap<String, T>,

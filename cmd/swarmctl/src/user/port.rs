@@ -134,7 +134,7 @@ fn connection_notes(status: &StatusResponse) -> Vec<String> {
 
 /// Returns a URL for each port for users.
 pub(crate) fn urls(status: &StatusResponse) -> Vec<String> {
-    let of = |member: &Member, address: &str| {
+    let url_of = |member: &Member, address: &str| {
         let address: SocketAddr = address.parse().ok()?;
         let (advertised, _) = member.addr.rsplit_once(':')?;
         Some(if address.ip().is_unspecified() {
@@ -145,7 +145,7 @@ pub(crate) fn urls(status: &StatusResponse) -> Vec<String> {
     };
     let mut urls = Vec::new();
     for member in &status.members {
-        urls.extend((member.user_addresses.iter()).filter_map(|address| of(member, address)));
+        urls.extend((member.user_addresses.iter()).filter_map(|address| url_of(member, address)));
     }
     urls.sort();
     urls.dedup();

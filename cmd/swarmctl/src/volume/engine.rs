@@ -19,7 +19,7 @@ pub(super) struct Refusal {
     pub(super) why: String,
 }
 
-/// Asks the engine of a node to delete a volume.
+/// Asks the engine of a node to delete a volume. One that does not exist counts as deleted.
 pub(super) async fn delete(
     client: &Client,
     name: &str,

@@ -10,7 +10,7 @@ use wire::api::{self, list_services_request, list_tasks_request};
 use crate::client::{Client, call};
 use crate::{out, resolve};
 
-/// The path that a volume is on a node, if it is one and the user may know it.
+/// Returns the host path behind a volume on a node, if it has one and the user may inspect it.
 pub(super) async fn path_on(client: &Client, node_id: &str, volume: &str) -> Option<String> {
     let request = node_engine::request(node_id, "GET", format!("volumes/{volume}"));
     let sent = node_engine::send(client, request, None);
@@ -19,7 +19,7 @@ pub(super) async fn path_on(client: &Client, node_id: &str, volume: &str) -> Opt
     host_path::device(&options).map(|path| out::escape::line(path).to_string())
 }
 
-/// Says where those of some volumes are that are host paths. Commas separate their names.
+/// Prints the host path of each volume that has one. `volumes` is a comma-separated list of names.
 pub(super) async fn note_paths(client: &Client, hostname: &str, volumes: &str) {
     let Ok(node) = resolve::node(client, hostname).await else {
         return;
@@ -31,7 +31,7 @@ pub(super) async fn note_paths(client: &Client, hostname: &str, volumes: &str) {
     }
 }
 
-/// The writable bind mounts of a service that may hold data.
+/// Returns a service's name, and the sources of its writable bind mounts that may hold data.
 fn binds(service: &api::Service) -> (String, BTreeSet<String>) {
     let spec = service.spec.clone().map(ServiceSpec::try_from);
     let spec = spec.and_then(Result::ok).unwrap_or_default();

@@ -49,6 +49,7 @@ pub(super) async fn run(client: &Client, mut args: MoveArgs) -> Result<()> {
     if let Some(node) = &args.node {
         request.node_id = resolve::node(client, node).await?.id;
     }
+    // A replicated volume moves by getting a new primary.
     if request.slot <= 1 && !replication::list(client, &args.volume).await?.is_empty() {
         let request =
             PromoteMirrorRequest { volume: args.volume, node_id: request.node_id, force: false };

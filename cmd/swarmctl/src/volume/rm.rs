@@ -211,6 +211,7 @@ fn select_locations(
     }
 }
 
+/// Deletes one copy, retrying while it is in use. The inner error is the engine's refusal.
 async fn delete_when_unused(
     client: &Client,
     attempt: &str,

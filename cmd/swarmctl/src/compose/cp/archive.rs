@@ -76,6 +76,7 @@ pub(super) fn unpack(archive: impl Read, root: &str, (dir, name): (&Path, &str))
     Ok(())
 }
 
+/// Maps the archive's top-level entry `root` to `name` in the local directory `dir`.
 struct Target<'a> {
     root: &'a str,
     dir: &'a Path,

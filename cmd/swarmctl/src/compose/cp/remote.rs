@@ -82,7 +82,7 @@ impl<'a> Container<'a> {
         let attempt = self.attempt("read", path);
         let mut channel = self.open(&attempt, "GET", &[("path", path)]).await?;
         channel.send(Input::End(true)).await;
-        // The body has ended already.
+        // The request body has ended already, so `pump` gets an input that never yields or ends.
         let (no_input, _open) = tokio::io::duplex(1);
         if channel.answer().await?.status == 200 {
             return channel.pump(no_input, archive).await.map(drop);

@@ -24,7 +24,7 @@ use crate::{list, out};
 
 const RENEWAL_PERIOD: Duration = Duration::from_secs(5);
 
-/// The pause between two looks at the task. It doubles up to the maximum.
+/// The pause between two looks at the task. It grows by half each time, up to the maximum.
 const POLL_MIN: Duration = Duration::from_millis(25);
 const POLL_MAX: Duration = Duration::from_millis(500);
 

@@ -48,7 +48,8 @@ fn check_paths(evidence: &Evidence, name: &str, node: &Examination, report: &mut
     }
 }
 
-/// Returns the MTU of a node's link. Nodes of 0.3.0 show a small one only in their probes.
+/// Returns the MTU of a node's link. A node of 0.3.0 reports none, but probes smaller than an
+/// Ethernet packet reveal it.
 fn link_mtu(evidence: &Evidence, id: &str, node: &Examination) -> Option<u32> {
     let surveyed = evidence.survey.nodes.iter().find(|it| it.id == id)?;
     let probed = node.peers.iter().map(|probe| probe.large_bytes).min();

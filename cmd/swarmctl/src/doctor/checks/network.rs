@@ -130,6 +130,7 @@ fn firewall_hint(evidence: &Evidence, ids: &[&str], port: &str) -> String {
     )
 }
 
+/// Converts `4789/udp` to the syntax of ufw, `4789 proto udp`.
 fn ufw(port: &str) -> String {
     port.replace('/', " proto ")
 }

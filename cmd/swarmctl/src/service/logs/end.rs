@@ -38,6 +38,7 @@ async fn service_has_ended(client: &Client, id: &str) -> Option<bool> {
         Err(error) => return Some(error.is_not_found()),
     };
 
+    // A service can end only if it is a job or its restart policy gives up, and it has no schedule.
     let gives_up = |policy: api::RestartPolicy| {
         policy.condition() != RestartCondition::Any || policy.max_attempts > 0
     };

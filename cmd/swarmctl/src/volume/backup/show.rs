@@ -41,7 +41,11 @@ fn shortened(id: &str, length: usize, args: &ListArgs) -> String {
     id.chars().take(length).collect()
 }
 
-pub(super) fn snapshots(snapshots: &[BackupSnapshot], own: &str, args: &ListArgs) -> Result<()> {
+pub(super) fn snapshots(
+    snapshots: &[BackupSnapshot],
+    own_origin: &str,
+    args: &ListArgs,
+) -> Result<()> {
     let row = |snapshot: &BackupSnapshot| {
         json!({
             "ID": shortened(&snapshot.id, 8, args),
@@ -50,7 +54,7 @@ pub(super) fn snapshots(snapshots: &[BackupSnapshot], own: &str, args: &ListArgs
             "Content": if snapshot.dump { "dump" } else { "files" },
             "Taken": if snapshot.scheduled { "on schedule" } else { "on demand" },
             "Node": snapshot.host,
-            "Origin": origin(snapshot, own),
+            "Origin": origin(snapshot, own_origin),
         })
     };
 
