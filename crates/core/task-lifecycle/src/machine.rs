@@ -333,7 +333,10 @@ impl TaskMachine {
                 }
                 Some(NextCommand { operation: Operation::Prepare, command: Command::Prepare(run) })
             }
-            TaskState::Ready if self.desired_state() <= TaskState::Ready => None,
+            // A restored cluster state may hold back a task whose start is being retried.
+            TaskState::Ready | TaskState::Starting if self.desired_state() <= TaskState::Ready => {
+                None
+            }
             TaskState::Ready | TaskState::Starting => {
                 let run = self.resolve_dependencies(now, dependencies)?;
                 match clearance {

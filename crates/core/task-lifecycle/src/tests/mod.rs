@@ -50,6 +50,25 @@ fn task_stays_ready_until_desired_running() {
 }
 
 #[test]
+fn a_start_is_not_retried_while_a_restored_state_holds_the_task_back() {
+    let mut rig = connected();
+    let id = task_id(1);
+    rig.assign(task(id, &[]));
+    rig.finish(id);
+    rig.fail(id, Failure::Retry("no network yet".into()));
+
+    let mut held = task(id, &[]);
+    held.desired_state = Ready;
+    rig.assign(held);
+    rig.pass(Duration::from_secs(5));
+    assert!(!rig.in_flight.contains_key(&id));
+
+    rig.desire(id, Running);
+    rig.settle();
+    assert_eq!(rig.state(id), Running);
+}
+
+#[test]
 fn a_fatal_error_rejects_before_starting_and_fails_from_then_on() {
     for (steps, expected) in [(0, Rejected), (1, Failed), (2, Failed)] {
         let mut rig = connected();
