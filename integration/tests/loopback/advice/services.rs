@@ -55,7 +55,7 @@ fn hints_for_a_pending_task_make_it_run() -> Result<()> {
     let after = create_pending(cluster, "web", "--depends-on=db", "--depends-on-rm")?;
     let hint = advice("waits for (`swarmctl service ps {other}`)");
     assert_has(hint.printed_in(&after)?.run(cluster, 0)?, "db.1");
-    let without = advice("`swarmctl service update --depends-on-rm {other} {own}`");
+    let without = advice("`swarmctl service update --depends-on-rm {other} {service}`");
     without.printed_in(&after)?.run(cluster, 0)?;
     cluster.wait_running(0, "web", 1, SOON)?;
     let label = advice("`swarmctl node update --label-add {label} {host}` makes");
