@@ -147,7 +147,7 @@ fn check_engine(engine: &EngineFacts, recorder: &mut Recorder<'_>) {
     if engine.is_podman {
         let problem = format!(
             "the engine is Podman {version}: overlay networks, the routing mesh and pinning of \
-             image tags do not work with network"
+             image tags do not work with it"
         );
         return recorder.warn(problem, "install Docker Engine on this node");
     }
