@@ -42,8 +42,9 @@ pub(crate) fn signals() -> Result<mpsc::Receiver<i32>> {
         let mut signal = signal(kind)?;
         let caught = caught.clone();
         tokio::spawn(async move {
-            signal.recv().await;
-            let _already_caught = caught.try_send(kind.as_raw_value());
+            while signal.recv().await.is_some() {
+                let _already_caught = caught.try_send(kind.as_raw_value());
+            }
         });
     }
     Ok(signals)
@@ -68,4 +69,22 @@ pub(super) fn follow_size(sender: mpsc::Sender<ExecInput>) -> AbortOnDropHandle<
             }
         }
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::{self, Command};
+    use std::time::Duration;
+
+    #[tokio::test]
+    async fn the_same_signal_is_reported_twice() {
+        let mut signals = super::signals().unwrap();
+        let hang_up = format!("kill -HUP {}", process::id());
+
+        for _ in 0..2 {
+            assert!(Command::new("sh").args(["-c", &hang_up]).status().unwrap().success());
+            let caught = tokio::time::timeout(Duration::from_secs(60), signals.recv()).await;
+            assert_eq!(caught, Ok(Some(1)));
+        }
+    }
 }
