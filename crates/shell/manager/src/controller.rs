@@ -114,9 +114,11 @@ fn next_pause(timer: Timer, backoff: &mut Backoff) -> Option<Duration> {
     pause
 }
 
+/// Sleeps for `pause`, or forever if there is none.
 async fn sleep_for(pause: Option<Duration>) {
     match pause {
         None => pending().await,
+        // Yield now and then, so that back-to-back passes do not starve other tasks.
         Some(Duration::ZERO) => tokio::task::consume_budget().await,
         Some(pause) => sleep(pause).await,
     }

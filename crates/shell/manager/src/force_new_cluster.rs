@@ -49,6 +49,7 @@ pub async fn objection(
     })
 }
 
+/// What one manager reveals about the existing cluster. An objection is evidence that it is alive.
 #[derive(PartialEq)]
 enum ProbeResult {
     NoResponse,

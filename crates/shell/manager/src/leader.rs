@@ -221,7 +221,8 @@ impl Leader {
         components.spawn(Box::pin(drive(controller, self.store.clone())));
     }
 
-    /// Starts the pipeline and the dispatcher, each on a thread of its own.
+    /// Starts the pipeline and the dispatcher, each on a thread of its own. Like every component,
+    /// each returns its name when it exits.
     fn spawn_threads(
         &self,
         components: &mut JoinSet<&'static str>,

@@ -22,6 +22,7 @@ fn retention(raft: &RaftConfig) -> Retention {
     Retention {
         snapshot_entries: interval,
         keep_entries: raft.log_entries_for_slow_followers,
+        // The setting counts only older snapshots, so add one for the newest.
         keep_snapshots: old.max(1).saturating_add(1),
     }
 }

@@ -168,6 +168,7 @@ fn calling_node(call: &tonic::Extensions) -> Option<String> {
     Some(caller.node_id().ok()?.to_string())
 }
 
+/// Lets the raft transport connect to other managers with this node's certificate.
 struct MemberDial(Dialer);
 
 impl Dial for MemberDial {
@@ -202,6 +203,7 @@ async fn join(config: &ManagerConfig, addrs: &[String]) -> Result<RaftId, StartE
     Err(StartError::Join(last_error))
 }
 
+/// Joins through one manager, and saves the fork positions and the unlock key from its response.
 async fn join_through(
     dialer: &Dialer,
     addr: &str,
@@ -225,6 +227,8 @@ async fn join_through(
         .ok_or_else(|| format!("{addr} answered without an identity"))
 }
 
+/// Returns the saved raft ID. Without one, generates it for a new cluster, or joins the raft group
+/// to be assigned one.
 async fn obtain_raft_id(config: &ManagerConfig) -> Result<RaftId, StartError> {
     if let Some(id) = saved_raft_id(config)? {
         return Ok(id);
@@ -255,6 +259,7 @@ fn require_free_space(dir: &Path, free_bytes: u64) -> Result<(), StartError> {
     }
 }
 
+/// Opens the log and starts the raft node in the way that the manager's [`Origin`] requires.
 async fn start_replica(
     config: &ManagerConfig,
     id: RaftId,
@@ -328,14 +333,14 @@ impl Manager {
         let cluster = config.cluster_id.to_string();
         let moved = peers.moved();
         let raft_service = RaftService::new(handle.clone(), &cluster, peers, calling_node);
-        let survey =
+        let poll_peers =
             peer_status::run(raft.clone(), Dialer::member(config.credentials.clone()), id.get());
         let dialer = Dialer::member(config.credentials.clone());
         let former_managers = former_managers::watch(raft.clone(), dialer, config.raft_dir.clone());
 
         let log = ReplicatedLog { handle, membership, moved };
         let mut manager = Self::assemble(config, log, store, raft, raft_service);
-        manager.spawn(survey);
+        manager.spawn(poll_peers);
         manager.spawn(former_managers);
         manager.spawn_maintenance();
         Ok(manager)

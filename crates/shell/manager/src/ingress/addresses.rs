@@ -1,4 +1,7 @@
 //! The leader's controllers for floating addresses. The rules are in `ingress_entry::floating`.
+//!
+//! A *floating address* is an IP address that moves between nodes. Its *holder* is the node that
+//! receives its traffic, and its *provider* is the cloud API or webhook that routes it there.
 
 mod hetzner;
 pub(crate) mod providers;

@@ -66,6 +66,7 @@ pub(crate) struct RouteCertificates {
 }
 
 impl RouteCertificates {
+    /// Starts a job, unless the host already has one or too many are running.
     fn start_job(
         &mut self,
         store: &Arc<ReplicatedStore>,
@@ -111,6 +112,7 @@ impl Controller for RouteCertificates {
         next.or_change(affects_routes).debounced(DEBOUNCE)
     }
 
+    /// Drives the jobs until one finishes, and frees its host for the next step.
     async fn woken(&mut self) {
         match self.jobs.next().await {
             Some(host) => drop(self.busy.take(&host)),
@@ -201,6 +203,7 @@ struct Job {
 }
 
 impl Job {
+    /// Performs the step and records a failure. Returns the host.
     async fn run(self, step: Step) -> String {
         let result = match step {
             Step::IssueLocally => self.issue_locally().await,
@@ -259,6 +262,8 @@ impl Job {
         self.store.state().ingress().unwrap_or(&self.ingress).clone()
     }
 
+    /// Validates and stores a certificate. `directory` is the ACME directory of the CA that issued
+    /// it, or empty for the local CA.
     async fn save_certificate(&self, pem: String, directory: &str) -> Result<(), Error> {
         let now = clock::now();
         let certificate = inspect(pem.as_bytes(), &self.host)
@@ -336,6 +341,7 @@ impl Job {
             self.dns_target().await?;
         }
 
+        // Name the certificate to replace only if the CA has given renewal advice for it.
         let advised = self.current_certificate().filter(|issued| issued.advice.renew_at.is_set());
         let replaces = advised.as_ref().map(|issued| issued.pem.expose());
         let account = self.open_account().await?;
@@ -351,7 +357,8 @@ impl Job {
         let pem = match challenge {
             Challenge::Http => {
                 sleep(PROPAGATION_TIME).await;
-                account.complete(&self.host, order, false).await?
+                let uses_dns = false;
+                account.complete(&self.host, order, uses_dns).await?
             }
             Challenge::Dns => Box::pin(self.complete_by_dns(&account, order)).await?,
         };
@@ -361,8 +368,9 @@ impl Job {
     /// Answers a DNS challenge with a TXT record. Its value follows from the stored order, so a new
     /// leader adds and removes the same one.
     async fn complete_by_dns(&self, account: &Account, order: &Order) -> Result<String, Error> {
+        let uses_dns = true;
         let Some(proof) = account.dns_proof(order).await? else {
-            return account.complete(&self.host, order, true).await;
+            return account.complete(&self.host, order, uses_dns).await;
         };
 
         let target = self.dns_target().await?;
@@ -371,7 +379,7 @@ impl Job {
                 let published = Box::pin(target.publish(&proof.value)).await;
                 published.map_err(provider_error)?;
             }
-            account.complete(&self.host, order, true).await
+            account.complete(&self.host, order, uses_dns).await
         };
         let result = validate.await;
 

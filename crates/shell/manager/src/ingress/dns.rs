@@ -80,6 +80,7 @@ pub(super) async fn records_to_adopt(
 
 enum FinishedJob {
     Pass(Report),
+    /// Each probed address, and whether it accepted a connection.
     Probes(Vec<(IpAddr, bool)>),
 }
 
@@ -140,6 +141,7 @@ fn affects_records(change: &Change) -> bool {
     matches!(change, Change::Ingress(_) | Change::Proxy(_) | Change::Node(_) | Change::Service(_))
 }
 
+/// Returns the IP address, and whether it accepted a TCP connection in time.
 async fn probe(address: SocketAddr) -> (IpAddr, bool) {
     let connected = timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await;
     (address.ip(), matches!(connected, Ok(Ok(_))))

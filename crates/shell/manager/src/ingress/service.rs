@@ -53,6 +53,7 @@ impl IngressApi {
     }
 }
 
+/// Encodes a node's routing table and floating addresses. The JSON is empty if it has no table.
 fn encode_table(state: &State, node: NodeId) -> Result<pb::ProxyTable, Status> {
     let json = match table::of_node(state, node) {
         Some(table) => {

@@ -77,6 +77,7 @@ impl Controller for Autoscaler {
         Next::after(PERIOD)
     }
 
+    /// Waits for a wake request, unless there is no service to watch.
     async fn woken(&mut self) {
         if self.is_idle {
             std::future::pending().await

@@ -38,7 +38,8 @@ impl Controller for FeatureLevel {
         }
 
         let raise = |draft: &mut Draft| -> Result<_, ControlError> {
-            // Read the members under the head's lock. See `leadership::level`.
+            // Read the members inside the write, which holds the store's lock. See
+            // `leadership::level`.
             let mut members = member_levels(&*self.quorum);
             // Ignore the levels of unreachable members. A report is seconds old, and its member may
             // have been stopped since.

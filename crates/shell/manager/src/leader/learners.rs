@@ -50,6 +50,8 @@ impl Controller for LearnerPromotion {
         Next::after(LEARNERS_PERIOD)
     }
 
+    /// Completes when a learner appears while the controller is idle. Otherwise the timer triggers
+    /// the next pass.
     async fn woken(&mut self) {
         let has_learners = |status: &Arc<Status>| !status.membership.learners.is_empty();
         // An error means that the raft node has stopped, which ends the leadership.

@@ -1,4 +1,7 @@
 //! Removes the one-off services that [`control::service::leases`] selects.
+//!
+//! A *one-off service* runs a single command for a client, which keeps renewing a *lease* on it.
+//! Leases exist only in the leader's memory. A service is removed when its lease expires.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

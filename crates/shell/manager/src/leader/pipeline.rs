@@ -1,4 +1,7 @@
 //! Drives the leader's [`Pipeline`]: proposes what it plans, and sleeps between its passes.
+//!
+//! The pipeline plans against the *head*: the committed state plus the proposals that are still in
+//! flight. A *pass* runs each of its stages once.
 
 use std::sync::Arc;
 use std::time::Duration;

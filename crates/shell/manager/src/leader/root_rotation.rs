@@ -32,6 +32,7 @@ impl Controller for RootRotation {
     const NAME: &'static str = "rotation of the root";
 
     async fn reconcile(&mut self, store: &Arc<ReplicatedStore>, state: Arc<State>) -> Next {
+        // This is the monotonic time since the leadership began, not the time of day.
         let now = Timestamp::ZERO.plus(self.start.elapsed());
         match next_step(&mut self.rotator, &state, now) {
             None => return Next::IDLE.or_change(|change| matches!(change, Change::Cluster(_))),

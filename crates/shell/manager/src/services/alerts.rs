@@ -170,6 +170,8 @@ impl Alerts {
         }
     }
 
+    /// Sends a report and records the outcome. `due` holds the keys of the problems to report as
+    /// open.
     async fn deliver(&self, webhook: &Webhook, current: &[pb::Problem], due: BTreeSet<String>) {
         let body = build_report(&self.store.state(), &webhook.reported, current, &due);
 
@@ -276,6 +278,7 @@ fn build_report(
     json!({
         "cluster": state.cluster().map(|cluster| cluster.id.to_string()),
         "text": text,
+        // Slack reads `text`, and Discord reads `content`.
         "content": text,
         "problems": open.iter().map(to_json).collect::<Vec<_>>(),
         "resolved": resolved,

@@ -69,6 +69,7 @@ impl ClusterApi {
     }
 }
 
+/// Describes a raft member. `by_leader` is whether the manager that answers is the leader.
 fn describe_member(
     member: &Member,
     report: ManagerReport,

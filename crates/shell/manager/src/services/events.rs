@@ -44,6 +44,7 @@ impl EventsApi {
         }
     }
 
+    /// Adds the events of new commits to the log. Commits that the feed has discarded are skipped.
     fn catch_up(&self) {
         let seen = self.log.borrow().version();
         let feed = self.store.feed();
@@ -98,6 +99,7 @@ async fn relay(
         request.after = batch.position;
         request.tail = None;
 
+        // The first batch is sent even if it is empty, so that the client learns its position.
         let should_send = std::mem::take(&mut is_first) || batch.missed || !batch.events.is_empty();
         if should_send && out.send(Ok(batch)).await.is_err() {
             return;

@@ -127,6 +127,7 @@ impl ExecBroker {
                     let text = format!("node {name} did not begin with the command");
                     let _nobody_waits = offered.outputs.send(Err(Status::unavailable(text))).await;
                 }
+                // The node has accepted the offer, so the timeout no longer applies.
                 None => std::future::pending().await,
             }
         };

@@ -128,6 +128,7 @@ fn catch_up(registry: &mut Registry, cursor: &mut Cursor, update: FeedItem) -> b
 /// Records which registry versions were sent to one node.
 struct Listener {
     node: NodeId,
+    /// Whether the node confirms versions. If not, a version counts as applied once it is sent.
     confirms: bool,
     confirmations: watch::Sender<Confirmations>,
 }
@@ -143,6 +144,7 @@ impl Listener {
     }
 }
 
+/// Sends a node the changes to its networks, in batches, until it disconnects.
 async fn stream_updates(
     mut registry: watch::Receiver<Registry>,
     mut subscription: NodeSubscription,

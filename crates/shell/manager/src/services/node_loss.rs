@@ -39,6 +39,7 @@ impl NodeLossApi {
         Self { control, latest: Mutex::default() }
     }
 
+    /// Returns the raft members and, if the prediction needs them, the blobs that each one stores.
     async fn managers(&self, state: &State, request: &pb::WhatIfRequest) -> Managers {
         // A manager that is down delays the query, which a summary must not wait for.
         let needs_blobs = !request.worst_only && !state.stored_images().is_empty();

@@ -30,7 +30,8 @@ impl ReleasesApi {
     }
 }
 
-/// Identifies the caller. One on the control socket is not a user, and states a name.
+/// Identifies the caller. A caller on the control socket has no login, and is named `local_user`,
+/// which its request supplies.
 fn caller(state: &State, local_user: &str) -> Result<Caller, Status> {
     let user = transport::current_login()?.and_then(|login| state.user_of(login, clock::now()));
     Ok(Caller {
@@ -72,6 +73,7 @@ impl rpc::v1::releases_server::Releases for ReleasesApi {
                 // A stalled client must not keep an old state in memory.
                 drop(state);
 
+                // The stream ends with an error or with the finished release.
                 let is_last = !message.as_ref().is_ok_and(|release| release.finished_at_ns == 0);
                 if out.send(message).await.is_err() || is_last {
                     return;

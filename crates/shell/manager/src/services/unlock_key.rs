@@ -70,6 +70,7 @@ pub(crate) async fn get(
         unlock_key: key.map(|key| key.expose().to_vec()).unwrap_or_default(),
         version: Some(api::Version { index }),
     });
+    // Tell the client that it may choose the unlock key in a cluster update.
     answer.metadata_mut().insert(TAKES_KEY_METADATA, MetadataValue::from_static("true"));
     answer
 }

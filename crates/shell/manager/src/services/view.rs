@@ -42,6 +42,7 @@ impl ClusterView for View {
 
     fn membership(&self, node_id: NodeId) -> NodeMembership {
         let membership = control::node::membership(&self.store.state(), node_id);
+        // The leader remembers unknown callers, so that an operator can admit them.
         if membership == NodeMembership::Unknown && *self.leader.borrow() == Leader::Here {
             self.unknown_nodes.record(node_id);
         }

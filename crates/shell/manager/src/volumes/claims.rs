@@ -1,4 +1,6 @@
 //! Serves `swarm.v1.Volumes`. The rules are in `control::volume`.
+//!
+//! A *claim* records which node holds the data of a local volume.
 
 use control::volume::{self, generations};
 use replicated_store::entropy::SystemEntropy;

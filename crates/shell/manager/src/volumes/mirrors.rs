@@ -1,4 +1,8 @@
 //! Serves `swarm.v1.Mirrors`. The rules are in `control::volume::mirrors`.
+//!
+//! A *mirror* keeps replicated volumes on a primary and a standby node. The leader sends each node
+//! *orders*, which describe the desired state of its copies, and the node reports their actual
+//! state.
 
 use std::sync::Arc;
 

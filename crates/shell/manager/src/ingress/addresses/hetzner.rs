@@ -162,6 +162,7 @@ fn covers(field: &Value, address: IpAddr) -> bool {
     let (network, length) = text.split_once('/').unwrap_or((text, "128"));
     match (network.parse(), address, length.parse::<u32>()) {
         (Ok(IpAddr::V6(network)), IpAddr::V6(address), Ok(length)) => {
+            // The leading zeros of the XOR are the bits of the common prefix.
             (network.to_bits() ^ address.to_bits()).leading_zeros() >= length
         }
         (network, ..) => network == Ok(address),

@@ -128,6 +128,7 @@ impl Controller for AddressProviders {
         next.or_change(affects_addresses)
     }
 
+    /// Drives the jobs until one finishes, and marks its address as idle.
     async fn woken(&mut self) {
         let Some((address, schedule)) = self.jobs.next().await else {
             return std::future::pending().await;
@@ -137,6 +138,7 @@ impl Controller for AddressProviders {
     }
 }
 
+/// One attempt to route an address to its holder.
 struct Job {
     state: Arc<State>,
     row: FloatingAddress,
@@ -144,6 +146,7 @@ struct Job {
 }
 
 impl Job {
+    /// Calls the provider, records the result, and returns the schedule of the next call.
     async fn run(self, store: Arc<ReplicatedStore>, mut schedule: Schedule) -> (IpAddr, Schedule) {
         let address = self.row.address;
         let provider = schedule.subject.provider.clone();

@@ -44,6 +44,7 @@ pub(super) fn authorized_edit<R, F: FnOnce(&mut Draft) -> Result<R, ControlError
 /// The latest masked state of a principal.
 struct Entry {
     principal: Principal,
+    /// The state that was masked. It is only compared by address, and must not be kept alive.
     source: Weak<State>,
     masked: Masked,
 }
@@ -74,6 +75,7 @@ impl Masks {
             let visible = masked.state().clone();
 
             let entry = Entry { principal, source, masked };
+            // Put the new entry first, and evict the one that was updated longest ago.
             let mut cache = locked();
             cache.retain(|other| other.principal != entry.principal);
             cache.truncate(MASKED_MAX - 1);

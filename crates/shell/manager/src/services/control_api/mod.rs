@@ -190,14 +190,15 @@ impl ControlApi {
     /// writes in flight. Both checks share one timer, because every write starts it.
     async fn wait_for_stalled_write(&self) -> String {
         let mut waited = Duration::ZERO;
-        let mut was_full = false;
+        let mut had_disk_problem = false;
         loop {
             tokio::time::sleep(DISK_PROBLEM_TIMEOUT / 2).await;
             waited += DISK_PROBLEM_TIMEOUT / 2;
 
+            // A disk problem counts only if two consecutive checks find one.
             match self.quorum.raft_status().disk_problem {
-                Some(problem) if was_full => return problem,
-                problem => was_full = problem.is_some(),
+                Some(problem) if had_disk_problem => return problem,
+                problem => had_disk_problem = problem.is_some(),
             }
 
             if waited >= STALL_TIMEOUT

@@ -105,6 +105,7 @@ impl DispatchApi {
         Self { recovered_at: Some(Instant::now()), ..Self::default() }
     }
 
+    /// Sets the queue that receives calls. With `None`, calls are rejected.
     fn install(&self, calls: Option<mpsc::Sender<Command>>) {
         *self.calls.write().unwrap_or_else(|poisoned| poisoned.into_inner()) = calls;
     }
@@ -190,6 +191,7 @@ struct Driver {
     members: Managers,
     leadership: Leadership,
     core: Dispatcher,
+    /// The committed state that the dispatcher reads.
     view: Arc<State>,
     cursor: Cursor,
     clock: MonotonicClock,
@@ -198,6 +200,7 @@ struct Driver {
     calls: BTreeMap<CallId, Reply>,
     /// The proposed batches whose outcome is not known yet.
     settling: FuturesUnordered<BoxFuture<'static, (BatchId, BatchOutcome)>>,
+    /// The assignments streams that wait for their read barrier.
     opening: FuturesUnordered<BoxFuture<'static, PendingAssignments>>,
     next_call: u64,
 }
@@ -313,6 +316,7 @@ impl Driver {
         self.feed(input);
     }
 
+    /// Starts the read barrier that must pass before an assignments stream opens.
     fn confirm_assignments(&mut self, node: NodeId, session: String, out: AssignmentsOut) {
         let quorum = self.members.quorum.clone();
         self.opening.push(Box::pin(async move {
@@ -335,6 +339,7 @@ impl Driver {
         self.feed(Input::OpenAssignments { stream, node, session });
     }
 
+    /// Feeds the dispatcher all commits that it has not seen yet.
     fn catch_up(&mut self) {
         while let Some(update) = self.cursor.try_next() {
             self.apply_update(update);
@@ -347,6 +352,7 @@ impl Driver {
         CallId(self.next_call)
     }
 
+    /// Passes one input to the dispatcher, and executes the resulting effects.
     fn feed(&mut self, input: Input) {
         let now = self.clock.now();
         for effect in self.core.handle(input, &self.view, now, &mut SystemEntropy) {

@@ -61,6 +61,7 @@ impl Streams {
         self.insert(id, out.try_reserve_owned().map_or(SendPermit::Gone, SendPermit::Assignments))
     }
 
+    /// Allocates a stream ID, and starts to watch for the agent's disconnection.
     fn register<T: Send + 'static>(&mut self, out: &Sender<T>) -> StreamId {
         self.last_id += 1;
         let id = StreamId(self.last_id);
@@ -107,6 +108,7 @@ impl Streams {
         }));
     }
 
+    /// Makes [`Self::next_ready`] report the stream as disconnected.
     fn report_disconnected(&mut self, id: StreamId, permit: Option<SendPermit>) {
         debug_assert!(matches!(permit, Some(SendPermit::Gone)), "one message at a time on {id:?}");
         self.waiting.push(Box::pin(std::future::ready((id, SendPermit::Gone))));

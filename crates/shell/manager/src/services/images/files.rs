@@ -31,6 +31,7 @@ const PARTIAL_PREFIX: &str = "partial-";
 /// The directory of blobs. It is created when the first blob is stored.
 pub(super) struct Files {
     dir: PathBuf,
+    /// The number in the name of the next partial file.
     partials: AtomicU64,
     /// Counts the calls of `claim`. A caller of `claim` relies on the existing files, so `delete`
     /// does nothing if the count has changed since the deletion was decided.
@@ -126,6 +127,8 @@ impl Files {
         *current == claims
     }
 
+    /// Fails unless `needed_bytes` fit on the disk beside the reserve. Also creates the directory,
+    /// which must exist to be measured.
     fn require_free_space(&self, needed_bytes: u64) -> Result<(), Status> {
         let created = DirBuilder::new().mode(0o700).create(&self.dir);
         if let (Ok(()), Some(parent)) = (created, self.dir.parent()) {
@@ -213,6 +216,7 @@ impl Writer<'_> {
         self.partial.write(chunk)
     }
 
+    /// Verifies the size and the digest, and durably gives the file its final name.
     pub(super) fn finish(self) -> Result<(), Status> {
         let found = self.hasher.clone().finish();
         if self.written_bytes < self.blob.size_bytes {

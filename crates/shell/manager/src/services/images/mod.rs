@@ -95,6 +95,7 @@ impl ImageStore {
         }
     }
 
+    /// Locks the unfinished pushes, and drops those whose lease has expired.
     fn pushes(&self) -> MutexGuard<'_, Pushes> {
         let mut pushes = locked(&self.pushes);
         pushes.retain(|_, until| *until > Instant::now());
@@ -140,6 +141,7 @@ impl ImageStore {
     /// Ends a push whose blobs this manager has, and returns the reference to the image.
     async fn finish_push(&self, manifest: Manifest, kind: ImageKind) -> Result<String, Status> {
         let leadership = self.store.leadership();
+        // Beginning the push again repeats its checks, renews its lease and lists missing blobs.
         if !self.begin_push(&manifest)?.is_empty() {
             return Err(interrupted());
         }

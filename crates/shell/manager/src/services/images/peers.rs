@@ -83,6 +83,7 @@ impl Peers {
     async fn fetch(&self, blob: Blob) -> Result<(), Status> {
         let blob_lock = {
             let mut fetches = self.fetches.lock().unwrap_or_else(PoisonError::into_inner);
+            // Drop the locks that no fetch holds or waits for.
             fetches.retain(|_, blob_lock| Arc::strong_count(blob_lock) > 1);
             fetches.entry(blob).or_default().clone()
         };

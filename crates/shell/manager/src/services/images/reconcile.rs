@@ -24,7 +24,8 @@ fn changes_blobs(change: &Change) -> bool {
 }
 
 impl ImageStore {
-    /// Runs as long as the manager does.
+    /// Reconciles the files periodically and whenever the needed blobs change, until the manager
+    /// stops.
     pub(crate) async fn run_reconciler(self) {
         let (_, mut cursor) = self.store.subscribe();
         let mut last_error = None;

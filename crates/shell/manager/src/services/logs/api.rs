@@ -185,6 +185,7 @@ impl Publisher {
 
 impl Drop for Publisher {
     fn drop(&mut self) {
+        // The subscription is still open only if the stream ended without its closing message.
         if let Some(OpenSubscription { events, .. }) = self.open.take() {
             deliver(&events, Event::Ended(self.source, StreamEnd::Broken));
         }
