@@ -126,6 +126,7 @@ impl Addresses {
         let Ok(mut addr) = self.advertise.parse::<SocketAddr>() else {
             return false;
         };
+        // The kernel binds only local addresses. Port 0 avoids a conflict with a port in use.
         addr.set_port(0);
         UdpSocket::bind(addr)
             .is_err_and(|error| error.kind() == std::io::ErrorKind::AddrNotAvailable)
@@ -251,6 +252,7 @@ fn source_address(addr: impl ToSocketAddrs) -> Option<IpAddr> {
             SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
         };
         let socket = UdpSocket::bind((any, 0)).ok()?;
+        // Connecting a UDP socket selects a route without sending a packet.
         socket.connect(addr).ok()?;
         Some(socket.local_addr().ok()?.ip())
     })

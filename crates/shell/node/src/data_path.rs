@@ -205,6 +205,7 @@ async fn send_reports(
     let Some(plane) = plane.get() else {
         return std::future::pending().await;
     };
+    // The tunnel's status is available only once the data plane has received its networks.
     let mut tunnel = loop {
         match plane.tunnel() {
             Some(tunnel) => break tunnel,

@@ -37,6 +37,7 @@ pub(crate) async fn announce_shutdown(
     managers: &[(Option<NodeId>, String)],
     tasks: &[(Arc<Task>, i32)],
 ) -> Result<(), AnnounceError> {
+    // A cluster of one or two managers needs all of them for a quorum.
     let ends_quorum = managers.len() < 3 && managers.iter().any(|(node, _)| *node == Some(node_id));
     let containers = tasks.iter().filter_map(|(task, _)| task.spec().container());
     let mut mounts = containers.flat_map(|container| &container.mounts);

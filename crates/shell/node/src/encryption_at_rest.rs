@@ -20,6 +20,7 @@ use types::level::NEWEST;
 
 use crate::identity::key_files;
 
+// The feature level is written as the format version, so the newest of each must be equal.
 const _: () = assert!(disk_storage::FORMAT_VERSION == NEWEST);
 
 /// The delay after a failed write, most likely on a full disk. It backs off, because each attempt

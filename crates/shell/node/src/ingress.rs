@@ -65,6 +65,7 @@ fn proxy_addresses(listen: SocketAddr) -> Addresses {
     let local = Some(listen.ip()).filter(|ip| ip.is_loopback());
     Addresses {
         public: local.unwrap_or(Ipv6Addr::UNSPECIFIED.into()),
+        // Other nodes' proxies forward requests to the port after the manager's.
         hop: SocketAddr::new(listen.ip(), listen.port().saturating_add(1)),
     }
 }

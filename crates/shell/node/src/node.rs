@@ -116,6 +116,7 @@ struct Startup {
     restored: Option<Restored>,
 }
 
+/// Fails if the directory belongs to a cluster. Otherwise deletes any leftover key store.
 fn require_no_cluster(dir: &StateDir, action: &'static str) -> Result<(), NodeError> {
     match repair::find_cluster_id(dir)? {
         // An interrupted `init` or `join` may have left its keys.
@@ -697,8 +698,9 @@ impl Node {
     }
 }
 
-/// Runs `server` until `work` completes. The server has its own task, so it responds even while
-/// `work` blocks on a hung disk. The server's port is released when this returns.
+/// Runs `server`, which may be any endless background loop, until `work` completes. It has its own
+/// task, so it continues even while `work` blocks on a hung disk. Its resources, such as a port,
+/// are released when this returns.
 async fn with_background<T>(
     work: impl Future<Output = T>,
     server: impl Future<Output = Infallible> + Send + 'static,
@@ -745,6 +747,7 @@ async fn components_ready(manager: Option<RunningManager>, mut state: watch::Rec
 
     let is_connected = |state: &AgentState| matches!(state, AgentState::Connected { .. });
     let has_session = state.wait_for(is_connected).await.is_ok();
+    // A wait fails only if its component has stopped, which must not count as ready.
     if !knows_leader || !has_session {
         std::future::pending::<()>().await;
     }

@@ -28,6 +28,7 @@ pub(crate) async fn with_each_session<F: Future<Output = Result<(), Status>>>(
                 return std::future::pending().await;
             };
             let code = Box::pin(work(channel)).await.err().map(|status| status.code());
+            // A manager's authorization layer denies methods that it does not know.
             let is_unsupported =
                 matches!(code, Some(tonic::Code::Unimplemented | tonic::Code::PermissionDenied));
             sleep(if is_unsupported { OLD_MANAGER_PAUSE } else { RETRY_PAUSE }).await;

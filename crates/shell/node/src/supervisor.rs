@@ -403,6 +403,8 @@ impl Supervisor {
         }
     }
 
+    /// Trusts and saves the root certificates of the session, unless they are older than the
+    /// node's.
     fn update_roots(&mut self, facts: &SessionFacts, agent: &Agent) -> Result<(), NodeError> {
         let current = self.credentials.current();
         let NodeCredentials { roots, chain, .. } = current.node();
@@ -422,6 +424,7 @@ impl Supervisor {
         Ok(())
     }
 
+    /// Returns the other managers' addresses: new ones from the command line, then the saved ones.
     fn other_managers(&self) -> Vec<String> {
         let known = self.saved.others(self.credentials.identity().node_id);
         let mut given = self.config.managers.clone();

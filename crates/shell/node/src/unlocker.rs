@@ -54,6 +54,7 @@ impl Unlocker {
                 Some(accepted) if *accepted != key => Err(WrongKey),
                 _ => self.key_store.unlock(&key),
             };
+            // Store a correct key, and wake the waiters only the first time.
             outcome.is_ok() && accepted_key.replace(key).is_none()
         });
 

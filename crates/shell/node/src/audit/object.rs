@@ -31,7 +31,8 @@ pub(super) fn short_name(method: &str) -> &str {
     method.rsplit('.').next().unwrap_or(method)
 }
 
-/// Any request that begins with the id of its object.
+/// Any message whose first field is the ID or name of its object. Protobuf skips unknown fields, so
+/// this type decodes all of them.
 #[derive(Message)]
 struct ById {
     #[prost(string, tag = "1")]

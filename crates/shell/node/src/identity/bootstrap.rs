@@ -105,6 +105,7 @@ pub(crate) async fn self_issue(
     let stored =
         state.cluster().ok_or_else(|| identity_error("the replicated log holds no cluster"))?;
     let mut cluster = Cluster::clone(stored);
+    // With the root key at hand, sign locally instead of depending on an external CA.
     if !Signer::of(&cluster.root_ca).key.is_empty() {
         cluster.spec.ca.external_cas.clear();
     }

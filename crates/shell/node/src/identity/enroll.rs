@@ -49,6 +49,8 @@ fn identity_error(error: impl std::fmt::Display) -> NodeError {
     NodeError::Identity(error.to_string())
 }
 
+/// Converts the status of a failed call. A status with a source comes from the connection rather
+/// than from the manager, so it is transient whatever its code.
 fn refused(addr: &str, status: &tonic::Status) -> NodeError {
     NodeError::Refused {
         addr: addr.to_owned(),

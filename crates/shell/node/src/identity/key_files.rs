@@ -15,7 +15,7 @@ use crate::identity::files::{self, ROOT_KEY_FILE};
 /// The prefix of an encrypted file. One sealed record follows.
 const MAGIC: &[u8] = b"swarmd sealed key\n";
 
-/// Returns the key that the files should be encrypted with, if any.
+/// Returns the current data key if autolock is enabled. Otherwise the files are not encrypted.
 fn sealing_key(key_store: &KeyStore) -> Option<Key> {
     key_store.unlock_key().and(key_store.keys().current())
 }

@@ -52,8 +52,8 @@ impl ManagerImageSource {
         Arc::new(Self { node, connect, facts, last_responder: watch::Sender::new(None) })
     }
 
-    /// Orders the managers, the local one first. The rest are rotated by node ID to spread the
-    /// load.
+    /// Orders the managers: the local one, then the one that answered last, then the rest, which
+    /// are rotated by node ID to spread the load.
     fn managers_in_order(&self) -> Vec<Peer> {
         let facts = self.facts.borrow();
         let managers = facts.iter().flat_map(|facts| &facts.managers);
@@ -63,6 +63,7 @@ impl ManagerImageSource {
         peers.rotate_left(start.unwrap_or_default() as usize);
 
         let last_responder = self.last_responder.borrow();
+        // `false` sorts first, and the stable sort preserves the rotation.
         peers.sort_by_key(|peer| {
             (peer.node != Some(self.node), last_responder.as_ref() != Some(&peer.addr))
         });

@@ -109,7 +109,8 @@ pub(crate) fn remove_all(proxy_dir: &Path) {
     }
 }
 
-/// Lists the interfaces if the machine may have a floating address, and otherwise runs no program.
+/// Reads the interfaces, which runs an external program. A floating address has a /32 or /128
+/// prefix, so without such an address this skips the program and returns an empty list.
 fn read_if_any() -> Interfaces {
     let is_host_prefix = |interface: &if_addrs::Interface| match &interface.addr {
         if_addrs::IfAddr::V4(address) => address.prefixlen == 32,
@@ -181,6 +182,7 @@ async fn is_reachable(floating: IpAddr, holder: SocketAddr) -> bool {
     !answers_connections(holder).await
 }
 
+/// Returns whether a machine responds at `address`. A refused connection is a response too.
 async fn answers_connections(address: SocketAddr) -> bool {
     match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
         Ok(Ok(_)) => true,

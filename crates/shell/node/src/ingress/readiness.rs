@@ -48,6 +48,7 @@ async fn fetch(
     path: &str,
 ) -> Result<StatusCode, BoxError> {
     let io = TokioIo::new(stream);
+    // A wildcard is not a valid host name, so substitute a label that matches it.
     let host = route.host.replace('*', "check");
     let request = Request::builder().header("x-forwarded-proto", "https");
 

@@ -88,6 +88,7 @@ impl Sampler {
         let machine = kernel::machine(Path::new("/"));
         if let Some(reading) = usage_between(self.machine, machine, elapsed) {
             self.history.add_machine(now, reading);
+            // Unlike a task's sample, the machine's has no ID.
             report.machine = Some(reading.of(&""));
         }
         self.machine = machine;

@@ -23,6 +23,7 @@ use crate::saved_state::{STATE_FILE, SavedState};
 /// with those IDs away. Otherwise the marker is empty.
 pub(super) const MARKER_FILE: &str = "restore-in-progress";
 
+/// Replays the raft log, or returns `None` if the directory has none.
 fn replay(dir: &StateDir) -> Result<Option<ReplayedLog>, manager::StartError> {
     dir.raft_log().exists().then(|| ReplayedLog::read(dir)).transpose()
 }

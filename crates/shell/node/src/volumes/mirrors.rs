@@ -1,4 +1,7 @@
 //! The node's copies of replicated volumes.
+//!
+//! A *mirror* replicates volumes between nodes with DRBD. The `drbd` crate does the work, and this
+//! module supplies it with the node's settings.
 
 use std::convert::Infallible;
 

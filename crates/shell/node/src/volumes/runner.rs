@@ -43,6 +43,7 @@ impl VolumeRunner {
     /// Runs for as long as `work`, and then waits until paused containers have been resumed.
     pub(crate) async fn during<T>(self, work: impl Future<Output = T>) -> T {
         let ended = work.await;
+        // Dropping the guard cancels the runner.
         drop(self.stop);
         let _its_journals_remain = self.task.await;
         ended

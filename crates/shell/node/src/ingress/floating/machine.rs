@@ -66,6 +66,7 @@ impl AddressState {
     }
 }
 
+/// Converts what the kernel shows about an address to the input of its keeper.
 fn observe(site: &Site<'_>) -> Observation {
     Observation {
         is_own: site.is_own,
@@ -193,6 +194,7 @@ impl Machine {
         claims.map_err(|error| format!("cannot open a raw socket: {error}"))
     }
 
+    /// Runs one step of an address's keeper, and executes its effects.
     fn advance(
         &mut self,
         address: IpAddr,

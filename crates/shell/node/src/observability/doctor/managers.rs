@@ -51,6 +51,7 @@ fn ahead_ms(sent_at: Timestamp, clocks: Clocks) -> i64 {
     let millis = |later: Timestamp, earlier| {
         i64::try_from(later.since(earlier).as_millis()).unwrap_or(i64::MAX)
     };
+    // `since` saturates at zero: the first term is the lead, and the second is the lag.
     millis(sent_at, clocks.other) - millis(clocks.other, clocks.own)
 }
 

@@ -26,6 +26,7 @@ fn field(text: &str, key: &str) -> Option<u64> {
     })
 }
 
+/// Returns the busy CPU time and the used memory of the whole machine.
 pub(super) fn machine(root: &Path) -> Option<Counters> {
     let stat = read_to_string(root.join("proc/stat")).ok()?;
     let times: Vec<_> = stat.lines().next()?.split_whitespace().collect();
@@ -80,6 +81,7 @@ fn parse_process_stat(stat: &str) -> Option<ProcessStat> {
     let fields: Vec<_> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let number = |index: usize| fields.get(index)?.parse::<u64>().ok();
 
+    // Index 0 is field 3 of proc(5). These are `session`, `utime` to `cstime`, and `rss`.
     Some(ProcessStat {
         session: fields.get(3)?.parse().ok()?,
         cpu_ticks: (11..=14).map(number).sum::<Option<u64>>()?,

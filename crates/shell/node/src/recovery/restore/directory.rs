@@ -122,6 +122,7 @@ pub(super) fn abandon(dir: &StateDir, was_empty: bool) -> Result<(), NodeError> 
     Ok(())
 }
 
+/// Removes the marker, so that the directory no longer counts as partly restored.
 pub(super) fn finish(dir: &StateDir) -> Result<(), NodeError> {
     Ok(dir.remove_small(MARKER_FILE)?)
 }
