@@ -85,6 +85,13 @@ impl Options {
     }
 }
 
+/// The result of a benchmark that ran to its end.
+struct Measurement {
+    /// The tables, with their caption.
+    markdown: String,
+    missed_targets: Vec<String>,
+}
+
 /// Runs the task. A benchmark that fails does not stop the others.
 pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
     let options = Options::parse(args)?;
@@ -103,26 +110,47 @@ pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
         None => build(if options.is_quick { "release" } else { "dist" })?,
     };
     let origin = origin(&programs, options.is_quick, was_idle)?;
-    let mut failed = Vec::new();
-    for benchmark in options.selected() {
-        match measure(benchmark, &options, &programs, &origin) {
-            Ok(text) => {
-                println!("{text}");
-                if !options.is_quick {
-                    publish(benchmark.name, &text)?;
+
+    run_each(
+        options.selected(),
+        |benchmark| measure(benchmark, &options, &programs, &origin),
+        |name, text| if options.is_quick { Ok(()) } else { publish(name, text) },
+    )
+}
+
+/// Publishes every benchmark that can be measured. Then fails if one could not be measured, or
+/// missed a target.
+fn run_each<'a>(
+    benchmarks: impl Iterator<Item = &'a Benchmark>,
+    measure: impl Fn(&Benchmark) -> anyhow::Result<Measurement>,
+    mut publish: impl FnMut(&str, &str) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let mut problems = Vec::new();
+    let mut unmeasured = Vec::new();
+    for benchmark in benchmarks {
+        let name = benchmark.name;
+        match measure(benchmark) {
+            Ok(Measurement { markdown, missed_targets }) => {
+                println!("{markdown}");
+                publish(name, &markdown)?;
+                for target in missed_targets {
+                    problems.push(format!("{name} missed a target: {target}"));
                 }
             }
             Err(why) => {
-                eprintln!("{}: {why:#}", benchmark.name);
-                failed.push(benchmark.name);
+                eprintln!("{name}: {why:#}");
+                unmeasured.push(name);
             }
         }
     }
-    ensure!(
-        failed.is_empty(),
-        "some tables were not measured\nhint: repeat them with --only {}",
-        failed.join(",")
-    );
+
+    if !unmeasured.is_empty() {
+        problems.push(format!(
+            "some tables were not measured\nhint: repeat them with --only {}",
+            unmeasured.join(",")
+        ));
+    }
+    ensure!(problems.is_empty(), "{}", problems.join("\n"));
     Ok(())
 }
 
@@ -167,16 +195,17 @@ fn origin(programs: &Path, is_quick: bool, was_idle: bool) -> anyhow::Result<Str
     ))
 }
 
-/// Runs a benchmark, and returns its Markdown with a caption.
+/// Runs a benchmark, and renders its reports.
 fn measure(
     benchmark: &Benchmark,
     options: &Options,
     programs: &Path,
     origin: &str,
-) -> anyhow::Result<String> {
+) -> anyhow::Result<Measurement> {
     let commands = options.commands(benchmark);
     let reports = commands.iter().map(|line| report(line, programs));
     let reports = reports.collect::<anyhow::Result<Vec<_>>>()?;
+
     let mut text = String::new();
     for table in benchmark.tables {
         text += &table.render(&reports)?;
@@ -186,10 +215,23 @@ fn measure(
     if let Some(peer) = reports.iter().find_map(|report| report["peer"].as_str()) {
         text += &format!("\nThe peer is {peer}.");
     }
-    Ok(format!("{text}\n\n```sh\n{}\n```\n", commands.join("\n")))
+
+    let missed_targets: Vec<_> = reports.iter().flat_map(missed_targets).collect();
+    for target in &missed_targets {
+        text += &format!("\nMissed target: {target}.");
+    }
+
+    let markdown = format!("{text}\n\n```sh\n{}\n```\n", commands.join("\n"));
+    Ok(Measurement { markdown, missed_targets })
 }
 
-/// Runs a command that prints a JSON report.
+fn missed_targets(report: &Value) -> Vec<String> {
+    let listed = report["missed_targets"].as_array().into_iter().flatten();
+    listed.filter_map(Value::as_str).map(String::from).collect()
+}
+
+/// Runs a command that prints a JSON report. The report of a failed command counts only if it lists
+/// missed targets: any other failure, such as a lost write, makes its figures meaningless.
 fn report(line: &str, programs: &Path) -> anyhow::Result<Value> {
     eprintln!("running {line}");
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -204,8 +246,11 @@ fn report(line: &str, programs: &Path) -> anyhow::Result<Value> {
     shell.env("RIG", format!("bench{}", std::process::id()));
     let output = shell.stderr(Stdio::inherit()).output()?;
     let text = String::from_utf8_lossy(&output.stdout);
-    ensure!(output.status.success(), "`{line}` failed\n{text}");
-    serde_json::from_str(&text).with_context(|| format!("cannot read the report of `{line}`"))
+
+    let report = serde_json::from_str::<Value>(&text);
+    let has_missed = report.as_ref().is_ok_and(|report| !missed_targets(report).is_empty());
+    ensure!(output.status.success() || has_missed, "`{line}` failed\n{text}");
+    report.with_context(|| format!("cannot read the report of `{line}`"))
 }
 
 fn publish(name: &str, text: &str) -> anyhow::Result<()> {
@@ -248,6 +293,40 @@ mod tests {
         for flags in ["--only deploy,nothing", "--rounds 0", "--programs", "x"] {
             assert!(parse(flags).is_err(), "{flags}");
         }
+    }
+
+    #[test]
+    fn a_missed_target_is_published_and_then_fails() {
+        const TABLES: &[table::Table] =
+            &[table::Table { rows: &[], columns: &[("MiB", "/mib", 0)] }];
+        let benchmark = |name, commands| Benchmark { name, commands, tables: TABLES };
+        let benchmarks = [
+            benchmark("large", &[r#"echo '{"mib":78,"missed_targets":["too large"]}'; exit 1"#]),
+            benchmark("good", &[r#"echo '{"mib":50,"missed_targets":[]}'"#]),
+            benchmark("broken", &[r#"echo '{"mib":1}'; exit 1"#]),
+        ];
+        let run = |benchmarks: &[Benchmark]| {
+            let mut published = String::new();
+            let result = run_each(
+                benchmarks.iter(),
+                |benchmark| measure(benchmark, &Options::default(), Path::new("/nowhere"), ""),
+                |_, text| {
+                    published += text;
+                    Ok(())
+                },
+            );
+            (published, result.unwrap_err().to_string())
+        };
+
+        let (published, error) = run(&benchmarks[..2]);
+        for expected in ["| 78 |", "Missed target: too large.", "| 50 |"] {
+            assert!(published.contains(expected), "{published}");
+        }
+        assert_eq!(error, "large missed a target: too large");
+
+        let (published, error) = run(&benchmarks[2..]);
+        assert_eq!(published, "");
+        assert!(error.ends_with("--only broken"), "{error}");
     }
 
     #[test]

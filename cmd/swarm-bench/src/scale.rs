@@ -59,14 +59,16 @@ pub(crate) struct Args {
 /// Fails if a command fails or times out, a cost grows faster than the size, or the leader changes.
 pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     let (tasks, services) = (sizes(&args.tasks)?, sizes(&args.services)?);
-    let report = Report {
+    let mut report = Report {
         rest_secs: args.rest,
         tasks: run_interleaved(args, &tasks, one_service).await?,
         services: run_interleaved(args, &services, many_services).await?,
+        missed_targets: Vec::new(),
     };
+    report.missed_targets = report.violations();
+
     stats::print(&report, format, Report::print_table)?;
-    let violations = report.violations();
-    ensure!(violations.is_empty(), "{}", violations.join("; "));
+    ensure!(report.missed_targets.is_empty(), "{}", report.missed_targets.join("; "));
     Ok(())
 }
 

@@ -6,8 +6,7 @@ use serde::Serialize;
 const GROWTH_MAX: f64 = 12.0;
 
 /// The maximum memory of a manager [`REST_SECS`] after the removal, relative to its initial memory.
-/// It is above the published target, so that a near miss is reported and only a leak fails.
-const MEMORY_AFTER_MAX: f64 = 2.0;
+const MEMORY_AFTER_MAX: f64 = 1.5;
 pub(super) const REST_SECS: u64 = 60;
 
 /// Lower CPU times are rounded up to this, because the kernel reports hundredths of a second.
@@ -47,6 +46,8 @@ pub(super) struct Report {
     pub(super) rest_secs: u64,
     pub(super) tasks: Vec<Run>,
     pub(super) services: Vec<Run>,
+    /// The violated limits, which `cargo xtask bench` publishes below the tables.
+    pub(super) missed_targets: Vec<String>,
 }
 
 impl Cost {
@@ -208,13 +209,12 @@ mod tests {
                 managers_after_mib: vec![40.0, after],
                 ..Run::default()
             };
-            let (tasks, services) = (vec![run], Vec::new());
-            let report = Report { rest_secs, tasks, services };
+            let report = Report { rest_secs, tasks: vec![run], ..Report::default() };
             report.violations()
         };
-        let kept = "a manager keeps 2.10 times its memory after 100 tasks";
-        assert_eq!(violations(60, 42.0), [kept]);
-        assert!(violations(60, 40.0).is_empty() && violations(5, 42.0).is_empty());
+        let kept = "a manager keeps 1.55 times its memory after 100 tasks";
+        assert_eq!(violations(60, 31.0), [kept]);
+        assert!(violations(60, 30.0).is_empty() && violations(5, 31.0).is_empty());
     }
 
     #[test]
