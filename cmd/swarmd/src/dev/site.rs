@@ -70,24 +70,39 @@ pub(super) async fn deploy(
         https_port: free_port()?.into(),
         ..Default::default()
     };
-    let request = pb::EnableIngressRequest { settings: Some(settings), ..Default::default() };
-    call("enable the ingress", client.ingress().enable(request)).await?;
-
+    let ingress = pb::EnableIngressRequest { settings: Some(settings), ..Default::default() };
     let request = pb::StartReleaseRequest {
         stack: STACK.to_owned(),
         local_user: std::env::var("USER").unwrap_or_default(),
         services: services(image, free_port()?),
         ..Default::default()
     };
-    let started = call("deploy the stack", client.releases().start(request)).await?;
 
-    let ended = across_elections(async || watch(client, &started).await);
+    let ended = across_elections(async || {
+        call("enable the ingress", client.ingress().enable(ingress.clone())).await?;
+        let started = start_once(client, &request).await?;
+        watch(client, &started).await
+    });
     let release = tokio::time::timeout(limit, Box::pin(ended))
         .await
         .context("it did not start in time")??;
     let is_deployed = release.state() == pb::ReleaseState::Deployed;
     anyhow::ensure!(is_deployed, "{}", release.failure);
     Ok(format!("http://{HOST}:{http_port}"))
+}
+
+/// Starts the stack's first release, or returns it if an earlier attempt lost only its response.
+async fn start_once(
+    client: &Client,
+    request: &pb::StartReleaseRequest,
+) -> Result<pb::Release, CliError> {
+    let list = pb::ListReleasesRequest { stack: request.stack.clone() };
+    let mut listed = call("list the releases", client.releases().list(list)).await?;
+    if let Some(release) = listed.releases.pop() {
+        return Ok(release);
+    }
+
+    call("deploy the stack", client.releases().start(request.clone())).await
 }
 
 /// Returns the last state of a release.
@@ -101,4 +116,52 @@ async fn watch(client: &Client, started: &pb::Release) -> Result<pb::Release, Cl
         release = next;
     }
     Ok(release)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+    use node::Start;
+
+    use super::*;
+    use crate::cli::{Cli, Command};
+    use crate::dev::nodes::{Nodes, free_address};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_repeated_submission_finds_the_first_release() {
+        let Command::Dev(args) = Cli::parse_from(["swarmd", "dev"]).command else {
+            panic!("another command");
+        };
+        let mut nodes = Nodes::new(&args).unwrap();
+        let socket = nodes.control_socket();
+        let cli = Cli::parse_from([
+            "swarmd",
+            "init",
+            "--executor=sim",
+            &format!("--listen-addr={}", free_address(0).unwrap()),
+            &format!("--state-dir={}", socket.with_file_name("state").display()),
+            &format!("--control-socket={}", socket.display()),
+        ]);
+        let Command::Init(args) = cli.command else {
+            panic!("another command");
+        };
+        let (mut manager, ..) =
+            crate::engine_api::begin(args.node, Start::Init.into()).await.unwrap();
+        manager.ready(|_| {}).await.unwrap();
+        let client = Client::connect(&socket).await.unwrap();
+
+        // The job needs no ingress.
+        let job = services("busybox:latest", 80).pop().unwrap();
+        let request = pb::StartReleaseRequest {
+            stack: STACK.to_owned(),
+            services: vec![job],
+            ..Default::default()
+        };
+        for _ in 0..2 {
+            assert_eq!(start_once(&client, &request).await.unwrap().number, 1);
+        }
+
+        manager.stop().await.unwrap();
+        nodes.stop().await.unwrap();
+    }
 }
