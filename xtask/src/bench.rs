@@ -87,7 +87,7 @@ impl Options {
 
 /// The result of a benchmark that ran to its end.
 struct Measurement {
-    /// The tables, with their caption.
+    /// The figures, with their caption.
     markdown: String,
     missed_targets: Vec<String>,
 }

@@ -46,7 +46,7 @@ pub(super) struct Report {
     pub(super) rest_secs: u64,
     pub(super) tasks: Vec<Run>,
     pub(super) services: Vec<Run>,
-    /// The violated limits, which `cargo xtask bench` publishes below the tables.
+    /// The violated limits, which `cargo xtask bench` publishes with the figures.
     pub(super) missed_targets: Vec<String>,
 }
 
