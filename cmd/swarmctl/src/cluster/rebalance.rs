@@ -24,8 +24,12 @@ const OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, Args)]
 pub(crate) struct RebalanceArgs {
     /// Preview which tasks would move and why, without moving them
-    #[arg(long, visible_alias = "dry-run", conflicts_with_all = ["detach", "timeout", "quiet"])]
+    #[arg(long, conflicts_with_all = ["detach", "timeout", "quiet"])]
     plan: bool,
+    /// Same as --plan
+    // With an alias, errors would name a flag that the user did not type.
+    #[arg(long, conflicts_with_all = ["detach", "timeout", "quiet"])]
+    dry_run: bool,
     /// Maximum number of tasks to move
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     max_moves: Option<u32>,
@@ -33,7 +37,7 @@ pub(crate) struct RebalanceArgs {
     #[arg(long, value_name = "SERVICE")]
     service: Option<String>,
     /// Stop rebalancing; moves in progress are completed
-    #[arg(long, conflicts_with_all = ["plan", "max_moves", "service"])]
+    #[arg(long, conflicts_with_all = ["plan", "dry_run", "max_moves", "service"])]
     stop: bool,
     /// Format of the plan: "json" or a Go template
     #[arg(long, value_name = "FORMAT")]
@@ -49,7 +53,7 @@ pub(super) async fn run(client: &Client, args: &RebalanceArgs) -> Result<()> {
         None => String::new(),
     };
     let request = RebalanceRequest {
-        plan_only: args.plan,
+        plan_only: args.plan || args.dry_run,
         moves_max: args.max_moves.unwrap_or(0),
         service_id,
         stop: args.stop,
@@ -61,7 +65,7 @@ pub(super) async fn run(client: &Client, args: &RebalanceArgs) -> Result<()> {
     }
 
     print(&response, args)?;
-    if args.plan || args.wait.detach || !response.in_progress {
+    if request.plan_only || args.wait.detach || !response.in_progress {
         return Ok(());
     }
 
@@ -226,6 +230,19 @@ mod tests {
                 ..<_>::default()
             }],
             ..<_>::default()
+        }
+    }
+
+    #[test]
+    fn a_conflict_names_the_flag_that_was_typed() {
+        for preview in ["--plan", "--dry-run"] {
+            for other in ["--stop", "--detach"] {
+                let command = RebalanceArgs::augment_args(clap::Command::new("rebalance"));
+                let error =
+                    command.try_get_matches_from(["rebalance", preview, other]).unwrap_err();
+                let expected = format!("'{preview}' cannot be used with '{other}");
+                assert!(error.to_string().contains(&expected), "{error}");
+            }
         }
     }
 
