@@ -168,6 +168,7 @@ impl Attachments {
         self.call_managers(DETACH_TIMEOUT, detach).await
     }
 
+    /// Locks the recent driver calls by endpoint, and drops those older than [`SETTLING_TIME`].
     fn recent(&self) -> MutexGuard<'_, HashMap<String, (EndpointEvent, Instant)>> {
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         recent.retain(|_, (_, at)| at.elapsed() < SETTLING_TIME);
@@ -193,6 +194,8 @@ impl Attachments {
         rows.await.ok()?.ok()?.pop()
     }
 
+    /// Asks the managers for an endpoint's addresses. `option` is the [`AttachmentRequest`] in
+    /// JSON.
     async fn grant(&self, endpoint: &str, option: &str) -> Result<GrantedAddress, String> {
         let unreadable = || format!("the option {option} cannot be read");
         let request: AttachmentRequest = serde_json::from_str(option).map_err(|_| unreadable())?;

@@ -69,6 +69,7 @@ pub(crate) fn facts(info: &SystemInfo, api: ApiVersion) -> EngineFacts {
         .flatten()
         .filter(|device| device.source.as_deref() == Some("cdi"));
     let has_cdi = info.cdi_spec_dirs.as_ref().is_some_and(|dirs| !dirs.is_empty());
+    // An older engine with CDI cannot list its devices, so they are unknown rather than absent.
     let is_listed = !has_cdi || api >= API_LISTS_DEVICES;
 
     EngineFacts {

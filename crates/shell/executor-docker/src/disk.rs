@@ -59,14 +59,15 @@ impl DiskMonitor {
 }
 
 async fn check(dir: String, engine: &Engine, pulled: &PulledImages, is_full: &AtomicBool) {
-    if has_less(dir.clone(), COLLECT_BELOW).await {
-        let is_short = || has_less(dir.clone(), COLLECT_UNTIL);
+    if has_less_free_space(dir.clone(), COLLECT_BELOW).await {
+        let is_short = || has_less_free_space(dir.clone(), COLLECT_UNTIL);
         pulled.collect(engine, is_short).await;
     }
-    let was = is_full.load(Ordering::Relaxed);
-    let is = has_less(dir.clone(), if was { FULL_UNTIL } else { FULL_BELOW }).await;
-    is_full.store(is, Ordering::Relaxed);
-    match (was, is) {
+    let was_full = is_full.load(Ordering::Relaxed);
+    let is_full_now =
+        has_less_free_space(dir.clone(), if was_full { FULL_UNTIL } else { FULL_BELOW }).await;
+    is_full.store(is_full_now, Ordering::Relaxed);
+    match (was_full, is_full_now) {
         (false, true) => tracing::warn!(dir, "the disk of the Docker Engine is almost full"),
         (true, false) => tracing::info!(dir, "the disk of the Docker Engine has space again"),
         _ => {}
@@ -74,7 +75,7 @@ async fn check(dir: String, engine: &Engine, pulled: &PulledImages, is_full: &At
 }
 
 /// Whether less than this percentage is free; `false` if the directory cannot be examined.
-async fn has_less(dir: String, percent: u64) -> bool {
+async fn has_less_free_space(dir: String, percent: u64) -> bool {
     let stat = tokio::task::spawn_blocking(move || statvfs(dir.as_str())).await;
     let Ok(Ok(stat)) = stat else { return false };
     let bytes = |blocks: u64| blocks.saturating_mul(stat.fragment_size());

@@ -136,6 +136,7 @@ async fn write(
         return;
     }
     let _refused = body.send(None).await;
+    // After a protocol upgrade, further input goes to the raw connection.
     if let Ok(mut writer) = writer.await {
         while let Some(CommandInput::Data(chunk)) = input.recv().await {
             let _refused = writer.write_all(&chunk).await;
@@ -143,9 +144,12 @@ async fn write(
         }
         let _closed = writer.shutdown().await;
     }
+    // Returning would end the relay, so discard input until the caller disconnects.
     while input.recv().await.is_some() {}
 }
 
+/// Forwards the response. If the engine upgrades the connection, passes its write half to
+/// `upgraded`.
 async fn read(
     mut response: Response<executor::HttpBody>,
     upgraded: oneshot::Sender<Writer>,

@@ -344,7 +344,8 @@ fn stalled(image: &str) -> ExecError {
     ExecError::retry(format!("{PULL_STALLED} {image:?} made no progress for {secs} s; retrying"))
 }
 
-/// The engine reports the status of a registry only as text.
+/// Converts a registry's error, which is temporary if the registry is overloaded or failing. The
+/// engine reports the registry's status only as text.
 fn refused(image: &str, why: String) -> ExecError {
     if REGISTRY_BUSY.iter().any(|words| why.contains(words)) {
         ExecError::retry(format!("{PULL_FAILED} {image:?}; retrying: {why}"))

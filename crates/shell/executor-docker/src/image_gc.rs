@@ -156,6 +156,7 @@ impl PulledImages {
 fn record(images: &mut Vec<Image>, new: Image, is_by_tag: bool) {
     let position = images.iter().position(|image| image.id == new.id);
     let known = position.map(|index| images.remove(index).tags).unwrap_or_default();
+    // A pull by tag accounts for one new tag, and a pull by digest for none.
     if new.tags.difference(&known).count() <= usize::from(is_by_tag) {
         images.push(new);
     }

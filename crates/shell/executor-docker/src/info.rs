@@ -75,6 +75,7 @@ fn fetch(engine: Engine) -> Call {
     call.map(move |response| response.unwrap_or_else(aborted)).boxed().shared()
 }
 
+/// Waits for [`SLOW_RESPONSE_THRESHOLD`], and then returns `last` if the engine answers a ping.
 async fn if_alive(engine: &Engine, last: Option<Arc<SystemInfo>>) -> Option<Arc<SystemInfo>> {
     let last = last?;
     sleep(SLOW_RESPONSE_THRESHOLD).await;

@@ -148,6 +148,7 @@ impl Lifecycle {
         self.info.last()
     }
 
+    /// Returns the engine's `/info`, and updates the settings that are derived from it.
     pub(crate) async fn info(&self) -> Result<SystemInfo, ExecError> {
         let info = Arc::unwrap_or_clone(self.info.get(&self.engine).await?);
         let has_selinux = describe::has_selinux(&info);
@@ -224,6 +225,7 @@ impl Lifecycle {
         }
     }
 
+    /// Writes the task's secrets and configs, or fails if the engine could not read them.
     fn check_files(&self, run: &TaskRun) -> Result<(), ExecError> {
         let is_unreadable = self.is_rootless.load(Ordering::Relaxed) && geteuid().is_root();
         if is_unreadable && !run.files.is_empty() {
@@ -401,6 +403,7 @@ impl Lifecycle {
         }
     }
 
+    /// Runs [`Self::start_once`] under the task's operation lock, even if the caller is dropped.
     async fn start_exclusively(self: &Arc<Self>, run: &TaskRun) -> Result<bool, ExecError> {
         let (this, run) = (Arc::clone(self), run.clone());
         let entry = self.tasks.entry(run.id());

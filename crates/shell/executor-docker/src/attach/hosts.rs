@@ -63,6 +63,7 @@ impl HostsFiles {
 
     /// Edits the file in place, because it is bind-mounted.
     fn edit(&self, container: &str, change: impl FnOnce(&str) -> String) {
+        // The ID becomes part of a path, so it must not contain separators or dots.
         let is_id = container.bytes().all(|byte| byte.is_ascii_hexdigit());
         if !is_id {
             return;

@@ -134,6 +134,7 @@ impl Proxy {
         Ok(response.map(|body| body.map_err(io::Error::other).boxed_unsync()))
     }
 
+    /// Forwards a request whose body has already been read, and possibly rewritten.
     async fn resend(&self, mut head: Parts, body: Bytes) -> Result<Response, ProxyError> {
         let body = sized(&mut head.headers, body);
         Ok(self.send_unchanged(Request::from_parts(head, body)).await?)
@@ -436,6 +437,7 @@ fn parse(bytes: &[u8]) -> Value {
     serde_json::from_slice(bytes).unwrap_or_default()
 }
 
+/// Returns `bytes` as a body, and updates the headers to state its length.
 fn sized(headers: &mut HeaderMap, bytes: Bytes) -> HttpBody {
     headers.remove(TRANSFER_ENCODING);
     headers.insert(CONTENT_LENGTH, bytes.len().into());

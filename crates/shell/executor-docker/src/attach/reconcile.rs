@@ -108,6 +108,7 @@ async fn handle_event(proxy: &Proxy, networks: &Networks, event: EventMessage) {
     }
 }
 
+/// Returns the attachments that the managers have recorded for this node.
 fn recorded(attached: &NodeNetworks) -> Names {
     let all = attached.networks.values().flat_map(|d| d.entries().values());
     let own = all.filter(|entry| entry.node == attached.node && entry.is_attachment());

@@ -23,12 +23,14 @@ fn servers(container: &Value) -> Vec<String> {
         .filter_map(|(_, endpoint)| rewrite::attachment_request(endpoint));
     let mut servers: Vec<_> = requests.map(|request| request.resolver).collect();
     match rewrite::added_servers(container).first() {
+        // The embedded server already forwards to a network that is still connected.
         Some(first) if servers.iter().any(|server| server == first) => servers.clear(),
         // The engine would wait for a server that is now unreachable.
         Some(_) => {
             servers.truncate(1);
             servers.extend(texts(&container["HostConfig"]["Dns"]).into_iter().nth(1));
         }
+        // The container was created without a cluster network. One cluster server is enough.
         None => servers.truncate(1),
     }
     servers.push(EMBEDDED_DNS.to_owned());

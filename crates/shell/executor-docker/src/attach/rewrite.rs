@@ -136,6 +136,7 @@ pub(super) fn with_engine_options(requested: &Value, created: &Value) -> Value {
     requested
 }
 
+/// Returns the address of a network's DNS server, which is its gateway.
 fn resolver(network: &Network) -> String {
     let subnet = network.subnet();
     subnet.map(|s| s.gateway.clone()).unwrap_or_default()
@@ -281,9 +282,9 @@ fn restore_endpoint_view(endpoint: &mut Value, is_new: bool) {
     };
     remove(endpoint.get_mut("DriverOpts"), ATTACHMENT_OPTION);
     let mut aliases = request.aliases;
-    let mut engine_name = texts(&endpoint["Aliases"]);
-    engine_name.retain(|alias| !is_new && !aliases.contains(alias));
-    aliases.extend(engine_name);
+    let mut engine_aliases = texts(&endpoint["Aliases"]);
+    engine_aliases.retain(|alias| !is_new && !aliases.contains(alias));
+    aliases.extend(engine_aliases);
     endpoint["Aliases"] = aliases.into();
     if let Some(address) = request.address {
         endpoint["IPAMConfig"] = json!({"IPv4Address": address});

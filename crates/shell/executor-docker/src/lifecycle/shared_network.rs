@@ -3,6 +3,8 @@
 //! A member never has a network of its own, and never outlives the container that it has joined.
 //! It is stopped before its owner, because a VPN client removes its tunnel when it is asked to
 //! stop. All of this works without a manager.
+//!
+//! The *owner* is the task that shares its namespace, and a *member* is a task that joins it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -175,6 +177,7 @@ impl Lifecycle {
         let _killed_or_late = timeout(KILL_TIMEOUT, kills).await;
     }
 
+    /// Marks an owner as stopping, so that no new member joins it. Returns its current members.
     fn close(&self, owner: TaskId) -> Vec<(TaskId, Arc<Entry>)> {
         let entry = self.tasks.entry(owner);
         entry.observed().is_stopping = true;

@@ -140,8 +140,9 @@ fn bind_text(mount: &Mount) -> String {
     }
 }
 
-/// Leaves the default to the engine. That is `rprivate`, except for a source that contains the
-/// engine's own directory or lies inside it, where the engine rejects `rprivate` and uses `rslave`.
+/// Converts a bind's propagation, and leaves the default to the engine. That is `rprivate`, except
+/// for a source that contains the engine's own directory or lies inside it, where the engine
+/// rejects `rprivate` and uses `rslave`.
 fn propagation(bind: &BindOptions) -> Option<MountBindOptionsPropagationEnum> {
     match bind.propagation {
         Propagation::Rprivate => None,

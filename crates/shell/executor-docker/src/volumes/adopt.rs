@@ -102,6 +102,7 @@ fn sync_parent(path: &Path) -> io::Result<()> {
 
 fn exchange(other: &Path, data: &Path) -> io::Result<()> {
     match (is_empty(other)?, is_empty(data)?) {
+        // The data is already in place, as after an earlier request.
         (true, false) => Ok(()),
         (false, false) => Err(io::Error::other("both volumes have data")),
         // An empty directory is exchanged too, for its owner and mode.

@@ -2,6 +2,10 @@
 //!
 //! Otherwise the engine would give the container an empty directory, or create an unreplicated
 //! volume.
+//!
+//! A replicated volume's data is in a *mirror*, a file system that two nodes keep in sync. The
+//! engine's volume is *guarded* once it is marked as belonging to a mirror, and *bound* while the
+//! mirror's data is mounted on it.
 
 use std::path::Path;
 use std::time::Duration;

@@ -30,6 +30,7 @@ async fn blocking<T: Send + 'static>(
 ) -> Result<T, ExecError> {
     let failed = |why: String| ExecError::retry(format!("cannot read a host path: {why}"));
     let permit = LOOKUPS.acquire().await.map_err(|e| failed(e.to_string()))?;
+    // The thread holds the permit until the work ends, even if the caller has been dropped.
     let done = tokio::task::spawn_blocking(move || (work(), permit).0).await;
     done.map_err(|error| failed(error.to_string()))
 }

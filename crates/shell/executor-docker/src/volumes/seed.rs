@@ -83,6 +83,7 @@ impl Seeder {
         Ok(())
     }
 
+    /// Locks one volume for seeding.
     async fn turn(&self, volume: &str) -> OwnedMutexGuard<()> {
         let lock = {
             let mut locks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -108,6 +109,7 @@ fn content(run: &TaskRun, mount: &Mount) -> Result<Option<Content>, ExecError> {
     };
 
     Ok(Some(match (seed::parts(mount), label(mount, OWNER_LABEL)) {
+        // Zero parts means that the managers store the archive. A ticket holds its blob and key.
         (Some(0), _) => {
             let ticket = Ticket::from_bytes(secret(seed::ticket_target(volume))?.expose());
             Content::Stored(ticket.ok_or_else(|| invalid("its ticket is damaged".to_owned()))?)
@@ -231,6 +233,7 @@ impl Vacant {
         work: impl FnOnce(&Path, IdOffset) -> io::Result<()> + Send + 'static,
     ) -> JoinHandle<io::Result<()>> {
         spawn_blocking(move || {
+            // Capture all of `self`, so that the volume stays locked until the work ends.
             let held = self;
             work(&held.data, held.offset)
         })

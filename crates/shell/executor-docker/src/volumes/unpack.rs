@@ -51,6 +51,7 @@ pub(super) fn own_once(data: &Path, owner: Owner, offset: IdOffset) -> io::Resul
     })
 }
 
+/// Runs `fill` if the volume is empty and was never seeded, and then marks it as seeded.
 fn once(data: &Path, fill: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     let beside = data.parent().ok_or(io::ErrorKind::NotFound)?;
     if is_done(data)? {

@@ -122,7 +122,7 @@ impl Written {
     /// Whether a container can write to the volume. A mount of a system path above it does not
     /// count, because tools that manage a machine mount `/`.
     fn is_written_by(&self, container: &ContainerSummary) -> bool {
-        let is_it = |mount: &MountPoint| {
+        let mounts_this_volume = |mount: &MountPoint| {
             let source = mount.source.as_deref().filter(|s| s.starts_with('/'));
             let overlaps = |(path, source)| {
                 contains(path, source) || (contains(source, path) && !is_system(source))
@@ -131,7 +131,7 @@ impl Written {
                 || self.path.as_deref().zip(source).is_some_and(overlaps)
         };
         let mut mounts = container.mounts.iter().flatten();
-        mounts.any(|mount| mount.rw == Some(true) && is_it(mount))
+        mounts.any(|mount| mount.rw == Some(true) && mounts_this_volume(mount))
     }
 }
 
