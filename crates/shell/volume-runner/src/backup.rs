@@ -57,6 +57,7 @@ pub(crate) async fn run(
     let _repository = job.turn(Resource::Repository(address), id).await?;
     let restic = job.restic(journal)?;
     let source = job.source().await?;
+    // If the repository has to be created although an earlier backup exists, it was lost.
     let was_lost = restic.create(false).await? && job.order.has_predecessor;
 
     // Capture the data. A snapshot needs disk space for a copy, so it waits for its turn.

@@ -3,6 +3,9 @@
 //! Such a path is exchanged with a spare like the directory of any volume. The spare must be on the
 //! path's file system, so it is a host path too. A path that is a file travels as the only entry of
 //! a directory.
+//!
+//! A *spare* is the temporary volume that receives restored or moved data. A *record* is the
+//! engine's volume that stands for a host path.
 
 mod layout;
 mod live;
@@ -213,6 +216,7 @@ impl<'a> HostPaths<'a> {
             let paths = self.declared_path(name).zip(self.declared_path(other));
             paths.is_some_and(|(inner, outer)| {
                 let is_same = host_path::contains(inner, outer);
+                // Of two volumes with the same path, the one whose name sorts first is copied.
                 host_path::contains(outer, inner) && (!is_same || other < name)
             })
         };

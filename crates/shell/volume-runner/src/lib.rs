@@ -5,6 +5,9 @@
 //!
 //! An operation outlives sessions, and continues after a restart of the daemon. Each change that
 //! may have to be undone is recorded in a journal first.
+//!
+//! An *order* is the leader's description of an operation, and a *job* executes it on this node. A
+//! *spare* is a temporary volume that receives data, and is then exchanged with the real volume.
 
 mod backup;
 mod disk;

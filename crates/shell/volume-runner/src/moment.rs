@@ -72,6 +72,7 @@ impl Seat {
     async fn gather(self, part: Part) -> Vec<Part> {
         let group = self.group.clone();
         group.arrived.lock().await.push(part);
+        // Giving up the seat marks this job as arrived. The channel closes with the last seat.
         drop(self);
         group.missing.closed().await;
         let mut parts = std::mem::take(&mut *group.arrived.lock().await);

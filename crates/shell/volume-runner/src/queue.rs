@@ -46,9 +46,9 @@ impl Queue {
     /// Joins the queue at its end, or beside the rest of the entry's group.
     pub(crate) fn join(&self, entry: Entry) -> Ticket<'_> {
         let is_peer = |e: &Entry| e.resource == entry.resource && e.group == entry.group;
-        self.0.send_modify(|all| {
-            let at = all.iter().rposition(is_peer).map_or(all.len(), |at| at + 1);
-            all.insert(at, entry.clone());
+        self.0.send_modify(|entries| {
+            let index = entries.iter().rposition(is_peer).map_or(entries.len(), |index| index + 1);
+            entries.insert(index, entry.clone());
         });
         Ticket { queue: self, entry }
     }
@@ -63,19 +63,19 @@ impl Ticket<'_> {
     /// Waits until it is this ticket's turn.
     pub(crate) async fn admitted(&self) {
         let mut changes = self.queue.0.subscribe();
-        let admitted = changes.wait_for(|all| self.blocker_in(all).is_none());
+        let admitted = changes.wait_for(|entries| self.blocker_in(entries).is_none());
         let _the_queue_outlives_it = admitted.await.is_ok();
     }
 
-    fn blocker_in<'e>(&self, all: &'e [Entry]) -> Option<&'e String> {
-        let first = all.iter().find(|e| e.resource == self.entry.resource)?;
+    fn blocker_in<'e>(&self, entries: &'e [Entry]) -> Option<&'e String> {
+        let first = entries.iter().find(|e| e.resource == self.entry.resource)?;
         (first.group != self.entry.group).then_some(&first.job)
     }
 }
 
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
-        (self.queue.0).send_modify(|all| all.retain(|entry| *entry != self.entry));
+        (self.queue.0).send_modify(|entries| entries.retain(|entry| *entry != self.entry));
     }
 }
 

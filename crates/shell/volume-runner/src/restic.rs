@@ -99,7 +99,8 @@ struct Summary {
 }
 
 impl Restic<'_> {
-    /// Checks the program and the location. Returns whether the repository exists.
+    /// Checks the program and the location. Returns whether the repository exists. `is_check` is
+    /// set for the test of a target, whose directory need not hold a repository yet.
     pub(crate) async fn probe(&self, is_check: bool) -> Result<bool> {
         let version = self.run(self.command(&["version"]), true).await?.ok()?;
         check_version(&String::from_utf8_lossy(&version))?;
@@ -250,7 +251,8 @@ impl Restic<'_> {
         self.run(again, false).await
     }
 
-    /// Runs a command that may write to the repository.
+    /// Runs a command that may write to the repository. With `is_probe`, its time and its retries
+    /// are limited.
     async fn run(&self, command: Command, is_probe: bool) -> Result<Exit> {
         self.run_with(command, is_probe, self.repository_directories()).await
     }
@@ -276,6 +278,7 @@ impl Restic<'_> {
         let temporary = std::env::var_os("TMPDIR").filter(|directory| !directory.is_empty());
         writable.push(temporary.map_or_else(|| "/tmp".into(), PathBuf::from));
 
+        // restic inherits the journal's lock as its standard input, and holds it until it exits.
         command.stdin(self.lock.try_clone().cannot("start restic")?);
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         let (mut child, _group) = match sandbox::spawn(command, &Writable::Below(writable)) {

@@ -21,8 +21,10 @@ pub(crate) async fn apply_retention(
 }
 
 /// Fails if the retention could delete a snapshot with data in favor of empty ones.
-fn check_not_emptied(all: &[Snapshot], own: &str) -> Result<()> {
-    let has_data = |one: &&Snapshot| one.origin == own && one.is_scheduled && one.bytes > 0;
+fn check_not_emptied(all: &[Snapshot], origin: &str) -> Result<()> {
+    let has_data = |snapshot: &&Snapshot| {
+        snapshot.origin == origin && snapshot.is_scheduled && snapshot.bytes > 0
+    };
     match all.iter().rfind(has_data) {
         Some(last) => Err(format!(
             "the volume is empty, but snapshot {:.8} has {} bytes",

@@ -236,6 +236,7 @@ impl Copier {
         copy_metadata(&pooled, &pooled.symlink_metadata()?, copy)
     }
 
+    /// Fails if the job is canceled, the tree is too deep, or the deadline has passed.
     fn check(&self, depth: usize) -> io::Result<()> {
         if self.cancel.is_cancelled() {
             return Err(io::Error::other(CANCELED));

@@ -22,6 +22,8 @@ pub(crate) fn choose(all: Vec<Snapshot>, prefix: &str, own: &str) -> Result<Snap
     }
 }
 
+/// Returns the newest snapshot, preferring the volume's own claim, then snapshots with data, then
+/// its current origin. Fails if a snapshot of another origin may be the right one instead.
 fn newest<'a>(snapshots: &'a [Snapshot], current_origin: &str) -> Result<&'a Snapshot> {
     // Of equal snapshots, `max_by_key` returns the last.
     let rank = |snapshot: &&Snapshot| {

@@ -161,6 +161,7 @@ pub(super) fn work_directory(path: &Path, mounts: &MountTable) -> Result<PathBuf
     }
 }
 
+/// Whether a path has the form `…/.swarmd/NAME/_data`, which is where spare volumes are created.
 fn is_spare(path: &Path) -> bool {
     let work = path.ancestors().nth(2);
     path.ends_with(DATA) && work.is_some_and(|dir| dir.ends_with(WORK_DIRECTORY))

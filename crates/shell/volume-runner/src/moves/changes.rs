@@ -141,6 +141,8 @@ impl Walk<'_> {
         self.list.write_all(b"\0")
     }
 
+    /// Adds an entry to the fingerprint and the totals. Hard links share the disk usage of their
+    /// file.
     fn count(&mut self, name: &Path, meta: &Metadata) {
         let entry = hash((name, meta.ino(), meta.len(), meta.ctime(), meta.ctime_nsec()));
         let found = &mut self.found;

@@ -80,6 +80,7 @@ impl Link {
         self.incoming.message().await.ok().flatten()
     }
 
+    /// Acknowledges a step with an empty frame. If that is lost, the source repeats its request.
     pub(super) async fn confirm(&self) {
         let _the_source_asks_again = self.outgoing.send(TransferFrame::default()).await;
     }

@@ -130,6 +130,7 @@ async fn serve(job: &Job, work: &Path, spares: &BTreeMap<&str, PathBuf>) -> Resu
             Step::Flush => {
                 sync(spares).await?;
                 link.confirm().await;
+                // Keep the stream open until the source has read the confirmation and closed it.
                 link.next().await;
             }
             Step::Commit if begun.len() == spares.len() => break,

@@ -177,6 +177,7 @@ impl Sender<'_> {
             for volume in &mut *volumes {
                 self.pass(volume).await?;
             }
+            // Repeat the request until the destination confirms that it has synced its disk.
             while self.request_step(step(Step::Flush)).await?.next().await.is_none() {}
             if began.elapsed() < SHORT_PASS {
                 break;
