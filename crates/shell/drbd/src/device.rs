@@ -236,7 +236,8 @@ impl Drbd {
         setup(programs, &[&args[..], &DISK_OPTIONS].concat()).await
     }
 
-    /// `drbdsetup` takes the secret only as an argument, and so does `drbdadm` when it calls that.
+    /// Connects to the peer. The secret is on the command line, because `drbdsetup` accepts it in
+    /// no other way, even through `drbdadm`.
     pub(crate) async fn connect(
         &self,
         programs: &Programs,
@@ -280,6 +281,7 @@ impl Drbd {
         Ok(())
     }
 
+    /// Declares two new copies to be in sync without a resync, since both read as zeros.
     pub(crate) async fn initialize(&self, programs: &Programs) -> Result<()> {
         (self.command(programs, "new-current-uuid", &["--clear-bitmap"])).await
     }
@@ -293,7 +295,7 @@ impl Drbd {
         self.command(programs, "secondary", &[]).await
     }
 
-    /// Without a disk and a peer, all further I/O fails.
+    /// Releases frozen I/O by detaching the disk. Without a disk and a peer, all further I/O fails.
     pub(crate) async fn unfreeze(&self, programs: &Programs) -> Result<()> {
         if (self.status()?).is_some_and(|status| status.device.disk != DiskState::Diskless) {
             self.command(programs, "detach", &["--force"]).await?;
@@ -301,7 +303,7 @@ impl Drbd {
         self.command(programs, "resume-io", &[]).await
     }
 
-    /// The new space needs no resync, because it reads as zeros on both nodes.
+    /// Grows the device. The new space needs no resync, because it reads as zeros on both nodes.
     pub(crate) async fn resize(&self, programs: &Programs) -> Result<()> {
         self.await_answer().await?;
         self.command(programs, "resize", &["--assume-clean"]).await

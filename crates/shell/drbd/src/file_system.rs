@@ -64,8 +64,8 @@ impl FileSystem {
         self.remove_mount_point()
     }
 
-    /// This also removes the copies of the mount in other namespaces, for example in a container
-    /// that binds `/run`. They would keep the device open.
+    /// Removes the mount point, and with it the copies of the mount in other namespaces, such as
+    /// that of a container that binds `/run`. They would keep the device open.
     pub(crate) fn remove_mount_point(&self) -> Result<()> {
         let removed = files::if_present(fs::remove_dir(&self.mount_point));
         removed.map(drop).cannot("remove", &self.mount_point)

@@ -1,4 +1,8 @@
 //! The loop of one mirror: admit the order, observe, report, and run the next steps.
+//!
+//! An *order* carries the leader's spec for the mirror, whose versions are numbered by *terms*.
+//! Steps run in two *lanes*. Control steps, mostly DRBD commands, are awaited in the loop. Work
+//! steps, such as mounting or copying, run in the background, one at a time.
 
 mod lane;
 #[cfg(test)]
@@ -160,6 +164,7 @@ impl Follower {
         is_stored
     }
 
+    /// Revokes the previous term's permits, stores the new spec, and cancels any running work.
     async fn begin_term(&mut self, spec: &MirrorSpec) -> Result<()> {
         self.host.revoke_permits().await?;
 
@@ -218,6 +223,8 @@ impl Follower {
         observed
     }
 
+    /// Records the result of an online verification once it ends. If the copies are no longer in
+    /// sync, the verification counts as not started.
     fn watch_comparison(&mut self, facts: &Facts) {
         if !self.term.is_verify_started || self.term.differing_bytes.is_some() {
             return;
@@ -229,6 +236,7 @@ impl Follower {
         }
     }
 
+    /// Combines the machine's facts and the stored record into the input of the lifecycle rules.
     fn interpret(&self, stored: &Stored, facts: &Facts) -> Observed {
         let spec = &stored.spec;
         let keeps_copy = spec.phase != MirrorPhase::Deleting && spec.involves(self.node);

@@ -127,7 +127,8 @@ enum Action {
     Work(Work),
 }
 
-/// A primary steps down while it is connected, so that its standby stays current.
+/// Returns the next step of the release, or `None` when it is complete. A primary steps down while
+/// it is connected, so that its standby stays current.
 fn next(facts: &Facts, are_users_killed: bool) -> Option<Action> {
     let Some(device) = facts.status.map(|status| status.device) else {
         let guarded = facts.volumes.keys().next();

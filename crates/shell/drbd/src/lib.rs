@@ -15,6 +15,10 @@
 //! | `containers` | finds and kills the containers that use a mirror |
 //! | `layout`, `record` | the node's directories, and what it stores about a copy |
 //! | `support`, `leave` | whether the node can replicate, and what remains when it leaves |
+//!
+//! A *mirror* is a DRBD device with a file system that holds replicated volumes. Its primary and
+//! its standby each keep a *copy*. An *order* carries the mirror's spec, and a *term* numbers the
+//! versions of that spec. See `design/replicated-volumes.md`.
 
 mod backing;
 mod containers;

@@ -116,7 +116,7 @@ impl Session {
     }
 }
 
-/// A mirror whose order cannot be understood stays as it is.
+/// Returns the valid orders for this cluster. A mirror whose order is dropped stays as it is.
 fn valid_orders(message: MirrorOrders, cluster: ClusterId) -> Orders {
     if message.cluster_id != cluster.to_string() {
         return Orders::new();

@@ -109,8 +109,8 @@ pub(crate) fn nearest_existing(dir: &Path) -> &Path {
 pub(crate) fn check_file_system(dir: &Path) -> Result<()> {
     let found = rustix::fs::statfs(nearest_existing(dir)).cannot("read", dir)?;
     // The type of the field depends on the platform.
-    let is_it = |(magic, _): &&(u32, &str)| i128::from(found.f_type) as u32 == *magic;
-    UNSUITABLE.iter().find(is_it).map_or(Ok(()), |(_, name)| {
+    let has_same_magic = |(magic, _): &&(u32, &str)| i128::from(found.f_type) as u32 == *magic;
+    UNSUITABLE.iter().find(has_same_magic).map_or(Ok(()), |(_, name)| {
         let dir = dir.display();
         Err(format!(
             "{dir} is on {name}, which cannot reserve space for a copy\nhint: mount ext4 or XFS \

@@ -2,6 +2,10 @@
 //!
 //! The copy's directory has a link `guards/NAME` to the home directory of each guarded volume, so
 //! that the volume can be observed without the engine. The link is created first and removed last.
+//!
+//! A *guarded* volume has a marker that names its mirror, and an empty, immutable data directory.
+//! It is *covered* while anything is mounted on that directory, and *bound* if that is the mirror's
+//! data. Its *home* is the parent of the data directory.
 
 mod convert;
 #[cfg(test)]

@@ -17,10 +17,12 @@ const REGISTRY: &str = "/var/run/drbd";
 
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// The two permits of `design/replicated-volumes.md`.
+/// A file whose existence lets a handler proceed. See `design/replicated-volumes.md`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Permit {
+    /// The primary may write without its peer.
     Write,
+    /// One resync may overwrite this copy. The handler consumes the permit.
     Resync,
 }
 

@@ -66,7 +66,9 @@ fn parse_device(line: &str, details: &str) -> Option<Status> {
         link: link_state(connection)?,
         disk: disk_state(disk)?,
         peer_disk: disk_state(peer_disk)?,
+        // The first flag is `s` while I/O is suspended, and `r` while it runs.
         is_frozen: either(flags, "s", "r")?,
+        // Round down to steps of 5%, so that the report changes less often.
         percent: percent(details).map_or(0, |percent| percent.min(100) / 5 * 5),
     };
 
@@ -78,6 +80,7 @@ fn parse_device(line: &str, details: &str) -> Option<Status> {
     })
 }
 
+/// Returns `true` if `word` starts with `yes`, `false` if it starts with `no`, and else `None`.
 fn either(word: &str, yes: &str, no: &str) -> Option<bool> {
     let is_yes = word.starts_with(yes);
     (is_yes || word.starts_with(no)).then_some(is_yes)

@@ -1,4 +1,6 @@
 //! Spaces the repetitions of a step, and remembers why it has failed.
+//!
+//! A *lane* is a sequence of steps of one mirror that run one at a time.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -26,7 +28,8 @@ impl<S: Debug + PartialEq> Lane<S> {
         Self { mirror, last: None, repetitions: 0, error: String::new() }
     }
 
-    /// Even a step that has succeeded is delayed, in case it has not had its effect.
+    /// Returns whether a step may run now. Only a repetition of the last step is delayed, even
+    /// after a success, in case that has not had its effect.
     pub(super) fn is_due(&self, step: &S) -> bool {
         let is_delayed = |(last, until): &(S, Instant)| last == step && Instant::now() < *until;
         !self.last.as_ref().is_some_and(is_delayed)
