@@ -102,6 +102,8 @@ pub async fn dial(address: (String, u16), pinned: Sha256) -> io::Result<TlsStrea
     })
 }
 
+/// Accepts a server only if its certificate was issued by the CA whose fingerprint is `pinned`. The
+/// server must send that CA's certificate in its chain.
 #[derive(Debug)]
 struct Pinned {
     pinned: Sha256,

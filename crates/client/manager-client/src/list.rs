@@ -97,7 +97,7 @@ pub async fn first_task<R: Ord>(
     service_id: &str,
     rank: impl Fn(&Task) -> Option<R>,
 ) -> Result<Option<Task>> {
-    let own = Filters { service_ids: vec![service_id.to_owned()], ..Filters::default() };
+    let of_service = Filters { service_ids: vec![service_id.to_owned()], ..Filters::default() };
     let mut first: Option<(R, Task)> = None;
     let compare = |task: Task| {
         let is_first = |rank: &R| first.as_ref().is_none_or(|(lowest, _)| rank < lowest);
@@ -105,7 +105,8 @@ pub async fn first_task<R: Ord>(
             first = Some((rank, task));
         }
     };
-    each_task(client, &own, true, compare).await?;
+    let omits_specs = true;
+    each_task(client, &of_service, omits_specs, compare).await?;
     Ok(first.map(|(_, task)| task))
 }
 

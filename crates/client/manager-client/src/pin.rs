@@ -44,6 +44,7 @@ impl Pinned {
         let task = spec.task.get_or_insert_default();
         container_mut(task)?.image.clone_from(&self.image);
         match &self.platforms {
+            // Do not create a placement only to hold an empty list, which would change the spec.
             Some(known) if !known.is_empty() || task.placement.is_some() => {
                 task.placement.get_or_insert_default().platforms.clone_from(known);
             }

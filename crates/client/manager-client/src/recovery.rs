@@ -1,4 +1,7 @@
 //! The steps of recovering a lost node's volumes, and the words that describe its plan.
+//!
+//! The leader's plan divides the node's volumes into *groups*, each of which is recovered together
+//! on one destination. A *target* is a location that stores backups.
 
 use types::Timestamp;
 use wire::swarm::v1::recovered_volume::Source;

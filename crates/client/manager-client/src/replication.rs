@@ -1,4 +1,6 @@
 //! Replicated volumes: listing them, the words for their state, and waiting for a new primary.
+//!
+//! A *group* is a set of volumes that are replicated together, from a primary to a standby node.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

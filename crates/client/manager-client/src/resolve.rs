@@ -53,6 +53,8 @@ pub fn choose<T: Named>(wanted: &str, found: Vec<T>) -> Result<T> {
     chosen.ok_or_else(|| CliError::NoSuch { kind: T::KIND, wanted: wanted.to_owned() })
 }
 
+// Defines a function that lists objects by name and by ID prefix, and chooses the best match.
+// `$field` is the list in the response, and `$unset` an extra request field that stays `None`.
 macro_rules! lookup {
     (
         $(#[$doc:meta])* $name:ident, $type:ty, $list:ident, $request:ident, $filters:ident,
@@ -137,6 +139,7 @@ pub async fn task(client: &Client, wanted: &str) -> Result<api::Task> {
     match wanted.split_once('.') {
         Some((name, slot)) if !slot.contains('.') => newest_of_slot(client, name, slot).await,
         _ => {
+            // A full task name, `SERVICE.SLOT.ID`, ends with the ID.
             let id = wanted.rsplit('.').next().unwrap_or(wanted);
             let filters =
                 TaskFilters { id_prefixes: vec![id.to_owned()], ..TaskFilters::default() };

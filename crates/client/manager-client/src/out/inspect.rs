@@ -35,7 +35,7 @@ pub fn print(found: Vec<Result<Value>>, args: &InspectArgs) -> Result<()> {
     combine_errors(missing)
 }
 
-/// Combines several errors into one.
+/// Combines several errors into one, which is [`CliError::NotConverged`] only if all of them are.
 ///
 /// # Errors
 /// Fails unless `errors` is empty.

@@ -1,4 +1,6 @@
 //! Decides when a service has converged. The caller supplies the elapsed time.
+//!
+//! A service has converged once it has stayed in its desired state for its *monitor period*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -154,6 +156,7 @@ impl Convergence {
 /// database is up, so this waits for services that are still starting, then allows a few more
 /// attempts.
 pub(super) fn crash_loop(all: &mut [Convergence]) -> Option<String> {
+    // Cap the counts at half the limit, so that attempts remain once all services are up.
     if all.iter().any(Convergence::is_coming_up) {
         for seen in all.iter_mut().flat_map(|w| w.attempts.values_mut()) {
             while seen.len() > EXITS_MAX / 2 {

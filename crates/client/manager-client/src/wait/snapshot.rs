@@ -16,6 +16,7 @@ async fn read(client: &Client, name: &str) -> Option<Convergence> {
     let mut cluster = client.cluster();
     let opened = call("look at the service", cluster.watch_service(request)).await;
     let progress = opened.ok()?.message().await.ok()??;
+    // With version 0, the report is accepted whichever version it describes.
     let mut watched = Convergence::new(Target { version: 0, ..target });
     watched.take(progress, Duration::ZERO);
     Some(watched)
@@ -35,6 +36,7 @@ pub async fn timeout_message(client: &Client, names: &[&str], timeout: Duration)
     for name in names {
         all.extend(read(client, name).await);
     }
+    // The message lists only services without a verdict, and must name all of these.
     all.iter_mut().for_each(|watched| watched.verdict = None);
     view::timeout_message(&all, timeout)
 }

@@ -129,7 +129,8 @@ pub fn interrupted_message(names: &[&str]) -> String {
     )
 }
 
-/// Forwards the progress of one service, reconnecting as needed.
+/// Forwards the progress of one service, reconnecting as needed. Each report carries `at`, the
+/// service's position in the caller's list.
 pub async fn read(client: Client, id: String, at: usize, updates: mpsc::Sender<ProgressReport>) {
     let mut contact = Instant::now();
     loop {
