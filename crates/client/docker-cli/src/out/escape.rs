@@ -38,6 +38,7 @@ pub fn coloured(text: &str) -> String {
 /// Escapes all strings and keys in a JSON value.
 pub(super) fn value(given: Value, escape: fn(&str) -> String) -> Value {
     let key = |key: String| {
+        // Keys of unprinted fields keep their marker, so that those fields stay hidden.
         if key.starts_with(&super::object::unprinted("")) { key } else { escape(&key) }
     };
     match given {

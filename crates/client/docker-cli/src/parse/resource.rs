@@ -69,6 +69,7 @@ pub fn ulimit(text: &str) -> Result<Ulimit> {
     let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
     let soft: i64 = soft.parse().map_err(|_| EXPECTED)?;
     let hard: i64 = hard.parse().map_err(|_| EXPECTED)?;
+    // -1 means unlimited.
     if hard != -1 && (soft > hard || soft == -1) {
         return Err("the soft limit exceeds the hard one".into());
     }

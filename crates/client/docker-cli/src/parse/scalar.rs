@@ -84,6 +84,7 @@ pub fn cpus(text: &str) -> Result<i64> {
     if part.len() > 9 {
         return Err("a core is divided into billionths at most".into());
     }
+    // The leading zero allows `.5`. Padding the fraction to nine digits gives billionths.
     let whole: i64 = format!("0{whole}").parse().map_err(|_| EXPECTED)?;
     let part: i64 = format!("{part:0<9}").parse().map_err(|_| EXPECTED)?;
     let nano = whole.checked_mul(1_000_000_000).and_then(|n| n.checked_add(part));

@@ -34,6 +34,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
     match text.split_once('\0') {
         Some((before, _)) => Err(not_text(before.as_bytes())),
         None if text.contains('\n') => Ok(text),
+        // Without any line feed, carriage returns are the line endings.
         None => Ok(text.replace('\r', "\n")),
     }
 }

@@ -21,6 +21,7 @@ pub fn split(text: &str) -> Result<Vec<String>, String> {
             (c, Some(_)) => word.get_or_insert_default().push(c),
             ('#', None) if word.is_none() => drop(chars.find(|c| *c == '\n')),
             ('"' | '\'', None) => {
+                // A quote begins a word, so `""` is an empty word.
                 quote = Some(c);
                 word.get_or_insert_default();
             }

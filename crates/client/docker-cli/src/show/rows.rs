@@ -174,12 +174,13 @@ impl TaskFormatter {
         let mut sorted: Vec<_> = tasks.iter().map(|task| (self.sort_key(task), task)).collect();
         sorted.sort_by_key(|(sort_key, task)| (*sort_key, Reverse(task.created)));
         for slot in sorted.chunk_by_mut(|a, b| a.0 == b.0) {
+            // Move the slot's current task to the front, and keep the order of the others.
             let current = slot.iter().position(|(_, task)| task.is_current());
             slot[..=current.unwrap_or(0)].rotate_right(1);
         }
-        let mut above = None;
+        let mut previous_key = None;
         sorted.into_iter().try_for_each(|(sort_key, task)| {
-            let is_past = above.replace(sort_key) == Some(sort_key);
+            let is_past = previous_key.replace(sort_key) == Some(sort_key);
             let cells = || self.cells(task, if is_past { HISTORY_PREFIX } else { "" });
             printer.row_from(self.id(task), cells, || self.row(task, is_past))
         })

@@ -125,6 +125,7 @@ fn ports(spec: &mut ServiceSpec, edit: &Edit<'_>) -> Result<()> {
             .extend(port::targets(text).map_err(|why| SpecError::flag("publish-rm", text, why))?);
     }
     let named = |p: &PortConfig, _: &str| targets.contains(&(p.target_port, p.protocol()));
+    // Ports without a published number are told apart by their target and name.
     let place = |p: &PortConfig| {
         let unnumbered = (p.published_port == 0).then(|| (p.target_port, p.name.clone()));
         (p.published_port, p.protocol, p.publish_mode, unnumbered)

@@ -19,6 +19,7 @@ pub(super) fn edit(routes: &mut BTreeMap<String, Route>, edits: &Edits) -> Resul
             routes.retain(|_, route| route.address() != *text);
             continue;
         }
+        // A removal needs no port, but the parser does, so retry with a placeholder.
         let given = text.parse::<Route>().or_else(|_| format!("{text}:1").parse());
         let address = given.map_err(|why| SpecError::flag("route-rm", text, why))?.address();
         routes.retain(|_, route| route.address() != address);

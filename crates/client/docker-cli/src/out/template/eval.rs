@@ -104,6 +104,7 @@ fn entries(value: &Value) -> Result<Vec<(Value, &Value)>> {
     }
 }
 
+/// Follows a path of fields. With `lenient`, as in a condition, a missing field is null.
 fn field_of(from: &Value, fields: &[String], lenient: bool) -> Result<Value> {
     let mut value = from;
     for field in fields {
