@@ -35,6 +35,7 @@ pub(crate) fn choose(facts: &Facts) -> Option<Choice> {
     // An interface with any public address counts as public. Some providers add a private address
     // to that interface, but other machines cannot reach this address.
     let is_public = |interface: &str| all().any(|(name, ip)| name == interface && !is_private(*ip));
+    // `false` sorts first: prefer a private interface, and then the default one.
     let rank = |entry: &&(String, Ipv4Addr)| (is_public(&entry.0), Some(*entry) != default);
     let chosen = all().min_by_key(rank)?;
     Some(Choice { interface: chosen.0.clone(), ip: chosen.1, is_default: Some(chosen) == default })

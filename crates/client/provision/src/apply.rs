@@ -157,6 +157,7 @@ impl Machine {
 
     /// Waits until the daemon is ready.
     pub(crate) async fn wait(&self, values: &Values<'_>) -> Result<Ready> {
+        // Without a restart, the `start` step only waits for a daemon that is already running.
         let words = ["start", flag(false), values.unlock_key];
         let reply = self.session.run("wait for the daemon", &words).await?;
         let unknown = || CliError::Failed(format!("{}: the daemon reports no node", self.login));

@@ -131,9 +131,9 @@ impl Selection {
     /// the default context. So does a local control socket, unless the user has chosen a context.
     pub(crate) fn name<'a>(&'a self, config: &'a Config) -> &'a str {
         let is_overridden = self.host.is_some() || self.names_socket;
-        let yields = !config.selected && self.socket.exists();
+        let prefers_local_daemon = !config.selected && self.socket.exists();
         let current = config.current.as_deref();
-        let current = current.filter(|_| !is_overridden && !yields);
+        let current = current.filter(|_| !is_overridden && !prefers_local_daemon);
         self.context.as_deref().or(current).unwrap_or(DEFAULT)
     }
 }

@@ -272,6 +272,7 @@ fn plan_upgrade<'a>(
     };
 
     let restarts = !steps.is_empty() || facts.is_outdated || facts.daemon.is_none();
+    // On a node that is up to date, install restic only if there is a bundled binary to copy.
     if let Some(step) = restic(facts, source)?
         && (restarts || step != Step::InstallRestic(None))
     {

@@ -94,6 +94,7 @@ pub(crate) async fn check(machine: &Machine, seed: &Seed, is_manager: bool) -> R
     }
 
     if seed.has_ingress {
+        // Ingress proxies reach each other on the port after the manager's.
         let port = u32::from(types::defaults::LISTEN_PORT) + 1;
         let manager_port = split_address(&seed.addr).and_then(|(_, port)| port);
         probe(newcomer, manager, "tcp", manager_port.map_or(port, |port| u32::from(port) + 1))

@@ -1,4 +1,6 @@
 //! Keeps `machine rm` and `machine upgrade` from taking a node away that a replicated volume needs.
+//!
+//! A *group* is a set of volumes that are replicated together, from a primary to a standby node.
 
 use std::time::Duration;
 
@@ -33,6 +35,7 @@ pub(crate) async fn wait_until_free(
     if let Ok(result) = tokio::time::timeout(limit, is_free).await {
         return result;
     }
+    // Check once more, to name the obstacle. With a zero limit, this may be the only check.
     match blocking(replication::list(client, "").await?) {
         None => Ok(()),
         Some(group) => Err(CliError::Failed(format!(

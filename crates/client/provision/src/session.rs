@@ -136,6 +136,8 @@ impl Session {
     }
 
     async fn exchange(&self, header: &str, data: &[u8]) -> std::io::Result<Output> {
+        // Bash reads exactly the script from standard input, which leaves the arguments and the
+        // data for the script to read.
         let read_script = format!(r#"read -r -N {} script && eval "$script""#, SCRIPT.len());
         let mut command = match &self.remote {
             Some((login, dir)) => {
