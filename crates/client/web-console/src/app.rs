@@ -51,7 +51,8 @@ fn error_reply(visitor: &Visitor, path: &str, is_get: bool, error: &CliError) ->
     let (status, mut page) = failure(error);
     if is_get && error.is_transient() {
         // The error's text warns of a change that may have been made, but this was a read.
-        return unanswered(visitor, true);
+        let is_read = true;
+        return unanswered(visitor, is_read);
     }
 
     if is_get && status != StatusCode::FORBIDDEN && is_refreshed(path) {
@@ -82,6 +83,7 @@ pub(crate) fn unanswered(visitor: &Visitor, is_read: bool) -> Reply {
     reply::page(StatusCode::SERVICE_UNAVAILABLE, &page)
 }
 
+/// Fails if the page does not exist, or the account's role may not use it.
 fn admit(account: &Account, path: &str) -> Result<()> {
     policy::console_row(path).ok_or_else(|| no_such("page", path))?;
     let why = || Status::permission_denied(format!("your role is {}", account.role()));

@@ -64,6 +64,7 @@ pub(crate) async fn run(current: &watch::Sender<Connection>, managers: &[Endpoin
         }
 
         if !answers || (!has_quorum && managers.len() > 1) {
+            // A manager that still answers is replaced only by one that has a quorum.
             let found = tokio::select! {
                 found = search(managers, &cluster_id, answers) => found,
                 () = changes_state(&client, answers) => None,

@@ -79,6 +79,7 @@ impl LocalConsole {
     async fn accept(&self) -> Infallible {
         let mut connections = JoinSet::new();
         loop {
+            // Without IPv6, this is only a placeholder for a branch that is disabled below.
             let v6 = self.v6.as_ref().unwrap_or(&self.v4);
             let accepted = tokio::select! {
                 accepted = self.v4.accept() => accepted,

@@ -184,6 +184,7 @@ pub(crate) fn has_ended(task: &pb::TaskSummary) -> bool {
     types::TaskState::from_name(&task.state).is_some_and(types::TaskState::is_terminal)
 }
 
+/// Returns the tone (the color class) and the label of a task's state.
 fn task_state(task: &pb::TaskSummary) -> (&'static str, &str) {
     let is_stopping = matches!(&*task.desired_state, "shutdown" | "remove");
     match task.state.as_str() {
@@ -203,6 +204,8 @@ fn task_badge(task: &pb::TaskSummary) -> Cell {
     Cell::badge(tone, state)
 }
 
+/// Returns the tone and the label of a service's state. An update takes precedence over task
+/// counts.
 fn service_state(service: &pb::ServiceSummary) -> (&'static str, &str) {
     match service.update.as_str() {
         _ if service.canary_waits => (tone::OLD, "canary"),

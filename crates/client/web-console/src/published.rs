@@ -182,6 +182,7 @@ async fn log_out(manager: &dyn Manager, from: IpAddr, session: Login, user: &str
     Ok(reply::with_cookie(page, &cookie))
 }
 
+/// Waits briefly until this manager's state shows a login or logout that the leader has stored.
 async fn catch_up(is_done: impl Fn() -> bool) {
     let wait = async {
         while !is_done() {

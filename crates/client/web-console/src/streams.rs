@@ -32,6 +32,7 @@ const LINE_BYTES_MAX: usize = 8 << 10;
 /// never notice that a browser has disappeared.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
+/// Streams `events` until the visitor's connection is replaced. An idle stream gets comment lines.
 fn send(visitor: &Visitor, events: impl Stream<Item = String> + Send + 'static) -> Reply {
     let end = visitor.disconnected.clone().cancelled_owned();
     let events = futures_util::StreamExt::take_until(events, end).filter(|text| !text.is_empty());
@@ -42,6 +43,7 @@ fn send(visitor: &Visitor, events: impl Stream<Item = String> + Send + 'static) 
     reply::with_body("text/event-stream", StreamBody::new(frames).boxed_unsync())
 }
 
+/// Sends a signal for each batch of cluster events, so that the browser reloads its page.
 pub(crate) async fn changes(visitor: &Visitor) -> Result<Reply> {
     let client = &visitor.client;
     let request = pb::WatchEventsRequest { tail: Some(0), follow: true, ..<_>::default() };
@@ -62,6 +64,7 @@ pub(crate) async fn logs(visitor: &Visitor, kind: &str, query: &Fields) -> Resul
         selector: Some(selector),
         options: Some(api::LogSubscriptionOptions {
             follow: true,
+            // SwarmKit encodes "the last N lines" as -N - 1.
             tail: -1 - tail,
             ..<_>::default()
         }),

@@ -124,6 +124,7 @@ impl Page {
         }
     }
 
+    /// Returns the path, the title and the `aria-current` value of each navigation link.
     fn sections(&self) -> Vec<(&'static str, &'static str, &'static str)> {
         let current = |path| {
             if path == self.section { "page" } else { "false" }
@@ -149,6 +150,7 @@ impl Cell {
         Self::styled("", text)
     }
 
+    /// Creates a cell with a CSS class. An empty text becomes a muted dash.
     pub(crate) fn styled(class: &str, text: impl ToString) -> Self {
         let text = Some(text.to_string()).filter(|text| !text.is_empty());
         Self {
@@ -185,6 +187,7 @@ impl Cell {
         Self { percent: percent.map(|percent| percent.min(100)), ..Self::text(text) }
     }
 
+    /// Makes the cell a link.
     pub(crate) fn to(mut self, href: impl Into<String>) -> Self {
         self.href = href.into();
         self

@@ -40,7 +40,8 @@ fn describe_changes(release: &pb::Release) -> String {
 pub(super) async fn form(client: &Client, query: &Fields) -> Result<Page> {
     let stack = query.get("id");
     let kept = list_releases(client, stack).await?;
-    let preview = roll_back(client, query, true).await?;
+    let dry_run = true;
+    let preview = roll_back(client, query, dry_run).await?;
     let Some(planned) = preview.release else {
         let text = preview.warnings.join("\n");
         return Ok(Page::notice("stacks", "There is nothing to roll back", text));
@@ -87,7 +88,8 @@ pub(super) async fn perform(client: &Client, form: &Fields) -> Result<String> {
             newest.number
         )));
     }
-    let answer = roll_back(client, form, false).await?;
+    let dry_run = false;
+    let answer = roll_back(client, form, dry_run).await?;
     match answer.release {
         Some(started) => Ok(releases::address("release", &started)),
         None => Err(CliError::Failed(answer.warnings.join("\n"))),

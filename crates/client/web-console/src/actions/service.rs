@@ -98,6 +98,7 @@ impl ServiceAction {
         Ok(path("service", id))
     }
 
+    /// Builds the update request for this action, with the version that the user saw in the form.
     async fn update(self, client: &Client, form: &Fields) -> Result<api::UpdateServiceRequest> {
         let index = form.number("version")?;
         let service = specs(client, form.get("id")).await?;

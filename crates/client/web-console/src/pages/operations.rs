@@ -1,4 +1,7 @@
 //! Operations on volumes: their progress, the snapshots that they list, and recovery plans.
+//!
+//! The parameter `snapshot` is the cluster data of the page. A backup's snapshot is a
+//! `pb::BackupSnapshot`.
 
 use manager_client::operation::origin;
 use manager_client::out::human;

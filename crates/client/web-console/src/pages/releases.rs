@@ -47,7 +47,8 @@ pub(super) fn banner(release: &pb::Release) -> Option<Part> {
     (release.state() != ReleaseState::Deployed).then(|| Part::Banner(tone_of(release), text))
 }
 
-/// A stack can return to a release unless it runs that one, or something prevents it.
+/// Returns the button that rolls back to a release, if that is possible and permitted. `runs` says
+/// whether the services already have the release's specs.
 fn rollback_button(snapshot: &Snapshot, release: &pb::Release, runs: bool) -> Option<Cell> {
     let account = &snapshot.account;
     let may = account.may_use("/stack/rollback") && account.owns_stack(&release.stack);
@@ -56,7 +57,8 @@ fn rollback_button(snapshot: &Snapshot, release: &pb::Release, runs: bool) -> Op
     (may && is_target && !runs).then_some(button)
 }
 
-/// The release whose specs the services have, as far as one does. `kept` is newest first.
+/// Returns the release whose specs were last applied: the newest that was not rolled back. `kept`
+/// is ordered newest first.
 pub(crate) fn applied(kept: &[pb::Release]) -> Option<&pb::Release> {
     (kept.iter()).find(|release| release.state() != ReleaseState::RolledBack)
 }

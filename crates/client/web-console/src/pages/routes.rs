@@ -119,6 +119,7 @@ impl Ingress {
 
 /// Whether the proxy answers by itself, with a redirect or through middleware.
 fn needs_no_task(route: &pb::RouteStatus) -> bool {
+    // The target of a route to tasks is their port, as in `:8000`.
     !route.service.is_empty() && !route.target.starts_with(':')
 }
 
