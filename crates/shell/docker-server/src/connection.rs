@@ -66,6 +66,7 @@ pub(crate) async fn copy_output(
     }
 }
 
+/// Reads from `from`, and fails if `to` is closed while nothing arrives.
 async fn read_while_open(
     from: &mut (impl AsyncRead + Unpin),
     to: &mut (impl AsyncWrite + Unpin),

@@ -199,5 +199,6 @@ async fn stream_local_engine(
             out.send(std::mem::replace(&mut open, rest)).await;
         }
     }
+    // The engine ends its stream at `until`. Without that limit, the end is a failure.
     selection.until.map(drop).ok_or(SourceEnded)
 }

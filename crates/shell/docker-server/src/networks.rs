@@ -170,6 +170,7 @@ fn is_on_node(cx: &Context, wanted: &str) -> bool {
     networks::find_on_worker(&attached_networks(cx), wanted).is_some()
 }
 
+/// Whether this node's containers are on a cluster network with exactly this name.
 fn has_name(cx: &Context, name: &str) -> bool {
     attached_networks(cx).iter().any(|network| network.name() == name)
 }

@@ -42,7 +42,8 @@ pub(crate) async fn reject(cx: &Context, request: &mut Request) -> Result<()> {
     }
 }
 
-/// A daemon that cannot read the engine's directory does not replicate volumes either.
+/// Whether a volume has the marker of a replicated volume. An unreadable marker counts as absent,
+/// because a daemon that cannot read the engine's directory does not replicate volumes.
 fn is_replicated(volume: &Value) -> bool {
     let data = volume["Mountpoint"].as_str().map(Path::new);
     let home = data.filter(|data| data.is_absolute()).and_then(Path::parent);

@@ -1,4 +1,7 @@
 //! Serves HTTP on one connection.
+//!
+//! The HTTP server reads from an in-memory pipe instead of the socket. On the way, the rewriter
+//! corrects request lines, and passes queries that are too long for hyper through a separate queue.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -132,6 +132,7 @@ async fn grpc(
     addr: SocketAddr,
     permit: OwnedSemaphorePermit,
 ) -> io::Result<()> {
+    // Used as a one-time signal: the first valid token "cancels" it, which lifts the deadline.
     let authenticated = CancellationToken::new();
     let service = service_fn(|mut request: http::Request<Incoming>| {
         let header = request.headers_mut().remove(AUTHORIZATION);

@@ -32,7 +32,7 @@ pub(crate) async fn follow(shared: Arc<Shared>, flagged: watch::Receiver<Vec<Soc
     }
 }
 
-/// Never returns.
+/// Follows the setting whenever the node runs a manager. Never returns.
 async fn in_phase(shared: &Arc<Shared>, phase: Phase, flagged: &[SocketAddr]) {
     if let Phase::Active(node) = phase {
         while let Some((manager, stopped)) = node.next_manager().await {
@@ -45,7 +45,7 @@ async fn in_phase(shared: &Arc<Shared>, phase: Phase, flagged: &[SocketAddr]) {
     std::future::pending().await
 }
 
-/// Never returns.
+/// Serves the configured port, and starts over when the setting changes. Never returns.
 async fn on_manager(shared: &Arc<Shared>, manager: &LocalManager, flagged: &[SocketAddr]) {
     loop {
         let address = manager.user_address();
@@ -58,7 +58,8 @@ async fn on_manager(shared: &Arc<Shared>, manager: &LocalManager, flagged: &[Soc
     }
 }
 
-/// Never returns. Dropping it closes the port and its connections.
+/// Opens the port `wanted`, retrying on failure, and serves it. Never returns. Dropping the future
+/// closes the port and its connections.
 async fn serve(
     shared: &Arc<Shared>,
     manager: &LocalManager,

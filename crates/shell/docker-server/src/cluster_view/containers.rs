@@ -94,6 +94,7 @@ pub(crate) async fn handle(
     }
 }
 
+/// Forwards a request for an exec. The ID of an exec on another node also names its container.
 pub(crate) async fn exec(
     cx: &Context,
     id: &str,

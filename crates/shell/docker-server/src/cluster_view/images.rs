@@ -64,6 +64,7 @@ pub(crate) async fn remove(engines: &Engines, name: &str, query: &str) -> Result
     if responses.found.is_empty() { Err(missing(name)) } else { Ok(body::ok(&removed.into())) }
 }
 
+/// Combines the errors of all engines that failed. The status is that of the first.
 fn failure(engines: &Engines, responses: &Responses) -> Option<ApiError> {
     let status = responses.failed.values().next()?.status;
     let failed = responses.failed.iter();

@@ -268,6 +268,7 @@ impl Call {
         let feed = self.feed.clone();
         let upload = self.upload.take();
         let input = async move {
+            // The request's body must be sent completely before the raw input follows it.
             upload?.await.ok()??;
             feed.send(ReaderStream::with_capacity(reader, CHUNK_BYTES_MAX)).await
         };

@@ -253,6 +253,7 @@ async fn create_on_node(
     }
 }
 
+/// Waits for the scheduler's decision. If it finds no node, waits briefly for capacity to be freed.
 async fn wait_for_node(cx: &Context, placement: &PlacementRequest, task: TaskId) -> Result<NodeId> {
     cx.view().await?;
     wait_for_task(cx, task, STATUS_TIMEOUT, |task| {
