@@ -133,6 +133,16 @@ pub(crate) fn is_superseded((before, after): (&State, &State), task: &Task) -> b
     })
 }
 
+/// Whether this transaction confirms a claim of the task on another node, as `volume pin` does.
+pub(crate) fn is_pinned_elsewhere(before: &State, after: &State, task: &Task) -> bool {
+    required_claims(before, task).iter().any(|required| {
+        let old = before.claim(&required.volume, required.slot);
+        let new = after.claim(&required.volume, required.slot);
+        let stays = old.map(|claim| claim.node) == new.map(|claim| claim.node);
+        stays && new != old && new.is_some_and(|new| new.pinned && Some(new.node) != task.node_id)
+    })
+}
+
 /// Whether the task's volumes certainly allow it on this node.
 pub(crate) fn allow(state: &State, task: &Task, node: &Node) -> bool {
     let mut pinned = required_claims(state, task).into_iter().filter(|one| one.is_pinned);
