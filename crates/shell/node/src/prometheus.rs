@@ -25,3 +25,8 @@ pub(crate) fn gauge(
         let _infallible = writeln!(out, "{name}{labels} {value}");
     }
 }
+
+/// Escapes the value of a label.
+pub(crate) fn escape_label(value: &str) -> String {
+    value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n")
+}

@@ -5,7 +5,7 @@ use std::fmt::{self, Write};
 use ingress_proxy::metrics::BUCKET_MILLIS;
 
 use super::traffic::{Total, Traffic};
-use crate::prometheus::head;
+use crate::prometheus::{escape_label, head};
 
 /// Appends the route metrics, if this is an entry node.
 pub(crate) fn render(out: &mut String, traffic: &Traffic) {
@@ -17,8 +17,9 @@ pub(crate) fn render(out: &mut String, traffic: &Traffic) {
 }
 
 fn write(out: &mut String, totals: &[Total], log_dropped: u64) -> fmt::Result {
-    // Neither routes nor names of services can hold a character that a label would have to escape.
-    let labels = |total: &Total| format!("route=\"{}\",service=\"{}\"", total.route, total.service);
+    let labels = |total: &Total| {
+        format!("route=\"{}\",service=\"{}\"", escape_label(&total.route), total.service)
+    };
     let rows: Vec<_> = totals.iter().map(|total| (labels(total), total)).collect();
 
     let name = "swarm_route_requests_total";

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use ingress_proxy::metrics::{ProxyMetrics, RequestCounts};
 use ingress_routes::Entry;
+use ingress_routes::rule::hide_keys;
 use rpc::v1::scaling_client::ScalingClient;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
@@ -140,6 +141,21 @@ impl Inner {
         }
     }
 
+    /// Metrics need no login, so the routes that differ only in the key of a rule share a total.
+    fn totals_without_keys(&self) -> Vec<Total> {
+        let mut sums = BTreeMap::new();
+        for (key, total) in &self.totals {
+            let route = hide_keys(&key.route);
+            let key = RouteKey { route: route.clone(), service_id: key.service_id.clone() };
+            let empty = Total { route, service: total.service.clone(), ..Total::default() };
+
+            let sum = sums.entry(key).or_insert(empty);
+            sum.counts.add(&total.counts);
+            sum.open = sum.open.saturating_add(total.open);
+        }
+        sums.into_values().collect()
+    }
+
     fn has_requests(&self, route: &ingress_routes::Route) -> bool {
         let key = RouteKey { route: route.address(), service_id: route.owner.id.clone() };
         let unsent = self.unsent.as_ref().and_then(|unsent| unsent.routes.get(&key));
@@ -193,7 +209,7 @@ impl Traffic {
     /// The totals of all routes, and the lines that the access log has lost.
     pub(crate) fn totals(&self) -> (Vec<Total>, u64) {
         let inner = self.inner();
-        (inner.totals.values().cloned().collect(), inner.log_dropped)
+        (inner.totals_without_keys(), inner.log_dropped)
     }
 
     /// Collects statistics while this is an entry node.

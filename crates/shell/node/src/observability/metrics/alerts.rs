@@ -1,23 +1,22 @@
 //! The metrics that alert rules are written for.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use cluster_state::State;
 use control::service::TaskCounts;
+use ingress_routes::rule::hide_keys;
 use manager::alerts::Alerts;
 use types::Timestamp;
 
-use crate::prometheus::{gauge, head, single_gauge};
+use crate::prometheus::{escape_label, gauge, head, single_gauge};
 
 /// The maximum number of services or problems that get their own time series.
 const SERIES_MAX: usize = 5_000;
 
 /// Labels in braces, with their values escaped.
 fn format_labels(pairs: &[(&str, &str)]) -> String {
-    let pair = |(name, value): &(&str, &str)| {
-        let value = value.replace('\\', r"\\").replace('"', "\\\"");
-        format!("{name}=\"{}\"", value.replace('\n', r"\n"))
-    };
+    let pair = |(name, value): &(&str, &str)| format!("{name}=\"{}\"", escape_label(value));
     format!("{{{}}}", pairs.iter().map(pair).collect::<Vec<_>>().join(","))
 }
 
@@ -57,7 +56,12 @@ fn render_problems(out: &mut String, alerts: &Alerts) {
         ];
         (format_labels(&pairs), 1)
     });
-    gauge(out, "swarm_problem", "1 for each problem of the cluster.", problems);
+    gauge(out, "swarm_problem", "1 for each problem of the cluster.", distinct(problems));
+}
+
+/// Drops repeated series. Routes that differ only in a hidden key have the same labels.
+fn distinct(series: impl Iterator<Item = (String, usize)>) -> BTreeMap<String, usize> {
+    series.collect()
 }
 
 fn render_certificates(out: &mut String, state: &State) {
@@ -66,13 +70,13 @@ fn render_certificates(out: &mut String, state: &State) {
     let certified = routes.iter().filter(|route| route.not_after_ns > 0);
     let expiries = certified.map(|route| {
         (
-            format_labels(&[("route", &route.route)]),
+            format_labels(&[("route", &hide_keys(&route.route))]),
             to_gauge_value(Timestamp(route.not_after_ns).secs()),
         )
     });
 
     let help = "When the certificate of a route expires.";
-    gauge(out, "swarm_route_certificate_expiry_timestamp_seconds", help, expiries);
+    gauge(out, "swarm_route_certificate_expiry_timestamp_seconds", help, distinct(expiries));
 }
 
 fn render_services(out: &mut String, state: &State) {
