@@ -14,6 +14,7 @@ pub(crate) mod delivery;
 pub mod dns;
 mod protection;
 mod routes;
+pub(crate) mod rule_keys;
 mod served;
 mod settings;
 pub mod status;

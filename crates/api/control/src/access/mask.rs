@@ -18,6 +18,7 @@ use self::values::{hide, hide_options, reveal_login_urls, without_values};
 use super::files::{self, File};
 use super::{Principal, errors, shared_logins};
 use crate::image::registry_login;
+use crate::ingress::rule_keys;
 use crate::release::REJECTED;
 
 /// Stands for a value that the reader may not see.
@@ -118,7 +119,7 @@ pub fn mask_routes(state: &State, principal: &Principal, routes: &mut [pb::Route
     let mask = Mask::new(state, principal);
     for status in routes.iter_mut().filter(|status| !mask.owns_service_named(&status.service)) {
         status.route = hide_keys(&status.route);
-        status.problem = hide_keys(&status.problem);
+        status.problem = rule_keys::hide_in_problem(&status.problem);
     }
 }
 

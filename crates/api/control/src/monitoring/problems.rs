@@ -322,7 +322,7 @@ fn of_ingress(state: &State, now: Timestamp) -> Vec<Problem> {
         if !route.problem.is_empty() {
             // All users can read problems.
             route.route = ingress_routes::rule::hide_keys(&route.route);
-            route.problem = ingress_routes::rule::hide_keys(&route.problem);
+            route.problem = crate::ingress::rule_keys::hide_in_problem(&route.problem);
             let is_expired = (1..=now.0).contains(&route.not_after_ns);
             let text = format!(
                 "route {}: {}\nhint: `swarmctl route ls` shows the certificate of every route",

@@ -8,6 +8,7 @@ use types::settings::escaped;
 use types::{ContainerSpec, Labels, Runtime, ServiceSpec};
 
 use super::HIDDEN;
+use crate::ingress::rule_keys;
 
 pub(super) fn hide(value: &mut String) {
     HIDDEN.clone_into(value);
@@ -22,6 +23,8 @@ fn hide_traefik_labels(labels: &mut Labels) {
         let key = key.trim().to_ascii_lowercase();
         if traefik_labels::is_sensitive(&key) {
             hide(value);
+        } else if key.starts_with("traefik.http.") && key.ends_with(".rule") {
+            *value = rule_keys::hide_in_label(value);
         } else if key.starts_with("traefik.") && key.ends_with(".rule") {
             *value = hide_keys(value);
         }
@@ -68,6 +71,8 @@ fn hide_in_route(route: &mut Route) {
     for (key, value) in &mut route.middlewares {
         if ["basic-auth", "request-header"].contains(&key.as_str()) {
             hide(value);
+        } else if key == "deny" {
+            *value = rule_keys::hide_in_problem(value);
         } else if key == "forward-auth"
             && let Some((url, _query)) = value.split_once('?')
         {

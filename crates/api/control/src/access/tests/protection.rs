@@ -213,3 +213,28 @@ fn only_the_owner_of_a_rule_reads_its_keys() {
         }
     }
 }
+
+#[test]
+fn the_error_of_an_invalid_rule_shows_its_key_only_to_the_owner() {
+    for rule in
+        ["Header('X-Key', 'sesame')", "Header(`X-Key`, sesame)", "QueryRegexp(`k`, `(sesame`)"]
+    {
+        // Labels are not checked until the ingress serves them.
+        let mut world = World::new();
+        let invalid = format!("routers.api.rule={rule}");
+        world
+            .create(&ADMIN, member("wiki_web", "", &["routers.r.rule=Host(`a.test`)", &invalid]))
+            .unwrap();
+        world.serve_labels();
+
+        let mut routes =
+            ingress::status::routes(&world.state, Timestamp::ZERO, |_, _| Default::default());
+        assert!(format!("{routes:?}").contains("sesame"), "{routes:?}");
+
+        let reader = deployer("blog");
+        mask_routes(&world.state, &reader, &mut routes);
+        let visible = masked(&world.state, &reader);
+        let text = format!("{routes:?} {:?}", Vec::from_iter(visible.services().iter()));
+        assert!(text.contains("is invalid") && !text.contains("sesame"), "{text}");
+    }
+}
