@@ -217,6 +217,7 @@ fn store(draft: &mut Draft, mut service: Service) -> Result<Arc<Service>> {
     traefik::refresh(&before, &mut service);
     task_routes::remember(&before, &mut service);
     let updated = crud::update(draft, service, State::services)?;
+    task_routes::write_into_tasks(draft, &before, &updated)?;
     bindings::follow(draft, &before, updated.id)?;
     traefik::follow(draft, &before, updated.id)?;
 

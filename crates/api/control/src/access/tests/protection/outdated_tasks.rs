@@ -77,3 +77,25 @@ fn an_old_task_follows_a_shared_middleware_and_keeps_it_after_its_removal() {
     let table = format!("{:?}", ingress::table::of_node(&world.state, NodeId::MIN));
     assert!(table.contains("bob:") && !table.contains("ann:"), "{table}");
 }
+
+#[test]
+fn a_task_keeps_its_last_routes_while_the_feature_level_is_held() {
+    for (first, last) in [(OPEN, LOGIN), (LOGIN, OPEN)] {
+        let mut world = World::with_entry_node(types::level::MIDDLEWARE);
+        let mut web = plain("web");
+        set_routes(&mut web, &[first]);
+        let old_task = world.launch(web);
+        world.update(&ADMIN, "web", |spec| set_routes(spec, &[last])).unwrap();
+
+        for attempt in 0..5 {
+            if attempt == 3 {
+                world.store(Action::Raise { level: types::level::LOGINS });
+            }
+            deploy_new_version(&mut world, &[OPEN]);
+
+            let outcome = world.visit("a.test", "/");
+            assert_eq!(outcome.passes("forward-auth"), last == LOGIN, "attempt {attempt}");
+            assert_eq!(outcome.tasks, [old_task]);
+        }
+    }
+}
