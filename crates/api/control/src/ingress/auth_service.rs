@@ -2,13 +2,14 @@
 //!
 //! The host in a URL such as `http://auth:9091/` is resolved from the point of view of the
 //! *definer*: the service whose route or Traefik label contains the URL. A service that only uses
-//! the middleware has no influence on the result.
+//! the middleware cannot override the result; see [`Resolution::FromUser`] for when there is none.
 //!
 //! The first result becomes a *binding* of the definer, which [`bindings`] stores. From then on,
 //! the host means that service or none, and a route without its login service refuses all
 //! requests. See `design/ingress.md`.
 
 pub(crate) mod bindings;
+pub(crate) mod check;
 mod lookup;
 
 use std::cell::OnceCell;
@@ -25,6 +26,7 @@ use self::lookup::Lookup;
 use super::traefik::{self, Catalog};
 
 const KEY: &str = "forward-auth";
+const USE_FULL_NAME: &str = "write the full name of the right service in the URL";
 
 /// Returns the URLs of a route's forward authentications.
 pub(crate) fn urls(route: &Route) -> impl Iterator<Item = &String> {
@@ -81,9 +83,26 @@ impl<'a> Scope<'a> {
         Self { id: Some(service.id), spec: &service.spec }
     }
 
+    fn stack(self) -> Option<&'a String> {
+        self.spec.annotations.labels.get(STACK_LABEL)
+    }
+
     fn binding<'s>(self, state: &'s State, host: &str) -> Option<&'s Binding> {
         state.services().get(self.id?)?.guards.bindings.get(host)
     }
+}
+
+/// What the host of a login URL means for one route.
+enum Resolution {
+    /// The service that the definers mean. It may no longer exist.
+    FromDefiner(String),
+    /// The definers mean no single service, but the route's own service finds this one in another
+    /// stack. Release 0.4.0 served such routes, so they stay, and are reported.
+    FromUser(String),
+    /// Several services could be meant.
+    Ambiguous,
+    /// The host means no service. If it has a dot, it is an outside server.
+    Unknown,
 }
 
 /// Resolves the login services of routes in one version of the cluster state.
@@ -102,12 +121,8 @@ impl<'a> Resolver<'a> {
     pub(crate) fn logins(&self, user: Scope<'_>, route: &Route) -> Logins {
         let mut logins = Logins::new();
         for ForwardAuth { host, .. } in settings(route) {
-            let definers = self.definers(user, route, &host);
-            let mut names = definers.into_iter().filter_map(|definer| self.resolve(definer, &host));
-
-            // Several services may have the same definition, and mean different services by it.
-            if let Some(name) = names.next()
-                && names.all(|other| other == name)
+            if let Resolution::FromDefiner(name) | Resolution::FromUser(name) =
+                self.resolution(user, route, &host)
             {
                 logins.insert(host, name);
             }
@@ -115,31 +130,85 @@ impl<'a> Resolver<'a> {
         logins
     }
 
+    fn resolution(&self, user: Scope<'_>, route: &Route, host: &str) -> Resolution {
+        // Several services may have the same definition, and mean different services by it.
+        let definers = self.definers(user, route, host);
+        let names: BTreeSet<_> =
+            definers.iter().filter_map(|definer| self.resolve(*definer, host)).collect();
+        if names.len() > 1 {
+            let nearest = self.find_from_user(user, host).filter(|name| names.contains(name));
+            return nearest.map_or(Resolution::Ambiguous, Resolution::FromUser);
+        }
+        if let Some(name) = names.into_iter().next() {
+            return Resolution::FromDefiner(name);
+        }
+
+        if definers.iter().any(|definer| Lookup::new(self.state, *definer).is_ambiguous(host)) {
+            return Resolution::Ambiguous;
+        }
+        let is_bound = definers.iter().any(|definer| definer.binding(self.state, host).is_some());
+        if definers.is_empty() || is_bound || host.contains('.') {
+            return Resolution::Unknown;
+        }
+        self.find_from_user(user, host).map_or(Resolution::Unknown, Resolution::FromUser)
+    }
+
+    /// Ignores the user's own stack, where a namesake is probably a part of the application.
+    fn find_from_user(&self, user: Scope<'_>, host: &str) -> Option<String> {
+        let found = Lookup::new(self.state, user).find(host)?;
+        let is_sibling = user.stack().is_some() && user.stack() == Scope::of(found).stack();
+        (!is_sibling).then(|| found.name().to_owned())
+    }
+
     /// Returns why a route refuses all requests for lack of a login service.
     pub(crate) fn problem(&self, user: Scope<'_>, route: &Route) -> Option<String> {
-        let logins = self.logins(user, route);
-        let missing =
-            settings(route).into_iter().find_map(|login| match logins.get(&login.host) {
-                Some(name) if self.state.services().by_name(name).next().is_some() => None,
-                Some(name) => Some(name.clone()),
-                None => login.service().map(str::to_owned),
-            })?;
+        settings(route).into_iter().find_map(|login| {
+            let host = &login.host;
+            let missing = match self.resolution(user, route, host) {
+                Resolution::FromDefiner(name) if !self.exists(&name) => name,
+                Resolution::FromDefiner(_) | Resolution::FromUser(_) => return None,
+                Resolution::Unknown => login.service()?.to_owned(),
+                Resolution::Ambiguous => {
+                    return Some(format!(
+                        "{host:?} can mean several services for forward authentication, so all \
+                         requests are refused; {USE_FULL_NAME}"
+                    ));
+                }
+            };
 
-        Some(format!(
-            "there is no service {missing:?} for forward authentication, so all requests are \
-             refused"
-        ))
+            Some(format!(
+                "there is no service {missing:?} for forward authentication, so all requests are \
+                 refused"
+            ))
+        })
+    }
+
+    /// Describes a login service that a route asks although its definer does not clearly mean it.
+    pub(crate) fn doubt(&self, user: Scope<'_>, route: &Route) -> Option<String> {
+        settings(route).into_iter().find_map(|ForwardAuth { host, .. }| {
+            let Resolution::FromUser(name) = self.resolution(user, route, &host) else {
+                return None;
+            };
+            Some(format!(
+                "for forward authentication, {host:?} is assumed to mean service {name}, but it \
+                 means no single service where the middleware is defined; {USE_FULL_NAME}"
+            ))
+        })
+    }
+
+    fn exists(&self, name: &str) -> bool {
+        self.state.services().by_name(name).next().is_some()
     }
 
     /// Returns the names of the services that a service needs access to for its logins: those that
     /// define its middleware, and those that its own definitions ask.
     pub(crate) fn providers(&self, service: &Service) -> BTreeSet<String> {
-        let stack = service.spec.annotations.labels.get(STACK_LABEL);
+        let stack = Scope::of(service).stack();
         let mut names = BTreeSet::new();
         for route in service.spec.options.routes.values() {
             for ForwardAuth { host, .. } in settings(route) {
                 for definer in self.definers(Scope::of(service), route, &host) {
-                    if definer.spec.annotations.labels.get(STACK_LABEL) == stack {
+                    if definer.stack() == stack {
                         names.extend(self.resolve(definer, &host));
                     } else {
                         names.insert(definer.spec.annotations.name.clone());

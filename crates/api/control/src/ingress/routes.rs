@@ -192,21 +192,18 @@ pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec)
 
 /// Returns what a service's routes lack at the moment, which a later service may still provide.
 pub(crate) fn missing(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<String> {
-    let routes = spec.options.routes.values();
-    let problems = routes.filter_map(|route| {
-        let problem = problem(state, id, spec, route)?;
+    let resolver = Resolver::new(state);
+    let problems = spec.options.routes.values().filter_map(|route| {
+        let problem = problem(&resolver, Scope { id, spec }, route)?;
         Some(format!("route {}: {problem}", route.address()))
     });
     problems.chain(auth_service::bindings::warnings(state, Scope { id, spec })).collect()
 }
 
-/// Returns why a route refuses all requests.
-pub(super) fn problem(
-    state: &State,
-    id: Option<ServiceId>,
-    spec: &ServiceSpec,
-    route: &Route,
-) -> Option<String> {
-    let refusal = traefik_labels::refusal_of(route).map(|refusal| refusal.to_string());
-    refusal.or_else(|| Resolver::new(state).problem(Scope { id, spec }, route))
+/// Returns why a route refuses all requests, or may ask the wrong login service.
+pub(super) fn problem(resolver: &Resolver<'_>, user: Scope<'_>, route: &Route) -> Option<String> {
+    traefik_labels::refusal_of(route)
+        .map(|refusal| refusal.to_string())
+        .or_else(|| resolver.problem(user, route))
+        .or_else(|| resolver.doubt(user, route))
 }

@@ -11,6 +11,7 @@ use types::route::{ANY_HOST, Route};
 use types::{Node, NodeState, Service, ServiceId, Timestamp};
 use wire::swarm::v1 as pb;
 
+use super::auth_service::{Resolver, Scope};
 use super::certificates::{Wish, row, source, wishes};
 use super::routes::{self, older_entry_node};
 use super::table::{is_entry, serving};
@@ -273,6 +274,7 @@ pub fn routes(
     let hosts = Hosts::new(state, now);
     let of_host = |host: &str| hosts.status(host);
 
+    let resolver = Resolver::new(state);
     let older = older_entry_node(state);
     let all = all_routes(state).map(|(service, route)| {
         let mut status = of_host(&route.host);
@@ -281,9 +283,7 @@ pub fn routes(
         }
         let outdated = older.as_ref().filter(|_| route.is_extended());
         let outdated = outdated.map(|node| format!("entry node {node} needs swarmd 0.4.0 for it"));
-        if let Some(text) =
-            routes::problem(state, Some(service.id), &service.spec, route).or(outdated)
-        {
+        if let Some(text) = routes::problem(&resolver, Scope::of(service), route).or(outdated) {
             status.problem = text;
         }
         let recent = traffic(service.id, &route.address());

@@ -31,6 +31,8 @@ const MESSAGES_MAX: usize = 50;
 
 /// Tries changes one after the other.
 pub struct Checker {
+    /// The cluster state without any of the changes.
+    initial: State,
     draft: Draft,
     /// The IDs that it generates are discarded with the draft.
     entropy: SeededEntropy,
@@ -58,6 +60,7 @@ impl Checker {
         Self {
             review: Review::begin(&draft),
             is_full_client: true,
+            initial: state.clone(),
             draft,
             entropy: SeededEntropy::new(now.0),
             changes: 0,
@@ -192,11 +195,12 @@ impl Checker {
     fn check_routes(&mut self) {
         let state = self.draft.state();
         let mut refused = crate::ingress::traefik::refusals(state);
+        let deploy = crate::ingress::auth_service::check::Deploy::new(&self.initial, state);
         for service in self.services.iter().flat_map(|id| state.services().get(*id)) {
             let subject = format!("service {}", service.spec.annotations.name);
             let refusals = refused.remove(&service.id).unwrap_or_default();
-            for refusal in &refusals {
-                push_message(&mut self.answer.refusals, &subject, &refusal.to_string());
+            for text in refusals.iter().map(ToString::to_string).chain(deploy.refusals(service)) {
+                push_message(&mut self.answer.refusals, &subject, &text);
             }
 
             let missing = crate::ingress::missing(state, Some(service.id), &service.spec);

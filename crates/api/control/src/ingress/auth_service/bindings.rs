@@ -1,15 +1,16 @@
 //! Stores which service the host of a login URL means, so that no other one can take its place.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{Action, Draft, Record, State};
 use types::ingress::guards::Binding;
-use types::naming::STACK_LABEL;
+use types::release::Release;
 use types::{Service, ServiceId, TaskState, Timestamp, level};
 
 use super::lookup::Lookup;
-use super::{Scope, defined_hosts};
+use super::{Scope, USE_FULL_NAME, defined_hosts};
 use crate::crud;
 use crate::ingress::Result;
 
@@ -50,7 +51,7 @@ pub(crate) fn warnings(state: &State, definer: Scope<'_>) -> Vec<String> {
         (found != bound).then(|| {
             format!(
                 "for forward authentication, {host:?} still means service {bound}, not {found}; \
-                 write the full name of the right service in the URL"
+                 {USE_FULL_NAME}"
             )
         })
     };
@@ -98,10 +99,7 @@ impl<'a> ServiceChange<'a> {
 
     fn binding(&self, definer: &'a Service, host: &str) -> Option<Binding> {
         let lookup = self.lookup(definer);
-        let bind = |service: &Service| Binding {
-            service: service.name().to_owned(),
-            since: self.after.time(),
-        };
+        let bind = |name: &str| Binding { service: name.to_owned(), since: self.after.time() };
 
         // A definer from before the feature level has a login service, but no binding yet.
         let established = definer.guards.bindings.get(host).cloned().or_else(|| {
@@ -109,7 +107,8 @@ impl<'a> ServiceChange<'a> {
             Some(Binding { service, since: Timestamp::ZERO })
         });
         let Some(established) = established else {
-            return lookup.find(host).map(bind);
+            let awaited = self.awaited_sibling(definer, host);
+            return awaited.or_else(|| lookup.find(host).map(Record::name)).map(bind);
         };
 
         // The services of one file arrive in any order, so the definer may have come first.
@@ -117,16 +116,28 @@ impl<'a> ServiceChange<'a> {
             && sibling.name() != established.service
             && self.is_from_this_deploy(definer, &established)
         {
-            return Some(bind(sibling));
+            return lookup.find(host).map(Record::name).map(bind);
         }
         Some(established)
     }
 
+    fn active_release(&self, definer: &Service) -> Option<&'a Arc<Release>> {
+        let stack = Scope::of(definer).stack()?;
+        self.after.releases_of(stack).into_iter().find(|release| release.is_active())
+    }
+
+    /// Returns the service with this name that the definer's release has yet to create. A namesake
+    /// must not answer for it meanwhile.
+    fn awaited_sibling(&self, definer: &Service, host: &str) -> Option<&'a str> {
+        let release = self.active_release(definer)?;
+        let member = release.member(&format!("{}_{host}", release.stack()))?;
+        let exists = self.after.services().by_name(&member.name).next().is_some();
+        (member.spec.is_some() && !exists).then_some(member.name.as_str())
+    }
+
     fn is_from_this_deploy(&self, definer: &Service, binding: &Binding) -> bool {
         let state = self.after;
-        let stack = definer.spec.annotations.labels.get(STACK_LABEL);
-        let releases = stack.map(|stack| state.releases_of(stack)).unwrap_or_default();
-        if let Some(release) = releases.iter().find(|release| release.is_active()) {
+        if let Some(release) = self.active_release(definer) {
             return binding.since >= release.meta.created_at;
         }
 

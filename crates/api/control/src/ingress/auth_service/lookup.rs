@@ -9,7 +9,7 @@ use types::naming::STACK_LABEL;
 use types::one_off::OneOff;
 use types::{NetworkId, Service, ServiceId, ServiceSpec};
 
-use super::Scope;
+use super::{Scope, parse};
 use crate::access::owning_stack;
 use crate::ingress::traefik;
 
@@ -34,7 +34,14 @@ impl<'a> Lookup<'a> {
         }
         if let Some((name, network)) = host.split_once('.') {
             let network = self.state.networks().by_name(network).next()?;
+            // An unrelated network must not capture an outside server, such as `auth.internal`.
+            if !self.visible_networks().contains(&network.id) {
+                return None;
+            }
             return only(&self.on_networks(name, &[network.id].into()));
+        }
+        if self.is_ambiguous(host) {
+            return None;
         }
 
         if let Some(service) = self.find_in_stack(host).or_else(|| self.named(host, host)) {
@@ -54,15 +61,42 @@ impl<'a> Lookup<'a> {
         self.named(&format!("{stack}_{host}"), host)
     }
 
+    /// Returns whether a host in Traefik's labels has a namesake in the definer's stack, while
+    /// Traefik would have asked a different service. Either one may be unrelated to logins.
+    pub(super) fn is_ambiguous(&self, host: &str) -> bool {
+        let Some(sibling) = self.find_in_stack(host) else {
+            return false;
+        };
+        let labels = traefik::labels_of(self.definer.spec);
+        let is_in_labels =
+            labels.login_urls().filter_map(|url| parse(url)).any(|login| login.host == host);
+        if !is_in_labels || Some(sibling.id) == self.definer.id {
+            return false;
+        }
+
+        let sibling_networks: BTreeSet<_> = self.networks_of(&sibling.spec).collect();
+        if !sibling_networks.is_disjoint(&self.traefik_networks()) {
+            return false;
+        }
+
+        let other_networks = &self.visible_networks() - &sibling_networks;
+        !self.on_networks(host, &other_networks).is_empty()
+    }
+
     /// Returns whether the definer may send login requests to a service that it calls `host`.
     pub(super) fn may_ask(&self, service: &Service, host: &str) -> bool {
         match (self.owner(self.definer), self.owner(Scope::of(service))) {
             (None, None) => true,
             // A deployer's alias must not capture the requests of an admin's route.
             (None, Some(_)) => service.name().eq_ignore_ascii_case(host),
-            (Some(stack), None) => stack.logins.contains(service.name()),
-            // The address of a task on the host's network is that of its node.
-            (Some(stack), Some(other)) => stack.id == other.id && !self.is_on_host(&service.spec),
+            (Some(stack), owner) => {
+                let has_access = match owner {
+                    Some(owner) => owner.id == stack.id,
+                    None => stack.logins.contains(service.name()),
+                };
+                // The address of a task on the host's network is that of its node.
+                has_access && !self.is_on_host(&service.spec)
+            }
         }
     }
 
@@ -99,6 +133,10 @@ impl<'a> Lookup<'a> {
         let attachments = spec.attachments().iter();
         attachments
             .filter_map(|attachment| Some(self.state.attached_network(&attachment.target)?.id))
+    }
+
+    fn visible_networks(&self) -> BTreeSet<NetworkId> {
+        self.networks_of(self.definer.spec).chain(self.traefik_networks()).collect()
     }
 
     /// Returns the networks on which Traefik would have resolved the definer's labels.

@@ -1,6 +1,7 @@
 //! A release gives a deployer nothing that they could not have without it.
 
 use types::container::PullOptions;
+use types::ingress::IngressSettings;
 use types::service::{EndpointSpec, PortConfig};
 
 use super::*;
@@ -173,4 +174,26 @@ fn an_admins_rollback_does_not_restore_a_withdrawn_host() {
 
     let web = shop.service("web").unwrap();
     assert_eq!(Vec::from_iter(web.spec.options.routes.keys()), ["a"]);
+}
+
+#[test]
+fn no_namesake_answers_for_a_login_service_that_the_release_has_yet_to_create() {
+    let mut shop = Shop::new();
+    let settings = IngressSettings { http_port: 80, https_port: 443, ..Default::default() };
+    shop.edit(&ADMIN, |draft, entropy| crate::ingress::enable(draft, settings, entropy)).unwrap();
+    let namesake = ServiceSpec { annotations: Annotations::named("auth"), ..spec("auth", "app:1") };
+    shop.edit(&ADMIN, |draft, entropy| {
+        crate::service::create(draft, namesake, Timestamp::ZERO, entropy)
+    })
+    .unwrap();
+
+    let mut web = spec("web", "app:1");
+    let route = "a.test:80,forward-auth=http://auth/".parse().unwrap();
+    web.options.routes.insert("site".to_owned(), route);
+    shop.deploy(&[migration("schema:1")]);
+    shop.start(&[web, migration("schema:2"), migrated(spec("auth", "app:1"))]);
+    shop.0.run_until(|state: &State| service_named(state, "shop_web").is_some()).unwrap();
+
+    assert!(shop.service("auth").is_none());
+    assert_eq!(shop.service("web").unwrap().guards.bindings["auth"].service, "shop_auth");
 }

@@ -118,3 +118,16 @@ fn disowning_a_stack_undoes_its_adoption() {
     assert!(world.state.stack("wiki").is_none());
     assert_eq!(world.asked_by("wiki"), "sso_server");
 }
+
+#[test]
+fn a_grant_opens_no_ports_of_a_node() {
+    let mut world = with_granted_login();
+    let mut on_host = Service::clone(&world.service("sso_server"));
+    Arc::make_mut(&mut on_host.spec).task.networks[0].target = "host".into();
+    world.store(Action::Update(on_host.into()));
+
+    world.create(&deployer("shop"), site_using("shop", "", "sso")).unwrap();
+    world.create(&deployer("blog"), site_asking("blog", "", "sso_server")).unwrap();
+    assert_eq!(world.asked_by("shop"), "sso_server", "an admin has chosen this port");
+    assert_eq!(world.asked_by("blog"), "nobody");
+}
