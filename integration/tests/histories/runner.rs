@@ -101,6 +101,7 @@ impl Runner {
         self.oracle.note_deploy(&self.site.project);
         let output = self.site.swarmctl("compose up -d --pull never --remove-orphans --no-wait")?;
         self.pending_warnings.get_or_insert_default().push_str(&output.err);
+        self.release = self.site.newest_release()?;
         self.must_work = false;
 
         self.catch_up()?;
@@ -126,7 +127,10 @@ impl Runner {
         let is_new = release != self.release;
         let is_deployed = release.ends_with("deployed");
         let is_undone = release.ends_with("rolled back");
-        if is_deploy && is_new && !is_deployed && !self.site.project.is_broken() {
+
+        // After a refused deploy, the newest release may be an earlier one that has just failed.
+        let has_new_number = release.split(' ').next() != self.release.split(' ').next();
+        if is_deploy && has_new_number && !is_deployed && !self.site.project.is_broken() {
             self.oracle
                 .report(Fault::ReleaseStuck, format!("a good file ends as release {release}"));
         }
