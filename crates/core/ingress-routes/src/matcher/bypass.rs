@@ -1,13 +1,17 @@
 //! Refuses a request that would reach a protected path without passing its protection.
 //!
-//! A request can get there in three ways:
+//! Suppose that `/admin` has a login. A request can avoid it in three ways:
 //!
-//! 1. The task reads its path differently: `//admin` misses the route `/admin`.
-//! 2. Its route rewrites the path: `/v1/admin` becomes `/admin`. The task's path is mapped
-//!    back through each route to the same tasks, and each such *alias* is looked up too.
-//! 3. A service for forward authentication approves one path, and the task reads another.
+//! 1. The task normalizes the path. `//admin` misses the route, but many servers treat it as
+//!    `/admin`. [`Readings`] stands for all the ways in which servers may read one path.
+//! 2. Another route rewrites the path, so that `/v1/admin` reaches the task as `/admin`. We
+//!    work out under which public path each route to the same tasks offers that page, and check
+//!    whether that path is protected. A [`Mount`] maps a public prefix to a prefix of the task.
+//! 3. A login service approves `/public/..%2Fadmin` by its prefix, and the task resolves the dots.
 //!
 //! See `design/decisions/0345-protect-the-paths-that-a-task-reads.md`.
+
+use std::cmp::Ordering;
 
 use super::Miss;
 use super::precedence::{Group, Hit, Hits, Host, Hosts, search};
@@ -27,53 +31,51 @@ pub(super) struct Routed<'a, T> {
     pub(super) chosen: Hit<'a, T>,
 }
 
-/// The path that a task gets, and the claim of the chosen route to it.
-struct Delivery<'a> {
-    path: Readings<'a>,
-    /// That of the route's narrowest mount that contains the path.
-    specificity: usize,
-    /// Whether the route is served beside a protected one that mounts the same paths.
-    wins_ties: bool,
-}
-
-fn refuse_if(is_ambiguous: bool) -> Result<()> {
-    if is_ambiguous { Err(Miss::Ambiguous) } else { Ok(()) }
+/// The path of a request after its route's rewrites.
+struct TaskPath<'a> {
+    readings: Readings<'a>,
+    /// The length of the longest prefix of this path that the route names.
+    prefix_length: usize,
+    /// Whether the route may serve the very prefix that another route protects. It may if it
+    /// restricts its clients in some way, or leaves the path as it is.
+    may_share_prefix: bool,
 }
 
 impl<'a, T> Routed<'a, T> {
+    /// Returns [`Miss::Ambiguous`] if the request may avoid a protection.
     pub(super) fn check(&self) -> Result<()> {
-        let has_protection = self.hosts().any(|host| host.has_protection);
-        if !has_protection && !self.hosts().any(|host| host.has_rules) {
+        let restricts_paths = self.hosts().any(|host| host.has_protection || host.has_rules);
+        if !restricts_paths {
             return Ok(());
         }
 
-        let written = self.request.path;
-        let asks_service = self.chosen.route().options.has_forward_auth();
-        refuse_if(asks_service && path::may_ascend(written))?;
-        self.check_readings(written)?;
-
-        if !self.hosts().any(|host| host.has_rewrites) {
-            return Ok(());
+        if self.has_forward_auth() && path::may_ascend(self.request.path) {
+            return Err(Miss::Ambiguous);
         }
-        for ((route, _), map) in self.chosen.routes.iter().zip(self.chosen.maps) {
-            if !route.options.middlewares.is_empty()
-                && let Some(respelled) = map.with_implied_slash(written)?
-            {
-                refuse_if(asks_service)?;
-                self.check_readings(&respelled)?;
-            }
-            if has_protection {
-                self.check_aliases(route, map)?;
+        self.check_normalizations(self.request.path)?;
+
+        if self.hosts().any(|host| host.has_rewrites) {
+            let has_protection = self.hosts().any(|host| host.has_protection);
+            for ((route, _), map) in self.chosen.routes.iter().zip(self.chosen.maps) {
+                self.check_split_segment(route, map)?;
+                if has_protection {
+                    self.check_task_path(route, map)?;
+                }
             }
         }
         Ok(())
+    }
+
+    fn has_forward_auth(&self) -> bool {
+        self.chosen.route().options.has_forward_auth()
     }
 
     fn hosts(&self) -> impl Iterator<Item = &'a Host<T>> + use<'a, T> {
         self.hosts.into_iter().flatten()
     }
 
-    fn search(&self, path: &Readings<'_>) -> Result<Hits<'a, T>> {
+    /// Returns every route that the request could get with some reading of `path`.
+    fn possible_routes(&self, path: &Readings<'_>) -> Result<Hits<'a, T>> {
         search(self.hosts, self.request.is_secure, |group| group.fit(self.request, path))
     }
 
@@ -85,81 +87,115 @@ impl<'a, T> Routed<'a, T> {
             && !options.has_same_checks(&self.chosen.route().options)
     }
 
-    fn check_readings(&self, written: &str) -> Result<()> {
+    /// Refuses a path that a task may normalize to a protected one, or to one without a route.
+    fn check_normalizations(&self, written: &str) -> Result<()> {
         let path = Readings::of(written);
-        let hits = self.search(&path)?;
-        refuse_if(hits.iter().any(|hit| self.skips_protection_of(&hit)))?;
-        refuse_if(hits.certain.is_none() && self.may_be_unrouted(&path)?)
-    }
-
-    /// Returns whether a task may read a path as one that the routes leave out.
-    fn may_be_unrouted(&self, path: &Readings<'_>) -> Result<bool> {
-        let excludes_paths = self.chosen.group.rule().is_some_and(Rule::has_negation);
-        if excludes_paths && path.is_open_ended() {
-            return Ok(true);
+        let hits = self.possible_routes(&path)?;
+        if hits.iter().any(|hit| self.skips_protection_of(&hit)) {
+            return Err(Miss::Ambiguous);
         }
 
-        let hits = self.search(&Readings::of(path.canonical()))?;
-        let is_routed = hits.iter().any(|hit| !excludes_paths || !hit.is_in(self.chosen.group));
-        Ok(!is_routed)
+        let every_reading_has_route = hits.certain.is_some();
+        if every_reading_has_route || self.has_route_when_normalized(&path)? {
+            Ok(())
+        } else {
+            Err(Miss::Ambiguous)
+        }
     }
 
-    fn check_aliases(&self, route: &Route, map: &PathMap) -> Result<()> {
+    fn has_route_when_normalized(&self, path: &Readings<'_>) -> Result<bool> {
+        // A rule such as !PathPrefix(`/admin`) hides a path by giving it no route. If servers
+        // disagree on how this path ends, it may be the hidden one.
+        let hides_paths = self.chosen.group.rule().is_some_and(Rule::has_negation);
+        if hides_paths && path.is_open_ended() {
+            return Ok(false);
+        }
+
+        let hits = self.possible_routes(&Readings::of(path.canonical()))?;
+        if hides_paths {
+            // The rule may exclude this path, so only another route counts.
+            return Ok(hits.iter().any(|hit| !hit.is_in(self.chosen.group)));
+        }
+        Ok(hits.iter().next().is_some())
+    }
+
+    /// Checks `/appadmin` as `/app/admin` if the route strips `/app`, since both become `/admin`.
+    fn check_split_segment(&self, route: &Route, map: &PathMap) -> Result<()> {
+        if route.options.middlewares.is_empty() {
+            return Ok(());
+        }
+        let Some(with_slash) = map.with_implied_slash(self.request.path)? else {
+            return Ok(());
+        };
+
+        // A login service would be asked about the path without the slash.
+        if self.has_forward_auth() {
+            return Err(Miss::Ambiguous);
+        }
+        self.check_normalizations(&with_slash)
+    }
+
+    /// Refuses the request if another route to the same tasks protects the path that they get.
+    fn check_task_path(&self, route: &Route, map: &PathMap) -> Result<()> {
         let internal = map.apply(self.request.path)?;
-        let is_rewritten = internal != self.request.path;
+        let is_unchanged = internal == self.request.path;
         // The front page stays open if a protected path is rewritten to it.
-        if !is_rewritten && internal == "/" {
+        if is_unchanged && internal == "/" {
             return Ok(());
         }
 
-        let path = Readings::of(&internal);
-        let mounts = map.mounts.iter().filter(|mount| mount.contains(&path) == Fit::Always);
-        let delivery = Delivery {
-            specificity: mounts.map(Mount::specificity).max().unwrap_or(0),
-            wins_ties: !is_rewritten
+        let readings = Readings::of(&internal);
+        let mounts = map.mounts.iter().filter(|mount| mount.contains(&readings) == Fit::Always);
+        let task_path = TaskPath {
+            prefix_length: mounts.map(Mount::specificity).max().unwrap_or(0),
+            may_share_prefix: is_unchanged
                 || route.options.is_protected()
                 || self.chosen.group.rule().is_some_and(Rule::selects_clients),
-            path,
+            readings,
         };
 
         for host in self.hosts() {
             for group in &host.groups {
+                // If neither route rewrites, the check of the request's own path has covered it.
                 let mounts = (group.range.clone())
-                    .filter(|index| is_rewritten || host.maps[*index].has_rewrites())
+                    .filter(|index| !is_unchanged || host.maps[*index].has_rewrites())
                     .filter(|index| host.routes[*index].0.has_same_tasks(route))
                     .flat_map(|index| &host.maps[index].mounts);
                 for mount in mounts {
-                    self.check_mount(&delivery, group, mount)?;
+                    if let Some(public_path) = mount.public_path(&task_path.readings)
+                        && self.is_protected(group, &public_path)?
+                        && !self.is_exception(&task_path, group, mount)?
+                    {
+                        return Err(Miss::Ambiguous);
+                    }
                 }
             }
         }
         Ok(())
     }
 
-    /// Refuses a delivery whose alias in one mount of `group` is protected.
-    fn check_mount(&self, delivery: &Delivery<'_>, group: &Group, mount: &Mount) -> Result<()> {
-        let Some(alias) = mount.public_path(&delivery.path) else {
-            return Ok(());
+    /// Returns whether the request's route deliberately opens a part of a protected prefix, as
+    /// `/admin/public` does below `/admin`.
+    fn is_exception(&self, path: &TaskPath<'_>, group: &Group, protected: &Mount) -> Result<bool> {
+        let takes_precedence = match path.prefix_length.cmp(&protected.specificity()) {
+            Ordering::Greater => true,
+            Ordering::Equal => path.may_share_prefix,
+            Ordering::Less => false,
         };
-        if !self.is_protected(group, &alias)? {
-            return Ok(());
-        }
 
-        // As among public paths, a narrower route is an exception to a protected prefix. A
-        // protection that picks single paths out of its mount has no exceptions.
-        let is_exception = delivery.specificity > mount.specificity()
-            || (delivery.specificity == mount.specificity() && delivery.wins_ties);
-        refuse_if(!is_exception || !self.is_protected(group, &Readings::of(&mount.sample()))?)
+        // Only the protection of a whole prefix has exceptions, unlike one for `*.env`. An
+        // arbitrary path below the prefix tells them apart.
+        Ok(takes_precedence && self.is_protected(group, &Readings::of(&protected.sample()))?)
     }
 
     /// Returns whether a path of `group` is protected, by the group itself or by a route without
     /// tasks that precedes it, such as one with `deny`.
-    fn is_protected(&self, group: &Group, alias: &Readings<'_>) -> Result<bool> {
-        if group.fit(self.request, alias)? == Fit::Never {
+    fn is_protected(&self, group: &Group, public_path: &Readings<'_>) -> Result<bool> {
+        if group.fit(self.request, public_path)? == Fit::Never {
             return Ok(false);
         }
 
-        let hits = self.search(alias)?;
+        let hits = self.possible_routes(public_path)?;
         Ok(hits
             .iter()
             .filter(|hit| hit.is_in(group) || hit.route().port().is_none())
