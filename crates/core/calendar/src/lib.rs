@@ -20,6 +20,7 @@ use types::options::Schedule;
 
 pub use skipped_runs::SkippedRuns;
 
+mod mistakes;
 mod skipped_runs;
 
 /// The maximum length of a cron expression.
@@ -94,7 +95,7 @@ fn parse_cron(text: &str) -> Result<Cron, CalendarError> {
         return Err(refused(format!("it is longer than {CRON_LEN_MAX} characters")));
     }
     let parsed = CronParser::builder().dom_and_dow(needs_both_days(text)).build().parse(text);
-    parsed.map_err(|e| refused(e.to_string().trim_end_matches('.').to_lowercase()))
+    parsed.map_err(|_| refused(mistakes::explain(text)))
 }
 
 /// Whether a date must match both the day of month and the day of week. Vixie cron requires that if

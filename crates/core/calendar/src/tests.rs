@@ -72,6 +72,23 @@ fn rejects_invalid_cron_and_time_zone() {
 }
 
 #[test]
+fn an_error_names_the_invalid_field() {
+    for (cron, expected) in [
+        ("99 * * * *", r#"the minute "99" is invalid; its values are 0-59"#),
+        ("0 9-24 * * MON", r#"the hour "9-24" is invalid; its values are 0-23"#),
+        ("60 0 0 * * *", r#"the second "60" is invalid; its values are 0-59"#),
+        ("0 0 L JAN 8", r#"the weekday "8" is invalid; its values are 0-7 or SUN-SAT"#),
+        ("5/10 * * * *", "its values are 0-59, and a step is written as */2 or FIRST-LAST/2"),
+        ("0 0 0 1 1 * x", r#"the year "x" is invalid"#),
+        ("every day", "it needs 5 to 7 fields, but has 2"),
+        ("@reboot", "the shorthands are @hourly"),
+    ] {
+        let error = Calendar::of(&Schedule::of(cron)).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
 fn an_expression_that_never_fires_has_no_next_time() {
     let from = at(2026, 3, 1, 0, 0);
     for cron in ["0 0 30 2 *", "0 0 31 4,6,9,11 *", "0 0 0 1 1 * 2020"] {
