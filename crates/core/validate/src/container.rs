@@ -122,6 +122,13 @@ fn check_mounts(check: &mut Check, mounts: &[Mount]) {
             format_args!("{target:?} is the target of another mount too"),
         );
         check_source(check, &path, mount);
+
+        let size = mount.tmpfs.as_ref().map_or(0, |tmpfs| tmpfs.size_bytes);
+        check.require(
+            size >= 0,
+            format_args!("{path}.tmpfs.size_bytes"),
+            "a size cannot be negative",
+        );
     }
 }
 
@@ -145,9 +152,6 @@ fn check_source(check: &mut Check, path: &str, mount: &Mount) {
         }
         MountKind::Volume => {}
     }
-
-    let size = mount.tmpfs.as_ref().map_or(0, |tmpfs| tmpfs.size_bytes);
-    check.require(size >= 0, path, "a size cannot be negative");
 }
 
 fn check_health(check: &mut Check, health: &Healthcheck) {

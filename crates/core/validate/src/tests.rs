@@ -9,7 +9,7 @@ use cluster_state::{Action, Object, State, Transaction};
 use proptest::prelude::*;
 use types::container::{
     ConfigReference, ConfigTarget, FileTarget, Healthcheck, Mount, MountKind, SecretReference,
-    VolumeOptions,
+    TmpfsOptions, VolumeOptions,
 };
 use types::entropy::SeededEntropy;
 use types::network::{IpamConfig, IpamOptions, NetworkAttachmentConfig};
@@ -659,4 +659,12 @@ fn rejects_oversized_template_expansion() {
     container.env = (0..300).map(wide).collect();
     let refusal = service(&spec).unwrap_err().to_string();
     assert!(refusal.contains("its templates add"), "{refusal}");
+}
+
+#[test]
+fn a_negative_tmpfs_size_is_reported_under_its_own_field() {
+    let tmpfs = TmpfsOptions { size_bytes: -1, ..TmpfsOptions::default() };
+    let negative = Mount { tmpfs: Some(tmpfs), ..mount(MountKind::Tmpfs, "", "/tmp") };
+    let spec = container(|c| c.mounts = vec![negative]);
+    refused(&spec, "task.container.mounts[0].tmpfs.size_bytes");
 }
