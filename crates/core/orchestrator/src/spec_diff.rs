@@ -1,8 +1,8 @@
 //! Compares a task's spec with its service's current spec.
 
-use types::backup::label as backup;
-use types::container::{PullOptions, VolumeOptions};
+use types::container::PullOptions;
 use types::{Node, Runtime, ServiceSpec, Task, TaskSpec, TaskState};
+use volume_claims::without_backups;
 
 use crate::node_fit;
 
@@ -132,20 +132,6 @@ fn runs_the_same(old: &Runtime, new: &Runtime) -> bool {
     old == new || without_backups(old) == without_backups(new)
 }
 
-/// The runtime without backup labels. The leader reads those from the service, never from a task.
-fn without_backups(runtime: &Runtime) -> Runtime {
-    let mut copy = runtime.clone();
-    if let Runtime::Container(container) = &mut copy {
-        for mount in &mut container.mounts {
-            if let Some(volume) = &mut mount.volume {
-                volume.labels.retain(|key, _| !backup::ALL.contains(&key.as_str()));
-            }
-            mount.volume.take_if(|volume| *volume == VolumeOptions::default());
-        }
-    }
-    copy
-}
-
 /// The runtime without pull credentials and backup labels.
 fn without_credentials(runtime: &Runtime) -> Runtime {
     let mut copy = without_backups(runtime);
@@ -157,7 +143,8 @@ fn without_credentials(runtime: &Runtime) -> Runtime {
 
 #[cfg(test)]
 mod tests {
-    use types::container::{Mount, MountKind};
+    use types::backup::label as backup;
+    use types::container::{Mount, MountKind, VolumeOptions};
     use types::{ContainerSpec, Service, ServiceId, ServiceMode, Timestamp};
 
     use super::*;

@@ -175,7 +175,15 @@ impl<'a> DryRun<'a> {
         let (fresh, successors): (Vec<PlannedTask>, Vec<PlannedTask>) =
             wanted.iter().partition(|planned| planned.replaces.is_none());
 
-        let policy = service.spec.update.unwrap_or_default();
+        // The orchestrator never runs two tasks on a volume that only the image declares.
+        let mut policy = service.spec.update.unwrap_or_default();
+        if policy.order == UpdateOrder::StartFirst
+            && volume_claims::has_image_volumes(&self.state, &service.spec)
+        {
+            policy.order = UpdateOrder::StopFirst;
+            policy.parallelism = 1;
+        }
+
         let total = successors.len().max(1);
         let parallelism = match usize::try_from(policy.parallelism) {
             Ok(0) | Err(_) => total,
@@ -459,7 +467,7 @@ fn is_current(state: &State, task: &Task, new: &ServiceSpec) -> bool {
     let runs_the_same = !new.mode.is_job()
         && endpoint(old) == endpoint(new)
         && old.networks == new.networks
-        && without_placement(&old.task) == without_placement(&new.task);
+        && without_soft_fields(&old.task) == without_soft_fields(&new.task);
     if !runs_the_same {
         return false;
     }
@@ -484,9 +492,10 @@ fn is_current(state: &State, task: &Task, new: &ServiceSpec) -> bool {
 }
 
 /// Clears the fields that can change without replacing a task.
-fn without_placement(spec: &TaskSpec) -> TaskSpec {
+fn without_soft_fields(spec: &TaskSpec) -> TaskSpec {
     let mut spec = spec.clone();
     spec.placement = None;
+    spec.runtime = volume_claims::without_backups(&spec.runtime);
     if let Runtime::Container(container) = &mut spec.runtime {
         container.pull_options = None;
     }

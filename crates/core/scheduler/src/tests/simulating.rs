@@ -3,8 +3,12 @@
 use std::sync::Arc;
 
 use cluster_state::Action;
+use types::container::{Mount, MountKind, VolumeOptions};
 use types::service::{UpdateConfig, UpdateOrder};
-use types::{Availability, NodeState, Service, ServiceMode, ServiceSpec, TaskState};
+use types::{
+    Availability, Claim, ClaimId, NodeState, Service, ServiceMode, ServiceSpec, TaskState,
+    image_volume,
+};
 
 use crate::simulate;
 use crate::tests::fixtures::*;
@@ -106,6 +110,61 @@ fn start_first_needs_extra_capacity() {
         simulation.outcomes[0].reason,
         "no suitable node (insufficient resources on 1 node)"
     );
+}
+
+#[test]
+fn an_image_volume_makes_an_update_stop_first() {
+    let version = |force_update| {
+        service(1, |spec| {
+            reserve(spec, 3 * CPU, 0);
+            spec.update =
+                Some(UpdateConfig { order: UpdateOrder::StartFirst, ..UpdateConfig::default() });
+            spec.task.force_update = force_update;
+            let labels = &mut spec.task.container_mut().unwrap().labels;
+            labels.insert(image_volume::LABEL.into(), "true".into());
+        })
+    };
+    let mut world = World::with([node(1)]);
+    world.create(types::Cluster {
+        feature_level: types::level::NEWEST,
+        ..cluster(types::ClusterSpec::default())
+    });
+    world.create(version(0));
+    world.pending(1, 1);
+    world.settle();
+    let new = version(1).spec;
+    assert_eq!(nodes_of(&simulate(&world.state, &new, world.now)), [None]);
+
+    let volume = image_volume::name(&new.annotations.name, 1, "/data");
+    world.create(Claim::new(ClaimId::MIN, &volume, 1, node_id(1)));
+    assert_eq!(nodes_of(&simulate(&world.state, &new, world.now)), [Some(node_id(1))]);
+}
+
+#[test]
+fn backup_settings_replace_no_task() {
+    let with_label = |label: Option<&str>| {
+        service(1, |spec| {
+            spec.task.container_mut().unwrap().mounts.push(Mount {
+                kind: MountKind::Volume,
+                source: "rows".into(),
+                target: "/data".into(),
+                volume: label.map(|key| VolumeOptions {
+                    labels: [(key.to_owned(), "offsite".to_owned())].into(),
+                    ..VolumeOptions::default()
+                }),
+                ..Mount::default()
+            });
+        })
+    };
+    let mut world = World::with([node(1)]);
+    world.create(with_label(None));
+    world.pending(1, 1);
+    world.settle();
+
+    for (label, kept) in [(types::backup::label::TARGET, 1), ("other", 0)] {
+        let simulation = simulate(&world.state, &with_label(Some(label)).spec, world.now);
+        assert_eq!(simulation.kept, kept, "{label}");
+    }
 }
 
 #[test]
