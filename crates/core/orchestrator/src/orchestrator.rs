@@ -511,7 +511,7 @@ struct Work<'a> {
 }
 
 impl Work<'_> {
-    /// Creates a task in an empty slot. A preempted or evicted task is recreated with its old spec.
+    /// Creates a task in an empty slot. A displaced task is recreated with its old spec.
     fn fill_slot<'a>(&mut self, service_view: &ServiceView<'a>, slot: &Slot<'a>) {
         if slot.tasks().any(|task| service_view.is_wanted(task)) {
             return;

@@ -87,23 +87,27 @@ impl<'a> Slot<'a> {
         self.tasks().next_back()
     }
 
-    /// Returns the preempted or evicted task that must be recreated. It need not be the newest,
-    /// because an update may have tried a different spec alongside it.
+    /// Returns the task that must be recreated with its own spec: it was preempted or evicted, or
+    /// was stopped with its service during a paused update. It need not be the newest, because an
+    /// update may have tried a different spec alongside it.
     pub(crate) fn displaced(&self, service_view: &ServiceView<'_>) -> Option<&'a Arc<Task>> {
         let newest = self.newest()?;
-        let evicted = self.tasks().rfind(|task| service_view.view.eviction(task).is_some())?;
-        if evicted.id == newest.id {
-            return Some(evicted);
+        let displaced = self.tasks().rfind(|task| {
+            service_view.view.eviction(task).is_some()
+                || (service_view.is_paused() && task.status.is_stopped_with_service())
+        })?;
+        if displaced.id == newest.id {
+            return Some(displaced);
         }
 
         // The newer tasks do not replace it if they tried a different spec, and ended before it
         // did.
-        let mut newer = self.tasks().filter(|task| age(task) > age(evicted));
-        let is_unreplaced = version_after(service_view, evicted) == evicted.spec_version
-            && newer.all(|task| task.spec_version != evicted.spec_version)
+        let mut newer = self.tasks().filter(|task| age(task) > age(displaced));
+        let is_unreplaced = version_after(service_view, displaced) == displaced.spec_version
+            && newer.all(|task| task.spec_version != displaced.spec_version)
             && ended_by_itself(newest)
-            && reached_at(newest) <= reached_at(evicted);
-        is_unreplaced.then_some(evicted)
+            && reached_at(newest) <= reached_at(displaced);
+        is_unreplaced.then_some(displaced)
     }
 
     /// Whether a record belongs to an earlier run of a job.

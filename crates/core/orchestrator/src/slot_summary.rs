@@ -116,7 +116,9 @@ fn has_runnable_task(slot: &Slot<'_>) -> bool {
 /// Whether a slot without a wanted task stays empty because of its restart policy.
 fn has_ended_for_good(service_view: &ServiceView<'_>, slot: &Slot<'_>, newest: &Arc<Task>) -> bool {
     let last = slot.displaced(service_view).unwrap_or(newest);
-    !may_restart(last, slot) && !newest.status.is_stopped_with_service()
+    !may_restart(last, slot)
+        && !last.status.is_stopped_with_service()
+        && !newest.status.is_stopped_with_service()
 }
 
 impl Outdated {

@@ -232,6 +232,39 @@ fn a_task_that_outlived_a_failed_update_returns_after_a_stop_and_a_start() {
 }
 
 #[test]
+fn a_stop_and_a_start_during_a_paused_update_bring_back_the_old_tasks() {
+    // With a parallelism of 1, the update does not reach the second slot.
+    for (parallelism, history) in [(2, 5), (1, 5), (2, 0)] {
+        let mut spec = replicated(2);
+        let mut config = update_config(parallelism).unwrap();
+        config.order = UpdateOrder::StartFirst;
+        spec.update = Some(config);
+        spec.task.restart = restart(RestartCondition::None, 0);
+        let mut c = Cluster::new(3, spec);
+        c.set_history_and_level(history, types::level::NEWEST);
+        c.agents.set_behaviour("gone", Behaviour::Missing);
+        c.settle();
+        c.update(to("gone"));
+        c.run(60 * SECOND);
+
+        for _ in 0..2 {
+            c.update(|spec| spec.options.stopped = Some(Default::default()));
+            c.run(10 * SECOND);
+            all_run(&c, "v1", 0);
+
+            c.update(|spec| spec.options.stopped = None);
+            c.run(60 * SECOND);
+            all_run(&c, "v1", 2);
+            assert_eq!(c.update_state(), UpdateState::Paused);
+        }
+
+        c.update(to("v2"));
+        c.run(120 * SECOND);
+        all_run(&c, "v2", 2);
+    }
+}
+
+#[test]
 fn start_first_drains_by_starting_the_replacement_first() {
     let mut c = service(3, |u| u.order = UpdateOrder::StartFirst);
     c.leader.placer.full = true;
