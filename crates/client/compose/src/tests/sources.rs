@@ -258,7 +258,11 @@ fn a_volume_that_an_earlier_release_has_abandoned_is_not_used_again() {
     both.seeds.extend(convert(&dir, &[DB]).seeds);
 
     for before in [both.clone(), volumes_only(both)] {
-        assert_eq!(mounts(&convert_again(&dir, &before, &DB_AND_BACKUP), 0), ["/db=./data[db]:rw"]);
+        let after = convert_again(&dir, &before, &DB_AND_BACKUP);
+        assert_eq!(mounts(&after, 0), ["/db=./data[db]:rw"]);
+
+        let named = format!("stays behind in volume {}", before.seeds[1].volume);
+        assert!(after.warnings.concat().contains(&named), "{:?}", after.warnings);
     }
 }
 
@@ -291,7 +295,10 @@ fn an_edited_host_path_is_followed_even_if_it_ends_like_the_old_one() {
 fn a_writable_file_that_an_earlier_release_has_deployed_as_a_config_stays_one() {
     let dir = Dir::with(&[("app.ini", "a")]);
     let writable = ["./app.ini:/app.ini:rw"];
-    let as_config = convert(&dir, &["./app.ini:/app.ini"]);
+    let recent = convert(&dir, &["./app.ini:/app.ini"]);
+    let mut as_config = recent.clone();
+    let labels = &mut as_config.services[0].spec.annotations.as_mut().unwrap().labels;
+    labels.remove(types::naming::RESOLVE_STARTING_LABEL);
 
     let upgraded = labelled(convert_again(&dir, &as_config, &writable));
     let again = convert_again(&dir, &upgraded, &writable);
@@ -302,6 +309,9 @@ fn a_writable_file_that_an_earlier_release_has_deployed_as_a_config_stays_one() 
     let with_key = ["{type: bind, source: ./app.ini, target: /app.ini, x-copies: one}"];
     assert_eq!(mounts(&convert_again(&dir, &upgraded, &with_key), 0), volume);
     assert_eq!(mounts(&convert_again(&dir, &labelled(as_config), &writable), 0), volume);
+
+    // A scheduled job never gets the label for image volumes.
+    assert_eq!(mounts(&convert_again(&dir, &recent, &writable), 0), volume);
 }
 
 #[test]
@@ -315,4 +325,18 @@ fn a_path_in_run_is_pinned_only_if_it_already_has_a_volume() {
     project.set_volumes([volume.clone()].into());
     let redeployed = Stack::of(&project, &dir.host()).unwrap();
     assert_eq!(parts(&redeployed, 0).1.mounts[0].source, volume);
+}
+
+#[test]
+fn a_parent_shows_an_inner_volume_that_nothing_mentions_any_more() {
+    let dir = Dir::with(&[]);
+    for inner in ["db", "my-db/15.2", ".state"] {
+        let first = convert(&dir, &[&format!("./data/{inner}:/db")]);
+        let expected = ["/all=./data[]:rw".to_owned(), format!("/all/{inner}=./data/{inner}[]:rw")];
+
+        let widened = convert_again(&dir, &first, &["./data:/all"]);
+        for before in [volumes_only(first), volumes_only(widened)] {
+            assert_eq!(mounts(&convert_again(&dir, &before, &["./data:/all"]), 0), expected);
+        }
+    }
 }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use types::seed::{COPY_LABEL, DIRECTORY_LABEL, FILE};
 
 use super::seed::Seed;
-use super::{copies, mounts};
+use super::{copies, mounts, roots};
 use crate::error::Result;
 use crate::field::Field;
 use crate::host::clean;
@@ -269,6 +269,18 @@ fn volume(b: &mut Builder<'_>, bind: &Bind<'_>, root: &Path) -> Result<()> {
         missing: context.sources.missing_in(project, root),
         mount_points: context.sources.volumes_in(project, root),
     };
+    if let Some(unused) = roots::passed_over(project, &bind.source, root) {
+        context.warn(
+            &bind.field,
+            format_args!(
+                "{} is mounted from volume {}; other data of that path stays behind in volume \
+                 {unused}",
+                shown(&bind.source),
+                seed.volume
+            ),
+        );
+    }
+
     let label = context.literal(&format!("{DIRECTORY_LABEL}={}", seed.shown));
     let inside = bind.source.strip_prefix(root).unwrap_or(&bind.source);
     mount(b, bind, seed, (inside, label))

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use types::container::{Mount, MountKind};
+use types::naming::RESOLVE_STARTING_LABEL;
 use types::seed::DIRECTORY_LABEL;
 use types::{image_volume, shared_network};
 use wire::api::task_spec::Runtime;
@@ -31,6 +32,8 @@ pub(crate) struct Deployed {
     lasting_copies: BTreeSet<String>,
     /// The volumes of project paths that services mount, with those paths.
     roots: BTreeMap<String, PathBuf>,
+    /// The project paths whose volumes exist, but are not mounted.
+    unmounted_roots: Vec<PathBuf>,
     /// The names of the volumes that nodes have.
     volumes: BTreeSet<String>,
     /// The content of the services' [`SOURCES_LABEL`].
@@ -68,6 +71,11 @@ impl Project {
 
     /// Tells the conversion which volumes the nodes have. It must follow [`Self::set_deployed`].
     pub fn set_volumes(&mut self, names: BTreeSet<String>) {
+        self.deployed.unmounted_roots = names
+            .iter()
+            .filter(|name| !self.deployed.mounts_volume(name))
+            .filter_map(|name| super::roots::root_named(self, name))
+            .collect();
         self.deployed.volumes = names;
     }
 }
@@ -111,8 +119,10 @@ impl Deployed {
         let meanings: Meanings =
             label.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
 
-        // A release that sets this label has made a copy only of a file that lacked `:rw`.
-        let predates_written_files = !container.labels.contains_key(image_volume::LABEL);
+        // A release that sets these labels has made a copy only of a file that lacked `:rw`. A
+        // scheduled job has only the second one.
+        let predates_written_files = !container.labels.contains_key(image_volume::LABEL)
+            && !annotations.labels.contains_key(RESOLVE_STARTING_LABEL);
         for name in file_names(container) {
             self.files.insert(name.to_owned());
             if predates_written_files || meanings.values().any(|meaning| meaning == name) {
@@ -136,9 +146,9 @@ impl Deployed {
         }
     }
 
-    /// Returns the project paths whose volumes a service mounts.
+    /// Returns the project paths that have volumes.
     pub(super) fn roots(&self) -> impl Iterator<Item = &PathBuf> {
-        self.roots.values()
+        self.roots.values().chain(&self.unmounted_roots)
     }
 
     /// Returns whether a service mounts the volume of a project path.

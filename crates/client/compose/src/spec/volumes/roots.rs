@@ -11,6 +11,12 @@ use std::path::{Path, PathBuf};
 use super::binds::{Sources, name_of};
 use crate::load::Project;
 
+/// What a hyphen in the name of a volume commonly stands for.
+const SEPARATORS: [&str; 5] = ["/", "-", ".", "/.", " "];
+
+/// The number of paths to try grows exponentially with the words in a name.
+const WORDS_MAX: usize = 7;
+
 impl Sources {
     /// Returns the root whose volume holds `source`, if a service writes to that or to a parent.
     pub(super) fn root_of<'a>(&self, project: &Project, source: &'a Path) -> Option<&'a Path> {
@@ -65,8 +71,43 @@ impl Sources {
     }
 }
 
+/// Returns an unused volume that has files of `source` too, although that is mounted from `root`.
+/// Earlier clients can leave a project with both, and the names do not tell which is current.
+pub(super) fn passed_over(project: &Project, source: &Path, root: &Path) -> Option<String> {
+    source
+        .ancestors()
+        .take_while(|path| *path != root)
+        .map(|path| name_of(project, path))
+        .find(|name| project.deployed.has_volume(name))
+}
+
 /// Returns the name of a partial volume. After `compose down`, only this name tells that the
 /// volumes inside it are current, so it must never change.
 fn partial_name(project: &Project, root: &Path) -> String {
     name_of(project, &root.join("*"))
+}
+
+/// Returns the root that a volume is named after. If neither a file nor a service mentions the root
+/// any more, only the name is left: it has the words of the path, and a hash that confirms a guess.
+pub(super) fn root_named(project: &Project, volume: &str) -> Option<PathBuf> {
+    let (slug, hash) = volume.strip_prefix(&format!("{}_", project.name))?.rsplit_once('-')?;
+    let words: Vec<_> = slug.split('-').collect();
+    let is_hash = hash.len() == 8 && u32::from_str_radix(hash, 16).is_ok();
+    if !is_hash || words.len() > WORDS_MAX {
+        return None;
+    }
+
+    let (first, rest) = words.split_first()?;
+    let mut guesses = vec![(*first).to_owned()];
+    for word in rest {
+        guesses = guesses
+            .iter()
+            .flat_map(|start| SEPARATORS.map(|separator| format!("{start}{separator}{word}")))
+            .collect();
+    }
+
+    guesses
+        .into_iter()
+        .map(PathBuf::from)
+        .find(|root| name_of(project, root) == volume || partial_name(project, root) == volume)
 }
