@@ -48,6 +48,7 @@ use wire::{api, swarm::v1 as pb};
 pub use self::attempt::{EditOutcome, Replay, attempt};
 pub(crate) use self::endpoints::{may_route, owning_stack, warnings};
 pub use self::errors::mask_event;
+pub(crate) use self::escalation::gains_privilege;
 pub(crate) use self::files::is_redundant_update;
 pub use self::images::is_name_exposed;
 pub use self::mask::{Masked, mask_routes, masked, masked_commit};

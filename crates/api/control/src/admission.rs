@@ -21,9 +21,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::{Change, Draft, Record, State};
 use types::ServiceSpec;
-pub use volume_claims::continuity::{Author, Protection, admit};
+use types::container::Mount;
+use volume_claims::continuity;
+pub use volume_claims::continuity::{Author, Protection};
 
 pub use self::consequence::{Consequence, Data, Effect, sentences};
+use crate::error::ControlError;
+
+const REFUSAL_HINTS_MAX: usize = 6;
 
 /// What happens to one service.
 #[derive(Debug, Clone, Copy)]
@@ -36,6 +41,23 @@ pub struct ServiceChange<'a> {
     pub wanted: Option<&'a ServiceSpec>,
     /// Its spec after the change, unless it is removed.
     pub new: Option<&'a ServiceSpec>,
+}
+
+/// Returns the spec that a service gets if `author` asks to replace `current` with `wanted`.
+pub fn admit(
+    state: &State,
+    current: &ServiceSpec,
+    mut wanted: ServiceSpec,
+    author: Author<'_>,
+) -> ServiceSpec {
+    let admitted = continuity::admit(state, current, wanted.clone(), author);
+    if admitted == wanted || !crate::access::gains_privilege(state, current, &admitted) {
+        return admitted;
+    }
+
+    // A deployer's mounts and dump commands must not pass into a container with an admin's rights.
+    continuity::keep_image_volumes(state, current, &mut wanted, author);
+    wanted
 }
 
 /// Returns the consequences of the changes that lead from one state to the other, losses first.
@@ -63,6 +85,24 @@ pub fn review(before: &State, after: &State, changes: &[ServiceChange<'_>]) -> V
 pub fn restored(state: &State, current: &ServiceSpec, wanted: &ServiceSpec) -> ServiceSpec {
     let returned = crate::release::returned_mounts(state, current);
     admit(state, current, wanted.clone(), Author::Rollback { returned: &returned })
+}
+
+/// Adds the kept protection to the refusal of an amended spec. It may be the cause, and the user
+/// cannot find it in their file.
+pub(crate) fn explain_refusal(
+    error: ControlError,
+    wanted: &[Mount],
+    admitted: &ServiceSpec,
+) -> ControlError {
+    let ControlError::Precondition(text) = error else {
+        return error;
+    };
+
+    let hints = data::data_mounts(Some(admitted))
+        .flat_map(|mount| data::kept_protection(wanted, mount))
+        .take(REFUSAL_HINTS_MAX)
+        .map(|effect| format!("\nhint: {effect}"));
+    ControlError::Precondition(std::iter::once(text).chain(hints).collect())
 }
 
 /// Reviews the edits that a draft gets between [`Self::begin`] and [`Self::finish`].
@@ -93,22 +133,23 @@ impl Review {
         review(&self.before, draft.state(), &self.changes(draft))
     }
 
-    /// Like [`Self::finish`], for the dry run of an earlier client, which may send its specs as
-    /// either kind of [`Author`]. Returns only the consequences that follow in both cases.
+    /// Like [`Self::finish`], for the dry run of an earlier client, which may send its specs in a
+    /// release or as updates. Returns only the consequences that follow in both cases.
     pub(crate) fn finish_for_unknown_author(&self, draft: &Draft) -> Vec<Consequence> {
-        let mut if_limited = Vec::new();
+        let mut if_updated = Vec::new();
         for change in self.changes(draft) {
             let admitted = change.old.zip(change.new).map(|(old, new)| {
                 let mut sent = new.clone();
                 sent.task.clone_from(&change.wanted.unwrap_or(new).task);
-                admit(&self.before, old, sent, Author::LimitedClient)
+                let author = Author::of_earlier_client(old, &sent);
+                admit(&self.before, old, sent, author)
             });
-            let limited = ServiceChange { new: admitted.as_ref().or(change.new), ..change };
-            if_limited.extend(review(&self.before, draft.state(), &[limited]));
+            let update = ServiceChange { new: admitted.as_ref().or(change.new), ..change };
+            if_updated.extend(review(&self.before, draft.state(), &[update]));
         }
 
         let mut consequences = self.finish(draft);
-        consequences.retain(|consequence| if_limited.contains(consequence));
+        consequences.retain(|consequence| if_updated.contains(consequence));
         consequences
     }
 

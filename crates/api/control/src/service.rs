@@ -20,6 +20,7 @@ use types::service::{JobStatus, UpdateState, UpdateStatus};
 use types::settings::escaped;
 use types::task::PlacementPreference::Spread;
 use types::{Entropy, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskState, Timestamp};
+use volume_claims::continuity::mounts_of;
 use wire::api;
 
 pub(crate) use self::restore::restore;
@@ -131,6 +132,13 @@ impl ServiceUpdate {
         Self { rollback: true, ..Self::to(service, ServiceSpec::clone(&service.spec)) }
     }
 
+    /// Infers the author from the spec, for a client that has not said what it can express.
+    pub fn infer_author(&mut self, state: &State) {
+        if let Ok(service) = crud::find(state.services(), &self.id) {
+            self.author = Author::of_earlier_client(&service.spec, &self.spec);
+        }
+    }
+
     /// Begins the review of this update, which is about to be applied to the draft.
     pub fn begin_review(&self, draft: &Draft) -> Review {
         let mut review = Review::begin(draft);
@@ -197,10 +205,12 @@ fn apply_update(
 
         // The limits come first, because admission compares every mount with every other.
         validate::counts(&update.spec, Some(&old.spec))?;
+        let wanted_mounts = mounts_of(&update.spec).to_vec();
         update.spec = admission::admit(draft.state(), &old.spec, update.spec, update.author);
         traefik::derive(draft.state(), Some(&old), &mut update.spec)?;
 
-        check_update(draft.state(), &old, &update.spec)?;
+        check_update(draft.state(), &old, &update.spec)
+            .map_err(|error| admission::explain_refusal(error, &wanted_mounts, &update.spec))?;
         volume::mirrors::check_size(draft.state(), &old, &update.spec)?;
         warn(draft.state(), Some(old.id), &update.spec);
         revise(&mut service, update.spec, transaction_time);
@@ -326,7 +336,9 @@ fn roll_back(state: &State, service: &mut Service, now: Timestamp) -> Result<()>
 
     let replaced_version = service.spec_version;
     service.previous_spec = Some(service.spec.clone());
-    orchestrator::return_to_previous(state, service, previous);
+    let wanted = ServiceSpec::clone(&previous);
+    let admitted = admission::admit(state, &service.spec, wanted, Author::ROLLBACK);
+    orchestrator::return_to_previous(service, previous, admitted);
     service.previous_spec_version = Some(replaced_version);
     service.update_status = Some(UpdateStatus {
         state: UpdateState::RollbackStarted,

@@ -3,7 +3,7 @@
 use tonic::Request;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
-/// Marks a request whose client can express every setting of a mount.
+/// Says whether the client can express every setting of a mount, as `1` or `0`.
 const FULL_CLIENT_KEY: &str = "swarm-full-spec";
 
 /// Holds the consequences of an update, one per line.
@@ -21,7 +21,19 @@ pub fn from_full_client<T>(message: T) -> Request<T> {
 
 /// Returns whether a request was made with [`from_full_client`].
 pub fn is_from_full_client<T>(request: &Request<T>) -> bool {
-    request.metadata().contains_key(FULL_CLIENT_KEY)
+    request.metadata().get(FULL_CLIENT_KEY).is_some_and(|value| value == "1")
+}
+
+/// Returns a request which tells the leader to keep the settings that it leaves out.
+pub fn from_limited_client<T>(message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert(FULL_CLIENT_KEY, MetadataValue::from_static("0"));
+    request
+}
+
+/// Returns whether a request does not say what its client can express.
+pub fn is_from_earlier_client<T>(request: &Request<T>) -> bool {
+    !request.metadata().contains_key(FULL_CLIENT_KEY)
 }
 
 /// Adds as many consequences to a response as fit.

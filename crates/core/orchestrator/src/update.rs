@@ -23,6 +23,7 @@ use types::message::{
 };
 use types::service::{CanaryPhase, FailureAction, UpdateConfig, UpdateState, UpdateStatus};
 use types::{Entropy, Service, SlotKey, Task, TaskId, TaskState, Timestamp, UpdateOrigin};
+use volume_claims::continuity::{Author, admit};
 
 use crate::budget::ACTIONS_PER_PLAN_MAX;
 use crate::canary;
@@ -302,7 +303,9 @@ fn apply_failure_action(
     }
 
     let mut service = Service::clone(service_view.service);
-    crate::return_to_previous(service_view.view, &mut service, previous_spec.clone());
+    let wanted = types::ServiceSpec::clone(previous_spec);
+    let admitted = admit(service_view.view, &service.spec, wanted, Author::ROLLBACK);
+    crate::return_to_previous(&mut service, previous_spec.clone(), admitted);
     service.previous_spec_version = None;
     service.previous_spec = None;
 

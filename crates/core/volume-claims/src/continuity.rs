@@ -7,11 +7,14 @@
 //! also rolls services back. See `design/admission.md`.
 
 mod data;
+mod deployers;
 mod mounts;
+mod placement;
 mod protection;
 
 use cluster_state::State;
 use types::container::Mount;
+use types::naming::STACK_LABEL;
 use types::{ServiceSpec, image_volume};
 
 pub use self::data::{holds_data, is_same_data, mount_at, mounts_data, mounts_of, node_path};
@@ -22,7 +25,7 @@ pub use self::protection::{Protection, keep_protection};
 pub enum Author<'a> {
     /// A client that can express every setting. What it leaves out is meant to end.
     FullClient,
-    /// Any other client, such as the Docker CLI. It ends a setting only by turning it off.
+    /// A client that cannot, such as the Docker CLI. It ends a setting only by turning it off.
     LimitedClient,
     /// A rollback, which is meant to restore the program and not its data.
     Rollback {
@@ -34,6 +37,31 @@ pub enum Author<'a> {
 impl Author<'_> {
     /// The rollback of a single service.
     pub const ROLLBACK: Self = Self::Rollback { returned: &[] };
+
+    /// Returns the author of an update whose gRPC client does not say what it can express.
+    ///
+    /// Such a client prints no warning about an amended update, so its omissions are taken as meant.
+    /// The exception is a deploy by `swarmctl` 0.3.0, which loses the labels that are new in 0.4.0.
+    pub fn of_earlier_client(current: &ServiceSpec, wanted: &ServiceSpec) -> Self {
+        let states_copies = |spec| mounts_of(spec).iter().any(|mount| mount.copies().is_some());
+        let drops_copies =
+            states_copies(current) && !states_copies(wanted) && !image_volume::are_kept(wanted);
+
+        let is_in_stack = wanted.annotations.labels.contains_key(STACK_LABEL);
+        if is_in_stack && (drops_copies || drops_image_label(current, wanted)) {
+            Self::LimitedClient
+        } else {
+            Self::FullClient
+        }
+    }
+}
+
+/// Returns whether a service of `compose up` gets a spec that another command has built anew. An
+/// edit of the stored spec would keep the label.
+fn drops_image_label(current: &ServiceSpec, wanted: &ServiceSpec) -> bool {
+    let container = wanted.task.container();
+    image_volume::are_kept(current)
+        && container.is_some_and(|container| !container.labels.contains_key(image_volume::LABEL))
 }
 
 /// Returns the spec that a service gets if `author` asks to replace `current` with `wanted`.
@@ -44,6 +72,8 @@ pub fn admit(
     mut wanted: ServiceSpec,
     author: Author<'_>,
 ) -> ServiceSpec {
+    let wanted_mounts = mounts_of(&wanted).to_vec();
+
     mounts::keep_unchanged(current, &mut wanted, author);
     keep_image_volumes(state, current, &mut wanted, author);
     if let Author::Rollback { returned } = author {
@@ -51,11 +81,18 @@ pub fn admit(
     }
     keep_protection(current, &mut wanted, author);
 
+    if mounts_of(&wanted) != wanted_mounts {
+        match author {
+            Author::Rollback { .. } => placement::reach_kept_data(state, current, &mut wanted),
+            // The label lets the next deploy of the same file keep the mounts too.
+            _ => keep_image_volumes(state, current, &mut wanted, Author::LimitedClient),
+        }
+    }
     wanted
 }
 
 /// Keeps the label without which the tasks would start on empty image volumes.
-fn keep_image_volumes(
+pub fn keep_image_volumes(
     state: &State,
     current: &ServiceSpec,
     wanted: &mut ServiceSpec,

@@ -83,7 +83,7 @@ pub fn is_exclusive(mount: &Mount) -> bool {
 
 /// Whether the mount declares a plugin or options. Unless the mount says otherwise, such a volume
 /// counts as storage that other nodes can reach.
-fn has_driver(mount: &Mount) -> bool {
+pub(crate) fn has_driver(mount: &Mount) -> bool {
     let driver = mount.volume.as_ref().and_then(|volume| volume.driver.as_ref());
     driver.is_some_and(|driver| {
         !matches!(driver.name.as_str(), "" | "local") || !driver.options.is_empty()

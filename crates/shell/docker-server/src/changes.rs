@@ -59,7 +59,8 @@ async fn call(
             Ok(body::json(StatusCode::CREATED, &shown.done()))
         }
         Call::UpdateService(request) => {
-            let response = control.update_service(*request).await?;
+            let request = rpc::admission::from_limited_client(*request);
+            let response = control.update_service(request).await?;
             let mut warnings = rpc::admission::consequences(response.metadata());
             warnings
                 .extend(change::warnings(state, response.into_inner().service.unwrap_or_default()));

@@ -83,9 +83,11 @@ fn restores_all_but_mounts(old: &Service, new: &Service) -> bool {
         container.mounts = mounts(&new.spec);
         container.mounts.retain(|mount| known.contains(mount));
     }
-    expected != previous.task
-        && expected == new.spec.task
-        && old.previous_spec_version != Some(new.spec_version)
+    let keeps_mounts = expected != previous.task;
+
+    // The tasks must be able to run on the node of a kept volume.
+    expected.placement.clone_from(&new.spec.task.placement);
+    keeps_mounts && expected == new.spec.task && old.previous_spec_version != Some(new.spec_version)
 }
 
 /// O13: an update's start time is after the service's previous write, and not after the current

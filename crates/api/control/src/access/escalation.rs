@@ -14,7 +14,8 @@ use types::{Service, ServiceSpec};
 
 use super::files::{self, File};
 use super::images::{self, image_of};
-use super::{Result, owner, services_of, spec};
+use super::ownership::{is_new_volume, plain_volumes};
+use super::{Result, is_within, owner, services_of, spec};
 use crate::error::ControlError;
 
 /// The service label in which a deployment notes the image that its file names.
@@ -42,6 +43,23 @@ pub(super) fn privilege(state: &State, stack: &Stack, spec: &ServiceSpec) -> Opt
     }
 
     spec::service(state, stack, &spec).err()
+}
+
+/// Returns whether a deployer may have written `current`, while `next` has privileges.
+pub(crate) fn gains_privilege(state: &State, current: &ServiceSpec, next: &ServiceSpec) -> bool {
+    let mut services = state.services().by_name(&current.annotations.name);
+    let stack =
+        services.find_map(|service| owner(state, |owned| owned.services.contains(&service.id)));
+    let Some(stack) = stack else {
+        return false;
+    };
+
+    // The stack gets its new volumes only when the change is authorized.
+    let is_new = |name: &&String| is_within(stack.name(), name) && is_new_volume(state, name);
+    let mut stack_after = Stack::clone(stack);
+    stack_after.owned.volumes.extend(plain_volumes(next).filter(is_new).cloned());
+
+    privilege(state, stack, current).is_none() && privilege(state, &stack_after, next).is_some()
 }
 
 /// Returns the privileged services of a stack that refer to a repository.

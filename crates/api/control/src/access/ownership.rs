@@ -64,7 +64,7 @@ pub(super) fn plain_volumes(spec: &ServiceSpec) -> impl Iterator<Item = &String>
 }
 
 /// Whether nothing in the cluster knows a volume of this name.
-fn is_new_volume(state: &State, name: &str) -> bool {
+pub(super) fn is_new_volume(state: &State, name: &str) -> bool {
     owner(state, |owned| owned.volumes.contains(name)).is_none() && !is_in_use(state, name)
 }
 

@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use types::claim::{EXCLUSIVE_LABEL, PIN_LABEL};
 use types::container::{Mount, MountKind};
 use types::host_path;
 use volume_claims::continuity::node_path;
@@ -122,10 +123,16 @@ impl fmt::Display for Effect {
             Self::ProtectionEnded(data, protection) => {
                 write!(f, "{data} loses {}", describe(*protection))
             }
+            Self::ProtectionKept(data @ Data::HostPath(_), protection) => write!(
+                f,
+                "{data} keeps {}; to end that, change the mount with swarmctl",
+                describe(*protection)
+            ),
             Self::ProtectionKept(data, protection) => write!(
                 f,
-                "{data} keeps {}, although the requested spec lacks that setting",
-                describe(*protection)
+                "{data} keeps {}; to end that, set the volume label {}",
+                describe(*protection),
+                ending_label(*protection)
             ),
             Self::LoginRemoved { address, middleware } => {
                 write!(f, "route {address} is no longer protected by {middleware}")
@@ -142,6 +149,15 @@ fn describe(protection: Protection) -> &'static str {
         Protection::Backups => "its backup schedule",
         Protection::Exclusiveness => "its limit of one writer",
         Protection::Pinning => "its pinning",
+    }
+}
+
+/// Returns the label with which any client can end a protection.
+fn ending_label(protection: Protection) -> String {
+    match protection {
+        Protection::Backups => format!("{} to an empty value", types::backup::label::TARGET),
+        Protection::Exclusiveness => format!("{EXCLUSIVE_LABEL}=false"),
+        Protection::Pinning => format!("{PIN_LABEL}=false"),
     }
 }
 

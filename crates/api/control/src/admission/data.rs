@@ -67,13 +67,7 @@ pub(super) fn kept(before: &State, change: &ServiceChange<'_>) -> Vec<Effect> {
             effects.push(Effect::MountKept { data: Data::of(mount), target: mount.target.clone() });
             continue;
         }
-        for protection in Protection::ALL.into_iter().filter(|kind| kind.covers(mount)) {
-            let asks_for_it =
-                |other: &Mount| is_same_data(mount, other) && protection.covers(other);
-            if !mounts_of(wanted).iter().any(asks_for_it) {
-                effects.push(Effect::ProtectionKept(Data::of(mount), protection));
-            }
-        }
+        effects.extend(kept_protection(mounts_of(wanted), mount));
     }
 
     if !image_volume::are_kept(wanted) {
@@ -82,6 +76,19 @@ pub(super) fn kept(before: &State, change: &ServiceChange<'_>) -> Vec<Effect> {
         }
     }
     effects
+}
+
+/// Returns the protections of a mount that none of the wanted mounts asks for.
+pub(super) fn kept_protection(wanted: &[Mount], mount: &Mount) -> Vec<Effect> {
+    let is_wanted = |protection: Protection| {
+        wanted.iter().any(|other| is_same_data(mount, other) && protection.covers(other))
+    };
+
+    Protection::ALL
+        .into_iter()
+        .filter(|protection| protection.covers(mount) && !is_wanted(*protection))
+        .map(|protection| Effect::ProtectionKept(Data::of(mount), protection))
+        .collect()
 }
 
 /// A claimed volume that only the image of a service declares.

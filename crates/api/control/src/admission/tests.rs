@@ -26,11 +26,11 @@ pub(crate) fn volume(name: &str, labels: &[(&str, &str)]) -> Mount {
     mount
 }
 
-fn bind(path: &str) -> Mount {
+pub(crate) fn bind(path: &str) -> Mount {
     Mount { source: path.to_owned(), target: "/data".to_owned(), ..Mount::default() }
 }
 
-fn project_volume(root: &str, subpath: &str) -> Mount {
+pub(crate) fn project_volume(root: &str, subpath: &str) -> Mount {
     let mut mount = volume(&root.replace('/', "-"), &[(DIRECTORY_LABEL, &format!("./{root}"))]);
     mount.volume.as_mut().unwrap().subpath = subpath.to_owned();
     mount
@@ -159,7 +159,7 @@ fn a_project_path_keeps_its_volume_and_seed_if_a_client_chooses_another() {
 }
 
 #[test]
-fn a_limited_client_that_deploys_the_same_file_changes_no_mount() {
+fn another_command_that_deploys_the_same_file_changes_no_mount() {
     let mut with_config = service("db", []);
     with_config.task.container_mut().unwrap().configs.push(ConfigReference {
         config_id: ConfigId::MIN,
@@ -177,6 +177,10 @@ fn a_limited_client_that_deploys_the_same_file_changes_no_mount() {
     ] {
         let current = from_compose(db(mount));
         assert_eq!(admitted(&current, wanted.clone(), Author::LimitedClient), current);
+        assert_eq!(
+            mounts_of(&admitted(&current, wanted.clone(), Author::FullClient))[0].source,
+            mounts_of(&current)[0].source
+        );
 
         // An edit of the stored spec means what it says.
         let edited = from_compose(wanted);
@@ -231,4 +235,39 @@ fn a_weakened_login_is_reported_wherever_its_requests_go() {
     assert_eq!(answer(&old, &[]), "");
     assert_eq!(answer(&old[..1], &old), "");
     assert_eq!(answer(&old, &[routed("renamed", "a.test/admin:80,allow=10.0.0.0/8")]), "");
+}
+
+#[test]
+fn a_kept_mount_gets_the_backups_that_the_same_deploy_turns_on() {
+    let backed_up = |mut mount: Mount| {
+        let labels = &mut mount.volume.as_mut().unwrap().labels;
+        labels.insert(BACKUP_LABEL.to_owned(), "offsite".to_owned());
+        db(mount)
+    };
+    let current = db(project_volume("data/db", ""));
+
+    for author in [Author::FullClient, Author::LimitedClient] {
+        let result = admitted(&current, backed_up(project_volume("data", "db")), author);
+        assert_eq!(result, backed_up(project_volume("data/db", "")));
+    }
+}
+
+#[test]
+fn an_earlier_client_is_limited_only_if_its_deploy_loses_newer_labels() {
+    let plain = |labels: &[(&str, &str)]| db(volume("data", labels));
+    let of_stack = |labels: &[(&str, &str)]| {
+        let mut spec = plain(labels);
+        spec.annotations.labels.insert(types::naming::STACK_LABEL.to_owned(), "shop".to_owned());
+        spec
+    };
+
+    for (current, wanted, expected) in [
+        (plain(&PROTECTED), plain(&[]), Author::FullClient),
+        (of_stack(&PROTECTED[..2]), of_stack(&[]), Author::FullClient),
+        (from_compose(of_stack(&PROTECTED)), from_compose(of_stack(&[])), Author::FullClient),
+        (from_compose(of_stack(&[])), of_stack(&[]), Author::LimitedClient),
+        (of_stack(&PROTECTED), of_stack(&[]), Author::LimitedClient),
+    ] {
+        assert_eq!(Author::of_earlier_client(&current, &wanted), expected, "{current:?}");
+    }
 }

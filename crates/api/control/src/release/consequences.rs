@@ -79,6 +79,7 @@ fn with_protection_of_successors(
     for (name, member) in super::start::current_members(state, target.stack()) {
         if target.member(&name).is_none()
             && let Some(successor) = &member.spec
+            && !crate::access::gains_privilege(state, successor, &spec)
         {
             keep_protection(successor, &mut spec, Author::ROLLBACK);
         }

@@ -3,6 +3,7 @@
 use cluster_state::Draft;
 use types::service::{UpdateState, UpdateStatus};
 use types::{Service, ServiceSpec, Timestamp, UpdateOrigin};
+use volume_claims::continuity::keep_image_volumes;
 
 use super::{Result, check_update, scaling};
 use crate::admission::{self, Author};
@@ -26,11 +27,13 @@ pub(crate) fn restore(
         spec.task.force_update = old.spec.task.force_update;
     }
 
-    spec = match origin {
-        UpdateOrigin::Failure => admission::restored(draft.state(), &old.spec, &spec),
-        // A rollback that a user asks for was admitted as a whole when its release began.
-        _ => admission::admit(draft.state(), &old.spec, spec, Author::FullClient),
-    };
+    if origin == UpdateOrigin::Failure {
+        spec = admission::restored(draft.state(), &old.spec, &spec);
+    } else {
+        // A rollback that a user asks for was admitted as a whole when its release began, but a
+        // node may have reported an image volume since.
+        keep_image_volumes(draft.state(), &old.spec, &mut spec, Author::ROLLBACK);
+    }
     crate::ingress::traefik::derive(draft.state(), Some(old), &mut spec)?;
     check_update(draft.state(), old, &spec)?;
 

@@ -8,7 +8,8 @@ use types::{ServiceSpec, Task, TaskState, image_volume, seed};
 
 use super::data::{is_same_target, project_path, subpath};
 use super::{
-    Author, holds_data, is_same_data, keep_stop_first, mount_at, mounts_data, mounts_of, node_path,
+    Author, deployers, drops_image_label, holds_data, is_same_data, keep_stop_first, mount_at,
+    mounts_data, mounts_of, node_path, protection,
 };
 
 /// Stands for the slot in the name that `compose up` gives an anonymous volume.
@@ -18,7 +19,11 @@ const SLOT: &str = "{{.Task.Slot}}";
 /// converted differently.
 pub(super) fn keep_unchanged(current: &ServiceSpec, wanted: &mut ServiceSpec, author: Author<'_>) {
     // A client that edits the stored spec keeps this label, and means each mount that it changes.
-    let is_rebuilt = author == Author::LimitedClient && !image_volume::are_kept(wanted);
+    let is_rebuilt = match author {
+        Author::FullClient => drops_image_label(current, wanted),
+        Author::LimitedClient => !image_volume::are_kept(wanted),
+        Author::Rollback { .. } => false,
+    };
 
     for mount in mounts_of(current).iter().filter(|mount| holds_data(mount)) {
         let Some(successor) = mount_at(wanted, &mount.target) else {
@@ -31,7 +36,8 @@ pub(super) fn keep_unchanged(current: &ServiceSpec, wanted: &mut ServiceSpec, au
         let is_unchanged = is_same_project_path(mount, successor, author)
             || (is_rebuilt && is_other_conversion(mount, successor));
         if is_unchanged && !is_same_data(mount, successor) {
-            let kept = Mount { readonly: successor.readonly, ..mount.clone() };
+            let mut kept = Mount { readonly: successor.readonly, ..mount.clone() };
+            protection::apply_wanted(successor, &mut kept, author);
             keep_mount(current, wanted, kept);
         }
     }
@@ -45,11 +51,12 @@ fn is_same_project_path(mount: &Mount, successor: &Mount, author: Author<'_>) ->
     !is_rollback && project_path(mount).is_some_and(|path| Some(path) == project_path(successor))
 }
 
-/// Returns whether `successor` is what `docker stack deploy` or an earlier `compose up` makes of
+/// Returns whether `successor` is what `stack deploy` or an earlier `compose up` makes of
 /// the entry that `mount` comes from.
 fn is_other_conversion(mount: &Mount, successor: &Mount) -> bool {
     if let Some(path) = project_path(mount) {
-        return successor.kind == MountKind::Bind && Path::new(&successor.source).ends_with(path);
+        return project_path(successor).is_none()
+            && node_path(successor).is_some_and(|bound| Path::new(bound).ends_with(path));
     }
 
     let is_anonymous = mount.source.contains(SLOT) && successor.source.is_empty();
@@ -80,6 +87,7 @@ pub(super) fn keep_used(
         .filter(|mount| !mount.readonly && holds_data(mount))
         .filter(is_removed)
         .filter(|mount| was_used(state, current, mount))
+        .filter(|mount| deployers::may_gain(state, wanted, mount))
         .collect();
 
     for mount in kept {

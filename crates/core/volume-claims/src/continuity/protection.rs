@@ -3,9 +3,10 @@
 use types::backup::label as backup;
 use types::claim::{COPIES_LABEL, Copies, EXCLUSIVE_LABEL, FIRST_NODE_LABEL, PIN_LABEL};
 use types::container::{Mount, MountKind};
-use types::{ServiceMode, ServiceSpec, host_path};
+use types::{ServiceSpec, host_path};
 
 use super::data::project_path;
+use super::placement::limit_to_one_task;
 use super::{Author, holds_data, is_same_data, keep_stop_first, mounts_of};
 use crate::mounts::{is_claimable, is_exclusive};
 
@@ -56,7 +57,12 @@ impl Protection {
         let passes = match author {
             Author::FullClient => false,
             Author::LimitedClient => is_chosen && !self.is_stated_by(to),
-            Author::Rollback { .. } => is_chosen || !self.covers(to),
+            Author::Rollback { returned } => {
+                // If a second writer returns, one of the two would wait for ever.
+                let blocks_writer = self == Self::Exclusiveness
+                    && returned.iter().any(|other| is_same_data(other, to));
+                !blocks_writer && (is_chosen || !self.covers(to))
+            }
         };
 
         passes && self.covers(from)
@@ -102,6 +108,15 @@ pub fn keep_protection(current: &ServiceSpec, wanted: &mut ServiceSpec, author: 
     }
 }
 
+/// Gives a kept mount the protection that the author has asked for on the mount that it displaces.
+pub(super) fn apply_wanted(displaced: &Mount, kept: &mut Mount, author: Author<'_>) {
+    for protection in [Protection::Backups, Protection::Exclusiveness] {
+        if author == Author::FullClient || protection.is_stated_by(displaced) {
+            protection.copy(displaced, kept);
+        }
+    }
+}
+
 fn inherit(from: &Mount, to: &mut Mount, author: Author<'_>) {
     for protection in Protection::ALL {
         if protection.passes_on(from, to, author) {
@@ -142,8 +157,7 @@ fn keep_single_writer(current: &ServiceSpec, wanted: &mut ServiceSpec) {
 
     let replicas_share_volume =
         mounts_of(wanted).iter().any(|mount| is_exclusive(mount) && !mount.source.contains("{{"));
-    if replicas_share_volume && let ServiceMode::Replicated { replicas } = &mut wanted.mode {
-        *replicas = (*replicas).min(1);
-        wanted.options.autoscale.take_if(|policy| policy.max > 1);
+    if replicas_share_volume {
+        limit_to_one_task(wanted);
     }
 }

@@ -1,12 +1,13 @@
 //! Deploys and all four kinds of rollback pass the admission check.
 
-use types::claim::EXCLUSIVE_LABEL;
+use types::claim::{COPIES_LABEL, EXCLUSIVE_LABEL};
 use types::service::{FailureAction, UpdateConfig, UpdateOrder};
 use types::{Claim, ClaimId, image_volume};
 use volume_claims::continuity::mounts_of;
 
 use super::*;
-use crate::admission::tests::{from_compose, volume};
+use crate::admission::tests::{bind, from_compose, project_volume, volume};
+use crate::admission::{Author, admit};
 
 #[derive(Debug, Clone, Copy)]
 enum Rollback {
@@ -26,6 +27,12 @@ fn web() -> ServiceSpec {
 fn with_exclusive_volume(mut spec: ServiceSpec) -> ServiceSpec {
     spec.task.container_mut().unwrap().mounts =
         vec![volume("shop_data", &[(EXCLUSIVE_LABEL, "true")])];
+    spec
+}
+
+fn web_with(mounts: impl Into<Vec<Mount>>) -> ServiceSpec {
+    let mut spec = web();
+    spec.task.container_mut().unwrap().mounts = mounts.into();
     spec
 }
 
@@ -240,4 +247,98 @@ fn below_its_level_the_answer_is_given_but_not_stored() {
     assert!(answer.warnings[0].ends_with("stays behind in volume shop_second"));
     assert_eq!(shop.finish().notes, [""; 0]);
     assert_eq!(shop.unmounted_volumes(), [""; 0]);
+}
+
+#[test]
+fn no_rollback_gives_the_mount_of_an_admin_to_the_spec_of_a_deployer() {
+    for kind in ROLLBACKS {
+        let mut shop = Shop::new();
+        shop.add_deployer();
+        let foreign = Mount { target: "/blog".to_owned(), ..volume("blog_data", &[]) };
+        let own = Mount { target: "/uploads".to_owned(), ..volume("shop_uploads", &[]) };
+        shop.deploy(&[web_with([own.clone()])]);
+
+        let new = web_with([bind("/srv/payroll"), foreign, own.clone()]);
+        let restored = shop.roll_back_from(web(), new, kind);
+
+        assert_eq!(mounts_of(&restored), [own], "{kind:?}");
+    }
+}
+
+#[test]
+fn a_privileged_spec_inherits_nothing_from_a_deployer() {
+    let mut shop = Shop::new();
+    shop.add_deployer();
+    let socket = Mount { target: "/docker.sock".to_owned(), ..bind("/var/run/docker.sock") };
+    shop.deploy(&[web_with([socket.clone()])]);
+    shop.deploy(&[web()]);
+    shop.deploy(&[with_exclusive_volume(web())]);
+    let current = shop.service("web").unwrap().spec.clone();
+
+    // A new volume of the stack is no privilege.
+    let new_volume = Mount { target: "/new".to_owned(), ..volume("shop_new", &[]) };
+    for (added, inherits) in [(socket.clone(), false), (new_volume, true)] {
+        let wanted = web_with([volume("shop_data", &[]), added]);
+        let admitted = admit(&shop.0.state, &current, wanted, Author::LimitedClient);
+        assert_eq!(volume_claims::is_exclusive(&mounts_of(&admitted)[0]), inherits);
+    }
+
+    shop.roll_back(&ADMIN, 1).unwrap();
+    shop.finish();
+    assert_eq!(mounts_of(&shop.service("web").unwrap().spec), [socket]);
+    assert_eq!(shop.unmounted_volumes(), ["shop_data"]);
+}
+
+#[test]
+fn every_rollback_can_run_on_the_node_of_a_kept_volume() {
+    for kind in ROLLBACKS {
+        let mut shop = Shop::new();
+        for number in [7, 8] {
+            let node = ready_node(NodeId::from_u128(number).unwrap(), Default::default());
+            shop.0.act(Action::Create(node.into())).unwrap();
+        }
+
+        let mut old = ServiceSpec { mode: ServiceMode::Replicated { replicas: 2 }, ..web() };
+        let placement = old.task.placement.get_or_insert_default();
+        placement.max_replicas = 1;
+        placement.constraints = vec![format!("node.id!={}", NodeId::MIN)];
+        let mut new = web_with([volume("shop_data", &[(COPIES_LABEL, "one")])]);
+        new.task.placement.get_or_insert_default().constraints =
+            vec![format!("node.id=={}", NodeId::MIN)];
+
+        shop.roll_back_from(old, new, kind);
+
+        let tasks = shop.0.state.tasks().of_service(shop.service("web").unwrap().id);
+        let running = tasks.filter(|task| task.status.state == TaskState::Running);
+        let nodes: Vec<_> = running.map(|task| task.node_id).collect();
+        assert_eq!(nodes, [Some(NodeId::MIN); 2], "{kind:?}");
+    }
+}
+
+#[test]
+fn a_rollback_returns_to_the_volume_that_a_project_path_had() {
+    let mut shop = Shop::new();
+    let original = project_volume("data/db", "");
+    shop.deploy(&[web_with([original.clone()])]);
+    // An earlier leader made this change in one step.
+    shop.deploy(&[web()]);
+    shop.deploy(&[web_with([project_volume("data", "db")])]);
+
+    shop.roll_back(&ADMIN, 1).unwrap();
+    shop.finish();
+
+    assert_eq!(mounts_of(&shop.service("web").unwrap().spec), [original]);
+}
+
+#[test]
+fn a_rollback_to_two_writers_reports_the_end_of_exclusiveness() {
+    let mut shop = Shop::new();
+    let worker = spec("worker", "app:1");
+    shop.deploy(&[with_volume(web(), "data"), with_volume(worker.clone(), "data")]);
+    shop.deploy(&[with_exclusive_volume(web()), worker]);
+
+    shop.roll_back(&ADMIN, 1).unwrap();
+
+    assert_eq!(shop.finish().outcome, "deployed");
+    assert!(shop.newest_notes().contains("shop_data loses its limit of one writer"));
 }

@@ -181,6 +181,7 @@ impl Control for ControlApi {
         &self,
         request: Request<api::UpdateServiceRequest>,
     ) -> Reply<api::UpdateServiceResponse> {
+        let is_earlier_client = rpc::admission::is_from_earlier_client(&request);
         let is_full_client = rpc::admission::is_from_full_client(&request);
         let author = if is_full_client { Author::FullClient } else { Author::LimitedClient };
         let request = request.into_inner();
@@ -191,7 +192,11 @@ impl Control for ControlApi {
         let login = transport::current_login()?;
 
         let edited = self.edit(|draft| {
-            let update = service::ServiceUpdate { id, version, spec, rollback, author };
+            let mut update = service::ServiceUpdate { id, version, spec, rollback, author };
+            if is_earlier_client {
+                update.infer_author(draft.state());
+            }
+
             let review = update.begin_review(draft);
             let now = draft.state().time();
             let principal = Principal::of(draft.state(), login, replicated_store::clock::now());
