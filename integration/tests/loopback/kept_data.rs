@@ -71,21 +71,24 @@ fn data_that_stays_behind_is_named_until_the_user_accepts_that() -> Result<()> {
     assert_has(ctl(cluster, "compose -p shop history 2")?.ok()?, left);
     assert_has(alerts(cluster)?, "volume-unmounted");
 
-    advice("end this warning, run `swarmctl volume pin {volume} {node}`")
+    advice("`swarmctl volume pin {volume} {node}`")
         .printed_in(&ctl(cluster, "volume inspect shop_data")?.ok()?)?
         .run(cluster, 0)?;
     assert!(!alerts(cluster)?.contains("volume-unmounted"));
 
     for line in [
         "compose -p shop rollback --dry-run",
-        "service rollback --dry-run shop_db",
+        "service update --rollback --dry-run shop_db",
         "service rollback shop_db",
     ] {
         let said = printed(ctl(cluster, line)?)?;
         assert_eq!(said.matches("stays behind in volume shop_other").count(), 1, "{line}: {said}");
     }
+
+    // The simulated executor cannot delete files.
     advice("or delete it with `swarmctl volume rm {volume}`")
         .printed_in(&ctl(cluster, "volume inspect shop_other")?.ok()?)?
+        .with(&["--force"])
         .run(cluster, 0)?;
     assert!(!alerts(cluster)?.contains("volume-unmounted"));
     Ok(())
@@ -156,6 +159,78 @@ fn earlier_clients_change_no_mount_that_the_file_has_not_changed() -> Result<()>
         cluster.install(&Binaries::built()?);
         assert_eq!(mounts(cluster)?, before);
         assert_has(ctl(cluster, "service inspect shop_db")?.ok()?, "swarm.volume.image");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_refusal_names_the_kept_protection_and_the_label_that_ends_it() -> Result<()> {
+    if !Docker::is_installed()? {
+        return Ok(());
+    }
+    let cluster = &cluster_with(1)?;
+    up(cluster, PROJECT, "")?;
+
+    let docker = cluster.docker(0);
+    let update =
+        "docker service update -d shop_db --replicas 2 --mount-add src=shop_data,dst=/data";
+    let label = "swarm.volume.exclusive=false";
+    assert_has(docker.ok(&format!("! {update} 2>&1"))?, label);
+    let said = docker.ok(&format!("{update},volume-label={label} 2>&1"))?;
+    assert_has(said, "shop_data loses its limit of one writer");
+    Ok(())
+}
+
+#[test]
+fn stack_deploy_keeps_the_volume_of_a_project_directory_every_time() -> Result<()> {
+    let cluster = &cluster_with(1)?;
+    up(cluster, PROJECT, "")?;
+    let before = mounts(cluster)?;
+
+    let file = write(cluster, PROJECT)?;
+    for _ in 0..2 {
+        let deploy = format!("stack deploy --detach=false --resolve-image never -c {file} shop");
+        assert_has(printed(ctl(cluster, &deploy)?)?, "/files keeps its data");
+        assert_eq!(mounts(cluster)?[1], before[1]);
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: needs the programs of a release"]
+fn an_upgrade_restarts_nothing_and_the_earlier_client_can_still_end_protection() -> Result<()> {
+    let more = "'data:/data', './app.ini:/app.ini:rw', '../uploads:/uploads', /cache";
+    let project = PROJECT.replace("'data:/data'", more);
+
+    for release in [Release::V0_3_0, Release::V0_4_0] {
+        let Some(old) = release.programs()? else {
+            return Ok(());
+        };
+        let cluster = &mut Cluster::loopback("sim")?;
+        cluster.install(&old);
+        cluster.form(1, 0)?;
+        ctl(cluster, "cluster update --feature-level=hold")?.ok()?;
+        write(cluster, &project)?;
+        std::fs::write(cluster.dir().join("shop/app.ini"), "a")?;
+        up(cluster, &project, "")?;
+
+        cluster.stop(0)?;
+        cluster.install(&Binaries::built()?);
+        cluster.resume(0)?;
+        assert_has(up(cluster, &project, "")?, "unchanged service shop_db");
+
+        cluster.install(&old);
+        assert_has(up(cluster, &project, "")?, "unchanged service shop_db");
+        let shared = project.replace("x-exclusive: true", "");
+        assert_has(up(cluster, &shared, "--dry-run")?, "loses its limit of one writer");
+        ctl(cluster, "service update --mount-add src=shop_data,dst=/data shop_db")?.ok()?;
+        assert!(!format!("{:?}", mounts(cluster)?).contains("exclusive"));
+
+        // The level is held, so the answer is given but not stored.
+        cluster.install(&Binaries::built()?);
+        let renamed = project.replace("data:/data", "other:/data");
+        assert_has(up(cluster, &renamed, "")?, "stays behind in volume shop_data");
+        assert!(!alerts(cluster)?.contains("volume-unmounted"));
     }
     Ok(())
 }

@@ -306,3 +306,34 @@ fn a_failed_take_over_starts_the_old_project_again_with_its_data() -> Result<()>
     has(&shop.up("--take-over")?, "took over project shop on node n2");
     Ok(())
 }
+
+#[test]
+#[ignore = "soak: deploys a project four times"]
+fn files_outlive_a_new_parent_directory_and_a_rollback() -> Result<()> {
+    let Some(cluster) = cluster(1, 0)? else {
+        return Ok(());
+    };
+    let db = "services:\n  db: {<<: *base, command: sleep 900, volumes: ['./data/db:/db']}";
+    let shop = Shop::new(cluster, db)?;
+    shop.up("")?;
+    shop.sees("shop_db", "echo row | tee /db/rows", "row\n")?;
+
+    let with_uploads = db.replace("']", "', './uploads:/uploads']");
+    let backup = "  backup: {<<: *base, command: sleep 900, volumes: ['./data:/backup']}";
+    shop.write("compose.yaml", format!("{BASE}{with_uploads}\n{backup}"))?;
+    shop.up("")?;
+    shop.sees("shop_backup", "cat /backup/db/rows", "row\n")?;
+    shop.sees("shop_db", "echo photo | tee /uploads/file", "photo\n")?;
+
+    shop.compose("rollback")?.ok()?;
+    shop.sees("shop_db", "cat /db/rows /uploads/file", "row\nphoto\n")?;
+
+    shop.compose("down")?.ok()?;
+    shop.up("")?;
+    shop.sees("shop_db", "cat /db/rows /uploads/file", "row\nphoto\n")?;
+    shop.sees("shop_backup", "cat /backup/db/rows", "row\n")?;
+
+    shop.compose("down -v")?.ok()?;
+    assert_eq!(shop.docker(1, "volume ls -q --filter name=shop_")?, "");
+    Ok(())
+}
