@@ -40,7 +40,7 @@ impl Author<'_> {
 
     /// Returns the author of an update whose gRPC client does not say what it can express.
     ///
-    /// Such a client prints no warning about an amended update, so its omissions are taken as meant.
+    /// Such a client prints no warning about an amended update, so its omissions take effect.
     /// The exception is a deploy by `swarmctl` 0.3.0, which loses the labels that are new in 0.4.0.
     pub fn of_earlier_client(current: &ServiceSpec, wanted: &ServiceSpec) -> Self {
         let states_copies = |spec| mounts_of(spec).iter().any(|mount| mount.copies().is_some());
@@ -56,7 +56,7 @@ impl Author<'_> {
     }
 }
 
-/// Returns whether a service of `compose up` gets a spec that another command has built anew. An
+/// Returns whether a service of `compose up` gets a spec from another deploy command. An
 /// edit of the stored spec would keep the label.
 fn drops_image_label(current: &ServiceSpec, wanted: &ServiceSpec) -> bool {
     let container = wanted.task.container();

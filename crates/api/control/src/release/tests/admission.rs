@@ -275,7 +275,7 @@ fn a_privileged_spec_inherits_nothing_from_a_deployer() {
     shop.deploy(&[with_exclusive_volume(web())]);
     let current = shop.service("web").unwrap().spec.clone();
 
-    // A new volume of the stack is no privilege.
+    // A new volume of the stack is not a privilege.
     let new_volume = Mount { target: "/new".to_owned(), ..volume("shop_new", &[]) };
     for (added, inherits) in [(socket.clone(), false), (new_volume, true)] {
         let wanted = web_with([volume("shop_data", &[]), added]);
