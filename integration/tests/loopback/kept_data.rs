@@ -142,7 +142,9 @@ fn earlier_clients_change_no_mount_that_the_file_has_not_changed() -> Result<()>
     let project = PROJECT.replace("'data:/data'", "'data:/data', './app.db:/app.db:rw'");
     let backup = "services:\n  backup: {image: a, volumes: ['./files:/backup']}";
 
-    for release in [Release::V0_3_0, Release::V0_4_0] {
+    // Release 0.3.0 refuses a directory inside another.
+    let with_parent = project.replace("services:", backup);
+    for (release, file) in [(Release::V0_3_0, &project), (Release::V0_4_0, &with_parent)] {
         let Some(old) = release.programs()? else {
             return Ok(());
         };
@@ -153,7 +155,7 @@ fn earlier_clients_change_no_mount_that_the_file_has_not_changed() -> Result<()>
         let before = mounts(cluster)?;
 
         cluster.install(&old);
-        let said = up(cluster, &project.replace("services:", backup), "")?;
+        let said = up(cluster, file, "")?;
         assert!(!said.contains("stays behind") && !said.contains("loses"), "{said}");
 
         cluster.install(&Binaries::built()?);

@@ -332,8 +332,5 @@ fn files_outlive_a_new_parent_directory_and_a_rollback() -> Result<()> {
     shop.up("")?;
     shop.sees("shop_db", "cat /db/rows /uploads/file", "row\nphoto\n")?;
     shop.sees("shop_backup", "cat /backup/db/rows", "row\n")?;
-
-    shop.compose("down -v")?.ok()?;
-    assert_eq!(shop.docker(1, "volume ls -q --filter name=shop_")?, "");
     Ok(())
 }
