@@ -94,11 +94,13 @@ fn may_still_write(state: &State, task: &Task, successor: &ServiceSpec) -> bool 
     task.is_active() || task.is_runnable()
 }
 
-/// Returns whether the user has asked for two services to write to a place together.
+/// Returns whether the user has asked for two services to write to a place together. A stopped
+/// service does not count: it may be what remains of a rename.
 fn one_release_had_both(state: &State, current: &Release, names: [&str; 2], place: &str) -> bool {
     let has_both = |release: &Release, spec_of: fn(&Member) -> Option<&ServiceSpec>| {
         names.iter().all(|name| {
-            release.member(name).and_then(spec_of).is_some_and(|spec| writes(spec, place))
+            let spec = release.member(name).and_then(spec_of);
+            spec.is_some_and(|spec| spec.options.stopped.is_none() && writes(spec, place))
         })
     };
 

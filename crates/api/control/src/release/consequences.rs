@@ -5,7 +5,7 @@ use types::ServiceSpec;
 use types::container::Mount;
 use types::naming::STACK_LABEL;
 use types::release::{MemberState, Release};
-use volume_claims::continuity::{keep_protection, mounts_data, mounts_of};
+use volume_claims::continuity::{is_same_data, keep_protection, mounts_of};
 
 use super::{active, service_named};
 use crate::admission::{self, Author, Review};
@@ -88,11 +88,16 @@ fn with_protection_of_successors(
     spec
 }
 
-/// Returns the writable mounts of `restored` whose data `current` does not mount.
+/// Returns the writable mounts of `restored` whose data `current` does not write to.
 fn regained(current: Option<&ServiceSpec>, restored: &ServiceSpec) -> Vec<Mount> {
+    let is_written = |mount: &Mount| {
+        let mut current_mounts = current.into_iter().flat_map(mounts_of);
+        current_mounts.any(|other| !other.readonly && is_same_data(other, mount))
+    };
+
     mounts_of(restored)
         .iter()
-        .filter(|mount| !mount.readonly && !current.is_some_and(|spec| mounts_data(spec, mount)))
+        .filter(|mount| !mount.readonly && !is_written(mount))
         .cloned()
         .collect()
 }

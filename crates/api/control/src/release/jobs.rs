@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use cluster_state::State;
 use types::release::{MemberState, Release};
+use types::task::RestartCondition;
 use types::{Service, ServiceSpec, Task, TaskState};
 
 use super::editor::{Edit, Editor};
@@ -62,7 +63,7 @@ pub(super) fn cancel(service: &Service, earlier: Option<&Arc<ServiceSpec>>) -> E
 }
 
 /// Cancels the unfinished migrations in a manual rollback. Returns whether it has to wait for an
-/// attempt that follows a failed one.
+/// attempt that another one could follow.
 pub(super) fn cancel_unfinished(editor: &mut Editor<'_>, release: &mut Release) -> bool {
     let state = editor.draft.state().clone();
     let mut edits = Vec::new();
@@ -78,7 +79,11 @@ pub(super) fn cancel_unfinished(editor: &mut Editor<'_>, release: &mut Release) 
                 Run::NotBegun | Run::Failing => {
                     edits.push((index, cancel(service, member.spec.as_ref())))
                 }
-                Run::UnderWay => must_wait |= has_failed_attempt(&state, service),
+                Run::UnderWay => {
+                    let is_later_version = member.state == MemberState::KeptJob;
+                    must_wait |= has_failed_attempt(&state, service)
+                        || (is_later_version && retries(&service.spec));
+                }
                 Run::Over => {}
             }
         }
@@ -89,6 +94,10 @@ pub(super) fn cancel_unfinished(editor: &mut Editor<'_>, release: &mut Release) 
         release.members[edit.0].state = MemberState::Failed;
     }
     must_wait
+}
+
+fn retries(spec: &ServiceSpec) -> bool {
+    spec.task.restart.as_ref().is_none_or(|policy| policy.condition != RestartCondition::None)
 }
 
 fn has_failed_attempt(state: &State, service: &Service) -> bool {

@@ -37,7 +37,11 @@ pub fn roll_back(
                 newest.number
             )));
         }
-        0 => default_target(&state, newest)?,
+        0 => {
+            let target = default_target(&state, newest)?;
+            refuse_downgrade(newest, target)?;
+            target
+        }
         number => find(&state, stack, number)?,
     };
     let number = target.number;
@@ -59,6 +63,21 @@ pub fn roll_back(
     let Recorded { release, consequences } = start::record(draft, release, target, entropy)?;
     warnings.extend(consequences.into_iter().filter(|text| !release.notes.contains(text)));
     Ok(pb::RollbackReleaseResponse { warnings, release: Some(release) })
+}
+
+/// Keeps a script that answers every failed deploy with a rollback from making the downgrade that
+/// the automatic rollback has avoided.
+fn refuse_downgrade(newest: &Release, target: &Release) -> Result<()> {
+    let is_kept = |member: &&Member| member.state == MemberState::KeptForData;
+    let Some(kept) = newest.members.iter().find(is_kept) else {
+        return Ok(());
+    };
+
+    Err(ControlError::Precondition(format!(
+        "the rollback of release {} has kept service {}, because an earlier image may damage the \
+         upgraded data\nhint: to return anyway, name release {}",
+        newest.number, kept.name, target.number
+    )))
 }
 
 /// Returns the last good release before the one that the stack runs. Repeated rollbacks go further

@@ -118,6 +118,23 @@ fn a_running_migration_ends_its_attempt_and_makes_no_other() {
 }
 
 #[test]
+fn a_manual_rollback_during_the_first_attempt_of_a_migration_allows_no_second() {
+    let mut shop = Shop::new();
+    shop.0.agents.set_behaviour("long", Behaviour::Crashes);
+    shop.0.agents.set_timing("long", Timing { run: 60 * SECOND, ..Timing::default() });
+    shop.deploy(&[migration("schema:1"), spec("worker", "app:1")]);
+    shop.start(&[retrying(migration("long")), spec("worker", "app:2")]);
+    shop.0.run(10 * SECOND).unwrap();
+
+    shop.roll_back(&ADMIN, 1).unwrap();
+    assert_eq!(shop.image("worker"), "app:1");
+    assert_eq!(shop.finish().outcome, "deployed");
+
+    shop.0.run(600 * SECOND).unwrap();
+    assert_eq!(shop.count_tasks("long", TaskState::Failed), 1);
+}
+
+#[test]
 fn a_new_proxy_with_a_volume_goes_and_returns_the_port() {
     let mut shop = Shop::new();
     shop.deploy(&[published(spec("web", "app:1"), 8093)]);

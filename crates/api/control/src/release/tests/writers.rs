@@ -2,7 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use types::claim::EXCLUSIVE_LABEL;
+use volume_claims::continuity::mounts_of;
+
 use super::*;
+use crate::admission::tests::volume;
 
 fn database(name: &str, image: &str) -> ServiceSpec {
     with_volume(spec(name, image), "data")
@@ -158,4 +162,48 @@ fn a_manual_rollback_is_refused_if_a_service_of_no_release_has_the_volume() {
 
     let refused = shop.roll_back(&ADMIN, 1).unwrap_err().to_string();
     assert!(refused.contains("service shop_postgres writes to shop_data"), "{refused}");
+}
+
+#[test]
+fn a_stopped_predecessor_starts_again_only_after_its_successor_has_stopped() {
+    let mut shop = slow_shop();
+    let mut stopped = database("db", "db:1");
+    stopped.options.stopped = Some(types::options::Stopped::default());
+    shop.deploy(&[stopped]);
+    assert_eq!(shop.deploy(&[database("postgres", "db:1")]).outcome, "deployed");
+
+    shop.start_and_remove(&[database("db", "db:1")], "postgres");
+    assert_eq!(shop.finish_with_one_writer().outcome, "deployed");
+    assert_eq!(shop.writer(), "shop_db");
+}
+
+#[test]
+fn a_failed_rename_keeps_the_protection_that_it_has_added() {
+    let mut shop = slow_shop();
+    shop.deploy(&[database("db", "db:1"), spec("web", "app:1")]);
+    let mut postgres = spec("postgres", "db:1");
+    postgres.task.container_mut().unwrap().mounts =
+        vec![volume("shop_data", &[(EXCLUSIVE_LABEL, "true")])];
+    let web = after(spec("web", "broken"), "postgres", DependencyCondition::Healthy);
+
+    shop.start_and_remove(&[postgres, web], "db");
+    assert_eq!(shop.finish_with_one_writer().outcome, "rolled back");
+    assert!(volume_claims::is_exclusive(&mounts_of(&shop.service("db").unwrap().spec)[0]));
+}
+
+#[test]
+fn a_service_that_became_a_reader_gets_its_volume_back() {
+    for image in ["app:2", "broken"] {
+        let mut shop = slow_shop();
+        let web = |image| after(spec("web", image), "b", DependencyCondition::Healthy);
+        shop.deploy(&[database("a", "db:1"), spec("b", "db:1"), web("app:1")]);
+        let mut reader = database("a", "db:1");
+        reader.task.container_mut().unwrap().mounts[0].readonly = true;
+
+        shop.deploy(&[reader, database("b", "db:1"), web(image)]);
+        shop.roll_back(&ADMIN, 0).unwrap();
+
+        assert_ne!(shop.finish().outcome, "failed", "{image}");
+        assert_eq!(shop.writer(), "shop_a", "{image}");
+    }
 }

@@ -10,6 +10,7 @@ use cluster_state::State;
 use types::release::{Member, MemberAction, MemberState, Release};
 use types::service::UpdateState;
 use types::{Service, ServiceSpec};
+use volume_claims::continuity::{Author, keep_protection};
 
 use crate::admission::writers::{self, Conflict};
 use crate::release::editor::Edit;
@@ -126,7 +127,7 @@ fn own_fate(state: &State, release: &Release, member: &Member, verdict: Option<&
     }
 
     let Some(service) = service_named(state, &member.name) else {
-        return fate_of_missing(member);
+        return fate_of_missing(release, member);
     };
     if member.state == Waiting && is_untouched(member, service) {
         return Fate::Settled;
@@ -173,16 +174,33 @@ fn is_paused(service: &Service) -> bool {
     service.update_status.as_ref().is_some_and(|status| status.state == UpdateState::Paused)
 }
 
-fn fate_of_missing(member: &Member) -> Fate {
+fn fate_of_missing(release: &Release, member: &Member) -> Fate {
     if member.state == MemberState::Waiting {
         return Fate::Settled;
     }
     match &member.before {
         None => Fate::Mark(MemberState::RolledBack),
         Some(_) if member.runs_once => Fate::Mark(MemberState::KeptJob),
-        Some(before) if member.action == MemberAction::Remove => Fate::Restore(before.clone()),
+        Some(before) if member.action == MemberAction::Remove => {
+            Fate::Restore(with_protection_of_successors(release, before).into())
+        }
         Some(_) => Fate::Impossible("the service was removed".to_owned()),
     }
+}
+
+/// Lets a service that returns under its earlier name keep the protection that its data has gained.
+/// The specs come from the release, because the successors are removed first.
+fn with_protection_of_successors(release: &Release, before: &ServiceSpec) -> ServiceSpec {
+    let mut spec = before.clone();
+    for member in &release.members {
+        let was_created = member.before.is_none()
+            && member.action != MemberAction::Keep
+            && member.state != MemberState::Waiting;
+        if was_created && let Some(successor) = &member.spec {
+            keep_protection(successor, &mut spec, Author::ROLLBACK);
+        }
+    }
+    spec
 }
 
 fn fate_of_job(state: &State, member: &Member, service: &Service) -> Fate {
