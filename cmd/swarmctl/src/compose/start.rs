@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use types::options::STOPPED_LABEL;
 use types::task::SERVICE_STOPPED;
+use wire::api::update_status::UpdateState;
 use wire::api::{Service, ServiceSpec, Task, TaskState};
 
 use super::lifecycle::{self, is_job, options_of};
@@ -54,13 +55,17 @@ pub(super) async fn run(
     }
 
     let stack_services = deploy::services(client, Some(&deployed.name)).await?;
-    let services = with_dependencies(named.clone(), &stack_services);
+    let is_named = |service: &Service| {
+        !args.services.is_empty() && named.iter().any(|other| other.id == service.id)
+    };
+    let mut services = with_dependencies(named.clone(), &stack_services);
+    services.retain(|service| is_named(service) || !is_cancelled_migration(service));
+
     let tasks = replicas::of(client, &services).await?;
 
     // Starting the whole project, or a dependent service, must not repeat a migration.
     let may_repeat = |service: &Service| {
-        let is_named = !args.services.is_empty() && named.iter().any(|s| s.id == service.id);
-        !is_job(service) || (is_named && options_of(service).schedule.is_none())
+        !is_job(service) || (is_named(service) && options_of(service).schedule.is_none())
     };
     let is_forced = |service: &&Service| {
         let mut service_tasks = tasks.iter().filter(|task| task.service_id == service.id);
@@ -75,6 +80,17 @@ pub(super) async fn run(
         dry_run,
     };
     start.run(client, &services).await
+}
+
+/// Whether a rollback has stopped the service. A stop by hand leaves no rollback status.
+fn is_cancelled_migration(service: &Service) -> bool {
+    let options = options_of(service);
+    let update = service.update_status.as_ref().map(|status| status.state());
+
+    is_job(service)
+        && options.schedule.is_none()
+        && options.stopped.is_some()
+        && matches!(update, Some(UpdateState::RollbackStarted | UpdateState::RollbackCompleted))
 }
 
 /// Whether the last task of a replica has ended by itself, so that only an update replaces it.
