@@ -87,12 +87,13 @@ const DOCKER_MODULES: [&str; 8] = [
 ];
 
 /// Modules of the rig's tests that are in `rig-compose`.
-const COMPOSE_MODULES: [&str; 10] = [
+const COMPOSE_MODULES: [&str; 11] = [
     "applications",
     "compose",
     "daily",
     "images",
     "one_machine",
+    "release_data",
     "releases",
     "rollout",
     "run_options",

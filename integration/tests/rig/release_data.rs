@@ -1,0 +1,148 @@
+//! Releases that rename or upgrade a database, on a real engine.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use integration::{Cluster, Output};
+
+use crate::backups::import_postgres;
+use crate::support::{IMAGE, cluster};
+
+/// `web` commits rows, and lists those that the database has acknowledged. Its broken version exits
+/// after 20 rows, without ever being healthy.
+const SHOP: &str = r#"
+services:
+  DATABASE:
+    image: postgres:test
+    user: postgres
+    environment: {PGDATA: /data}
+    command:
+      - sh
+      - -c
+      - |
+        [ -e /data/PG_VERSION ] || initdb --no-sync
+        echo host all all all trust >> /data/pg_hba.conf; exec postgres -h 0.0.0.0
+    healthcheck:
+      test: [CMD, psql, -c, "create table if not exists orders (id uuid default gen_random_uuid())"]
+      interval: 2s
+      retries: 100
+    stop_signal: SIGINT
+    volumes: ["data:/data"]
+  web:
+    image: postgres:test
+    init: true
+    environment: {PGHOST: DATABASE, PGUSER: postgres, PGCONNECT_TIMEOUT: 2}
+    command:
+      - sh
+      - -c
+      - |
+        rows=0
+        until IS_BROKEN && [ $$rows = 20 ]; do
+          psql -qAtc 'insert into orders default values returning id' >> /log/acknowledged &&
+            rows=$$((rows + 1))
+          sleep 0.2
+        done
+        exit 3
+    healthcheck: {test: "! IS_BROKEN", interval: 2s, retries: 100}
+    depends_on: {DATABASE: {condition: service_healthy}}
+    volumes: ["log:/log"]
+volumes: {data: {}, log: {}}
+"#;
+
+/// A database that is unhealthy from its first check until it has run `CONVERSION`.
+const CONVERTER: &str = r#"
+services:
+  db:
+    image: db:VERSION
+    init: true
+    command: [sh, -c, "CONVERSION; touch /tmp/ready; exec sleep 900"]
+    healthcheck: {test: [CMD, test, -e, /tmp/ready], interval: 2s, retries: 1}
+    deploy: {update_config: {x-first-start-deadline: DEADLINE}}
+    volumes: ["data:/data"]
+volumes: {data: {}}
+"#;
+
+fn up(cluster: &Cluster, project: &str, text: &str) -> Result<Output> {
+    let file = cluster.dir().join("compose.yaml");
+    fs::write(&file, text)?;
+
+    let flags = "-d --pull never --remove-orphans --wait-timeout 300";
+    let line = format!("compose -p {project} -f {} up {flags}", file.display());
+    let output = cluster.ctl_command(0, &line.split(' ').collect::<Vec<_>>()).output()?;
+    Ok(Output {
+        code: output.status.code().unwrap_or(-1),
+        out: String::from_utf8(output.stdout)?,
+        err: String::from_utf8(output.stderr)?,
+    })
+}
+
+/// Checks that `service` is the only database, and that it has every acknowledged row.
+fn check_rows(cluster: &Cluster, service: &str) -> Result<()> {
+    let services = cluster.ctl_ok(0, &["service", "ls", "--format", "{{.Name}}"])?;
+    ensure!(services == format!("{service}\nshop_web\n"), "{services}");
+
+    let acknowledged =
+        cluster.ctl_ok(0, &["exec", "shop_web", "busybox", "cat", "/log/acknowledged"])?;
+    let stored = cluster.ctl_ok(0, &["exec", service, "psql", "-Atc", "select id from orders"])?;
+    let total = acknowledged.lines().count();
+    let lost = acknowledged.lines().filter(|id| !stored.contains(id)).count();
+    ensure!(total >= 20 && lost == 0, "{lost} of {total} rows are lost");
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: renames PostgreSQL twice under load"]
+fn a_renamed_database_keeps_every_acknowledged_row() -> Result<()> {
+    let Some(cluster) = cluster(1, 0)? else {
+        return Ok(());
+    };
+    import_postgres(&cluster, 1)?;
+    let deploy = |database, is_broken: bool| {
+        let text = SHOP.replace("DATABASE", database).replace("IS_BROKEN", &is_broken.to_string());
+        up(&cluster, "shop", &text)
+    };
+    deploy("db", false)?.ok()?;
+
+    let messages = deploy("postgres", true)?.err;
+    assert!(messages.contains("2 failed, and was rolled back"), "{messages}");
+    check_rows(&cluster, "shop_db")?;
+
+    deploy("postgres", false)?.ok()?;
+    check_rows(&cluster, "shop_postgres")
+}
+
+#[test]
+#[ignore = "soak: waits for the deadlines of four upgrades"]
+fn an_unhealthy_upgrade_is_judged_by_what_it_does_to_its_data() -> Result<()> {
+    let Some(cluster) = cluster(1, 0)? else {
+        return Ok(());
+    };
+    for tag in ["db:1", "db:2"] {
+        cluster.rig()?.docker(1, &["tag", IMAGE, tag])?.ok()?;
+    }
+
+    let keeps_writing = "for i in $$(seq 20); do date > /data/table; sleep 1; done";
+    for (project, conversion, deadline, outcome, image) in [
+        ("slow", keeps_writing, "10s", "deployed", "db:2"),
+        ("stuck", "date > /data/table; sleep 900", "5s", "failed", "db:2"),
+        ("idle", "sleep 900", "5s", "rolled back", "db:1"),
+        ("exits", "date > /data/table; sleep 6; exit 1", "10m", "rolled back", "db:1"),
+    ] {
+        let file = |version, conversion| {
+            let text = CONVERTER.replace("CONVERSION", conversion).replace("DEADLINE", deadline);
+            text.replace("VERSION", version)
+        };
+        up(&cluster, project, &file("1", "true"))?.ok()?;
+        let messages = up(&cluster, project, &file("2", conversion))?.err;
+
+        let history = ["compose", "-p", project, "history", "--format", "{{.Outcome}}"];
+        assert_eq!(cluster.ctl_ok(0, &history)?.lines().last(), Some(outcome), "{messages}");
+        let service = format!("{project}_db");
+        let format = "{{.Spec.TaskTemplate.ContainerSpec.Image}}";
+        let found = cluster.ctl_ok(0, &["service", "inspect", "--format", format, &service])?;
+        assert_eq!(found.trim(), image, "{messages}");
+
+        cluster.ctl_ok(0, &["service", "rm", &service])?;
+    }
+    Ok(())
+}
