@@ -3,7 +3,7 @@
 use std::process::Stdio;
 
 use anyhow::Result;
-use integration::{Cluster, Output};
+use integration::{Binaries, Cluster, Output, Release};
 
 use crate::commands::assert_has;
 use crate::support::SOON;
@@ -272,22 +272,92 @@ fn a_deployer_rolls_back_and_a_viewer_reads_no_value() -> Result<()> {
     site.eventually("grep Releases/Start audit | grep -q app:2 && grep -q Releases/Rollback audit")
 }
 
+/// Returns a project with one service, which writes to the volume `data`.
+fn writer(name: &str, keys: &str) -> String {
+    format!(
+        "services:
+  {name}: {{{keys}, volumes: ['data:/data'], deploy: {{update_config: {{monitor: 1ms}}}}}}
+volumes: {{data: {{}}}}\n"
+    )
+}
+
 #[test]
-fn a_renamed_database_replaces_its_orphan_but_a_worker_does_not() -> Result<()> {
-    let file = |name: &str, command: &str| {
-        format!(
-            "services: {{{name}: {{image: 'db:1', command: {command}, volumes: ['data:/data'],
-  deploy: {{update_config: {{monitor: 1ms}}}}}}}}\nvolumes: {{data: {{}}}}\n"
-        )
+fn a_rename_with_data_is_refused_unless_it_removes_the_orphan() -> Result<()> {
+    for (old, new) in [
+        ("image: 'app:1'", "image: 'app:1'"),
+        ("image: 'postgres:17.1'", "image: 'postgres:17.2', environment: [TZ=UTC]"),
+    ] {
+        let shop = Shop::new(1)?;
+        let services = || shop.run(0, "service ls --format {{.Name}}")?.ok();
+        shop.up(&writer("old", old), "")?.ok()?;
+
+        for flags in ["--dry-run", ""] {
+            let refused = shop.up(&writer("new", new), flags)?;
+            assert_eq!(refused.code, 1);
+            assert_has(refused.err, "if you have renamed it, add --remove-orphans");
+        }
+        assert_eq!(services()?, "shop_old\n");
+
+        shop.up(&writer("new", new), "--remove-orphans")?.ok()?;
+        assert_eq!(services()?, "shop_new\n");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_rename_has_one_writer_under_a_leader_of_0_4_0() -> Result<()> {
+    let Some(old) = Release::V0_4_0.programs()? else {
+        return Ok(());
     };
+    let mut cluster = Cluster::loopback_with(old, "sim")?;
+    cluster.form(1, 0)?;
+    cluster.install(&Binaries::built()?);
+    let shop = Shop(cluster);
+    let file = |database, web_labels| {
+        let web = format!("services:\n  web: {{image: app, labels: [{web_labels}]}}");
+        writer(database, "image: postgres").replace("services:", &web)
+    };
+    shop.up(&file("db", ""), "")?.ok()?;
+
+    let failed = shop.up(&file("postgres", "sim.run-ms=1, sim.exit-code=3"), "--remove-orphans")?;
+    assert_has(failed.err, "this deploy is not rolled back if it fails");
+    assert_eq!(shop.run(0, "service ls --format {{.Name}}")?.ok()?, "shop_postgres\nshop_web\n");
+    Ok(())
+}
+
+#[test]
+fn similar_services_from_other_files_share_a_volume() -> Result<()> {
+    let files = [
+        writer("blue", "image: 'app:1'"),
+        writer("green", "image: 'app:2'"),
+        writer("worker", "image: 'app:1', command: work"),
+        writer("tenant", "image: 'app:1', working_dir: /data/tenant"),
+        writer("orders", "image: postgres, environment: [PGDATA=/data/orders]"),
+        writer("users", "image: postgres, environment: [PGDATA=/data/users]"),
+    ];
     let shop = Shop::new(1)?;
-    let services = || shop.run(0, "service ls --format {{.Name}}")?.ok();
-    shop.up(&file("db", "serve"), "")?.ok()?;
+    for file in &files {
+        shop.up(file, "")?.ok()?;
+    }
 
-    shop.up(&file("postgres", "serve"), "")?.ok()?;
-    assert_eq!(services()?, "shop_postgres\n");
+    assert_eq!(shop.run(0, "service ls -q")?.ok()?.lines().count(), files.len());
+    Ok(())
+}
 
-    shop.up(&file("worker", "work"), "")?.ok()?;
-    assert_eq!(services()?, "shop_postgres\nshop_worker\n");
+#[test]
+fn starting_a_project_does_not_run_a_migration_that_a_rollback_has_stopped() -> Result<()> {
+    let shop = Shop::new(1)?;
+    let runs = || anyhow::Ok(shop.run(0, "service ps -q shop_migrate")?.ok()?.lines().count());
+    shop.up(&project("1", 1), "")?.ok()?;
+    let failing = project("2", 1).replace("[sim.run-ms=1]", "[sim.run-ms=1, sim.exit-code=3]");
+    assert_has(shop.up(&failing, "")?.err, "was rolled back");
+    let runs_before = runs()?;
+
+    shop.run(0, "compose -p shop stop")?.ok()?;
+    shop.run(0, "compose -p shop start")?.ok()?;
+    assert_eq!(runs()?, runs_before);
+
+    let named = shop.run(0, "compose -p shop start migrate")?;
+    assert_has(named.err, "starting service shop_migrate");
     Ok(())
 }

@@ -268,8 +268,7 @@ pub(super) async fn set_deployed(client: &Client, project: &mut Project) -> Resu
 }
 
 fn warn_of_orphans(plan: &Plan, args: &UpArgs) {
-    let stays = |name: &&String| plan.removed_orphans().all(|removed| removed != *name);
-    let orphans: Vec<_> = plan.orphans().filter(stays).map(String::as_str).collect();
+    let orphans: Vec<_> = plan.orphans().map(String::as_str).collect();
     if !orphans.is_empty() && !args.remove_orphans {
         out::note(&format!("warning: the files do not declare {}", orphans.join(", ")));
         out::note("hint: remove such services with --remove-orphans");

@@ -68,6 +68,7 @@ impl DeployArgs {
         let commands = stack.commands(&switches);
         let options = deploy::Options { pull: Some(Pull::Never), ..self.options() };
         let plan = Plan::preview(client.as_ref(), stack, options).await?;
+        plan.check_renames()?;
         for name in plan.orphans().filter(|_| self.prune) {
             out::note(&format!("--prune would remove service {name}"));
         }

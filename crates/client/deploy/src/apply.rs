@@ -23,6 +23,8 @@ impl Plan {
     /// # Errors
     /// If the cluster refuses a change, or a service does not converge.
     pub async fn apply(mut self, client: &Client, wait: &WaitArgs) -> Result<Option<u64>> {
+        self.check_renames()?;
+
         Box::pin(crate::host_paths::record(client, &self.host_paths)).await?;
         if !self.host_paths.is_empty() {
             Box::pin(self.choose_nodes_again(client)).await?;
@@ -35,8 +37,10 @@ impl Plan {
         };
 
         Box::pin(self.create_resources(client)).await?;
+        Box::pin(self.rename_for_old_leader(client, wait)).await?;
         let release = Box::pin(self.release(client, wait)).await?;
         if release.is_none() {
+            Box::pin(self.remove_renamed(client, wait)).await?;
             Box::pin(self.apply_in_waves(client, wait)).await?;
         }
         Box::pin(self.finish(client)).await;

@@ -24,6 +24,8 @@ impl Plan {
     /// # Errors
     /// If registry credentials cannot be read.
     pub async fn diff(&self, client: Option<&Client>) -> Result<Vec<String>> {
+        self.check_renames()?;
+
         let pruned = self.removed_orphans();
         let mut lines: Vec<_> = pruned.map(|name| format!("- service {name}")).collect();
         let replaced = self.replaced.iter().map(Named::name);

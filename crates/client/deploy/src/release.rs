@@ -95,7 +95,6 @@ impl Plan {
     /// Starts a release and waits as `wait` specifies. Returns its number, or `None` if the
     /// services must be sent one by one instead.
     pub(crate) async fn release(&self, client: &Client, wait: &WaitArgs) -> Result<Option<u64>> {
-        self.warn_of_renames();
         if feature_level(client).await? < RELEASES {
             return Ok(None);
         }

@@ -1,80 +1,241 @@
 //! Recognizes a service with data that the files have renamed.
 //!
-//! Without `--remove-orphans`, the old service would keep running beside its successor, on the same
-//! volume. Only the client can tell, because the leader does not know what the files declare.
+//! Unless the deploy prunes, the old service would keep running beside its successor, on the same
+//! volume. Only the client can tell, because the leader does not know what the files declare. An
+//! orphan may also come from another file of the project, so it is never removed on a guess.
 
-use manager_client::out;
-use types::image::repository;
-use wire::api::{ContainerSpec, Mount};
+use compose::Dialect;
+use manager_client::client::Client;
+use manager_client::error::{CliError, Result};
+use manager_client::wait::WaitArgs;
+use manager_client::{out, service};
+use types::container::{ContainerSpec, Mount};
+use types::image::{repository, short_name};
+use types::{ServiceMode, ServiceSpec, host_path, level};
 
-use crate::plan::{Plan, container};
+use crate::plan::Plan;
+use crate::preserve::normalized;
+use crate::volumes::feature_level;
+
+/// The images whose servers never share a data directory, whatever their versions and settings.
+const DATABASES: [&str; 8] =
+    ["mariadb", "mongo", "mysql", "pgvector", "postgis", "postgres", "postgresql", "timescaledb"];
 
 /// How much a new service resembles one that the files no longer declare.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Likeness {
-    Unrelated,
     /// It has the same image and data, but may have another purpose, as a worker does.
     SameData,
     Renamed,
 }
 
-fn likeness(old: &ContainerSpec, new: &ContainerSpec) -> Likeness {
-    let holds_data = |mount: &&Mount| {
-        let is_system = mount.source.starts_with('/') && types::host_path::is_system(&mount.source);
-        !mount.readonly && !mount.source.is_empty() && !is_system
-    };
-    let shares_data = old.mounts.iter().filter(holds_data).any(|mount| {
-        new.mounts.iter().filter(holds_data).any(|other| other.source == mount.source)
-    });
-
-    if !shares_data || repository(&old.image) != repository(&new.image) {
-        Likeness::Unrelated
-    } else if old.command == new.command && old.args == new.args && old.env == new.env {
-        Likeness::Renamed
-    } else {
-        Likeness::SameData
-    }
+/// An orphan, and a service that the deploy starts on its data.
+struct Succession {
+    orphan: String,
+    successor: String,
+    likeness: Likeness,
 }
 
 impl Plan {
-    /// Returns the services that the deploy removes: all orphans if it prunes, and otherwise those
-    /// that were renamed.
-    pub fn removed_orphans(&self) -> impl Iterator<Item = &String> {
-        self.orphans().filter(|name| self.options.prune || self.likeness(name) == Likeness::Renamed)
+    /// Warns of the orphans that keep writing to the data of a new service.
+    ///
+    /// # Errors
+    /// If the new service is a second instance of the orphan.
+    pub fn check_renames(&self) -> Result<()> {
+        if self.options.prune {
+            return Ok(());
+        }
+
+        let is_compose = self.options.dialect == Dialect::Compose;
+        let flag = if is_compose { "--remove-orphans" } else { "--prune" };
+        for Succession { orphan, successor, likeness } in self.successions()? {
+            if likeness == Likeness::Renamed {
+                return Err(CliError::Failed(format!(
+                    "service {successor} would run the same program on the same data as service \
+                     {orphan}, which the files do not declare\nhint: if you have renamed it, add \
+                     {flag}; to run both, declare both"
+                )));
+            }
+            out::note(&format!(
+                "warning: service {orphan} keeps running, and service {successor} writes to its \
+                 data with the same image; if you have renamed it, remove it now"
+            ));
+        }
+        Ok(())
     }
 
-    /// Warns of the orphans whose data a new service writes to.
-    pub(super) fn warn_of_renames(&self) {
-        if self.options.prune {
-            return;
+    /// Hands over the data of renamed services if the leader may be too old to do that. Such a
+    /// leader lets both services overlap, and its rollback leaves both running.
+    pub(crate) async fn rename_for_old_leader(
+        &mut self,
+        client: &Client,
+        wait: &WaitArgs,
+    ) -> Result<()> {
+        if self.renamed_orphans()?.is_empty() || feature_level(client).await? >= level::ADMISSION {
+            return Ok(());
         }
-        for name in self.orphans() {
-            match self.likeness(name) {
-                Likeness::Unrelated => {}
-                Likeness::SameData => out::note(&format!(
-                    "warning: service {name} keeps running, and a new service with the same image \
-                     writes to its data; if you have renamed it, remove it now"
-                )),
-                Likeness::Renamed => out::note(&format!(
-                    "warning: service {name} was renamed, so it is removed before its successor \
-                     starts on its data"
-                )),
+
+        if std::mem::take(&mut self.options.rolls_back) {
+            out::note(&format!(
+                "warning: this deploy is not rolled back if it fails: undoing the rename of a \
+                 service with data needs feature level {}",
+                level::ADMISSION
+            ));
+        }
+        self.remove_renamed(client, wait).await
+    }
+
+    /// Removes the pruned services that were renamed, and waits until their tasks have ended.
+    pub(crate) async fn remove_renamed(&mut self, client: &Client, wait: &WaitArgs) -> Result<()> {
+        let renamed = self.renamed_orphans()?;
+        let wait = WaitArgs { detach: false, timeout: wait.timeout, quiet: wait.quiet };
+        service::remove_all(client, &renamed, &wait).await?;
+
+        self.services.retain(|name, _| !renamed.contains(name));
+        Ok(())
+    }
+
+    fn renamed_orphans(&self) -> Result<Vec<String>> {
+        let successions = self.successions()?;
+        let is_renamed = |name: &&String| {
+            successions.iter().any(|succession| {
+                succession.orphan == **name && succession.likeness == Likeness::Renamed
+            })
+        };
+        Ok(self.removed_orphans().filter(is_renamed).cloned().collect())
+    }
+
+    /// Returns the services that the deploy removes.
+    pub(crate) fn removed_orphans(&self) -> impl Iterator<Item = &String> {
+        self.options.prune.then(|| self.orphans()).into_iter().flatten()
+    }
+
+    fn successions(&self) -> Result<Vec<Succession>> {
+        let orphans: Vec<_> = self.orphans().filter_map(|name| self.started_spec(name)).collect();
+        if orphans.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let mut successions = Vec::new();
+        for (index, service) in self.stack.services.iter().enumerate() {
+            if self.started_spec(&service.name).is_none()
+                && let Some(new) = normalized(&self.spec(index, None, &self.file_ids)?)
+            {
+                successions.extend(orphans.iter().filter_map(|old| {
+                    Some(Succession {
+                        likeness: likeness(old, &new)?,
+                        orphan: old.annotations.name.clone(),
+                        successor: service.name.clone(),
+                    })
+                }));
             }
         }
+        Ok(successions)
     }
 
-    /// Compares an orphan with the new service that resembles it most.
-    fn likeness(&self, orphan: &str) -> Likeness {
-        let Some(old) = self.services[orphan].spec.as_ref().and_then(container) else {
-            return Likeness::Unrelated;
-        };
-        self.stack
-            .services
-            .iter()
-            .filter(|service| !self.services.contains_key(&service.name))
-            .filter_map(|service| container(&service.spec))
-            .map(|new| likeness(old, new))
-            .max()
-            .unwrap_or(Likeness::Unrelated)
+    /// Returns the spec of a deployed service, unless it is stopped.
+    fn started_spec(&self, name: &str) -> Option<ServiceSpec> {
+        let spec = normalized(self.services.get(name)?.spec.as_ref()?)?;
+        spec.options.stopped.is_none().then_some(spec)
     }
+}
+
+/// Compares two services, and returns `None` if they are unrelated.
+fn likeness(old_spec: &ServiceSpec, new_spec: &ServiceSpec) -> Option<Likeness> {
+    let old = old_spec.task.container()?;
+    let new = new_spec.task.container()?;
+    let image = image_name(old);
+    let shares_data = written_mounts(old)
+        .any(|mount| written_mounts(new).any(|other| is_same_source(mount, other)));
+    if !shares_data || image != image_name(new) {
+        return None;
+    }
+
+    let is_database = image.rsplit('/').next().is_some_and(|name| DATABASES.contains(&name));
+    let is_same_instance = if is_database {
+        has_same_data_directory(old, new)
+    } else {
+        has_same_settings(old, new) && has_same_addresses(old_spec, new_spec)
+    };
+    let is_renamed = is_same_instance
+        && old.command == new.command
+        && old.args == new.args
+        && are_single_and_placed_alike(old_spec, new_spec);
+    Some(if is_renamed { Likeness::Renamed } else { Likeness::SameData })
+}
+
+fn image_name(container: &ContainerSpec) -> String {
+    repository(&short_name(&container.image)).to_owned()
+}
+
+/// Returns the writable mounts whose data another service can have.
+fn written_mounts(container: &ContainerSpec) -> impl Iterator<Item = &Mount> {
+    container.mounts.iter().filter(|mount| {
+        let source = source_of(mount);
+        let is_system = source.starts_with('/') && host_path::is_system(source);
+        !mount.readonly && !source.is_empty() && !source.contains("{{") && !is_system
+    })
+}
+
+fn source_of(mount: &Mount) -> &str {
+    mount.host_path().unwrap_or(&mount.source)
+}
+
+fn subpath_of(mount: &Mount) -> &str {
+    mount.volume.as_ref().map_or("", |volume| &volume.subpath)
+}
+
+fn is_same_source(left: &Mount, right: &Mount) -> bool {
+    source_of(left) == source_of(right) && subpath_of(left) == subpath_of(right)
+}
+
+fn has_mount(container: &ContainerSpec, mount: &Mount) -> bool {
+    container
+        .mounts
+        .iter()
+        .any(|other| other.target == mount.target && is_same_source(other, mount))
+}
+
+/// Two databases may share a volume for their dumps, so one common mount is not enough.
+fn has_same_data_directory(old: &ContainerSpec, new: &ContainerSpec) -> bool {
+    let directory = |container: &ContainerSpec| {
+        container.env.iter().find(|variable| variable.starts_with("PGDATA=")).cloned()
+    };
+    let is_data_directory = |mount: &Mount| {
+        let is_standard = ["/var/lib/", "/data", "/bitnami/"]
+            .iter()
+            .any(|prefix| mount.target.starts_with(prefix));
+        is_standard || directory(old).is_some_and(|variable| variable.contains(&mount.target))
+    };
+
+    directory(old) == directory(new)
+        && written_mounts(old).any(is_data_directory)
+        && written_mounts(old).all(|mount| !is_data_directory(mount) || has_mount(new, mount))
+}
+
+fn has_same_settings(old: &ContainerSpec, new: &ContainerSpec) -> bool {
+    short_name(&old.image) == short_name(&new.image)
+        && old.env == new.env
+        && old.dir == new.dir
+        && old.user == new.user
+        && old.hostname == new.hostname
+        && old.configs == new.configs
+        && old.secrets == new.secrets
+        && old.mounts.len() == new.mounts.len()
+        && old.mounts.iter().all(|mount| has_mount(new, mount))
+}
+
+fn has_same_addresses(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    old.endpoint == new.endpoint && old.options.routes == new.options.routes
+}
+
+/// Several replicas show that a program can share its data, and other nodes have other copies.
+fn are_single_and_placed_alike(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let constraints =
+        |spec: &ServiceSpec| spec.task.placement.clone().unwrap_or_default().constraints;
+
+    old.mode == new.mode
+        && matches!(old.mode, ServiceMode::Replicated { replicas: 1 } | ServiceMode::Global)
+        && constraints(old) == constraints(new)
+        && old.options.affinities == new.options.affinities
 }
