@@ -124,7 +124,8 @@ fn was_stopped(release: &Release, member: &Member, service: &Service) -> bool {
 /// Returns whether the service's own failure action has rolled it back during the release.
 fn has_rolled_itself_back(release: &Release, service: &Service) -> bool {
     service.update_status.as_ref().is_some_and(|status| {
-        status.origin() == Some(UpdateOrigin::Failure)
+        // Unlike `origin()`, the stated origin remains after the rollback has ended.
+        status.stated_origin == Some(UpdateOrigin::Failure)
             && status.started_at > release.meta.created_at
     })
 }

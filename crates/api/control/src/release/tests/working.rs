@@ -3,7 +3,7 @@
 use test_cluster::Timing;
 use types::claim::VolumePolicy;
 use types::options::Schedule;
-use types::service::{EndpointSpec, PortConfig, PublishMode};
+use types::service::{EndpointSpec, FailureAction, PortConfig, PublishMode};
 
 use super::*;
 
@@ -262,4 +262,17 @@ fn a_constraint_that_excludes_the_node_of_the_data_does_not_return() {
     shop.roll_back(&ADMIN, 1).unwrap();
     assert_eq!(shop.finish().outcome, "deployed");
     assert_eq!([shop.image("db"), shop.image("web")], ["db:1", "app:1"]);
+}
+
+#[test]
+fn a_service_that_rolls_itself_back_undoes_its_whole_release() {
+    for mut web in [spec("web", "broken"), with_volume(spec("web", "broken"), "uploads")] {
+        let mut shop = Shop::new();
+        shop.deploy(&[spec("web", "app:1"), spec("worker", "app:1")]);
+        web.update.get_or_insert_default().failure_action = FailureAction::Rollback;
+
+        let release = shop.deploy(&[web, spec("worker", "app:2")]);
+        assert_eq!(release.outcome, "rolled back", "{}", release.failure);
+        assert_eq!([shop.image("web"), shop.image("worker")], ["app:1", "app:1"]);
+    }
 }
