@@ -113,10 +113,16 @@ pub fn encoded_bytes(spec: &ServiceSpec) -> usize {
 /// Ends a release. The history keeps neither registry logins nor the specs from before.
 fn close(release: &mut Release, state: ReleaseState, now: Timestamp) {
     (release.state, release.finished_at) = (state, now);
-    for Member { spec, before, .. } in &mut release.members {
+    let sharing = handover::sharing_writers(release);
+
+    for Member { name, spec, before, .. } in &mut release.members {
         (*spec, *before) = (spec.as_ref().map(registry_login::hidden), None);
-        // A rollback must not stop a service that was stopped by hand at the time.
-        if let Some(spec) = spec.as_mut().filter(|spec| spec.options.stopped.is_some()) {
+
+        // A stop by hand is not part of a release, unless it kept a second writer from a volume.
+        if let Some(spec) = spec
+            && spec.options.stopped.is_some()
+            && !sharing.contains(name)
+        {
             Arc::make_mut(spec).options.stopped = None;
         }
     }

@@ -104,16 +104,16 @@ fn one_release_had_both(state: &State, current: &Release, names: [&str; 2], plac
         })
     };
 
-    // The members of a manual rollback include services that its target did not have.
-    if current.origin == Origin::Deploy
-        && (has_both(current, spec_after) || has_both(current, spec_before))
-    {
-        return true;
+    if current.origin == Origin::Deploy {
+        return has_both(current, spec_after) || has_both(current, spec_before);
     }
-    state
-        .releases_of(current.stack())
-        .iter()
-        .any(|release| release.state == ReleaseState::Deployed && has_both(release, spec_after))
+
+    // The members of a manual rollback include services that its target did not have.
+    let history = state.releases_of(current.stack());
+    has_both(current, spec_after)
+        && history
+            .iter()
+            .any(|release| release.state == ReleaseState::Deployed && has_both(release, spec_after))
 }
 
 fn spec_after(member: &Member) -> Option<&ServiceSpec> {

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use cluster_state::State;
-use types::release::{Member, MemberState, Release};
+use types::release::{Member, MemberAction, MemberState, Origin, Release};
 use volume_claims::upgrades::{writes, written_places};
 
 use super::Result;
@@ -30,7 +30,41 @@ pub(super) fn check(state: &State, release: &Release) -> Result<()> {
             )));
         }
     }
+    check_repeated_rename(state, release)
+}
+
+/// Refuses a deploy that repeats a rename, and does not mention the old service. The rollback may
+/// have created that service again after the client had looked for orphans.
+fn check_repeated_rename(state: &State, release: &Release) -> Result<()> {
+    if release.origin != Origin::Deploy {
+        return Ok(());
+    }
+
+    let history = state.releases_of(release.stack());
+    let last_action = |member: &Member| Some(history.first()?.member(&member.name)?.action);
+    let has_returned = |member: &&Member| {
+        member.state == MemberState::Unchanged && last_action(member) == Some(MemberAction::Remove)
+    };
+    let is_created_again = |member: &&Member| {
+        member.action == MemberAction::Create && last_action(member) == Some(MemberAction::Create)
+    };
+
+    for old in release.members.iter().filter(has_returned) {
+        let mut created = release.members.iter().filter(is_created_again);
+        if let Some(new) = created.find(|new| write_same_place(old, new)) {
+            return Err(ControlError::Precondition(format!(
+                "a rollback has restored service {}, which writes to the data of service {}\n\
+                 hint: deploy again with --remove-orphans or --prune",
+                old.name, new.name
+            )));
+        }
+    }
     Ok(())
+}
+
+fn write_same_place(left: &Member, right: &Member) -> bool {
+    let mut places = left.spec.iter().flat_map(|spec| written_places(spec));
+    places.any(|place| right.spec.as_deref().is_some_and(|spec| writes(spec, place)))
 }
 
 /// Returns the writers that a member waits for before it gets its spec.
@@ -69,4 +103,17 @@ pub(super) fn stop_held_writers(
 
     // If a stop is rejected, the new writer keeps waiting until the release's deadline.
     editor.apply_all(release, stops.collect());
+}
+
+/// Returns the names of the members, except migrations, that write to a volume of another member.
+pub(super) fn sharing_writers(release: &Release) -> BTreeSet<String> {
+    let shares_data = |member: &&Member| {
+        release
+            .members
+            .iter()
+            .any(|other| other.name != member.name && write_same_place(member, other))
+    };
+
+    let services = release.members.iter().filter(|member| !member.runs_once);
+    services.filter(shares_data).map(|member| member.name.clone()).collect()
 }

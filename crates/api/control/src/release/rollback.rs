@@ -193,7 +193,9 @@ fn restored(
     let service = service_named(state, &wanted.name);
     keep_replicas(service.map(|service| &*service.spec), &mut spec);
     // A rollback neither stops nor starts a service.
-    spec.options.stopped = service.and_then(|service| service.spec.options.stopped);
+    if let Some(service) = service {
+        spec.options.stopped = service.spec.options.stopped;
+    }
 
     let is_settled = service.is_some_and(|service| {
         let update = service.update_status.as_ref();

@@ -164,14 +164,30 @@ fn a_manual_rollback_is_refused_if_a_service_of_no_release_has_the_volume() {
     assert!(refused.contains("service shop_postgres writes to shop_data"), "{refused}");
 }
 
-#[test]
-fn a_stopped_predecessor_starts_again_only_after_its_successor_has_stopped() {
+/// Returns a cluster on which `db` was stopped by hand, and `postgres` has taken its volume.
+fn shop_with_stopped_predecessor() -> Shop {
     let mut shop = slow_shop();
     let mut stopped = database("db", "db:1");
     stopped.options.stopped = Some(types::options::Stopped::default());
     shop.deploy(&[stopped]);
     assert_eq!(shop.deploy(&[database("postgres", "db:1")]).outcome, "deployed");
+    shop
+}
 
+#[test]
+fn a_stopped_predecessor_that_was_removed_returns_stopped() {
+    let mut shop = shop_with_stopped_predecessor();
+    shop.start_and_remove(&[], "db");
+    shop.finish();
+
+    shop.roll_back(&ADMIN, 2).unwrap();
+    assert_eq!(shop.finish_with_one_writer().outcome, "deployed");
+    assert_eq!(shop.writer(), "shop_postgres");
+}
+
+#[test]
+fn a_stopped_predecessor_starts_again_only_after_its_successor_has_stopped() {
+    let mut shop = shop_with_stopped_predecessor();
     shop.start_and_remove(&[database("db", "db:1")], "postgres");
     assert_eq!(shop.finish_with_one_writer().outcome, "deployed");
     assert_eq!(shop.writer(), "shop_db");
@@ -206,4 +222,19 @@ fn a_service_that_became_a_reader_gets_its_volume_back() {
         assert_ne!(shop.finish().outcome, "failed", "{image}");
         assert_eq!(shop.writer(), "shop_a", "{image}");
     }
+}
+
+#[test]
+fn a_rename_is_not_repeated_beside_the_service_that_its_rollback_has_restored() {
+    let mut shop = Shop::new();
+    shop.deploy(&[database("db", "db:1"), spec("web", "app:1")]);
+    shop.start_and_remove(&[database("postgres", "db:1"), spec("web", "broken")], "db");
+    shop.finish();
+
+    let corrected = [database("postgres", "db:1"), spec("web", "app:2")];
+    let refused = shop.send(&ADMIN, &shop.request(&corrected)).unwrap_err().to_string();
+    assert!(refused.contains("a rollback has restored service shop_db"), "{refused}");
+
+    shop.start_and_remove(&corrected, "db");
+    assert_eq!(shop.finish_with_one_writer().outcome, "deployed");
 }
