@@ -123,7 +123,7 @@ async fn find(client: &Client, name: &str) -> Result<LocalVolume> {
 }
 
 async fn pin(client: &Client, mut args: PinArgs) -> Result<()> {
-    args.volume = names::resolve(client, &args.volume).await?;
+    args.volume = names::resolve_relative_path(client, &args.volume).await?;
 
     let request = PinVolumeRequest {
         name: args.volume.clone(),

@@ -133,6 +133,19 @@ fn a_volume_is_found_as_the_file_names_it_but_not_deleted_by_a_short_name() -> R
 }
 
 #[test]
+fn pinning_a_new_volume_leaves_the_one_with_that_short_name_alone() -> Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 0)?;
+    project(&cluster, "./files:/files")?;
+    up(&cluster)?.ok()?;
+
+    let pinned = ctl(&cluster, "volume pin --allow-empty shop_files n1")?;
+    assert_has(&pinned.err, "did you mean shop_files-");
+    assert_eq!(pinned.ok()?, "shop_files\n");
+    Ok(())
+}
+
+#[test]
 fn a_restart_warns_of_an_edit_until_it_is_deployed() -> Result<()> {
     for length in [10, 1 << 20] {
         let mut cluster = Cluster::loopback("sim")?;

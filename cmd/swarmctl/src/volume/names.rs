@@ -19,11 +19,7 @@ use crate::{list, out};
 /// # Errors
 /// If it stands for several volumes, or is a relative path that no service mounts.
 pub(super) async fn resolve(client: &Client, argument: &str) -> Result<String> {
-    let literal = if argument.starts_with('/') {
-        host_path::volume_name(argument)
-    } else {
-        argument.to_owned()
-    };
+    let literal = literal_name(argument);
     // The command itself reports any other error.
     if !matches!(super::find(client, &literal).await, Err(CliError::NoSuch { .. })) {
         return Ok(literal);
@@ -53,17 +49,33 @@ pub(super) async fn resolve(client: &Client, argument: &str) -> Result<String> {
 /// Like [`resolve`], but only suggests the volume for a short name. This is for commands whose
 /// argument may name a volume that has been removed: they must not act on another one instead.
 pub(super) async fn resolve_path(client: &Client, argument: &str) -> Result<String> {
+    if argument.starts_with('/') {
+        resolve(client, argument).await
+    } else {
+        resolve_relative_path(client, argument).await
+    }
+}
+
+/// Like [`resolve_path`], but also takes an absolute path literally. This is for commands whose
+/// argument may name a volume that does not exist yet.
+pub(super) async fn resolve_relative_path(client: &Client, argument: &str) -> Result<String> {
     let resolved = resolve(client, argument).await;
-    if argument.starts_with(['.', '/']) {
+    if argument.starts_with('.') {
         return resolved;
     }
 
+    let literal = literal_name(argument);
     if let Ok(volume) = resolved
-        && volume != argument
+        && volume != literal
     {
         out::note(&format!("warning: no volume is named {argument}; did you mean {volume}?"));
     }
-    Ok(argument.to_owned())
+    Ok(literal)
+}
+
+/// Returns the name that an argument has without any compose file.
+fn literal_name(argument: &str) -> String {
+    if argument.starts_with('/') { host_path::volume_name(argument) } else { argument.to_owned() }
 }
 
 /// Returns the volumes that an argument may stand for. `project` is that of the working directory.
