@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use integration::{Cluster, Output};
+use integration::{Cluster, Output, program_or_skip};
 use serde_json::Value;
 
 use crate::advice::advice;
@@ -278,5 +278,45 @@ fn a_one_off_command_does_not_run_again_when_its_node_is_removed() -> Result<()>
     create(&cluster, "later", "--replicas=1", 1)?;
     let tasks = cluster.list_tasks(0, job.trim())?;
     assert!(tasks.len() == 1 && tasks[0].node != "n1", "{tasks:?}");
+    Ok(())
+}
+
+#[test]
+fn a_project_that_was_down_during_a_recovery_waits_for_its_data() -> Result<()> {
+    let (mut cluster, _) = with_shop(1)?;
+    compose(&cluster, "down")?.ok()?;
+    lose_n2(&mut cluster)?;
+
+    let recovered = ctl(&cluster, "node recover --yes n2")?;
+    assert_has(&recovered.err, "skipped shop_sessions, which stays pinned");
+    assert!(!recovered.err.contains("node rm"), "{}", recovered.err);
+    recovered.ok()?;
+    assert_has(ctl(&cluster, "node rm n2")?.refused(1)?, "shop_sessions");
+
+    compose(&cluster, "up -d --pull never --no-wait")?.ok()?;
+    cluster.wait("the task to wait for n2", SOON, |cluster| {
+        let tasks = ctl(cluster, "service ps --no-trunc shop_redis")?.ok()?;
+        Ok(tasks.contains("which is down and holds volume").then_some(()))
+    })
+}
+
+#[test]
+#[ignore = "soak: runs restic, and waits for a node to be down"]
+fn a_recovery_fails_if_a_target_cannot_be_searched_for_a_skipped_volume() -> Result<()> {
+    if program_or_skip("restic")?.is_none() {
+        return Ok(());
+    }
+    let (mut cluster, _) = with_shop(1)?;
+    let store = cluster.dir().join("store");
+    std::fs::create_dir(&store)?;
+    ctl(&cluster, &format!("backup target add disk {}", store.display()))?.ok()?;
+    compose(&cluster, "down")?.ok()?;
+    lose_n2(&mut cluster)?;
+    ctl(&cluster, "node recover --yes n2")?.ok()?;
+
+    std::fs::rename(store, cluster.dir().join("unmounted"))?;
+    let recovered = ctl(&cluster, "node recover --yes n2")?;
+    assert_has(&recovered.err, "may hold backups of the skipped volumes");
+    assert_eq!(recovered.code, 1);
     Ok(())
 }

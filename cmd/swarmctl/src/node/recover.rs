@@ -65,7 +65,8 @@ pub(super) async fn run(client: &Client, args: &RecoverArgs) -> Result<()> {
     show::plan(&plan, args.allow_empty)?;
 
     let possible = || plan.groups.iter().filter(|group| group.problem.is_empty());
-    let needed = plan.groups.iter().filter(|group| !recovery::is_skipped(group)).count();
+    let skipped: Vec<_> = plan.groups.iter().filter(|group| recovery::is_skipped(group)).collect();
+    let needed = plan.groups.len() - skipped.len();
     let has_work = possible().next().is_some() || (plan.is_awaited && needed == 0);
     if has_work {
         if !args.yes {
@@ -82,15 +83,23 @@ pub(super) async fn run(client: &Client, args: &RecoverArgs) -> Result<()> {
     let patience = if has_work { FAILOVER_TIME } else { Duration::ZERO };
     let waiting = Box::pin(not_failed_over(client, &request.node_id, patience)).await?;
     waiting.iter().for_each(show::replicated);
+    skipped.iter().copied().for_each(show::skipped);
 
     match needed - recovered.len() {
         0 if !waiting.is_empty() => Err(CliError::Failed(format!(
             "cannot {attempt}: it is still the primary of replicated volumes"
         ))),
-        0 => {
+        0 if skipped.is_empty() => {
             show::next_step(&plan);
             Ok(())
         }
+        0 if !search.failures.is_empty() => Err(CliError::Failed(format!(
+            "cannot {attempt}: a target that could not be searched may hold backups of the \
+             skipped volumes\nhint: repair the target and run this command again, before you give \
+             them up"
+        ))),
+        // The node cannot be removed yet, so there is no next step to show.
+        0 => Ok(()),
         left => Err(CliError::Failed(format!(
             "cannot {attempt}: {left} of {needed} groups of volumes are not recovered\nhint: fix \
              the causes above, and run this command again to continue"

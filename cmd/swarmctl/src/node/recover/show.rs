@@ -90,6 +90,13 @@ pub(super) fn recovered(group: &RecoveryGroup) {
     }
 }
 
+pub(super) fn skipped(group: &RecoveryGroup) {
+    let names = names(group).join(", ");
+    out::note(&format!(
+        "skipped {names}, which stays pinned to the lost node; --allow-empty would give up its data"
+    ));
+}
+
 pub(super) fn next_step(plan: &RecoveryPlan) {
     if !plan.next_step.is_empty() {
         let step = &plan.next_step;
