@@ -78,6 +78,19 @@ fn strings(list: &Value) -> Vec<String> {
     list.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
+/// Returns the container whose image a service keeps. `peers` are the services with the same image.
+/// A service without a container follows them, so that no migration is newer than its application.
+fn predecessor<'a>(
+    containers: &'a [Container],
+    service: &str,
+    peers: &[&str],
+) -> Option<&'a Container> {
+    containers
+        .iter()
+        .filter(|old| peers.contains(&old.service.as_str()))
+        .min_by_key(|old| (old.service != service, !old.is_running))
+}
+
 impl TakeOver<'_> {
     /// Puts the images of the old containers into the plan, unless it has `--pull always`.
     ///
@@ -93,20 +106,33 @@ impl TakeOver<'_> {
             let spec = plan.spec(index, plan.services.get(&service.name), &plan.file_ids)?;
             let planned = container(&spec).map_or("", |container| &container.image);
 
-            let image = Box::pin(self.image_for(service, planned)).await?;
+            let peers: Vec<_> = plan
+                .stack
+                .services
+                .iter()
+                .filter(|other| other.image == service.image)
+                .map(|other| self.name_in_files(other))
+                .collect();
+            let image = match predecessor(&self.containers, self.name_in_files(service), &peers) {
+                Some(old) => Box::pin(self.image_for(service, old, planned)).await?,
+                None => planned.to_owned(),
+            };
             plan.images[index].set_reference(image);
         }
         Ok(())
     }
 
-    async fn image_for(&self, service: &compose::Service, planned: &str) -> Result<String> {
-        let compose::Service { name, image, pull, .. } = service;
-        let replicas =
-            self.containers.iter().filter(|old| self.names.get(name) == Some(&old.service));
-        let Some(old) = replicas.min_by_key(|old| !old.is_running) else {
-            return Ok(planned.to_owned());
-        };
+    fn name_in_files(&self, service: &compose::Service) -> &str {
+        self.names.get(&service.name).map_or("", String::as_str)
+    }
 
+    async fn image_for(
+        &self,
+        service: &compose::Service,
+        old: &Container,
+        planned: &str,
+    ) -> Result<String> {
+        let compose::Service { name, image, pull, .. } = service;
         let running = self.inspect_image(old).await?;
         match running.choose(image, planned, *pull) {
             Choice::Keep(reference) => {
@@ -198,6 +224,24 @@ mod tests {
     fn an_image_without_a_digest_is_kept_only_while_it_has_its_tag() {
         assert_eq!(running("db:latest", "").choose("db", "db:latest@new", None), keep("db"));
         assert_eq!(running("db:old", "").choose("db", "db", None), Choice::Unnamed);
+    }
+
+    #[test]
+    fn only_a_service_without_a_container_follows_another_one_with_its_image() {
+        let containers = ["db", "worker", "web"].map(|service| {
+            let mut container = Container::default();
+            container.service = service.to_owned();
+            container.is_running = service != "worker";
+            container
+        });
+        let followed = |service: &str, peers: &[&str]| {
+            predecessor(&containers, service, peers).map(|old| old.service.clone())
+        };
+
+        let peers = ["migrate", "web", "worker"];
+        assert_eq!(followed("migrate", &peers).unwrap(), "web");
+        assert_eq!(followed("worker", &peers).unwrap(), "worker");
+        assert_eq!(followed("cache", &["cache"]), None);
     }
 
     #[test]
