@@ -334,3 +334,29 @@ fn files_outlive_a_new_parent_directory_and_a_rollback() -> Result<()> {
     shop.sees("shop_backup", "cat /backup/db/rows", "row\n")?;
     Ok(())
 }
+
+#[test]
+#[ignore = "soak: runs containers on a host"]
+fn rm_keeps_a_volume_without_a_name_and_kill_ends_a_slow_stop() -> Result<()> {
+    let Some(cluster) = cluster(1, 0)? else {
+        return Ok(());
+    };
+    let services = "services:
+  db: {<<: *base, command: sleep 900}
+  slow: {image: busybox, command: sleep 900, stop_grace_period: 15m}";
+    let shop = Shop::new(cluster, services)?;
+    let file = shop.dir.join("compose.yaml");
+    shop.ctl(&format!("stack deploy --resolve-image never -c {} shop", file.display()))?.ok()?;
+    shop.sees("shop_db", "true", "")?;
+    shop.sees("shop_slow", "true", "")?;
+
+    has(&shop.compose("rm --stop --force db")?.refused(1)?, "would lose its data in /var/db");
+    shop.compose("rm --stop --force --volumes db")?.ok()?;
+
+    let words = ["compose", "-p", "shop", "stop", "slow"];
+    let mut stop = shop.cluster.ctl_command(0, &words).spawn()?;
+    shop.says("service ps shop_slow", "Shutdown")?;
+    shop.compose("kill slow")?.ok()?;
+    assert!(stop.wait()?.success());
+    Ok(())
+}

@@ -54,6 +54,13 @@ pub(super) async fn run(
         return Ok(());
     }
 
+    // A volume without a name is deleted with its container.
+    if !args.volumes {
+        for service in &services {
+            deploy::require_named_volumes(client, service).await?;
+        }
+    }
+
     let names: Vec<_> = services.iter().map(|service| service.name().to_owned()).collect();
     let volumes = if args.volumes {
         deployed.services.retain(|_, service| services.contains(service));
