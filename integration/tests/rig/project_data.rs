@@ -360,3 +360,27 @@ fn rm_keeps_a_volume_without_a_name_and_kill_ends_a_slow_stop() -> Result<()> {
     assert!(stop.wait()?.success());
     Ok(())
 }
+
+#[test]
+#[ignore = "soak: runs containers on a host"]
+fn rm_empties_anonymous_volumes_only_on_request_and_named_ones_never() -> Result<()> {
+    let Some(cluster) = cluster(1, 0)? else {
+        return Ok(());
+    };
+    let services = "services:
+  db:
+    <<: *base
+    command: sh -c 'printf x | tee -a /named/f /dir/f /anonymous/f /var/db/f; exec sleep 900'
+    volumes: [data:/named, ./dir:/dir, /anonymous]
+volumes: {data: }";
+    let shop = Shop::new(cluster, services)?;
+    let starts = "awk 1 /named/f /dir/f /anonymous/f /var/db/f | xargs";
+    shop.up("")?;
+
+    for (flags, expected) in [("-sf", "xx xx xx xx\n"), ("-sfv", "xxx xxx x x\n")] {
+        shop.compose(&format!("rm {flags}"))?.ok()?;
+        shop.up("")?;
+        shop.sees("shop_db", starts, expected)?;
+    }
+    Ok(())
+}
