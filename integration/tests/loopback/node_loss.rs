@@ -296,7 +296,7 @@ fn a_project_that_was_down_during_a_recovery_waits_for_its_data() -> Result<()> 
     compose(&cluster, "up -d --pull never --no-wait")?.ok()?;
     cluster.wait("the task to wait for n2", SOON, |cluster| {
         let tasks = ctl(cluster, "service ps --no-trunc shop_redis")?.ok()?;
-        Ok(tasks.contains("which is down and holds volume").then_some(()))
+        Ok(tasks.contains("is on node n2, which is down").then_some(()))
     })
 }
 
