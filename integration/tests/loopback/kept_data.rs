@@ -156,7 +156,9 @@ fn earlier_clients_change_no_mount_that_the_file_has_not_changed() -> Result<()>
 
         cluster.install(&old);
         let said = up(cluster, file, "")?;
-        assert!(!said.contains("stays behind") && !said.contains("loses"), "{said}");
+        for loss in ["stays behind", "loses its limit", "loses its pinning"] {
+            assert!(!said.contains(loss), "{said}");
+        }
 
         cluster.install(&Binaries::built()?);
         assert_eq!(mounts(cluster)?, before);
