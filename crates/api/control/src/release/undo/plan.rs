@@ -127,7 +127,7 @@ fn own_fate(state: &State, release: &Release, member: &Member, verdict: Option<&
     }
 
     let Some(service) = service_named(state, &member.name) else {
-        return fate_of_missing(state, release, member);
+        return fate_of_missing(release, member);
     };
     if member.state == Waiting && is_untouched(member, service) {
         return Fate::Settled;
@@ -174,7 +174,7 @@ fn is_paused(service: &Service) -> bool {
     service.update_status.as_ref().is_some_and(|status| status.state == UpdateState::Paused)
 }
 
-fn fate_of_missing(state: &State, release: &Release, member: &Member) -> Fate {
+fn fate_of_missing(release: &Release, member: &Member) -> Fate {
     if member.state == MemberState::Waiting {
         return Fate::Settled;
     }
@@ -182,7 +182,7 @@ fn fate_of_missing(state: &State, release: &Release, member: &Member) -> Fate {
         None => Fate::Mark(MemberState::RolledBack),
         Some(_) if member.runs_once => Fate::Mark(MemberState::KeptJob),
         Some(before) if member.action == MemberAction::Remove => {
-            Fate::Restore(with_protection_of_successors(state, release, before).into())
+            Fate::Restore(with_protection_of_successors(release, before).into())
         }
         Some(_) => Fate::Impossible("the service was removed".to_owned()),
     }
@@ -190,20 +190,14 @@ fn fate_of_missing(state: &State, release: &Release, member: &Member) -> Fate {
 
 /// Lets a service that returns under its earlier name keep the protection that its data has gained.
 /// The specs come from the release, because the successors are removed first.
-fn with_protection_of_successors(
-    state: &State,
-    release: &Release,
-    before: &ServiceSpec,
-) -> ServiceSpec {
+fn with_protection_of_successors(release: &Release, before: &ServiceSpec) -> ServiceSpec {
     let mut spec = before.clone();
     for member in &release.members {
-        let was_created = member.before.is_none()
-            && member.action != MemberAction::Keep
-            && member.state != MemberState::Waiting;
-        if was_created
-            && let Some(successor) = &member.spec
-            && !crate::access::gains_privilege(state, successor, &spec)
-        {
+        // The author of a superseded release may have had fewer rights, so their dump commands must
+        // not pass on.
+        let was_created =
+            member.action == MemberAction::Create && member.state != MemberState::Waiting;
+        if was_created && let Some(successor) = &member.spec {
             keep_protection(successor, &mut spec, Author::ROLLBACK);
         }
     }
