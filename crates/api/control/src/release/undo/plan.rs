@@ -194,7 +194,7 @@ fn with_protection_of_successors(release: &Release, before: &ServiceSpec) -> Ser
     let mut spec = before.clone();
     for member in &release.members {
         // The author of a superseded release may have had fewer rights, so their dump commands must
-        // not pass on.
+        // not be inherited.
         let was_created =
             member.action == MemberAction::Create && member.state != MemberState::Waiting;
         if was_created && let Some(successor) = &member.spec {
