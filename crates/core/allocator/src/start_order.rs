@@ -11,7 +11,9 @@ use std::sync::Arc;
 
 use cluster_state::State;
 use types::message::{NOT_RUN_YET, WAITS_FOR_SERVICE, WRONG_MODE, quote_status};
+use types::naming::STACK_LABEL;
 use types::options::{Dependency, DependencyCondition};
+use types::release::MemberAction;
 use types::service::UpdateState;
 use types::{Service, ServiceMode, ServiceSpec, SlotKey, Task, TaskState};
 
@@ -50,8 +52,14 @@ pub enum UnmetReason {
 
 /// Returns the first unmet dependency of a spec, or `None` if its tasks may start.
 pub fn unmet_dependency(view: &State, spec: &ServiceSpec) -> Option<UnmetDependency> {
-    let found = spec.options.depends_on.iter();
-    let mut unmet = found.filter_map(|dependency| Some((dependency, missing(view, dependency)?)));
+    let mut unmet = spec.options.depends_on.iter().filter_map(|dependency| {
+        let reason = missing(view, dependency)?;
+        if reason == UnmetReason::Service && is_removed_job(view, spec, &dependency.service) {
+            return None;
+        }
+        Some((dependency, reason))
+    });
+
     let (dependency, missing) = unmet.next()?;
     Some(UnmetDependency {
         service: dependency.service.clone(),
@@ -103,6 +111,19 @@ fn is_cancelled(service: &Service) -> bool {
         && spec.options.schedule.is_none()
         && spec.options.stopped.is_some()
         && matches!(update, Some(UpdateState::RollbackStarted | UpdateState::RollbackCompleted))
+}
+
+/// Whether a release of the dependent's stack has removed a one-time job. A rollback does not
+/// create it again, because it would run, so a restored dependent must not wait for it.
+fn is_removed_job(view: &State, dependent: &ServiceSpec, job: &str) -> bool {
+    let Some(stack) = dependent.annotations.labels.get(STACK_LABEL) else {
+        return false;
+    };
+
+    view.releases_of(stack)
+        .into_iter()
+        .find_map(|release| release.member(job))
+        .is_some_and(|member| member.runs_once && member.action == MemberAction::Remove)
 }
 
 /// Whether no node satisfies the constraints of a global service. It then counts as a service with

@@ -276,3 +276,26 @@ fn a_service_that_rolls_itself_back_undoes_its_whole_release() {
         assert_eq!([shop.image("web"), shop.image("worker")], ["app:1", "app:1"]);
     }
 }
+
+#[test]
+fn a_restored_service_does_not_wait_for_a_migration_that_was_renamed() {
+    for (image, is_automatic) in [("broken", true), ("schema:2", false)] {
+        let mut shop = Shop::new();
+        shop.deploy(&[migration("schema:1"), migrated(spec("web", "app:1"))]);
+
+        let mut renamed = migration(image);
+        renamed.annotations.name = "shop_schema".to_owned();
+        let web = after(spec("web", "app:2"), "schema", DependencyCondition::Completed);
+        shop.start_and_remove(&[renamed, web], "migrate");
+        shop.finish();
+        if !is_automatic {
+            shop.roll_back(&ADMIN, 1).unwrap();
+            shop.finish();
+        }
+
+        shop.change("web", |web| web.mode = ServiceMode::Replicated { replicas: 2 });
+        shop.0.run(60 * SECOND).unwrap();
+        assert_eq!(shop.service("migrate"), None);
+        assert_eq!(shop.count_tasks("app:1", TaskState::Running), 2);
+    }
+}
