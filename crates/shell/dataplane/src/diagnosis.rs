@@ -39,7 +39,7 @@ pub struct PathProbe {
     pub is_tunneled: bool,
     /// Whether a small packet was answered.
     pub small_passes: bool,
-    /// Whether a packet of [`Self::large_probe_bytes`] was answered.
+    /// Whether a packet of [`Self::large_bytes`] was answered.
     pub large_passes: bool,
     /// The largest packet that this node's link carries, at most 1,500 bytes.
     pub large_bytes: u16,

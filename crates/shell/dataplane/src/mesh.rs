@@ -648,7 +648,7 @@ fn disable_localnet() -> Result<(), CommandError> {
     Tool::Nft.run(&["delete", "table", "ip", "swarmd_localhost"]).map(drop)
 }
 
-/// Sets `set_route_localnet` on a device, if it exists.
+/// Sets `route_localnet` on a device, if it exists.
 fn set_route_localnet(device: &str, value: &str) -> Result<(), CommandError> {
     if Path::new("/proc/sys/net/ipv4/conf").join(device).exists() {
         set_sysctl(&format!("ipv4/conf/{device}/route_localnet"), value)
