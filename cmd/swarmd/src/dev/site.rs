@@ -125,15 +125,12 @@ mod tests {
 
     use super::*;
     use crate::cli::{Cli, Command};
-    use crate::dev::nodes::{Nodes, free_address};
+    use crate::dev::nodes::free_address;
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_repeated_submission_finds_the_first_release() {
-        let Command::Dev(args) = Cli::parse_from(["swarmd", "dev"]).command else {
-            panic!("another command");
-        };
-        let mut nodes = Nodes::new(&args).unwrap();
-        let socket = nodes.control_socket();
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("control.sock");
         let cli = Cli::parse_from([
             "swarmd",
             "init",
@@ -162,6 +159,5 @@ mod tests {
         }
 
         manager.stop().await.unwrap();
-        nodes.stop().await.unwrap();
     }
 }
