@@ -33,6 +33,29 @@ fn runs(state: &State, name: &str, spec: Option<&ServiceSpec>) -> bool {
     }
 }
 
+/// Returns whether a service runs its earlier spec, with the mounts that the release had added. It
+/// may also keep its placement, so that its tasks can reach that data.
+fn is_restored_with_new_mounts(state: &State, member: &Member) -> bool {
+    let (Some(service), Some(before)) = (named(state, &member.name), &member.before) else {
+        return false;
+    };
+    let mut expected = ServiceSpec::clone(before);
+    let released = member.spec.as_ref().and_then(|spec| spec.task.container());
+    let (Some(restored), Some(released)) = (expected.task.container_mut(), released) else {
+        return false;
+    };
+
+    let mut added = released.mounts.clone();
+    added.retain(|mount| restored.mounts.iter().all(|old| old.target != mount.target));
+    if added.is_empty() {
+        return false;
+    }
+
+    restored.mounts.extend(added);
+    expected.task.placement.clone_from(&service.spec.task.placement);
+    !workload_differs(&service.spec, &expected)
+}
+
 impl Interference {
     /// Checks one transaction.
     pub(crate) fn check(&mut self, (before, after): (&State, &State), commit: &Commit) -> Verdict {
@@ -96,7 +119,10 @@ impl Interference {
                 _ if self.0.contains(&(new.id, name.clone())) => true,
                 (ReleaseState::Deployed, _) => runs(after, name, member.spec.as_deref()),
                 (ReleaseState::RolledBack, MemberState::Waiting) if member.runs_once => true,
-                (ReleaseState::RolledBack, _) => runs(after, name, had.before.as_deref()),
+                (ReleaseState::RolledBack, _) => {
+                    runs(after, name, had.before.as_deref())
+                        || is_restored_with_new_mounts(after, had)
+                }
                 _ => true,
             };
             must!(
