@@ -17,7 +17,8 @@ fn main() -> anyhow::Result<()> {
     // Cargo has set these for this program. Build scripts that watch them would run again.
     for (name, _) in env::vars_os() {
         let text = name.to_string_lossy();
-        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"].iter().any(|start| text.starts_with(start))
+        {
             build.env_remove(&name);
         }
     }
