@@ -19,6 +19,7 @@ mod digest;
 mod error;
 mod ingress;
 mod level;
+mod members;
 mod plan;
 mod ports;
 mod record;

@@ -146,6 +146,9 @@ pub const REPLICATED_VOLUMES: u32 = 4;
 /// A service may set the deadline for the first start of another image on its data.
 pub const FIRST_START_DEADLINES: u32 = 5;
 
+/// The replicas of services may be members of a set.
+pub const MEMBERS: u32 = 5;
+
 /// A service remembers its login services and the routes of its outdated tasks, and a stack may be
 /// granted a login service.
 pub const LOGINS: u32 = 5;

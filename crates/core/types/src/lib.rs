@@ -22,6 +22,7 @@ pub mod id;
 pub mod image;
 pub mod ingress;
 pub mod level;
+pub mod members;
 pub mod message;
 pub mod meta;
 pub mod mtu;

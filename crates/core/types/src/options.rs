@@ -39,6 +39,8 @@ pub struct ServiceOptions {
     pub affinities: Vec<String>,
     /// The services that must be ready before this one starts.
     pub depends_on: Vec<Dependency>,
+    /// The set whose members the replicas are.
+    pub members: Option<crate::members::Members>,
     /// When the service's job is run; `None` is once for each version of the service.
     pub schedule: Option<Schedule>,
     /// Whether tasks move to nodes that joined later.

@@ -130,6 +130,7 @@ impl Gen {
             job_deadline: self.maybe(|g| Duration::from_millis(1 + u64::from(g.number_u32()))),
             canary: self.number_u32(),
             error_margin: self.pick(&[0, 5]),
+            members: self.pick(&["", "true", "etcd"]).parse().ok(),
             autoscale: self.pick(&["", "min=0,max=3,cpu=0.5"]).parse().ok(),
             stopped: self.maybe(|g| types::options::Stopped {
                 grace_period: g.maybe(|g| Duration::from_millis(g.number_u32().into())),

@@ -238,6 +238,17 @@ pub static SETTINGS: &[Setting] = &[
             inspect: |o| ("Stopped", Text(optional(o.stopped.map(|_| true)))),
         }),
     },
+    Setting {
+        key: crate::members::LABEL,
+        carrier: Carrier::ServiceLabel,
+        level: Level::UnreadableBelow(level::MEMBERS, "a set of members"),
+        role: Access::Deployer,
+        codec: Codec::Service(Field {
+            parse: |o, text| crate::members::Members::parse_setting(text).map(|v| o.members = v),
+            format: |o| optional(o.members.as_ref()),
+            inspect: |o| ("Members", Text(optional(o.members.as_ref()))),
+        }),
+    },
     // Parsed by `OneOff::of`. It only delays or removes the service that has it.
     Setting {
         key: crate::one_off::LABEL,

@@ -21,6 +21,7 @@ fn service_options_round_trip_and_preserve_user_labels() {
         priority: 70,
         affinities: vec!["service==web".into(), "image!=~/db.*/".into()],
         depends_on: vec!["db".parse().unwrap(), "migrate:completed".parse().unwrap()],
+        members: "etcd".parse().ok(),
         schedule: Some(Schedule {
             time_zone: "Europe/Berlin".into(),
             concurrency: Concurrency::Allow,
