@@ -18,7 +18,7 @@ pub const MARKS: &[&str] = &[
     "a manager is unlocked with the key from before",
     "a manager is unlocked",
     "a manager joins",
-    "a mirror is paired again",
+    "a replication group is paired again",
     "a node is asked for another certificate",
     "a node of another cluster refused",
     "a node reports of another node's task",

@@ -95,7 +95,7 @@ fn the_scenarios_of_replicated_volumes_reach_what_they_describe() {
     for (text, expected) in [
         (
             scenario!(a_replicated_volume_meets_the_traps_of_drbd),
-            [("a standby takes over", 1), ("a mirror is paired again", 3)],
+            [("a standby takes over", 1), ("a replication group is paired again", 3)],
         ),
         (
             scenario!(a_restored_cluster_finds_the_primary_of_its_volume),

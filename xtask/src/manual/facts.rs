@@ -34,9 +34,9 @@ Published ports of a service | validate/ | PORTS_MAX
 Constraints of a published port | types/src/port_scope | CONSTRAINTS_MAX
 Constraints of a service | validate/ | CONSTRAINTS_MAX
 Stored images | types/src/image | IMAGES_MAX
-Groups of replicated volumes | types/src/volumes/mirror | MIRRORS_MAX
-Replicated volumes in a group | types/src/volumes/mirror | VOLUMES_MAX
-Size of such a group | types/src/volumes/mirror | SIZE_MAX
+Groups of replicated volumes | types/src/volumes/replication | GROUPS_MAX
+Replicated volumes in a group | types/src/volumes/replication | VOLUMES_MAX
+Size of such a group | types/src/volumes/replication | SIZE_MAX
 Floating addresses | types/src/ingress/address | ADDRESSES_MAX
 DNS zones | control/src/ingress/dns | ZONES_MAX
 Names with managed DNS records | ingress-entry/src/records | NAMES_MAX

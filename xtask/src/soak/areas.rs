@@ -136,9 +136,9 @@ const BUILD_PROGRAMS: Step = Step::Build("build --locked --release -p swarmd -p 
 
 const CLUSTER_TESTS: &[Step] = &[BUILD_PROGRAMS, Step::Tests];
 const CLUSTERS: &str = "swarmd swarmctl integration packaging";
-const REPLICATION: &str = "mirrors mirror-lifecycle mirror-volume drbd dataplane \
+const REPLICATION: &str = "replication replication-lifecycle replicated-volume drbd dataplane \
                            crates/api/control/src/volume integration/rig";
-const DRILL: &str = "deploy provision ingress-entry volume-operations mirrors \
+const DRILL: &str = "deploy provision ingress-entry volume-operations replication \
                      crates/api/control/src/node_loss integration/apps integration/rig";
 const EVERYTHING: &str = "crates cmd integration xtask";
 
@@ -213,7 +213,7 @@ pub(super) const AREAS: &[Area] = &[
         name: "rig-data",
         about: "volumes, host paths, project data and moves, on hosts",
         covers: "volume-claims volume-runner sandbox compose deploy crates/api/control/src/volume \
-                 mirror-volume crates/shell/executor-docker/src/volumes",
+                 replicated-volume crates/shell/executor-docker/src/volumes",
         runs: CLUSTERS,
         steps: CLUSTER_TESTS,
     },

@@ -85,7 +85,7 @@ pub(super) async fn promote(
 ) -> Result<()> {
     let volume = request.volume.clone();
     let attempt = format!("{verb} volume {volume}");
-    let started = call(&attempt, client.mirrors().promote(request)).await?;
+    let started = call(&attempt, client.replication_groups().promote(request)).await?;
     if !wait.detach {
         let target = match started.destination_id.as_str() {
             "" => started.primary.unwrap_or_default().node_id,

@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 use manager_client::replication::{self, REPLICATED, data, state_of};
 use serde_json::{Value, json};
 use types::Timestamp;
-use types::mirror::Replication;
+use types::replication::Replication;
 use wire::swarm::v1::{MirrorCopy, MirrorMember, MirrorStatus, VerifyMirrorRequest};
 
 use crate::client::{Client, call};
@@ -101,7 +101,7 @@ async fn verify(client: &Client, args: &VerifyArgs) -> Result<()> {
     let volume = &args.volume;
     let request = VerifyMirrorRequest { volume: volume.clone() };
     let attempt = format!("verify volume {volume}");
-    let started = call(&attempt, client.mirrors().verify(request)).await?;
+    let started = call(&attempt, client.replication_groups().verify(request)).await?;
     if !args.wait.detach {
         let judge = |group: &MirrorStatus| comparison_result(&attempt, &started, group);
         watch(client, volume, &args.wait, judge).await?;

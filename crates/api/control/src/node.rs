@@ -104,10 +104,10 @@ pub fn update(
 /// precedes a reboot, which would take the volume away.
 fn check_drain(state: &State, node: &Node) -> Result<()> {
     let degraded = state
-        .mirrors()
+        .replication_groups()
         .iter()
-        .find(|mirror| mirror.spec.primary == node.id && mirror.spec.phase.is_degraded());
-    let Some(volume) = degraded.and_then(|mirror| mirror.spec.volumes.keys().next()) else {
+        .find(|group| group.spec.primary == node.id && group.spec.phase.is_degraded());
+    let Some(volume) = degraded.and_then(|group| group.spec.volumes.keys().next()) else {
         return Ok(());
     };
     if state.is_node_lost(node.id) {

@@ -211,7 +211,7 @@ fn apply_update(
 
         check_update(draft.state(), &old, &update.spec)
             .map_err(|error| admission::explain_refusal(error, &wanted_mounts, &update.spec))?;
-        volume::mirrors::check_size(draft.state(), &old, &update.spec)?;
+        volume::replication::check_size(draft.state(), &old, &update.spec)?;
         warn(draft.state(), Some(old.id), &update.spec);
         revise(&mut service, update.spec, transaction_time);
     }

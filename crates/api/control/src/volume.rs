@@ -10,8 +10,8 @@ mod copies;
 pub mod generations;
 mod groups;
 mod list;
-pub mod mirrors;
 mod problems;
+pub mod replication;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -59,7 +59,7 @@ pub fn set_policy(draft: &mut Draft, policy: VolumePolicy) -> Result<()> {
 
     crud::require_level(state, VOLUME_CLAIMS, "volume pinning")?;
     if policy == VolumePolicy::Warn
-        && state.mirrors().iter().any(|mirror| !mirror.spec.volumes.is_empty())
+        && state.replication_groups().iter().any(|group| !group.spec.volumes.is_empty())
     {
         return refuse(
             "replicated volumes need volume pinning",
@@ -104,7 +104,7 @@ pub fn report(draft: &mut Draft, node: NodeId, request: pb::ReportVolumesRequest
         shared: request.shared.into_iter().collect(),
         is_disk_full: request.disk_full,
         generations: generations::from_report(state, node, request.copies, request.in_use),
-        mirrors: stored.map(|stored| stored.mirrors.clone()).unwrap_or_default(),
+        replication: stored.map(|stored| stored.replication.clone()).unwrap_or_default(),
     };
 
     match stored {
@@ -135,7 +135,7 @@ pub fn pin(
     request: &pb::PinVolumeRequest,
     entropy: &mut dyn Entropy,
 ) -> Result<pb::PinVolumeResponse> {
-    mirrors::check_pin(draft.state(), &request.name)?;
+    replication::check_pin(draft.state(), &request.name)?;
     if request.all_slots {
         return copies::pin_all_slots(draft, request, entropy);
     }
@@ -233,18 +233,18 @@ pub fn release(draft: &mut Draft, request: &pb::ReleaseVolumeRequest) -> Result<
     let name = request.name.as_str();
 
     let mut nodes = volume_claims::holders(&state, name);
-    let mut mirror = state.mirror_of(name).map(|mirror| &mirror.spec);
+    let mut group = state.replication_group_of(name).map(|group| &group.spec);
     if !request.node_id.is_empty() {
-        if mirror.is_some_and(|spec| request.node_id.parse().is_ok_and(|id| spec.involves(id))) {
+        if group.is_some_and(|spec| request.node_id.parse().is_ok_and(|id| spec.involves(id))) {
             return refuse(
                 "the node has one of the two copies of a replicated volume",
                 "remove the whole volume, or set x-replicated: false to keep one copy",
             );
         }
 
-        // A copy on any other node does not concern the mirror.
+        // A copy on any other node does not concern the replication group.
         nodes.retain(|node| node.to_string() == request.node_id);
-        mirror = None;
+        group = None;
     }
 
     let users = Users::of(&state, name);
@@ -258,15 +258,15 @@ pub fn release(draft: &mut Draft, request: &pb::ReleaseVolumeRequest) -> Result<
     if !request.force {
         // A standby that is down deletes its copy when it returns.
         let mut awaited = nodes.clone();
-        awaited.retain(|node| mirror.is_none_or(|spec| spec.standby != Some(*node)));
+        awaited.retain(|node| group.is_none_or(|spec| spec.standby != Some(*node)));
         check_release(&state, name, &awaited, &users)?;
     }
     if request.dry_run {
         return Ok(());
     }
 
-    if mirror.is_some() {
-        mirrors::remove(draft, name)?;
+    if group.is_some() {
+        replication::remove(draft, name)?;
     }
     for action in forget_volume(&state, name, &nodes) {
         crud::run(draft, action)?;
@@ -292,8 +292,8 @@ fn check_no_writer(state: &State, tasks: &[&Arc<Task>]) -> Result<()> {
 /// Refuses to give up data that a service may still need, or that cannot be deleted now.
 fn check_release(state: &State, name: &str, nodes: &BTreeSet<NodeId>, users: &Users) -> Result<()> {
     if let Some(node) = nodes.iter().find(|node| state.is_node_lost(**node)) {
-        let effect = match state.mirror_of(name) {
-            Some(mirror) if mirror.spec.involves(*node) => "delete both copies of the volume",
+        let effect = match state.replication_group_of(name) {
+            Some(group) if group.spec.involves(*node) => "delete both copies of the volume",
             _ => "forget the volume without deleting its data",
         };
         return refuse(

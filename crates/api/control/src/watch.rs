@@ -146,7 +146,7 @@ fn to_api(change: &Change) -> (Option<ApiObject>, Option<ApiObject>) {
             (None, None)
         }
         Change::Target(_) | Change::Operation(_) | Change::Release(_) => (None, None),
-        Change::Mirror(_) => (None, None),
+        Change::ReplicationGroup(_) => (None, None),
         Change::Ingress(_) | Change::Proxy(_) | Change::HostCertificate(_) => (None, None),
     }
 }
@@ -193,7 +193,7 @@ fn id_and_name(change: &Change) -> (String, String) {
         Change::StoredImage(diff) => of(diff),
         Change::Target(diff) => of(diff),
         Change::Operation(diff) => of(diff),
-        Change::Mirror(diff) => of(diff),
+        Change::ReplicationGroup(diff) => of(diff),
     }
 }
 

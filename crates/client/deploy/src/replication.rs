@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use compose::Stack;
 use manager_client::out;
 use types::container::Mount;
-use types::mirror::Replication;
+use types::replication::Replication;
 use wire::swarm::v1::{LocalVolume, MemberStage, MirrorMember};
 
 use crate::plan::container;

@@ -20,7 +20,7 @@ use manager_client::{list, out, service};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 use types::NodeState;
-use types::mirror::Replication;
+use types::replication::Replication;
 use wire::swarm::v1::volume_location::Status;
 
 use self::survey::Container;

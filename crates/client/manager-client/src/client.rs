@@ -195,7 +195,7 @@ impl Client {
     }
 
     /// Replicated volumes.
-    pub fn mirrors(&self) -> MirrorsClient<Channel> {
+    pub fn replication_groups(&self) -> MirrorsClient<Channel> {
         MirrorsClient::new(self.channel.clone())
     }
 

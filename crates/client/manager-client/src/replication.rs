@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use types::mirror::ReplicationState;
+use types::replication::ReplicationState;
 use wire::swarm::v1::{
     DiskState, ListMirrorsRequest, LocalVolume, MemberStage, MirrorCopy, MirrorMember, MirrorStatus,
 };
@@ -29,7 +29,7 @@ const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Fails if no leader answers.
 pub async fn list(client: &Client, volume: &str) -> Result<Vec<MirrorStatus>> {
     let request = ListMirrorsRequest { volume: volume.to_owned() };
-    match call("list replicated volumes", client.mirrors().list(request)).await {
+    match call("list replicated volumes", client.replication_groups().list(request)).await {
         Err(error) if error.is_unimplemented() => Ok(Vec::new()),
         answer => Ok(answer?.mirrors),
     }

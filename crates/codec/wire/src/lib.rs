@@ -24,7 +24,7 @@ mod tests;
 pub use docker::swarmkit::v1 as api;
 pub use log_cursor::LogCursor;
 pub use record::RecordError;
-pub use record::volumes::{generation, mirror, operation};
+pub use record::volumes::{generation, operation, replication};
 
 /// Packages with SwarmKit's names and numbers.
 pub mod docker {

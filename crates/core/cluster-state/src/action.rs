@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use types::access::{Stack, User, UserAuthority};
-use types::id::{AuthorityId, MirrorId, ReleaseId, StackId, UserId, WebhookId};
+use types::id::{AuthorityId, ReleaseId, ReplicationGroupId, StackId, UserId, WebhookId};
 use types::ingress::{HostCertificate, Ingress, Proxy};
-use types::mirror::Mirror;
 use types::release::Release;
+use types::replication::ReplicationGroup;
 use types::task::VolumeAttachment;
 use types::webhook::Webhook;
 use types::{CertificateId, IngressId};
@@ -224,5 +224,5 @@ objects! {
     StoredImage(ImageId),
     Target(TargetId),
     Operation(OperationId),
-    Mirror(MirrorId),
+    ReplicationGroup(ReplicationGroupId),
 }

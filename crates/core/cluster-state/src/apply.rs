@@ -173,7 +173,7 @@ impl<'a> Applier<'a> {
             Object::UserAuthority(row) => created(&mut state.user_authorities, row, stamp)?,
             Object::Webhook(row) => created(&mut state.webhooks, row, stamp)?,
             Object::Release(row) => created(&mut state.releases, row, stamp)?,
-            Object::Mirror(row) => created(&mut state.mirrors, row, stamp)?,
+            Object::ReplicationGroup(row) => created(&mut state.replication_groups, row, stamp)?,
             Object::Ingress(row) => created(&mut state.ingresses, row, stamp)?,
             Object::Proxy(row) => created(&mut state.proxies, row, stamp)?,
             Object::HostCertificate(row) => created(&mut state.host_certificates, row, stamp)?,
@@ -214,7 +214,7 @@ impl<'a> Applier<'a> {
             Object::UserAuthority(row) => updated(&mut state.user_authorities, row, stamp)?,
             Object::Webhook(row) => updated(&mut state.webhooks, row, stamp)?,
             Object::Release(row) => updated(&mut state.releases, row, stamp)?,
-            Object::Mirror(row) => updated(&mut state.mirrors, row, stamp)?,
+            Object::ReplicationGroup(row) => updated(&mut state.replication_groups, row, stamp)?,
             Object::Claim(row) => {
                 state.claim_index.check(row)?;
                 updated(&mut state.claims, row, stamp)?
@@ -258,7 +258,7 @@ impl<'a> Applier<'a> {
             Key::UserAuthority(id) => removed(&mut state.user_authorities, id)?,
             Key::Webhook(id) => removed(&mut state.webhooks, id)?,
             Key::Release(id) => removed(&mut state.releases, id)?,
-            Key::Mirror(id) => removed(&mut state.mirrors, id)?,
+            Key::ReplicationGroup(id) => removed(&mut state.replication_groups, id)?,
             Key::Claim(id) => removed(&mut state.claims, id)?,
             Key::Inventory(id) => removed(&mut state.inventories, id)?,
             Key::Ingress(id) => removed(&mut state.ingresses, id)?,

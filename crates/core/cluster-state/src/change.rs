@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use types::access::{Stack, User, UserAuthority};
 use types::ingress::{HostCertificate, Ingress, Proxy};
-use types::mirror::Mirror;
 use types::release::Release;
+use types::replication::ReplicationGroup;
 use types::webhook::Webhook;
 use types::{
     Claim, Cluster, Config, Extension, Inventory, Network, Node, Resource, Secret, Service,
@@ -117,7 +117,7 @@ changes! {
     StoredImage,
     Target,
     Operation,
-    Mirror,
+    ReplicationGroup,
 }
 
 impl Change {

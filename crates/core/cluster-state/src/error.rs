@@ -54,7 +54,7 @@ pub enum Kind {
     /// A release of a stack.
     Release,
     /// The two copies of replicated volumes.
-    Mirror,
+    ReplicationGroup,
 }
 
 impl Kind {
@@ -84,7 +84,7 @@ impl Kind {
             Self::StoredImage => "image",
             Self::Target => "backup target",
             Self::Operation => "operation",
-            Self::Mirror => "mirror",
+            Self::ReplicationGroup => "replication group",
         }
     }
 }

@@ -149,8 +149,8 @@ fn fields_level(object: &Object) -> Option<u32> {
             Some(types::level::ADMISSION)
         }
         _ if has_generations(object) => Some(types::level::COPY_GENERATIONS),
-        Object::Mirror(_) => Some(types::level::REPLICATED_VOLUMES),
-        Object::Inventory(inventory) if inventory.mirrors != <_>::default() => {
+        Object::ReplicationGroup(_) => Some(types::level::REPLICATED_VOLUMES),
+        Object::Inventory(inventory) if inventory.replication != <_>::default() => {
             Some(types::level::REPLICATED_VOLUMES)
         }
         _ if has_floating_addresses(object) => Some(types::level::FLOATING_ADDRESSES),

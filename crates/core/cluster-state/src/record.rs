@@ -3,10 +3,10 @@
 use std::fmt::Display;
 
 use types::access::{Stack, User, UserAuthority};
-use types::id::{AuthorityId, MirrorId, ReleaseId, StackId, UserId, WebhookId};
+use types::id::{AuthorityId, ReleaseId, ReplicationGroupId, StackId, UserId, WebhookId};
 use types::ingress::{HostCertificate, Ingress, Proxy};
-use types::mirror::Mirror;
 use types::release::Release;
+use types::replication::ReplicationGroup;
 use types::webhook::Webhook;
 use types::{
     Annotations, Claim, ClaimId, Cluster, ClusterId, Config, ConfigId, Extension, ExtensionId,
@@ -115,7 +115,7 @@ record!(HostCertificate, CertificateId, HostCertificate, true, annotations);
 record!(StoredImage, ImageId, StoredImage, false);
 record!(Target, TargetId, Target, true, annotations);
 record!(Operation, OperationId, Operation, false);
-record!(Mirror, MirrorId, Mirror, false);
+record!(ReplicationGroup, ReplicationGroupId, ReplicationGroup, false);
 
 impl Record for Node {
     type Id = NodeId;

@@ -69,7 +69,7 @@ impl State {
             .chain(self.user_authorities.iter().cloned().map(Object::UserAuthority))
             .chain(self.webhooks.iter().cloned().map(Object::Webhook))
             .chain(self.releases.iter().cloned().map(Object::Release))
-            .chain(self.mirrors.iter().cloned().map(Object::Mirror))
+            .chain(self.replication_groups.iter().cloned().map(Object::ReplicationGroup))
             .chain(self.claims.iter().cloned().map(Object::Claim))
             .chain(self.inventories.iter().cloned().map(Object::Inventory))
             .chain(self.ingresses.iter().cloned().map(Object::Ingress))
@@ -141,7 +141,7 @@ impl StateBuilder {
             Object::UserAuthority(row) => load!(user_authorities, row),
             Object::Webhook(row) => load!(webhooks, row),
             Object::Release(row) => load!(releases, row),
-            Object::Mirror(row) => load!(mirrors, row),
+            Object::ReplicationGroup(row) => load!(replication_groups, row),
             Object::Claim(row) => {
                 state.claim_index.insert(&row);
                 load!(claims, row);

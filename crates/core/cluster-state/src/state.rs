@@ -55,7 +55,7 @@ pub struct State {
     pub(crate) host_certificates: Table<types::ingress::HostCertificate>,
     pub(crate) stored_images: Table<StoredImage>,
     pub(crate) targets: Table<types::Target>,
-    pub(crate) mirrors: Table<types::mirror::Mirror>,
+    pub(crate) replication_groups: Table<types::replication::ReplicationGroup>,
     pub(crate) operations: Table<types::Operation>,
     pub(crate) revisions: OrdMap<(ServiceId, u64), Revision>,
     pub(crate) ports: PortIndex,

@@ -2,8 +2,8 @@
 
 use allocator::Allocator;
 use cluster_state::{Change, Plan, State};
-use mirrors::MirrorKeeper;
 use orchestrator::{Enforcer, Orchestrator, Reaper, Rebalancer};
+use replication::ReplicationKeeper;
 use scheduler::Scheduler;
 use types::{Entropy, Timestamp};
 use volume_claims::{ClaimKeeper, GenerationKeeper};
@@ -23,7 +23,7 @@ pub enum StageKind {
     /// Keeps claims on the current copies of their volumes.
     GenerationKeeper,
     /// Decides which copy of a replicated volume may continue.
-    MirrorKeeper,
+    ReplicationKeeper,
     /// Starts scheduled backups, and advances operations on volumes.
     BackupController,
     /// Evicts tasks whose node no longer fits.
@@ -63,7 +63,7 @@ impl StageKind {
             Self::NameEscaper => "name escaper",
             Self::ClaimKeeper => "claim keeper",
             Self::GenerationKeeper => "generation keeper",
-            Self::MirrorKeeper => "mirror keeper",
+            Self::ReplicationKeeper => "mirror keeper",
             Self::BackupController => "backup controller",
             Self::Enforcer => "constraint enforcer",
             Self::Orchestrator => "orchestrator",
@@ -98,7 +98,7 @@ macro_rules! stage {
 stage!(NameEscaper);
 stage!(ClaimKeeper, entropy);
 stage!(GenerationKeeper);
-stage!(MirrorKeeper, entropy);
+stage!(ReplicationKeeper, entropy);
 stage!(BackupController, entropy);
 stage!(Enforcer);
 stage!(Orchestrator, entropy);
@@ -113,7 +113,7 @@ pub fn create(view: &State, now: Timestamp) -> Vec<Box<dyn Stage>> {
         Box::new(NameEscaper::new(view)),
         Box::new(ClaimKeeper::new(view, now)),
         Box::new(GenerationKeeper::new(view, now)),
-        Box::new(MirrorKeeper::new(view, now)),
+        Box::new(ReplicationKeeper::new(view, now)),
         Box::new(BackupController::new(view, now)),
         Box::new(Enforcer::new(view, now)),
         Box::new(Orchestrator::new(view, now)),

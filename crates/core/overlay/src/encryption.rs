@@ -10,7 +10,7 @@ use types::{Network, Node, NodeId, NodeState};
 
 use crate::data_path::data_path_port;
 use crate::diff::{differences, put};
-use crate::mirror_link::mirror_nodes;
+use crate::replication_link::replication_nodes;
 
 /// How a cluster uses WireGuard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -117,7 +117,7 @@ impl TunnelUsers {
         if mode.unwrap_or_default() != TrafficEncryption::Off || has_network() {
             Self::All
         } else {
-            Self::Only(mirror_nodes(view))
+            Self::Only(replication_nodes(view))
         }
     }
 

@@ -14,9 +14,9 @@ mod drain;
 mod encryption;
 mod engine_names;
 mod mesh;
-mod mirror_link;
 mod node_networks;
 mod registry;
+mod replication_link;
 mod reserved;
 mod subscription;
 mod update;
@@ -36,9 +36,9 @@ pub use engine_names::{
     read_attached_network_name,
 };
 pub use mesh::{Backend, Mesh, MeshNode, MeshUpdate};
-pub use mirror_link::{MIRROR_PORTS, mirror_port};
 pub use node_networks::NodeNetworks;
 pub use registry::Registry;
+pub use replication_link::{REPLICATION_PORTS, replication_port};
 pub use reserved::{Reservation, ReservedNames};
 pub use subscription::{NodeSubscription, UPDATE_ENTRIES_MAX};
 pub use update::NetworkUpdate;

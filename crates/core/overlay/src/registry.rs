@@ -18,7 +18,7 @@ use crate::directory::DirectoryEntry;
 use crate::encryption::{Encryption, Peer, TunnelUsers};
 use crate::engine_names::SHORT_ID_LEN;
 use crate::mesh::{Backend, Mesh, MeshNode, MeshUpdate, is_reachable};
-use crate::mirror_link::has_copies;
+use crate::replication_link::has_copies;
 use crate::reserved::Reservations;
 
 /// The endpoints of all networks. A clone is a cheap snapshot.
@@ -137,7 +137,7 @@ impl Registry {
             // exists.
             (Change::Cluster(_), _) => self.vxlan_port = data_path_port(view),
             (Change::Network(diff), _) if diff.latest().spec.is_encrypted() => {}
-            (Change::Mirror(_), _) => {}
+            (Change::ReplicationGroup(_), _) => {}
             (Change::Inventory(diff), _)
                 if diff.old.as_deref().is_some_and(has_copies)
                     != diff.new.as_deref().is_some_and(has_copies) => {}

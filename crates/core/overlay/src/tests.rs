@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use cluster_state::{Action, Commit, Key, Object, State, Transaction};
 use proptest::prelude::*;
-use types::id::MirrorId;
-use types::mirror::{CopyReport, Mirror, MirrorPhase, MirrorSpec};
+use types::id::ReplicationGroupId;
 use types::naming::STACK_LABEL;
 use types::network::NetworkAttachment;
+use types::replication::{CopyReport, GroupPhase, GroupSpec, ReplicationGroup};
 use types::service::{Endpoint, VirtualIp};
 use types::{
     Annotations, Cluster, ClusterId, ContainerSpec, Inventory, Meta, Network, NetworkId,
@@ -167,11 +167,11 @@ fn addresses(texts: &[&str]) -> Option<Vec<Ipv4Addr>> {
     Some(texts.iter().map(|text| ip(text)).collect())
 }
 
-fn mirror_spec(primary: u128, standby: u128) -> MirrorSpec {
-    MirrorSpec {
+fn group_spec(primary: u128, standby: u128) -> GroupSpec {
+    GroupSpec {
         term: 1,
         index: 0,
-        phase: MirrorPhase::Paired,
+        phase: GroupPhase::Paired,
         primary: node(primary),
         standby: Some(node(standby)),
         size: 0,
@@ -184,7 +184,7 @@ fn mirror_spec(primary: u128, standby: u128) -> MirrorSpec {
 }
 
 #[test]
-fn only_nodes_that_a_mirror_names_or_that_report_a_copy_run_wireguard() {
+fn only_nodes_that_a_replication_group_names_or_that_report_a_copy_run_wireguard() {
     let mut harness = Harness::new();
     let mut cluster = Cluster::new(ClusterId::MIN, <_>::default());
     cluster.feature_level = types::level::REPLICATED_VOLUMES;
@@ -197,11 +197,11 @@ fn only_nodes_that_a_mirror_names_or_that_report_a_copy_run_wireguard() {
         })
     };
     assert_eq!(users(&harness), [false; 3]);
-    let id = MirrorId::MIN;
-    let mirror = Mirror {
+    let id = ReplicationGroupId::MIN;
+    let group = ReplicationGroup {
         id,
         meta: Meta::default(),
-        spec: mirror_spec(1, 3),
+        spec: group_spec(1, 3),
         secret: <_>::default(),
         epoch: 0,
         since: Timestamp::ZERO,
@@ -210,7 +210,7 @@ fn only_nodes_that_a_mirror_names_or_that_report_a_copy_run_wireguard() {
         verified_at: Timestamp::ZERO,
         differing_bytes: 0,
     };
-    harness.apply(Action::Create(mirror.into()));
+    harness.apply(Action::Create(group.into()));
     assert_eq!(users(&harness), [true, false, true]);
     let mut inventory = Inventory {
         id: node(2),
@@ -219,10 +219,10 @@ fn only_nodes_that_a_mirror_names_or_that_report_a_copy_run_wireguard() {
         shared: <_>::default(),
         is_disk_full: false,
         generations: <_>::default(),
-        mirrors: <_>::default(),
+        replication: <_>::default(),
     };
     let copy = CopyReport {
-        spec: mirror_spec(1, 2),
+        spec: group_spec(1, 2),
         size: 0,
         device: None,
         may_resync: false,
@@ -232,10 +232,10 @@ fn only_nodes_that_a_mirror_names_or_that_report_a_copy_run_wireguard() {
         differing_bytes: None,
         error: String::new(),
     };
-    inventory.mirrors.copies.insert(id, copy);
+    inventory.replication.copies.insert(id, copy);
     harness.apply(Action::Create(inventory.into()));
     assert_eq!(users(&harness), [true; 3]);
-    harness.apply(Action::Remove(Key::Mirror(id)));
+    harness.apply(Action::Remove(Key::ReplicationGroup(id)));
     assert_eq!(users(&harness), [false, true, false]);
     harness.apply(Action::Remove(Key::Inventory(node(2))));
     assert_eq!(users(&harness), [false; 3]);

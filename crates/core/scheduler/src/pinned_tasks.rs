@@ -58,7 +58,7 @@ impl PinnedTasks {
                 let volumes = moved.chain([operation.volume.as_str()]);
                 self.stale_volumes.extend(volumes.map(str::to_owned));
             }
-            Change::Cluster(_) | Change::Inventory(_) | Change::Mirror(_) => {
+            Change::Cluster(_) | Change::Inventory(_) | Change::ReplicationGroup(_) => {
                 self.is_all_stale = true;
             }
             Change::Node(diff) => self.is_all_stale |= diff.old.is_none(),

@@ -196,8 +196,8 @@ ids! {
     TargetId,
     /// The ID of a volume operation.
     OperationId,
-    /// The ID of a mirror.
-    MirrorId,
+    /// The ID of a replication group.
+    ReplicationGroupId,
 }
 
 #[cfg(test)]

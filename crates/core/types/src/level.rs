@@ -140,7 +140,7 @@ pub const STOPPED_SERVICES: u32 = 4;
 /// The leader removes a one-off service whose client is gone.
 pub const ONE_OFFS: u32 = 4;
 
-/// The cluster stores mirrors, which keep replicated volumes on two nodes.
+/// The cluster stores replication groups, which keep replicated volumes on two nodes.
 pub const REPLICATED_VOLUMES: u32 = 4;
 
 /// A service may set the deadline for the first start of another image on its data.

@@ -86,4 +86,6 @@ pub use task::{Runtime, Task, TaskSpec, TaskStatus};
 pub use task_state::{Actor, TaskState};
 pub use time::Timestamp;
 pub use timers::Timers;
-pub use volumes::{backup, claim, generation, host_path, image_volume, mirror, operation, seed};
+pub use volumes::{
+    backup, claim, generation, host_path, image_volume, operation, replication, seed,
+};

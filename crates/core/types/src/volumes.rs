@@ -6,6 +6,6 @@ pub mod claim;
 pub mod generation;
 pub mod host_path;
 pub mod image_volume;
-pub mod mirror;
 pub mod operation;
+pub mod replication;
 pub mod seed;

@@ -145,11 +145,11 @@ fn check_ports(check: &mut Check, view: &State, id: Option<ServiceId>, spec: &Se
         .into_iter()
         .chain([overlay::data_path_port(view)])
         .map(|port| (port, Protocol::Udp, "the networks"));
-    let mirrors = view
-        .mirrors()
+    let groups = view
+        .replication_groups()
         .iter()
-        .map(|mirror| (overlay::mirror_port(mirror.spec.index), Protocol::Tcp, "a volume"));
-    for (port, protocol, what) in tunnels.chain(mirrors) {
+        .map(|group| (overlay::replication_port(group.spec.index), Protocol::Tcp, "a volume"));
+    for (port, protocol, what) in tunnels.chain(groups) {
         let tunnel = (u32::from(port), protocol);
         let Some((index, _)) = wanted.get(&tunnel) else {
             continue;

@@ -178,7 +178,7 @@ pub fn binding(
     Ok(binding)
 }
 
-/// Refuses volumes on which a restore, a move or their mirror is working.
+/// Refuses volumes on which a restore, a move or their replication group is working.
 fn check_not_held(view: &State, volumes: &[VolumeUse<'_>]) -> Result<(), VolumeConflict> {
     for used in volumes {
         if view.operation_holding(&used.volume).is_some()

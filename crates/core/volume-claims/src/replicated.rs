@@ -1,7 +1,7 @@
-//! Keeps tasks off a replicated volume while its mirror cannot serve them.
+//! Keeps tasks off a replicated volume while its replication group cannot serve them.
 
 use cluster_state::State;
-use types::mirror::{MemberStage, Mirror, MirrorPhase};
+use types::replication::{GroupPhase, MemberStage, ReplicationGroup};
 
 use crate::copies::FIRST_COPY;
 use crate::mounts::VolumeUse;
@@ -9,20 +9,20 @@ use crate::mounts::VolumeUse;
 /// Whether no task may be placed with this volume now. A mount that asks for replication never gets
 /// a volume without it.
 pub(crate) fn is_held(view: &State, used: &VolumeUse<'_>) -> bool {
-    if view.mirror_of(&used.volume).is_some() {
+    if view.replication_group_of(&used.volume).is_some() {
         used.slot == Some(FIRST_COPY) && hold_reason(view, &used.volume).is_some()
     } else {
         used.mount.is_replicated() && view.feature_level() >= types::level::REPLICATED_VOLUMES
     }
 }
 
-/// What a volume's mirror is doing that keeps tasks off it, as the end of a sentence.
+/// What a volume's group is doing that keeps tasks off it, as the end of a sentence.
 pub(crate) fn hold_reason(view: &State, volume: &str) -> Option<&'static str> {
-    let Some(mirror) = view.mirror_of(volume) else {
+    let Some(group) = view.replication_group_of(volume) else {
         return Some("is waiting for two nodes that can replicate it");
     };
-    let stage = mirror.spec.volumes.get(volume)?.stage;
-    if mirror.epoch != view.epoch() {
+    let stage = group.spec.volumes.get(volume)?.stage;
+    if group.epoch != view.epoch() {
         return Some("has not been confirmed since the cluster was recovered");
     }
 
@@ -32,20 +32,24 @@ pub(crate) fn hold_reason(view: &State, volume: &str) -> Option<&'static str> {
             Some("is being converted to a local volume")
         }
         MemberStage::Removing => Some("is being removed from its two copies"),
-        MemberStage::Active => active_hold_reason(view, mirror, volume),
+        MemberStage::Active => active_hold_reason(view, group, volume),
     }
 }
 
-/// Why the primary cannot serve a volume yet, although the mirror has its data.
-fn active_hold_reason(view: &State, mirror: &Mirror, volume: &str) -> Option<&'static str> {
-    let primary = mirror.spec.primary;
+/// Why the primary cannot serve a volume yet, although the group has its data.
+fn active_hold_reason(
+    view: &State,
+    group: &ReplicationGroup,
+    volume: &str,
+) -> Option<&'static str> {
+    let primary = group.spec.primary;
     let is_claimed = view.claim(volume, FIRST_COPY).is_some_and(|claim| claim.node == primary);
-    if mirror.spec.phase == MirrorPhase::Switching || !is_claimed {
+    if group.spec.phase == GroupPhase::Switching || !is_claimed {
         return Some("is being moved to its standby");
     }
 
     // Until the volume is bound, the node may still offer the local data from before a conversion.
-    let is_bound = view.mirror_copy(mirror.id, primary).is_some_and(|copy| {
+    let is_bound = view.replicated_copy(group.id, primary).is_some_and(|copy| {
         let stage = copy.spec.volumes.get(volume).map(|member| member.stage);
         stage == Some(MemberStage::Active) && copy.finished.contains(volume)
     });

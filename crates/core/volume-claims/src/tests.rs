@@ -179,7 +179,7 @@ impl World {
             local: names(local),
             shared: names(shared),
             is_disk_full: false,
-            mirrors: <_>::default(),
+            replication: <_>::default(),
             generations: <_>::default(),
         });
     }

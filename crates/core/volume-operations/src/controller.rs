@@ -61,7 +61,7 @@ impl BackupController {
     pub fn observe(&mut self, change: &Change) {
         self.is_stale |= match change {
             Change::Target(_) | Change::Operation(_) | Change::Claim(_) => true,
-            Change::Inventory(_) | Change::Mirror(_) => true,
+            Change::Inventory(_) | Change::ReplicationGroup(_) => true,
             Change::Service(_) if self.is_busy => true,
             Change::Service(diff) => diff.old.iter().chain(&diff.new).any(|s| has_settings(s)),
             Change::Node(_) => self.is_busy,

@@ -86,7 +86,8 @@ pub(crate) fn start_backups<'a>(
     awaits_tasks
 }
 
-/// Whether a copy cannot be read yet, because it may be superseded or its mirror is not mounted.
+/// Whether a copy cannot be read yet, because it may be superseded or its replication group is not
+/// mounted.
 fn must_wait(view: &State, claim: &Claim) -> bool {
     let is_unmounted = || check_access(view, &claim.volume, claim.node).is_err();
     volume_claims::obstacle(view, claim).is_some()

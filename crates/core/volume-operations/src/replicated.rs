@@ -1,14 +1,14 @@
-//! Keeps restores and moves from separating a replicated volume from its mirror.
+//! Keeps restores and moves from separating a replicated volume from its replication group.
 
 use cluster_state::State;
-use types::mirror::{MemberStage, MirrorPhase};
+use types::replication::{GroupPhase, MemberStage};
 use types::{NodeId, Operation, Refusal};
 
 use crate::request::Result;
 
 /// Refuses to copy a replicated volume to another node, where it would have no standby.
 pub(crate) fn check_move(view: &State, volume: &str) -> Result<()> {
-    match view.mirror_of(volume) {
+    match view.replication_group_of(volume) {
         Some(_) => Err(Refusal::new(
             format!("volume {volume:?} is replicated"),
             format!("select its node with `swarmctl volume promote {volume} NODE`"),
@@ -19,11 +19,11 @@ pub(crate) fn check_move(view: &State, volume: &str) -> Result<()> {
 
 /// Refuses to back up or restore a replicated volume, unless `node` has its data mounted.
 pub(crate) fn check_access(view: &State, volume: &str, node: NodeId) -> Result<()> {
-    let Some(mirror) = view.mirror_of(volume) else {
+    let Some(group) = view.replication_group_of(volume) else {
         return Ok(());
     };
 
-    let spec = &mirror.spec;
+    let spec = &group.spec;
     if spec.primary != node || view.is_node_lost(node) {
         return Err(Refusal::new(
             format!(
@@ -33,11 +33,11 @@ pub(crate) fn check_access(view: &State, volume: &str, node: NodeId) -> Result<(
         ));
     }
 
-    let copy = view.mirror_copy(mirror.id, node);
+    let copy = view.replicated_copy(group.id, node);
     let is_served =
         spec.volumes.get(volume).is_some_and(|member| member.stage == MemberStage::Active)
-            && spec.phase != MirrorPhase::Switching
-            && mirror.epoch == view.epoch()
+            && spec.phase != GroupPhase::Switching
+            && group.epoch == view.epoch()
             && copy.is_some_and(|copy| copy.finished.contains(volume));
     if !is_served {
         let cause = format!("replicated volume {volume:?} is being converted or moved");
@@ -48,7 +48,7 @@ pub(crate) fn check_access(view: &State, volume: &str, node: NodeId) -> Result<(
 
 /// Why a restore cannot continue. Its former node is fenced, so this holds in every phase.
 pub(crate) fn failure_reason(view: &State, operation: &Operation) -> Option<String> {
-    let mirror = view.mirror_of(&operation.volume)?;
-    let has_moved = operation.work.replaces_data() && mirror.spec.primary != operation.node;
+    let group = view.replication_group_of(&operation.volume)?;
+    let has_moved = operation.work.replaces_data() && group.spec.primary != operation.node;
     has_moved.then(|| "the volume failed over, with either its previous or its new data".to_owned())
 }

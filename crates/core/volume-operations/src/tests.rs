@@ -108,7 +108,7 @@ impl World {
                 local: <_>::default(),
                 shared: <_>::default(),
                 is_disk_full: false,
-                mirrors: <_>::default(),
+                replication: <_>::default(),
                 generations: <_>::default(),
             };
             objects.push(new.into());

@@ -9,7 +9,7 @@ use types::Subnet;
 use types::service::Protocol;
 
 use crate::namespace::{CommandError, Namespace, Tool};
-use crate::reserved::{MIRROR_LINK, TUNNEL, UPLINK_PREFIX};
+use crate::reserved::{REPLICATION_LINK, TUNNEL, UPLINK_PREFIX};
 
 /// The DNS port.
 pub(crate) const DNS_PORT: u16 = 53;
@@ -41,7 +41,7 @@ pub(crate) fn addresses() -> Result<Vec<IpAddr>, CommandError> {
 
 /// Whether an interface belongs to the host rather than to container networking.
 pub fn is_own_interface(name: &str) -> bool {
-    let others = ["docker", "br-", "veth", TUNNEL, MIRROR_LINK, UPLINK_PREFIX];
+    let others = ["docker", "br-", "veth", TUNNEL, REPLICATION_LINK, UPLINK_PREFIX];
     !others.iter().any(|prefix| name.starts_with(prefix))
 }
 

@@ -17,7 +17,7 @@
 //! | `uplink`, `family` | external IPv6 connectivity |
 //! | `floating` | the floating addresses of the ingress |
 //! | `wireguard` | traffic encryption |
-//! | `mirror_link` | carries the replication of volumes through WireGuard |
+//! | `replication_link` | carries the replication of volumes through WireGuard |
 //! | `drain`, `conntrack` | connection draining, and removal of stale flows |
 //! | `probe`, `firewall`, `problems` | detection of network problems |
 //! | `diagnosis` | measurements for `swarmctl doctor` |
@@ -37,7 +37,6 @@ mod firewall;
 pub mod floating;
 mod host;
 mod mesh;
-mod mirror_link;
 mod mtu;
 mod namespace;
 mod plane;
@@ -46,6 +45,7 @@ mod ports;
 mod probe;
 mod problems;
 mod process;
+mod replication_link;
 mod reserved;
 mod return_path;
 mod script;
@@ -57,7 +57,6 @@ pub use diagnosis::{KernelSettings, PathProbe, probe_encrypted_paths, probe_path
 pub use dns::{SnapshotResolver, name_servers};
 pub use family::has_ipv6;
 pub use host::{address_of, interface_mtu, is_own_interface, outbound_mtu, routes};
-pub use mirror_link::mirror_address;
 pub use namespace::CommandError;
 pub use plane::{LazyPlane, Plane};
 pub use plugin::{
@@ -67,5 +66,6 @@ pub use plugin::{
 };
 pub use ports::Ports;
 pub use process::ProcessStage;
+pub use replication_link::replication_address;
 pub use script::MAC_PREFIX;
 pub use wireguard::{USERSPACE_LAUNCHER, check_wireguard, run_userspace_wireguard};

@@ -6,7 +6,7 @@
 //! - The [`Reconciler`] programs the networks, the IPv6 uplinks and the routing mesh. It publishes
 //!   what it has applied, which starting and stopping tasks wait for.
 //! - [`wireguard::run`] maintains the encrypted interface.
-//! - [`mirror_link::run`] maintains the link that replicates volumes.
+//! - [`replication_link::run`] maintains the link that replicates volumes.
 //! - [`probe_peers`] checks that the other nodes are reachable.
 //!
 //! A failure does not end a task. It is listed in [`Problems`], and retried. See
@@ -35,13 +35,13 @@ use types::{
 
 use crate::firewall::{self, Firewall};
 use crate::mesh::{self, DesiredMesh, Gateway};
-use crate::mirror_link::{self, MirrorLink};
 use crate::mtu::{self, Link};
 use crate::namespace::{CommandError, on_own_thread};
 use crate::ports::{AppliedNetworks, Ports};
 use crate::probe::{self, Peers, Prober};
 use crate::problems::{self, Problems, Topic};
 use crate::process::{Process, ProcessStage, Running};
+use crate::replication_link::{self, ReplicationLink};
 use crate::segment::{self, Segment};
 use crate::uplink::{self, Uplinks};
 use crate::{dns, drain, family, host, wireguard};
@@ -71,7 +71,7 @@ const PROBE_PAUSE: Duration = Duration::from_secs(3);
 #[derive(Debug, Default)]
 pub struct LazyPlane {
     plane: OnceCell<Arc<Plane>>,
-    mirror_link: Arc<MirrorLink>,
+    replication_link: Arc<ReplicationLink>,
 }
 
 impl LazyPlane {
@@ -81,7 +81,7 @@ impl LazyPlane {
     /// # Errors
     /// If the machine lacks a program or a kernel feature.
     pub async fn start(&self) -> Result<Arc<Plane>, CommandError> {
-        let start = || async { Plane::start(self.mirror_link.clone()).await.map(Arc::new) };
+        let start = || async { Plane::start(self.replication_link.clone()).await.map(Arc::new) };
         self.plane.get_or_try_init(start).await.cloned()
     }
 
@@ -97,18 +97,18 @@ impl LazyPlane {
 
     /// Names the nodes with which this one replicates volumes. An empty set removes the link to
     /// them. Until the first call, the link of an earlier process stays as it is.
-    pub fn set_mirror_peers(&self, local_node: NodeId, peers: BTreeSet<NodeId>) {
-        self.mirror_link.set_peers(local_node, peers);
+    pub fn set_replication_peers(&self, local_node: NodeId, peers: BTreeSet<NodeId>) {
+        self.replication_link.set_peers(local_node, peers);
     }
 
-    /// Whether sockets can bind to this node's [`mirror_address`](crate::mirror_address). The peers
-    /// may still be unreachable.
-    pub fn has_mirror_link(&self) -> bool {
-        self.mirror_link.is_up()
+    /// Whether sockets can bind to this node's [`replication_address`](crate::mirror_address). The
+    /// peers may still be unreachable.
+    pub fn has_replication_link(&self) -> bool {
+        self.replication_link.is_up()
     }
 
     /// Returns why this node cannot have a link to replicate volumes, with the remedy.
-    pub fn mirror_obstacle(&self) -> Option<String> {
+    pub fn replication_obstacle(&self) -> Option<String> {
         let Some(plane) = self.get() else {
             return Some("overlay networks are unavailable; see the log of swarmd".to_owned());
         };
@@ -150,7 +150,7 @@ struct OpenNetwork {
 }
 
 impl Plane {
-    async fn start(mirror_link: Arc<MirrorLink>) -> Result<Self, CommandError> {
+    async fn start(replication_link: Arc<ReplicationLink>) -> Result<Self, CommandError> {
         check_machine().await?;
 
         let (desired, desired_rx) = watch::channel(None);
@@ -172,8 +172,8 @@ impl Plane {
             problems.clone(),
             stop.clone(),
         ));
-        let link = workers.spawn(mirror_link::run(
-            mirror_link,
+        let link = workers.spawn(replication_link::run(
+            replication_link,
             desired_rx.clone(),
             problems.clone(),
             stop.clone(),
@@ -322,7 +322,7 @@ pub(crate) async fn remove_all() -> Result<(), CommandError> {
     let mesh = mesh::remove().await;
     let ports = segment::remove_stray_ports().await;
     let is_clean = segment::remove_others(&[]).await;
-    mirror_link::remove().await;
+    replication_link::remove().await;
     wireguard::remove_all().await;
     uplink::remove().await;
 

@@ -18,7 +18,7 @@ const TEXT_CHARS_MAX: usize = 400;
 pub(crate) enum Topic {
     WireGuard,
     EncryptedPeers,
-    MirrorLink,
+    ReplicationLink,
     BlockedMesh,
     Networks,
     Uplinks,

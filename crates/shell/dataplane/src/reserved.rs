@@ -10,7 +10,7 @@ pub(crate) const WIREGUARD: &str = "swarmd-wg";
 pub(crate) const TUNNEL: &str = "vxmesh";
 
 /// The VXLAN device that carries the replication of volumes.
-pub(crate) const MIRROR_LINK: &str = "swarmd-mirror";
+pub(crate) const REPLICATION_LINK: &str = "swarmd-mirror";
 
 /// The upper 16 bits of the mesh's connection marks, an arbitrary value. The lower 16 bits identify
 /// the tunnel.

@@ -29,10 +29,10 @@ pub(crate) use self::device::remove_all;
 pub use self::device::{USERSPACE_LAUNCHER, check_wireguard, run_userspace_wireguard};
 use self::keys::KeyPair;
 use self::peers::{Endpoints, Handshakes};
-use crate::mirror_link;
 use crate::namespace::{CommandError, on_own_thread, wireguard_namespace};
 use crate::probe::{self, Prober};
 use crate::problems::{Problems, Topic};
+use crate::replication_link;
 
 /// How often the interface is reconciled.
 const CHECK_PERIOD: Duration = Duration::from_secs(5);
@@ -185,7 +185,7 @@ impl Interface {
         }
 
         // A restored cluster state may not know yet that this node replicates a volume.
-        if !self.is_removed && mirror_link::exists().await {
+        if !self.is_removed && replication_link::exists().await {
             status.publish(self.keep().await);
             return;
         }

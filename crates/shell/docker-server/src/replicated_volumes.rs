@@ -9,7 +9,7 @@ use docker_api::route::Version;
 use docker_api::volumes::Deletion;
 use docker_api::{ApiError, Result};
 use http::{StatusCode, Uri};
-use mirror_volume::MirrorVolume;
+use replicated_volume::ReplicatedVolume;
 use serde_json::Value;
 
 use crate::body::Request;
@@ -47,5 +47,5 @@ pub(crate) async fn reject(cx: &Context, request: &mut Request) -> Result<()> {
 fn is_replicated(volume: &Value) -> bool {
     let data = volume["Mountpoint"].as_str().map(Path::new);
     let home = data.filter(|data| data.is_absolute()).and_then(Path::parent);
-    home.is_some_and(|home| matches!(MirrorVolume::at(home), Ok(Some(_))))
+    home.is_some_and(|home| matches!(ReplicatedVolume::at(home), Ok(Some(_))))
 }

@@ -1,6 +1,6 @@
-//! Finds and kills the containers that use a mirror.
+//! Finds and kills the containers that use a replication group.
 //!
-//! This asks the kernel, because the engine may be down or may itself wait for the frozen mirror.
+//! This asks the kernel, because the engine may be down or may itself wait for the frozen group.
 //! A container is known by the ID in the path of its processes' cgroups.
 
 use std::collections::BTreeSet;

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use mirror_volume::{Arg, Programs};
+use replicated_volume::{Arg, Programs};
 use tokio::time::{Instant, sleep};
-use types::mirror::{DiskState, LinkState};
+use types::replication::{DiskState, LinkState};
 use types::{NodeId, SecretBytes};
 
 pub(crate) use self::handlers::Permit;
@@ -18,7 +18,8 @@ pub(crate) use self::status::Status;
 use crate::files::{self, Context, Result};
 use crate::layout::CopyDirs;
 
-/// A mirror's index is added to this. Devices that are configured by hand usually count from 0.
+/// A replication group's index is added to this. Devices that are configured by hand usually count
+/// from 0.
 const FIRST_MINOR: u32 = 1000;
 
 const STATUS_FILE: &str = "/proc/drbd";
@@ -183,7 +184,7 @@ impl Drbd {
     }
 
     fn address(&self, node: NodeId) -> String {
-        format!("ipv6:{}", dataplane::mirror_address(node, self.index))
+        format!("ipv6:{}", dataplane::replication_address(node, self.index))
     }
 
     /// Creates the device unless it exists.

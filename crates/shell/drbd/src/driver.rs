@@ -1,4 +1,4 @@
-//! Runs a follower for each mirror, and assembles the node's report.
+//! Runs a follower for each replication group, and assembles the node's report.
 
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
@@ -12,8 +12,8 @@ use tokio::sync::watch;
 use tokio::task::{self, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::transport::Channel;
-use types::id::MirrorId;
-use types::mirror::NodeReport;
+use types::id::ReplicationGroupId;
+use types::replication::NodeReport;
 use types::{ClusterId, NodeId};
 
 use crate::files::{Result, blocking};
@@ -62,9 +62,9 @@ struct Driver {
     copies: watch::Sender<Reports>,
     report: watch::Sender<Option<NodeReport>>,
     followers: JoinSet<()>,
-    followed: HashMap<task::Id, MirrorId>,
-    /// The mirrors whose records cannot be read, with the cause. They are left as they are.
-    unreadable: BTreeMap<MirrorId, String>,
+    followed: HashMap<task::Id, ReplicationGroupId>,
+    /// The groups whose records cannot be read, with the cause. They are left as they are.
+    unreadable: BTreeMap<ReplicationGroupId, String>,
     unsupported: String,
     free_bytes: u64,
 }
@@ -138,7 +138,7 @@ impl Driver {
     }
 
     async fn adopt_stored(&mut self) -> Result<()> {
-        for id in self.layout.mirrors()? {
+        for id in self.layout.replication_groups()? {
             self.follow(id).await;
         }
         Ok(())
@@ -154,8 +154,8 @@ impl Driver {
         }
     }
 
-    /// Starts the follower of a mirror, unless it runs. Its first report exists on return.
-    async fn follow(&mut self, id: MirrorId) {
+    /// Starts the follower of a group, unless it runs. Its first report exists on return.
+    async fn follow(&mut self, id: ReplicationGroupId) {
         if self.followed.values().any(|followed| *followed == id) {
             return;
         }
@@ -167,7 +167,7 @@ impl Driver {
             Ok(stored) => stored,
             Err(error) => {
                 if self.unreadable.insert(id, error.clone()).is_none() {
-                    tracing::error!(mirror = %id, error, "cannot read the record of a copy");
+                    tracing::error!(group = %id, error, "cannot read the record of a copy");
                 }
                 return;
             }
@@ -212,7 +212,7 @@ impl Driver {
         // An unreadable record may belong to a device that still uses the link.
         if self.unreadable.is_empty() || !copies.is_empty() {
             let peers = copies.values().filter_map(|copy| copy.spec.peer_of(node));
-            self.config.plane.set_mirror_peers(node, peers.collect());
+            self.config.plane.set_replication_peers(node, peers.collect());
         }
 
         // Measure the free space again whenever the copies have changed in size.

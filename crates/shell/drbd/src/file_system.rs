@@ -1,10 +1,10 @@
-//! The ext4 file system of a mirror, and the mounts of its directories.
+//! The ext4 file system of a replication group, and the mounts of its directories.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use mirror_volume::{Arg, Programs, is_mount_point};
 use nix::mount::{MntFlags, umount2};
+use replicated_volume::{Arg, Programs, is_mount_point};
 
 use crate::files::{self, Context, Result};
 
@@ -16,7 +16,7 @@ const FEATURES: &str = "none,has_journal,ext_attr,resize_inode,dir_index,filetyp
 /// The device reads as zeros. Discarding or zeroing it would punch holes into the copies.
 const FORMAT_OPTIONS: &str = "nodiscard,lazy_itable_init=1,lazy_journal_init=1";
 
-/// With `_netdev`, systemd unmounts before it stops the network, which would freeze the mirror.
+/// With `_netdev`, systemd unmounts before it stops the network, which would freeze the group.
 /// `barrier=0` keeps flushes from DRBD, which can lose them. Every write to a copy is synchronous.
 const MOUNT_OPTIONS: &str = "barrier=0,nodiscard,noinit_itable,errors=remount-ro,_netdev";
 const BIND_OPTIONS: &str = "bind,_netdev";

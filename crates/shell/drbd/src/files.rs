@@ -1,4 +1,5 @@
-//! Small operations on the node's own disks. None of them may be given a path in a mirror.
+//! Small operations on the node's own disks. None of them may be given a path in a replication
+//! group.
 
 use std::fmt::Display;
 use std::fs::{self, DirBuilder, File};
@@ -6,7 +7,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-pub(crate) use mirror_volume::Result;
+pub(crate) use replicated_volume::Result;
 
 /// Adds what was attempted to an error.
 pub(crate) trait Context<T> {

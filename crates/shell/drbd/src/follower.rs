@@ -1,6 +1,6 @@
-//! The loop of one mirror: admit the order, observe, report, and run the next steps.
+//! The loop of one replication group: admit the order, observe, report, and run the next steps.
 //!
-//! An *order* carries the leader's spec for the mirror, whose versions are numbered by *terms*.
+//! An *order* carries the leader's spec for the group, whose versions are numbered by *terms*.
 //! Steps run in two *lanes*. Control steps, mostly DRBD commands, are awaited in the loop. Work
 //! steps, such as mounting or copying, run in the background, one at a time.
 
@@ -12,14 +12,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mirror_lifecycle::{self as lifecycle, Admission, Control, Observed, TermProgress, Work};
+use replication_lifecycle::{self as lifecycle, Admission, Control, Observed, TermProgress, Work};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use types::NodeId;
-use types::id::MirrorId;
-use types::mirror::{CopyReport, LinkState, MemberStage, MirrorPhase, MirrorSpec, Order};
+use types::id::ReplicationGroupId;
+use types::replication::{CopyReport, GroupPhase, GroupSpec, LinkState, MemberStage, Order};
 
 use self::lane::Lane;
 use crate::files::Result;
@@ -38,13 +38,13 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 const BULK_RETRY_DELAY_MAX: Duration = Duration::from_secs(15);
 
 /// The orders of the current session.
-pub(crate) type Orders = BTreeMap<MirrorId, Order>;
+pub(crate) type Orders = BTreeMap<ReplicationGroupId, Order>;
 
-pub(crate) type Reports = BTreeMap<MirrorId, CopyReport>;
+pub(crate) type Reports = BTreeMap<ReplicationGroupId, CopyReport>;
 
-/// Follows the orders for one mirror.
+/// Follows the orders for one group.
 pub(crate) struct Follower {
-    id: MirrorId,
+    id: ReplicationGroupId,
     node: NodeId,
     host: Arc<dyn Host>,
     reports: watch::Sender<Reports>,
@@ -67,7 +67,7 @@ enum Next {
 
 impl Follower {
     pub(crate) fn new(
-        (id, node): (MirrorId, NodeId),
+        (id, node): (ReplicationGroupId, NodeId),
         host: Arc<dyn Host>,
         stored: Option<Stored>,
         reports: watch::Sender<Reports>,
@@ -165,7 +165,7 @@ impl Follower {
     }
 
     /// Revokes the previous term's permits, stores the new spec, and cancels any running work.
-    async fn begin_term(&mut self, spec: &MirrorSpec) -> Result<()> {
+    async fn begin_term(&mut self, spec: &GroupSpec) -> Result<()> {
         self.host.revoke_permits().await?;
 
         let advanced = self.stored.clone().map(|mut old| {
@@ -174,7 +174,7 @@ impl Follower {
         });
         self.store(Stored { spec: spec.clone(), record: advanced.unwrap_or_default() }).await?;
         let phase = spec.phase.name();
-        tracing::info!(mirror = %self.id, term = spec.term, phase, "the mirror has a new spec");
+        tracing::info!(group = %self.id, term = spec.term, phase, "the replication group has a new spec");
 
         self.term = TermProgress::default();
         self.connected_at = None;
@@ -239,7 +239,7 @@ impl Follower {
     /// Combines the machine's facts and the stored record into the input of the lifecycle rules.
     fn interpret(&self, stored: &Stored, facts: &Facts) -> Observed {
         let spec = &stored.spec;
-        let keeps_copy = spec.phase != MirrorPhase::Deleting && spec.involves(self.node);
+        let keeps_copy = spec.phase != GroupPhase::Deleting && spec.involves(self.node);
 
         // An incomplete guard must be finished if it is wanted, and else be released.
         let guarded = facts.volumes.iter().filter(|(name, volume)| {
@@ -367,13 +367,13 @@ impl Follower {
             self.work.record(step, Err(error), RETRY_DELAY_MAX);
             return Next::Wait;
         }
-        tracing::info!(mirror = %self.id, "removed the copy of a mirror");
+        tracing::info!(group = %self.id, "removed the copy of a replication group");
         self.reports.send_modify(|all| _ = all.remove(&self.id));
         Next::End
     }
 }
 
-fn stage(spec: &MirrorSpec, volume: &str) -> Option<MemberStage> {
+fn stage(spec: &GroupSpec, volume: &str) -> Option<MemberStage> {
     spec.volumes.get(volume).map(|member| member.stage)
 }
 

@@ -1,12 +1,12 @@
-//! What the loop of a mirror needs from its machine.
+//! What the loop of a replication group needs from its machine.
 
 use std::collections::BTreeMap;
 
 use executor::BoxFuture;
-use mirror_lifecycle::{Control, Work};
+use replication_lifecycle::{Control, Work};
 use tokio_util::sync::CancellationToken;
 use types::NodeId;
-use types::mirror::{MirrorSpec, Order};
+use types::replication::{GroupSpec, Order};
 
 use crate::device::Status;
 use crate::files::Result;
@@ -14,8 +14,8 @@ use crate::record::Stored;
 
 /// The machine, as far as it concerns one copy.
 pub(crate) trait Host: Send + Sync {
-    /// Never waits for the mirror's I/O or for the engine.
-    fn observe<'a>(&'a self, spec: &'a MirrorSpec) -> BoxFuture<'a, Result<Facts>>;
+    /// Never waits for the group's I/O or for the engine.
+    fn observe<'a>(&'a self, spec: &'a GroupSpec) -> BoxFuture<'a, Result<Facts>>;
 
     fn store<'a>(&'a self, stored: &'a Stored) -> BoxFuture<'a, Result<()>>;
 
@@ -68,7 +68,7 @@ pub(crate) enum Step {
 #[derive(Debug, Clone)]
 pub(crate) struct Job {
     pub(crate) step: Step,
-    pub(crate) spec: MirrorSpec,
+    pub(crate) spec: GroupSpec,
     /// Whether the node had a copy.
     pub(crate) has_copy: bool,
     pub(crate) device_size: u64,

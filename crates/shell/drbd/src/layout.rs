@@ -11,7 +11,7 @@
 use std::path::{Path, PathBuf};
 
 use types::ClusterId;
-use types::id::MirrorId;
+use types::id::ReplicationGroupId;
 
 use crate::files::{self, Result};
 
@@ -36,7 +36,7 @@ pub(crate) struct Layout {
 /// The directories of one copy.
 #[derive(Debug, Clone)]
 pub(crate) struct CopyDirs {
-    pub(crate) id: MirrorId,
+    pub(crate) id: ReplicationGroupId,
     pub(crate) storage: PathBuf,
     pub(crate) run: PathBuf,
 }
@@ -50,7 +50,7 @@ impl Layout {
         }
     }
 
-    pub(crate) fn copy(&self, id: MirrorId) -> CopyDirs {
+    pub(crate) fn copy(&self, id: ReplicationGroupId) -> CopyDirs {
         CopyDirs {
             id,
             storage: self.storage.join(id.to_string()),
@@ -58,8 +58,8 @@ impl Layout {
         }
     }
 
-    /// The mirrors that have a directory.
-    pub(crate) fn mirrors(&self) -> Result<Vec<MirrorId>> {
+    /// The replication groups that have a directory.
+    pub(crate) fn replication_groups(&self) -> Result<Vec<ReplicationGroupId>> {
         let names = files::names(&self.storage)?;
         Ok(names.iter().filter_map(|name| name.parse().ok()).collect())
     }
@@ -71,13 +71,13 @@ impl CopyDirs {
     }
 
     /// The directory of a volume in the mounted file system.
-    pub(crate) fn mirror_home(&self, volume: &str) -> PathBuf {
+    pub(crate) fn group_home(&self, volume: &str) -> PathBuf {
         self.mount_point().join("volumes").join(volume)
     }
 
-    /// Whether a marker's target is in another mirror that this node keeps for the same cluster.
-    pub(crate) fn is_of_neighbor(&self, mirror_home: &Path) -> bool {
-        let run = mirror_home.ancestors().nth(3).filter(|run| *run != self.run);
+    /// Whether a marker's target is in another group that this node keeps for the same cluster.
+    pub(crate) fn is_of_neighbor(&self, group_home: &Path) -> bool {
+        let run = group_home.ancestors().nth(3).filter(|run| *run != self.run);
         let id = run.and_then(Path::file_name);
         id.is_some_and(|id| self.storage.with_file_name(id).exists())
     }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use executor::Executor;
-use mirror_lifecycle::{Control, Work};
+use replication_lifecycle::{Control, Work};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use types::id::MirrorId;
-use types::mirror::{LinkState, MirrorSpec, Order};
+use types::id::ReplicationGroupId;
+use types::replication::{GroupSpec, LinkState, Order};
 use types::{ClusterId, NodeId, SecretBytes};
 
 use crate::backing::DATA_FILE;
@@ -44,7 +44,7 @@ pub struct StoredCopy {
 pub fn stored_copies(state_dir: &Path, cluster: ClusterId) -> Result<Vec<StoredCopy>> {
     let layout = Layout::new(state_dir, cluster);
     let mut copies = Vec::new();
-    for dir in layout.mirrors()?.into_iter().map(|id| layout.copy(id).storage) {
+    for dir in layout.replication_groups()?.into_iter().map(|id| layout.copy(id).storage) {
         let spec = Stored::load(&dir, cluster).ok().flatten().map(|stored| stored.spec);
         let volumes = spec.iter().flat_map(|spec| spec.volumes.keys().cloned());
         if files::exists(&dir.join(DATA_FILE))? {
@@ -69,7 +69,7 @@ pub async fn release_copies(
 ) -> Result<()> {
     let layout = Layout::new(state_dir, cluster);
     let mut result = Ok(());
-    for id in layout.mirrors()? {
+    for id in layout.replication_groups()? {
         let machine =
             Machine { cluster, dirs: layout.copy(id), executor: executor.clone(), link: None };
         let release = async {
@@ -80,13 +80,17 @@ pub async fn release_copies(
         };
 
         let released = timeout(RELEASE_TIMEOUT, Box::pin(release)).await;
-        let slow = |_| Err(format!("the device of mirror {id} does not stop"));
+        let slow = |_| Err(format!("the device of replication group {id} does not stop"));
         result = result.and(released.unwrap_or_else(slow));
     }
     result
 }
 
-pub(crate) async fn release(host: &dyn Host, id: MirrorId, spec: MirrorSpec) -> Result<()> {
+pub(crate) async fn release(
+    host: &dyn Host,
+    id: ReplicationGroupId,
+    spec: GroupSpec,
+) -> Result<()> {
     let order = Order { id, spec, secret: SecretBytes::default(), is_obsolete: false };
     host.revoke_permits().await?;
 

@@ -1,23 +1,23 @@
 //! Keeps a node's copies of replicated volumes with the kernel's DRBD 8.4.
 //!
 //! [`run`] follows the leader's orders, and reports the state of each copy. It decides nothing: the
-//! rules are in `mirror-lifecycle`. Devices and mounts outlive the daemon, and the next one adopts
-//! them.
+//! rules are in `replication-lifecycle`. Devices and mounts outlive the daemon, and the next one
+//! adopts them.
 //!
 //! | Module | Purpose |
 //! |---|---|
-//! | `driver`, `session` | starts a follower for each mirror, and talks to the leader |
-//! | `follower` | the loop of one mirror, on a `host::Host` |
+//! | `driver`, `session` | starts a follower for each replication group, and talks to the leader |
+//! | `follower` | the loop of one group, on a `host::Host` |
 //! | `machine` | the real host, which consists of the modules below |
 //! | `device` | all DRBD commands, the handlers and the permits |
 //! | `backing` | the files of a copy, and their loop devices |
 //! | `file_system`, `volumes` | ext4, and the engine's volumes |
-//! | `containers` | finds and kills the containers that use a mirror |
+//! | `containers` | finds and kills the containers that use a group |
 //! | `layout`, `record` | the node's directories, and what it stores about a copy |
 //! | `support`, `leave` | whether the node can replicate, and what remains when it leaves |
 //!
-//! A *mirror* is a DRBD device with a file system that holds replicated volumes. Its primary and
-//! its standby each keep a *copy*. An *order* carries the mirror's spec, and a *term* numbers the
+//! A *group* is a DRBD device with a file system that holds replicated volumes. Its primary and
+//! its standby each keep a *copy*. An *order* carries the group's spec, and a *term* numbers the
 //! versions of that spec. See `design/replicated-volumes.md`.
 
 mod backing;

@@ -1,4 +1,4 @@
-//! Runs the steps of a mirror on this machine.
+//! Runs the steps of a replication group on this machine.
 
 use std::fs;
 use std::sync::Arc;
@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use dataplane::LazyPlane;
 use executor::{BoxFuture, Executor};
-use mirror_lifecycle::{Control, Work};
-use mirror_volume::Programs;
+use replicated_volume::Programs;
+use replication_lifecycle::{Control, Work};
 use tokio::time::timeout;
-use types::mirror::{MirrorSpec, Order};
+use types::replication::{GroupSpec, Order};
 use types::{ClusterId, NodeId};
 
 use crate::backing::Backing;
@@ -20,7 +20,7 @@ use crate::host::{Facts, Host, Job, Step};
 use crate::layout::CopyDirs;
 use crate::record::Stored;
 use crate::support;
-use crate::volumes::{self, MirrorVolumes};
+use crate::volumes::{self, GroupVolumes};
 
 /// After this time, a control step is killed and counts as failed.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -41,8 +41,8 @@ impl Machine {
         Programs::exclusive(&self.dirs.run.join(format!("{lane}.lock"))).await
     }
 
-    fn volumes<'a>(&'a self, spec: &MirrorSpec, programs: &'a Programs) -> MirrorVolumes<'a> {
-        MirrorVolumes {
+    fn volumes<'a>(&'a self, spec: &GroupSpec, programs: &'a Programs) -> GroupVolumes<'a> {
+        GroupVolumes {
             dirs: &self.dirs,
             file_system: FileSystem {
                 device: Drbd::new(&self.dirs, spec.index).path(),
@@ -91,13 +91,13 @@ impl Machine {
     }
 
     /// Returns this node and its peer, once DRBD can use their addresses.
-    fn ends(&self, spec: &MirrorSpec) -> Result<[NodeId; 2]> {
+    fn ends(&self, spec: &GroupSpec) -> Result<[NodeId; 2]> {
         let (node, plane) = self.link.as_ref().ok_or("the node has no data plane")?;
-        if !plane.has_mirror_link() {
+        if !plane.has_replication_link() {
             let waiting = || "waiting for the WireGuard link to the other node".to_owned();
-            return Err(plane.mirror_obstacle().unwrap_or_else(waiting));
+            return Err(plane.replication_obstacle().unwrap_or_else(waiting));
         }
-        Ok([*node, spec.peer_of(*node).ok_or("the mirror has no standby")?])
+        Ok([*node, spec.peer_of(*node).ok_or("the replication group has no standby")?])
     }
 
     async fn run_work(&self, job: &Job) -> Result<()> {
@@ -146,7 +146,7 @@ fn observe(dirs: &CopyDirs, index: u32) -> Result<Facts> {
         has_files: Backing::new(&dirs.storage).exists()?,
         has_write_permit: Permit::Write.exists(dirs)?,
         has_resync_permit,
-        is_mounted: is_any_covered || mirror_volume::is_mount_point(&dirs.mount_point()),
+        is_mounted: is_any_covered || replicated_volume::is_mount_point(&dirs.mount_point()),
         volumes,
     })
 }
@@ -160,7 +160,7 @@ pub(crate) fn remove_run_dir(dirs: &CopyDirs) -> Result<()> {
 }
 
 impl Host for Machine {
-    fn observe<'a>(&'a self, spec: &'a MirrorSpec) -> BoxFuture<'a, Result<Facts>> {
+    fn observe<'a>(&'a self, spec: &'a GroupSpec) -> BoxFuture<'a, Result<Facts>> {
         let dirs = self.dirs.clone();
         let index = spec.index;
         Box::pin(blocking(move || observe(&dirs, index)))

@@ -1,4 +1,4 @@
-//! The file in which a node stores the spec of a mirror, and the record of its copy.
+//! The file in which a node stores the spec of a replication group, and the record of its copy.
 //!
 //! It has the line `swarmd-mirror VERSION`, a length-delimited protocol buffer, and padding. An
 //! update overwrites a spare file of the same size and exchanges the two, so that a full disk does
@@ -8,10 +8,10 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::path::Path;
 
-use mirror_lifecycle::Record;
 use prost::Message;
+use replication_lifecycle::Record;
 use types::ClusterId;
-use types::mirror::MirrorSpec;
+use types::replication::GroupSpec;
 
 use crate::files::{self, Context, Result};
 
@@ -22,10 +22,10 @@ const HEADER: &[u8] = b"swarmd-mirror 1\n";
 /// This has room for the largest spec.
 const PADDED_BYTES: usize = 32 << 10;
 
-/// What a node stores about a mirror.
+/// What a node stores about a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Stored {
-    pub(crate) spec: MirrorSpec,
+    pub(crate) spec: GroupSpec,
     pub(crate) record: Record,
 }
 
@@ -81,7 +81,7 @@ impl Stored {
     fn encode(&self, cluster: ClusterId) -> Vec<u8> {
         let message = Version1 {
             cluster_id: cluster.to_string(),
-            spec: Some(wire::mirror::spec(&self.spec)),
+            spec: Some(wire::replication::spec(&self.spec)),
             size: self.record.size,
             created_term: self.record.created_term,
             file_system_size: self.record.file_system_size,
@@ -100,7 +100,7 @@ impl Stored {
         }
 
         Ok(Self {
-            spec: wire::mirror::read_spec(message.spec).map_err(|error| error.to_string())?,
+            spec: wire::replication::read_spec(message.spec).map_err(|error| error.to_string())?,
             record: Record {
                 size: message.size,
                 created_term: message.created_term,
@@ -115,7 +115,7 @@ impl Stored {
 mod tests {
     use proptest::prelude::*;
     use types::claim::VOLUME_NAME_BYTES_MAX;
-    use types::mirror::{MemberStage, MirrorPhase, VOLUMES_MAX};
+    use types::replication::{GroupPhase, MemberStage, VOLUMES_MAX};
 
     use super::*;
     use crate::testing::{self, Tmpfs};
@@ -127,14 +127,14 @@ mod tests {
             file_system_size: 5,
             finished: ["db".to_owned()].into(),
         };
-        let spec = testing::spec(term, MirrorPhase::Paired, MemberStage::Active);
+        let spec = testing::spec(term, GroupPhase::Paired, MemberStage::Active);
         Stored { spec, record }
     }
 
     #[test]
     fn reads_the_last_record_of_its_own_cluster_only() {
         let root = tempfile::tempdir().unwrap();
-        let dir = root.path().join("all/cluster/mirror");
+        let dir = root.path().join("all/cluster/group");
         assert_eq!(Stored::load(&dir, ClusterId::MIN), Ok(None));
         for term in [u64::MAX, 1, 2] {
             stored(term).save(&dir, ClusterId::MIN).unwrap();
@@ -150,7 +150,7 @@ mod tests {
     #[test]
     fn the_format_of_version_1_never_changes() {
         let cluster = ClusterId::MIN.to_string();
-        let spec = wire::mirror::spec(&stored(1).spec).encode_to_vec();
+        let spec = wire::replication::spec(&stored(1).spec).encode_to_vec();
         let tail = b"\x18\x03\x20\x04\x28\x05\x32\x02db";
         let spec_head = [0x12, spec.len() as u8];
         let body = [b"\x0a\x19", cluster.as_bytes(), &spec_head, &spec, tail].concat();
@@ -161,7 +161,7 @@ mod tests {
     #[test]
     fn stores_the_largest_spec_on_a_full_disk() {
         let Some(disk) = Tmpfs::new("1m") else { return };
-        let dir = disk.path().join("all/cluster/mirror");
+        let dir = disk.path().join("all/cluster/group");
         stored(1).save(&dir, ClusterId::MIN).unwrap();
         fs::write(disk.path().join("filler"), vec![1; 1 << 20]).unwrap_err();
         let mut large = stored(2);

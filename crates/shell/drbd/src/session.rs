@@ -12,7 +12,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 use types::ClusterId;
 use types::claim::is_volume_name;
-use types::mirror::{MIRRORS_MAX, NodeReport, Order};
+use types::replication::{GROUPS_MAX, NodeReport, Order};
 use wire::swarm::v1::{MirrorOrders, ReportMirrorsRequest, WatchMirrorsRequest};
 
 use crate::follower::Orders;
@@ -61,7 +61,9 @@ impl Session {
             self.drop_orders();
             match ended {
                 Err(status) if status.code() == Code::Unimplemented => return,
-                Err(status) => tracing::debug!(error = status.message(), "cannot watch mirrors"),
+                Err(status) => {
+                    tracing::debug!(error = status.message(), "cannot watch replication groups")
+                }
                 Ok(()) => {}
             }
             sleep(backoff.next_delay()).await;
@@ -88,7 +90,7 @@ impl Session {
         let mut backoff = RETRY;
         let mut is_first = true;
         loop {
-            let report = reports.borrow_and_update().as_ref().map(wire::mirror::report);
+            let report = reports.borrow_and_update().as_ref().map(wire::replication::report);
             let mut delay = REFRESH_PERIOD;
             if let Some(pending) = &report {
                 // Nothing can overtake the first report, so a node that takes no part stays quiet.
@@ -103,7 +105,10 @@ impl Session {
                     Ok(_) => backoff.reset(),
                     Err(status) if status.code() == Code::Unimplemented => return,
                     Err(status) => {
-                        tracing::debug!(error = status.message(), "cannot report mirrors");
+                        tracing::debug!(
+                            error = status.message(),
+                            "cannot report replication groups"
+                        );
                         delay = backoff.next_delay();
                     }
                 }
@@ -116,7 +121,8 @@ impl Session {
     }
 }
 
-/// Returns the valid orders for this cluster. A mirror whose order is dropped stays as it is.
+/// Returns the valid orders for this cluster. A replication group whose order is dropped stays as
+/// it is.
 fn valid_orders(message: MirrorOrders, cluster: ClusterId) -> Orders {
     if message.cluster_id != cluster.to_string() {
         return Orders::new();
@@ -124,16 +130,16 @@ fn valid_orders(message: MirrorOrders, cluster: ClusterId) -> Orders {
     // The names become paths.
     let is_valid = |order: &Order| {
         let mut names = order.spec.volumes.keys();
-        order.spec.index < MIRRORS_MAX && names.all(|name| is_volume_name(name))
+        order.spec.index < GROUPS_MAX && names.all(|name| is_volume_name(name))
     };
-    let orders = message.orders.into_iter().map(wire::mirror::read_order);
+    let orders = message.orders.into_iter().map(wire::replication::read_order);
     let valid = orders.flatten().filter(is_valid);
     valid.map(|order| (order.id, order)).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use types::mirror::{MemberStage, MirrorPhase};
+    use types::replication::{GroupPhase, MemberStage};
 
     use super::*;
     use crate::testing;
@@ -141,18 +147,18 @@ mod tests {
     #[test]
     fn ignores_orders_of_another_cluster_and_names_that_are_paths() {
         let count = |cluster: ClusterId, edit: fn(&mut Order)| {
-            let spec = testing::spec(1, MirrorPhase::Paired, MemberStage::Active);
+            let spec = testing::spec(1, GroupPhase::Paired, MemberStage::Active);
             let mut order = testing::order(spec);
             edit(&mut order);
             let message = MirrorOrders {
                 cluster_id: cluster.to_string(),
-                orders: vec![wire::mirror::order(&order)],
+                orders: vec![wire::replication::order(&order)],
             };
             valid_orders(message, ClusterId::MIN).len()
         };
         assert_eq!(count(ClusterId::MIN, |_| {}), 1);
         assert_eq!(count(ClusterId::MAX, |_| {}), 0);
-        assert_eq!(count(ClusterId::MIN, |o| o.spec.index = MIRRORS_MAX), 0);
+        assert_eq!(count(ClusterId::MIN, |o| o.spec.index = GROUPS_MAX), 0);
         let escape = |order: &mut Order| {
             let member = order.spec.volumes["db"];
             order.spec.volumes.insert("../db".to_owned(), member);

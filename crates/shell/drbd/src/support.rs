@@ -4,7 +4,7 @@ use std::path::Path;
 
 use dataplane::LazyPlane;
 use executor::Executor;
-use mirror_volume::{Programs, find_program};
+use replicated_volume::{Programs, find_program};
 
 use crate::files::{Context, Result};
 use crate::{device, layout};
@@ -39,7 +39,7 @@ pub async fn obstacle(
     plane: &LazyPlane,
 ) -> Option<String> {
     let checked = Box::pin(check(state_dir, executor)).await;
-    checked.err().or_else(|| plane.mirror_obstacle())
+    checked.err().or_else(|| plane.replication_obstacle())
 }
 
 async fn check(state_dir: &Path, executor: &dyn Executor) -> Result<()> {

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use tempfile::TempDir;
-use types::id::MirrorId;
-use types::mirror::{Member, MemberStage, MirrorPhase, MirrorSpec, Order};
+use types::id::ReplicationGroupId;
+use types::replication::{GroupPhase, GroupSpec, Member, MemberStage, Order};
 use types::{NodeId, SecretBytes};
 
 use crate::layout::CopyDirs;
@@ -15,8 +15,8 @@ pub(crate) const PEER: NodeId = NodeId::MAX;
 pub(crate) const SIZE: u64 = 64 << 20;
 
 /// A spec with the volume `db`, in which [`NODE`] is the primary.
-pub(crate) fn spec(term: u64, phase: MirrorPhase, stage: MemberStage) -> MirrorSpec {
-    MirrorSpec {
+pub(crate) fn spec(term: u64, phase: GroupPhase, stage: MemberStage) -> GroupSpec {
+    GroupSpec {
         term,
         index: 3,
         phase,
@@ -31,12 +31,17 @@ pub(crate) fn spec(term: u64, phase: MirrorPhase, stage: MemberStage) -> MirrorS
     }
 }
 
-pub(crate) fn order(spec: MirrorSpec) -> Order {
-    Order { id: MirrorId::MAX, spec, secret: SecretBytes::new(&b"0f"[..]), is_obsolete: false }
+pub(crate) fn order(spec: GroupSpec) -> Order {
+    Order {
+        id: ReplicationGroupId::MAX,
+        spec,
+        secret: SecretBytes::new(&b"0f"[..]),
+        is_obsolete: false,
+    }
 }
 
 pub(crate) fn dirs(root: &Path) -> CopyDirs {
-    let id = MirrorId::MAX;
+    let id = ReplicationGroupId::MAX;
     CopyDirs {
         id,
         storage: root.join("copies").join(id.to_string()),

@@ -1,10 +1,10 @@
-//! The engine's volumes of a mirror: guards, binds and conversions.
+//! The engine's volumes of a replication group: guards, binds and conversions.
 //!
 //! The copy's directory has a link `guards/NAME` to the home directory of each guarded volume, so
 //! that the volume can be observed without the engine. The link is created first and removed last.
 //!
-//! A *guarded* volume has a marker that names its mirror, and an empty, immutable data directory.
-//! It is *covered* while anything is mounted on that directory, and *bound* if that is the mirror's
+//! A *guarded* volume has a marker that names its group, and an empty, immutable data directory.
+//! It is *covered* while anything is mounted on that directory, and *bound* if that is the group's
 //! data. Its *home* is the parent of the data directory.
 
 mod convert;
@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use executor::{ExecError, Volume, VolumeStorage, Volumes};
-use mirror_volume::{DATA, MARKER, MirrorVolume, Programs};
+use replicated_volume::{DATA, MARKER, Programs, ReplicatedVolume};
 use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 use tokio::time::timeout;
 
@@ -36,8 +36,8 @@ const ENGINE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many volumes may keep the earlier data of one volume.
 const SPARES_MAX: u32 = 100;
 
-/// Works on the volumes of one mirror.
-pub(crate) struct MirrorVolumes<'a> {
+/// Works on the volumes of one group.
+pub(crate) struct GroupVolumes<'a> {
     pub(crate) dirs: &'a CopyDirs,
     pub(crate) file_system: FileSystem,
     pub(crate) engine: Option<&'a dyn Volumes>,
@@ -49,19 +49,19 @@ fn link(dirs: &CopyDirs, name: &str) -> PathBuf {
 }
 
 /// Returns a volume that the node has begun to guard.
-fn find(dirs: &CopyDirs, name: &str) -> Result<Option<MirrorVolume>> {
+fn find(dirs: &CopyDirs, name: &str) -> Result<Option<ReplicatedVolume>> {
     let link = link(dirs, name);
-    let mirror_home = dirs.mirror_home(name);
+    let group_home = dirs.group_home(name);
     let home = files::if_present(fs::read_link(&link)).cannot("read", &link)?;
-    Ok(home.map(|home| MirrorVolume { home, mirror_home }))
+    Ok(home.map(|home| ReplicatedVolume { home, group_home }))
 }
 
-fn read_marker(home: &Path) -> Result<Option<MirrorVolume>> {
-    MirrorVolume::at(home).cannot("read", &home.join(MARKER))
+fn read_marker(home: &Path) -> Result<Option<ReplicatedVolume>> {
+    ReplicatedVolume::at(home).cannot("read", &home.join(MARKER))
 }
 
-/// Whether the volume's marker names this mirror.
-fn is_marked(volume: &MirrorVolume) -> Result<bool> {
+/// Whether the volume's marker names this group.
+fn is_marked(volume: &ReplicatedVolume) -> Result<bool> {
     Ok(read_marker(&volume.home)?.as_ref() == Some(volume))
 }
 
@@ -70,8 +70,8 @@ pub(crate) fn names(dirs: &CopyDirs) -> Result<Vec<String>> {
     files::names(&dirs.storage.join(GUARDS))
 }
 
-/// The volumes whose markers name this mirror, by name.
-fn marked(dirs: &CopyDirs) -> Result<BTreeMap<String, MirrorVolume>> {
+/// The volumes whose markers name this group, by name.
+fn marked(dirs: &CopyDirs) -> Result<BTreeMap<String, ReplicatedVolume>> {
     let mut all = BTreeMap::new();
     for name in names(dirs)? {
         if let Some(volume) = find(dirs, &name)?
@@ -156,7 +156,7 @@ fn home_of(volume: Volume) -> Result<PathBuf> {
     }
 }
 
-impl MirrorVolumes<'_> {
+impl GroupVolumes<'_> {
     fn engine(&self) -> Result<&dyn Volumes> {
         (self.engine).ok_or_else(|| "the node's executor has no volumes".to_owned())
     }
@@ -177,12 +177,12 @@ impl MirrorVolumes<'_> {
 
     pub(crate) async fn guard(&self, name: &str) -> Result<()> {
         let home = self.create(name).await?;
-        let volume = MirrorVolume { home, mirror_home: self.dirs.mirror_home(name) };
+        let volume = ReplicatedVolume { home, group_home: self.dirs.group_home(name) };
         let data = volume.data();
 
         let earlier = read_marker(&volume.home)?;
-        if earlier.is_some_and(|earlier| self.dirs.is_of_neighbor(&earlier.mirror_home)) {
-            return Err(format!("volume {name:?} still belongs to another mirror"));
+        if earlier.is_some_and(|earlier| self.dirs.is_of_neighbor(&earlier.group_home)) {
+            return Err(format!("volume {name:?} still belongs to another replication group"));
         }
         if volume.is_covered() {
             let data = data.display();
@@ -196,7 +196,7 @@ impl MirrorVolumes<'_> {
             files::create_private(&guards)?;
             files::sync_parent(&guards)?;
             set_link(&link, &volume.home)?;
-            set_link(&volume.home.join(MARKER), &volume.mirror_home)
+            set_link(&volume.home.join(MARKER), &volume.group_home)
         })
         .await?;
 
@@ -229,7 +229,7 @@ impl MirrorVolumes<'_> {
         file_system::unmount(self.programs, &volume.data()).await?;
 
         // A missing directory is an error. An empty one in its place would hide a loss of data.
-        file_system::bind(self.programs, &volume.mirror_data(), &volume.data()).await
+        file_system::bind(self.programs, &volume.group_data(), &volume.data()).await
     }
 
     pub(crate) async fn unguard(&self, name: &str) -> Result<()> {

@@ -59,7 +59,7 @@ use crate::services::view::{View, track_access_changes, track_leader};
 use crate::services::watch::WatchApi;
 use crate::volumes::backup::BackupsApi;
 use crate::volumes::claims::VolumesApi;
-use crate::volumes::mirrors::MirrorsApi;
+use crate::volumes::replication::ReplicationApi;
 use crate::voter_progress::VoterProgress;
 
 /// The largest request, as in SwarmKit. Clients have the same limit for responses.
@@ -459,7 +459,8 @@ impl Manager {
         let services = self.services.clone();
         let users = UsersApi { control: services.control.clone() };
         let volumes_api = VolumesApi { control: services.control.clone() };
-        let mirrors = MirrorsApi { control: services.control.clone(), store: self.store.clone() };
+        let replication =
+            ReplicationApi { control: services.control.clone(), store: self.store.clone() };
         let backups = BackupsApi::new(services.control.clone(), self.store.clone());
         let ingress = IngressApi::new(&services.control, &self.store, &services.scaling);
         let scaling = ingress.scaling_api();
@@ -489,7 +490,7 @@ impl Manager {
             .with(server!(networks::NetworksServer, services.networks, usual))
             .with(server!(volumes::VolumesServer, volumes_api, usual))
             .with(server!(backups_server::BackupsServer, backups, usual))
-            .with(server!(mirrors_server::MirrorsServer, mirrors, usual))
+            .with(server!(mirrors_server::MirrorsServer, replication, usual))
             .with(server!(ingress_server::IngressServer, ingress, usual))
             .with(server!(scaling_server::ScalingServer, scaling, usual))
             .with(server!(raft_transport::RaftTransportServer, services.raft, BULK_BYTES_MAX))

@@ -5,5 +5,5 @@
 
 pub(crate) mod backup;
 pub(crate) mod claims;
-pub(crate) mod mirrors;
 mod move_relay;
+pub(crate) mod replication;

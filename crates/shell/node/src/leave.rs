@@ -129,14 +129,14 @@ fn check_copies(
     }
 }
 
-/// Removes the cluster's setup from the machine, and returns why some of it remains. The mirrors
-/// come first, because they need the network.
+/// Removes the cluster's setup from the machine, and returns why some of it remains. The
+/// replication groups come first, because they need the network.
 async fn tear_down(
     state_dir: &Path,
     cluster: &str,
     executor: Option<Arc<dyn Executor>>,
 ) -> Option<String> {
-    let mirrors = match cluster.parse() {
+    let replication = match cluster.parse() {
         Ok(id) => drbd::release_copies(state_dir, id, executor.clone()).await,
         Err(_) => Ok(()),
     };
@@ -144,7 +144,7 @@ async fn tear_down(
         Some(executor) => executor.tear_down().await.map_err(|error| error.to_string()),
         None => Ok(()),
     };
-    mirrors.and(rest).err()
+    replication.and(rest).err()
 }
 
 /// Returns the node's credentials, unless they are lost, locked or expired.

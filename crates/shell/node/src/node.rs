@@ -43,7 +43,7 @@ use crate::recovery::restore::{Restored, StateBackup};
 use crate::recovery::{locked, repair};
 use crate::saved_state::SavedState;
 use crate::supervisor::Supervisor;
-use crate::volumes::{mirrors, runner::VolumeRunner};
+use crate::volumes::{replication, runner::VolumeRunner};
 use crate::{data_path, ingress};
 
 /// How long a new node may take to become ready.
@@ -450,11 +450,11 @@ impl Parts {
         let ingress = Box::pin(ingress::run(routed_tasks, listen, agent.channel()));
         let usage = usage::run(config.clone(), agent.processes(), agent.channel());
         let data_path = data_path::report(config.plane.clone(), data_path_addr, agent.channel());
-        let mirrors = mirrors::run(&config, identity.cluster_id, identity.node_id, &agent);
+        let replication = replication::run(&config, identity.cluster_id, identity.node_id, &agent);
 
         // When the supervisor returns, the services stop in the order in which they are added here.
         let with_usage = Box::pin(with_background(supervisor.run(agent, stop.clone()), usage));
-        let with_volumes = volume_runner.during(Box::pin(with_background(with_usage, mirrors)));
+        let with_volumes = volume_runner.during(Box::pin(with_background(with_usage, replication)));
         let with_data_path = with_background(with_volumes, Box::pin(data_path));
         let with_ingress = with_background(with_data_path, ingress);
         tokio::spawn(with_background(with_ingress, metrics))

@@ -95,9 +95,9 @@ impl<'a> HostPaths<'a> {
             return Ok(None);
         }
 
-        // A copy inside a mirror would take the volume's space, and be replicated.
-        if let Some(mirrored) = self.volumes.mirrored(volume).await? {
-            return Ok(Some(mirrored.home));
+        // A copy inside a replication group would take the volume's space, and be replicated.
+        if let Some(replicated) = self.volumes.replicated(volume).await? {
+            return Ok(Some(replicated.home));
         }
         let Some(VolumeStorage::HostPath { path, home }) = self.volumes.storage(volume).await?
         else {

@@ -32,13 +32,13 @@ pub(crate) struct UndoRecord {
     pub(crate) destination: Option<PathBuf>,
     /// The destination's volume, if the restore has created it.
     pub(crate) created: Option<String>,
-    /// The directory in the mirror of a replicated volume to which the restored data is copied.
-    /// After the swap it holds the previous data, of which the spare volume has a copy.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) mirror_staging: Option<PathBuf>,
-    /// The inode of the restored directory in the mirror, once that is complete.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) mirror_restored: Option<u64>,
+    /// The directory in the replication group of a replicated volume to which the restored data is
+    /// copied. After the swap it holds the previous data, of which the spare volume has a copy.
+    #[serde(rename = "mirror_staging", skip_serializing_if = "Option::is_none")]
+    pub(crate) group_staging: Option<PathBuf>,
+    /// The inode of the restored directory in the replication group, once that is complete.
+    #[serde(rename = "mirror_restored", skip_serializing_if = "Option::is_none")]
+    pub(crate) group_restored: Option<u64>,
     /// The volumes that a move brings to this node.
     pub(crate) incoming: Vec<IncomingVolume>,
 }
@@ -176,8 +176,8 @@ impl Journal {
         if let Some(staging) = &self.record.staging {
             disk::remove(staging).await?;
         }
-        if let Some(staging) = &self.record.mirror_staging {
-            mirror_volume::Programs::default().remove(staging).await?;
+        if let Some(staging) = &self.record.group_staging {
+            replicated_volume::Programs::default().remove(staging).await?;
         }
         for incoming in &self.record.incoming {
             incoming.clean_up(volumes).await?;

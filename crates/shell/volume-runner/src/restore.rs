@@ -3,11 +3,11 @@
 //! The exchange is one system call, so the volume has either its previous data or all of the
 //! restored data, and the spare volume has the other.
 
-mod mirror;
+mod replication;
 
 use std::time::Duration;
 
-use mirror_volume::Programs;
+use replicated_volume::Programs;
 use tokio::time::{Instant, sleep};
 use types::Operation;
 use types::operation::{OperationOutcome, Phase, Restore};
@@ -95,9 +95,9 @@ async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Ope
     journal.update(|record| record.restored = disk::inode(&data)).await?;
     disk::sync(&data).await?;
 
-    if volumes.mirrored(&job.operation.volume).await?.is_some() {
-        let volume = mirror::await_bound(job).await?;
-        Box::pin(mirror::stage(job, journal, &volume, &data)).await?;
+    if volumes.replicated(&job.operation.volume).await?.is_some() {
+        let volume = replication::await_bound(job).await?;
+        Box::pin(replication::stage(job, journal, &volume, &data)).await?;
     }
 
     Ok(OperationOutcome { snapshots: vec![snapshot], ..OperationOutcome::default() })
@@ -107,8 +107,8 @@ async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Ope
 /// the volume that holds the previous data, or an empty name if there was none.
 async fn swap(job: &Job, journal: &mut Journal) -> Result<String> {
     let spare = spare_name(&job.operation);
-    if journal.record.mirror_staging.is_some() {
-        Box::pin(swap_in_mirror(job, journal, &spare)).await?;
+    if journal.record.group_staging.is_some() {
+        Box::pin(swap_in_group(job, journal, &spare)).await?;
     } else if !journal.is_swapped() {
         exchange(job, journal, &spare).await?;
     }
@@ -118,17 +118,17 @@ async fn swap(job: &Job, journal: &mut Journal) -> Result<String> {
     Ok(if is_none { String::new() } else { spare })
 }
 
-async fn swap_in_mirror(job: &Job, journal: &mut Journal, spare: &str) -> Result<()> {
-    let volume = mirror::await_bound(job).await?;
+async fn swap_in_group(job: &Job, journal: &mut Journal, spare: &str) -> Result<()> {
+    let volume = replication::await_bound(job).await?;
     let programs = Programs::default().canceled_by(job.cancel.clone());
-    if !mirror::is_swapped(journal, &volume) {
+    if !replication::is_swapped(journal, &volume) {
         let spare = job.node.volumes().create(spare).await?;
         await_release(job).await?;
-        mirror::exchange(journal, &programs, &volume, &spare).await?;
+        replication::exchange(journal, &programs, &volume, &spare).await?;
     }
-    job.unless_canceled(mirror::commit(&programs, &volume)).await??;
+    job.unless_canceled(replication::commit(&programs, &volume)).await??;
     // On a deposed primary, the sync may succeed without the peer. It never binds the volume again.
-    mirror::await_bound(job).await.map(drop)
+    replication::await_bound(job).await.map(drop)
 }
 
 async fn exchange(job: &Job, journal: &mut Journal, spare: &str) -> Result<()> {

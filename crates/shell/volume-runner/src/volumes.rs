@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use executor::{ExecError, Executor, Volume, VolumeStorage, VolumeUser, Volumes};
-use mirror_volume::MirrorVolume;
+use replicated_volume::ReplicatedVolume;
 use types::Labels;
 
 use crate::disk::DATA;
@@ -37,10 +37,10 @@ impl<'a> LocalVolumes<'a> {
         Ok(volume.map(|volume| volume.storage))
     }
 
-    /// Returns the place of a volume in a mirror, if it is replicated.
-    pub(crate) async fn mirrored(self, name: &str) -> Result<Option<MirrorVolume>> {
+    /// Returns the place of a volume in a replication group, if it is replicated.
+    pub(crate) async fn replicated(self, name: &str) -> Result<Option<ReplicatedVolume>> {
         match self.storage(name).await? {
-            Some(VolumeStorage::Local(data)) => mirrored(&data),
+            Some(VolumeStorage::Local(data)) => replicated(&data),
             _ => Ok(None),
         }
     }
@@ -112,17 +112,18 @@ fn inaccessible(path: &Path) -> String {
     )
 }
 
-fn mirrored(data: &Path) -> Result<Option<MirrorVolume>> {
+fn replicated(data: &Path) -> Result<Option<ReplicatedVolume>> {
     let home = data.parent().unwrap_or(data);
-    MirrorVolume::at(home).cannot_at("read", home)
+    ReplicatedVolume::at(home).cannot_at("read", home)
 }
 
-/// The directory of a replicated volume is the one in its mirror. That disappears when the mirror
-/// is unmounted, whereas the engine's directory would look like an empty volume.
+/// The directory of a replicated volume is the one in its replication group. That disappears when
+/// the replication group is unmounted, whereas the engine's directory would look like an empty
+/// volume.
 fn local_directory(name: &str, data: PathBuf) -> Result<PathBuf> {
-    match mirrored(&data)? {
+    match replicated(&data)? {
         None => Ok(data),
-        Some(volume) if volume.is_bound() => Ok(volume.mirror_data()),
+        Some(volume) if volume.is_bound() => Ok(volume.group_data()),
         Some(_) => Err(format!(
             "replicated volume {name:?} is not mounted on this node\nhint: try again when its \
              tasks run"

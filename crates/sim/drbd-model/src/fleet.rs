@@ -4,8 +4,8 @@ mod faults;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::id::MirrorId;
-use types::mirror::{NodeReport, Order};
+use types::id::ReplicationGroupId;
+use types::replication::{NodeReport, Order};
 use types::{Entropy, NodeId, TaskId};
 
 use crate::drbd::{Block, Disk, Drbd, Link};
@@ -143,18 +143,19 @@ impl Fleet {
         self.shared.ledger.violation.take().map_or(Ok(()), Err)
     }
 
-    /// Checks that a node has all acknowledged writes of a volume, in a mirror or else locally.
+    /// Checks that a node has all acknowledged writes of a volume, in a replication group or else
+    /// locally.
     ///
     /// # Errors
     /// If it lacks one.
     pub fn audit(
         &mut self,
         node: NodeId,
-        mirror: Option<MirrorId>,
+        group: Option<ReplicationGroupId>,
         volume: &str,
     ) -> Result<(), Violation> {
         let (machine, directory) = (self.machines.get(&node), directory(volume));
-        let copy = machine.zip(mirror).and_then(|(m, id)| m.replicas.get(&id));
+        let copy = machine.zip(group).and_then(|(m, id)| m.replicas.get(&id));
         let local = machine.and_then(|machine| machine.engine.volumes.get(volume));
         let has = |number| match copy {
             Some(copy) => (copy.drbd.store.content).contains(&Block { directory, number }),
@@ -165,21 +166,21 @@ impl Fleet {
     }
 
     /// Whether two copies are equal now. They differ for a moment while a write is in flight.
-    pub fn are_equal(&self, mirror: MirrorId, nodes: [NodeId; 2]) -> bool {
-        let [one, other] = nodes.map(|node| self.drbd(node, mirror).map(|d| &d.store.content));
+    pub fn are_equal(&self, group: ReplicationGroupId, nodes: [NodeId; 2]) -> bool {
+        let [one, other] = nodes.map(|node| self.drbd(node, group).map(|d| &d.store.content));
         one.is_some() && one == other
     }
 
-    fn drbd(&self, node: NodeId, id: MirrorId) -> Option<&Drbd> {
+    fn drbd(&self, node: NodeId, id: ReplicationGroupId) -> Option<&Drbd> {
         Some(&self.machines.get(&node)?.replicas.get(&id)?.drbd)
     }
 
-    fn drbd_mut(&mut self, node: NodeId, id: MirrorId) -> Option<&mut Drbd> {
+    fn drbd_mut(&mut self, node: NodeId, id: ReplicationGroupId) -> Option<&mut Drbd> {
         Some(&mut self.machines.get_mut(&node)?.replicas.get_mut(&id)?.drbd)
     }
 
     /// Returns a device and the one at the address that it has configured.
-    fn pair(&mut self, node: NodeId, id: MirrorId) -> Option<(&mut Drbd, &mut Drbd)> {
+    fn pair(&mut self, node: NodeId, id: ReplicationGroupId) -> Option<(&mut Drbd, &mut Drbd)> {
         let peer = self.drbd(node, id)?.peer()?;
         let (mut own, mut other) = (None, None);
         for machine in self.machines.values_mut() {
@@ -198,7 +199,7 @@ impl Fleet {
             && !self.cuts.contains(&(peer, node))
     }
 
-    fn peer(&self, node: NodeId, id: MirrorId) -> Peer {
+    fn peer(&self, node: NodeId, id: ReplicationGroupId) -> Peer {
         let own = self.drbd(node, id);
         let Some((own, peer)) = own.and_then(|own| Some((own, own.peer()?))) else {
             return Peer::default();
@@ -214,7 +215,7 @@ impl Fleet {
         }
     }
 
-    fn run_kernel(&mut self, node: NodeId, id: MirrorId) {
+    fn run_kernel(&mut self, node: NodeId, id: ReplicationGroupId) {
         self.run_link(node, id);
         let count = 1 + self.shared.dice.below(MESSAGES_MAX);
         let machine = self.machines.get_mut(&node);
@@ -235,7 +236,7 @@ impl Fleet {
     }
 
     /// Opens the sockets of a device, or lets it notice that they are dead.
-    fn run_link(&mut self, node: NodeId, id: MirrorId) {
+    fn run_link(&mut self, node: NodeId, id: ReplicationGroupId) {
         let Some((own, peer)) = self.drbd(node, id).and_then(|d| Some((d, d.peer()?))) else {
             return;
         };

@@ -31,7 +31,7 @@ pub(crate) fn check((before, after): (&State, &State), diff: &Diff<Task>) -> Ver
     must!(
         crate::volumes::is_held(before, task)
             || crate::volumes::is_superseded((before, after), task)
-            || [before, after].iter().any(|s| crate::volumes::is_stopped_by_mirror(s, task))
+            || [before, after].iter().any(|s| crate::volumes::is_stopped_by_replication(s, task))
             || crate::volumes::is_pinned_elsewhere(before, after, task)
             || is_preempted(before, task)
             || reason(before)

@@ -1,7 +1,7 @@
 //! Invariants of volumes. A claim records which node has a volume's data. A task with a pinned
 //! volume is assigned only to that node (V1), and does not start while an earlier task of its slot
 //! may still write to the volume (V2). The claim of a replicated volume follows the primary of its
-//! mirror, which fences the earlier task.
+//! replication group, which fences the earlier task.
 //!
 //! The checks support only the volume names that the simulator uses: literal names, and templates
 //! with `{{.Task.Slot}}`.
@@ -10,8 +10,8 @@ use cluster_state::{Diff, State};
 use types::claim::Copies;
 use types::container::{Mount, MountKind};
 use types::level::VOLUME_CLAIMS;
-use types::mirror::{MemberStage, MirrorPhase};
 use types::operation::Phase;
+use types::replication::{GroupPhase, MemberStage};
 use types::{Claim, Node, NodeId, ServiceMode, Task, TaskState};
 
 use crate::convergence::constraints;
@@ -73,35 +73,35 @@ pub(crate) fn is_held(state: &State, task: &Task) -> bool {
 }
 
 /// Whether a task must not run on its node, because one of its volumes is being converted, or its
-/// mirror has another primary or is about to get one.
-pub(crate) fn is_stopped_by_mirror(state: &State, task: &Task) -> bool {
+/// replication group has another primary or is about to get one.
+pub(crate) fn is_stopped_by_replication(state: &State, task: &Task) -> bool {
     sources(task).any(|volume| {
-        state.mirror_of(volume).is_some_and(|mirror| {
-            let spec = &mirror.spec;
+        state.replication_group_of(volume).is_some_and(|group| {
+            let spec = &group.spec;
             spec.volumes[volume].stage != MemberStage::Active
-                || spec.phase == MirrorPhase::Switching
+                || spec.phase == GroupPhase::Switching
                 || Some(spec.primary) != task.node_id
         })
     })
 }
 
 /// Whether a volume of the task is replicated, or must be, and no primary has mounted it.
-fn awaits_mirror(state: &State, task: &Task) -> bool {
-    mounts(task).any(|mount| match state.mirror_of(&mount.source) {
+fn awaits_replication(state: &State, task: &Task) -> bool {
+    mounts(task).any(|mount| match state.replication_group_of(&mount.source) {
         None => mount.is_replicated(),
-        Some(mirror) => {
-            let copy = state.mirror_copy(mirror.id, mirror.spec.primary);
-            mirror.epoch != state.epoch()
-                || mirror.spec.volumes[&mount.source].stage != MemberStage::Active
+        Some(group) => {
+            let copy = state.replicated_copy(group.id, group.spec.primary);
+            group.epoch != state.epoch()
+                || group.spec.volumes[&mount.source].stage != MemberStage::Active
                 || !copy.is_some_and(|copy| copy.finished.contains(&mount.source))
         }
     })
 }
 
-/// Whether a claim names the primary of a mirror that has the volume's data.
-fn follows_mirror(state: &State, claim: &Claim) -> bool {
-    state.mirror_of(&claim.volume).is_some_and(|mirror| {
-        let spec = &mirror.spec;
+/// Whether a claim names the primary of a replication group that has the volume's data.
+fn follows_replication(state: &State, claim: &Claim) -> bool {
+    state.replication_group_of(&claim.volume).is_some_and(|group| {
+        let spec = &group.spec;
         spec.primary == claim.node && spec.volumes[&claim.volume].stage.is_replicated()
     })
 }
@@ -147,7 +147,7 @@ pub(crate) fn is_pinned_elsewhere(before: &State, after: &State, task: &Task) ->
 pub(crate) fn allow(state: &State, task: &Task, node: &Node) -> bool {
     let mut pinned = required_claims(state, task).into_iter().filter(|one| one.is_pinned);
     !is_held(state, task)
-        && !awaits_mirror(state, task)
+        && !awaits_replication(state, task)
         && pinned.all(|one| match claim_node(state, &one) {
             Some(home) => home == node.id,
             None => state.claims_of(&one.volume).all(|c| c.node == node.id),
@@ -173,7 +173,7 @@ pub(crate) fn check_claim(around: (&State, &State), diff: &Diff<Claim>) -> Verdi
         let has_data = new.node == old.node
             || has_arrived(around, new)
             || was_reported(before, new)
-            || follows_mirror(around.1, new);
+            || follows_replication(around.1, new);
         has_data && new.pinned && new.created
     };
     must!(

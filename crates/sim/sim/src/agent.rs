@@ -3,7 +3,7 @@
 pub(crate) mod assignments;
 pub(crate) mod copies;
 pub(crate) mod engine;
-pub(crate) mod mirrors;
+pub(crate) mod replication;
 pub(crate) mod volume_work;
 
 use std::collections::{BTreeMap, BTreeSet};

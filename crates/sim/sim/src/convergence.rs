@@ -136,7 +136,7 @@ impl World {
             updates_timed_out(self.oracle.state())?;
         }
         self.check_idle()?;
-        self.audit_mirrors()?;
+        self.audit_replication()?;
         history_is_bounded(self.oracle.state())?;
         self.writes()?;
         self.oracle.check_answers()?;
@@ -213,7 +213,7 @@ impl World {
         self.keys_settled()?;
         self.traffic_keys_settled()?;
         self.addresses_settled()?;
-        self.mirrors_settled()?;
+        self.replication_settled()?;
         self.dns_records_settled()
     }
 

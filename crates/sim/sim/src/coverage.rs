@@ -55,7 +55,7 @@ impl World {
             Change::Release(diff) => self.mark_release(diff),
             Change::Operation(diff) => self.operation_changed(diff),
             Change::Claim(diff) => self.claim_changed(diff),
-            Change::Mirror(diff) => self.mirror_changed(diff),
+            Change::ReplicationGroup(diff) => self.group_changed(diff),
             _ => {}
         }
     }

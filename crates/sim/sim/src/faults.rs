@@ -21,7 +21,7 @@ impl World {
                     self.manager_fault(act, at, us, step.how);
                 }
             }
-            act if act >= Act::HidePrimary => self.mirror_fault(step),
+            act if act >= Act::HidePrimary => self.replication_fault(step),
             act => {
                 if !self.agents.is_empty() {
                     let at = self.agent(step.who);

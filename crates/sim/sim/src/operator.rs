@@ -9,7 +9,7 @@ use types::node::Membership;
 use types::{Availability, Cluster, Node, NodeId, NodeRole, NodeSpec, Service};
 use wire::swarm::v1::RebalanceRequest;
 
-use crate::agent::mirrors::MIRRORED;
+use crate::agent::replication::REPLICATED_SERVICE;
 use crate::bugs::Bug;
 use crate::manager::host::Waiter;
 use crate::script::edits::{self, Edited};
@@ -115,8 +115,8 @@ impl World {
             Act::MoveVolume | Act::BackUpVolume | Act::RestoreVolume => {
                 self.start_operation(at, step)
             }
-            Act::Replicate | Act::SwitchPrimary | Act::VerifyMirror => {
-                self.operate_mirror(at, step);
+            Act::Replicate | Act::SwitchPrimary | Act::VerifyReplication => {
+                self.operate_replication(at, step);
             }
             Act::AddZone => self.add_zone(at, step),
             Act::AddAddress => self.add_address(at, step),
@@ -155,7 +155,8 @@ impl World {
         self.operator.names += 1;
         // A random change could give the volume of the model a second writer.
         let services = head.services().iter();
-        let services = services.filter(|service| service.spec.annotations.name != MIRRORED);
+        let services =
+            services.filter(|service| service.spec.annotations.name != REPLICATED_SERVICE);
         let services: Vec<_> = services.cloned().collect();
         let some = rng.pick(&services);
         if let Some(service) = &some {

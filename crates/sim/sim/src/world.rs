@@ -8,7 +8,7 @@ use invariants::{Verdict, Violation};
 use types::{ClusterId, NodeId, NodeRole, Timestamp, defaults};
 
 use crate::agent::copies::Copies;
-use crate::agent::mirrors::Mirrors;
+use crate::agent::replication::ReplicatedVolumes;
 use crate::agent::volume_work::Operations;
 use crate::agent::{Agent, ToAgent, ToManager};
 use crate::bugs::Bug;
@@ -71,7 +71,7 @@ pub(crate) enum Event {
     /// A node's report of its WireGuard key arrives at a manager.
     KeyReport(Box<KeyReport>),
     /// The machines of `drbd-model` advance.
-    MirrorTick,
+    ReplicationTick,
     /// A client reads.
     Read,
     /// A watcher polls for commits.
@@ -151,7 +151,7 @@ pub(crate) struct World {
     pub(crate) operator: Operator,
     pub(crate) operations: Operations,
     pub(crate) copies: Copies,
-    pub(crate) mirrors: Mirrors,
+    pub(crate) replication: ReplicatedVolumes,
     pub(crate) traffic_keys: TrafficKeys,
     pub(crate) addresses: FloatingAddresses,
     pub(crate) clients: Clients,
@@ -201,7 +201,7 @@ impl World {
             operator: Operator::default(),
             operations: Operations::default(),
             copies: Copies::default(),
-            mirrors: Mirrors::new(scenario, bug),
+            replication: ReplicatedVolumes::new(scenario, bug),
             traffic_keys: TrafficKeys::default(),
             addresses: FloatingAddresses::default(),
             clients: Clients::default(),
@@ -239,9 +239,9 @@ impl World {
         self.traffic_keys.is_enabled = scenario.steps.iter().any(encrypts);
         let operations = [Act::MoveVolume, Act::BackUpVolume, Act::RestoreVolume];
         self.copies.is_enabled = (scenario.steps.iter()).any(|s| operations.contains(&s.act));
-        if self.mirrors.is_enabled {
+        if self.replication.is_enabled {
             self.copies.is_enabled = true;
-            self.after(SEC, Event::MirrorTick);
+            self.after(SEC, Event::ReplicationTick);
         }
         let trust = is_signed.then(|| Trust::new(self.seed, self.bug));
         self.identities = Identities::new(ClusterId::random(&mut self.rng), trust);
@@ -397,7 +397,7 @@ impl World {
             Event::Act(step) => self.act(&step),
             Event::OperationReport(at, node, id, to) => self.operation_report(at, node, (id, to)),
             Event::KeyReport(report) => self.key_report(*report),
-            Event::MirrorTick => self.tick_mirrors(),
+            Event::ReplicationTick => self.tick_replication(),
             Event::Read => self.client_reads(),
             Event::Watch(at) => self.watch(at),
             Event::Periodic => {

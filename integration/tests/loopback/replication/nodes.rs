@@ -11,8 +11,8 @@ use rpc::v1::mirrors_client::MirrorsClient;
 use rpc::v1::volumes_client::VolumesClient;
 use tonic::transport::Channel;
 use types::NodeId;
-use types::mirror::{
-    CopyReport, Device, DiskState, LinkState, MemberStage, MirrorPhase, MirrorSpec, NodeReport,
+use types::replication::{
+    CopyReport, Device, DiskState, GroupPhase, GroupSpec, LinkState, MemberStage, NodeReport,
 };
 use wire::swarm::v1 as pb;
 
@@ -79,8 +79,8 @@ async fn answer(
     conditions: &Weak<Mutex<Conditions>>,
     exported: &mut BTreeSet<String>,
 ) -> Result<()> {
-    let mut mirrors = MirrorsClient::new(channel.clone());
-    let mut stream = mirrors.watch(pb::WatchMirrorsRequest {}).await?;
+    let mut client = MirrorsClient::new(channel.clone());
+    let mut stream = client.watch(pb::WatchMirrorsRequest {}).await?;
     let orders = stream.get_mut().message().await?.context("no orders")?;
     // They are read after the orders, so that an order never meets older conditions.
     let conditions = conditions.upgrade().context("the test has ended")?;
@@ -91,7 +91,7 @@ async fn answer(
     }
     let (mut copies, mut volumes) = (BTreeMap::new(), BTreeSet::new());
     for order in orders.orders {
-        let order = wire::mirror::read_order(order)?;
+        let order = wire::replication::read_order(order)?;
         if !order.is_obsolete {
             for (name, member) in &order.spec.volumes {
                 volumes.insert(name.clone());
@@ -112,22 +112,22 @@ async fn answer(
     };
     let mut volumes = VolumesClient::new(channel.clone());
     volumes.report(inventory).await?;
-    let report = Some(wire::mirror::report(&NodeReport {
+    let report = Some(wire::replication::report(&NodeReport {
         free_bytes: 10 << 30,
         copies,
         ..NodeReport::default()
     }));
-    mirrors.report(pb::ReportMirrorsRequest { report }).await?;
+    client.report(pb::ReportMirrorsRequest { report }).await?;
     Ok(())
 }
 
-fn copy(spec: MirrorSpec, node: NodeId, now: &Conditions) -> CopyReport {
+fn copy(spec: GroupSpec, node: NodeId, now: &Conditions) -> CopyReport {
     let is_primary = spec.primary == node;
-    let rebuild = now.rebuild.filter(|_| spec.phase == MirrorPhase::Syncing);
+    let rebuild = now.rebuild.filter(|_| spec.phase == GroupPhase::Syncing);
     let standby_disk = match rebuild {
         Some(_) => DiskState::Inconsistent,
         None if now.has_standby_rebooted => DiskState::Consistent,
-        None if spec.phase == MirrorPhase::Alone => DiskState::Outdated,
+        None if spec.phase == GroupPhase::Alone => DiskState::Outdated,
         None => DiskState::UpToDate,
     };
     let link = match rebuild {
@@ -141,7 +141,7 @@ fn copy(spec: MirrorSpec, node: NodeId, now: &Conditions) -> CopyReport {
     } else {
         (standby_disk, DiskState::UpToDate)
     };
-    let is_serving = is_primary && spec.phase != MirrorPhase::Switching;
+    let is_serving = is_primary && spec.phase != GroupPhase::Switching;
     CopyReport {
         size: spec.size,
         device: Some(Device {

@@ -319,10 +319,10 @@ impl<'a> Mask<'a> {
                 target.password = Default::default();
                 target.into()
             }
-            Object::Mirror(row) => {
-                let mut mirror = types::mirror::Mirror::clone(&row);
-                mirror.secret = SecretBytes::default();
-                mirror.into()
+            Object::ReplicationGroup(row) => {
+                let mut group = types::replication::ReplicationGroup::clone(&row);
+                group.secret = SecretBytes::default();
+                group.into()
             }
             Object::Ingress(row) => {
                 let mut ingress = types::ingress::Ingress::clone(&row);

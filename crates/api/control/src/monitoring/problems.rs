@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster_state::State;
 use types::data_path::TrafficEncryption;
-use types::mirror::ReplicationState;
+use types::replication::ReplicationState;
 use types::service::{CanaryPhase, UpdateState};
 use types::{NodeId, NodeState, Refusal, Service, Timestamp};
 use wire::swarm::v1::{self as pb, Problem};

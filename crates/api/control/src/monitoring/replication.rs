@@ -1,7 +1,7 @@
 //! The figures of replicated volumes, for metrics.
 
 use cluster_state::State;
-use types::mirror::{MirrorPhase, ReplicationState};
+use types::replication::{GroupPhase, ReplicationState};
 
 /// What is measured about one replicated volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,10 +21,10 @@ pub struct Figures<'a> {
 /// Returns the figures of all replicated volumes.
 pub fn figures(state: &State) -> Vec<Figures<'_>> {
     let mut figures = Vec::new();
-    let mirrors = state.mirrors().iter();
-    for mirror in mirrors.filter(|mirror| mirror.spec.phase != MirrorPhase::Deleting) {
-        let status = mirrors::status(state, mirror);
-        let has_standby = mirror.spec.standby.is_some_and(|node| !state.is_node_lost(node));
+    let groups = state.replication_groups().iter();
+    for group in groups.filter(|group| group.spec.phase != GroupPhase::Deleting) {
+        let status = replication::status(state, group);
+        let has_standby = group.spec.standby.is_some_and(|node| !state.is_node_lost(node));
         let current_copies = match status.state {
             ReplicationState::Replicated | ReplicationState::Switching => {
                 1 + usize::from(has_standby)
@@ -35,7 +35,7 @@ pub fn figures(state: &State) -> Vec<Figures<'_>> {
         let rebuild_percent =
             if status.state == ReplicationState::Syncing { status.percent } else { None };
 
-        figures.extend(mirror.spec.volumes.keys().map(|volume| Figures {
+        figures.extend(group.spec.volumes.keys().map(|volume| Figures {
             volume,
             state: status.state.name(),
             current_copies,

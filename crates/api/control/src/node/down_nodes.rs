@@ -154,7 +154,7 @@ mod tests {
             local: local.iter().map(|name| (*name).to_owned()).collect(),
             shared: ["nfs".to_owned()].into(),
             is_disk_full: false,
-            mirrors: <_>::default(),
+            replication: <_>::default(),
             generations: <_>::default(),
         })
     }

@@ -234,7 +234,8 @@ fn lost_copies(state: &State, node: NodeId, request: &pb::RecoveryRequest) -> Ve
 /// Whether a volume is replicated. It is not recovered from a backup, because its standby may have
 /// newer data.
 fn is_replicated(state: &State, volume: &str) -> bool {
-    let member = state.mirror_of(volume).and_then(|mirror| mirror.spec.volumes.get(volume));
+    let member =
+        state.replication_group_of(volume).and_then(|group| group.spec.volumes.get(volume));
     member.is_some_and(|member| member.stage.is_replicated())
 }
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use cluster_state::State;
-use types::mirror::MemberStage;
 use types::naming::STACK_LABEL;
 use types::release::{MemberState, Release};
+use types::replication::MemberStage;
 use types::task::RestartCondition;
 use types::{Service, ServiceSpec, Task, TaskState};
 use volume_claims::upgrades::{is_upgrade, written_places};
@@ -36,8 +36,8 @@ pub(super) fn runs_once(state: &State, service: &Service) -> bool {
 /// takes as long as its size requires.
 pub(super) fn is_being_copied(state: &State, service: &Service) -> bool {
     volume_claims::named_volumes(&service.spec).any(|mount| {
-        let mirror = state.mirror_of(&mount.source);
-        let member = mirror.and_then(|mirror| mirror.spec.volumes.get(&mount.source));
+        let group = state.replication_group_of(&mount.source);
+        let member = group.and_then(|group| group.spec.volumes.get(&mount.source));
         member.is_some_and(|m| matches!(m.stage, MemberStage::Importing | MemberStage::Exporting))
     })
 }

@@ -14,7 +14,7 @@ use types::{Claim, Node, Service, ServiceId, ServiceMode, ServiceSpec, Task, Tas
 use volume_claims::{RequiredNodes, VolumeConflict, VolumeUse};
 use volume_operations::Refusal;
 
-use super::{CheckMode, Result, copies, groups, mirrors, refuse};
+use super::{CheckMode, Result, copies, groups, refuse, replication};
 use crate::error::ControlError;
 
 /// Refuses a spec that would put the data of a volume at risk, or could never reach it.
@@ -38,7 +38,7 @@ pub(crate) fn check(
     });
     if have_mounts_changed {
         crate::volume::backup::check(state, spec, mode)?;
-        mirrors::check(state, &task, mode)?;
+        replication::check(state, &task, mode)?;
     }
 
     for volume in &uses(state, &task) {
@@ -192,7 +192,7 @@ pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec)
 
     let task = first_task(id, spec);
     let volumes = uses(state, &task);
-    warnings.extend(mirrors::warnings(state, &volumes));
+    warnings.extend(replication::warnings(state, &volumes));
     warnings.extend(volumes.iter().filter_map(|volume| volume_warning(state, spec, volume)));
     warnings
 }
@@ -252,7 +252,7 @@ fn replicas_share_one_copy(spec: &ServiceSpec, mount: &Mount) -> bool {
 /// Refuses to remove a node that holds the data of a pinned volume.
 pub(crate) fn check_node_removal(state: &State, node: &Node) -> Result<()> {
     const NAMED_MAX: usize = 10;
-    mirrors::check_node_removal(state, node)?;
+    replication::check_node_removal(state, node)?;
 
     let mut names: Vec<_> = state
         .claims()

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cluster_state::State;
 use types::claim::Copies;
 use types::container::Mount;
-use types::mirror::MirrorPhase;
+use types::replication::GroupPhase;
 use types::{Claim, NodeId, Service, SlotKey, Task, TaskId};
 use wire::swarm::v1 as pb;
 use wire::swarm::v1::volume_location::Status;
@@ -124,8 +124,8 @@ fn holders_by_volume(state: &State) -> BTreeMap<String, BTreeSet<NodeId>> {
         holders.entry(claim.volume.clone()).or_default().insert(claim.node);
     }
 
-    let specs = state.mirrors().iter().map(|mirror| &mirror.spec);
-    for spec in specs.filter(|spec| spec.phase != MirrorPhase::Deleting) {
+    let specs = state.replication_groups().iter().map(|group| &group.spec);
+    for spec in specs.filter(|spec| spec.phase != GroupPhase::Deleting) {
         for name in spec.volumes.keys() {
             let nodes = holders.entry(name.clone()).or_default();
             nodes.insert(spec.primary);
@@ -175,7 +175,9 @@ fn describe_volume(
         locations: nodes.iter().map(location).collect(),
         services: users.services.iter().map(|service| (*service).to_owned()).collect(),
         problems: problems::of(state, &name, users),
-        mirror: state.mirror_of(&name).map(|mirror| super::mirrors::status(state, mirror)),
+        mirror: state
+            .replication_group_of(&name)
+            .map(|group| super::replication::status(state, group)),
         name,
     }
 }
@@ -188,10 +190,10 @@ fn copy_status(
     claims: &[&Claim],
     users: &Users,
 ) -> Status {
-    if let Some(mirror) = state.mirror_of(name)
-        && mirror.spec.involves(node)
+    if let Some(group) = state.replication_group_of(name)
+        && group.spec.involves(node)
     {
-        return if mirror.spec.primary == node { Status::Primary } else { Status::Standby };
+        return if group.spec.primary == node { Status::Primary } else { Status::Standby };
     }
     if let Some(status) = super::generations::status(state, name, node) {
         return status;

@@ -32,9 +32,9 @@ pub(super) fn of(state: &State, volume: &str, users: &Users) -> Vec<pb::VolumePr
         found.or_else(|| left_behind(state, c))
     });
     let of_claims = of_claims.chain(super::copies::split(state, volume, users));
-    let of_mirror = super::mirrors::problem(state, volume);
+    let of_group = super::replication::problem(state, volume);
     let of_mounts = state.claims_of(volume).filter_map(|claim| unmounted(state, claim, users));
-    let all = of_mirror.into_iter().chain(of_tasks).chain(of_claims).chain(of_mounts);
+    let all = of_group.into_iter().chain(of_tasks).chain(of_claims).chain(of_mounts);
     all.take(PROBLEMS_MAX).collect()
 }
 
@@ -72,8 +72,8 @@ fn remedy_for_required_node(
     state: &State,
     RequiredNodes { volume, nodes }: &RequiredNodes,
 ) -> String {
-    if state.mirror_of(volume).is_some() {
-        return super::mirrors::remedy(state, volume);
+    if state.replication_group_of(volume).is_some() {
+        return super::replication::remedy(state, volume);
     }
     let elsewhere =
         format!("copy the data to another node and run `swarmctl volume pin {volume} NODE`");
@@ -135,7 +135,7 @@ pub(super) fn on_conflict(state: &State, conflict: &VolumeConflict) -> String {
         VolumeConflict::Ambiguous(_) => format!("select the copy to use with {pin}"),
         VolumeConflict::NoCommonNode(_) => "let one node satisfy all of these services".to_owned(),
         VolumeConflict::Held(_) => "wait for the restore or the move to end".to_owned(),
-        VolumeConflict::Replicating(_) => super::mirrors::remedy(state, volume),
+        VolumeConflict::Replicating(_) => super::replication::remedy(state, volume),
         VolumeConflict::NotFound(_) => format!(
             "create the volume on a node; if that node is a stock Docker Engine, also run {pin}"
         ),
@@ -152,7 +152,7 @@ pub(super) fn is_missing(state: &State, claim: &Claim) -> bool {
     let is_reportable = !types::host_path::is_derived_name(&claim.volume)
         || node.is_some_and(|node| types::host_path::is_supported(node));
     claim.created
-        && state.mirror_of(&claim.volume).is_none()
+        && state.replication_group_of(&claim.volume).is_none()
         && is_reportable
         && inventory.is_some_and(|i| is_newer(i.meta.version) && !i.contains(&claim.volume))
 }
@@ -202,7 +202,7 @@ fn unmounted(state: &State, claim: &Claim, users: &Users) -> Option<pb::VolumePr
         host(state, claim.node)
     );
     let mut hint = format!("mount it again, or delete it with `swarmctl volume rm {volume}`");
-    if state.mirror_of(volume).is_none() {
+    if state.replication_group_of(volume).is_none() {
         let pin = generations::pin(state, claim, claim.node);
         hint = format!("{hint}; to keep it and end this warning, run {pin}");
     }
@@ -280,7 +280,7 @@ mod tests {
                 local: <_>::default(),
                 shared: <_>::default(),
                 is_disk_full: false,
-                mirrors: <_>::default(),
+                replication: <_>::default(),
                 generations: <_>::default(),
             };
             let mut claim = Claim::new(ClaimId::MIN, volume, 1, node.id);

@@ -1,7 +1,7 @@
 //! Volumes with their backups.
 
 use manager_client::replication;
-use types::mirror::ReplicationState;
+use types::replication::ReplicationState;
 use wire::swarm::v1::{self as pb, volume_location::Status};
 
 use super::{Snapshot, operations};

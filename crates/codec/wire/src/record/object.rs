@@ -38,7 +38,9 @@ pub(crate) fn object_with(object: &Object, known: impl Fn(&Task) -> bool) -> v1:
         Object::UserAuthority(row) => Record::UserAuthority(access::authority(row)),
         Object::Webhook(row) => Record::Webhook(access::webhook(row)),
         Object::Release(row) => Record::Release(super::release::release(row)),
-        Object::Mirror(row) => Record::Mirror(super::volumes::mirror::mirror(row)),
+        Object::ReplicationGroup(row) => {
+            Record::Mirror(super::volumes::replication::replication_group(row))
+        }
         Object::Claim(row) => Record::Claim(claim::claim(row)),
         Object::Inventory(row) => Record::Inventory(claim::inventory(row)),
         Object::Ingress(row) => Record::Ingress(ingress::ingress(row)),
@@ -96,7 +98,7 @@ pub(crate) fn read_object(record: v1::ObjectRecord, shared: &mut dyn Shared) -> 
         Record::UserAuthority(row) => access::read_authority(row)?.into(),
         Record::Webhook(row) => access::read_webhook(row)?.into(),
         Record::Release(row) => super::release::read_release(row)?.into(),
-        Record::Mirror(row) => super::volumes::mirror::read_mirror(row)?.into(),
+        Record::Mirror(row) => super::volumes::replication::read_group(row)?.into(),
         Record::Claim(row) => claim::read_claim(row)?.into(),
         Record::Inventory(row) => claim::read_inventory(row)?.into(),
         Record::Ingress(row) => ingress::read_ingress(row)?.into(),
@@ -206,7 +208,7 @@ pub(crate) fn key(key: Key) -> v1::ObjectKey {
         Key::UserAuthority(id) => (ObjectKind::UserAuthority, id.to_bytes()),
         Key::Webhook(id) => (ObjectKind::Webhook, id.to_bytes()),
         Key::Release(id) => (ObjectKind::Release, id.to_bytes()),
-        Key::Mirror(id) => (ObjectKind::Mirror, id.to_bytes()),
+        Key::ReplicationGroup(id) => (ObjectKind::Mirror, id.to_bytes()),
         Key::Claim(id) => (ObjectKind::Claim, id.to_bytes()),
         Key::Inventory(id) => (ObjectKind::Inventory, id.to_bytes()),
         Key::Ingress(id) => (ObjectKind::Ingress, id.to_bytes()),
@@ -242,7 +244,9 @@ pub(crate) fn read_key(key: &v1::ObjectKey) -> Result<Key> {
         }
         ObjectKind::Webhook => Key::Webhook(id("id", bytes, types::id::WebhookId::from_bytes)?),
         ObjectKind::Release => Key::Release(id("id", bytes, types::id::ReleaseId::from_bytes)?),
-        ObjectKind::Mirror => Key::Mirror(id("id", bytes, types::id::MirrorId::from_bytes)?),
+        ObjectKind::Mirror => {
+            Key::ReplicationGroup(id("id", bytes, types::id::ReplicationGroupId::from_bytes)?)
+        }
         ObjectKind::Claim => Key::Claim(id("id", bytes, types::ClaimId::from_bytes)?),
         ObjectKind::Inventory => Key::Inventory(id("id", bytes, NodeId::from_bytes)?),
         ObjectKind::Ingress => Key::Ingress(id("id", bytes, types::IngressId::from_bytes)?),

@@ -2,9 +2,9 @@
 
 mod access;
 mod ingress;
-mod mirror;
 mod operation;
 mod release;
+mod replication;
 mod workload;
 
 use std::sync::Arc;
@@ -323,7 +323,7 @@ impl Gen {
             shared: self.texts().into_iter().collect(),
             is_disk_full: self.pick(&[false, true]),
             generations: self.generations(),
-            mirrors: self.mirror_report(),
+            replication: self.replication_report(),
         }
     }
 

@@ -53,7 +53,7 @@ fn object(g: &mut Gen) -> Object {
         142 => g.user_authority().into(),
         143 => g.webhook().into(),
         300 => g.release().into(),
-        480 => g.mirror().into(),
+        480 => g.replication_group().into(),
         55 => g.target().into(),
         56 => g.operation().into(),
         75 => g.ingress().into(),

@@ -54,7 +54,7 @@ fn of_service(g: &mut Gen, service: Service, tasks: usize) -> State {
         g.user_authority().into(),
         g.webhook().into(),
         g.release().into(),
-        g.mirror().into(),
+        g.replication_group().into(),
         g.target().into(),
         g.operation().into(),
         g.ingress().into(),

@@ -2,8 +2,8 @@
 
 mod claims;
 mod generations;
-mod mirrors;
 mod operations;
+mod replication;
 
 pub(crate) use claims::ClaimIndex;
 pub(crate) use generations::has_generations;

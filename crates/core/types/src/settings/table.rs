@@ -314,7 +314,7 @@ pub static SETTINGS: &[Setting] = &[
     },
     // Parsed by `Mount::replication`.
     Setting {
-        key: crate::mirror::REPLICATED_LABEL,
+        key: crate::replication::REPLICATED_LABEL,
         carrier: Carrier::VolumeLabel,
         level: Level::IgnoredBelow(level::REPLICATED_VOLUMES, "a replicated volume"),
         role: Access::Deployer,
@@ -322,7 +322,7 @@ pub static SETTINGS: &[Setting] = &[
     },
     // Safe for deployers, because the leader follows it only to volumes of the same stack.
     Setting {
-        key: crate::mirror::REPLICATED_WITH_LABEL,
+        key: crate::replication::REPLICATED_WITH_LABEL,
         carrier: Carrier::VolumeLabel,
         level: Level::IgnoredBelow(level::REPLICATED_VOLUMES, "a replicated volume"),
         role: Access::Deployer,

@@ -6,7 +6,7 @@ use crate::container::Mount;
 use crate::generation::{Generation, ReportedGenerations};
 use crate::id::{ClaimId, NodeId};
 use crate::meta::Meta;
-use crate::mirror::NodeReport;
+use crate::replication::NodeReport;
 
 /// Volume label: `true` makes tasks wait for the volume's node, `false` lets them start anywhere.
 pub const PIN_LABEL: &str = "swarm.volume.pin";
@@ -112,7 +112,7 @@ pub struct Inventory {
     /// The generations of the node's copies.
     pub generations: ReportedGenerations,
     /// The node's copies of replicated volumes.
-    pub mirrors: NodeReport,
+    pub replication: NodeReport,
 }
 
 impl Inventory {

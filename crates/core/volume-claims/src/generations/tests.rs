@@ -124,7 +124,7 @@ impl World {
                 local: disk.iter().map(|_| "data".to_owned()).collect(),
                 shared: <_>::default(),
                 is_disk_full: false,
-                mirrors: <_>::default(),
+                replication: <_>::default(),
                 generations: ReportedGenerations {
                     epoch: self.state.epoch(),
                     records: disk.cloned().unwrap_or_default(),

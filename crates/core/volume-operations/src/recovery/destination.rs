@@ -139,7 +139,7 @@ impl<'a> Destinations<'a> {
 
         // A replicated volume of the group can only continue on its standby.
         claims.iter().find_map(|(volume, _)| {
-            let spec = &self.view.mirror_of(volume)?.spec;
+            let spec = &self.view.replication_group_of(volume)?.spec;
             let standby = spec.standby.filter(|id| !self.view.is_node_lost(*id))?;
             let is_replicated = spec.volumes.get(volume)?.stage.is_replicated();
             is_replicated.then(|| Anchor { volume: volume.clone(), node: standby })

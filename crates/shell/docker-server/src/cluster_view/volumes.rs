@@ -36,8 +36,8 @@ fn path(name: &str) -> String {
 /// Whether a node is the standby of a replicated volume. Its engine has an empty volume of that
 /// name, which clients must neither see nor mount.
 fn is_standby(engines: &Engines, name: &str, node: NodeId) -> bool {
-    let mirror = engines.state.mirror_of(name);
-    mirror.is_some_and(|mirror| mirror.spec.standby == Some(node))
+    let group = engines.state.replication_group_of(name);
+    group.is_some_and(|group| group.spec.standby == Some(node))
 }
 
 impl Volume {
@@ -164,7 +164,7 @@ async fn release(engines: &Engines, name: &str) -> Result<()> {
 pub(crate) async fn remove(engines: &Engines, wanted: &str) -> Result<Response> {
     let volume = Volume::find(engines, wanted).await;
     let name = &volume.name;
-    let primary = engines.state.mirror_of(name).map(|m| m.spec.primary);
+    let primary = engines.state.replication_group_of(name).map(|m| m.spec.primary);
     match volume.placed.nodes().first() {
         Some(first) if volume.is_ambiguous() => {
             let (count, first) = (volume.placed.found.len(), engines.name(*first));

@@ -1,6 +1,6 @@
 //! Parses `/proc/drbd`, which the kernel writes without waiting for any device.
 
-use types::mirror::{Device, DiskState, LinkState};
+use types::replication::{Device, DiskState, LinkState};
 
 use crate::files::Result;
 

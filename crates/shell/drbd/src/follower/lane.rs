@@ -1,13 +1,13 @@
 //! Spaces the repetitions of a step, and remembers why it has failed.
 //!
-//! A *lane* is a sequence of steps of one mirror that run one at a time.
+//! A *lane* is a sequence of steps of one replication group that run one at a time.
 
 use std::fmt::Debug;
 use std::time::Duration;
 
 use backoff::Backoff;
 use tokio::time::Instant;
-use types::id::MirrorId;
+use types::id::ReplicationGroupId;
 
 use crate::files::Result;
 
@@ -15,7 +15,7 @@ const FIRST_DELAY: Duration = Duration::from_millis(100);
 
 /// The history of the step that a lane ran last.
 pub(super) struct Lane<S> {
-    mirror: MirrorId,
+    group: ReplicationGroupId,
     /// The step, and when it may be repeated.
     last: Option<(S, Instant)>,
     repetitions: u32,
@@ -24,8 +24,8 @@ pub(super) struct Lane<S> {
 }
 
 impl<S: Debug + PartialEq> Lane<S> {
-    pub(super) fn new(mirror: MirrorId) -> Self {
-        Self { mirror, last: None, repetitions: 0, error: String::new() }
+    pub(super) fn new(group: ReplicationGroupId) -> Self {
+        Self { group, last: None, repetitions: 0, error: String::new() }
     }
 
     /// Returns whether a step may run now. Only a repetition of the last step is delayed, even
@@ -40,13 +40,13 @@ impl<S: Debug + PartialEq> Lane<S> {
         self.repetitions = if is_repeated { self.repetitions.saturating_add(1) } else { 0 };
 
         // The same outcome of the same step is logged only once.
-        let mirror = self.mirror;
+        let group = self.group;
         let error = result.err().unwrap_or_default();
         if !is_repeated || error != self.error {
             if error.is_empty() {
-                tracing::info!(%mirror, ?step, "finished a step of a mirror");
+                tracing::info!(%group, ?step, "finished a step of a replication group");
             } else {
-                tracing::warn!(%mirror, ?step, error, "a step of a mirror failed; retrying");
+                tracing::warn!(%group, ?step, error, "a step of a replication group failed; retrying");
             }
         }
 

@@ -4,14 +4,14 @@ use std::sync::{Mutex, MutexGuard};
 
 use executor::BoxFuture;
 use tokio::sync::Semaphore;
-use types::mirror::DiskState;
+use types::replication::DiskState;
 
 use super::*;
 use crate::device::status::UNCONFIGURED;
 use crate::host::VolumeFacts;
 use crate::testing::{NODE, PEER, SIZE, order, spec};
 
-const ID: MirrorId = MirrorId::MAX;
+const ID: ReplicationGroupId = ReplicationGroupId::MAX;
 
 #[derive(Default)]
 struct State {
@@ -91,7 +91,7 @@ fn ready<T: Send + 'static>(value: T) -> BoxFuture<'static, T> {
 }
 
 impl Host for Fake {
-    fn observe<'a>(&'a self, _: &'a MirrorSpec) -> BoxFuture<'a, Result<Facts>> {
+    fn observe<'a>(&'a self, _: &'a GroupSpec) -> BoxFuture<'a, Result<Facts>> {
         let state = self.state();
         ready(match state.failing {
             "observe" => Err("it cannot be observed".to_owned()),
@@ -156,7 +156,7 @@ impl Rig {
             task: None,
         };
         rig.restart();
-        let creating = spec(1, MirrorPhase::Creating, MemberStage::Joining);
+        let creating = spec(1, GroupPhase::Creating, MemberStage::Joining);
         rig.send(order(creating)).await;
         rig.send(order(paired(2))).await;
         assert_eq!(rig.report().finished, ["db".to_owned()].into());
@@ -191,11 +191,11 @@ impl Rig {
     }
 }
 
-fn paired(term: u64) -> MirrorSpec {
-    spec(term, MirrorPhase::Paired, MemberStage::Active)
+fn paired(term: u64) -> GroupSpec {
+    spec(term, GroupPhase::Paired, MemberStage::Active)
 }
 
-fn in_phase(term: u64, phase: MirrorPhase) -> Order {
+fn in_phase(term: u64, phase: GroupPhase) -> Order {
     order(spec(term, phase, MemberStage::Active))
 }
 
@@ -212,7 +212,7 @@ async fn a_new_daemon_reports_its_copy_and_acts_only_on_a_current_order() {
     rig.restart();
     assert_eq!(rig.settle().await, [""; 0]);
     assert!(rig.report().is_in_sync() && !rig.report().is_mounted);
-    assert_eq!(rig.send(in_phase(1, MirrorPhase::Alone)).await, [""; 0]);
+    assert_eq!(rig.send(in_phase(1, GroupPhase::Alone)).await, [""; 0]);
     assert_eq!(rig.send(order(paired(2))).await, ["Mount"]);
     let unchanged = rig.reports.subscribe();
     assert!(rig.settle().await.is_empty() && !unchanged.has_changed().unwrap());
@@ -222,7 +222,7 @@ async fn a_new_daemon_reports_its_copy_and_acts_only_on_a_current_order() {
 async fn a_resync_permit_follows_the_stored_spec_and_is_given_once_in_a_term() {
     let mut rig = Rig::serving().await;
     rig.host.state().failing = "store";
-    let syncing = as_standby(in_phase(3, MirrorPhase::Syncing));
+    let syncing = as_standby(in_phase(3, GroupPhase::Syncing));
     let log = rig.send(syncing.clone()).await;
     assert!(log.chunks(2).all(|pair| pair == ["revoke", "store 3"]));
     assert_eq!((rig.report().spec.term, &*rig.report().error), (2, "store has failed"));
@@ -238,10 +238,10 @@ async fn a_resync_permit_follows_the_stored_spec_and_is_given_once_in_a_term() {
 async fn a_deposed_primary_is_unfrozen_only_after_the_kill_and_despite_blocked_work() {
     let rig = Rig::serving().await;
     rig.host.state().blocking = "Export";
-    let exporting = spec(3, MirrorPhase::Paired, MemberStage::Exporting);
+    let exporting = spec(3, GroupPhase::Paired, MemberStage::Exporting);
     rig.send(order(exporting)).await;
     rig.host.state().failing = "KillUsers";
-    let log = rig.send(as_standby(in_phase(4, MirrorPhase::Alone))).await;
+    let log = rig.send(as_standby(in_phase(4, GroupPhase::Alone))).await;
     assert_eq!(log[..3], ["revoke", "store 4", "Disconnect"]);
     assert!(log[3..].iter().all(|action| action == "KillUsers"));
     assert!((5..20).contains(&log.len()), "retries back off: {log:?}");
@@ -259,7 +259,7 @@ async fn work_from_an_earlier_term_does_not_count() {
     let rig = Rig::serving().await;
     rig.host.state().blocking = "Export";
     for term in [3, 4] {
-        let exporting = spec(term, MirrorPhase::Paired, MemberStage::Exporting);
+        let exporting = spec(term, GroupPhase::Paired, MemberStage::Exporting);
         rig.send(order(exporting)).await;
     }
     for is_finished in [false, true] {
@@ -274,7 +274,7 @@ async fn a_copy_that_cannot_be_observed_keeps_the_report_of_its_last_term() {
     let rig = Rig::serving().await;
     let before = rig.report();
     rig.host.state().failing = "observe";
-    let log = rig.send(in_phase(3, MirrorPhase::Fencing)).await;
+    let log = rig.send(in_phase(3, GroupPhase::Fencing)).await;
     assert_eq!(log, ["revoke", "store 3"]);
     let error = "it cannot be observed".to_owned();
     assert_eq!(rig.report(), CopyReport { error, ..before });
@@ -323,7 +323,7 @@ async fn an_incomplete_guard_is_finished_or_released() {
 #[tokio::test(start_paused = true)]
 async fn an_obsolete_copy_is_removed_with_its_report() {
     let rig = Rig::serving().await;
-    let mut obsolete = in_phase(3, MirrorPhase::Deleting);
+    let mut obsolete = in_phase(3, GroupPhase::Deleting);
     obsolete.is_obsolete = true;
     let incomplete = [("db".to_owned(), VolumeFacts::default())];
     rig.host.state().facts.volumes = incomplete.into();

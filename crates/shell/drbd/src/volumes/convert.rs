@@ -1,11 +1,11 @@
-//! Copies a volume into a mirror and out of it. Neither direction changes the source.
+//! Copies a volume into a replication group and out of it. Neither direction changes the source.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
 
-use mirror_volume::{DATA, MARKER, MirrorVolume};
+use replicated_volume::{DATA, MARKER, ReplicatedVolume};
 
-use super::{MirrorVolumes, find, home_of, link, marked, read_marker, remove_link, set_immutable};
+use super::{GroupVolumes, find, home_of, link, marked, read_marker, remove_link, set_immutable};
 use crate::file_system;
 use crate::files::{self, Context, Result, blocking};
 
@@ -15,44 +15,44 @@ const SEEDED: &str = "swarmd-seeded";
 /// The file in [`export_dir`] that says that the copy was finished.
 const COMPLETE: &str = "complete";
 
-pub(super) fn export_dir(volume: &MirrorVolume) -> PathBuf {
+pub(super) fn export_dir(volume: &ReplicatedVolume) -> PathBuf {
     volume.home.join("swarmd-export")
 }
 
-impl MirrorVolumes<'_> {
-    /// Returns the directory of a volume in the mirror, and never one below an empty mount point.
-    fn mirror_home(&self, name: &str) -> Result<PathBuf> {
+impl GroupVolumes<'_> {
+    /// Returns the directory of a volume in the group, and never one below an empty mount point.
+    fn group_home(&self, name: &str) -> Result<PathBuf> {
         if self.file_system.is_mounted() {
-            Ok(self.dirs.mirror_home(name))
+            Ok(self.dirs.group_home(name))
         } else {
-            Err("the mirror is not mounted".to_owned())
+            Err("the replication group is not mounted".to_owned())
         }
     }
 
     pub(crate) async fn import(&self, name: &str) -> Result<()> {
         let programs = self.programs;
-        let mirror_home = self.mirror_home(name)?;
-        let data = mirror_home.join(DATA);
+        let group_home = self.group_home(name)?;
+        let data = group_home.join(DATA);
 
         let local = self.engine()?.inspect(name).await.map_err(|error| error.to_string())?;
         let home = local.map(home_of).transpose()?;
         if let Some(home) = &home {
             if read_marker(home)?.is_some() {
-                return Err(format!("volume {name:?} still belongs to another mirror"));
+                return Err(format!("volume {name:?} still belongs to another replication group"));
             }
             self.require_unwritten(name).await?;
         }
 
         // Discard an earlier attempt. Without a local volume, the new one begins empty.
-        programs.remove(&mirror_home).await?;
+        programs.remove(&group_home).await?;
         let Some(home) = home else {
             programs.run("mkdir", &[&"-p", &"-m755", &data]).await?;
             return programs.sync(&data).await;
         };
 
         if files::exists(&home.join(SEEDED))? {
-            programs.run("mkdir", &[&"-p", &mirror_home]).await?;
-            programs.run("touch", &[&mirror_home.join(SEEDED)]).await?;
+            programs.run("mkdir", &[&"-p", &group_home]).await?;
+            programs.run("touch", &[&group_home.join(SEEDED)]).await?;
         }
         let hint = format!("raise the replicated size of volume {name}");
         programs.copy(&home.join(DATA), &data, &hint).await?;
@@ -64,7 +64,7 @@ impl MirrorVolumes<'_> {
     pub(crate) async fn export(&self, name: &str) -> Result<()> {
         let volume =
             find(self.dirs, name)?.ok_or_else(|| format!("volume {name:?} is not guarded"))?;
-        let from = self.mirror_home(name)?.join(DATA);
+        let from = self.group_home(name)?.join(DATA);
         let dir = export_dir(&volume);
 
         self.require_unwritten(name).await?;
@@ -119,7 +119,7 @@ impl MirrorVolumes<'_> {
     }
 
     pub(crate) async fn delete(&self, name: &str) -> Result<()> {
-        self.programs.remove(&self.mirror_home(name)?).await?;
+        self.programs.remove(&self.group_home(name)?).await?;
         self.programs.sync(&self.file_system.mount_point).await
     }
 }

@@ -43,8 +43,8 @@ impl Rig {
         Some(rig)
     }
 
-    fn volumes(&self) -> MirrorVolumes<'_> {
-        MirrorVolumes {
+    fn volumes(&self) -> GroupVolumes<'_> {
+        GroupVolumes {
             dirs: &self.dirs,
             file_system: FileSystem {
                 device: self.device.clone(),
@@ -160,7 +160,7 @@ fn check_unusual_files(dir: &Path) {
 }
 
 #[tokio::test]
-async fn a_volume_keeps_everything_on_its_way_into_a_mirror_and_back() {
+async fn a_volume_keeps_everything_on_its_way_into_a_replication_group_and_back() {
     let Some(rig) = Rig::new().await else { return };
     let volumes = rig.volumes();
     rig.add("db", "local");
@@ -184,7 +184,7 @@ async fn a_volume_keeps_everything_on_its_way_into_a_mirror_and_back() {
 
     // A second conversion must not overwrite what the first has set aside.
     volumes.file_system.mount(&rig.programs).await.unwrap();
-    assert!(!rig.dirs.mirror_home("db").exists());
+    assert!(!rig.dirs.group_home("db").exists());
     rig.serve().await;
     assert_eq!(rig.rows(&rig.spare()), "local");
     assert_eq!(rig.rows(&format!("{}-2", rig.spare())), "replicated");
@@ -195,7 +195,7 @@ async fn a_new_volume_is_like_the_engines_and_cannot_be_written_unless_it_is_bou
     let Some(rig) = Rig::new().await else { return };
     let (volumes, data) = (rig.volumes(), rig.data("db"));
     volumes.guard("db").await.unwrap();
-    assert!(volumes.bind("db").await.is_err(), "the mirror has no data");
+    assert!(volumes.bind("db").await.is_err(), "the replication group has no data");
     volumes.unguard("db").await.unwrap();
     assert!(!data.exists() && rig.state().is_none());
 
@@ -217,10 +217,10 @@ async fn a_replaced_directory_is_not_bound_until_it_is_bound_anew() {
     rig.serve().await;
     let volume = read_marker(rig.data("db").parent().unwrap());
     let volume = volume.unwrap().unwrap();
-    let new = volume.mirror_home.join("new");
+    let new = volume.group_home.join("new");
     fs::create_dir(&new).unwrap();
     fs::write(new.join("rows"), "seeded").unwrap();
-    fs::rename(&new, volume.mirror_data()).unwrap();
+    fs::rename(&new, volume.group_data()).unwrap();
     assert!(!volume.is_bound() && rig.state() == Some((true, false)));
     rig.volumes().bind("db").await.unwrap();
     assert!(volume.is_bound() && rig.rows("db") == "seeded");
@@ -265,10 +265,10 @@ async fn an_unfinished_export_is_never_installed() {
 }
 
 #[tokio::test]
-async fn the_volume_of_another_mirror_is_taken_only_once_that_is_gone() {
+async fn the_volume_of_another_replication_group_is_taken_only_once_that_is_gone() {
     let Some(rig) = Rig::new().await else { return };
     let other = CopyDirs {
-        id: types::id::MirrorId::MIN,
+        id: types::id::ReplicationGroupId::MIN,
         storage: rig.dirs.storage.with_file_name("other"),
         run: rig.dirs.run.with_file_name("other"),
     };
@@ -277,7 +277,7 @@ async fn the_volume_of_another_mirror_is_taken_only_once_that_is_gone() {
     earlier.guard("db").await.unwrap();
     let volumes = rig.volumes();
     for refused in [volumes.import("db").await, volumes.guard("db").await] {
-        assert!(refused.unwrap_err().ends_with("another mirror"));
+        assert!(refused.unwrap_err().ends_with("another replication group"));
     }
     fs::remove_dir_all(&other.storage).unwrap();
     volumes.guard("db").await.unwrap();

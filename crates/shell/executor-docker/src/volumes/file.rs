@@ -49,9 +49,9 @@ pub(crate) async fn mounts(
             .await
             .map_err(|error| engine.operation_error("cannot inspect the volume", &error))?;
 
-        // A hard link cannot lead out of a mirror.
-        let data = match super::gate::mirrored(engine, &found) {
-            Some(volume) => volume.mirror_data(),
+        // A hard link cannot lead out of a replication group.
+        let data = match super::gate::replicated(engine, &found) {
+            Some(volume) => volume.group_data(),
             None => found.mountpoint.into(),
         };
         let linked = tokio::task::spawn_blocking(move || link(&data, task)).await;

@@ -3,16 +3,16 @@
 //! Otherwise the engine would give the container an empty directory, or create an unreplicated
 //! volume.
 //!
-//! A replicated volume's data is in a *mirror*, a file system that two nodes keep in sync. The
-//! engine's volume is *guarded* once it is marked as belonging to a mirror, and *bound* while the
-//! mirror's data is mounted on it.
+//! A replicated volume's data is in a *replication group*, a file system that two nodes keep in
+//! sync. The engine's volume is *guarded* once it is marked as belonging to a replication group,
+//! and *bound* while the replication group's data is mounted on it.
 
 use std::path::Path;
 use std::time::Duration;
 
 use bollard::models::Volume;
 use executor::ExecError;
-use mirror_volume::MirrorVolume;
+use replicated_volume::ReplicatedVolume;
 use tokio::time::{Instant, sleep};
 use types::container::{Mount, MountKind};
 
@@ -26,17 +26,17 @@ const POLL_PERIOD: Duration = Duration::from_millis(100);
 
 /// The replicated volumes of a task, by name.
 #[derive(Debug, Default)]
-pub(crate) struct Gate(Vec<(String, MirrorVolume)>);
+pub(crate) struct Gate(Vec<(String, ReplicatedVolume)>);
 
-/// Returns a volume's place in a mirror, if it is guarded. A daemon that cannot read the engine's
-/// directories does not replicate.
-pub(crate) fn mirrored(engine: &Engine, volume: &Volume) -> Option<MirrorVolume> {
+/// Returns a volume's place in a replication group, if it is guarded. A daemon that cannot read the
+/// engine's directories does not replicate.
+pub(crate) fn replicated(engine: &Engine, volume: &Volume) -> Option<ReplicatedVolume> {
     if !engine.address.is_local() || volume.driver != LOCAL_DRIVER {
         return None;
     }
 
     let home = Path::new(&volume.mountpoint).parent()?;
-    MirrorVolume::at(home).ok().flatten()
+    ReplicatedVolume::at(home).ok().flatten()
 }
 
 fn closed(name: &str) -> ExecError {
@@ -56,7 +56,7 @@ impl Gate {
         let mut gate = Self::default();
         for mount in mounts.iter().filter(is_named) {
             let found = match engine.docker().inspect_volume(&mount.source).await {
-                Ok(found) => mirrored(engine, &found),
+                Ok(found) => replicated(engine, &found),
                 Err(error) if is_not_found(&error) => None,
                 Err(error) => return Err(engine.query_error("cannot inspect the volume", &error)),
             };

@@ -150,9 +150,10 @@ async fn create(
     let volume =
         created.map_err(|error| engine.operation_error("cannot create the volume", &error))?;
 
-    // A replicated volume is created without labels, and its record of seeding is in the mirror.
-    if let Some(mirrored) = gate::mirrored(engine, &volume) {
-        return Ok(Some(mirrored.mirror_data()));
+    // A replicated volume is created without labels, and its record of seeding is in the
+    // replication group.
+    if let Some(replicated) = gate::replicated(engine, &volume) {
+        return Ok(Some(replicated.group_data()));
     }
 
     let label = match content {
@@ -182,7 +183,7 @@ async fn require_seeded(engine: &Engine, mount: &Mount) -> Result<(), ExecError>
     let Some(dir) = directory(engine, &volume, PARTS_LABEL) else {
         return Ok(());
     };
-    if gate::mirrored(engine, &volume).is_none() && unpack::is_unfinished(dir) {
+    if gate::replicated(engine, &volume).is_none() && unpack::is_unfinished(dir) {
         Err(ExecError::retry(format!(
             "volume {name:?} has not received its initial content; hint: remove the volume, and \
              deploy the project again"

@@ -1,14 +1,15 @@
-//! Replicated volumes, with a tmpfs in place of the mirror and the test in place of the driver.
+//! Replicated volumes, with a tmpfs in place of the replication group and the test in place of the
+//! driver.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 
 use executor::{ExecError, Executor, TaskRun};
-use mirror_volume::{MARKER, MirrorVolume};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use replicated_volume::{MARKER, ReplicatedVolume};
 use types::container::{Mount, MountKind, VolumeOptions};
-use types::mirror::REPLICATED_LABEL;
+use types::replication::REPLICATED_LABEL;
 use types::seed::OWNER_LABEL;
 
 use crate::support::{TestNode, TestVolume, docker, require_engine, shell};
@@ -64,26 +65,26 @@ async fn a_task_uses_a_replicated_volume_only_while_it_is_bound() {
 
     docker(&["volume", "create", name]).unwrap();
     let data = docker(&["volume", "inspect", "-f", "{{.Mountpoint}}", name]).unwrap();
-    let mirrored = MirrorVolume {
+    let replicated = ReplicatedVolume {
         home: Path::new(&data).parent().unwrap().to_owned(),
-        mirror_home: dir.path().join("db"),
+        group_home: dir.path().join("db"),
     };
-    let _mirror = Mounted::new(Path::new("tmpfs"), dir.path(), MsFlags::empty());
-    let in_mirror = mirrored.mirror_data();
-    fs::create_dir_all(&in_mirror).unwrap();
-    symlink(&mirrored.mirror_home, mirrored.home.join(MARKER)).unwrap();
-    let bind = || Mounted::new(&in_mirror, &mirrored.data(), MsFlags::MS_BIND);
+    let _replication = Mounted::new(Path::new("tmpfs"), dir.path(), MsFlags::empty());
+    let in_group = replicated.group_data();
+    fs::create_dir_all(&in_group).unwrap();
+    symlink(&replicated.group_home, replicated.home.join(MARKER)).unwrap();
+    let bind = || Mounted::new(&in_group, &replicated.data(), MsFlags::MS_BIND);
 
     // A mount that says nothing about replication waits too, and gets its owner.
     let silent = writing(&node, name, &[(OWNER_LABEL, "70:71:700")]);
     let bound = bind();
     within(executor.prepare(&silent)).await.unwrap();
-    assert_eq!(in_mirror.metadata().unwrap().uid(), 70);
+    assert_eq!(in_group.metadata().unwrap().uid(), 70);
     drop(bound);
     assert_waits(&within(executor.start(&silent)).await.unwrap_err());
 
     let _bound = bind();
     within(executor.start(&silent)).await.unwrap();
     within(executor.wait(silent.id())).await.unwrap();
-    assert_eq!(fs::read_to_string(in_mirror.join("rows")).unwrap(), "new\n");
+    assert_eq!(fs::read_to_string(in_group.join("rows")).unwrap(), "new\n");
 }

@@ -61,10 +61,10 @@ impl Doctor {
         let executor = self.config.executor.as_ref();
         let dir = &self.config.state_dir;
         let cluster = self.credentials.identity().cluster_id;
-        let mirrors = crate::volumes::mirrors::facts(&self.config, cluster);
+        let replication = crate::volumes::replication::facts(&self.config, cluster);
         let paths =
             async { tokio::join!(self.probe_data_path(&request), self.probe_encrypted_paths()) };
-        let (described, engine, state_disk, sync, paths, managers, silent, mirrors) = tokio::join!(
+        let (described, engine, state_disk, sync, paths, managers, silent, replication) = tokio::join!(
             self.describe(),
             Box::pin(engine::facts(executor)),
             machine::file_system(dir),
@@ -72,7 +72,7 @@ impl Doctor {
             Box::pin(paths),
             managers::probe(&request.manager_addrs),
             silent_proxies(&request.proxy_addrs),
-            timeout(MEASUREMENT_TIME_MAX, Box::pin(mirrors)),
+            timeout(MEASUREMENT_TIME_MAX, Box::pin(replication)),
         );
         let ((kernel, peers), encrypted_peers) = paths;
 
@@ -103,7 +103,7 @@ impl Doctor {
             encrypted_peers,
             advertised_ip: self.advertised.map(|ip| ip.to_string()).unwrap_or_default(),
             silent_proxy_addrs: silent,
-            replication: mirrors.ok(),
+            replication: replication.ok(),
         }
     }
 

@@ -1,6 +1,6 @@
 //! The states of a device, and the rules that the kernel applies to every change (`drbd_state.c`).
 
-use types::mirror::{Device, DiskState, LinkState};
+use types::replication::{Device, DiskState, LinkState};
 
 /// The state of a disk. The rules depend on the order, which is the kernel's.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]

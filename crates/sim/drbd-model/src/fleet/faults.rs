@@ -1,7 +1,7 @@
 //! The faults of machines, disks and links.
 
 use types::NodeId;
-use types::id::MirrorId;
+use types::id::ReplicationGroupId;
 
 use super::Fleet;
 use crate::drbd::{Block, Drbd};
@@ -49,10 +49,10 @@ impl Fleet {
 
     /// Runs a plain `drbdsetup disconnect` on a standby that is in sync, as an administrator or a
     /// shutdown script might. Returns whether it was.
-    pub fn disconnect_politely(&mut self, node: NodeId, mirror: MirrorId) -> bool {
-        let peer = self.drbd(node, mirror).and_then(Drbd::peer);
+    pub fn disconnect_politely(&mut self, node: NodeId, group: ReplicationGroupId) -> bool {
+        let peer = self.drbd(node, group).and_then(Drbd::peer);
         peer.is_some_and(|peer| self.is_open(node, peer))
-            && (self.pair(node, mirror)).is_some_and(|(a, b)| a.disconnect_politely(b).is_ok())
+            && (self.pair(node, group)).is_some_and(|(a, b)| a.disconnect_politely(b).is_ok())
     }
 
     /// Changes an unused block of a node's copies without an error. Only a comparison finds that.
@@ -63,11 +63,12 @@ impl Fleet {
         }
     }
 
-    /// Deletes all copies of a mirror, and the empty volumes that they guard, as an operator would.
-    pub fn delete_copies(&mut self, mirror: MirrorId) {
+    /// Deletes all copies of a replication group, and the empty volumes that they guard, as an
+    /// operator would.
+    pub fn delete_copies(&mut self, group: ReplicationGroupId) {
         for machine in self.machines.values_mut() {
-            machine.has_news |= machine.replicas.remove(&mirror).is_some();
-            (machine.engine.volumes).retain(|_, volume| volume.guard != Some(mirror));
+            machine.has_news |= machine.replicas.remove(&group).is_some();
+            (machine.engine.volumes).retain(|_, volume| volume.guard != Some(group));
         }
     }
 

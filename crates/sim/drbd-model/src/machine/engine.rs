@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::id::MirrorId;
+use types::id::ReplicationGroupId;
 use types::{NodeId, TaskId};
 
 use super::Shared;
@@ -15,8 +15,8 @@ pub(super) const WRITE_PERIOD: u64 = 3;
 #[derive(Debug, Default)]
 pub(crate) struct LocalVolume {
     pub(crate) writes: BTreeSet<u64>,
-    /// The mirror on whose behalf it is closed to tasks.
-    pub(crate) guard: Option<MirrorId>,
+    /// The replication group on whose behalf it is closed to tasks.
+    pub(crate) guard: Option<ReplicationGroupId>,
     pub(super) is_bound: bool,
     /// Whether its users were killed since it was bound.
     pub(super) is_closed: bool,
@@ -28,7 +28,7 @@ pub(super) enum Target {
     Local,
     /// A local directory that has been set aside or removed.
     Orphaned,
-    Mirror(MirrorId),
+    ReplicationGroup(ReplicationGroupId),
 }
 
 /// A process of a container, which writes to one volume.
@@ -49,7 +49,7 @@ pub(crate) struct Engine {
     pub(crate) killed: Vec<TaskId>,
 }
 
-/// Returns the number of a volume's directory in a mirror. 0 is the file system's own.
+/// Returns the number of a volume's directory in a group. 0 is the file system's own.
 pub(crate) fn directory(volume: &str) -> u64 {
     (volume.bytes()).fold(1, |hash: u64, byte| hash.wrapping_mul(257) ^ u64::from(byte))
 }
@@ -76,7 +76,7 @@ impl Engine {
         self.writers.push(Writer {
             task,
             volume: name.to_owned(),
-            target: volume.guard.map_or(Target::Local, Target::Mirror),
+            target: volume.guard.map_or(Target::Local, Target::ReplicationGroup),
             pending: Vec::new(),
             has_acknowledged: false,
         });
@@ -86,19 +86,22 @@ impl Engine {
         self.writers.retain(|writer| writer.task != task);
     }
 
-    pub(super) fn users(&self, mirror: MirrorId) -> impl Iterator<Item = &Writer> {
-        (self.writers.iter()).filter(move |writer| writer.target == Target::Mirror(mirror))
+    pub(super) fn users(&self, group: ReplicationGroupId) -> impl Iterator<Item = &Writer> {
+        (self.writers.iter()).filter(move |writer| writer.target == Target::ReplicationGroup(group))
     }
 
-    pub(super) fn kill_users(&mut self, mirror: MirrorId) {
-        let tasks: BTreeSet<_> = self.users(mirror).map(|writer| writer.task).collect();
+    pub(super) fn kill_users(&mut self, group: ReplicationGroupId) {
+        let tasks: BTreeSet<_> = self.users(group).map(|writer| writer.task).collect();
         self.writers.retain(|writer| !tasks.contains(&writer.task));
         self.killed.extend(tasks);
-        self.guarded(mirror).for_each(|v| v.is_closed = v.is_bound);
+        self.guarded(group).for_each(|v| v.is_closed = v.is_bound);
     }
 
-    pub(super) fn guarded(&mut self, mirror: MirrorId) -> impl Iterator<Item = &mut LocalVolume> {
-        (self.volumes.values_mut()).filter(move |volume| volume.guard == Some(mirror))
+    pub(super) fn guarded(
+        &mut self,
+        group: ReplicationGroupId,
+    ) -> impl Iterator<Item = &mut LocalVolume> {
+        (self.volumes.values_mut()).filter(move |volume| volume.guard == Some(group))
     }
 
     /// Replaces the directory of a volume. Containers that run keep the old one.
@@ -120,7 +123,9 @@ impl Engine {
     /// Lets the tasks write to the volumes that are not replicated.
     pub(crate) fn write_locally(&mut self, node: NodeId, shared: &mut Shared) {
         for writer in &mut self.writers {
-            if matches!(writer.target, Target::Mirror(_)) || !shared.dice.one_in(WRITE_PERIOD) {
+            if matches!(writer.target, Target::ReplicationGroup(_))
+                || !shared.dice.one_in(WRITE_PERIOD)
+            {
                 continue;
             }
             let (number, is_local) = (shared.number(), writer.target == Target::Local);

@@ -1,4 +1,4 @@
-//! A machine: its daemon, its copies of mirrors, and its container engine.
+//! A machine: its daemon, its copies of replication groups, and its container engine.
 
 mod control;
 mod engine;
@@ -7,8 +7,8 @@ mod work;
 
 use std::collections::BTreeMap;
 
-use types::id::MirrorId;
-use types::mirror::{NodeReport, Order};
+use types::id::ReplicationGroupId;
+use types::replication::{NodeReport, Order};
 use types::{Entropy, NodeId};
 
 pub(crate) use self::engine::{Engine, directory};
@@ -48,7 +48,7 @@ pub(crate) struct Machine {
     pub(crate) has_daemon: bool,
     /// Whether the report may have changed since it was last taken.
     pub(crate) has_news: bool,
-    pub(crate) replicas: BTreeMap<MirrorId, Replica>,
+    pub(crate) replicas: BTreeMap<ReplicationGroupId, Replica>,
     pub(crate) engine: Engine,
     orders: Vec<Order>,
 }
@@ -114,7 +114,7 @@ impl Machine {
     }
 
     /// Lets the tasks and the daemon work on one copy.
-    pub(crate) fn run(&mut self, id: MirrorId, peer: &Peer, shared: &mut Shared) {
+    pub(crate) fn run(&mut self, id: ReplicationGroupId, peer: &Peer, shared: &mut Shared) {
         let taken: Vec<_> = self.replicas.values().filter_map(Replica::index).collect();
         let Some(replica) = self.replicas.get_mut(&id) else {
             return;

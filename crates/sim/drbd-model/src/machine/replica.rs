@@ -1,11 +1,11 @@
-//! One copy of a mirror on a machine, and the loop of the daemon that keeps the rules of
-//! `mirror-lifecycle` for it.
+//! One copy of a replication group on a machine, and the loop of the daemon that keeps the rules of
+//! `replication-lifecycle` for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mirror_lifecycle::{Admission, Control, Observed, Record, TermProgress};
-use types::id::MirrorId;
-use types::mirror::{CopyReport, DiskState, LinkState, MirrorPhase, MirrorSpec, Order};
+use replication_lifecycle::{Admission, Control, Observed, Record, TermProgress};
+use types::id::ReplicationGroupId;
+use types::replication::{CopyReport, DiskState, GroupPhase, GroupSpec, LinkState, Order};
 use types::{Entropy, NodeId};
 
 use super::engine::{Target, WRITE_PERIOD};
@@ -44,23 +44,27 @@ pub(super) struct Daemon {
 #[derive(Debug)]
 pub(crate) struct Replica {
     pub(super) node: NodeId,
-    pub(super) id: MirrorId,
+    pub(super) id: ReplicationGroupId,
     pub(crate) drbd: Drbd,
-    pub(crate) spec: Option<MirrorSpec>,
+    pub(crate) spec: Option<GroupSpec>,
     pub(super) record: Record,
     /// The directories that `Export` has written.
     pub(super) exported: BTreeMap<String, BTreeSet<u64>>,
     pub(super) is_mounted: bool,
     /// Whether the mounted file system fails all I/O.
     pub(super) is_shut_down: bool,
-    /// Whether another mirror has the device number.
+    /// Whether another group has the device number.
     pub(super) is_index_taken: bool,
     pub(super) is_gone: bool,
     pub(super) daemon: Daemon,
 }
 
 impl Replica {
-    pub(super) fn new((node, id): (NodeId, MirrorId), seed: u64, bug: Option<Bug>) -> Self {
+    pub(super) fn new(
+        (node, id): (NodeId, ReplicationGroupId),
+        seed: u64,
+        bug: Option<Bug>,
+    ) -> Self {
         let mut drbd = Drbd::new(seed);
         drbd.freezes_without_data = bug != Some(Bug::ThawWithoutData);
         Self {
@@ -114,7 +118,7 @@ impl Replica {
         shared: &mut Shared,
     ) {
         for writer in &mut engine.writers {
-            if writer.target == Target::Mirror(self.id)
+            if writer.target == Target::ReplicationGroup(self.id)
                 && writer.pending.len() < PENDING_MAX
                 && !self.is_shut_down
                 && shared.dice.one_in(WRITE_PERIOD)
@@ -183,7 +187,7 @@ impl Replica {
             device.disk = DiskState::UpToDate;
         }
         let error = self.daemon.error.clone();
-        Some(mirror_lifecycle::report(spec, &seen, error))
+        Some(replication_lifecycle::report(spec, &seen, error))
     }
 
     /// Runs the daemon for one tick. Returns whether its report may have changed.
@@ -224,7 +228,7 @@ impl Replica {
         let Some(order) = order else {
             return;
         };
-        match mirror_lifecycle::admit(self.spec.as_ref(), order, self.node) {
+        match replication_lifecycle::admit(self.spec.as_ref(), order, self.node) {
             Admission::Ignore => return,
             Admission::Known => {}
             Admission::Store { grants_resync } => {
@@ -255,18 +259,18 @@ impl Replica {
             return self.daemon.job.is_some();
         };
         let mut seen = self.observe(engine);
-        self.is_gone = mirror_lifecycle::is_gone(order, &seen);
-        let work = mirror_lifecycle::work(order, self.node, &seen);
-        let is_standby = order.spec.phase == MirrorPhase::Paired && order.spec.primary != self.node;
+        self.is_gone = replication_lifecycle::is_gone(order, &seen);
+        let work = replication_lifecycle::work(order, self.node, &seen);
+        let is_standby = order.spec.phase == GroupPhase::Paired && order.spec.primary != self.node;
         let is_stale = is_standby && seen.device.is_some_and(|d| d.disk == DiskState::Consistent);
         seen.has_resync_permit |= is_stale && shared.bug == Some(Bug::ConnectStale);
-        let mut control = mirror_lifecycle::control(order, self.node, &seen);
+        let mut control = replication_lifecycle::control(order, self.node, &seen);
         let has_link = seen.device.is_some_and(|d| d.link != LinkState::StandAlone);
         if has_link && self.drbd.peer() != order.spec.peer_of(self.node) {
             control = Some(Control::Disconnect);
         }
         if shared.bug == Some(Bug::PromoteOutdated)
-            && (order.spec.phase, order.spec.primary) == (MirrorPhase::Alone, self.node)
+            && (order.spec.phase, order.spec.primary) == (GroupPhase::Alone, self.node)
             && seen.device.is_some_and(|d| d.disk == DiskState::Outdated)
         {
             control = control.or(Some(Control::Promote { is_forced: true }));
@@ -289,8 +293,8 @@ impl Replica {
     }
 }
 
-fn work_ticks_max(work: &mirror_lifecycle::Work) -> u64 {
-    use mirror_lifecycle::Work::{Allocate, Export, Import};
+fn work_ticks_max(work: &replication_lifecycle::Work) -> u64 {
+    use replication_lifecycle::Work::{Allocate, Export, Import};
     match work {
         Import(_) | Export(_) => 40,
         Allocate => 8,

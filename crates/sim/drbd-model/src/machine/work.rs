@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use mirror_lifecycle::{Record, Work};
+use replication_lifecycle::{Record, Work};
 
 use super::engine::LocalVolume;
 use super::replica::RETRY_TICKS;
@@ -100,7 +100,7 @@ impl Replica {
         }
     }
 
-    /// Lets a step that needs no I/O on the mirror have its effect, without its record.
+    /// Lets a step that needs no I/O on the replication group have its effect, without its record.
     pub(super) fn interrupt(&mut self, job: Job, engine: &mut Engine) {
         let is_local = matches!(
             job.work,
@@ -112,7 +112,7 @@ impl Replica {
         }
     }
 
-    /// Returns what a step writes to the mirror, if it uses the file system.
+    /// Returns what a step writes to the group, if it uses the file system.
     fn changes(
         &self,
         job: &Job,
@@ -181,8 +181,8 @@ impl Replica {
 
     fn replace_volume(&mut self, work: &Work, name: &str, engine: &mut Engine) -> Result {
         let guard = engine.volumes.get(name).and_then(|volume| volume.guard);
-        if guard.is_some_and(|mirror| mirror != self.id) {
-            return Err("another mirror guards the volume");
+        if guard.is_some_and(|group| group != self.id) {
+            return Err("another replication group guards the volume");
         }
         if engine.users(self.id).any(|writer| writer.volume == name) {
             return Err("in use");

@@ -1,7 +1,7 @@
 //! Each behavior of DRBD that can lose a write, staged with and without the defense against it.
 
 use drbd_model::{Bug, Violation};
-use types::mirror::{MirrorPhase, Replication, SIZE_MIN};
+use types::replication::{GroupPhase, Replication, SIZE_MIN};
 use types::{Availability, TaskId};
 
 use crate::operator::VOLUMES;
@@ -12,7 +12,7 @@ type Verdict = Result<(), Violation>;
 /// Some cases depend on the timing within a tick, so each has a few attempts.
 const SEEDS: u64 = 4;
 
-/// A cluster whose task writes to a paired mirror, and the indexes of its two nodes.
+/// A cluster whose task writes to a paired replication group, and the indexes of its two nodes.
 struct Pair {
     world: World,
     primary: usize,
@@ -34,7 +34,7 @@ impl Pair {
 
     fn of(mut world: World) -> Self {
         assert_eq!(world.settle("it is paired", World::is_healthy), Ok(()));
-        let spec = &world.mirror().expect("it is paired").spec;
+        let spec = &world.replication_group().expect("it is paired").spec;
         let index =
             |node| world.hosts.iter().position(|h| Some(h.id) == node).expect("it is a host");
         Self { primary: index(Some(spec.primary)), standby: index(spec.standby), world }
@@ -89,8 +89,9 @@ fn keeps_tasks_off_a_standby_that_disconnected_without_force() {
     check(Bug::PromoteOutdated, |pair| {
         pair.silence_primary();
         let world = &mut pair.world;
-        let (standby, mirror) = (world.hosts[pair.standby].id, world.mirror().unwrap().id);
-        assert!(world.fleet.disconnect_politely(standby, mirror));
+        let (standby, group) =
+            (world.hosts[pair.standby].id, world.replication_group().unwrap().id);
+        assert!(world.fleet.disconnect_politely(standby, group));
         assert!(world.is_serving(5)?, "the primary needs no permit");
         pair.lose_primary_without_failover()
     });
@@ -189,7 +190,7 @@ fn overwrites_the_former_primary_after_a_forced_promotion() {
 }
 
 #[test]
-fn creates_no_empty_mirror_while_the_nodes_of_a_forgotten_one_are_away() {
+fn creates_no_empty_replication_group_while_the_nodes_of_a_forgotten_one_are_away() {
     let mut worlds = (0..).map(|seed| replicating(seed, None));
     let mut world = worlds.find(|world| world.hosts.len() == 4).unwrap();
     // All nodes report before one of them can take a copy.
@@ -207,7 +208,7 @@ fn creates_no_empty_mirror_while_the_nodes_of_a_forgotten_one_are_away() {
     pair.world.restore(backup);
     assert_eq!(pair.world.is_serving(60), Ok(false));
     assert_eq!(pair.heal(), Ok(()));
-    assert!(pair.world.marks.contains("a mirror is adopted"));
+    assert!(pair.world.marks.contains("a replication group is adopted"));
 }
 
 #[test]
@@ -217,9 +218,9 @@ fn gives_up_a_switchover_while_another_program_uses_the_volume() {
     let volumes = [VOLUMES[0].to_owned()];
     assert!(pair.world.fleet.start(primary, TaskId::MAX, &volumes));
     assert!(pair.world.promote(standby, false));
-    for (secs, phase) in [(20, MirrorPhase::Switching), (30, MirrorPhase::Paired)] {
+    for (secs, phase) in [(20, GroupPhase::Switching), (30, GroupPhase::Paired)] {
         pair.pass(secs).unwrap();
-        let spec = &pair.world.mirror().unwrap().spec;
+        let spec = &pair.world.replication_group().unwrap().spec;
         assert_eq!((spec.phase, spec.primary), (phase, primary));
     }
 }
@@ -232,7 +233,7 @@ fn reports_one_copy_while_a_paused_standby_cannot_relieve_a_primary_without_a_di
     pair.world.fleet.detach(primary);
     pair.pass(10).unwrap();
     assert!(pair.world.is_serving(5).unwrap());
-    let status = mirrors::status(pair.world.state(), &pair.world.mirror().unwrap());
+    let status = replication::status(pair.world.state(), &pair.world.replication_group().unwrap());
     assert_eq!((status.state.name(), status.can_fail_over), ("degraded", false));
     let cause = status.problem.unwrap().cause;
     assert!(cause.contains("has failed"), "{cause}");

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use drbd_model::Violation;
-use types::mirror::{MemberStage, MirrorPhase, Replication, SIZE_MIN};
+use types::replication::{GroupPhase, MemberStage, Replication, SIZE_MIN};
 
 use crate::hosts;
 use crate::world::{TICKS_PER_SEC, World};
@@ -31,14 +31,14 @@ impl World {
             let size = Some(Replication::Size(SIZE_MIN));
             all.values_mut().for_each(|wish| *wish = size.max(*wish));
         });
-        self.settle("the mirror is paired", Self::is_healthy)?;
+        self.settle("the replication group is paired", Self::is_healthy)?;
         self.verify();
         self.settle("the comparison ends", Self::is_healthy)?;
         self.audit()
     }
 
     /// Does the one thing that needs an operator. A restored cluster cannot tell the last copy of a
-    /// mirror that was deleted from the last copy of one whose other disk was lost.
+    /// replication group that was deleted from the last copy of one whose other disk was lost.
     fn delete_leftovers(&mut self) -> Result<(), Violation> {
         if self.state().recoveries() == 0 || self.emptied.is_empty() {
             return Ok(());
@@ -46,7 +46,9 @@ impl World {
         self.wait(20 * TICKS_PER_SEC, |_| false)?;
         let state = &self.cluster.state;
         for id in &self.emptied {
-            if (state.mirrors().get(*id)).is_none_or(|mirror| mirror.epoch != state.epoch()) {
+            if (state.replication_groups().get(*id))
+                .is_none_or(|group| group.epoch != state.epoch())
+            {
                 self.fleet.delete_copies(*id);
             }
         }
@@ -55,11 +57,11 @@ impl World {
 
     /// Checks that the loss of either node costs no write, and that another node replaces it.
     pub(crate) fn lose_a_node(&mut self) -> Result<(), Violation> {
-        let spec = self.mirror().map(|mirror| mirror.spec.clone());
+        let spec = self.replication_group().map(|group| group.spec.clone());
         let members = spec.iter().flat_map(|s| s.standby.into_iter().chain([s.primary]));
         let lost = self.dice.pick(&members.collect::<Vec<_>>());
         let at = self.hosts.iter().position(|h| Some(h.id) == lost);
-        let at = at.ok_or_else(|| self.stuck("a mirror exists"))?;
+        let at = at.ok_or_else(|| self.stuck("a replication group exists"))?;
         self.show(|| format!("n{at} is lost"));
         self.cut_power(at, u64::MAX);
         self.wait(2 * TICKS_PER_SEC, |_| false)?;
@@ -113,24 +115,24 @@ impl World {
     }
 
     fn is_local(&self) -> bool {
-        (self.wishes().keys()).all(|volume| self.state().mirror_of(volume).is_none())
+        (self.wishes().keys()).all(|volume| self.state().replication_group_of(volume).is_none())
     }
 
     pub(crate) fn is_healthy(&self) -> bool {
-        let (state, Some(mirror)) = (self.state(), self.mirror()) else {
+        let (state, Some(group)) = (self.state(), self.replication_group()) else {
             return false;
         };
-        let spec = &mirror.spec;
+        let spec = &group.spec;
         let is_active =
             |name| (spec.volumes.get(name)).is_some_and(|m| m.stage == MemberStage::Active);
         let is_in_sync = |node| {
-            let copy = state.mirror_copy(mirror.id, node);
+            let copy = state.replicated_copy(group.id, node);
             let copy = copy.filter(|copy| copy.spec == *spec && copy.error.is_empty());
             copy.is_some_and(|copy| copy.is_in_sync()) && !state.is_node_lost(node)
         };
-        (spec.phase, mirror.epoch) == (MirrorPhase::Paired, state.epoch())
+        (spec.phase, group.epoch) == (GroupPhase::Paired, state.epoch())
             && (spec.usable_size, spec.is_verifying) == (spec.size, false)
-            && mirror.destination.is_none()
+            && group.destination.is_none()
             && self.wishes().keys().all(is_active)
             && is_in_sync(spec.primary)
             && spec.standby.is_some_and(is_in_sync)
@@ -144,17 +146,17 @@ impl World {
     /// Checks that the copies become equal, and have all acknowledged writes.
     pub(crate) fn audit(&mut self) -> Result<(), Violation> {
         for volume in self.wishes().into_keys() {
-            let mirror = self.state().mirror_of(&volume).cloned();
-            let standby = mirror.as_ref().and_then(|mirror| mirror.spec.standby);
+            let group = self.state().replication_group_of(&volume).cloned();
+            let standby = group.as_ref().and_then(|group| group.spec.standby);
             let claimed = self.state().claim(&volume, 1).map(|claim| claim.node);
             let claimed = claimed.ok_or_else(|| self.stuck("the volume is claimed"))?;
             for node in standby.into_iter().chain([claimed]) {
-                (self.fleet).audit(node, mirror.as_ref().map(|m| m.id), &volume)?;
+                (self.fleet).audit(node, group.as_ref().map(|m| m.id), &volume)?;
             }
-            let Some((mirror, standby)) = mirror.zip(standby) else {
+            let Some((group, standby)) = group.zip(standby) else {
                 continue;
             };
-            let are_equal = |world: &Self| world.fleet.are_equal(mirror.id, [claimed, standby]);
+            let are_equal = |world: &Self| world.fleet.are_equal(group.id, [claimed, standby]);
             if !self.wait(RECOVERY_SECS * TICKS_PER_SEC, are_equal)? {
                 return Err(self.stuck("the copies are equal"));
             }
@@ -164,14 +166,14 @@ impl World {
 
     fn stuck(&self, expectation: &str) -> Violation {
         let state = self.state();
-        let mirrors = state.mirrors().iter().map(|m| self.describe(m));
+        let groups = state.replication_groups().iter().map(|m| self.describe(m));
         let reports = self.hosts.iter().filter_map(|host| {
             let report = self.fleet.report(host.id).filter(|r| !r.copies.is_empty())?;
             Some(format!("{} {}", self.name(host.id), hosts::describe(&report)))
         });
         let tasks = state.tasks().iter().filter(|task| task.is_runnable());
         let tasks = tasks.map(|task| format!("task {} {}", task.status.state, task.status.err));
-        let facts: Vec<_> = mirrors.chain(reports).chain(tasks).collect();
+        let facts: Vec<_> = groups.chain(reports).chain(tasks).collect();
         Violation { rule: "L1", text: format!("expected that {expectation}: {}", facts.join("; ")) }
     }
 }

@@ -1,11 +1,11 @@
-//! The faults and the operator's actions. Some follow closely on a change of the mirror or of a
-//! device, because that is where the races are.
+//! The faults and the operator's actions. Some follow closely on a change of the replication group
+//! or of a device, because that is where the races are.
 
 use std::time::Duration;
 
 use cluster_state::{Action, State};
 use drbd_model::{Dice, Violation};
-use types::mirror::{Replication, SIZE_MIN};
+use types::replication::{Replication, SIZE_MIN};
 use types::{Availability, Cluster, Entropy, NodeId};
 
 use crate::operator::VOLUMES;
@@ -148,8 +148,8 @@ impl World {
 
     /// Chooses a node, which usually has a copy.
     fn victim(&mut self) -> usize {
-        let mirror = self.mirror().filter(|_| !self.dice.one_in(8));
-        let is_fit = |at: &usize| (mirror.iter()).all(|m| m.spec.involves(self.hosts[*at].id));
+        let group = self.replication_group().filter(|_| !self.dice.one_in(8));
+        let is_fit = |at: &usize| (group.iter()).all(|m| m.spec.involves(self.hosts[*at].id));
         let fit: Vec<_> = (0..self.hosts.len()).filter(is_fit).collect();
         self.dice.pick(&fit).unwrap_or(0)
     }
@@ -184,8 +184,8 @@ impl World {
             }
             Fault::Detach => self.fleet.detach(node),
             Fault::DisconnectPolitely => {
-                if let Some(mirror) = self.mirror() {
-                    self.fleet.disconnect_politely(node, mirror.id);
+                if let Some(group) = self.replication_group() {
+                    self.fleet.disconnect_politely(node, group.id);
                 }
             }
             Fault::Corrupt => self.fleet.corrupt(node),
@@ -267,7 +267,7 @@ impl World {
         state.claims().iter().any(|claim| {
             let mut away = self.hosts.iter().filter(|host| host.id == claim.node);
             backup.claim(&claim.volume, 1).is_none()
-                && state.mirror_of(&claim.volume).is_none()
+                && state.replication_group_of(&claim.volume).is_none()
                 && away.any(|host| host.down_until.max(host.cut_until) > self.tick)
         })
     }
@@ -280,7 +280,7 @@ impl World {
             let cluster = Cluster { recoveries: old.recoveries + 1, ..Cluster::clone(old) };
             self.commit(Action::Update(cluster.into()));
         }
-        let mirror = self.mirror().map(|mirror| self.describe(&mirror));
-        self.show(|| format!("restored {mirror:?} with {:?}", self.wishes()));
+        let group = self.replication_group().map(|group| self.describe(&group));
+        self.show(|| format!("restored {group:?} with {:?}", self.wishes()));
     }
 }

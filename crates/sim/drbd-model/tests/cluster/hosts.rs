@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use cluster_state::{Action, State};
 use test_cluster::status_report;
 use types::generation::{CopyRecords, ReportedGenerations};
-use types::mirror::NodeReport;
+use types::replication::NodeReport;
 use types::{Entropy, Inventory, Meta, Node, NodeId, NodeState, Task, TaskId, TaskState};
 
 use crate::world::{TICKS_PER_SEC, World};
@@ -138,7 +138,7 @@ impl World {
         }
         let states = std::iter::from_fn(|| session.states.pop_front_if(|next| next.0 <= tick));
         if let Some((_, seen)) = states.last() {
-            self.fleet.deliver(node, mirrors::orders(&seen, node));
+            self.fleet.deliver(node, replication::orders(&seen, node));
             (host.assignments, host.has_work) = (Some(seen), true);
         }
         let reports = std::iter::from_fn(|| session.reports.pop_front_if(|next| next.0 <= tick));
@@ -146,7 +146,7 @@ impl World {
             return;
         };
         self.show(|| format!("n{at} reports {}", describe(&report)));
-        if let Some(action) = mirrors::report(self.state(), node, report) {
+        if let Some(action) = replication::report(self.state(), node, report) {
             self.commit(action);
         }
     }
@@ -171,7 +171,7 @@ impl World {
                 records: host.records.clone(),
                 in_use,
             },
-            mirrors: known.map(|known| known.mirrors.clone()).unwrap_or_default(),
+            replication: known.map(|known| known.replication.clone()).unwrap_or_default(),
         };
         let claims = state.claims().iter().map(|claim| &**claim);
         let updates = volume_claims::record_updates(claims, host.id, &host.records);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cluster_state::Action;
 use types::container::{Mount, MountKind};
-use types::mirror::{Mirror, REPLICATED_LABEL, Replication, SIZE_MIN};
+use types::replication::{REPLICATED_LABEL, Replication, ReplicationGroup, SIZE_MIN};
 use types::{Annotations, Availability, Node, NodeId, Service, ServiceId, ServiceSpec};
 
 use crate::world::World;
@@ -72,10 +72,10 @@ impl World {
         self.commit(Action::Update(service.into()));
     }
 
-    /// The mirror of one of the volumes.
-    pub(crate) fn mirror(&self) -> Option<Arc<Mirror>> {
-        let mut mirrors = VOLUMES.iter().filter_map(|v| self.state().mirror_of(v));
-        mirrors.next().cloned()
+    /// The replication group of one of the volumes.
+    pub(crate) fn replication_group(&self) -> Option<Arc<ReplicationGroup>> {
+        let mut groups = VOLUMES.iter().filter_map(|v| self.state().replication_group_of(v));
+        groups.next().cloned()
     }
 
     pub(crate) fn set_availability(&mut self, id: NodeId, availability: Availability) {
@@ -91,13 +91,13 @@ impl World {
     pub(crate) fn promote(&mut self, node: NodeId, is_forced: bool) -> bool {
         let (state, now, request) =
             (&self.cluster.state, self.cluster.now, (Some(node), is_forced));
-        let step = mirrors::promote(state, VOLUMES[0], request, now, &mut self.dice);
+        let step = replication::promote(state, VOLUMES[0], request, now, &mut self.dice);
         step.is_ok_and(|step| self.cluster.apply(vec![step]) == 0)
     }
 
     pub(crate) fn verify(&mut self) {
         let (state, now) = (&self.cluster.state, self.cluster.now);
-        let step = mirrors::verify(state, VOLUMES[0], now, &mut self.dice);
+        let step = replication::verify(state, VOLUMES[0], now, &mut self.dice);
         self.cluster.apply(step.into_iter().collect());
     }
 }

@@ -8,9 +8,9 @@ use drbd_model::{Bug, Dice, Fleet, TICK, Violation};
 use leadership::{Pipeline, stages};
 use test_cluster::{Leader, TestCluster, cluster_object, overlay_engine, ready_node};
 use types::claim::VolumePolicy;
-use types::id::MirrorId;
-use types::mirror::{MemberStage, Mirror, MirrorPhase};
+use types::id::ReplicationGroupId;
 use types::node::NodeDescription;
+use types::replication::{GroupPhase, MemberStage, ReplicationGroup};
 use types::{Cluster, ClusterId, Entropy, NodeId, Timestamp};
 
 use crate::faults::Faults;
@@ -25,7 +25,7 @@ pub(crate) struct Stages {
     pipeline: Pipeline,
     /// The version after which a pass changed nothing, and its timer.
     idle: Option<(u64, Option<Timestamp>)>,
-    changes: Vec<Diff<Mirror>>,
+    changes: Vec<Diff<ReplicationGroup>>,
 }
 
 impl Stages {
@@ -55,7 +55,7 @@ impl Leader for Stages {
         let changes = Resume::Commits(vec![commit.clone()]);
         self.pipeline.catch_up(after.clone(), changes, now);
         for change in &commit.changes {
-            if let Change::Mirror(diff) = change {
+            if let Change::ReplicationGroup(diff) = change {
                 self.changes.push(diff.clone());
             }
         }
@@ -72,8 +72,8 @@ pub(crate) struct World {
     /// The tick until which there is no leader.
     pub(crate) leaderless_until: u64,
     pub(crate) marks: Marks,
-    /// The mirrors that were deleted after their volumes had left them, in any epoch.
-    pub(crate) emptied: BTreeSet<MirrorId>,
+    /// The replication groups that were deleted after their volumes had left them, in any epoch.
+    pub(crate) emptied: BTreeSet<ReplicationGroupId>,
     is_shown: bool,
 }
 
@@ -152,7 +152,7 @@ impl World {
         }
         self.run_leader();
         for diff in std::mem::take(&mut self.cluster.leader.changes) {
-            self.mirror_changed(&diff);
+            self.group_changed(&diff);
         }
         verdict
     }
@@ -172,7 +172,7 @@ impl World {
         self.provoke();
     }
 
-    fn mirror_changed(&mut self, diff: &Diff<Mirror>) {
+    fn group_changed(&mut self, diff: &Diff<ReplicationGroup>) {
         self.show(|| match &diff.new {
             Some(new) => format!("MIRROR {}", self.describe(new)),
             None => "MIRROR is removed".to_owned(),
@@ -180,7 +180,7 @@ impl World {
         self.provoke();
         let (Some(old), Some(new)) = (&diff.old, &diff.new) else {
             if diff.new.as_ref().is_some_and(|new| new.epoch == 0) {
-                self.mark("a mirror is adopted");
+                self.mark("a replication group is adopted");
             }
             return;
         };
@@ -203,17 +203,17 @@ impl World {
             (is_canceled, "a conversion is canceled"),
             (is_exported, "a volume becomes local"),
             (differs, "a comparison finds differences"),
-            (new.usable_size > old.usable_size, "a mirror grows"),
-            (has_moved(MirrorPhase::Fencing), "the standby takes over"),
-            (has_moved(MirrorPhase::Switching), "the roles are exchanged"),
+            (new.usable_size > old.usable_size, "a replication group grows"),
+            (has_moved(GroupPhase::Fencing), "the standby takes over"),
+            (has_moved(GroupPhase::Switching), "the roles are exchanged"),
             (is_replaced, "the standby is replaced"),
         ];
         let reached = reached.into_iter().filter(|(is_reached, _)| *is_reached);
         self.marks.extend(reached.map(|(_, mark)| mark));
     }
 
-    pub(crate) fn describe(&self, mirror: &Mirror) -> String {
-        let spec = &mirror.spec;
+    pub(crate) fn describe(&self, group: &ReplicationGroup) -> String {
+        let spec = &group.spec;
         let volumes = spec.volumes.iter().map(|(name, m)| (name, m.stage));
         format!(
             "{} {:?}({}, {}) term {} epoch {} size {}/{} {:?}",
@@ -222,7 +222,7 @@ impl World {
             self.name(spec.primary),
             spec.standby.map(|id| self.name(id)).unwrap_or_default(),
             spec.term % 10_000_000,
-            mirror.epoch,
+            group.epoch,
             spec.usable_size >> 20,
             spec.size >> 20,
             volumes.collect::<Vec<_>>(),

@@ -102,7 +102,7 @@ impl World {
                 continue;
             }
             let request = pb::ReportVolumesRequest {
-                local: self.mirrors.volumes(node),
+                local: self.replication.volumes(node),
                 copies: self.copies.read(&state, node),
                 in_use: self.copies.in_use.get(&node).cloned().unwrap_or_default(),
                 ..<_>::default()
@@ -191,8 +191,9 @@ impl World {
     /// V4: no task starts on a pinned copy after a task has started on a later one elsewhere.
     fn check_writer(&mut self, state: &State, claim: &Claim) {
         let (key, generation) = ((claim.volume.clone(), claim.slot), claim.generation.number);
-        // The mirror decides which copy of a replicated volume is current, and M1 checks that.
-        if generation == 0 || state.mirror_of(&claim.volume).is_some() {
+        // The replication group decides which copy of a replicated volume is current, and M1 checks
+        // that.
+        if generation == 0 || state.replication_group_of(&claim.volume).is_some() {
             return;
         }
         let last = self.copies.writers.get(&key).copied();

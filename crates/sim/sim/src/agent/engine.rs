@@ -144,7 +144,8 @@ impl World {
                     )));
                 }
                 let checked = self.check_start(at, &run.task);
-                if let Err(why) = checked.and_then(|()| self.open_mirrored_volume(at, &run.task)) {
+                if let Err(why) = checked.and_then(|()| self.open_replicated_volume(at, &run.task))
+                {
                     return Some(CommandOutcome::Failed(Failure::Retry(why)));
                 }
                 self.start(at, id);

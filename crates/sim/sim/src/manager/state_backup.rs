@@ -139,7 +139,7 @@ impl World {
         let is_older = backup.cluster_state.version() < self.oracle.state().version();
         self.mark_if(is_older, "a restore loses writes");
         self.oracle.rewind(&backup, &cluster_state);
-        self.note_restored_mirrors(&cluster_state);
+        self.note_restored_groups(&cluster_state);
         self.clients.rewind(version);
         self.identities.rewind(&cluster_state);
         let mut host = Host::new(at, node, self.new_clock());

@@ -106,14 +106,14 @@ const MIRRORS: &[Part] = &[
     (Act::HidePrimary, 6_000, 60_000, 0),
     (Act::DisconnectStandby, 3_000, 1_000, 0),
     (Act::FailStandbyDisk, 3_000, 1_000, 3_000),
-    (Act::CutMirror, 5_000, 2_000, 60_000),
+    (Act::CutReplication, 5_000, 2_000, 60_000),
     (Act::RebootStandby, 2_000, 1_000, 10_000),
     (Act::FailPrimaryDisk, 1_500, 2_000, 10_000),
     (Act::RebootPrimary, 4_000, 5_000, 60_000),
     (Act::CrashManager, 3_000, 20_000, 5_000),
     (Act::Heal, 10_000, 60_000, 0),
     (Act::SwitchPrimary, 4_000, 30_000, 0),
-    (Act::VerifyMirror, 2_000, 5_000, 0),
+    (Act::VerifyReplication, 2_000, 5_000, 0),
 ];
 
 /// How many seeds in 10,000 have episodes of each kind.

@@ -121,7 +121,7 @@ acts! {
     /// Its DRBD is disconnected without force.
     DisconnectStandby = "disconnect-standby",
     /// The link between the two copies is cut for `ms`.
-    CutMirror = "cut-mirror",
+    CutReplication = "cut-replication",
 
     /// An operator creates a service.
     Create = "create",
@@ -216,7 +216,7 @@ acts! {
     /// The standby of that volume is promoted.
     SwitchPrimary = "switch-primary",
     /// Its copies are compared.
-    VerifyMirror = "verify-mirror",
+    VerifyReplication = "verify-replication",
 }
 
 /// A scheduled fault or action.

@@ -8,7 +8,7 @@ use cluster_state::{Draft, State};
 use types::claim::{COPIES_LABEL, Copies, VolumePolicy};
 use types::container::{Mount, MountKind, VolumeOptions};
 use types::ingress::IngressSettings;
-use types::mirror::REPLICATED_LABEL;
+use types::replication::REPLICATED_LABEL;
 use types::service::{
     EndpointSpec, FailureAction, PortConfig, PublishMode, UpdateConfig, UpdateOrder,
 };
@@ -16,7 +16,7 @@ use types::task::{Placement, RestartCondition};
 use types::{Annotations, Resources, ServiceMode, ServiceSpec, Timestamp};
 use wire::swarm::v1::ProxyReport;
 
-use crate::agent::mirrors::MIRRORED;
+use crate::agent::replication::REPLICATED_SERVICE;
 use crate::script::edits::{Edited, change, config_reference, reference, roll_back};
 use crate::script::rng::Rng;
 
@@ -172,7 +172,7 @@ fn container(spec: &mut ServiceSpec, key: &str, value: &str, head: &State) -> Re
                     ..VolumeOptions::default()
                 }),
                 kind: MountKind::Volume,
-                source: MIRRORED.to_owned(),
+                source: REPLICATED_SERVICE.to_owned(),
                 target: "/data".to_owned(),
                 ..Mount::default()
             }];

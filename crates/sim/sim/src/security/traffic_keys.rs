@@ -43,7 +43,8 @@ pub(crate) struct KeyReport {
     reported: TunnelReport,
 }
 
-/// Whether all nodes use WireGuard. The tunnels that only carry mirrors are not simulated.
+/// Whether all nodes use WireGuard. The tunnels that only carry replication groups are not
+/// simulated.
 fn is_encrypted(state: &cluster_state::State) -> bool {
     TunnelUsers::of(state) == TunnelUsers::All
 }

@@ -81,7 +81,7 @@ fn a_volume_of_the_stack_is_out_of_reach_while_a_node_has_it_as_a_host_path() {
         local: ["shop_data".to_owned()].into(),
         shared: ["shop_data".to_owned()].into(),
         is_disk_full: false,
-        mirrors: <_>::default(),
+        replication: <_>::default(),
         generations: <_>::default(),
     };
     let create = Action::Create(inventory.into());

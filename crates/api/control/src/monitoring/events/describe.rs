@@ -31,7 +31,7 @@ pub(super) fn change(state: &State, change: &Change) -> Option<Event> {
         Change::Service(diff) => service_event(diff),
         Change::Node(diff) => node_event(diff),
         Change::Claim(diff) => claim_event(state, diff),
-        Change::Mirror(diff) => {
+        Change::ReplicationGroup(diff) => {
             super::replication::change(state, diff.old.as_deref()?, diff.new.as_deref()?)
         }
         Change::Operation(diff) => {

@@ -1,14 +1,18 @@
 //! The events of replicated volumes.
 
 use cluster_state::State;
-use types::mirror::{MemberStage, Mirror, MirrorPhase};
+use types::replication::{GroupPhase, MemberStage, ReplicationGroup};
 use wire::swarm::v1::Event;
 
 use super::describe::{about, info, warning};
 
 /// Describes the most important part of a change. A change has only one event, which is named after
 /// the first volume that it concerns.
-pub(super) fn change(state: &State, old: &Mirror, new: &Mirror) -> Option<Event> {
+pub(super) fn change(
+    state: &State,
+    old: &ReplicationGroup,
+    new: &ReplicationGroup,
+) -> Option<Event> {
     let group_event = primary_change(state, old, new)
         .or_else(|| verification_result(old, new))
         .or_else(|| standby_change(state, old, new));
@@ -26,8 +30,8 @@ pub(super) fn change(state: &State, old: &Mirror, new: &Mirror) -> Option<Event>
     Some(about("volume", &new.id, first, event))
 }
 
-fn primary_change(state: &State, old: &Mirror, new: &Mirror) -> Option<Event> {
-    let [from, to] = [old, new].map(|mirror| state.node_name(mirror.spec.primary));
+fn primary_change(state: &State, old: &ReplicationGroup, new: &ReplicationGroup) -> Option<Event> {
+    let [from, to] = [old, new].map(|group| state.node_name(group.spec.primary));
     let has_moved = old.spec.primary != new.spec.primary;
 
     if new.spec.is_forced && (has_moved || !old.spec.is_forced) {
@@ -39,12 +43,12 @@ fn primary_change(state: &State, old: &Mirror, new: &Mirror) -> Option<Event> {
     }
 
     Some(match old.spec.phase {
-        MirrorPhase::Switching => info("switched", format!("from {from} to {to}")),
+        GroupPhase::Switching => info("switched", format!("from {from} to {to}")),
         _ => warning("failed-over", format!("from {from} to {to}")),
     })
 }
 
-fn verification_result(old: &Mirror, new: &Mirror) -> Option<Event> {
+fn verification_result(old: &ReplicationGroup, new: &ReplicationGroup) -> Option<Event> {
     if old.verified_at == new.verified_at {
         return None;
     }
@@ -55,8 +59,8 @@ fn verification_result(old: &Mirror, new: &Mirror) -> Option<Event> {
     })
 }
 
-fn standby_change(state: &State, old: &Mirror, new: &Mirror) -> Option<Event> {
-    use MirrorPhase::{Alone, Confirming, Creating, Paired, Syncing};
+fn standby_change(state: &State, old: &ReplicationGroup, new: &ReplicationGroup) -> Option<Event> {
+    use GroupPhase::{Alone, Confirming, Creating, Paired, Syncing};
     let primary = state.node_name(new.spec.primary);
     let standby = state.node_name(new.spec.standby?);
 
@@ -78,7 +82,10 @@ fn standby_change(state: &State, old: &Mirror, new: &Mirror) -> Option<Event> {
 }
 
 /// The volumes whose conversion has ended.
-fn conversion<'a>(old: &Mirror, new: &'a Mirror) -> Option<(Vec<&'a String>, Event)> {
+fn conversion<'a>(
+    old: &ReplicationGroup,
+    new: &'a ReplicationGroup,
+) -> Option<(Vec<&'a String>, Event)> {
     use MemberStage::{Active, Exported, Exporting, Importing};
     let ends = [
         (Importing, Active, "it is now a replicated volume"),

@@ -1,9 +1,9 @@
 //! Predictions and recoveries with replicated volumes.
 
-use types::id::MirrorId;
-use types::mirror::{
-    CopyReport, Device, DiskState, LinkState, Member, MemberStage, Mirror, MirrorPhase, MirrorSpec,
-    NodeReport,
+use types::id::ReplicationGroupId;
+use types::replication::{
+    CopyReport, Device, DiskState, GroupPhase, GroupSpec, LinkState, Member, MemberStage,
+    NodeReport, ReplicationGroup,
 };
 use wire::swarm::v1::service_impact::Outcome;
 
@@ -12,11 +12,11 @@ use super::*;
 use crate::node_loss::recover;
 
 /// Service `db` on `n1`, whose volume `data` has its standby on `n2`.
-fn world(phase: MirrorPhase, volumes: &[&str]) -> World {
+fn world(phase: GroupPhase, volumes: &[&str]) -> World {
     let mut world = World::new();
     world.deploy_on(1, service("db", volumes));
     let member = Member { size: 1 << 30, stage: MemberStage::Active };
-    let spec = MirrorSpec {
+    let spec = GroupSpec {
         term: 1,
         index: 0,
         phase,
@@ -31,13 +31,13 @@ fn world(phase: MirrorPhase, volumes: &[&str]) -> World {
     };
     for node in [1, 2] {
         let report = NodeReport {
-            copies: [(MirrorId::MIN, copy(&spec, node == 1))].into(),
+            copies: [(ReplicationGroupId::MIN, copy(&spec, node == 1))].into(),
             ..<_>::default()
         };
-        world.run(mirrors::report(&world.state, id(node), report).unwrap());
+        world.run(replication::report(&world.state, id(node), report).unwrap());
     }
-    world.create(Mirror {
-        id: MirrorId::MIN,
+    world.create(ReplicationGroup {
+        id: ReplicationGroupId::MIN,
         meta: <_>::default(),
         spec,
         secret: types::SecretBytes::new(vec![b'0'; 32]),
@@ -51,7 +51,7 @@ fn world(phase: MirrorPhase, volumes: &[&str]) -> World {
     world
 }
 
-fn copy(spec: &MirrorSpec, is_primary: bool) -> CopyReport {
+fn copy(spec: &GroupSpec, is_primary: bool) -> CopyReport {
     CopyReport {
         spec: spec.clone(),
         size: spec.size,
@@ -74,7 +74,7 @@ fn copy(spec: &MirrorSpec, is_primary: bool) -> CopyReport {
 
 #[test]
 fn a_paired_volume_fails_over_with_its_task() {
-    let world = world(MirrorPhase::Paired, &["data"]);
+    let world = world(GroupPhase::Paired, &["data"]);
     let loss = world.loss_of(1, &managers(&[true; 3]));
     assert_eq!(outcomes(&loss), [("db", Outcome::Moves, 1)]);
     assert_eq!(loss.services[0].destinations, ["n2"]);
@@ -88,9 +88,9 @@ fn a_paired_volume_fails_over_with_its_task() {
 #[test]
 fn a_volume_that_cannot_fail_over_is_predicted_with_the_cause() {
     let cases = [
-        (MirrorPhase::Syncing, &["data"][..], true, "one current copy"),
-        (MirrorPhase::Paired, &["data", "logs"], true, "\"logs\""),
-        (MirrorPhase::Paired, &["data"], false, "without a quorum"),
+        (GroupPhase::Syncing, &["data"][..], true, "one current copy"),
+        (GroupPhase::Paired, &["data", "logs"], true, "\"logs\""),
+        (GroupPhase::Paired, &["data"], false, "without a quorum"),
     ];
     for (phase, volumes, is_n3_reachable, cause) in cases {
         let loss = world(phase, volumes).loss_of(1, &managers(&[true, true, is_n3_reachable]));
@@ -106,11 +106,11 @@ fn a_volume_that_cannot_fail_over_is_predicted_with_the_cause() {
 fn a_primary_without_a_disk_does_not_outlast_its_standby() {
     // With the local volume `logs`, the standby cannot take over, and the volume is degraded.
     for volumes in [&["data"][..], &["data", "logs"]] {
-        let mut world = world(MirrorPhase::Paired, volumes);
-        let mut report = world.state.mirror_report(id(1)).unwrap().clone();
-        let copy = report.copies.get_mut(&MirrorId::MIN).unwrap();
+        let mut world = world(GroupPhase::Paired, volumes);
+        let mut report = world.state.replication_report(id(1)).unwrap().clone();
+        let copy = report.copies.get_mut(&ReplicationGroupId::MIN).unwrap();
         copy.device.as_mut().unwrap().disk = DiskState::Diskless;
-        world.run(mirrors::report(&world.state, id(1), report).unwrap());
+        world.run(replication::report(&world.state, id(1), report).unwrap());
         let loss = world.loss_of(2, &managers(&[true; 3]));
         let found = &loss.replicated_volumes[0];
         assert!(
@@ -123,7 +123,7 @@ fn a_primary_without_a_disk_does_not_outlast_its_standby() {
 
 #[test]
 fn a_recovery_restores_only_the_local_volumes_and_does_so_on_the_standby() {
-    let mut world = world(MirrorPhase::Paired, &["data", "logs"]);
+    let mut world = world(GroupPhase::Paired, &["data", "logs"]);
     world.back_up("data", 1);
     world.back_up("logs", 1);
     // Otherwise, the node with the fewest tasks would be chosen.

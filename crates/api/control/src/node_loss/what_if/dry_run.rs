@@ -13,7 +13,7 @@ use types::{
 
 /// The stages whose work does not follow from the loss of a node, or needs reports on its disks.
 const SKIPPED: [StageKind; 4] = [
-    StageKind::MirrorKeeper,
+    StageKind::ReplicationKeeper,
     StageKind::BackupController,
     StageKind::Rebalancer,
     StageKind::Reaper,

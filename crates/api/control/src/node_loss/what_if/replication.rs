@@ -5,13 +5,13 @@
 
 use cluster_state::{Action, Draft, State, Step};
 use types::entropy::SeededEntropy;
-use types::mirror::{DiskState, Mirror, MirrorPhase, ReplicationState};
+use types::replication::{DiskState, GroupPhase, ReplicationGroup, ReplicationState};
 use types::{NodeId, Refusal, Timestamp};
 use wire::swarm::v1 as pb;
 
 /// The effect on one group of volumes.
 pub(super) struct Effect<'a> {
-    mirror: &'a Mirror,
+    group: &'a ReplicationGroup,
     is_primary: bool,
     /// The node on which the volumes continue.
     outcome: Result<NodeId, Refusal>,
@@ -20,35 +20,33 @@ pub(super) struct Effect<'a> {
 /// Returns the effects on the groups of which a node has a copy.
 pub(super) fn effects(state: &State, lost: NodeId, has_leader: bool) -> Vec<Effect<'_>> {
     state
-        .mirrors()
+        .replication_groups()
         .iter()
-        .filter(|mirror| mirror.spec.involves(lost))
-        .filter(|mirror| {
-            !matches!(mirror.spec.phase, MirrorPhase::Creating | MirrorPhase::Deleting)
-        })
-        .map(|mirror| Effect {
-            mirror,
-            is_primary: mirror.spec.primary == lost,
-            outcome: find_successor(state, mirror, lost, has_leader),
+        .filter(|group| group.spec.involves(lost))
+        .filter(|group| !matches!(group.spec.phase, GroupPhase::Creating | GroupPhase::Deleting))
+        .map(|group| Effect {
+            group,
+            is_primary: group.spec.primary == lost,
+            outcome: find_successor(state, group, lost, has_leader),
         })
         .collect()
 }
 
 fn find_successor(
     state: &State,
-    mirror: &Mirror,
+    group: &ReplicationGroup,
     lost: NodeId,
     has_leader: bool,
 ) -> Result<NodeId, Refusal> {
-    let spec = &mirror.spec;
-    let status = mirrors::status(state, mirror);
+    let spec = &group.spec;
+    let status = replication::status(state, group);
     let is_primary = spec.primary == lost;
 
     // If the standby is lost, a problem matters only if the volumes are already unavailable.
     let is_paired =
         matches!(status.state, ReplicationState::Replicated | ReplicationState::Switching);
     let problem = if is_primary && is_paired {
-        mirrors::failover_obstacle(state, mirror)
+        replication::failover_obstacle(state, group)
     } else if is_primary || status.state == ReplicationState::Unavailable {
         status.problem
     } else {
@@ -58,7 +56,7 @@ fn find_successor(
         return Err(problem);
     }
 
-    if !is_primary && has_no_disk(state, mirror) {
+    if !is_primary && has_no_disk(state, group) {
         let name = state.node_name(spec.primary);
         return Err(Refusal {
             cause: format!(
@@ -69,7 +67,7 @@ fn find_successor(
     }
 
     // Only a primary that is already alone needs no decision of the leader.
-    if !has_leader && (is_primary || spec.phase != MirrorPhase::Alone) {
+    if !has_leader && (is_primary || spec.phase != GroupPhase::Alone) {
         let cause = "neither copy may continue alone without a quorum".to_owned();
         return Err(Refusal { cause, hint: String::new() });
     }
@@ -78,8 +76,8 @@ fn find_successor(
 }
 
 /// Whether the primary's disk has failed, so that it serves from the standby's.
-fn has_no_disk(state: &State, mirror: &Mirror) -> bool {
-    let copy = state.mirror_copy(mirror.id, mirror.spec.primary);
+fn has_no_disk(state: &State, group: &ReplicationGroup) -> bool {
+    let copy = state.replicated_copy(group.id, group.spec.primary);
     let device = copy.and_then(|copy| copy.device);
     device.is_some_and(|device| device.disk == DiskState::Diskless)
 }
@@ -93,7 +91,7 @@ pub(super) fn fail_over(mut state: State, effects: &[Effect<'_>], now: Timestamp
 
         let mut entropy = SeededEntropy::new(state.version());
         // Force the promotion, because no node confirms the steps of a failover in a dry run.
-        let step = mirrors::promote(&state, volume, (Some(*to), true), now, &mut entropy);
+        let step = replication::promote(&state, volume, (Some(*to), true), now, &mut entropy);
         let mut draft = Draft::new(&state, now);
         if !step.is_ok_and(|step| draft.add(step).is_ok()) {
             continue;
@@ -109,22 +107,22 @@ pub(super) fn fail_over(mut state: State, effects: &[Effect<'_>], now: Timestamp
 
 /// Returns the report with which the primary of a volume says that tasks can use its group.
 fn mount_report(state: &State, volume: &str) -> Option<Action> {
-    let mirror = state.mirror_of(volume)?;
-    let mut report = state.mirror_report(mirror.spec.primary)?.clone();
-    let copy = report.copies.get_mut(&mirror.id)?;
-    copy.spec = mirror.spec.clone();
-    copy.finished = mirror.spec.volumes.keys().cloned().collect();
-    mirrors::report(state, mirror.spec.primary, report)
+    let group = state.replication_group_of(volume)?;
+    let mut report = state.replication_report(group.spec.primary)?.clone();
+    let copy = report.copies.get_mut(&group.id)?;
+    copy.spec = group.spec.clone();
+    copy.finished = group.spec.volumes.keys().cloned().collect();
+    replication::report(state, group.spec.primary, report)
 }
 
 impl Effect<'_> {
     fn volumes(&self) -> impl Iterator<Item = &String> {
-        self.mirror.spec.volumes.keys()
+        self.group.spec.volumes.keys()
     }
 
     /// Whether another node has the current data of this volume.
     pub(super) fn keeps(&self, volume: &str) -> bool {
-        self.outcome.is_ok() && self.mirror.spec.volumes.contains_key(volume)
+        self.outcome.is_ok() && self.group.spec.volumes.contains_key(volume)
     }
 
     /// What would let the volumes continue, if they stop and one of them is in `shown`.

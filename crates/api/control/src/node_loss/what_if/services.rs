@@ -118,7 +118,7 @@ impl Comparison<'_> {
     fn data_left_by(&self, task: &Task) -> Option<String> {
         let mut volumes = volume_claims::uses(self.before, task).into_iter();
         let written = volumes.find(|used| {
-            let is_replicated = self.before.mirror_of(&used.volume).is_some();
+            let is_replicated = self.before.replication_group_of(&used.volume).is_some();
             used.slot.is_some() && !used.mount.readonly && !is_replicated
         });
 

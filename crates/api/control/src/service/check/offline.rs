@@ -32,7 +32,7 @@ mod tests {
     use types::backup::label::TARGET;
     use types::claim::{COPIES_LABEL, EXCLUSIVE_LABEL, PIN_LABEL};
     use types::container::{Mount, MountKind, VolumeOptions};
-    use types::mirror::REPLICATED_LABEL;
+    use types::replication::REPLICATED_LABEL;
     use types::{Annotations, ServiceSpec};
     use wire::swarm::v1 as pb;
     use wire::swarm::v1::proposed_change::Change;

@@ -6,7 +6,7 @@
 
 use types::claim::EXTERNAL_LABEL;
 use types::container::{Mount, MountKind};
-use types::mirror::{REPLICATED_LABEL, Replication};
+use types::replication::{REPLICATED_LABEL, Replication};
 use types::shared_network::{self, Role};
 use wire::api::service_spec::Mode;
 use wire::api::task_spec::Runtime;

@@ -20,7 +20,7 @@ use types::backup::label::TARGET as BACKUP_TARGET;
 use types::claim::{COPIES_LABEL, Copies, EXCLUSIVE_LABEL, PIN_LABEL};
 use types::container::{Mount, MountKind};
 use types::host_path;
-use types::mirror::REPLICATED_WITH_LABEL;
+use types::replication::REPLICATED_WITH_LABEL;
 
 use super::mounts::Pairs;
 use super::replication;

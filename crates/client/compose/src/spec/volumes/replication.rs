@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use types::claim::{Copies, EXTERNAL_LABEL, PIN_LABEL};
-use types::mirror::{REPLICATED_LABEL, Replication};
+use types::replication::{REPLICATED_LABEL, Replication};
 
 use super::places::Use;
 use crate::error::{ComposeError, Result};

@@ -5,7 +5,7 @@ use types::generation::{Generation, ReportedGenerations};
 use types::{Claim, ClaimId, Inventory, NodeId};
 
 use super::generation::{read_records, records};
-use super::mirror;
+use super::replication;
 use crate::record::field::{Result, column, id, id_bytes, ids, meta, read_meta};
 use crate::swarm::v1;
 
@@ -55,7 +55,8 @@ pub(crate) fn inventory(inventory: &Inventory) -> v1::InventoryRecord {
         copies: records(&inventory.generations.records),
         epoch: inventory.generations.epoch,
         in_use: inventory.generations.in_use.iter().cloned().collect(),
-        mirrors: (inventory.mirrors != <_>::default()).then(|| mirror::report(&inventory.mirrors)),
+        mirrors: (inventory.replication != <_>::default())
+            .then(|| replication::report(&inventory.replication)),
     }
 }
 
@@ -71,7 +72,7 @@ pub(crate) fn read_inventory(record: v1::InventoryRecord) -> Result<Inventory> {
             records: read_records(record.copies)?,
             in_use: record.in_use.into_iter().collect(),
         },
-        mirrors: mirror::read_report(record.mirrors.unwrap_or_default())?,
+        replication: replication::read_report(record.mirrors.unwrap_or_default())?,
     })
 }
 

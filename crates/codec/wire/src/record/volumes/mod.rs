@@ -2,5 +2,5 @@
 
 pub(super) mod claim;
 pub mod generation;
-pub mod mirror;
 pub mod operation;
+pub mod replication;

@@ -1,0 +1,212 @@
+//! The steps with which a node follows the [`Order`] for a replication group.
+//!
+//! The node observes its copy, asks [`control`] and [`work`] for the next steps, runs them, and
+//! observes again. The two are separate because work on the file system blocks while DRBD is
+//! frozen, and only a control step can end that. Each has at most one step in flight.
+//!
+//! The protocol is safe only if the caller keeps these rules:
+//!
+//! 1. It runs no step without an order that a confirmed leader has sent to this process.
+//! 2. It handles each order as [`admit`] says, and never during a control step.
+//! 3. It reports only what it has observed after storing the spec that the report names.
+//! 4. Its `fence-peer` handler succeeds only while the write permit exists. Its
+//!    `before-resync-target` handler succeeds only by consuming the resync permit. A reboot
+//!    removes both permits.
+//! 5. It lets no container be created or started on a guarded volume that is not bound, or after
+//!    [`Control::KillUsers`] until the volume is bound again.
+//! 6. It adds to [`Record::finished`] only in the term in which the work began.
+//! 7. DRBD freezes a primary that has lost both its disk and its peer (`on-no-data-accessible`).
+//!
+//! `design/replicated-volumes.md` defines the terms, and explains why these rules suffice.
+
+mod control;
+#[cfg(test)]
+mod tests;
+mod work;
+
+use std::collections::BTreeSet;
+
+use types::NodeId;
+use types::replication::{
+    CopyReport, Device, DiskState, GroupPhase, GroupSpec, MemberStage, Order,
+};
+
+pub use self::control::{Control, control};
+pub use self::work::{Work, work};
+
+/// After this many refused connections in a term, the node reports that the copies are unrelated.
+const REFUSALS_MAX: u32 = 3;
+
+/// What a node knows about its copy of a group. None of it is read from the group's file system.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Observed {
+    /// The durable record of the copy.
+    pub record: Record,
+    /// The DRBD device, or `None` if it is not configured.
+    pub device: Option<Device>,
+    /// The size of the DRBD device in bytes.
+    pub device_size: u64,
+    /// Whether the write permit exists.
+    pub has_write_permit: bool,
+    /// Whether the resync permit exists.
+    pub has_resync_permit: bool,
+    /// Whether the file system is mounted.
+    pub is_mounted: bool,
+    /// The volumes whose local directories are closed to tasks on behalf of this group.
+    pub guarded: BTreeSet<String>,
+    /// The volumes on whose local directories the data of the group is mounted.
+    pub bound: BTreeSet<String>,
+    /// Whether a step of [`Work`] is in flight.
+    pub is_busy: bool,
+    /// What has happened in the current term.
+    pub term: TermProgress,
+}
+
+/// What a node stores durably with the spec. Each step updates it once its effect is durable.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Record {
+    /// The allocated size in bytes, or 0 if there is no copy.
+    pub size: u64,
+    /// The term in which the copy was first allocated.
+    pub created_term: u64,
+    /// The size that this node last gave the file system, or 0 if it never has.
+    pub file_system_size: u64,
+    /// The volumes that this node has copied or deleted in their current stage.
+    pub finished: BTreeSet<String>,
+}
+
+/// What a node remembers in memory, until the term changes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct TermProgress {
+    /// How often [`Control::Connect`] has succeeded.
+    pub connects: u32,
+    /// Whether [`Control::KillUsers`] has succeeded since the last [`Control::Promote`].
+    pub are_users_killed: bool,
+    /// Whether [`Control::Verify`] has succeeded.
+    pub is_verify_started: bool,
+    /// The bytes that DRBD counts as out of sync, once the comparison has ended with the peer still
+    /// connected.
+    pub differing_bytes: Option<u64>,
+}
+
+/// What a node does with an order before it runs any step for it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Admission {
+    /// The order is older than the stored spec, or its copy is gone. The node runs no steps.
+    Ignore,
+    /// The node already has this spec.
+    Known,
+    /// The node removes both permits, resets [`TermProgress`], calls [`Record::advance`], and
+    /// stores the spec durably. Only then does it create the resync permit, which therefore exists
+    /// at most once in a term.
+    Store {
+        /// Whether to create the resync permit.
+        grants_resync: bool,
+    },
+}
+
+/// Decides what `node` does with an order, given the spec that it has stored.
+pub fn admit(stored: Option<&GroupSpec>, order: &Order, node: NodeId) -> Admission {
+    let spec = &order.spec;
+    match stored {
+        Some(stored) if stored == spec => Admission::Known,
+        Some(stored) if stored.term >= spec.term => Admission::Ignore,
+        None if order.is_obsolete => Admission::Ignore,
+        _ => Admission::Store {
+            grants_resync: spec.phase == GroupPhase::Syncing && spec.involves(node),
+        },
+    }
+}
+
+/// Whether nothing is left of an obsolete copy, so that the node can delete its spec and record.
+pub fn is_gone(order: &Order, observed: &Observed) -> bool {
+    order.is_obsolete
+        && observed.device.is_none()
+        && observed.record.size == 0
+        && observed.guarded.is_empty()
+        && !observed.is_busy
+}
+
+/// Builds the report about a copy. `error` is the cause of the last step's failure, if it failed.
+pub fn report(stored: &GroupSpec, observed: &Observed, error: String) -> CopyReport {
+    let finished = stored
+        .volumes
+        .iter()
+        .filter(|(name, member)| match member.stage {
+            MemberStage::Active => observed.bound.contains(*name),
+            _ => observed.record.finished.contains(*name),
+        })
+        .map(|(name, _)| name.clone())
+        .collect();
+
+    CopyReport {
+        spec: stored.clone(),
+        size: observed.record.size,
+        device: observed.device,
+        may_resync: observed.has_resync_permit,
+        is_refused: observed.has_resync_permit && observed.term.connects > REFUSALS_MAX,
+        is_mounted: observed.is_mounted,
+        finished,
+        differing_bytes: observed.term.differing_bytes,
+        error,
+    }
+}
+
+impl Record {
+    /// Forgets the finished work that may not be current under a new spec. A node that has missed
+    /// a term cannot tell whether tasks changed the data in between, so only `Exported` and
+    /// `Removing`, which cannot be undone, are remembered across terms.
+    pub fn advance(&mut self, old: &GroupSpec, new: &GroupSpec) {
+        let stage_in =
+            |spec: &GroupSpec, name: &str| spec.volumes.get(name).map(|member| member.stage);
+        self.finished.retain(|name| {
+            let new_stage = stage_in(new, name);
+            new_stage == stage_in(old, name)
+                && matches!(new_stage, Some(MemberStage::Exported | MemberStage::Removing))
+        });
+    }
+}
+
+/// An order from the point of view of one node.
+#[derive(Debug, Clone, Copy)]
+struct Duty<'a> {
+    spec: &'a GroupSpec,
+    /// Whether the node is the primary, keeps its copy, and need not step down to attach it again.
+    is_primary: bool,
+    /// Whether the node is the primary or the standby, and keeps its copy.
+    is_member: bool,
+    /// Whether the node must delete its copy, for good or to start over.
+    discards_copy: bool,
+}
+
+impl<'a> Duty<'a> {
+    fn new(order: &'a Order, node: NodeId, observed: &Observed) -> Self {
+        let spec = &order.spec;
+        let record = &observed.record;
+
+        let starts_over = spec.phase == GroupPhase::Syncing
+            && spec.standby == Some(node)
+            && record.size > 0
+            && record.created_term < spec.reset_term;
+        let discards_copy = order.is_obsolete || starts_over;
+
+        // Without its disk, a primary continues on the peer's only as long as they are paired.
+        let has_no_data = observed.device.is_some_and(|device| {
+            let has_peer =
+                spec.phase == GroupPhase::Paired && device.peer_disk == DiskState::UpToDate;
+            device.is_primary && device.disk == DiskState::Diskless && !has_peer
+        });
+
+        Self {
+            spec,
+            is_primary: spec.primary == node && !discards_copy && !has_no_data,
+            is_member: spec.involves(node) && !discards_copy,
+            discards_copy,
+        }
+    }
+
+    /// Whether the node should have the file system mounted.
+    fn serves(&self) -> bool {
+        self.is_primary && self.spec.phase != GroupPhase::Switching
+    }
+}

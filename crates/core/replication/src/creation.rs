@@ -1,0 +1,223 @@
+//! Gives a volume that should be replicated an existing replication group, or a new one.
+//!
+//! Colocated volumes are those that tasks use together, and that must therefore fail over
+//! together. [`choose_target`] either finds the group for it, or tells the user why it must wait.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cluster_state::State;
+use types::id::ReplicationGroupId;
+use types::replication::{
+    GROUPS_MAX, GroupPhase, GroupSpec, Member, MemberStage, ReplicationGroup, VOLUMES_MAX,
+};
+use types::service::Protocol;
+use types::{Entropy, Meta, NodeId, SecretBytes, Timestamp};
+use volume_claims::{FIRST_COPY, Group};
+
+use crate::Refusal;
+use crate::demand::{self, Demand, Demands};
+use crate::placement::{choose_pair, node_with_data};
+
+/// The group that a volume joins.
+#[derive(Debug)]
+pub(crate) enum Target<'a> {
+    Existing(&'a Arc<ReplicationGroup>),
+    New { index: u32, nodes: [NodeId; 2] },
+}
+
+/// The volumes that join a group together, and that group.
+#[derive(Debug)]
+pub(crate) struct Join<'a> {
+    pub(crate) target: Target<'a>,
+    pub(crate) volumes: BTreeMap<String, Member>,
+}
+
+/// Why a volume that should be replicated has no group yet.
+pub fn creation_obstacle(view: &State, volume: &str) -> Option<Refusal> {
+    choose_target(view, &demand::collect(view), volume).err()
+}
+
+/// Returns the group for a volume, and the volumes that join it together with this one.
+pub(crate) fn choose_target<'a>(
+    view: &'a State,
+    demands: &Demands,
+    volume: &str,
+) -> Result<Join<'a>, Refusal> {
+    let colocated = Group::around_all(view, with_companions(demands, volume));
+    let joining = joining_members(view, demands, &colocated);
+    for name in joining.keys() {
+        check_data(view, name)?;
+    }
+
+    let existing = colocated.claims.iter().find_map(|(name, _)| view.replication_group_of(name));
+    if existing.map_or(0, |group| group.spec.volumes.len()) + joining.len() > VOLUMES_MAX {
+        let cause = format!("more than {VOLUMES_MAX} volumes would fail over together");
+        return Err(Refusal::new(cause, "let fewer volumes share a service"));
+    }
+
+    if let Some(group) = existing {
+        if node_with_data(view, &colocated)?.is_some_and(|node| node != group.spec.primary) {
+            let primary = view.node_name(group.spec.primary);
+            let cause = format!("its data is not on node {primary}, with that of its group");
+            return Err(Refusal::new(cause, "move the volumes to one node first"));
+        }
+        return Ok(Join { target: Target::Existing(group), volumes: joining });
+    }
+
+    let size = joining.values().map(|member| member.size).sum();
+    let nodes = choose_pair(view, &colocated, size)?;
+    let index = free_index(view).ok_or_else(|| {
+        let cause = format!("the cluster has {GROUPS_MAX} groups of replicated volumes");
+        Refusal::new(cause, "remove one of them")
+    })?;
+    Ok(Join { target: Target::New { index, nodes }, volumes: joining })
+}
+
+/// Returns the colocated volumes that ask for replication and have no group yet.
+fn joining_members(view: &State, demands: &Demands, colocated: &Group) -> BTreeMap<String, Member> {
+    let mut joining = BTreeMap::new();
+    for (name, _slot) in &colocated.claims {
+        if let Some(size) = demands.get(name).and_then(Demand::size)
+            && view.replication_group_of(name).is_none()
+        {
+            joining.insert(name.clone(), Member { size, stage: MemberStage::Joining });
+        }
+    }
+    joining
+}
+
+/// A volume, and the replicated volumes of its stack that its mounts name.
+fn with_companions<'a>(demands: &'a Demands, volume: &'a str) -> impl Iterator<Item = &'a str> {
+    let named = demands.get(volume).into_iter().flat_map(move |demand| {
+        let shares_stack = move |other: &Demand| !other.stacks.is_disjoint(&demand.stacks);
+        demand.companions.iter().filter(move |name| demands.get(*name).is_some_and(shares_stack))
+    });
+    named.map(String::as_str).chain([volume])
+}
+
+/// Refuses a volume whose local copy may not be its current data.
+fn check_data(view: &State, volume: &str) -> Result<(), Refusal> {
+    if let Some(claim) = view.claim(volume, FIRST_COPY)
+        && let Some(obstacle) = volume_claims::obstacle(view, claim)
+    {
+        let hint = "`swarmctl volume ls` shows the copies, and how to continue";
+        return Err(Refusal::new(obstacle.describe(view, claim), hint));
+    }
+
+    if crate::members::is_in_operation(view, volume) {
+        let cause = format!("a backup, restore or move of volume {volume:?} is active");
+        return Err(Refusal::new(cause, "wait for it to end"));
+    }
+
+    check_reports(view)?;
+    check_unknown_copies(view, volume)
+}
+
+/// Refuses a volume that a node holds in a group which the cluster state lacks.
+fn check_unknown_copies(view: &State, volume: &str) -> Result<(), Refusal> {
+    let holder = view.inventories().iter().find(|inventory| {
+        inventory.replication.copies.iter().any(|(id, copy)| {
+            !view.replication_groups().contains(*id) && copy.spec.volumes.contains_key(volume)
+        })
+    });
+    let Some(inventory) = holder else {
+        return Ok(());
+    };
+
+    let name = view.node_name(inventory.id);
+    Err(Refusal::new(
+        format!("node {name} has a replicated copy of {volume:?} that the cluster does not know"),
+        "if that copy is the current one, pin the volume to that node; otherwise give the \
+             volume another name, or delete that copy on the node",
+    ))
+}
+
+/// Refuses a new group while a recovered cluster may not have heard of an older one, whose volumes
+/// would silently begin empty. One node that is down hides no group, because its peer reports it.
+fn check_reports(view: &State) -> Result<(), Refusal> {
+    let unreported: Vec<NodeId> = view
+        .inventories()
+        .iter()
+        .filter(|inventory| {
+            let epoch = inventory.replication.epoch;
+            epoch != 0 && epoch != view.epoch() && view.nodes().contains(inventory.id)
+        })
+        .map(|inventory| inventory.id)
+        .collect();
+
+    let Some(node) = unreported.first() else {
+        return Ok(());
+    };
+    if unreported.len() == 1 && view.is_node_lost(*node) {
+        return Ok(());
+    }
+
+    let name = view.node_name(*node);
+    Err(Refusal::new(
+        format!("node {name} has not reported its copies since the cluster was recovered"),
+        "wait for that node, or remove it if it is lost",
+    ))
+}
+
+/// Returns the lowest index that no group and no reported copy has, and whose port is free.
+fn free_index(view: &State) -> Option<u32> {
+    let stored = view.replication_groups().iter().map(|group| group.spec.index);
+    let reported = view
+        .inventories()
+        .iter()
+        .flat_map(|inventory| inventory.replication.copies.values())
+        .map(|copy| copy.spec.index);
+    let taken: BTreeSet<u32> = stored.chain(reported).collect();
+
+    let is_published = |index: u32| {
+        let port = u32::from(overlay::replication_port(index));
+        view.services_publishing(Protocol::Tcp, port..=port).next().is_some()
+    };
+    (0..GROUPS_MAX).find(|index| !taken.contains(index) && !is_published(*index))
+}
+
+/// Builds the spec of a new group.
+pub(crate) fn first_spec(
+    index: u32,
+    [primary, standby]: [NodeId; 2],
+    volumes: BTreeMap<String, Member>,
+) -> GroupSpec {
+    let requested: u64 = volumes.values().map(|member| member.size).sum();
+    let size = requested.min(types::replication::SIZE_MAX);
+
+    GroupSpec {
+        term: 1,
+        index,
+        phase: GroupPhase::Creating,
+        primary,
+        standby: Some(standby),
+        size,
+        usable_size: size,
+        reset_term: 0,
+        is_forced: false,
+        is_verifying: false,
+        volumes,
+    }
+}
+
+/// Builds a group with a new secret. It is unconfirmed until the caller sets its epoch.
+pub(crate) fn new_group(
+    id: ReplicationGroupId,
+    spec: GroupSpec,
+    now: Timestamp,
+    entropy: &mut dyn Entropy,
+) -> ReplicationGroup {
+    ReplicationGroup {
+        id,
+        meta: Meta::default(),
+        spec,
+        secret: SecretBytes::new(format!("{:032x}", entropy.next_u128()).into_bytes()),
+        epoch: 0,
+        since: now,
+        degraded_at: Timestamp::ZERO,
+        destination: None,
+        verified_at: now,
+        differing_bytes: 0,
+    }
+}

@@ -1,0 +1,209 @@
+//! Which nodes can hold the copies of a replication group, and run the tasks of its volumes.
+
+use std::collections::BTreeSet;
+
+use cluster_state::State;
+use types::replication::{GroupPhase, MemberStage, ReplicationGroup};
+use types::{Availability, Node, NodeId};
+use volume_claims::{FIRST_COPY, Group};
+
+use crate::Refusal;
+
+/// Maximum number of nodes that a refusal names.
+const NAMED_MAX: usize = 3;
+
+/// Returns the claims and tasks that follow a group.
+pub(crate) fn colocated_with(view: &State, group: &ReplicationGroup) -> Group {
+    Group::around_all(view, group.spec.volumes.keys().map(String::as_str))
+}
+
+/// Why a node cannot allocate `size` more bytes for a copy.
+pub fn lacks_space(view: &State, node: NodeId, size: u64) -> Option<String> {
+    let Some(report) = view.replication_report(node) else {
+        let reason = "it has not reported on its disks, which takes a moment after a join, and \
+                      needs swarmd 0.4.0 or later with a Docker Engine";
+        return Some(reason.to_owned());
+    };
+    if !report.unsupported.is_empty() {
+        return Some(report.unsupported.clone());
+    }
+
+    // Space that the node has yet to allocate for its other groups is not free.
+    let promised: u64 = view
+        .replication_groups()
+        .iter()
+        .filter(|group| group.spec.involves(node) && group.spec.phase != GroupPhase::Deleting)
+        .map(|group| {
+            let allocated = report.copies.get(&group.id).map_or(0, |copy| copy.size);
+            group.spec.size.saturating_sub(allocated)
+        })
+        .sum();
+    let free = report.free_bytes.saturating_sub(promised);
+
+    (free < size).then(|| format!("it has {} MiB free, and needs {} MiB", free >> 20, size >> 20))
+}
+
+/// Why a node would not run the tasks of a group, however many resources it had.
+fn rejects_tasks(colocated: &Group, node: &Node) -> Option<String> {
+    if node.spec.availability != Availability::Active {
+        return Some(format!("its availability is {}", node.spec.availability.name()));
+    }
+
+    let rejection = scheduler::groups::rejection_on(colocated, node)?;
+    Some(format!("it cannot run service {}: {}", rejection.service, rejection.filter.reason(1)))
+}
+
+/// Why a node cannot take a new copy of this size, and later the tasks.
+pub(crate) fn rejects_copy(
+    view: &State,
+    colocated: &Group,
+    node: &Node,
+    size: u64,
+) -> Option<String> {
+    if node.status.state != types::NodeState::Ready {
+        return Some(format!("it is {}", node.status.state.name()));
+    }
+    if let Some(reason) =
+        rejects_tasks(colocated, node).or_else(|| lacks_space(view, node.id, size))
+    {
+        return Some(reason);
+    }
+    if !scheduler::groups::has_room(view, colocated, node) {
+        return Some("it has no room for the tasks".to_owned());
+    }
+    None
+}
+
+/// Returns the best node for a new copy: that with the fewest copies, and then the fewest tasks.
+///
+/// # Errors
+/// With the reasons of some nodes, if none of them fits.
+pub(crate) fn choose_node(
+    view: &State,
+    colocated: &Group,
+    size: u64,
+    excluded: &[NodeId],
+) -> Result<NodeId, String> {
+    let mut ranked: Vec<_> =
+        view.nodes().iter().filter(|node| !excluded.contains(&node.id)).collect();
+    ranked.sort_by_cached_key(|node| {
+        let copies = view.replication_groups().iter().filter(|group| group.spec.involves(node.id));
+        let tasks = view.tasks().on_node(node.id).filter(|task| task.is_runnable());
+        // Nodes that take no tasks come last, so that a refusal names the others.
+        (!node.accepts_tasks(), copies.count(), tasks.count())
+    });
+
+    let mut reasons = Vec::new();
+    for node in ranked {
+        match rejects_copy(view, colocated, node, size) {
+            None => return Ok(node.id),
+            Some(reason) => reasons.push(format!("node {}: {reason}", view.node_name(node.id))),
+        }
+    }
+
+    reasons.truncate(NAMED_MAX);
+    Err(if reasons.is_empty() { "there is no other node".to_owned() } else { reasons.join("; ") })
+}
+
+/// Returns the primary and the standby of a new group. The primary is the node that has the
+/// group's data, if there is one.
+///
+/// # Errors
+/// If there are no two nodes that can hold the copies and run the tasks.
+pub fn choose_pair(view: &State, colocated: &Group, size: u64) -> Result<[NodeId; 2], Refusal> {
+    let hint = "let two nodes meet the requirements of replicated volumes; `swarmctl doctor` \
+                checks them";
+    let refusal = |cause: String| Refusal::new(cause, hint);
+
+    let primary = match node_with_data(view, colocated)? {
+        Some(node) => {
+            let obstacle = if view.is_node_lost(node) {
+                Some("it is down".to_owned())
+            } else {
+                lacks_space(view, node, size)
+            };
+            if let Some(reason) = obstacle {
+                let name = view.node_name(node);
+                return Err(refusal(format!(
+                    "node {name} has the data, but cannot replicate it: {reason}"
+                )));
+            }
+            node
+        }
+        None => choose_node(view, colocated, size, &[])
+            .map_err(|reason| refusal(format!("no node can hold a copy ({reason})")))?,
+    };
+
+    let standby = choose_node(view, colocated, size, &[primary])
+        .map_err(|reason| refusal(format!("no second node can hold a copy ({reason})")))?;
+    Ok([primary, standby])
+}
+
+/// Returns the node that has data of the group.
+pub(crate) fn node_with_data(view: &State, colocated: &Group) -> Result<Option<NodeId>, Refusal> {
+    match colocated.home(view, &|_| true) {
+        Ok(home) => Ok(home.and_then(|home| home.nodes.first().copied())),
+        Err(conflict) => {
+            Err(Refusal::new(conflict.describe(view), "pin or move the volumes to one node first"))
+        }
+    }
+}
+
+/// Returns a volume that the tasks need, and that only the primary has.
+fn find_unreplicated_volume(
+    view: &State,
+    group: &ReplicationGroup,
+    colocated: &Group,
+) -> Option<String> {
+    let volumes = &group.spec.volumes;
+    let needed: BTreeSet<_> = colocated
+        .claims
+        .iter()
+        .map(|(name, slot)| (name, *slot))
+        .chain(volumes.keys().map(|name| (name, FIRST_COPY)))
+        .collect();
+
+    for (name, slot) in needed {
+        let stage = volumes.get(name).map(|member| member.stage);
+        if matches!(stage, Some(MemberStage::Active | MemberStage::Leaving)) {
+            continue;
+        }
+
+        // After the loss of the primary, an operator may have restored it on the standby.
+        if view.claim(name, slot).is_some_and(|claim| Some(claim.node) != group.spec.standby) {
+            return Some(name.clone());
+        }
+    }
+    None
+}
+
+/// Why the standby must not become the primary, even if its copy is current. A lack of resources
+/// does not prevent that, because some of the tasks may fit.
+pub fn failover_obstacle(view: &State, group: &ReplicationGroup) -> Option<Refusal> {
+    let id = group.spec.standby.filter(|id| !view.is_node_lost(*id));
+    let Some(standby) = id.and_then(|id| view.nodes().get(id)) else {
+        return Some(Refusal::new("the standby is down", "bring that node back"));
+    };
+
+    let colocated = colocated_with(view, group);
+    if let Some(volume) = find_unreplicated_volume(view, group, &colocated) {
+        return Some(Refusal::new(
+            format!("its tasks also need volume {volume:?}, which is not replicated with it"),
+            "replicate that volume too, or mount a tmpfs in its place",
+        ));
+    }
+
+    let reason = rejects_tasks(&colocated, standby)?;
+    let name = view.node_name(standby.id);
+    Some(Refusal::new(
+        format!("the standby on node {name} cannot take over, because {reason}"),
+        "let that node run the tasks, or move the volume to another node",
+    ))
+}
+
+/// Whether the standby has the resources that the tasks reserve.
+pub(crate) fn standby_has_room(view: &State, group: &ReplicationGroup) -> bool {
+    let standby = group.spec.standby.and_then(|id| view.nodes().get(id));
+    standby
+        .is_some_and(|node| scheduler::groups::has_room(view, &colocated_with(view, group), node))
+}

@@ -1,0 +1,139 @@
+//! The labels with which a mount asks for replication.
+
+use std::fmt;
+use std::str::FromStr;
+
+use crate::container::Mount;
+
+/// Volume label: a [`Replication`].
+pub const REPLICATED_LABEL: &str = "swarm.volume.replicated";
+
+/// Volume label: the comma-separated names of other volumes that belong in the same replication
+/// group. A deploy sets it, so that the order in which services are created does not matter.
+pub const REPLICATED_WITH_LABEL: &str = "swarm.volume.replicated-with";
+
+const MIB: u64 = 1 << 20;
+
+/// Minimum size of a replicated volume in bytes.
+pub const SIZE_MIN: u64 = 64 * MIB;
+
+/// Maximum size of a group in bytes. DRBD's bitmap for this size takes 128 MiB of memory.
+pub const SIZE_MAX: u64 = 4 << 40;
+
+const UNITS: [(char, u64); 4] = [('t', 1 << 40), ('g', 1 << 30), ('m', MIB), ('k', 1 << 10)];
+
+/// What a mount says about replication. A mount that says nothing leaves the volume as it is, so
+/// that a rollback never removes a copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Replication {
+    /// The volume becomes a local volume again.
+    Off,
+    /// The volume is replicated with this size in bytes, which is a multiple of 1 MiB.
+    Size(u64),
+}
+
+impl FromStr for Replication {
+    type Err = &'static str;
+
+    /// Reads `false`, or a size as Docker writes one: `512m`, `1.5G`, `20 GiB` or a byte count.
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        const EXPECTED: &str = "expected a size such as 20G, or false";
+        let text = text.trim().to_ascii_lowercase();
+        if text == "false" {
+            return Ok(Self::Off);
+        }
+
+        let is_numeric = |c: char| c.is_ascii_digit() || c == '.';
+        let (number, suffix) = text.split_at(text.find(|c| !is_numeric(c)).unwrap_or(text.len()));
+        let number: f64 = number.parse().map_err(|_| EXPECTED)?;
+        let unit = unit(suffix.trim_start()).ok_or(EXPECTED)?;
+
+        // The cast saturates, and every size within the limits is exact.
+        match (number * unit as f64).ceil() as u64 {
+            ..SIZE_MIN => Err("the size must be at least 64M"),
+            size @ ..=SIZE_MAX => Ok(Self::Size(size.next_multiple_of(MIB))),
+            _ => Err("the size must be at most 4T"),
+        }
+    }
+}
+
+fn unit(suffix: &str) -> Option<u64> {
+    let scaled = |(letter, bytes): &(char, u64)| {
+        matches!(suffix.strip_prefix(*letter)?, "" | "b" | "ib").then_some(*bytes)
+    };
+    let plain = matches!(suffix, "" | "b").then_some(1);
+    plain.or_else(|| UNITS.iter().find_map(scaled))
+}
+
+impl fmt::Display for Replication {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self::Size(size) = *self else {
+            return f.write_str("false");
+        };
+        match UNITS.iter().find(|(_, bytes)| size.is_multiple_of(*bytes)) {
+            Some((letter, bytes)) => write!(f, "{}{}", size / bytes, letter.to_ascii_uppercase()),
+            None => write!(f, "{size}"),
+        }
+    }
+}
+
+impl Mount {
+    /// What the mount says about replication; `None` if the label is absent or invalid.
+    pub fn replication(&self) -> Option<Replication> {
+        self.volume_label(REPLICATED_LABEL)?.parse().ok()
+    }
+
+    /// Whether the mount asks for a replicated volume.
+    pub fn is_replicated(&self) -> bool {
+        matches!(self.replication(), Some(Replication::Size(_)))
+    }
+
+    /// The names in [`REPLICATED_WITH_LABEL`].
+    pub fn replicated_with(&self) -> impl Iterator<Item = &str> {
+        let names = self.volume_label(REPLICATED_WITH_LABEL).unwrap_or_default();
+        names.split(',').map(str::trim).filter(|n| !n.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn reads_sizes_as_people_write_them() {
+        for text in ["20G", "20g", "20GB", "20 GiB", " 20gb ", "20480m", "21474836480"] {
+            assert_eq!(text.parse(), Ok(Replication::Size(20 << 30)), "{text}");
+        }
+        assert_eq!("1.5G".parse(), Ok(Replication::Size(1536 * MIB)));
+        assert_eq!("67108865".parse(), Ok(Replication::Size(65 * MIB)));
+        assert_eq!("False".parse(), Ok(Replication::Off));
+    }
+
+    #[test]
+    fn names_the_cause_of_a_refusal() {
+        let cause = |text: &str| text.parse::<Replication>().unwrap_err();
+        for text in ["", "true", "G", "-1G", "1.2.3G", "20Gi", "20X", "1e9", "２0G"] {
+            assert!(cause(text).starts_with("expected"), "{text}");
+        }
+        assert!(cause("20").contains("at least"));
+        assert!(cause("5T").contains("at most"));
+        assert!(cause(&"9".repeat(400)).contains("at most"));
+    }
+
+    proptest! {
+        #[test]
+        fn reads_what_it_prints(mebibytes in SIZE_MIN / MIB..=SIZE_MAX / MIB) {
+            let size = Replication::Size(mebibytes * MIB);
+            prop_assert_eq!(size.to_string().parse(), Ok(size));
+        }
+
+        #[test]
+        fn accepts_only_sizes_within_the_limits(text in "[0-9.]{0,14} ?[kmgtbiKMGTB]{0,3}|\\PC*") {
+            if let Ok(Replication::Size(size)) = text.parse() {
+                prop_assert!((SIZE_MIN..=SIZE_MAX).contains(&size) && size.is_multiple_of(MIB));
+            }
+        }
+    }
+}

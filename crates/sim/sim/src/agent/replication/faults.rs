@@ -1,0 +1,100 @@
+//! The faults that aim at the two nodes of a replication group, and what operators ask of it.
+
+use types::NodeId;
+use wire::swarm::v1 as pb;
+
+use super::REPLICATED_SERVICE;
+use crate::script::params::MS;
+use crate::script::rng::Rng;
+use crate::script::schedule::{Act, Step};
+use crate::script::spec_text;
+use crate::world::World;
+
+impl World {
+    /// Returns the primary and the standby of the volume.
+    fn replication_nodes(&self) -> Option<[NodeId; 2]> {
+        let spec = &self.oracle.state().replication_group_of(REPLICATED_SERVICE)?.spec;
+        Some([spec.primary, spec.standby?])
+    }
+
+    fn agent_of(&self, node: NodeId) -> Option<usize> {
+        self.agents.iter().position(|agent| agent.node == node)
+    }
+
+    pub(crate) fn replication_fault(&mut self, step: &Step) {
+        let Some([primary, standby]) = self.replication_nodes() else {
+            return;
+        };
+        let node = match step.act {
+            Act::HidePrimary | Act::RebootPrimary | Act::FailPrimaryDisk => primary,
+            _ => standby,
+        };
+        let Some(at) = self.agent_of(node) else {
+            return;
+        };
+        let (us, act) = (step.ms * MS, step.act);
+        self.note(("a", at), act as u64, || format!("suffers {}", act.word()));
+        match act {
+            Act::HidePrimary => self.cut_agent(at, 0),
+            Act::RebootPrimary | Act::RebootStandby => {
+                self.stop_node(Act::RebootNode, at, us, false);
+            }
+            Act::CutReplication => self.replication.cut_until = self.now + us,
+            Act::DisconnectStandby => {
+                if let Some(group) = self.oracle.state().replication_group_of(REPLICATED_SERVICE) {
+                    self.replication.fleet.disconnect_politely(node, group.id);
+                }
+            }
+            _ => {
+                self.replication.fleet.set_disk_broken(node, true);
+                self.replication.broken_until.insert(node, self.now + us);
+            }
+        }
+    }
+
+    /// Ends the faults of disks that are over, and lets partitions also cut the link of DRBD.
+    pub(super) fn apply_replication_faults(&mut self) {
+        let (now, is_healed) = (self.now, self.healed);
+        let broken = &mut self.replication.broken_until;
+        for (node, _) in broken.extract_if(.., |_, until| is_healed || *until <= now) {
+            self.replication.fleet.set_disk_broken(node, false);
+        }
+        if is_healed {
+            return self.replication.fleet.repair();
+        }
+        let Some([one, other]) = self.replication_nodes() else {
+            return;
+        };
+        for (from, to) in [(one, other), (other, one)] {
+            let is_cut = self.replication.cut_until > now || self.is_partitioned(from, to);
+            self.replication.fleet.set_cut(from, to, is_cut);
+        }
+    }
+
+    /// Whether two nodes are managers that a partition separates.
+    fn is_partitioned(&self, from: NodeId, to: NodeId) -> bool {
+        let host = |node| self.host_on(self.agent_of(node)?);
+        (host(from).zip(host(to))).is_some_and(|pair| self.cut.contains(&pair))
+    }
+
+    pub(crate) fn operate_replication(&mut self, at: usize, step: &Step) {
+        let (clock, mut rng, volume) =
+            (self.clock(at), Rng::new(step.at), REPLICATED_SERVICE.to_owned());
+        self.edit(at, |draft| match step.act {
+            Act::Replicate => {
+                let size = 64 + step.how % 2 * 64;
+                let text =
+                    format!("{REPLICATED_SERVICE} replicas=1 image=stable replicated={size}M");
+                spec_text::edit(draft, &text, clock, &mut rng).expect("the line is valid")
+            }
+            Act::SwitchPrimary => {
+                let request = pb::PromoteMirrorRequest { volume, ..<_>::default() };
+                control::volume::replication::promote(draft, &request, &mut rng).map(drop)
+            }
+            _ => {
+                let request = pb::VerifyMirrorRequest { volume };
+                control::volume::replication::verify(draft, &request, &mut rng).map(drop)
+            }
+        });
+    }
+}
