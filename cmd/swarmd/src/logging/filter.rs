@@ -20,11 +20,15 @@ const RENAMED: [(&str, &str); 5] = [
     ("storage", "disk_storage"),
 ];
 
-/// Returns the directives for a level or a filter. Plain levels omit the noisy libraries.
+/// Returns the directives for a level or a filter. Noisy libraries are left out of plain levels,
+/// and of any filter whose default level is `debug`.
 pub(super) fn directives(level: &str) -> String {
     let filter = match level.to_ascii_lowercase().as_str() {
         "info" | "warn" => format!("{level},{QUIET}"),
-        "debug" => format!("{level},{VERBOSE}"),
+        // The user's directives come last, so that one for such a library takes precedence.
+        _ if level_of("", level).parse().ok() == Some(LevelFilter::DEBUG) => {
+            format!("{VERBOSE},{level}")
+        }
         _ => level.to_owned(),
     };
     let mut all = Vec::new();
@@ -59,6 +63,23 @@ mod tests {
     use tracing_subscriber::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn libraries_that_log_secrets_need_a_directive_of_their_own() {
+        for (filter, expected) in [
+            ("debug", false),
+            ("debug,h2=off", false),
+            ("h2=off,DEBUG", false),
+            ("debug,bollard=debug", true),
+        ] {
+            let layer = EnvFilter::try_new(directives(filter)).unwrap();
+            let _default =
+                tracing::subscriber::set_default(tracing_subscriber::registry().with(layer));
+
+            assert_eq!(enabled!(target: "bollard::docker", Level::DEBUG), expected, "{filter}");
+            assert!(enabled!(target: "raft_node::a", Level::DEBUG), "{filter}");
+        }
+    }
 
     #[test]
     fn filters_select_crates_by_their_released_and_current_names() {
