@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use agent::{Agent, AgentState, Peer};
 use disk_storage::{LocalDb, LocalDbError, OpenOutcome, StateDir};
+use futures_util::future::BoxFuture;
 use manager::Origin;
 use manager::force_new_cluster::ForceOptions;
 use pki::files::NodeCredentials;
@@ -466,7 +467,12 @@ impl Node {
     ///
     /// # Errors
     /// If the configuration or the state directory is unusable, or joining the cluster fails.
-    pub async fn start(mut config: NodeConfig) -> Result<Self, NodeError> {
+    pub fn start(config: NodeConfig) -> BoxFuture<'static, Result<Self, NodeError>> {
+        // An `async fn` would be compiled again in each program that calls it.
+        Box::pin(Self::open_and_start(config))
+    }
+
+    async fn open_and_start(mut config: NodeConfig) -> Result<Self, NodeError> {
         let (dir, mut saved) = open_state_dir(&config)?;
         let addresses = Addresses::resolve(&config, &saved)?;
         let metrics_listener = metrics::bind(config.metrics_addr).await?;
