@@ -250,9 +250,9 @@ impl Deployed {
 impl ProjectArgs {
     /// Like [`Self::load`], but an unknown service gives exit code 1, as in Docker Compose.
     fn load_named(&self, host: &Host, services: &[String], no_deps: bool) -> Result<Project> {
-        self.load(host, services, no_deps).map_err(|error| match error {
-            CliError::Usage(why) if why.starts_with("no such service") => CliError::Failed(why),
-            error => error,
+        Project::load(host, &self.load_options(services, no_deps)).map_err(|error| match error {
+            compose::ComposeError::UnknownService(_) => CliError::Failed(error.to_string()),
+            error => report::error(error),
         })
     }
 
@@ -268,7 +268,11 @@ impl ProjectArgs {
     }
 
     fn load(&self, host: &Host, services: &[String], no_deps: bool) -> Result<Project> {
-        let options = Options {
+        Project::load(host, &self.load_options(services, no_deps)).map_err(report::error)
+    }
+
+    fn load_options(&self, services: &[String], no_deps: bool) -> Options {
+        Options {
             files: self.files.clone(),
             name: self.project_name.clone(),
             project_directory: self.project_directory.clone(),
@@ -277,8 +281,7 @@ impl ProjectArgs {
             services: services.to_vec(),
             no_deps,
             ..Options::default()
-        };
-        Project::load(host, &options).map_err(report::error)
+        }
     }
 
     /// Fetches the project's services that `wanted` names, or all its services if `wanted` is

@@ -16,6 +16,7 @@ pub(crate) fn error(error: ComposeError) -> CliError {
 
     match error {
         ComposeError::Unreadable(why) => CliError::Failed(why),
+        ComposeError::UnknownService(_) => CliError::Usage(error.to_string()),
         ComposeError::Invalid(problem) => CliError::Usage(with_hint(&problem)),
         ComposeError::Unsupported(problems) => match &problems[..] {
             [problem] => CliError::Usage(with_hint(problem)),

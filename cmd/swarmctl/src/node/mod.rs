@@ -6,6 +6,7 @@ mod recover;
 mod update;
 
 use clap::Subcommand;
+use types::message::MUST_BE_DEMOTED;
 use wire::api;
 use wire::swarm::v1::AdmitRequest;
 
@@ -132,7 +133,7 @@ async fn remove(client: &Client, name: &str, force: bool) -> Result<()> {
     let attempt = format!("remove node {name}");
     match call(&attempt, client.control().remove_node(request)).await {
         // The manager returns Docker's message, which has no hint.
-        Err(error) if error.to_string().contains("must be demoted") => Err(CliError::Failed(
+        Err(error) if error.to_string().contains(MUST_BE_DEMOTED) => Err(CliError::Failed(
             format!("{error}; make it a worker first with `swarmctl node demote {name}`"),
         )),
         answer => answer.map(drop),

@@ -14,7 +14,7 @@ use crate::client::Client;
 const IN_USE: u32 = 409;
 
 /// Why an engine did not delete a volume.
-pub(super) struct Refusal {
+pub(super) struct NotDeleted {
     pub(super) is_in_use: bool,
     pub(super) why: String,
 }
@@ -24,7 +24,7 @@ pub(super) async fn delete(
     client: &Client,
     name: &str,
     at: &VolumeLocation,
-) -> Result<Response<Result<(), Refusal>>, Status> {
+) -> Result<Response<Result<(), NotDeleted>>, Status> {
     if !at.node_is_up {
         return Err(Status::unavailable("its node is unavailable"));
     }
@@ -32,7 +32,7 @@ pub(super) async fn delete(
     let answer = send(client, delete, None).await?.into_inner();
     Ok(Response::new(match answer.status {
         204 | 404 => Ok(()),
-        status => Err(Refusal { is_in_use: status == IN_USE, why: answer.message() }),
+        status => Err(NotDeleted { is_in_use: status == IN_USE, why: answer.message() }),
     }))
 }
 

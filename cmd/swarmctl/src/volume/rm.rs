@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use wire::swarm::v1::volume_location::Status;
 use wire::swarm::v1::{ReleaseVolumeRequest, VolumeLocation};
 
-use super::engine::{self, Refusal};
+use super::engine::{self, NotDeleted};
 use super::host_paths;
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
@@ -119,7 +119,7 @@ async fn remove(client: &Client, name: &str, args: &RmArgs) -> Result<()> {
         };
         match delete_when_unused(client, &attempt, name, location).await {
             Ok(Ok(())) => {}
-            Ok(Err(Refusal { is_in_use, mut why })) => {
+            Ok(Err(NotDeleted { is_in_use, mut why })) => {
                 let node = &location.hostname;
                 if is_in_use {
                     why.push_str("\nhint: remove these containers on that node first");
@@ -217,7 +217,7 @@ async fn delete_when_unused(
     attempt: &str,
     name: &str,
     at: &VolumeLocation,
-) -> Result<Result<(), Refusal>> {
+) -> Result<Result<(), NotDeleted>> {
     let until = Instant::now() + IN_USE_TIME_MAX;
     loop {
         match call(attempt, engine::delete(client, name, at)).await? {

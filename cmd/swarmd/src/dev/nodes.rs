@@ -140,7 +140,7 @@ impl Nodes {
     async fn until_ready(&self, name: &str, output: &mut Output) -> anyhow::Result<Vec<String>> {
         let mut lines = Vec::new();
         while let Some(line) = output.next_line().await? {
-            if line.starts_with("node ready") {
+            if line.starts_with(crate::detach::READY) {
                 say!("  {name}: {line}");
                 return Ok(lines);
             }

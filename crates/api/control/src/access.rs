@@ -28,11 +28,14 @@ mod route_changes;
 mod shared_logins;
 pub(crate) mod shared_network;
 mod spec;
+mod stack_owner;
 #[cfg(test)]
 mod tests;
 mod unchanged;
 pub mod users;
+mod verdict;
 pub(crate) mod violations;
+mod volumes;
 mod withdrawal;
 
 use std::collections::BTreeSet;
@@ -46,13 +49,14 @@ use wire::swarm::v1::exec_input::Input;
 use wire::{api, swarm::v1 as pb};
 
 pub use self::attempt::{EditOutcome, Replay, attempt};
-pub(crate) use self::endpoints::{may_route, owning_stack, warnings};
+pub(crate) use self::endpoints::{may_route, warnings};
 pub use self::errors::mask_event;
 pub(crate) use self::escalation::gains_privilege;
 pub(crate) use self::files::is_redundant_update;
 pub use self::images::is_name_exposed;
 pub use self::mask::{Masked, mask_routes, masked, masked_commit};
 pub use self::ownership::authorize;
+pub(crate) use self::stack_owner::owning_stack;
 pub(crate) use self::unchanged::is_unchanged_service;
 use crate::error::ControlError;
 use crate::{crud, task};

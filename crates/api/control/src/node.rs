@@ -224,9 +224,9 @@ pub fn remove(
 fn check_removal(state: &State, node: &Node, force: bool, members: &[Member]) -> Result<()> {
     if node.spec.desired_role == NodeRole::Manager && member_of(members, node.id).is_some() {
         let text = format!(
-            "node {} is a cluster manager and is a member of the raft cluster. It must be demoted \
-             to worker before removal",
-            node.id
+            "node {} is a cluster manager and is a member of the raft cluster. {}",
+            node.id,
+            types::message::MUST_BE_DEMOTED
         );
         return Err(ControlError::Precondition(text));
     }

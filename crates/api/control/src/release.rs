@@ -39,7 +39,6 @@ use types::{Service, ServiceSpec, Timestamp};
 
 pub use self::compare::compare;
 pub(crate) use self::consequences::returned_mounts;
-pub use self::editor::REJECTED;
 pub use self::keeper::{CRASH_LOOP, ReleaseKeeper, stages};
 pub use self::lease::{LEASE_TIME, Leases};
 pub use self::rollback::roll_back;

@@ -1,6 +1,7 @@
 //! Creates, updates, lists and removes services.
 
 pub mod check;
+mod given_spec;
 pub mod leases;
 pub mod plan;
 pub mod progress;
@@ -23,6 +24,7 @@ use types::{Entropy, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskSta
 use volume_claims::continuity::mounts_of;
 use wire::api;
 
+pub use self::given_spec::spec;
 pub(crate) use self::restore::restore;
 use crate::admission::{self, Author, Review, left_data};
 use crate::crud;
@@ -34,15 +36,6 @@ use crate::ingress::{task_routes, traefik};
 use crate::volume;
 
 type Result<T> = std::result::Result<T, ControlError>;
-
-/// Reads the spec that a caller gave.
-pub fn spec(mut given: Option<api::ServiceSpec>) -> Result<ServiceSpec> {
-    if let Some(annotations) = given.as_mut().and_then(|spec| spec.annotations.as_mut()) {
-        wire::labels::unescape_routes(&mut annotations.labels);
-        wire::labels::escape(&mut annotations.labels);
-    }
-    crud::spec(given)
-}
 
 /// A service as API clients see it.
 pub fn to_api(service: &Service) -> api::Service {

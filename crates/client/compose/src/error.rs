@@ -11,6 +11,9 @@ pub enum ComposeError {
     /// A file is not a valid compose file.
     #[error("{0}")]
     Invalid(Problem),
+    /// The command names a service that the files do not have.
+    #[error("no such service: {0}")]
+    UnknownService(String),
     /// The files are valid, but the cluster cannot give these keys the same meaning.
     #[error("{}", .0.iter().map(Problem::to_string).collect::<Vec<_>>().join("; "))]
     Unsupported(Vec<Problem>),
@@ -58,7 +61,7 @@ impl ComposeError {
     /// Adds the location of its key to each problem that has none yet.
     pub(crate) fn located(mut self, find: impl Fn(&str) -> String) -> Self {
         let problems: &mut [Problem] = match &mut self {
-            Self::Unreadable(_) => &mut [],
+            Self::Unreadable(_) | Self::UnknownService(_) => &mut [],
             Self::Invalid(problem) => std::slice::from_mut(problem),
             Self::Unsupported(problems) => problems.as_mut_slice(),
         };

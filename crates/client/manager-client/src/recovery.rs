@@ -4,6 +4,7 @@
 //! on one destination. A *target* is a location that stores backups.
 
 use types::Timestamp;
+use types::message::NO_REPOSITORY;
 use wire::swarm::v1::recovered_volume::Source;
 use wire::swarm::v1::start_operation_request::Kind;
 use wire::swarm::v1::{
@@ -15,9 +16,6 @@ use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 use crate::operation;
 use crate::out::human;
-
-/// Part of the error for a repository that does not exist.
-const NO_REPOSITORY: &str = "holds no backup of volume";
 
 /// The result of looking for backups in the targets.
 #[derive(Debug, Default)]

@@ -6,6 +6,9 @@ use wire::swarm::v1::WhatIfRequest;
 
 use crate::client::Client;
 
+/// Begins the line about the loss of a node. It is the last line that a deploy prints.
+pub const WORST_CASE: &str = "Worst case";
+
 /// The request needs a leader, but commands that only add this line must not hang without one.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -38,7 +41,8 @@ pub async fn of(client: &Client, stack: &str) -> Option<WorstCase> {
         0 => String::new(),
         omitted => format!(" (without {omitted} nodes)"),
     };
-    let line = format!("Worst case{scope}: {effect}. `swarmctl cluster what-if` shows each node.");
+    let line =
+        format!("{WORST_CASE}{scope}: {effect}. `swarmctl cluster what-if` shows each node.");
 
     let lacks_backup = worst.volumes.iter().any(|volume| volume.backup.is_none());
     let is_notable = !is_harmless && (lacks_backup || !answer.is_single_node);

@@ -1,4 +1,4 @@
-//! The messages about tasks and updates that one component writes and another recognizes.
+//! The messages that one component writes and another recognizes.
 //!
 //! Decisions use the typed reasons of [`crate::reason`]. But a message may quote another one, and
 //! code that masks or shortens the quote has only its text. Writers and readers take that text from
@@ -59,6 +59,21 @@ pub const WRONG_MODE: &str = ", but it is ";
 
 /// Says that a dependency is a scheduled job before its first run.
 pub const NOT_RUN_YET: &str = "its schedule has not run it yet";
+
+/// Begins the reason of a task whose route has a check that does not pass yet.
+pub const WAITS_FOR_CHECK: &str = "waiting for the check ";
+
+/// Begins the reason of a task that does not listen on the port of its route yet.
+pub const WAITS_FOR_PORT: &str = "waiting for port ";
+
+/// Begins the error of a service whose change in a release was rejected.
+pub const CHANGE_REJECTED: &str = "the change was rejected";
+
+/// Follows the location of a backup repository that does not exist.
+pub const NO_REPOSITORY: &str = "holds no backup of volume";
+
+/// Ends the refusal to remove a node that is still a manager. The wording is Docker's.
+pub const MUST_BE_DEMOTED: &str = "It must be demoted to worker before removal";
 
 const RETRY: &str = "trying again after a failure: ";
 const TASK_FAILED: &str = "due to failure or early termination of task ";

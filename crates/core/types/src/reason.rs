@@ -4,6 +4,7 @@
 //! place that derives a reason from a message. It has its own copies of the released messages, so
 //! it still recognizes them if other code rewords its messages.
 
+use crate::message;
 use crate::service::{UpdateState, UpdateStatus};
 use crate::task::TaskStatus;
 use crate::task_state::TaskState;
@@ -110,7 +111,7 @@ impl TaskStatus {
     /// Returns whether the task's container runs, but fails the check of one of its routes. Nodes
     /// report that only as a message.
     pub fn fails_route_check(&self) -> bool {
-        let prefixes = ["waiting for the check ", "waiting for port "];
+        let prefixes = [message::WAITS_FOR_CHECK, message::WAITS_FOR_PORT];
         self.state == TaskState::Starting && prefixes.iter().any(|text| self.err.starts_with(text))
     }
 

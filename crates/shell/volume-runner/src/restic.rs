@@ -133,7 +133,7 @@ impl Restic<'_> {
             let location = &self.order.location;
             return Err(match volume {
                 "" => format!("{location} holds no backup of the cluster"),
-                _ => format!("{location} holds no backup of volume {volume:?}"),
+                _ => format!("{location} {} {volume:?}", types::message::NO_REPOSITORY),
             });
         }
         let command = self.command(&["snapshots", "--json", "--no-lock"]);

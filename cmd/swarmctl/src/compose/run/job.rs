@@ -282,7 +282,7 @@ fn outcome(task: &Task) -> Result<()> {
         (TaskState::Complete, _) => Ok(()),
         (_, Some(code)) => {
             // Docker says nothing about a plain exit either, but memory limits deserve a word.
-            if !why.contains("non-zero exit") {
+            if !why.contains(types::message::NON_ZERO_EXIT) {
                 out::note(&format!("warning: {why}"));
             }
             Err(CliError::Ended(code))

@@ -17,8 +17,9 @@ use super::escalation::{privilege, privileged_users};
 use super::files::{self, File};
 use super::grants::change_grants;
 use super::images::{self, image_of};
-use super::ownership::{plain_volumes, record};
+use super::ownership::record;
 use super::route_changes::{self, WorkingRoute};
+use super::volumes::plain_volumes;
 use super::{
     Result, endpoints, label_of, owner, runs_host_processes, services_of, shared_logins, spec,
 };

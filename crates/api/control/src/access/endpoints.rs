@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use cluster_state::{Draft, Record, State};
 use types::access::Stack;
-use types::naming::STACK_LABEL;
 use types::route::Route;
 use types::service::Protocol;
-use types::{Service, ServiceId, ServiceSpec};
+use types::{Service, ServiceSpec};
 
-use super::spec::{Verdict, covers};
+use super::spec::covers;
+use super::verdict::Verdict;
 use super::withdrawal::forget_hosts;
-use super::{Result, is_within, label_of, owner, services_of};
+use super::{Result, label_of, owner, services_of};
 use crate::error::ControlError;
 
 /// The default ports of SSH and of the daemon.
@@ -44,20 +44,6 @@ pub(super) fn has_host(stack: &Stack, host: &str) -> bool {
 
 fn stack_of<'a>(state: &'a State, service: &Service) -> Option<&'a Arc<Stack>> {
     owner(state, |owned| owned.services.contains(&service.id))
-}
-
-/// Returns the stack that owns a service. Without an ID, it is the one that a new service joins.
-pub(crate) fn owning_stack<'a>(
-    state: &'a State,
-    id: Option<ServiceId>,
-    spec: &ServiceSpec,
-) -> Option<&'a Arc<Stack>> {
-    let mut stacks = state.stacks().iter();
-    match (id, spec.annotations.labels.get(STACK_LABEL)) {
-        (Some(id), _) => stacks.find(|stack| stack.owned.services.contains(&id)),
-        (None, Some(label)) => stacks.find(|stack| stack.name() == label),
-        (None, None) => stacks.find(|stack| is_within(stack.name(), &spec.annotations.name)),
-    }
 }
 
 /// Decides whether labels may give a route to a service of `stack`, or to one of no stack. Nobody

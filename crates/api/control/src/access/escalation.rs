@@ -14,7 +14,7 @@ use types::{Service, ServiceSpec};
 
 use super::files::{self, File};
 use super::images::{self, image_of};
-use super::ownership::{is_new_volume, plain_volumes};
+use super::volumes::{is_new_volume, plain_volumes};
 use super::{Result, is_within, owner, services_of, spec};
 use crate::error::ControlError;
 

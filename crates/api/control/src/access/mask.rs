@@ -19,7 +19,6 @@ use super::files::{self, File};
 use super::{Principal, errors, shared_logins};
 use crate::image::registry_login;
 use crate::ingress::rule_keys;
-use crate::release::REJECTED;
 
 /// Stands for a value that the reader may not see.
 pub(super) const HIDDEN: &str = "<hidden>";
@@ -265,7 +264,8 @@ impl<'a> Mask<'a> {
             member.before = member.before.as_ref().map(|s| self.spec_as(is_own, s));
 
             // The cause of a rejection was written for the user who started the release.
-            let is_for_admins = !row.is_confined && member.error.contains(REJECTED);
+            let is_for_admins =
+                !row.is_confined && member.error.contains(types::message::CHANGE_REJECTED);
             if is_own && !is_for_admins {
                 member.error =
                     errors::message(&member.error, true, |name| self.owns_service_named(name));

@@ -4,7 +4,8 @@ use types::access::Stack;
 use types::network::{ENCRYPTED_OPTION, IpamOptions, MTU_OPTION, OVERLAY};
 use types::{ConfigSpec, Driver, NetworkSpec, SecretSpec};
 
-use super::spec::{Verdict, admin_only, labels};
+use super::spec::labels;
+use super::verdict::{Verdict, admin_only};
 
 /// The options of the overlay driver that concern only the network itself.
 const NETWORK_OPTIONS: [&str; 2] = [MTU_OPTION, ENCRYPTED_OPTION];

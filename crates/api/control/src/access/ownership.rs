@@ -16,10 +16,11 @@ use types::{Inventory, Operation, Service, ServiceSpec, StoredImage};
 
 use super::files::{self, File};
 use super::images::{self, image_of, repository_of};
-use super::spec::{self, Verdict};
+use super::verdict::{Verdict, admin_only};
+use super::volumes::{is_in_use, is_new_volume, plain_volumes};
 use super::{
     Principal, Result, endpoints, escalation, forbid, image_volumes, is_within, label_of,
-    not_yours, objects, owner, push, quota, runs_host_processes,
+    not_yours, objects, owner, push, quota, runs_host_processes, spec,
 };
 use crate::crud;
 use crate::error::ControlError;
@@ -53,30 +54,6 @@ pub(super) fn confined(state: &State, stack: &Stack, spec: &ServiceSpec) -> Resu
         let name = &spec.annotations.name;
         forbid(format!("service {name:?} has settings that are for admins: {why}"))
     })
-}
-
-/// The volumes of a spec that a stack can own.
-pub(super) fn plain_volumes(spec: &ServiceSpec) -> impl Iterator<Item = &String> {
-    let mounts = volume_claims::named_volumes(spec);
-    let plain = mounts.filter(|mount| !mount.volume.as_ref().is_some_and(spec::has_driver));
-    let names = plain.map(|mount| &mount.source);
-    names.filter(|name| types::claim::is_volume_name(name))
-}
-
-/// Whether nothing in the cluster knows a volume of this name.
-pub(super) fn is_new_volume(state: &State, name: &str) -> bool {
-    owner(state, |owned| owned.volumes.contains(name)).is_none() && !is_in_use(state, name)
-}
-
-/// Whether a claim, a node, an operation or a service has a volume of this name.
-fn is_in_use(state: &State, name: &str) -> bool {
-    let mounts_volume = |service: &Arc<Service>| {
-        volume_claims::named_volumes(&service.spec).any(|mount| mount.source == name)
-    };
-    state.claims_of(name).next().is_some()
-        || state.inventories().iter().any(|inventory| inventory.contains(name))
-        || state.operations().iter().any(|operation| operation.volume == name)
-        || state.services().iter().any(mounts_volume)
 }
 
 /// Changes what a stack owns, and forgets its objects that are gone.
@@ -425,7 +402,7 @@ impl<'a> Authorizer<'a> {
         let has_options = inventories.any(|inventory| inventory.shared.contains(name))
             || volume_operations::host_paths::definition(before, name).is_some();
         let what = format!("volume {name:?}, which has driver options");
-        spec::admin_only(has_options, &what).or_else(forbid)
+        admin_only(has_options, &what).or_else(forbid)
     }
 
     /// Gives the volume that will keep the data from before a restore to the stack of that data,

@@ -12,7 +12,7 @@ use types::access::Stack;
 use types::route::Route;
 use wire::swarm::v1 as pb;
 
-use super::spec::{Verdict, admin_only};
+use super::verdict::{Verdict, admin_only};
 use super::{Result, owner};
 use crate::crud;
 use crate::error::ControlError;

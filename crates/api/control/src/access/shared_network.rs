@@ -14,7 +14,7 @@ use types::shared_network::{LABEL, is_owner, joined, namespace};
 use types::{Service, ServiceSpec};
 
 use super::escalation::privilege;
-use super::spec::Verdict;
+use super::verdict::Verdict;
 use super::{Result, is_within, owner, services_of};
 use crate::error::ControlError;
 

@@ -20,10 +20,8 @@ use types::settings::{self, Carrier, escaped};
 use types::{ContainerSpec, Driver, Labels, Runtime, ServiceSpec, TaskSpec};
 
 use super::files::{self, File};
+use super::verdict::{Verdict, admin_only};
 use super::{images, shared_logins};
-
-/// The result of a check. The error says why a deployer may not use the spec.
-pub(crate) type Verdict = Result<(), String>;
 
 /// Label prefixes that managers, nodes or engines interpret.
 const RESERVED: [&str; 5] =
@@ -54,11 +52,6 @@ const SYSCTLS: [&str; 4] = [
 
 const TMPFS_OPTIONS: [&str; 10] =
     ["exec", "noexec", "nosuid", "nodev", "rw", "ro", "uid", "gid", "size", "mode"];
-
-/// Refuses the feature that `what` describes if the spec uses it.
-pub(super) fn admin_only(is_used: bool, what: &str) -> Verdict {
-    if is_used { Err(format!("only an admin may use {what}")) } else { Ok(()) }
-}
 
 fn require_owned(is_owned: bool, kind: &str, name: &str, stack: &Stack) -> Verdict {
     let stack = &stack.annotations.name;

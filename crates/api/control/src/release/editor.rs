@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use cluster_state::{Draft, Kind, State};
 use types::entropy::SeededEntropy;
+use types::message::CHANGE_REJECTED;
 use types::message::update_rolled_back;
 use types::options::{DependencyCondition, Stopped};
 use types::release::Release;
@@ -18,9 +19,6 @@ use crate::access::{self, EditOutcome, Principal};
 use crate::crud;
 use crate::error::ControlError;
 use crate::service::{self, ServiceUpdate};
-
-/// The opening of the error of a service whose change was rejected.
-pub const REJECTED: &str = "the change was rejected";
 
 /// A change of one service.
 #[derive(Debug, Clone)]
@@ -125,8 +123,8 @@ impl<'a> Editor<'a> {
             EditOutcome::Withheld(replay) => replay.answer(),
         };
         match result {
-            Err(error) => format!("{REJECTED}: {error}"),
-            Ok(()) => REJECTED.to_owned(),
+            Err(error) => format!("{CHANGE_REJECTED}: {error}"),
+            Ok(()) => CHANGE_REJECTED.to_owned(),
         }
     }
 }

@@ -6,10 +6,11 @@
 use std::collections::BTreeSet;
 
 use cluster_state::State;
+use types::message::CHANGE_REJECTED;
 use types::release::{Member, MemberAction, MemberState, Origin, Release, ReleaseState};
 use types::{Service, UpdateOrigin};
 
-use super::editor::{Edit, Editor, MemberEdit, REJECTED};
+use super::editor::{Edit, Editor, MemberEdit};
 use super::monitor::Verdict;
 use super::order::{self, Transition};
 use super::watch::Verdicts;
@@ -206,7 +207,7 @@ fn make_due_changes(editor: &mut Editor<'_>, release: &mut Release, verdicts: &V
         for index in held {
             let why = conflicts[index].first().map(Conflict::to_string);
             let why = why.as_deref().unwrap_or("the services that it waits for were not changed");
-            fail(&mut release.members[index], format!("{REJECTED}: {why}"));
+            fail(&mut release.members[index], format!("{CHANGE_REJECTED}: {why}"));
         }
     } else if !has_member(release, MemberState::Deploying) {
         handover::stop_held_writers(editor, release, &conflicts.concat(), &held);

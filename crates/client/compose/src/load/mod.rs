@@ -168,7 +168,7 @@ impl Project {
     /// If it is not among the selected services.
     pub fn scale(&mut self, service: &str, replicas: u64) -> Result<()> {
         if !self.selection.selected.contains(service) {
-            return Err(ComposeError::invalid("", format!("no such service: {service}")));
+            return Err(ComposeError::UnknownService(service.to_owned()));
         }
         let service = &mut self.model["services"][service];
         merge::discard(service, &["deploy".to_owned(), "replicas".to_owned()]);

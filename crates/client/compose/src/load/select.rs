@@ -29,7 +29,7 @@ pub(super) fn select(
     }
     // Naming a service on the command line enables its profiles.
     for name in &options.services {
-        let missing = || ComposeError::invalid("", format!("no such service: {name}"));
+        let missing = || ComposeError::UnknownService(name.to_owned());
         profiles.extend(profiles_of(&services.get(name)?.ok_or_else(missing)?)?);
     }
 

@@ -39,7 +39,7 @@ pub(super) fn is_pending(service: &ReleaseService) -> bool {
 }
 
 pub(super) fn is_rejected(service: &ReleaseService) -> bool {
-    service.error.starts_with(control::release::REJECTED)
+    service.error.starts_with(types::message::CHANGE_REJECTED)
 }
 
 #[cfg(test)]

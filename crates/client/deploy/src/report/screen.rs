@@ -14,6 +14,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use manager_client::error::Result;
 use manager_client::out::overlay::Overlay;
 use manager_client::out::{write_err, write_out};
+use manager_client::worst_case::WORST_CASE;
 
 use super::failure::Failure;
 use super::layout::{self, Size, style};
@@ -22,8 +23,6 @@ use super::summary::Address;
 
 const WARNING: &str = "warning: ";
 const HINT: &str = "hint: ";
-/// How the line about the loss of a node begins. It is the last that a deploy prints.
-const WORST_CASE: &str = "Worst case";
 
 struct Warning {
     /// The line as it was noted, and its hints.

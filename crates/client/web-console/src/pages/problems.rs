@@ -49,6 +49,10 @@ pub(crate) fn grouped(snapshot: &Snapshot, problems: &[pb::Problem]) -> Vec<Prob
     groups
 }
 
+/// The problems whose hint is a command that prints what the pages of tasks and services show.
+const EXPLAINED_BY_TASKS: [&str; 4] =
+    ["replicas-missing", "crash-loop", "update-paused", "update-stuck"];
+
 fn to_view(snapshot: &Snapshot, problem: &pb::Problem) -> Problem {
     let kind = problem.object_kind.as_str();
     let name = problem.object_name.as_str();
@@ -62,8 +66,7 @@ fn to_view(snapshot: &Snapshot, problem: &pb::Problem) -> Problem {
 
     let mut hint = problem.hint.clone();
     let mut buttons = Vec::new();
-    // The pages of tasks and services show what that command prints.
-    if kind == "service" && (hint.contains("task explain") || hint.contains("service logs")) {
+    if EXPLAINED_BY_TASKS.contains(&problem.kind.as_str()) {
         let explains = |task: &&pb::TaskSummary| task.service == name && !task.error.is_empty();
         let task = snapshot.overview.tasks.iter().find(explains);
         hint = task.map(|task| task.error.clone()).unwrap_or_default();

@@ -10,6 +10,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
+use types::message::{WAITS_FOR_CHECK, WAITS_FOR_PORT};
 use types::route::Route;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -22,7 +23,7 @@ pub(super) async fn probe(address: IpAddr, route: &Route) -> Result<(), String> 
     let port = route.port;
     let connected = timeout(PROBE_TIMEOUT, TcpStream::connect((address, port))).await;
     let Ok(Ok(stream)) = connected else {
-        return Err(format!("waiting for port {port} to accept connections on all addresses"));
+        return Err(format!("{WAITS_FOR_PORT}{port} to accept connections on all addresses"));
     };
 
     let Some(path) = &route.check else {
@@ -37,8 +38,8 @@ pub(super) async fn probe(address: IpAddr, route: &Route) -> Result<(), String> 
     };
     match timeout(PROBE_TIMEOUT, Box::pin(check)).await {
         Ok(Ok(status)) if status.is_success() || status.is_redirection() => Ok(()),
-        Ok(Ok(status)) => Err(format!("waiting for the check {path}, which answers {status}")),
-        _ => Err(format!("waiting for the check {path}, which does not answer")),
+        Ok(Ok(status)) => Err(format!("{WAITS_FOR_CHECK}{path}, which answers {status}")),
+        _ => Err(format!("{WAITS_FOR_CHECK}{path}, which does not answer")),
     }
 }
 
