@@ -27,6 +27,7 @@ pub use volume_claims::continuity::{Author, Protection};
 
 pub use self::consequence::{Consequence, Data, Effect, sentences};
 use crate::error::ControlError;
+use crate::service::service_named;
 
 const REFUSAL_HINTS_MAX: usize = 6;
 
@@ -172,6 +173,5 @@ impl Review {
 }
 
 fn spec_named<'a>(state: &'a State, name: &str) -> Option<&'a ServiceSpec> {
-    let service = state.services().by_name(name).find(|service| service.name() == name)?;
-    Some(&service.spec)
+    service_named(state, name).map(|service| &*service.spec)
 }

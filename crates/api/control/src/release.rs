@@ -32,10 +32,11 @@ mod watch;
 
 use std::sync::Arc;
 
-use cluster_state::{Action, Draft, Record, State};
+use cluster_state::{Action, Draft, State};
 use prost::Message;
 use types::release::{Member, Release, ReleaseState};
-use types::{Service, ServiceSpec, Timestamp};
+use types::{ServiceSpec, Timestamp};
+use volume_claims::upgrades::image_of;
 
 pub use self::compare::compare;
 pub(crate) use self::consequences::returned_mounts;
@@ -47,6 +48,7 @@ pub use self::summary::{get, list};
 use crate::crud;
 use crate::error::ControlError;
 use crate::image::registry_login;
+use crate::service::service_named;
 
 type Result<T> = std::result::Result<T, ControlError>;
 
@@ -76,16 +78,6 @@ fn find<'a>(state: &'a State, stack: &str, number: u64) -> Result<&'a Arc<Releas
             kept.join(", ")
         ),
     }))
-}
-
-/// Finds a service by its exact name. The index of names ignores case.
-fn service_named<'a>(state: &'a State, name: &str) -> Option<&'a Arc<Service>> {
-    let mut named = state.services().by_name(name);
-    named.find(|service| service.name() == name)
-}
-
-fn image_of(spec: &ServiceSpec) -> &str {
-    spec.task.container().map_or("", |c| &c.image)
 }
 
 /// Returns whether two specs are equal apart from their logins, forced updates and the routes that

@@ -47,6 +47,11 @@ pub fn to_api(service: &Service) -> api::Service {
     shown
 }
 
+/// Finds a service by its exact name. The index of names ignores case.
+pub(crate) fn service_named<'a>(state: &'a State, name: &str) -> Option<&'a Arc<Service>> {
+    state.services().by_name(name).find(|service| service.spec.annotations.name == name)
+}
+
 /// Creates a service.
 pub fn create(
     draft: &mut Draft,

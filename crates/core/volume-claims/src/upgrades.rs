@@ -3,46 +3,55 @@
 //! The dispatcher asks the node to be patient with the first start, and a rollback does not undo an
 //! upgrade that has happened. See `design/releases.md`.
 
-use std::collections::BTreeSet;
+use std::cmp::Ordering;
 
 use cluster_state::State;
-use types::container::MountKind;
 use types::naming::STACK_LABEL;
 use types::release::{Member, MemberState, Release};
 use types::service::UpdateState;
-use types::{Service, ServiceSpec, TaskReason, TaskState, first_start, host_path, image};
+use types::{Service, ServiceSpec, TaskReason, TaskState, first_start, image};
 
+pub use crate::continuity::{Place, writes, written_places};
 use crate::has_image_volumes;
 
-/// Returns the names of the volumes and the host paths that the tasks of a spec write to.
-pub fn written_places(spec: &ServiceSpec) -> BTreeSet<&str> {
-    let mounts = spec.task.container().into_iter().flat_map(|container| &container.mounts);
-    mounts
-        .filter(|mount| !mount.readonly && !mount.source.is_empty())
-        .filter_map(|mount| match mount.kind {
-            MountKind::Bind => Some(mount.source.as_str()),
-            MountKind::Volume => Some(mount.host_path().unwrap_or(mount.source.as_str())),
-            _ => None,
-        })
-        .filter(|place| !place.starts_with('/') || !host_path::is_system(place))
-        .collect()
-}
-
-/// Returns whether a spec writes to a volume or a host path. Nested paths count as the same place.
-pub fn writes(spec: &ServiceSpec, place: &str) -> bool {
-    written_places(spec).into_iter().any(|written| {
-        let are_paths = written.starts_with('/') && place.starts_with('/');
-        written == place || (are_paths && host_path::overlaps(written, place))
-    })
-}
-
-fn image_of(spec: &ServiceSpec) -> &str {
+/// Returns the image of a spec, or an empty string if it describes no container.
+pub fn image_of(spec: &ServiceSpec) -> &str {
     spec.task.container().map_or("", |container| &container.image)
+}
+
+/// Compares two images by the numbers with which their tags begin. Returns `None` if those do not
+/// tell which is older, as for different repositories, `latest`, or `16` and `16.2`.
+pub fn compare_versions(left: &str, right: &str) -> Option<Ordering> {
+    if !is_same_repository(left, right) {
+        return None;
+    }
+
+    let pairs = version_of(left)?.into_iter().zip(version_of(right)?);
+    pairs.map(|(left, right)| left.cmp(&right)).find(|order| order.is_ne())
+}
+
+/// Returns whether the tag of an image names an earlier version than that of `other`.
+pub fn is_older_version(image: &str, other: &str) -> bool {
+    compare_versions(image, other) == Some(Ordering::Less)
+}
+
+/// Returns whether two images differ at most in their tags and digests.
+pub fn is_same_repository(left: &str, right: &str) -> bool {
+    left == right
+        || image::repository(&image::short_name(left))
+            == image::repository(&image::short_name(right))
+}
+
+/// Reads a tag such as `v10.11-alpine` as `[10, 11]`.
+fn version_of(reference: &str) -> Option<Vec<u64>> {
+    let tag = reference.strip_prefix(image::repository(reference))?.strip_prefix(':')?;
+    let numbers = tag.trim_start_matches('v').split(['-', '_', '@']).next()?;
+    numbers.split('.').map(|number| number.parse().ok()).collect()
 }
 
 /// Returns the places that a spec writes to, except those that the project's own code shares, such
 /// as a volume for uploads. A backup container does not make the volume of a database shared.
-fn own_places<'a>(view: &State, spec: &'a ServiceSpec) -> BTreeSet<&'a str> {
+fn own_places(view: &State, spec: &ServiceSpec) -> Vec<Place> {
     let mut places = written_places(spec);
     if places.is_empty() || !image::is_stored(image_of(spec)) {
         return places;
@@ -91,14 +100,15 @@ pub fn is_upgrade(view: &State, release: &Release, member: &Member) -> bool {
         && predecessors().any(|old| changes_image_on_data(view, old, spec))
 }
 
-/// Returns whether a node has stopped the service's current image as unhealthy, and no task runs it
-/// now. In a first start, a node gives that reason unless it has seen that the data is unchanged.
-pub fn was_stopped_as_unhealthy(view: &State, service: &Service) -> bool {
+/// Returns whether the service's current image was killed as unhealthy or at its memory limit, and
+/// no task runs it now. Unlike an image that exits by itself, it may have been converting its data.
+/// A node that has seen that the data is unchanged reports a plain failure instead of `Unhealthy`.
+pub fn was_killed(view: &State, service: &Service) -> bool {
     let tasks_on_image = || {
         let tasks = view.tasks().of_service(service.id);
         tasks.filter(|task| image_of(&task.service_spec) == image_of(&service.spec))
     };
-    tasks_on_image().any(|task| task.status.reason() == Some(TaskReason::Unhealthy))
+    tasks_on_image().any(|task| matches!(task.status.reason(), Some(TaskReason::Unhealthy | TaskReason::OutOfMemory)))
         && tasks_on_image().all(|task| task.status.state != TaskState::Running)
 }
 

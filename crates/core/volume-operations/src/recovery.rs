@@ -241,6 +241,7 @@ impl Recovery {
 
         if let [(copy, Source::Empty)] = volumes
             && copy.services.is_empty()
+            && !copy.is_in_memory
             && !self.allow_empty
         {
             return Err(Obstacle::Unused(copy.volume.clone()));

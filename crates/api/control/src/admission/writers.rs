@@ -9,15 +9,17 @@ use types::naming::STACK_LABEL;
 use types::one_off::OneOff;
 use types::release::{Member, MemberAction, Origin, Release, ReleaseState};
 use types::{ServiceSpec, Task};
-use volume_claims::upgrades::{writes, written_places};
+use volume_claims::continuity::{Place, writes, written_places};
+
+use crate::service::service_named;
 
 /// Another service that must stop writing before a change can be made.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Conflict {
     /// The name of the other service.
     pub writer: String,
-    /// The name of the volume, or the host path.
-    pub place: String,
+    /// The data that both would write to.
+    pub place: Place,
     /// Whether the service has given up the place, and only its tasks remain.
     pub is_stopping: bool,
 }
@@ -25,34 +27,44 @@ pub(crate) struct Conflict {
 /// Returns what keeps a release from giving a service this spec now.
 pub(crate) fn conflicts(state: &State, release: &Release, spec: &ServiceSpec) -> Vec<Conflict> {
     let name = &spec.annotations.name;
-    let service_id = state.services().by_name(name).next().map(|service| service.id);
+    let gained = gained_places(state, spec);
+    if gained.is_empty() {
+        return Vec::new();
+    }
+
+    let is_rival = |other: &ServiceSpec, place: &Place| {
+        other.annotations.name != *name
+            && belongs_to(release, other)
+            && !one_release_had_both(state, release, [name, &other.annotations.name], place)
+    };
+    let conflict = |other: &ServiceSpec, place: &Place, is_stopping| Conflict {
+        writer: other.annotations.name.clone(),
+        place: place.clone(),
+        is_stopping,
+    };
+
     let mut conflicts = Vec::new();
-
-    for place in gained_places(state, spec) {
-        let is_rival = |other: &ServiceSpec| {
-            other.annotations.name != *name
-                && belongs_to(release, other)
-                && writes(other, place)
-                && !one_release_had_both(state, release, [name, &other.annotations.name], place)
-        };
-        let conflict = |other: &ServiceSpec, is_stopping| Conflict {
-            writer: other.annotations.name.clone(),
-            place: place.to_owned(),
-            is_stopping,
-        };
-
-        for service in state.services().iter() {
-            if is_rival(&service.spec) && starts_tasks(release, &service.spec) {
-                conflicts.push(conflict(&service.spec, false));
+    for other in state.services().iter().map(|service| &service.spec) {
+        for place in gained.iter().filter(|place| writes(other, place)) {
+            if is_rival(other, place) && starts_tasks(release, other) {
+                conflicts.push(conflict(other, place, false));
             }
         }
-        for task in state.tasks().iter() {
-            // A service that is created again must also wait for the tasks that it had before.
-            let is_leftover = task.service_annotations().name == *name
-                && task.service_id != service_id
-                && writes(&task.service_spec, place);
-            if (is_leftover || is_rival(&task.service_spec)) && may_still_write(state, task, spec) {
-                conflicts.push(conflict(&task.service_spec, true));
+    }
+
+    // The tasks of a removed service are in no index by stack, so this reads all tasks, once.
+    let service_id = service_named(state, name).map(|service| service.id);
+    for task in state.tasks().iter() {
+        let other = &task.service_spec;
+        // A service that is created again must also wait for the tasks that it had before.
+        let is_leftover = other.annotations.name == *name && task.service_id != service_id;
+        if !is_leftover && !belongs_to(release, other) {
+            continue;
+        }
+
+        for place in gained.iter().filter(|place| writes(other, place)) {
+            if (is_leftover || is_rival(other, place)) && may_still_write(state, task, spec) {
+                conflicts.push(conflict(other, place, true));
             }
         }
     }
@@ -60,7 +72,7 @@ pub(crate) fn conflicts(state: &State, release: &Release, spec: &ServiceSpec) ->
 }
 
 /// Returns the places that a service would begin to write to with this spec.
-fn gained_places<'a>(state: &State, spec: &'a ServiceSpec) -> Vec<&'a str> {
+fn gained_places(state: &State, spec: &ServiceSpec) -> Vec<Place> {
     if spec.options.stopped.is_some() {
         return Vec::new();
     }
@@ -72,7 +84,7 @@ fn gained_places<'a>(state: &State, spec: &'a ServiceSpec) -> Vec<&'a str> {
             places.retain(|place| !current_places.contains(place));
         }
     }
-    places.into_iter().collect()
+    places
 }
 
 /// Other stacks and one-off commands mount a volume on purpose, and are part of no release.
@@ -96,7 +108,7 @@ fn may_still_write(state: &State, task: &Task, successor: &ServiceSpec) -> bool 
 
 /// Returns whether the user has asked for two services to write to a place together. A stopped
 /// service does not count: it may be what remains of a rename.
-fn one_release_had_both(state: &State, current: &Release, names: [&str; 2], place: &str) -> bool {
+fn one_release_had_both(state: &State, current: &Release, names: [&str; 2], place: &Place) -> bool {
     let has_both = |release: &Release, spec_of: fn(&Member) -> Option<&ServiceSpec>| {
         names.iter().all(|name| {
             let spec = release.member(name).and_then(spec_of);

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use cluster_state::State;
 use types::release::{Member, MemberAction, MemberState, Origin, Release};
-use volume_claims::upgrades::{writes, written_places};
+use volume_claims::continuity::{Place, writes, written_places};
 
 use super::Result;
 use super::editor::{Edit, Editor};
@@ -64,7 +64,7 @@ fn check_repeated_rename(state: &State, release: &Release) -> Result<()> {
 
 fn write_same_place(left: &Member, right: &Member) -> bool {
     let mut places = left.spec.iter().flat_map(|spec| written_places(spec));
-    places.any(|place| right.spec.as_deref().is_some_and(|spec| writes(spec, place)))
+    places.any(|place| right.spec.as_deref().is_some_and(|spec| writes(spec, &place)))
 }
 
 /// Returns the writers that a member waits for before it gets its spec.
@@ -79,11 +79,11 @@ pub(super) fn conflicts_of(state: &State, release: &Release, member: &Member) ->
 
 /// Returns whether a release takes a volume from a member that another member writes to afterwards.
 pub(super) fn gives_up_data(release: &Release, member: &Member) -> bool {
-    let has_place = |member: &Member, place: &str| {
+    let has_place = |member: &Member, place: &Place| {
         member.spec.as_deref().is_some_and(|spec| writes(spec, place))
     };
     member.before.iter().flat_map(|before| written_places(before)).any(|place| {
-        !has_place(member, place) && release.members.iter().any(|other| has_place(other, place))
+        !has_place(member, &place) && release.members.iter().any(|other| has_place(other, &place))
     })
 }
 

@@ -19,7 +19,7 @@ use types::naming::STACK_LABEL;
 use types::options::{Dependency, DependencyCondition};
 use types::release::MemberState;
 use types::task::{RestartCondition, RestartPolicy};
-use types::{Annotations, ClusterId, NodeId, ServiceMode, TaskState};
+use types::{Annotations, ClusterId, NodeId, Service, ServiceMode, TaskState};
 use wire::swarm::v1 as pb;
 
 use super::*;

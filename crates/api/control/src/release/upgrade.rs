@@ -9,7 +9,7 @@ use cluster_state::State;
 use types::release::{Member, MemberState, Release};
 use types::{Service, ServiceSpec, Task, TaskState, defaults, first_start};
 use volume_claims::upgrades::{
-    changes_image_on_data, is_upgrade, was_stopped_as_unhealthy, writes, written_places,
+    changes_image_on_data, is_upgrade, was_killed, writes, written_places,
 };
 
 use super::data::tasks_on_image;
@@ -76,7 +76,7 @@ pub(super) fn may_be_half_converted(state: &State, service: &Service) -> bool {
     let tasks = || tasks_on_image(state, service);
     let is_on_first_attempt = tasks().any(|task| task.status.state == TaskState::Starting)
         && !tasks().any(|task| task.status.has_failed());
-    is_on_first_attempt || was_stopped_as_unhealthy(state, service)
+    is_on_first_attempt || was_killed(state, service)
 }
 
 /// Whether a task with the current image has run. Convergence does not prove that: a scheduled job,

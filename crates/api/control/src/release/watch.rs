@@ -12,7 +12,7 @@ use orchestrator::{PLACED_DEADLINE, placed_deadline};
 use types::release::{Member, MemberAction, MemberState, Release, ReleaseState};
 use types::service::FailureAction;
 use types::{Service, TaskState, Timestamp};
-use volume_claims::upgrades::{is_first_start, was_stopped_as_unhealthy, written_places};
+use volume_claims::upgrades::{is_first_start, was_killed, written_places};
 
 use super::forward::has_member;
 use super::monitor::{Monitor, Verdict};
@@ -268,10 +268,10 @@ fn has_check_deadline(release: &Release, member: &Member, service: &Service) -> 
         && service.spec.options.progress_deadline.is_none()
 }
 
-/// Whether a new service was stopped as unhealthy when its image first started on existing data, as
+/// Whether a new service was killed when its image first started on existing data, as
 /// after a rename. A new service has no rolling update that would pause and report this.
 fn has_failed_first_start(view: &State, member: &Member, service: &Service) -> bool {
     member.action == MemberAction::Create
-        && was_stopped_as_unhealthy(view, service)
+        && was_killed(view, service)
         && is_first_start(view, service)
 }

@@ -1,5 +1,6 @@
 //! Tells which data a mount shows, whatever form a client has given the mount.
 
+use std::fmt;
 use std::path::{Path, PathBuf};
 
 use types::container::{Mount, MountKind};
@@ -37,12 +38,49 @@ pub fn holds_data(mount: &Mount) -> bool {
         && !mount.local_options().is_some_and(host_path::is_in_memory)
 }
 
+/// Where the files of a mount are: an absolute path of the node, or the name of a volume followed
+/// by the path in it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Place(PathBuf);
+
+impl Place {
+    /// Returns the place that a mount shows.
+    pub fn of(mount: &Mount) -> Self {
+        let root = Path::new(node_path(mount).unwrap_or(&mount.source));
+        Self(root.iter().chain(Path::new(subpath(mount).trim_start_matches('/'))).collect())
+    }
+
+    /// Returns whether one of two places contains the other.
+    pub fn overlaps(&self, other: &Self) -> bool {
+        self.0.starts_with(&other.0) || other.0.starts_with(&self.0)
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.0.display())
+    }
+}
+
+/// Returns the writable mounts of a spec that hold data.
+pub fn written_mounts(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
+    mounts_of(spec).iter().filter(|mount| !mount.readonly && holds_data(mount))
+}
+
+/// Returns the places that the tasks of a spec write their data to.
+pub fn written_places(spec: &ServiceSpec) -> Vec<Place> {
+    written_mounts(spec).map(Place::of).collect()
+}
+
+/// Returns whether a spec writes to a place, or to a path above or below it.
+pub fn writes(spec: &ServiceSpec, place: &Place) -> bool {
+    written_mounts(spec).any(|mount| Place::of(mount).overlaps(place))
+}
+
 /// Returns whether two mounts show the same files.
 pub fn is_same_data(left: &Mount, right: &Mount) -> bool {
-    if let Some((left_path, right_path)) = node_path(left).zip(node_path(right)) {
-        let left_parts = Path::new(left_path).iter().chain(Path::new(subpath(left)));
-        let right_parts = Path::new(right_path).iter().chain(Path::new(subpath(right)));
-        return left_parts.eq(right_parts);
+    if node_path(left).is_some() && node_path(right).is_some() {
+        return Place::of(left) == Place::of(right);
     }
 
     left.kind == right.kind && left.source == right.source && subpath(left) == subpath(right)
