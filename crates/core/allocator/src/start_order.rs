@@ -1,7 +1,7 @@
 //! Start order (`depends_on`): holds back a service's tasks until its dependencies are met.
 //!
 //! Only the first start of a slot is held back, regardless of what happens to the dependencies
-//! later. A job waits again in each run. A job that a rollback has cancelled holds nothing back.
+//! later. A job waits again in each run. A job that will never run holds nothing back.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -13,7 +13,7 @@ use cluster_state::State;
 use types::message::{NOT_RUN_YET, WAITS_FOR_SERVICE, WRONG_MODE, quote_status};
 use types::naming::STACK_LABEL;
 use types::options::{Dependency, DependencyCondition};
-use types::release::MemberAction;
+use types::release::{MemberAction, RELEASES_KEPT};
 use types::service::UpdateState;
 use types::{Service, ServiceMode, ServiceSpec, SlotKey, Task, TaskState};
 
@@ -54,10 +54,7 @@ pub enum UnmetReason {
 pub fn unmet_dependency(view: &State, spec: &ServiceSpec) -> Option<UnmetDependency> {
     let mut unmet = spec.options.depends_on.iter().filter_map(|dependency| {
         let reason = missing(view, dependency)?;
-        if reason == UnmetReason::Service && is_removed_job(view, spec, &dependency.service) {
-            return None;
-        }
-        Some((dependency, reason))
+        (!will_never_run(view, spec, dependency)).then_some((dependency, reason))
     });
 
     let (dependency, missing) = unmet.next()?;
@@ -78,9 +75,6 @@ fn missing(view: &State, dependency: &Dependency) -> Option<UnmetReason> {
     match dependency.condition {
         DependencyCondition::Healthy if is_job => Some(UnmetReason::OtherMode),
         DependencyCondition::Completed if !is_job => Some(UnmetReason::OtherMode),
-        DependencyCondition::Completed | DependencyCondition::Started if is_cancelled(service) => {
-            None
-        }
         DependencyCondition::Started if is_for_no_node(view, &service.spec) => None,
         DependencyCondition::Healthy => {
             missing_tasks(view, service, TaskState::Running..=TaskState::Running)
@@ -101,8 +95,16 @@ fn missing(view: &State, dependency: &Dependency) -> Option<UnmetReason> {
     }
 }
 
-/// Whether a rollback has stopped a one-time job. The restored version of the application ran
-/// without that run, and must not wait for it. A stop by hand leaves no rollback status.
+/// Whether a dependency is a job that its stack has given up. A rollback neither runs a job nor
+/// creates one again, so the restored version of the application must not wait for it.
+fn will_never_run(view: &State, dependent: &ServiceSpec, dependency: &Dependency) -> bool {
+    match view.services().by_name(&dependency.service).next() {
+        Some(job) => dependency.condition != DependencyCondition::Healthy && is_cancelled(job),
+        None => is_job_of_earlier_release(view, dependent, dependency),
+    }
+}
+
+/// Whether a rollback has stopped a one-time job. A stop by hand leaves no rollback status.
 fn is_cancelled(service: &Service) -> bool {
     let spec = &service.spec;
     let update = service.update_status.as_ref().map(|status| status.state);
@@ -113,17 +115,20 @@ fn is_cancelled(service: &Service) -> bool {
         && matches!(update, Some(UpdateState::RollbackStarted | UpdateState::RollbackCompleted))
 }
 
-/// Whether a release of the dependent's stack has removed a one-time job. A rollback does not
-/// create it again, because it would run, so a restored dependent must not wait for it.
-fn is_removed_job(view: &State, dependent: &ServiceSpec, job: &str) -> bool {
+/// Whether a missing dependency is a job of the dependent's stack that its releases no longer have.
+fn is_job_of_earlier_release(view: &State, dependent: &ServiceSpec, job: &Dependency) -> bool {
     let Some(stack) = dependent.annotations.labels.get(STACK_LABEL) else {
         return false;
     };
+    let releases = view.releases_of(stack);
+    if let Some(member) = releases.iter().find_map(|release| release.member(&job.service)) {
+        return member.runs_once && member.action == MemberAction::Remove;
+    }
 
-    view.releases_of(stack)
-        .into_iter()
-        .find_map(|release| release.member(job))
-        .is_some_and(|member| member.runs_once && member.action == MemberAction::Remove)
+    // Each release lists all services of its stack, so the job is older than the kept history.
+    releases.len() >= RELEASES_KEPT
+        && job.condition == DependencyCondition::Completed
+        && job.service.starts_with(&format!("{stack}_"))
 }
 
 /// Whether no node satisfies the constraints of a global service. It then counts as a service with

@@ -9,7 +9,7 @@ use cluster_state::{Draft, Kind, State};
 use types::entropy::SeededEntropy;
 use types::message::CHANGE_REJECTED;
 use types::message::update_rolled_back;
-use types::options::{DependencyCondition, Stopped};
+use types::options::Stopped;
 use types::release::Release;
 use types::{Entropy, Service, ServiceSpec, UpdateOrigin};
 
@@ -179,15 +179,8 @@ fn run(
             service::restore(draft, &old, stopped(spec), (UpdateOrigin::Failure, &message))
         }
         (Edit::Routes(routes), Some(old)) => set_routes(draft, &old, routes),
-        (Edit::Deploy(spec), None) => {
+        (Edit::Deploy(spec) | Edit::Restore(spec, _), None) => {
             service::create(draft, ServiceSpec::clone(spec), now, entropy).map(drop)
-        }
-        (Edit::Restore(spec, _), None) => {
-            // A rollback runs no job, so the service might wait for one for ever.
-            let mut spec = ServiceSpec::clone(spec);
-            let dependencies = &mut spec.options.depends_on;
-            dependencies.retain(|other| other.condition != DependencyCondition::Completed);
-            service::create(draft, spec, now, entropy).map(drop)
         }
         (Edit::Deploy(spec), Some(old)) => {
             let update = ServiceUpdate::to(&old, ServiceSpec::clone(spec));

@@ -297,5 +297,28 @@ fn a_restored_service_does_not_wait_for_a_migration_that_was_renamed() {
         shop.0.run(60 * SECOND).unwrap();
         assert_eq!(shop.service("migrate"), None);
         assert_eq!(shop.count_tasks("app:1", TaskState::Running), 2);
+
+        // The release that removed the migration leaves the history.
+        for version in 0..=types::release::RELEASES_KEPT {
+            shop.deploy(&[spec("worker", &format!("worker:{version}"))]);
+        }
+        shop.change("web", |web| web.mode = ServiceMode::Replicated { replicas: 3 });
+        shop.0.run(60 * SECOND).unwrap();
+        assert_eq!(shop.count_tasks("app:1", TaskState::Running), 3);
+    }
+}
+
+#[test]
+fn a_service_that_a_rollback_creates_again_keeps_its_dependencies_and_starts() {
+    for schema in ["schema:2", "broken"] {
+        let mut shop = Shop::new();
+        let web = migrated(spec("web", "app:1"));
+        shop.deploy(&[migration("schema:1"), web.clone()]);
+
+        shop.start_and_remove(&[migration(schema), migrated(spec("site", "broken"))], "web");
+
+        assert_eq!(shop.finish().outcome, "rolled back");
+        assert_eq!(shop.image("web"), "app:1");
+        assert_eq!(*shop.service("web").unwrap().spec, web);
     }
 }
