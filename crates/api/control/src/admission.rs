@@ -11,6 +11,8 @@
 
 mod consequence;
 mod data;
+pub(crate) mod former_writers;
+mod images;
 pub(crate) mod left_data;
 mod logins;
 #[cfg(test)]
@@ -67,6 +69,7 @@ pub fn review(before: &State, after: &State, changes: &[ServiceChange<'_>]) -> V
     for change in changes {
         let mut effects = data::left(before, after, change);
         effects.extend(data::unprotected(after, change));
+        effects.extend(images::downgrade(before, after, change));
         effects.extend(logins::weakened(before, after, change));
         effects.extend(data::kept(before, change));
 

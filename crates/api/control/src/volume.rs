@@ -7,6 +7,7 @@
 pub mod backup;
 mod check;
 mod copies;
+pub(crate) mod databases;
 pub mod generations;
 mod groups;
 mod list;
@@ -96,11 +97,18 @@ pub fn report(draft: &mut Draft, node: NodeId, request: pb::ReportVolumesRequest
         return Err(ControlError::not_found(Kind::Node, node));
     }
 
+    let local: BTreeSet<_> = request.local.into_iter().collect();
+    let mut empty = BTreeSet::new();
+    if state.feature_level() >= types::level::ADMISSION {
+        empty.extend(request.empty.into_iter().filter(|name| local.contains(name)));
+    }
+
     let stored = state.inventories().get(node);
     let inventory = Inventory {
         id: node,
         meta: stored.map_or_else(Meta::default, |stored| stored.meta),
-        local: request.local.into_iter().collect(),
+        local,
+        empty,
         shared: request.shared.into_iter().collect(),
         is_disk_full: request.disk_full,
         generations: generations::from_report(state, node, request.copies, request.in_use),
@@ -162,6 +170,7 @@ pub fn pin(
         meta: stored.map_or_else(Meta::default, |claim| claim.meta),
         pinned: true,
         created: !request.allow_empty && (was_created || is_reported),
+        former_writers: stored.map(|claim| claim.former_writers.clone()).unwrap_or_default(),
         ..Claim::new(id, name, slot, node)
     };
 

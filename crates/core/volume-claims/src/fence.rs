@@ -2,8 +2,10 @@
 
 use cluster_state::State;
 use types::claim::EXTERNAL_LABEL;
+use types::one_off::OneOff;
 use types::{ServiceSpec, Task};
 
+use crate::continuity::{writes, written_places};
 use crate::mounts::{VolumeUse, is_exclusive, named_volumes, uses};
 
 /// Whether the task waits for this volume, and the volume is pinned to the task's node.
@@ -42,6 +44,29 @@ fn is_fenced(view: &State, task: &Task, used: &VolumeUse<'_>) -> bool {
         // An unclaimed volume may be shared storage, which a successor on any node can write to.
         is_exclusive(used.mount)
     }
+}
+
+/// Returns a task of a removed service that still writes to the claimed data of `task`, whose
+/// service is newer. That is a rename by a client without releases, such as `docker stack deploy`.
+pub fn stopping_writer<'a>(view: &'a State, task: &Task) -> Option<&'a Task> {
+    let service = view.services().get(task.service_id?)?;
+    let places = written_places(&task.service_spec);
+    let is_predecessor = |other: &&Task| {
+        other.is_active()
+            && other.meta.created_at <= service.meta.created_at
+            && other.service_id.is_some_and(|id| !view.services().contains(id))
+            && OneOff::of(&other.service_spec).is_none()
+            && places.iter().any(|place| writes(&other.service_spec, place))
+    };
+
+    uses(view, task)
+        .iter()
+        .filter(|used| used.waits)
+        .filter_map(|used| used.claim(view))
+        .filter(|claim| !view.is_node_lost(claim.node))
+        .flat_map(|claim| view.tasks().on_node(claim.node))
+        .map(|other| &**other)
+        .find(is_predecessor)
 }
 
 /// The sources of a task's mounts whose volumes its node must not create.

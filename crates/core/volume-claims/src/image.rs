@@ -2,7 +2,7 @@
 //!
 //! Such a volume is claimed once its node reports it. Its task then waits for that node, like a
 //! task with a pinned volume, unless the node is lost: the task then starts elsewhere without the
-//! data, and the claim follows it.
+//! data, and the claim follows it. A task that its [`peers`] may copy from keeps waiting.
 
 use cluster_state::{Action, Guard, State, Step};
 use types::container::{Mount, MountKind};
@@ -13,6 +13,7 @@ use crate::binding::holders;
 use crate::copies::FIRST_COPY;
 use crate::keeper::had_container;
 use crate::mounts::{VolumeUse, has_claims};
+use crate::peers;
 
 /// Stands for the mount of an image volume, which no spec has.
 static MOUNT: Mount = Mount {
@@ -90,6 +91,14 @@ fn is_given_up(view: &State, node: NodeId) -> bool {
     view.is_node_lost(node) && !is_drained
 }
 
+/// Whether a task must not start without an image volume, because its peers would copy the empty
+/// one. A volume counts as holding files unless its node has reported that it has none.
+pub fn is_awaited_by_peers(view: &State, claim: &Claim) -> bool {
+    let inventory = view.inventories().get(claim.node);
+    let is_empty = inventory.is_some_and(|inventory| inventory.empty.contains(&claim.volume));
+    !is_empty && peers::may_copy_from(view, &claim.volume)
+}
+
 /// The claimed image volumes of a task.
 pub(crate) fn uses(view: &State, task: &Task) -> Vec<VolumeUse<'static>> {
     let Some(prefix) = prefix_of(task) else {
@@ -104,7 +113,7 @@ pub(crate) fn uses(view: &State, task: &Task) -> Vec<VolumeUse<'static>> {
             slot: Some(claim.slot),
             is_per_slot: true,
             is_sole: true,
-            waits: !is_given_up(view, claim.node),
+            waits: !is_given_up(view, claim.node) || is_awaited_by_peers(view, claim),
             is_external: false,
         })
         .collect()

@@ -21,12 +21,14 @@ mod backup_labels;
 mod binding;
 pub mod continuity;
 mod copies;
+pub mod databases;
 mod fence;
 mod generations;
 mod groups;
 mod image;
 mod keeper;
 mod mounts;
+pub mod peers;
 mod replicated;
 mod unpinned;
 pub mod upgrades;
@@ -38,13 +40,13 @@ pub use assignment::claim_step;
 pub use backup_labels::without_backups;
 pub use binding::{Binding, RequiredNodes, VolumeConflict, binding, holders};
 pub use copies::{FIRST_COPY, is_single_copy, separate_copies};
-pub use fence::{blocks_successor, must_exist, pinned_volume};
+pub use fence::{blocks_successor, must_exist, pinned_volume, stopping_writer};
 pub use generations::{
     Data, GenerationKeeper, Obstacle, is_current_copy, next_generation, obstacle,
     pinned_generation, record_updates, start_obstacle,
 };
 pub use groups::{Group, Groups, single_namespace};
-pub use image::{has_image_volumes, may_have_claims};
+pub use image::{has_image_volumes, is_awaited_by_peers, may_have_claims};
 pub use keeper::ClaimKeeper;
 pub use mounts::{
     VolumeUse, follows_data, has_claims, has_single_copy, is_exclusive, named_volumes,

@@ -178,6 +178,7 @@ impl World {
             meta: Meta::default(),
             local: names(local),
             shared: names(shared),
+            empty: BTreeSet::new(),
             is_disk_full: false,
             replication: <_>::default(),
             generations: <_>::default(),

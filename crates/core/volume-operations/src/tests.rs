@@ -107,6 +107,7 @@ impl World {
                 meta: Meta::default(),
                 local: <_>::default(),
                 shared: <_>::default(),
+                empty: std::collections::BTreeSet::new(),
                 is_disk_full: false,
                 replication: <_>::default(),
                 generations: <_>::default(),

@@ -1,6 +1,7 @@
 //! Reports the node's named volumes, so that tasks are placed where their data is, their
 //! generations, and whether the disk that holds them is full.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use executor::{Executor, Volume, VolumeStorage};
@@ -76,6 +77,7 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Ve
             disk_full: executor.is_disk_full(),
             copies: homes.read().await,
             in_use: in_use.clone(),
+            empty: empty_image_volumes(&list).await,
             ..build_inventory(list)
         };
 
@@ -105,6 +107,26 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Ve
 
         let _due_anyway = timeout(POLL_PERIOD, volumes.changed()).await;
     }
+}
+
+/// Returns the sorted names of the image volumes that hold nothing. One that cannot be read, as
+/// with a remote engine, may hold files.
+async fn empty_image_volumes(volumes: &[Volume]) -> Vec<String> {
+    let mut directories = BTreeMap::new();
+    for volume in volumes.iter().filter(|volume| types::image_volume::parse(&volume.name).is_some()) {
+        if let VolumeStorage::Local(path) = &volume.storage {
+            directories.insert(volume.name.clone(), path.clone());
+        }
+    }
+    if directories.is_empty() {
+        return Vec::new();
+    }
+
+    let search = tokio::task::spawn_blocking(move || {
+        directories.retain(|_, path| path.read_dir().is_ok_and(|mut files| files.next().is_none()));
+        directories.into_keys().collect()
+    });
+    search.await.unwrap_or_default()
 }
 
 /// Builds a sorted report that stays within the managers' limits.

@@ -10,13 +10,9 @@ use cluster_state::{Record, State};
 use types::access::Stack;
 use types::image::{self, ImageKind, Manifest};
 use types::{ServiceSpec, StoredImage};
+pub(super) use volume_claims::upgrades::image_of;
 
 use super::{owner, services_of};
-
-/// Returns the image reference of a spec, which is empty if its tasks are not containers.
-pub(super) fn image_of(spec: &ServiceSpec) -> &str {
-    spec.task.container().map_or("", |c| &c.image)
-}
 
 pub(super) fn repository_of(manifest: &Manifest) -> String {
     image::repository(&image::qualified(&manifest.name)).to_owned()

@@ -113,6 +113,9 @@ impl<'a> Authorizer<'a> {
                 principal.require_stack(before, diff.latest().stack())
             }
             Change::Operation(diff) => self.authorize_operation(diff),
+            // This follows from the change of a service, which is authorized by itself.
+            Change::Claim(Diff { old: Some(old), new: Some(new) })
+                if crate::admission::former_writers::is_only_difference(old, new) => Ok(()),
             Change::Claim(diff) => principal.require_volume(before, &diff.latest().volume),
             Change::Inventory(diff) => self.authorize_inventory(diff),
             Change::Task(diff) => principal.require_task(before, diff.latest()),
@@ -389,8 +392,27 @@ impl<'a> Authorizer<'a> {
             }
         }
 
+        // A backup neither shows nor changes the files of a node.
+        let only_reads = matches!(work, OperationKind::List | OperationKind::Backup { .. });
+        if only_reads && self.is_own_project_directory(volume) {
+            return Ok(());
+        }
+
         // A backup of the cluster state has an empty volume name, which no stack owns.
         self.require_plain_volume(volume)
+    }
+
+    /// Whether a volume is a directory of the principal's project that an admin has taken over.
+    /// Only an admin can give a mount a host path.
+    fn is_own_project_directory(&self, volume: &str) -> bool {
+        self.before.services().iter().any(|service| {
+            let mounts_it = volume_claims::named_volumes(&service.spec).any(|mount| {
+                mount.source == volume
+                    && mount.host_path().is_some()
+                    && mount.volume_label(types::seed::DIRECTORY_LABEL).is_some()
+            });
+            mounts_it && self.principal.require_service(self.before, service).is_ok()
+        })
     }
 
     /// Refuses a volume of another stack, and one that an admin has made a path of a node.

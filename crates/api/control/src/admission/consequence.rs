@@ -46,6 +46,10 @@ pub enum Effect {
     ProtectionEnded(Data, Protection),
     /// The data keeps a protection that the wanted spec lacks.
     ProtectionKept(Data, Protection),
+    /// An earlier image starts on data that a later one may have changed.
+    ImageDowngraded,
+    /// The service's own failure action would undo an upgrade, however far that has come.
+    FailureActionDowngrades,
     /// Requests no longer pass a middleware that decides who may reach the tasks.
     LoginRemoved {
         /// The host and path of the requests.
@@ -63,6 +67,11 @@ pub enum Effect {
 }
 
 impl Effect {
+    /// Returns whether this concerns the image that runs on the data.
+    pub(crate) fn is_about_image(&self) -> bool {
+        matches!(self, Self::ImageDowngraded | Self::FailureActionDowngrades)
+    }
+
     /// Returns whether the application loses something, as opposed to keeping it.
     pub fn is_loss(&self) -> bool {
         !matches!(self, Self::MountKept { .. } | Self::ProtectionKept(..))
@@ -74,7 +83,7 @@ impl Effect {
 pub enum Data {
     /// A volume, or a path in it.
     Volume {
-        /// The name of the volume, which may be a template.
+        /// The name of the volume. An asterisk stands for the numbers of the replicas.
         name: String,
         /// The path in the volume; empty for all of it.
         subpath: String,
@@ -84,7 +93,7 @@ pub enum Data {
 }
 
 impl Data {
-    pub(super) fn of(mount: &Mount) -> Self {
+    pub(crate) fn of(mount: &Mount) -> Self {
         let is_bind =
             mount.kind == MountKind::Bind || mount.volume_label(host_path::LABEL).is_some();
         if is_bind && let Some(path) = node_path(mount) {
@@ -92,7 +101,7 @@ impl Data {
         }
 
         let subpath = mount.volume.as_ref().map(|volume| volume.subpath.clone());
-        Self::Volume { name: mount.source.clone(), subpath: subpath.unwrap_or_default() }
+        Self::Volume { name: mount.source.replace("{{.Task.Slot}}", "*"), subpath: subpath.unwrap_or_default() }
     }
 
     pub(super) fn whole_volume(name: &str) -> Self {
@@ -133,6 +142,13 @@ impl fmt::Display for Effect {
                 "{data} keeps {}; to end that, set the volume label {}",
                 describe(*protection),
                 ending_label(*protection)
+            ),
+            Self::ImageDowngraded => f.write_str(
+                "an earlier image starts on data that a later one may have changed",
+            ),
+            Self::FailureActionDowngrades => f.write_str(
+                "if the new image fails, `failure_action: rollback` starts the earlier one even on \
+                 half-converted data; remove that setting from a database",
             ),
             Self::LoginRemoved { address, middleware } => {
                 write!(f, "route {address} is no longer protected by {middleware}")

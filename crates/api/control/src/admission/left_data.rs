@@ -8,7 +8,7 @@ use types::container::{Mount, MountKind};
 use types::one_off::OneOff;
 use types::{Claim, ServiceSpec, host_path};
 
-use super::ServiceChange;
+use super::{ServiceChange, former_writers};
 use super::data::{data_mounts, image_volumes, left_image_volumes, left_mounts};
 use crate::crud;
 use crate::error::ControlError;
@@ -29,6 +29,9 @@ pub(crate) fn record(
 
     let change = ServiceChange { name: &spec.annotations.name, old, wanted: None, new };
     for claim in changed_claims(draft.state(), &change) {
+        crud::run(draft, Action::Update(claim.into()))?;
+    }
+    for claim in former_writers::changed_claims(draft.state(), &change) {
         crud::run(draft, Action::Update(claim.into()))?;
     }
     Ok(())
@@ -55,7 +58,8 @@ fn changed_claims(state: &State, change: &ServiceChange<'_>) -> Vec<Claim> {
     changed
 }
 
-fn written_volumes(state: &State, spec: Option<&ServiceSpec>) -> BTreeSet<String> {
+/// Returns the names of the volumes that the tasks of a spec write to.
+pub(super) fn written_volumes(state: &State, spec: Option<&ServiceSpec>) -> BTreeSet<String> {
     data_mounts(spec)
         .filter(|mount| !mount.readonly)
         .flat_map(|mount| volume_names(state, mount))
@@ -76,7 +80,7 @@ fn left_volumes(state: &State, change: &ServiceChange<'_>) -> BTreeSet<String> {
 }
 
 /// Returns the names under which the data of a mount can be claimed, for all slots.
-fn volume_names(state: &State, mount: &Mount) -> Vec<String> {
+pub(super) fn volume_names(state: &State, mount: &Mount) -> Vec<String> {
     if mount.kind == MountKind::Bind {
         return vec![host_path::volume_name(&mount.source)];
     }

@@ -132,7 +132,8 @@ fn spec_after(member: &Member) -> Option<&ServiceSpec> {
     member.spec.as_deref()
 }
 
-fn spec_before(member: &Member) -> Option<&ServiceSpec> {
+/// Returns the spec that a member had before its release, while that is under way.
+pub(crate) fn spec_before(member: &Member) -> Option<&ServiceSpec> {
     if member.action == MemberAction::Keep { spec_after(member) } else { member.before.as_deref() }
 }
 

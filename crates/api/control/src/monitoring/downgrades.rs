@@ -1,14 +1,16 @@
-//! Reports the services that a rollback has returned to an earlier image on newer data.
+//! Reports the services that a rollback or a deploy has returned to an earlier image on newer data.
 
 use std::time::Duration;
 
 use cluster_state::State;
 use types::service::UpdateState;
-use types::{Service, TaskState, Timestamp};
-use volume_claims::upgrades::changes_image_on_data;
+use types::naming::STACK_LABEL;
+use types::{Service, ServiceSpec, TaskState, Timestamp};
+use volume_claims::upgrades::{changes_image_on_data, compare_versions, image_of};
 use wire::swarm::v1::Problem;
 
 use super::problems::problem;
+use crate::admission::former_writers;
 use crate::hint;
 
 /// For how long a downgrade is reported, unless the service is updated earlier.
@@ -29,24 +31,68 @@ pub(super) fn problems(state: &State, now: Timestamp) -> impl Iterator<Item = Pr
 }
 
 fn is_downgraded(state: &State, service: &Service, now: Timestamp) -> bool {
-    let Some(update) = &service.update_status else {
+    let spec = &service.spec;
+    let update = service.update_status.as_ref();
+    let changed_at = update.map_or(service.meta.created_at, |update| update.started_at);
+    if spec.mode.is_job() || now.since(changed_at) > REPORT_TIME {
+        return false;
+    }
+    let Some(update) = update else {
+        return former_writers::had_later_image(state, spec);
+    };
+
+    let Some(replaced) = spec_that_ran_before(state, service, changed_at) else {
         return false;
     };
+    if !changes_image_on_data(state, replaced, spec) {
+        return false;
+    }
+
     let is_rollback = matches!(
         update.state,
         UpdateState::RollbackStarted | UpdateState::RollbackPaused | UpdateState::RollbackCompleted
     );
-    if !is_rollback || service.spec.mode.is_job() || now.since(update.started_at) > REPORT_TIME {
-        return false;
+    match compare_versions(image_of(spec), image_of(replaced)) {
+        Some(order) => order.is_lt(),
+        None => is_rollback || was_released_before(state, spec, replaced),
+    }
+}
+
+/// Returns the spec of the last task that ran before `time`.
+fn spec_that_ran_before<'a>(
+    state: &'a State,
+    service: &'a Service,
+    time: Timestamp,
+) -> Option<&'a ServiceSpec> {
+    let earlier_tasks =
+        || state.tasks().of_service(service.id).filter(|task| task.meta.created_at < time);
+    if earlier_tasks().next().is_some() {
+        let last =
+            earlier_tasks().filter(|task| may_have_run(task)).max_by_key(|task| task.meta.created_at);
+        return last.map(|task| &*task.service_spec);
     }
 
-    let last_before_rollback = state
-        .tasks()
-        .of_service(service.id)
-        .filter(|task| task.meta.created_at < update.started_at && may_have_run(task))
-        .max_by_key(|task| task.meta.created_at);
-    last_before_rollback
-        .is_some_and(|task| changes_image_on_data(state, &task.service_spec, &service.spec))
+    // An image that crashes on the data soon pushes those tasks out of the task history. An
+    // automatic rollback keeps no previous spec, but its release has the spec that failed.
+    let previous = service.previous_spec.as_deref().filter(|previous| **previous != *service.spec);
+    previous.or_else(|| released_specs(state, &service.spec).pop())
+}
+
+/// Returns whether the releases of a service had the image of `spec` before that of `other`.
+fn was_released_before(state: &State, spec: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let released = released_specs(state, spec);
+    let first_use = |wanted| released.iter().position(|spec| image_of(spec) == image_of(wanted));
+    first_use(spec).zip(first_use(other)).is_some_and(|(first, second)| first < second)
+}
+
+/// Returns the specs that a service has in the kept releases, oldest first.
+fn released_specs<'a>(state: &'a State, spec: &ServiceSpec) -> Vec<&'a ServiceSpec> {
+    let Some(stack) = spec.annotations.labels.get(STACK_LABEL) else {
+        return Vec::new();
+    };
+
+    let releases = state.releases_of(stack).into_iter().rev();
+    releases.filter_map(|release| release.member(&spec.annotations.name)?.spec.as_deref()).collect()
 }
 
 fn may_have_run(task: &types::Task) -> bool {

@@ -5,10 +5,10 @@ use types::ServiceSpec;
 use types::container::Mount;
 use types::naming::STACK_LABEL;
 use types::release::{MemberState, Release};
-use volume_claims::continuity::{is_same_data, keep_protection, mounts_of};
+use volume_claims::continuity::{is_same_data, keep_protection, mounts_of, written_mounts};
 
 use super::{active, service_named};
-use crate::admission::{self, Author, Review};
+use crate::admission::{self, Author, Data, Effect, Review};
 
 /// The number of sentences that a release stores, including those of its rollback.
 const STORED_MAX: usize = 80;
@@ -33,11 +33,32 @@ pub(super) fn store_undone(view: &State, draft: &Draft, old: &Release, release: 
         }
     }
 
-    let sentences: Vec<_> = admission::sentences(&review.finish(draft))
+    let mut consequences = review.finish(draft);
+    consequences.retain(|consequence| match &consequence.effect {
+        Effect::DataLeft { data, successor: None, .. } | Effect::ProtectionEnded(data, _) => {
+            !returns_in_later_step(draft.state(), release, data)
+        }
+        // The rollback has found that the earlier image may return.
+        effect => !effect.is_about_image(),
+    });
+
+    let sentences: Vec<_> = admission::sentences(&consequences)
         .iter()
         .map(|sentence| format!("in the rollback of {sentence}"))
         .collect();
     store(view, release, &sentences);
+}
+
+/// Returns whether an automatic rollback has yet to give data back to a service. That service waits
+/// for the last writer to stop, so nobody mounts the data in between.
+fn returns_in_later_step(state: &State, release: &Release, data: &Data) -> bool {
+    let mut members =
+        release.members.iter().filter(|member| member.state != MemberState::RollbackFailed);
+    members.any(|member| {
+        let current = service_named(state, &member.name).map(|service| &*service.spec);
+        let mut mounts = member.before.iter().flat_map(|before| regained(current, before));
+        mounts.any(|mount| Data::of(&mount) == *data)
+    })
 }
 
 /// Returns the mounts that an automatic rollback of the stack of `spec` gives back to services from
@@ -56,9 +77,21 @@ pub(crate) fn returned_mounts(state: &State, spec: &ServiceSpec) -> Vec<Mount> {
 /// Returns the spec that a service gets when its stack returns to `target`, where it had `wanted`.
 pub(super) fn admit_restored(state: &State, target: &Release, wanted: &ServiceSpec) -> ServiceSpec {
     let current_spec = |name: &str| service_named(state, name).map(|service| &*service.spec);
+    let name = &wanted.annotations.name;
 
-    let Some(current) = current_spec(&wanted.annotations.name) else {
-        return with_protection_of_successors(state, target, wanted.clone());
+    let restored_stack: Vec<_> =
+        target.members.iter().filter_map(|member| member.spec.as_deref()).collect();
+    let mut wanted = wanted.clone();
+    for member in super::start::current_members(state, target.stack()).values() {
+        if let Some(holder) = &member.spec
+            && !crate::access::gains_privilege(state, holder, &wanted)
+        {
+            take_over_protection(state, holder, &mut wanted, &restored_stack);
+        }
+    }
+
+    let Some(current) = current_spec(name) else {
+        return wanted;
     };
     let returned: Vec<_> = target
         .members
@@ -67,25 +100,42 @@ pub(super) fn admit_restored(state: &State, target: &Release, wanted: &ServiceSp
         .flatten()
         .collect();
 
-    admission::admit(state, current, wanted.clone(), Author::Rollback { returned: &returned })
+    admission::admit(state, current, wanted, Author::Rollback { returned: &returned })
 }
 
-/// Lets a service that returns under its earlier name keep the protection that its data has now.
-fn with_protection_of_successors(
+/// Gives a restored spec the protection of the data that it gets back from `holder`, as when a
+/// rename is undone. `restored_stack` has the specs that all services return to.
+pub(super) fn take_over_protection(
     state: &State,
-    target: &Release,
-    mut spec: ServiceSpec,
-) -> ServiceSpec {
-    for (name, member) in super::start::current_members(state, target.stack()) {
-        if target.member(&name).is_none()
-            && let Some(successor) = &member.spec
-            && !crate::access::gains_privilege(state, successor, &spec)
-        {
-            keep_protection(successor, &mut spec, Author::ROLLBACK);
-        }
+    holder: &ServiceSpec,
+    restored: &mut ServiceSpec,
+    restored_stack: &[&ServiceSpec],
+) {
+    let name = &restored.annotations.name;
+    let regained = regained(service_named(state, name).map(|service| &*service.spec), restored);
+    if regained.is_empty() {
+        return;
     }
 
-    spec
+    // A holder that continues to write to the data also continues to protect it.
+    let restored_holder =
+        restored_stack.iter().find(|spec| spec.annotations.name == holder.annotations.name);
+    let changes_hands = |mount: &Mount| {
+        let mut kept = restored_holder.into_iter().flat_map(|spec| written_mounts(spec));
+        regained.iter().any(|other| is_same_data(mount, other))
+            && !kept.any(|other| is_same_data(mount, other))
+    };
+    let mut handed_over = holder.clone();
+    if let Some(container) = handed_over.task.container_mut() {
+        container.mounts.retain(changes_hands);
+    }
+
+    let of_other_writers: Vec<_> = restored_stack
+        .iter()
+        .filter(|spec| spec.annotations.name != *name && !spec.mode.is_job())
+        .flat_map(|spec| written_mounts(spec).cloned())
+        .collect();
+    keep_protection(&handed_over, restored, Author::Rollback { returned: &of_other_writers });
 }
 
 /// Returns the writable mounts of `restored` whose data `current` does not write to.

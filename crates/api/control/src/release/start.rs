@@ -353,7 +353,12 @@ pub(super) fn record(
     let trial = check(draft.state(), &mut release, entropy)?;
     super::handover::check(draft.state(), &release)?;
 
-    let sentences = admission::sentences(&review.finish(&trial));
+    let mut answer = review.finish(&trial);
+    if release.origin != Origin::Deploy {
+        // A rollback has its own warning about images, which knows whether the data returns too.
+        answer.retain(|consequence| !consequence.effect.is_about_image());
+    }
+    let sentences = admission::sentences(&answer);
     consequences::store(draft.state(), &mut release, &sentences);
 
     let stack = release.stack().to_owned();

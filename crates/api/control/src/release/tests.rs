@@ -5,6 +5,7 @@ mod admission;
 mod failures;
 mod first_starts;
 mod history;
+mod peers;
 mod working;
 mod writers;
 

@@ -144,7 +144,7 @@ impl Checker {
                 self.later_service(spec);
                 Ok(())
             }
-            Change::RemoveServiceId(id) => service::remove(&mut self.draft, &id),
+            Change::RemoveServiceId(id) => self.remove_service(&id),
         };
         let authorized = applied.and_then(|()| {
             let changes = &self.draft.changes()[first_change..];
@@ -168,6 +168,7 @@ impl Checker {
         }
         self.check_routes();
         self.report_consequences();
+        self.suggest_members();
         let state = self.draft.state();
         match volume::first_nodes(state, &self.services, &self.later, self.mode) {
             Ok(nodes) => {
@@ -180,6 +181,15 @@ impl Checker {
             Err(refusal) => self.answer.refusals.push(refusal.to_string()),
         }
         self.answer
+    }
+
+    fn suggest_members(&mut self) {
+        let state = self.draft.state();
+        for service in self.services.iter().filter_map(|id| state.services().get(*id)) {
+            if let Some(hint) = volume::databases::members_hint(&self.initial, state, &service.spec) {
+                push_message(&mut self.answer.warnings, &format!("service {}", service.name()), &hint);
+            }
+        }
     }
 
     fn report_consequences(&mut self) {
@@ -221,6 +231,14 @@ impl Checker {
             let id = ServiceId::random(&mut self.entropy);
             self.later.push((id, Arc::new(spec)));
         }
+    }
+
+    /// A service that is already gone, as after a rollback that has just ended, needs no removal.
+    fn remove_service(&mut self, id: &str) -> Result<()> {
+        if id.parse().is_ok_and(|id: ServiceId| !self.draft.state().services().contains(id)) {
+            return Ok(());
+        }
+        service::remove(&mut self.draft, id)
     }
 
     fn network(&mut self, spec: api::NetworkSpec) -> Result<()> {

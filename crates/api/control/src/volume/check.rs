@@ -193,6 +193,7 @@ pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec)
     let task = first_task(id, spec);
     let volumes = uses(state, &task);
     warnings.extend(replication::warnings(state, &volumes));
+    warnings.extend(super::databases::shared_directory_warning(state, spec, &volumes));
     warnings.extend(volumes.iter().filter_map(|volume| volume_warning(state, spec, volume)));
     warnings
 }
@@ -261,8 +262,11 @@ pub(crate) fn check_node_removal(state: &State, node: &Node) -> Result<()> {
         .map(|claim| claim.volume.as_str())
         .collect();
     if state.is_node_lost(node.id) {
-        // No task waits for an image volume on a node that is down.
-        names.retain(|name| types::image_volume::parse(name).is_none());
+        // Most tasks do not wait for an image volume on a node that is down.
+        names.retain(|name| {
+            types::image_volume::parse(name).is_none()
+                || state.claims_of(name).any(|claim| volume_claims::is_awaited_by_peers(state, claim))
+        });
     }
     if names.is_empty() || !state.pins_volumes() {
         return Ok(());

@@ -155,6 +155,18 @@ pub(super) fn is_missing(state: &State, claim: &Claim) -> bool {
         && state.replication_group_of(&claim.volume).is_none()
         && is_reportable
         && inventory.is_some_and(|i| is_newer(i.meta.version) && !i.contains(&claim.volume))
+        && !is_bound_by_running_task(state, claim)
+}
+
+/// A task that has started before its node was upgraded still has the plain bind of a host path.
+fn is_bound_by_running_task(state: &State, claim: &Claim) -> bool {
+    types::host_path::is_derived_name(&claim.volume)
+        && state
+            .tasks()
+            .on_node(claim.node)
+            .filter(|task| task.status.state == TaskState::Running)
+            .flat_map(|task| volume_claims::named_volumes(&task.service_spec))
+            .any(|mount| mount.source == claim.volume)
 }
 
 fn missing(state: &State, claim: &Claim) -> Option<pb::VolumeProblem> {
@@ -279,6 +291,7 @@ mod tests {
                 meta: <_>::default(),
                 local: <_>::default(),
                 shared: <_>::default(),
+                empty: std::collections::BTreeSet::new(),
                 is_disk_full: false,
                 replication: <_>::default(),
                 generations: <_>::default(),

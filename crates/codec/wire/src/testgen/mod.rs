@@ -305,6 +305,7 @@ impl Gen {
             pinned: self.flip(),
             created: self.flip(),
             left_by: Some(self.text()).filter(|service| !service.is_empty()),
+            former_writers: self.list(|g| types::claim::FormerWriter {stack: g.text(),service: g.text(),image: g.text(),source: g.text(),host_path: g.text(),}),
             left_on: self.list(|g| NodeId::random(&mut g.0)),
             generation: types::generation::Generation {
                 number: self.number(),
@@ -321,6 +322,7 @@ impl Gen {
             meta: self.meta(),
             local: self.texts().into_iter().collect(),
             shared: self.texts().into_iter().collect(),
+            empty: self.texts().into_iter().collect(),
             is_disk_full: self.pick(&[false, true]),
             generations: self.generations(),
             replication: self.replication_report(),

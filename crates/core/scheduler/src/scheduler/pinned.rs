@@ -7,24 +7,34 @@ use std::sync::Arc;
 
 use cluster_state::{Guard, Step};
 use types::level::VOLUME_CLAIMS;
-use types::{NodeId, NodeState, ServiceId, Task};
+use types::{NodeId, NodeState, ServiceId, ServiceMode, Task};
 use volume_claims::{Binding, Group};
 
 use super::preassigned::PendingTask;
 use super::{Cycle, Scheduler};
 use crate::failures::{SpecKey, penalty};
-use crate::filter::{Counts, Filter};
+use crate::filter::{Counts, Filter, parse_constraints};
+use crate::requirements::Requirements;
 use crate::pinned_tasks::Review;
 use crate::pinning;
 use crate::queue::VolumePin;
 
-/// How many tasks of each service this plan has spread over the nodes that have their volume.
-type Turns = BTreeMap<Option<ServiceId>, usize>;
+/// The choices of this plan, which the cluster state does not show yet.
+#[derive(Default)]
+struct Turns {
+    /// How many tasks of each service were spread over the nodes that have their volume.
+    taken: BTreeMap<Option<ServiceId>, usize>,
+    /// The node that each service's last task was pinned to.
+    nodes: BTreeMap<ServiceId, NodeId>,
+}
 
 /// The sort key of a node that a task's volumes allow. Lower is better.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct NodeRank {
     failures: u32,
+    /// The soft constraints that the node does not satisfy.
+    soft_misses: u32,
+    peer_tasks: usize,
     service_tasks: u32,
     active_tasks: u32,
     node: NodeId,
@@ -37,7 +47,7 @@ impl Scheduler {
             return;
         }
 
-        let mut turns = Turns::new();
+        let mut turns = Turns::default();
         for id in self.pins.take_stale() {
             if let Some(task) = cycle.pending(id) {
                 let (pin, review) = self.review(task, &mut turns, cycle);
@@ -66,9 +76,23 @@ impl Scheduler {
             review.nodes.extend(cycle.view.nodes().iter().map(|node| node.id));
         }
 
+        if let Some(writer) = volume_claims::stopping_writer(cycle.view, task) {
+            let name = &writer.service_annotations().name;
+            let reason = format!("no suitable node (removed service {name} still writes to its data)");
+            if !cycle.report_pending(task, &reason) {
+                self.pins.set_stale(task.id);
+            }
+            review.nodes.extend(writer.node_id);
+            return (Some(VolumePin::Blocked), review);
+        }
+
         match pinning::binding(cycle.view, task) {
             Ok(binding) => {
-                let node = self.choose_pinned_node(task, &binding, turns, cycle);
+                let node = self.choose_pinned_node(task, &binding, turns, cycle)
+                    .or_else(|| self.choose_away_from_peers(task, turns, cycle));
+                turns.nodes.extend(task.service_id.zip(node));
+
+                review.nodes.extend(node);
                 review.nodes.extend(binding.preferred);
                 let required = binding.required.iter();
                 review.nodes.extend(required.flat_map(|required| &required.nodes));
@@ -147,26 +171,60 @@ impl Scheduler {
         }
 
         let service = pending.task.service_id;
-        let ranked = |node: &NodeId| {
-            let pos = self.index.position(*node)?;
-            let entry = self.index.entry(pos);
-            let fits = entry.node.is_some() && self.failed_filter(pending, pos, cycle).is_none();
-            let failures = penalty(self.failures.of(SpecKey::of(pending.task)), *node);
-            let service_tasks = self.index.service_tasks(service, pos);
-            fits.then_some(NodeRank {
-                failures,
-                service_tasks,
-                active_tasks: entry.usage.active,
-                node: *node,
-            })
-        };
-        let mut fitting: Vec<_> = nodes.iter().filter_map(ranked).collect();
+        let mut fitting: Vec<_> = nodes.iter().filter_map(|node| self.rank_if_fits(pending, *node, cycle)).collect();
         fitting.sort_unstable();
 
-        let turn = turns.entry(service).or_default();
+        let turn = turns.taken.entry(service).or_default();
         let chosen = turn.checked_rem(fitting.len()).map(|index| fitting[index].node);
         *turn += 1;
         chosen.or(nodes.first().copied())
+    }
+
+    /// Returns the node with the fewest tasks of a service's [`volume_claims::peers`], unless the
+    /// service has none, or has preferences of its own. The ranking spreads several replicas.
+    fn choose_away_from_peers(&self, task: &Arc<Task>, turns: &Turns, cycle: &Cycle) -> Option<NodeId> {
+        let spec = &task.service_spec;
+        let has_preferences = !spec.options.affinities.is_empty()
+            || spec.task.placement.iter().any(|placement| !placement.preferences.is_empty());
+        if has_preferences || spec.mode != (ServiceMode::Replicated { replicas: 1 }) {
+            return None;
+        }
+        let peers = volume_claims::peers::of(cycle.view, spec);
+        if peers.is_empty() {
+            return None;
+        }
+
+        let mut occupied = Vec::new();
+        for peer in peers {
+            let tasks = cycle.view.tasks().of_service(peer.id).filter(|task| task.is_runnable());
+            occupied.extend(tasks.filter_map(|task| task.node_id));
+            occupied.extend(turns.nodes.get(&peer.id).copied());
+        }
+
+        let pending = PendingTask::new(task);
+        let constraints = parse_constraints(&Requirements::of(task));
+        let ranks = cycle.view.nodes().iter().filter_map(|node| {
+            let rank = self.rank_if_fits(&pending, node.id, cycle)?;
+            let peer_tasks = occupied.iter().filter(|id| **id == node.id).count();
+            Some(NodeRank { soft_misses: constraints.misses(node).into(), peer_tasks, ..rank })
+        });
+        ranks.min().map(|rank| rank.node)
+    }
+
+    /// Ranks a node by its failures and its load, if the task fits on it.
+    fn rank_if_fits(&self, pending: &PendingTask, node: NodeId, cycle: &Cycle) -> Option<NodeRank> {
+        let pos = self.index.position(node)?;
+        let entry = self.index.entry(pos);
+        let fits = entry.node.is_some() && self.failed_filter(pending, pos, cycle).is_none();
+
+        fits.then(|| NodeRank {
+            failures: penalty(self.failures.of(SpecKey::of(pending.task)), node),
+            soft_misses: 0,
+            peer_tasks: 0,
+            service_tasks: self.index.service_tasks(pending.task.service_id, pos),
+            active_tasks: entry.usage.active,
+            node,
+        })
     }
 
     /// Why a task cannot run on its node. `failed` is `None` if the node was removed.

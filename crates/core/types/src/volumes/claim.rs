@@ -91,8 +91,30 @@ pub struct Claim {
     pub left_on: Vec<NodeId>,
     /// The service that wrote this data until its mount was changed. Pinning clears it.
     pub left_by: Option<String>,
+    /// The services that have stopped mounting this data, oldest first.
+    pub former_writers: Vec<FormerWriter>,
     /// Tells the claimed copy from older and newer ones.
     pub generation: Generation,
+}
+
+/// Service label: a JSON object that maps the bind sources of a compose file, such as `~/db`, to
+/// their paths on the node or to their configs.
+pub const SOURCES_LABEL: &str = "swarmctl.sources";
+
+/// How a service of a stack has used a volume, so that `compose up` can continue where `compose
+/// down` has ended.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct FormerWriter {
+    /// The name of the stack.
+    pub stack: String,
+    /// The name of the service.
+    pub service: String,
+    /// Its image; empty if the service has only changed its mounts.
+    pub image: String,
+    /// The relative path that the compose file had for the volume, such as `./db` or `~/db`, if any.
+    pub source: String,
+    /// The path of the node that the service had bound, if any.
+    pub host_path: String,
 }
 
 /// The named volumes that a node has reported.
@@ -107,6 +129,8 @@ pub struct Inventory {
     pub local: BTreeSet<String>,
     /// Volumes of plugins or with options, such as NFS mounts.
     pub shared: BTreeSet<String>,
+    /// The volumes that only an image declares, and in which the node has found no file.
+    pub empty: BTreeSet<String>,
     /// Whether the disk that holds the node's images and volumes is almost full.
     pub is_disk_full: bool,
     /// The generations of the node's copies.
@@ -145,6 +169,7 @@ impl Claim {
             created: false,
             left_on: Vec::new(),
             left_by: None,
+            former_writers: Vec::new(),
             generation: Generation::default(),
         }
     }

@@ -123,6 +123,7 @@ impl World {
                 meta: known.map_or_else(Meta::default, |known| known.meta),
                 local: disk.iter().map(|_| "data".to_owned()).collect(),
                 shared: <_>::default(),
+                empty: std::collections::BTreeSet::new(),
                 is_disk_full: false,
                 replication: <_>::default(),
                 generations: ReportedGenerations {

@@ -165,6 +165,7 @@ impl World {
             meta: known.map_or_else(Meta::default, |known| known.meta),
             local: self.fleet.volumes(host.id).cloned().collect(),
             shared: BTreeSet::new(),
+            empty: std::collections::BTreeSet::new(),
             is_disk_full: false,
             generations: ReportedGenerations {
                 epoch: state.epoch(),

@@ -80,6 +80,7 @@ fn a_volume_of_the_stack_is_out_of_reach_while_a_node_has_it_as_a_host_path() {
         meta: <_>::default(),
         local: ["shop_data".to_owned()].into(),
         shared: ["shop_data".to_owned()].into(),
+        empty: std::collections::BTreeSet::new(),
         is_disk_full: false,
         replication: <_>::default(),
         generations: <_>::default(),
@@ -111,4 +112,18 @@ fn a_service_with_a_host_path_blocks_only_the_deploys_that_change_it() {
     spec.task.force_update += 1;
     assert!(refusals("shop", &spec).contains("driver options"));
     forbidden(world.update(&deployer("shop"), "shop_db", |_| {}), "driver options");
+}
+
+#[test]
+fn a_directory_that_was_taken_over_can_be_backed_up_but_not_restored() {
+    let mut world = World::new();
+    let take_over = |spec: &mut ServiceSpec| {
+        container_mut(spec).mounts =
+            vec![bound("shop_data", &[(types::seed::DIRECTORY_LABEL, "./db")])];
+    };
+    world.update(&ADMIN, "shop_db", take_over).unwrap();
+
+    try_to(&world, None, "shop_data").unwrap();
+    forbidden(try_to(&world, Some("shop_data"), "shop_data"), "driver options");
+    forbidden(try_to(&world, Some("shop_data"), "shop_copy"), "driver options");
 }

@@ -2,7 +2,8 @@
 
 use test_cluster::status_report;
 use types::container::Healthcheck;
-use volume_claims::upgrades::is_first_start;
+use types::service::FailureAction;
+use volume_claims::upgrades::{changes_image_on_data, is_first_start};
 
 use super::*;
 use crate::monitoring::problems::{self, Managers};
@@ -165,4 +166,86 @@ fn a_downgrade_is_a_problem_for_a_day() {
     assert!(shop.reports_downgrade());
     shop.0.run(25 * 3_600 * SECOND).unwrap();
     assert!(!shop.reports_downgrade());
+}
+
+#[test]
+fn a_conversion_that_is_killed_at_its_memory_limit_is_not_downgraded() {
+    let mut shop = shop_with(&[database("db:1")]);
+    shop.start(&[database("slow")]);
+    shop.report_slow_tasks(TaskState::Failed, "killed for using more memory than its limit");
+
+    let release = shop.finish();
+    assert_eq!((&*release.outcome, state_of(&release, "db")), ("failed", MemberState::KeptForData));
+}
+
+#[test]
+fn another_image_on_a_tmpfs_or_on_another_subpath_is_no_upgrade() {
+    let in_memory = |image| {
+        let mut spec = database(image);
+        let volume = spec.task.container_mut().unwrap().mounts[0].volume.get_or_insert_default();
+        volume.driver.get_or_insert_default().options =
+            ["type", "device"].map(|key| (key.to_owned(), "tmpfs".to_owned())).into();
+        spec
+    };
+    let at = |image, subpath: &str| {
+        let mut spec = database(image);
+        let volume = spec.task.container_mut().unwrap().mounts[0].volume.get_or_insert_default();
+        volume.subpath = subpath.to_owned();
+        spec
+    };
+    let is_upgrade = |old, new| changes_image_on_data(&State::default(), &old, &new);
+
+    assert!(!is_upgrade(in_memory("db:1"), in_memory("db:2")));
+    assert!(!is_upgrade(at("db:1", "pg1"), at("db:2", "pg12")));
+    assert!(is_upgrade(at("db:1", "pg1"), at("db:2", "")));
+}
+
+#[test]
+fn a_deploy_of_an_earlier_image_is_a_downgrade() {
+    for (images, is_downgrade) in [
+        (&["db:11.8", "db:10.11"][..], true),
+        (&["db:v16.10-alpine", "docker.io/library/db:16.9"], true),
+        (&["db:jammy", "db:noble", "db:jammy"], true),
+        (&["db:9", "db:10"], false),
+        (&["db:16.2", "db:16"], false),
+        (&["db:2", "other:1"], false),
+        (&["db:noble", "db:jammy"], false),
+    ] {
+        let mut shop = Shop::new();
+        for image in images {
+            shop.deploy(&[database(image)]);
+        }
+        assert_eq!(shop.reports_downgrade(), is_downgrade, "{images:?}");
+    }
+}
+
+#[test]
+fn the_image_of_a_removed_service_is_remembered_until_a_later_one_runs() {
+    for (next, is_downgrade, remembered) in [("db:1", true, 1), ("db:2", false, 1), ("db:3", false, 0)] {
+        let mut shop = shop_with(&[database("db:2"), spec("web", "app:1")]);
+        shop.start_and_remove(&[], "db");
+        shop.finish();
+
+        let notes = shop.deploy(&[database(next)]).notes.concat();
+
+        assert_eq!(notes.contains("an earlier image starts"), is_downgrade, "{next}");
+        assert_eq!(shop.reports_downgrade(), is_downgrade, "{next}");
+        assert_eq!(shop.0.state.claim("shop_data", 1).unwrap().former_writers.len(), remembered);
+    }
+}
+
+#[test]
+fn a_failure_action_that_downgrades_is_announced_and_reported() {
+    let mut shop = shop_with(&[database("db:1")]);
+    let mut upgraded = database("slow");
+    upgraded.update.get_or_insert_default().failure_action = FailureAction::Rollback;
+    assert!(shop.start(&[upgraded]).notes.concat().contains("even on half-converted data"));
+
+    // The earlier image crashes on the data, until the task history has only its attempts.
+    shop.0.agents.set_behaviour("db:1", Behaviour::Crashes);
+    shop.report_slow_tasks(TaskState::Failed, "its health check failed");
+    for seconds in [10, 3_000] {
+        shop.0.run(seconds * SECOND).unwrap();
+        assert!(shop.reports_downgrade(), "after {seconds} s");
+    }
 }

@@ -238,3 +238,71 @@ fn a_rename_is_not_repeated_beside_the_service_that_its_rollback_has_restored() 
     shop.start_and_remove(&corrected, "db");
     assert_eq!(shop.finish_with_one_writer().outcome, "deployed");
 }
+
+#[test]
+fn a_volume_that_returns_to_another_service_stays_exclusive() {
+    for (image, had_importer) in [("app:2", false), ("app:2", true), ("broken", false), ("broken", true)] {
+        let mut shop = slow_shop();
+        let mut importer = spec("importer", "tools");
+        let mut first = vec![database("db", "db:1"), spec("web", "app:1")];
+        first.extend(had_importer.then(|| importer.clone()));
+        shop.deploy(&first);
+
+        importer.task.container_mut().unwrap().mounts =
+            vec![volume("shop_data", &[(EXCLUSIVE_LABEL, "true")])];
+        let web = after(spec("web", image), "importer", DependencyCondition::Healthy);
+        shop.deploy(&[with_volume(spec("db", "db:1"), "other"), importer, web]);
+        shop.roll_back(&ADMIN, 0).unwrap();
+        shop.finish_with_one_writer();
+
+        assert_eq!(shop.writer(), "shop_db");
+        let db = shop.service("db").unwrap();
+        assert!(volume_claims::is_exclusive(&mounts_of(&db.spec)[0]), "{image}, {had_importer}");
+    }
+}
+
+#[test]
+fn an_undone_rename_leaves_no_data_behind() {
+    let mut shop = slow_shop();
+    shop.deploy(&[database("db", "db:1"), spec("web", "app:1")]);
+    let web = after(spec("web", "broken"), "postgres", DependencyCondition::Healthy);
+    shop.start_and_remove(&[database("postgres", "db:1"), web], "db");
+
+    let notes = shop.finish().notes.concat();
+    assert!(!notes.contains("stays behind"), "{notes}");
+}
+
+#[test]
+fn a_rename_without_a_release_waits_for_the_removed_service() {
+    let mut shop = slow_shop();
+    shop.deploy(&[database("db", "db:1")]);
+    let id = shop.service("db").unwrap().id.to_string();
+    let now = shop.0.now;
+
+    shop.0.write(|draft, _| service::remove(draft, &id)).unwrap();
+    let renamed = database("postgres", "db:1");
+    shop.0.write(|draft, entropy| service::create(draft, renamed, now, entropy)).unwrap();
+
+    shop.0.run_until(|state| writers(state, "shop_data").contains("shop_postgres")).unwrap();
+    assert_eq!(shop.writer(), "shop_postgres");
+}
+
+#[test]
+fn a_second_database_server_on_one_directory_gets_a_warning() {
+    let mut shop = Shop::new();
+    shop.deploy(&[database("db", "postgres:16")]);
+    let warnings = |spec: &ServiceSpec| service::warnings(&shop.0.state, None, spec).concat();
+
+    let mut second = database("other", "postgres:17");
+    assert!(warnings(&second).contains("service shop_db runs a database in shop_data too"));
+    second.task.container_mut().unwrap().args = vec!["pg_basebackup".to_owned()];
+    assert_eq!(warnings(&second), "");
+
+    for (image, is_database) in [("bitnami/mariadb-galera:11", true), ("mongo-express", false)] {
+        let mut replicas = spec("db", image);
+        replicas.mode = ServiceMode::Replicated { replicas: 3 };
+        replicas.task.container_mut().unwrap().mounts =
+            vec![volume("shop_data", &[(types::claim::COPIES_LABEL, "one")])];
+        assert_eq!(warnings(&replicas).contains("3 replicas share one directory"), is_database);
+    }
+}

@@ -10,9 +10,10 @@ use cluster_state::State;
 use types::release::{Member, MemberAction, MemberState, Release};
 use types::service::UpdateState;
 use types::{Service, ServiceSpec};
-use volume_claims::continuity::{Author, keep_protection};
 
 use crate::admission::writers::{self, Conflict};
+use crate::access::gains_privilege;
+use crate::release::consequences::take_over_protection;
 use crate::release::editor::Edit;
 use crate::release::jobs::{self, Run};
 use crate::release::monitor::Verdict;
@@ -127,7 +128,7 @@ fn own_fate(state: &State, release: &Release, member: &Member, verdict: Option<&
     }
 
     let Some(service) = service_named(state, &member.name) else {
-        return fate_of_missing(release, member);
+        return fate_of_missing(state, release, member);
     };
     if member.state == Waiting && is_untouched(member, service) {
         return Fate::Settled;
@@ -142,7 +143,7 @@ fn own_fate(state: &State, release: &Release, member: &Member, verdict: Option<&
 
     let has_converged = member.state == Deployed || matches!(verdict, Some(Verdict::Relapsed(_)));
     match Upgrade::of(state, release, member, service, has_converged) {
-        Upgrade::None => member.before.clone().map_or(Fate::Remove, Fate::Restore),
+        Upgrade::None => member.before.as_ref().map_or(Fate::Remove, |before| restore(state, release, before)),
         Upgrade::Starting => Fate::Undecided,
         // Another update would only spread the failure to more replicas.
         Upgrade::Happened if member.state == Failed => Fate::Keep(None),
@@ -174,7 +175,7 @@ fn is_paused(service: &Service) -> bool {
     service.update_status.as_ref().is_some_and(|status| status.state == UpdateState::Paused)
 }
 
-fn fate_of_missing(release: &Release, member: &Member) -> Fate {
+fn fate_of_missing(state: &State, release: &Release, member: &Member) -> Fate {
     if member.state == MemberState::Waiting {
         return Fate::Settled;
     }
@@ -182,26 +183,27 @@ fn fate_of_missing(release: &Release, member: &Member) -> Fate {
         None => Fate::Mark(MemberState::RolledBack),
         Some(_) if member.runs_once => Fate::Mark(MemberState::KeptJob),
         Some(before) if member.action == MemberAction::Remove => {
-            Fate::Restore(with_protection_of_successors(release, before).into())
+            restore(state, release, before)
         }
         Some(_) => Fate::Impossible("the service was removed".to_owned()),
     }
 }
 
-/// Lets a service that returns under its earlier name keep the protection that its data has gained.
-/// The specs come from the release, because the successors are removed first.
-fn with_protection_of_successors(release: &Release, before: &ServiceSpec) -> ServiceSpec {
+/// Restores a spec, with the protection that its data has gained under other services. Their specs
+/// come from the release, because they give up the data first.
+fn restore(state: &State, release: &Release, before: &ServiceSpec) -> Fate {
+    let restored_stack: Vec<_> = release.members.iter().filter_map(writers::spec_before).collect();
+
     let mut spec = before.clone();
-    for member in &release.members {
-        // The author of a superseded release may have had fewer rights, so their dump commands must
-        // not be inherited.
-        let was_created =
-            member.action == MemberAction::Create && member.state != MemberState::Waiting;
-        if was_created && let Some(successor) = &member.spec {
-            keep_protection(successor, &mut spec, Author::ROLLBACK);
+    for member in release.members.iter().filter(|member| member.state != MemberState::Waiting) {
+        // An update may come from a superseded release, whose author may have had fewer rights.
+        if let Some(holder) = &member.spec
+            && (member.action == MemberAction::Create || !gains_privilege(state, holder, &spec))
+        {
+            take_over_protection(state, holder, &mut spec, &restored_stack);
         }
     }
-    spec
+    Fate::Restore(spec.into())
 }
 
 fn fate_of_job(state: &State, member: &Member, service: &Service) -> Fate {

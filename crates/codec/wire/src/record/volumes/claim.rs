@@ -1,5 +1,6 @@
 //! The stored form of volume claims and inventories.
 
+use types::claim::FormerWriter;
 use types::claim::VolumePolicy;
 use types::generation::{Generation, ReportedGenerations};
 use types::{Claim, ClaimId, Inventory, NodeId};
@@ -20,6 +21,7 @@ pub(crate) fn claim(claim: &Claim) -> v1::ClaimRecord {
         created: claim.created,
         left_on_ids: column(claim.left_on.iter().map(|node| node.to_bytes())),
         left_by: claim.left_by.clone().unwrap_or_default(),
+        former_writers: claim.former_writers.iter().cloned().map(Into::into).collect(),
         generation: claim.generation.number,
         origin: claim.generation.origin.clone(),
         epoch: claim.generation.epoch,
@@ -37,6 +39,7 @@ pub(crate) fn read_claim(record: v1::ClaimRecord) -> Result<Claim> {
         created: record.created,
         left_on: ids("left_on_ids", &record.left_on_ids, NodeId::from_bytes)?,
         left_by: Some(record.left_by).filter(|service| !service.is_empty()),
+        former_writers: record.former_writers.into_iter().map(Into::into).collect(),
         generation: Generation {
             number: record.generation,
             origin: record.origin,
@@ -45,12 +48,27 @@ pub(crate) fn read_claim(record: v1::ClaimRecord) -> Result<Claim> {
     })
 }
 
+impl From<FormerWriter> for v1::FormerWriter {
+    fn from(writer: FormerWriter) -> Self {
+        let FormerWriter { stack, service, image, source, host_path } = writer;
+        Self { stack, service, image, source, host_path }
+    }
+}
+
+impl From<v1::FormerWriter> for FormerWriter {
+    fn from(writer: v1::FormerWriter) -> Self {
+        let v1::FormerWriter { stack, service, image, source, host_path } = writer;
+        Self { stack, service, image, source, host_path }
+    }
+}
+
 pub(crate) fn inventory(inventory: &Inventory) -> v1::InventoryRecord {
     v1::InventoryRecord {
         node_id: id_bytes(inventory.id.to_bytes()),
         meta: meta(&inventory.meta),
         local: inventory.local.iter().cloned().collect(),
         shared: inventory.shared.iter().cloned().collect(),
+        empty: inventory.empty.iter().cloned().collect(),
         disk_full: inventory.is_disk_full,
         copies: records(&inventory.generations.records),
         epoch: inventory.generations.epoch,
@@ -66,6 +84,7 @@ pub(crate) fn read_inventory(record: v1::InventoryRecord) -> Result<Inventory> {
         meta: read_meta(record.meta)?,
         local: record.local.into_iter().collect(),
         shared: record.shared.into_iter().collect(),
+        empty: record.empty.into_iter().collect(),
         is_disk_full: record.disk_full,
         generations: ReportedGenerations {
             epoch: record.epoch,
