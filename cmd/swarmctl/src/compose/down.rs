@@ -93,7 +93,13 @@ async fn remove(
 ) -> Result<()> {
     let wait = WaitArgs::default();
     if args.services.is_empty() && kept.is_empty() {
-        return deploy::remove(client, project, &wait).await;
+        // `pull`, `down` and `up` is a common way to upgrade, so the pull must outlive the project.
+        let pulled = deploy::pulls::pending(client, project).await?;
+        deploy::remove(client, project, &wait).await?;
+        if pulled.is_empty() || args.volumes {
+            return Ok(());
+        }
+        return deploy::pulls::edit(client, project, |pending| pending.extend(pulled)).await;
     }
     deploy::remove_in_order(client, removed, &wait).await?;
     if !kept.is_empty() {

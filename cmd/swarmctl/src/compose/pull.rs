@@ -60,6 +60,7 @@ pub(super) async fn run(
     super::up::set_deployed(client, &mut project).await?;
     let stack = compose::Stack::of(&project, &host).map_err(report::error)?;
     let deployed = deploy::services(client, Some(&stack.name)).await?;
+    let former_images = Box::pin(deploy::former_images(client, &stack)).await?;
 
     let mut newer = Vec::new();
     let mut errors = Vec::new();
@@ -71,7 +72,8 @@ pub(super) async fn run(
             .find(|existing| existing.name() == name)
             .and_then(|existing| existing.spec.as_ref());
 
-        let text = match Box::pin(look_up(client, service, deployed_spec, args)).await {
+        let former_image = former_images.get(name).map(String::as_str);
+        let text = match Box::pin(look_up(client, service, deployed_spec, former_image, args)).await {
             Ok(Found::Skipped(why)) => format!("skipped, because {why}"),
             Ok(Found::Current) => "is up to date".to_owned(),
             Ok(Found::Newer) => {
@@ -102,6 +104,7 @@ async fn look_up(
     client: &Client,
     service: &Service,
     before: Option<&ServiceSpec>,
+    former_image: Option<&str>,
     args: &PullArgs,
 ) -> Result<Found> {
     let image = &service.image;
@@ -117,7 +120,8 @@ async fn look_up(
         return Ok(Found::Skipped("the cluster stores it"));
     }
     let newest = pin::in_registry(client, image, args.with_registry_auth).await?;
-    Ok(if is_deployed && !newest.is_empty() && newest != image_of(before) {
+    let current = if is_deployed { Some(image_of(before)) } else { former_image };
+    Ok(if !newest.is_empty() && current.is_some_and(|current| current != newest) {
         Found::Newer
     } else {
         Found::Current

@@ -263,8 +263,7 @@ pub(super) async fn set_deployed(client: &Client, project: &mut Project) -> Resu
     let services = deploy::services(client, Some(&project.name)).await?;
     let specs: Vec<_> = services.iter().flat_map(|service| &service.spec).collect();
     project.set_deployed(&specs, deploy::feature_level(client).await?);
-    project.set_volumes(Box::pin(deploy::volume_names(client)).await?);
-    Ok(())
+    Box::pin(deploy::learn_volumes(client, project)).await
 }
 
 fn warn_of_orphans(plan: &Plan, args: &UpArgs) {

@@ -201,6 +201,7 @@ async fn adopt(client: &Client, stack: &str, node_id: &str, adoption: &Adoption)
 fn data_loss_warnings(service: &compose::Service, volumes: &Volumes) -> Vec<String> {
     let mounts = container(&service.spec).map_or(&[][..], |container| &container.mounts);
     let mut nodes_by_path = BTreeMap::<String, Vec<&str>>::new();
+    let mut has_peers = false;
     for volume in &volumes.0 {
         let Some(name) = image_volume::parse(&volume.name) else {
             continue;
@@ -213,10 +214,20 @@ fn data_loss_warnings(service: &compose::Service, volumes: &Volumes) -> Vec<Stri
         if let Some(copy) = volumes.copies(&volume.name).first().copied() {
             let path = name.target().unwrap_or_else(|| volume.name.clone());
             nodes_by_path.entry(path).or_default().push(&copy.hostname);
+            has_peers |= volume.has_peers;
         }
     }
 
     let warning = |(path, mut nodes): (String, Vec<&str>)| {
+        if has_peers {
+            return format!(
+                "warning: service {} waits for its node while {path} holds files, because other \
+                 services may copy from it\nhint: if they form a cluster, give them all the same \
+                 `x-members: NAME`",
+                service.name
+            );
+        }
+
         nodes.sort_unstable();
         nodes.dedup();
         format!(

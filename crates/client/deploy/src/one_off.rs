@@ -89,7 +89,7 @@ impl Plan {
         let deployed = self.services.get(name);
         let service_spec = control::service::spec(Some(self.spec(0, deployed, &self.file_ids)?))
             .map_err(|error| CliError::Failed(error.to_string()))?;
-        let mut spec = to_job(service_spec, options);
+        let mut spec = to_job(crate::identity::without_identity(service_spec), options);
 
         let volumes = Volumes::list(client).await?;
         Box::pin(refuse_second_writer(client, &spec, &volumes)).await?;

@@ -253,6 +253,9 @@ impl Plan {
 
         self.put_in_sequence();
         self.images = self.pin_images(client).await?;
+        if is_compose {
+            self.keep_former_images(&volumes);
+        }
         check::with_cluster(client, self).await?;
         self.host_paths = Box::pin(host_paths::survey(client, self)).await?;
         Ok(())
@@ -349,6 +352,7 @@ impl Plan {
         {
             container_mut(task)?.labels.remove(&run_options::label("pull"));
         }
+        self.set_identity(service, deployed, &mut spec)?;
         self.label_image_volumes(deployed, &mut spec, false)?;
         if self.options.dialect == Dialect::Compose
             && let Some(sources) = self.stack.sources_label(&service.spec)

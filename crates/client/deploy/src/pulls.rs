@@ -35,7 +35,10 @@ fn services_in(record: Option<&Entry>) -> BTreeSet<String> {
 }
 
 /// Returns the services whose tags the next deploy resolves again.
-pub(crate) async fn pending(client: &Client, stack: &str) -> Result<BTreeSet<String>> {
+///
+/// # Errors
+/// If the request fails.
+pub async fn pending(client: &Client, stack: &str) -> Result<BTreeSet<String>> {
     Ok(services_in(find_record(client, stack).await?.as_ref()))
 }
 

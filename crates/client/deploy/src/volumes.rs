@@ -1,7 +1,5 @@
 //! What a deploy needs to know of the cluster's volumes.
 
-use std::collections::BTreeSet;
-
 use manager_client::client::{Client, call};
 use manager_client::error::{CliError, Result};
 use wire::swarm::v1::volume_location::Status;
@@ -45,13 +43,17 @@ impl Volumes {
     }
 }
 
-/// Returns the names of the volumes that the cluster knows.
+/// Tells a project which volumes the cluster knows, and how they were used.
 ///
 /// # Errors
 /// If the request fails.
-pub async fn volume_names(client: &Client) -> Result<BTreeSet<String>> {
+pub async fn learn_volumes(client: &Client, project: &mut compose::Project) -> Result<()> {
     let Volumes(volumes) = Volumes::list(client).await?;
-    Ok(volumes.into_iter().map(|volume| volume.name).collect())
+    project.set_volumes(volumes.iter().map(|volume| volume.name.clone()).collect());
+
+    let writers = volumes.into_iter().flat_map(|volume| volume.former_writers);
+    project.set_former_writers(writers.map(Into::into).collect());
+    Ok(())
 }
 
 /// The feature level of the cluster.

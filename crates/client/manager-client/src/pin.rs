@@ -26,6 +26,11 @@ impl Pinned {
         Self { image: image.to_owned(), platforms: Some(Vec::new()) }
     }
 
+    /// Returns the reference.
+    pub fn reference(&self) -> &str {
+        &self.image
+    }
+
     /// Replaces the reference with another version of the same image, and keeps the platforms.
     pub fn set_reference(&mut self, image: String) {
         self.image = image;

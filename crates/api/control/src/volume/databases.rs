@@ -51,7 +51,7 @@ fn run_same_server(left: &ServiceSpec, right: &ServiceSpec) -> bool {
 /// of them gets the hint, and later deploys do not repeat it.
 pub(crate) fn members_hint(before: &State, after: &State, spec: &ServiceSpec) -> Option<String> {
     let places = written_places(spec);
-    if places.is_empty() || !peers::of(before, spec).is_empty() {
+    if places.is_empty() || types::members::is_member(spec) || !peers::of(before, spec).is_empty() {
         return None;
     }
 

@@ -15,6 +15,7 @@ pub(super) fn setting(builder: &mut Builder<'_>, value: &Field<'_>) -> Result<()
     match value.key() {
         "hostname" => {
             let name = builder.value::<String>(flag, value)?;
+            warn_of_template(builder, value, "the host name", name.as_deref().unwrap_or_default());
             builder.args.container.hostname = name.map(|name| builder.context.literal(&name));
         }
         "user" => builder.args.container.user = builder.value(flag, value)?,
@@ -35,6 +36,25 @@ pub(super) fn setting(builder: &mut Builder<'_>, value: &Field<'_>) -> Result<()
         _ => return value.fail("unknown key"),
     }
     Ok(())
+}
+
+/// Warns of a Swarm template that the Compose dialect passes on as text. Other templates are meant
+/// for the program in the container.
+fn warn_of_template(builder: &Builder<'_>, field: &Field<'_>, subject: &str, text: &str) {
+    let is_swarm_template = text.split("{{").skip(1).any(|action| {
+        let action = action.trim_start_matches(['-', ' ']);
+        [".Task.", ".Service.", ".Node."].iter().any(|object| action.starts_with(object))
+    });
+
+    if is_swarm_template && builder.context.is_compose() {
+        builder.context.warn(
+            field,
+            format_args!(
+                "`compose up` does not expand the template in {subject}; to number the replicas, \
+                 set `x-members: true` and read SWARM_MEMBER, or use `stack deploy`"
+            ),
+        );
+    }
 }
 
 pub(super) fn pull_policy(builder: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
@@ -79,6 +99,7 @@ pub(super) fn environment(builder: &mut Builder<'_>, value: &Field<'_>) -> Resul
         let variable = env::variable(&pair, |name| variables.get(name).cloned());
         let variable =
             variable.or_else(|why| value.fail(format!("\"{}\": {why}", env::name(&pair))))?;
+        warn_of_template(builder, value, env::name(&variable), &variable);
         builder.flag("env", &pair);
         builder.container.env.push(context.literal(&variable));
     }

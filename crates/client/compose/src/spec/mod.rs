@@ -121,6 +121,13 @@ pub struct Service {
     pub(crate) places: Vec<Placed>,
 }
 
+impl Service {
+    /// Returns whether the file has an `endpoint_mode`. The spec does not tell `vip` from none.
+    pub fn has_endpoint_mode(&self) -> bool {
+        self.flags.iter().any(|flag| flag.starts_with("--endpoint-mode="))
+    }
+}
+
 /// When an image tag is resolved to a digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Pull {

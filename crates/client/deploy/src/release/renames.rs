@@ -13,6 +13,7 @@ use types::container::{ContainerSpec, Mount};
 use types::image::{repository, short_name};
 use types::{ServiceMode, ServiceSpec, host_path, level};
 
+use crate::identity::without_identity;
 use crate::plan::Plan;
 use crate::preserve::normalized;
 use crate::volumes::feature_level;
@@ -119,7 +120,7 @@ impl Plan {
         let mut successions = Vec::new();
         for (index, service) in self.stack.services.iter().enumerate() {
             if self.started_spec(&service.name).is_none()
-                && let Some(new) = normalized(&self.spec(index, None, &self.file_ids)?)
+                && let Some(new) = normalized(&self.spec(index, None, &self.file_ids)?).map(without_identity)
             {
                 successions.extend(orphans.iter().filter_map(|old| {
                     Some(Succession {
@@ -136,7 +137,7 @@ impl Plan {
     /// Returns the spec of a deployed service, unless it is stopped.
     fn started_spec(&self, name: &str) -> Option<ServiceSpec> {
         let spec = normalized(self.services.get(name)?.spec.as_ref()?)?;
-        spec.options.stopped.is_none().then_some(spec)
+        spec.options.stopped.is_none().then(|| without_identity(spec))
     }
 }
 
@@ -226,7 +227,7 @@ fn has_same_settings(old: &ContainerSpec, new: &ContainerSpec) -> bool {
 }
 
 fn has_same_addresses(old: &ServiceSpec, new: &ServiceSpec) -> bool {
-    old.endpoint == new.endpoint && old.options.routes == new.options.routes
+    old.endpoint.clone().unwrap_or_default() == new.endpoint.clone().unwrap_or_default() && old.options.routes == new.options.routes
 }
 
 /// Several replicas show that a program can share its data, and other nodes have other copies.

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use types::claim::FormerWriter;
 use types::container::{Mount, MountKind};
 use types::naming::RESOLVE_STARTING_LABEL;
 use types::seed::DIRECTORY_LABEL;
@@ -77,6 +78,20 @@ impl Project {
             .filter_map(|name| super::roots::root_named(self, name))
             .collect();
         self.deployed.volumes = names;
+    }
+
+    /// Tells the conversion how services that are gone have used those volumes. It must follow
+    /// [`Self::set_volumes`]. What a deployed service says takes precedence.
+    pub fn set_former_writers(&mut self, writers: Vec<FormerWriter>) {
+        let deployed = &mut self.deployed;
+        for writer in writers.into_iter().filter(|writer| writer.stack == self.name) {
+            if let Some(root) = writer.source.strip_prefix("./") {
+                deployed.unmounted_roots.push(root.into());
+            } else if !writer.host_path.is_empty() {
+                deployed.written.insert(PathBuf::from(&writer.host_path));
+                deployed.meanings.entry(writer.source).or_insert(writer.host_path);
+            }
+        }
     }
 }
 

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
+pub use types::claim::SOURCES_LABEL;
 use types::host_path;
 use wire::api::ServiceSpec;
 
@@ -16,9 +17,6 @@ use crate::host::clean;
 use crate::load::Project;
 use crate::spec::Stack;
 use crate::spec::context::Context;
-
-/// Service label: a JSON object that maps sources to their paths on the node, or to their configs.
-pub const SOURCES_LABEL: &str = "swarmctl.sources";
 
 /// What each source stands for, by the source as the file writes it.
 pub(crate) type Meanings = BTreeMap<String, String>;
