@@ -38,7 +38,7 @@ use tonic::{Code, Response, Status};
 use crate::error::{CliError, Result};
 use crate::https::{self, Bearer};
 use crate::link::{Link, Services};
-use crate::ssh::Remote;
+use crate::ssh::{FAILOVER_TIMEOUT, Remote};
 
 /// The timeout of a call. Even without a leader, managers respond within 5 s.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -104,8 +104,9 @@ impl Client {
     /// Fails if the login fails or the manager is unreachable.
     pub async fn connect_remote(remote: Remote) -> Result<Self> {
         let url = remote.url.clone();
-        if let Some(address) = https::address(&url) {
-            return Box::pin(Self::connect_as_user(&url, address)).await;
+        let addresses: Vec<_> = url.split(',').filter_map(|url| https::address(url.trim())).collect();
+        if !addresses.is_empty() {
+            return Box::pin(Self::connect_as_user(&url, addresses)).await;
         }
 
         let connector = tower::service_fn(move |_| {
@@ -127,13 +128,16 @@ impl Client {
         })
     }
 
-    async fn connect_as_user(url: &str, address: (String, u16)) -> Result<Self> {
+    async fn connect_as_user(url: &str, addresses: Vec<(String, u16)>) -> Result<Self> {
         let (bearer, pinned) = https::token()?;
+        let failovers = u32::try_from(addresses.len() - 1).unwrap_or(u32::MAX);
+        let timeout = CALL_TIMEOUT + FAILOVER_TIMEOUT * failovers;
+
         let connector = tower::service_fn(move |_| {
-            let dialled = Box::pin(https::dial(address.clone(), pinned));
+            let dialled = Box::pin(https::dial_first(addresses.clone(), pinned));
             async move { dialled.await.map(TokioIo::new) }
         });
-        let endpoint = endpoint().connect_timeout(CALL_TIMEOUT);
+        let endpoint = endpoint().connect_timeout(timeout);
         let channel = endpoint.connect_with_connector(connector).await.map_err(|error| {
             let why = std::error::Error::source(&error).unwrap_or(&error);
             CliError::Failed(format!("cannot reach swarmd at {url}: {why}"))

@@ -20,6 +20,8 @@ use tonic::{Request, Status};
 use types::image::Sha256;
 
 use crate::error::{CliError, Result};
+use crate::out;
+use crate::ssh::FAILOVER_TIMEOUT;
 
 /// Docker's port for TLS.
 const PORT_DEFAULT: u16 = 2376;
@@ -66,6 +68,23 @@ pub(crate) fn token() -> Result<(Bearer, Sha256)> {
     };
     value.set_sensitive(true);
     Ok((Bearer(Some(value)), pinned))
+}
+
+/// Connects to the first of several managers that answers. A connection that breaks is dialed again,
+/// so a command that is under way fails over too.
+pub(crate) async fn dial_first(
+    mut addresses: Vec<(String, u16)>,
+    pinned: Sha256,
+) -> io::Result<TlsStream<TcpStream>> {
+    let last = addresses.pop().ok_or(io::ErrorKind::InvalidInput)?;
+    for (host, port) in addresses {
+        let attempt = Box::pin(dial((host.clone(), port), pinned));
+        if let Ok(Ok(stream)) = tokio::time::timeout(FAILOVER_TIMEOUT, attempt).await {
+            return Ok(stream);
+        }
+        out::note(&format!("warning: cannot reach {host} on port {port}; trying the next manager"));
+    }
+    Box::pin(dial(last, pinned)).await
 }
 
 /// Connects to a manager whose certificate is from the CA with this fingerprint.

@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 use std::process::Stdio;
 use std::str::FromStr;
+use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader, Join};
 use tokio::process::{ChildStdin, ChildStdout, Command};
@@ -18,13 +19,21 @@ const GREETING: &str = "swarmctl: connected\n";
 /// The maximum output of login scripts before the greeting.
 const NOISE_BYTES_MAX: u64 = 64 << 10;
 
+/// How long `ssh` waits for a machine to answer.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long a machine may take to answer while another manager remains to be tried.
+pub const FAILOVER_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The address of a remote manager: `ssh://[USER@]HOST[:PORT][/SOCKET]` or `https://HOST[:PORT]`.
+/// Several `https://` addresses, separated by commas, are tried in turn.
 #[derive(Debug, Clone)]
 pub struct Remote {
     /// The URL without the socket path, in the form that `ssh` accepts.
     pub(crate) url: String,
     socket: Option<String>,
     sudo: bool,
+    connect_timeout: Duration,
 }
 
 impl FromStr for Remote {
@@ -32,8 +41,8 @@ impl FromStr for Remote {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         const EXPECTED: &str = "expected ssh://[USER@]HOST[:PORT][/SOCKET] or https://HOST[:PORT]";
-        if crate::https::address(text).is_some() {
-            return Ok(Self { url: text.to_owned(), socket: None, sudo: false });
+        if text.split(',').all(|url| crate::https::address(url.trim()).is_some()) {
+            return Ok(Self { url: text.to_owned(), socket: None, sudo: false, connect_timeout: CONNECT_TIMEOUT });
         }
         let rest = text.strip_prefix("ssh://").ok_or(EXPECTED)?;
         let (host, socket) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -47,6 +56,7 @@ impl FromStr for Remote {
             url: format!("ssh://{host}"),
             socket: (socket.len() > 1).then(|| socket.to_owned()),
             sudo: false,
+            connect_timeout: CONNECT_TIMEOUT,
         })
     }
 }
@@ -58,6 +68,12 @@ impl Remote {
         Self { sudo, ..self }
     }
 
+    /// Waits only for [`FAILOVER_TIMEOUT`]. A prompt for a password does not count.
+    #[must_use]
+    pub fn with_failover_timeout(self) -> Self {
+        Self { connect_timeout: FAILOVER_TIMEOUT, ..self }
+    }
+
     /// Returns the URL without the socket path.
     pub fn url(&self) -> &str {
         &self.url
@@ -66,8 +82,9 @@ impl Remote {
     /// Starts `ssh`. It prompts and reports errors on the terminal, and exits when its input
     /// closes.
     pub(crate) async fn dial(self) -> io::Result<Join<BufReader<ChildStdout>, ChildStdin>> {
+        let timeout = format!("ConnectTimeout={}", self.connect_timeout.as_secs());
         let mut ssh = Command::new("ssh")
-            .args(["-T", "-o", "ConnectTimeout=30", "--", &self.url])
+            .args(["-T", "-o", &timeout, "--", &self.url])
             .args(self.sudo.then_some(["sudo", "-n"]).into_iter().flatten())
             .arg("swarmctl")
             .args(self.socket.map(|path| format!("--socket={path}")))

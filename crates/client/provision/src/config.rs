@@ -14,7 +14,7 @@ use crate::login::Login;
 const FILE: &str = "contexts.json";
 
 /// How long commands go straight to the manager that answered after a failover. Each attempt to
-/// reach a machine without power can take 30 seconds.
+/// reach a machine without power takes several seconds.
 const FAILOVER_SECS: u64 = 5 * 60;
 
 /// The contents of the file.

@@ -8,7 +8,7 @@ use manager_client::endpoint::Endpoint;
 use manager_client::error::{CliError, Result};
 use manager_client::out;
 use manager_client::out::listing::{ListArgs, Listing, Row};
-use manager_client::ssh::Remote;
+use manager_client::ssh::{FAILOVER_TIMEOUT, Remote};
 
 use crate::config::{Access, Config, Context, Failover};
 use crate::login::is_plain;
@@ -59,7 +59,16 @@ impl Selection {
             return Ok(reached);
         }
 
-        let error = match endpoint.connect().await {
+        let mut others = config.peer_managers(host);
+        others.retain(|other| recent.is_none_or(|tried| tried.login != other.login));
+        let can_fail_over = !others.is_empty();
+        let first_choice = match endpoint.clone() {
+            Endpoint::Remote(remote) if can_fail_over => Endpoint::Remote(remote.with_failover_timeout()),
+            endpoint => endpoint,
+        };
+
+        let began = std::time::Instant::now();
+        let error = match first_choice.connect().await {
             Ok(client) => {
                 if config.failovers.contains_key(host) {
                     remember_failover(host, None);
@@ -68,9 +77,8 @@ impl Selection {
             }
             Err(error) => error,
         };
+        let may_be_slow = can_fail_over && began.elapsed() >= FAILOVER_TIMEOUT;
 
-        let mut others = config.peer_managers(host);
-        others.retain(|other| recent.is_none_or(|tried| tried.login != other.login));
         for other in others {
             if let Some(reached) = Box::pin(connect_fallback(other)).await {
                 let url = other.login.url();
@@ -79,7 +87,10 @@ impl Selection {
                 return Ok(reached);
             }
         }
-        Err(error)
+
+        // No other manager answers, so the first one gets its full time.
+        let client = if may_be_slow { endpoint.connect().await? } else { return Err(error) };
+        Ok((endpoint, client))
     }
 
     /// Returns the selected manager, and the other recorded managers of its context.
