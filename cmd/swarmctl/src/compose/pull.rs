@@ -73,7 +73,8 @@ pub(super) async fn run(
             .and_then(|existing| existing.spec.as_ref());
 
         let former_image = former_images.get(name).map(String::as_str);
-        let text = match Box::pin(look_up(client, service, deployed_spec, former_image, args)).await {
+        let text = match Box::pin(look_up(client, service, deployed_spec, former_image, args)).await
+        {
             Ok(Found::Skipped(why)) => format!("skipped, because {why}"),
             Ok(Found::Current) => "is up to date".to_owned(),
             Ok(Found::Newer) => {

@@ -19,8 +19,11 @@ mod lease;
 mod monitor;
 mod notes;
 mod order;
+mod returned_data;
 mod rollback;
 mod routes;
+mod size;
+mod stack;
 mod start;
 mod summary;
 mod tags;
@@ -33,16 +36,17 @@ mod watch;
 use std::sync::Arc;
 
 use cluster_state::{Action, Draft, State};
-use prost::Message;
-use types::release::{Member, Release, ReleaseState};
+use types::release::{Member, MemberState, Release, ReleaseState};
 use types::{ServiceSpec, Timestamp};
 use volume_claims::upgrades::image_of;
 
 pub use self::compare::compare;
-pub(crate) use self::consequences::returned_mounts;
-pub use self::keeper::{CRASH_LOOP, ReleaseKeeper, stages};
+pub use self::keeper::{ReleaseKeeper, stages};
 pub use self::lease::{LEASE_TIME, Leases};
+pub use self::monitor::CRASH_LOOP;
+pub(crate) use self::returned_data::returned_mounts;
 pub use self::rollback::roll_back;
+pub use self::size::encoded_bytes;
 pub use self::start::{Caller, start};
 pub use self::summary::{get, list};
 use crate::crud;
@@ -80,6 +84,10 @@ fn find<'a>(state: &'a State, stack: &str, number: u64) -> Result<&'a Arc<Releas
     }))
 }
 
+fn has_member(release: &Release, state: MemberState) -> bool {
+    release.members.iter().any(|member| member.state == state)
+}
+
 /// Returns whether two specs are equal apart from their logins, forced updates and the routes that
 /// the leader derives from Traefik's labels.
 pub fn is_same(one: &ServiceSpec, other: &ServiceSpec) -> bool {
@@ -94,11 +102,6 @@ pub fn is_same(one: &ServiceSpec, other: &ServiceSpec) -> bool {
         spec
     };
     one == other || comparable(one) == comparable(other)
-}
-
-/// Returns the size of a spec, as it counts towards the limit of a release.
-pub fn encoded_bytes(spec: &ServiceSpec) -> usize {
-    wire::api::ServiceSpec::from(spec).encoded_len()
 }
 
 /// Ends a release. The history keeps neither registry logins nor the specs from before.

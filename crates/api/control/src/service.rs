@@ -3,6 +3,7 @@
 pub mod check;
 mod given_spec;
 pub mod leases;
+mod lookup;
 pub mod plan;
 pub mod progress;
 pub mod rebalance;
@@ -25,6 +26,7 @@ use volume_claims::continuity::mounts_of;
 use wire::api;
 
 pub use self::given_spec::spec;
+pub(crate) use self::lookup::service_named;
 pub(crate) use self::restore::restore;
 use crate::admission::{self, Author, Review, left_data};
 use crate::crud;
@@ -45,11 +47,6 @@ pub fn to_api(service: &Service) -> api::Service {
         wire::labels::unescape(&mut annotations.labels);
     }
     shown
-}
-
-/// Finds a service by its exact name. The index of names ignores case.
-pub(crate) fn service_named<'a>(state: &'a State, name: &str) -> Option<&'a Arc<Service>> {
-    state.services().by_name(name).find(|service| service.spec.annotations.name == name)
 }
 
 /// Creates a service.

@@ -30,7 +30,11 @@ pub async fn former_images(client: &Client, stack: &Stack) -> Result<BTreeMap<St
 
 /// A service without data follows those with its image, so that no migration is newer than its
 /// application.
-fn former_image<'a>(stack: &Stack, service: &compose::Service, volumes: &'a Volumes) -> Option<&'a str> {
+fn former_image<'a>(
+    stack: &Stack,
+    service: &compose::Service,
+    volumes: &'a Volumes,
+) -> Option<&'a str> {
     let with_same_image = stack.services.iter().filter(|other| other.image == service.image);
     std::iter::once(service).chain(with_same_image).find_map(|user| {
         volumes

@@ -83,7 +83,11 @@ impl Plan {
         Ok(())
     }
 
-    fn settings_for_new(&self, service: &compose::Service, spec: &types::ServiceSpec) -> Vec<Setting> {
+    fn settings_for_new(
+        &self,
+        service: &compose::Service,
+        spec: &types::ServiceSpec,
+    ) -> Vec<Setting> {
         let ServiceMode::Replicated { replicas } = spec.mode else {
             return Vec::new();
         };
@@ -96,7 +100,8 @@ impl Plan {
         }
 
         // Only a virtual IP moves clients between tasks that run side by side.
-        let starts_first = spec.update.is_some_and(|policy| policy.order == UpdateOrder::StartFirst);
+        let starts_first =
+            spec.update.is_some_and(|policy| policy.order == UpdateOrder::StartFirst);
         if replicas > 1 || starts_first || spec.options.autoscale.is_some() {
             vec![Setting::Hostname]
         } else {
@@ -106,7 +111,12 @@ impl Plan {
 
     /// Returns whether each replica writes data that no other task of the same image writes. Only
     /// nodes know the volumes of an image, so a well-known database is assumed to have one.
-    fn has_own_data(&self, service: &compose::Service, spec: &types::ServiceSpec, replicas: u64) -> bool {
+    fn has_own_data(
+        &self,
+        service: &compose::Service,
+        spec: &types::ServiceSpec,
+        replicas: u64,
+    ) -> bool {
         if written_mounts(spec).next().is_none() || is_database(spec) {
             return is_database(spec);
         }

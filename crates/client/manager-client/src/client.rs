@@ -104,7 +104,8 @@ impl Client {
     /// Fails if the login fails or the manager is unreachable.
     pub async fn connect_remote(remote: Remote) -> Result<Self> {
         let url = remote.url.clone();
-        let addresses: Vec<_> = url.split(',').filter_map(|url| https::address(url.trim())).collect();
+        let addresses: Vec<_> =
+            url.split(',').filter_map(|url| https::address(url.trim())).collect();
         if !addresses.is_empty() {
             return Box::pin(Self::connect_as_user(&url, addresses)).await;
         }

@@ -42,7 +42,12 @@ impl FromStr for Remote {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         const EXPECTED: &str = "expected ssh://[USER@]HOST[:PORT][/SOCKET] or https://HOST[:PORT]";
         if text.split(',').all(|url| crate::https::address(url.trim()).is_some()) {
-            return Ok(Self { url: text.to_owned(), socket: None, sudo: false, connect_timeout: CONNECT_TIMEOUT });
+            return Ok(Self {
+                url: text.to_owned(),
+                socket: None,
+                sudo: false,
+                connect_timeout: CONNECT_TIMEOUT,
+            });
         }
         let rest = text.strip_prefix("ssh://").ok_or(EXPECTED)?;
         let (host, socket) = rest.split_at(rest.find('/').unwrap_or(rest.len()));

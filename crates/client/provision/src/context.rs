@@ -63,7 +63,9 @@ impl Selection {
         others.retain(|other| recent.is_none_or(|tried| tried.login != other.login));
         let can_fail_over = !others.is_empty();
         let first_choice = match endpoint.clone() {
-            Endpoint::Remote(remote) if can_fail_over => Endpoint::Remote(remote.with_failover_timeout()),
+            Endpoint::Remote(remote) if can_fail_over => {
+                Endpoint::Remote(remote.with_failover_timeout())
+            }
             endpoint => endpoint,
         };
 

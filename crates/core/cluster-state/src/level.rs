@@ -144,8 +144,12 @@ fn service_level(service: &types::Service) -> Option<u32> {
 /// Returns the level of the fields that an object has gained after its kind was introduced.
 fn fields_level(object: &Object) -> Option<u32> {
     match object {
-        Object::Claim(claim) if claim.left_by.is_some() || !claim.former_writers.is_empty() => Some(types::level::ADMISSION),
-        Object::Inventory(inventory) if !inventory.empty.is_empty() => Some(types::level::ADMISSION),
+        Object::Claim(claim) if claim.left_by.is_some() || !claim.former_writers.is_empty() => {
+            Some(types::level::ADMISSION)
+        }
+        Object::Inventory(inventory) if !inventory.empty.is_empty() => {
+            Some(types::level::ADMISSION)
+        }
         Object::Release(release) if !release.consequences.is_empty() => {
             Some(types::level::ADMISSION)
         }

@@ -65,7 +65,9 @@ impl PinnedTasks {
             Change::Service(diff) => {
                 let mut specs = diff.old.iter().chain(&diff.new).map(|service| &service.spec);
                 self.is_all_stale |= specs.any(|spec| {
-                    volume_claims::named_volumes(spec).next().is_some() || Role::of(spec).is_some() || types::image_volume::are_kept(spec)
+                    volume_claims::named_volumes(spec).next().is_some()
+                        || Role::of(spec).is_some()
+                        || types::image_volume::are_kept(spec)
                 });
 
                 // The replica count decides which claims a task needs. A waiting task may have an

@@ -17,7 +17,10 @@ use types::container::Mount;
 use types::naming::STACK_LABEL;
 use types::{ServiceSpec, image_volume};
 
-pub use self::data::{Place, writes, written_mounts, written_places, holds_data, is_same_data, mount_at, mounts_data, mounts_of, node_path};
+pub use self::data::{
+    Place, holds_data, is_same_data, mount_at, mounts_data, mounts_of, node_path, writes,
+    written_mounts, written_places,
+};
 pub use self::protection::{Protection, keep_protection};
 
 /// Where a spec comes from, which decides what its omissions mean.

@@ -108,8 +108,9 @@ pub fn was_killed(view: &State, service: &Service) -> bool {
         let tasks = view.tasks().of_service(service.id);
         tasks.filter(|task| image_of(&task.service_spec) == image_of(&service.spec))
     };
-    tasks_on_image().any(|task| matches!(task.status.reason(), Some(TaskReason::Unhealthy | TaskReason::OutOfMemory)))
-        && tasks_on_image().all(|task| task.status.state != TaskState::Running)
+    tasks_on_image().any(|task| {
+        matches!(task.status.reason(), Some(TaskReason::Unhealthy | TaskReason::OutOfMemory))
+    }) && tasks_on_image().all(|task| task.status.state != TaskState::Running)
 }
 
 /// Returns whether the tasks that a service starts now may have to convert its data.

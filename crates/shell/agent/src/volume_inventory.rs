@@ -113,7 +113,8 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Ve
 /// with a remote engine, may hold files.
 async fn empty_image_volumes(volumes: &[Volume]) -> Vec<String> {
     let mut directories = BTreeMap::new();
-    for volume in volumes.iter().filter(|volume| types::image_volume::parse(&volume.name).is_some()) {
+    for volume in volumes.iter().filter(|volume| types::image_volume::parse(&volume.name).is_some())
+    {
         if let VolumeStorage::Local(path) = &volume.storage {
             directories.insert(volume.name.clone(), path.clone());
         }

@@ -115,7 +115,10 @@ impl<'a> Authorizer<'a> {
             Change::Operation(diff) => self.authorize_operation(diff),
             // This follows from the change of a service, which is authorized by itself.
             Change::Claim(Diff { old: Some(old), new: Some(new) })
-                if crate::admission::former_writers::is_only_difference(old, new) => Ok(()),
+                if crate::admission::former_writers::is_only_difference(old, new) =>
+            {
+                Ok(())
+            }
             Change::Claim(diff) => principal.require_volume(before, &diff.latest().volume),
             Change::Inventory(diff) => self.authorize_inventory(diff),
             Change::Task(diff) => principal.require_task(before, diff.latest()),

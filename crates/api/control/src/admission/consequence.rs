@@ -101,7 +101,10 @@ impl Data {
         }
 
         let subpath = mount.volume.as_ref().map(|volume| volume.subpath.clone());
-        Self::Volume { name: mount.source.replace("{{.Task.Slot}}", "*"), subpath: subpath.unwrap_or_default() }
+        Self::Volume {
+            name: mount.source.replace("{{.Task.Slot}}", "*"),
+            subpath: subpath.unwrap_or_default(),
+        }
     }
 
     pub(super) fn whole_volume(name: &str) -> Self {
@@ -143,9 +146,9 @@ impl fmt::Display for Effect {
                 describe(*protection),
                 ending_label(*protection)
             ),
-            Self::ImageDowngraded => f.write_str(
-                "an earlier image starts on data that a later one may have changed",
-            ),
+            Self::ImageDowngraded => {
+                f.write_str("an earlier image starts on data that a later one may have changed")
+            }
             Self::FailureActionDowngrades => f.write_str(
                 "if the new image fails, `failure_action: rollback` starts the earlier one even on \
                  half-converted data; remove that setting from a database",

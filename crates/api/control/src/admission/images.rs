@@ -9,7 +9,11 @@ use super::{Effect, ServiceChange, former_writers};
 use crate::service::service_named;
 
 /// Returns the downgrade that a change makes, or that its failure would make.
-pub(super) fn downgrade(before: &State, after: &State, change: &ServiceChange<'_>) -> Option<Effect> {
+pub(super) fn downgrade(
+    before: &State,
+    after: &State,
+    change: &ServiceChange<'_>,
+) -> Option<Effect> {
     let new = change.new.filter(|spec| !spec.mode.is_job())?;
     let Some(old) = change.old else {
         return former_writers::had_later_image(after, new).then_some(Effect::ImageDowngraded);

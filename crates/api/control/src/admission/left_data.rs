@@ -8,8 +8,8 @@ use types::container::{Mount, MountKind};
 use types::one_off::OneOff;
 use types::{Claim, ServiceSpec, host_path};
 
-use super::{ServiceChange, former_writers};
 use super::data::{data_mounts, image_volumes, left_image_volumes, left_mounts};
+use super::{ServiceChange, former_writers};
 use crate::crud;
 use crate::error::ControlError;
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use cluster_state::State;
-use types::service::UpdateState;
 use types::naming::STACK_LABEL;
+use types::service::UpdateState;
 use types::{Service, ServiceSpec, TaskState, Timestamp};
 use volume_claims::upgrades::{changes_image_on_data, compare_versions, image_of};
 use wire::swarm::v1::Problem;
@@ -67,8 +67,9 @@ fn spec_that_ran_before<'a>(
     let earlier_tasks =
         || state.tasks().of_service(service.id).filter(|task| task.meta.created_at < time);
     if earlier_tasks().next().is_some() {
-        let last =
-            earlier_tasks().filter(|task| may_have_run(task)).max_by_key(|task| task.meta.created_at);
+        let last = earlier_tasks()
+            .filter(|task| may_have_run(task))
+            .max_by_key(|task| task.meta.created_at);
         return last.map(|task| &*task.service_spec);
     }
 

@@ -14,7 +14,7 @@ use super::editor::{Edit, Editor, MemberEdit};
 use super::monitor::Verdict;
 use super::order::{self, Transition};
 use super::watch::Verdicts;
-use super::{close, data, handover, jobs, routes, service_named, tags};
+use super::{close, data, handover, has_member, jobs, routes, service_named, tags};
 use crate::admission::writers::Conflict;
 
 /// Returns the change that a waiting member needs.
@@ -67,10 +67,6 @@ pub(super) fn advance(editor: &mut Editor<'_>, release: &mut Release, verdicts: 
         }
         _ => finish(editor, release, ReleaseState::Failed),
     }
-}
-
-pub(super) fn has_member(release: &Release, state: MemberState) -> bool {
-    release.members.iter().any(|member| member.state == state)
 }
 
 /// Ends a release with this outcome.

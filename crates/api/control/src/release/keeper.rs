@@ -25,9 +25,6 @@ use super::watch::{Verdicts, Watch};
 use super::{forward, service_named, undo};
 use crate::crud;
 
-/// The opening of the error of a service whose tasks are restarted again and again.
-pub const CRASH_LOOP: &str = "its tasks keep ending";
-
 /// Creates all stages of a leader. The releases come first, so that the orchestrator acts on their
 /// changes in the same pass.
 pub fn stages(view: &State, now: Timestamp) -> Vec<Box<dyn Stage>> {

@@ -14,9 +14,11 @@ use types::{Service, ServiceId, SlotKey, Task, TaskState, Timestamp};
 use wire::swarm::v1 as pb;
 use wire::swarm::v1::service_progress::Phase;
 
-use super::CRASH_LOOP;
 use super::checks::CheckDeadlines;
 use crate::service::progress::Progress;
+
+/// The opening of the error of a service whose tasks are restarted again and again.
+pub const CRASH_LOOP: &str = "its tasks keep ending";
 
 /// The number of exits in one slot that make a crash loop. It is one more than the number of
 /// failures after which the scheduler tries another node.

@@ -8,6 +8,7 @@ use types::{Entropy, ServiceSpec};
 use wire::swarm::v1 as pb;
 
 use super::consequences::admit_restored;
+use super::stack::{current_members, new_member};
 use super::start::{self, Caller, Recorded};
 use super::{Result, data, find, image_of, is_same, last_good, service_named};
 use crate::error::ControlError;
@@ -144,7 +145,7 @@ pub(super) fn obstacle(state: &State, release: &Release) -> Option<String> {
 }
 
 fn members(state: &State, target: &Release, is_confined: bool) -> Result<Vec<Member>> {
-    let mut current = start::current_members(state, target.stack());
+    let mut current = current_members(state, target.stack());
     let mut members = Vec::new();
     for wanted in &target.members {
         let Some(spec) = &wanted.spec else { continue };
@@ -223,7 +224,7 @@ fn restored(
         state: progress,
         is_owned: wanted.is_owned,
         runs_once: wanted.runs_once,
-        ..start::new_member(&wanted.name)
+        ..new_member(&wanted.name)
     }
 }
 

@@ -14,11 +14,11 @@ use types::{Service, UpdateOrigin};
 
 use self::plan::{Fate, Plan};
 use super::editor::{Edit, Editor};
-use super::forward::{finish, has_member};
+use super::forward::finish;
 use super::monitor::Verdict;
 use super::order::{self, Transition};
 use super::watch::Verdicts;
-use super::{handover, image_of, service_named, tags};
+use super::{handover, has_member, image_of, service_named, tags};
 
 /// Records the verdicts, restores the services that are due, and ends the release if it is over.
 pub(super) fn advance(editor: &mut Editor<'_>, release: &mut Release, verdicts: &Verdicts) {

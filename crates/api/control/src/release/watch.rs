@@ -14,9 +14,8 @@ use types::service::FailureAction;
 use types::{Service, TaskState, Timestamp};
 use volume_claims::upgrades::{is_first_start, was_killed, written_places};
 
-use super::forward::has_member;
 use super::monitor::{Monitor, Verdict};
-use super::{CRASH_LOOP, data, order, service_named};
+use super::{CRASH_LOOP, data, has_member, order, service_named};
 
 /// What the watch has found out about a release.
 #[derive(Debug, Default)]

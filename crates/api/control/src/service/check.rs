@@ -186,8 +186,13 @@ impl Checker {
     fn suggest_members(&mut self) {
         let state = self.draft.state();
         for service in self.services.iter().filter_map(|id| state.services().get(*id)) {
-            if let Some(hint) = volume::databases::members_hint(&self.initial, state, &service.spec) {
-                push_message(&mut self.answer.warnings, &format!("service {}", service.name()), &hint);
+            if let Some(hint) = volume::databases::members_hint(&self.initial, state, &service.spec)
+            {
+                push_message(
+                    &mut self.answer.warnings,
+                    &format!("service {}", service.name()),
+                    &hint,
+                );
             }
         }
     }

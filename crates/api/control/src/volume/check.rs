@@ -265,7 +265,9 @@ pub(crate) fn check_node_removal(state: &State, node: &Node) -> Result<()> {
         // Most tasks do not wait for an image volume on a node that is down.
         names.retain(|name| {
             types::image_volume::parse(name).is_none()
-                || state.claims_of(name).any(|claim| volume_claims::is_awaited_by_peers(state, claim))
+                || state
+                    .claims_of(name)
+                    .any(|claim| volume_claims::is_awaited_by_peers(state, claim))
         });
     }
     if names.is_empty() || !state.pins_volumes() {

@@ -38,13 +38,15 @@ pub(super) fn shared_directory_warning(
 /// A backup container may have the image and the directory of its database, but not its command.
 fn run_same_server(left: &ServiceSpec, right: &ServiceSpec) -> bool {
     let runs = |spec: &ServiceSpec| {
-        matches!(spec.mode, ServiceMode::Replicated { replicas: 1.. }) && spec.options.stopped.is_none()
+        matches!(spec.mode, ServiceMode::Replicated { replicas: 1.. })
+            && spec.options.stopped.is_none()
     };
     let containers = left.task.container().zip(right.task.container());
 
     runs(left)
         && runs(right)
-        && containers.is_some_and(|(left, right)| left.command == right.command && left.args == right.args)
+        && containers
+            .is_some_and(|(left, right)| left.command == right.command && left.args == right.args)
 }
 
 /// Suggests `x-members` when a deploy makes peers of services with separate data. Only the first

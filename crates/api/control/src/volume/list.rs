@@ -174,7 +174,11 @@ fn describe_volume(
     pb::LocalVolume {
         locations: nodes.iter().map(location).collect(),
         services: users.services.iter().map(|service| (*service).to_owned()).collect(),
-        former_writers: state.claims_of(&name).flat_map(|claim| claim.former_writers.clone()).map(Into::into).collect(),
+        former_writers: state
+            .claims_of(&name)
+            .flat_map(|claim| claim.former_writers.clone())
+            .map(Into::into)
+            .collect(),
         has_peers: volume_claims::peers::may_copy_from(state, &name),
         problems: problems::of(state, &name, users),
         mirror: state

@@ -120,7 +120,8 @@ impl Plan {
         let mut successions = Vec::new();
         for (index, service) in self.stack.services.iter().enumerate() {
             if self.started_spec(&service.name).is_none()
-                && let Some(new) = normalized(&self.spec(index, None, &self.file_ids)?).map(without_identity)
+                && let Some(new) =
+                    normalized(&self.spec(index, None, &self.file_ids)?).map(without_identity)
             {
                 successions.extend(orphans.iter().filter_map(|old| {
                     Some(Succession {
@@ -227,7 +228,8 @@ fn has_same_settings(old: &ContainerSpec, new: &ContainerSpec) -> bool {
 }
 
 fn has_same_addresses(old: &ServiceSpec, new: &ServiceSpec) -> bool {
-    old.endpoint.clone().unwrap_or_default() == new.endpoint.clone().unwrap_or_default() && old.options.routes == new.options.routes
+    old.endpoint.clone().unwrap_or_default() == new.endpoint.clone().unwrap_or_default()
+        && old.options.routes == new.options.routes
 }
 
 /// Several replicas show that a program can share its data, and other nodes have other copies.

@@ -305,7 +305,13 @@ impl Gen {
             pinned: self.flip(),
             created: self.flip(),
             left_by: Some(self.text()).filter(|service| !service.is_empty()),
-            former_writers: self.list(|g| types::claim::FormerWriter {stack: g.text(),service: g.text(),image: g.text(),source: g.text(),host_path: g.text(),}),
+            former_writers: self.list(|g| types::claim::FormerWriter {
+                stack: g.text(),
+                service: g.text(),
+                image: g.text(),
+                source: g.text(),
+                host_path: g.text(),
+            }),
             left_on: self.list(|g| NodeId::random(&mut g.0)),
             generation: types::generation::Generation {
                 number: self.number(),

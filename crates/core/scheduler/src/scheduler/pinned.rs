@@ -14,10 +14,10 @@ use super::preassigned::PendingTask;
 use super::{Cycle, Scheduler};
 use crate::failures::{SpecKey, penalty};
 use crate::filter::{Counts, Filter, parse_constraints};
-use crate::requirements::Requirements;
 use crate::pinned_tasks::Review;
 use crate::pinning;
 use crate::queue::VolumePin;
+use crate::requirements::Requirements;
 
 /// The choices of this plan, which the cluster state does not show yet.
 #[derive(Default)]
@@ -78,7 +78,8 @@ impl Scheduler {
 
         if let Some(writer) = volume_claims::stopping_writer(cycle.view, task) {
             let name = &writer.service_annotations().name;
-            let reason = format!("no suitable node (removed service {name} still writes to its data)");
+            let reason =
+                format!("no suitable node (removed service {name} still writes to its data)");
             if !cycle.report_pending(task, &reason) {
                 self.pins.set_stale(task.id);
             }
@@ -88,7 +89,8 @@ impl Scheduler {
 
         match pinning::binding(cycle.view, task) {
             Ok(binding) => {
-                let node = self.choose_pinned_node(task, &binding, turns, cycle)
+                let node = self
+                    .choose_pinned_node(task, &binding, turns, cycle)
                     .or_else(|| self.choose_away_from_peers(task, turns, cycle));
                 turns.nodes.extend(task.service_id.zip(node));
 
@@ -171,7 +173,8 @@ impl Scheduler {
         }
 
         let service = pending.task.service_id;
-        let mut fitting: Vec<_> = nodes.iter().filter_map(|node| self.rank_if_fits(pending, *node, cycle)).collect();
+        let mut fitting: Vec<_> =
+            nodes.iter().filter_map(|node| self.rank_if_fits(pending, *node, cycle)).collect();
         fitting.sort_unstable();
 
         let turn = turns.taken.entry(service).or_default();
@@ -182,7 +185,12 @@ impl Scheduler {
 
     /// Returns the node with the fewest tasks of a service's [`volume_claims::peers`], unless the
     /// service has none, or has preferences of its own. The ranking spreads several replicas.
-    fn choose_away_from_peers(&self, task: &Arc<Task>, turns: &Turns, cycle: &Cycle) -> Option<NodeId> {
+    fn choose_away_from_peers(
+        &self,
+        task: &Arc<Task>,
+        turns: &Turns,
+        cycle: &Cycle,
+    ) -> Option<NodeId> {
         let spec = &task.service_spec;
         let has_preferences = !spec.options.affinities.is_empty()
             || spec.task.placement.iter().any(|placement| !placement.preferences.is_empty());

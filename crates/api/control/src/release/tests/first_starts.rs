@@ -221,7 +221,9 @@ fn a_deploy_of_an_earlier_image_is_a_downgrade() {
 
 #[test]
 fn the_image_of_a_removed_service_is_remembered_until_a_later_one_runs() {
-    for (next, is_downgrade, remembered) in [("db:1", true, 1), ("db:2", false, 1), ("db:3", false, 0)] {
+    for (next, is_downgrade, remembered) in
+        [("db:1", true, 1), ("db:2", false, 1), ("db:3", false, 0)]
+    {
         let mut shop = shop_with(&[database("db:2"), spec("web", "app:1")]);
         shop.start_and_remove(&[], "db");
         shop.finish();

@@ -82,12 +82,15 @@ fn peers_with_separate_data_get_one_hint() {
     for (second_volume, expected) in [("b", 1), ("a", 0)] {
         let mut shop = Shop::new();
         let before = shop.0.state.clone();
-        let specs =
-            [with_volume(redis("a", "--save"), "a"), with_volume(redis("b", "shop_a"), second_volume)];
+        let specs = [
+            with_volume(redis("a", "--save"), "a"),
+            with_volume(redis("b", "shop_a"), second_volume),
+        ];
         shop.deploy(&specs);
 
         let after = &shop.0.state;
-        let hints = |before| specs.iter().filter_map(|spec| members_hint(before, after, spec)).count();
+        let hints =
+            |before| specs.iter().filter_map(|spec| members_hint(before, after, spec)).count();
         assert_eq!([hints(&before), hints(after)], [expected, 0]);
     }
 }

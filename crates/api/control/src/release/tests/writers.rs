@@ -241,7 +241,9 @@ fn a_rename_is_not_repeated_beside_the_service_that_its_rollback_has_restored() 
 
 #[test]
 fn a_volume_that_returns_to_another_service_stays_exclusive() {
-    for (image, had_importer) in [("app:2", false), ("app:2", true), ("broken", false), ("broken", true)] {
+    for (image, had_importer) in
+        [("app:2", false), ("app:2", true), ("broken", false), ("broken", true)]
+    {
         let mut shop = slow_shop();
         let mut importer = spec("importer", "tools");
         let mut first = vec![database("db", "db:1"), spec("web", "app:1")];

@@ -11,12 +11,12 @@ use types::release::{Member, MemberAction, MemberState, Release};
 use types::service::UpdateState;
 use types::{Service, ServiceSpec};
 
-use crate::admission::writers::{self, Conflict};
 use crate::access::gains_privilege;
-use crate::release::consequences::take_over_protection;
+use crate::admission::writers::{self, Conflict};
 use crate::release::editor::Edit;
 use crate::release::jobs::{self, Run};
 use crate::release::monitor::Verdict;
+use crate::release::returned_data::take_over_protection;
 use crate::release::upgrade::{self, Upgrade};
 use crate::release::watch::Verdicts;
 use crate::release::{order, service_named};
@@ -143,7 +143,9 @@ fn own_fate(state: &State, release: &Release, member: &Member, verdict: Option<&
 
     let has_converged = member.state == Deployed || matches!(verdict, Some(Verdict::Relapsed(_)));
     match Upgrade::of(state, release, member, service, has_converged) {
-        Upgrade::None => member.before.as_ref().map_or(Fate::Remove, |before| restore(state, release, before)),
+        Upgrade::None => {
+            member.before.as_ref().map_or(Fate::Remove, |before| restore(state, release, before))
+        }
         Upgrade::Starting => Fate::Undecided,
         // Another update would only spread the failure to more replicas.
         Upgrade::Happened if member.state == Failed => Fate::Keep(None),
@@ -182,9 +184,7 @@ fn fate_of_missing(state: &State, release: &Release, member: &Member) -> Fate {
     match &member.before {
         None => Fate::Mark(MemberState::RolledBack),
         Some(_) if member.runs_once => Fate::Mark(MemberState::KeptJob),
-        Some(before) if member.action == MemberAction::Remove => {
-            restore(state, release, before)
-        }
+        Some(before) if member.action == MemberAction::Remove => restore(state, release, before),
         Some(_) => Fate::Impossible("the service was removed".to_owned()),
     }
 }
