@@ -43,6 +43,12 @@ const INTERRUPTED_DEPLOYS: &[&str] = &[
     "up-without-waiting ; rename|upgrade db ; break web ; up ; repair",
 ];
 
+const DEPLOYS_WITH_NEW_LEADER: &[&str] = &[
+    "up-without-waiting ; change-leader ; up|up|rollback",
+    "rename|upgrade db ; up-without-waiting ; change-leader ; change-leader ; up",
+    "rename|upgrade db ; break web|migrate ; up-without-waiting ; change-leader ; up ; repair",
+];
+
 const COMMANDS: &[&str] = &[
     "rollback",
     "rollback 1|2|3",
@@ -59,6 +65,10 @@ pub(crate) enum Scope {
     /// One node, one command at a time, and no backups, which would need restic.
     Basic,
     Full,
+    /// Three managers, whose leader changes during releases.
+    Leaders,
+    /// Real engines, between which the volumes move.
+    Engines,
 }
 
 pub(crate) fn generate(seed: u64, scope: Scope) -> Result<History> {
@@ -79,6 +89,15 @@ pub(crate) fn generate(seed: u64, scope: Scope) -> Result<History> {
         deploys.extend(INTERRUPTED_DEPLOYS);
     }
 
+    if scope == Scope::Leaders {
+        templates.push("add-managers");
+        deploys = DEPLOYS_WITH_NEW_LEADER.to_vec();
+    }
+    if scope == Scope::Engines {
+        templates.push("use-engines ; add-workers");
+        commands.extend(["move-to n2 ; move-to n3", "move-to n3 ; move-to n2"]);
+    }
+
     templates.extend([FIRST_MOUNT, dice.pick(&edits), "up"]);
     for _ in 0..ROUNDS {
         let edit_count = dice.pick(&[1, 2, 3]);
@@ -89,7 +108,12 @@ pub(crate) fn generate(seed: u64, scope: Scope) -> Result<History> {
         templates.extend(dice.pick_several(&commands, command_count));
     }
 
-    dice.expand(&templates.join(" ; ")).parse()
+    let mut history: History = dice.expand(&templates.join(" ; ")).parse()?;
+    if scope == Scope::Engines {
+        // The hosts share this machine's directories, so a host path would be on all of them.
+        history.0.retain(|step| !step.text.contains("~/") && !step.text.contains("../"));
+    }
+    Ok(history)
 }
 
 struct Dice(SeededEntropy);

@@ -24,6 +24,12 @@ pub(crate) enum Action {
     SwitchAccount(String),
     /// Adds the workers `n2` and `n3`, which take all tasks. It must precede the first deploy.
     AddWorkers,
+    /// Adds two managers that take no tasks. It must follow `AddWorkers`.
+    AddManagers,
+    /// Makes another manager the leader, if there is one.
+    ChangeLeader,
+    /// Plays the whole history with real containers and files, on hosts with their own engines.
+    UseEngines,
     /// Starts a release without waiting for it, so that the next command interrupts it.
     StartRelease,
     Command(Command),
@@ -67,7 +73,7 @@ pub(crate) enum NodeEvent {
     Outage,
     /// The node is lost with its data, which `node recover` gives up.
     Recovery,
-    /// The user copies all data to the node, and pins it there.
+    /// All volumes move to the node. Simulated nodes have no files, so they are only pinned there.
     Move,
 }
 
@@ -125,6 +131,9 @@ fn parse_action(words: &[&str]) -> Result<Action> {
     Ok(match *words {
         ["as", account] => Action::SwitchAccount(account.to_owned()),
         ["add-workers"] => Action::AddWorkers,
+        ["add-managers"] => Action::AddManagers,
+        ["change-leader"] => Action::ChangeLeader,
+        ["use-engines"] => Action::UseEngines,
         ["up-without-waiting"] => Action::StartRelease,
         ["up"] => deploy(Entrance::Up),
         ["up-with-profile"] => deploy(Entrance::UpWithProfile),

@@ -7,6 +7,7 @@
 //! See "Generated histories" in `design/testing.md`.
 
 mod container;
+mod engines;
 mod generator;
 mod history;
 mod observer;
@@ -87,9 +88,22 @@ fn many_histories_harm_no_data() -> Result<()> {
         return Ok(());
     }
 
-    let seeds = env::var("HISTORY_SEEDS").unwrap_or_else(|_| "0..100".to_owned());
-    let (start, end) = seeds.split_once("..").context("HISTORY_SEEDS must be START..END")?;
-    explore(start.parse()?..end.parse()?, Scope::Full)
+    explore(seeds("0..100")?, Scope::Full)
+}
+
+#[test]
+#[ignore = "soak: starts three managers for each history"]
+fn changes_of_the_leader_harm_no_data() -> Result<()> {
+    explore(seeds("0..15")?, Scope::Leaders)
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn histories_on_real_engines_lose_no_file() -> Result<()> {
+    if program_or_skip("rsync")?.is_none() || integration::rig_or_skip(1)?.is_none() {
+        return Ok(());
+    }
+    explore(seeds("0..3")?, Scope::Engines)
 }
 
 #[test]
@@ -183,6 +197,12 @@ fn shrink(finding: &Finding, programs: &Binaries) -> History {
         play(candidate, programs, SHORT_PATIENCE)
             .is_ok_and(|report| report.findings.iter().any(is_same_fault))
     })
+}
+
+fn seeds(default: &str) -> Result<Range<u64>> {
+    let seeds = env::var("HISTORY_SEEDS").unwrap_or_else(|_| default.to_owned());
+    let (start, end) = seeds.split_once("..").context("HISTORY_SEEDS must be START..END")?;
+    Ok(start.parse()?..end.parse()?)
 }
 
 fn patience() -> Result<Duration> {

@@ -70,6 +70,8 @@ pub(crate) struct Oracle {
     /// The first violation of each kind since the runner last took them.
     pub violations: Vec<Violation>,
     files: BTreeMap<Source, File>,
+    /// The files that real containers have shown in each source.
+    listings: BTreeMap<Source, BTreeSet<String>>,
     /// Host paths and anonymous volumes that no service named at some time. A later entry with
     /// the same text may mean other data, as under Docker.
     abandoned: BTreeSet<Source>,
@@ -162,6 +164,16 @@ impl Oracle {
 
         self.forget_abandoned_sources(&specified);
         self.specified_before_step = specified;
+    }
+
+    /// Checks that a real container still has every file that was listed in its source before.
+    pub(crate) fn check_listing(&mut self, source: Source, files: BTreeSet<String>) {
+        let known = self.listings.remove(&source).unwrap_or_default();
+        if !known.is_subset(&files) && !self.abandoned.contains(&source) {
+            let detail = format!("{} had {known:?}, and now has {files:?}", source.0);
+            self.report(Fault::FileMissing(source.kind()), detail);
+        }
+        self.listings.insert(source, files);
     }
 
     fn read_files(&mut self, container: &Container, node: NodeId) {
@@ -258,7 +270,10 @@ impl Oracle {
                 }
 
                 let detail = format!("{} has lost {protection:?}", place.volume);
-                if matches!(change, Change::Rollback | Change::Other) {
+                // If a second writer returns, one of the two would wait for ever.
+                let writers = specified.iter().filter(|container| container.reaches(&place));
+                let must_end = protection == Protection::Exclusiveness && writers.count() > 1;
+                if change == Change::Other || (change == Change::Rollback && !must_end) {
                     self.report(Fault::ProtectionLost(protection), detail);
                 } else if !has_warning(output, "loses", &place) {
                     self.report(Fault::WarningMissing, detail);

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use integration::{Binaries, wait_for};
+use integration::{Binaries, Cluster, Rig, wait_for};
 use types::NodeId;
 
 use crate::container::Container;
@@ -41,7 +41,12 @@ struct Runner {
 
 /// Plays a history. A release or a task that takes longer than `patience` ends it with a finding.
 pub(crate) fn play(history: &History, programs: &Binaries, patience: Duration) -> Result<Report> {
-    let site = Site::start(programs, patience)?;
+    let cluster = if history.0.iter().any(|step| matches!(step.action, Action::UseEngines)) {
+        Cluster::on_rig(Rig::up(crate::engines::HOSTS)?)?
+    } else {
+        Cluster::loopback("sim")?
+    };
+    let site = Site::start(cluster, programs, patience)?;
     let mut runner = Runner {
         observer: Observer::start(site.cluster.node(MANAGER))?,
         site,
@@ -84,10 +89,13 @@ impl Runner {
             }
             Action::SwitchAccount(account) => self.site.account.clone_from(account),
             Action::AddWorkers => self.site.add_workers()?,
+            Action::AddManagers => self.site.add_managers()?,
+            Action::ChangeLeader => self.site.change_leader()?,
+            Action::UseEngines => {}
             Action::StartRelease => self.start_release()?,
             Action::Command(command) => self.run_command(*command)?,
             Action::Node { name, event } => {
-                if self.must_work && self.site.cluster.nodes().len() > 1 {
+                if self.must_work && self.site.has_workers {
                     self.disturb_node(name, *event)?;
                     self.catch_up()?;
                     self.finish_step(Change::Other, "")?;
@@ -166,7 +174,13 @@ impl Runner {
             }
             NodeEvent::Move => {
                 for volume in site.swarmctl("volume ls -q")?.ok()?.lines() {
-                    site.swarmctl(&format!("volume pin --allow-empty {volume} {name}"))?.ok()?;
+                    if site.has_engines() {
+                        // The volume may already be there. If it stays behind, the oracle notices.
+                        site.swarmctl(&format!("volume move {volume} {name}"))?;
+                    } else {
+                        site.swarmctl(&format!("volume pin --allow-empty {volume} {name}"))?
+                            .ok()?;
+                    }
                 }
                 self.oracle.move_files_to(node_id);
             }
@@ -215,6 +229,21 @@ impl Runner {
             self.wait_until_settled()?;
         }
         self.oracle.finish_step(&self.observer.view, &self.site.project, change, output);
+
+        if self.must_work && self.site.has_engines() && self.oracle.violations.is_empty() {
+            self.check_real_files()?;
+        }
+        Ok(())
+    }
+
+    fn check_real_files(&mut self) -> Result<()> {
+        for container in self.observer.view.containers() {
+            for (target, source) in container.entries() {
+                let files = self.site.written_files(&container.service, &target)?;
+                self.site.transcript += &format!("{} has {} files\n", source.0, files.len());
+                self.oracle.check_listing(source, files);
+            }
+        }
         Ok(())
     }
 

@@ -1,5 +1,6 @@
 //! A cluster with the project `shop`, and the commands that its users run.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::time::Duration;
 
@@ -24,14 +25,20 @@ pub(crate) struct Site {
     pub transcript: String,
     /// How long a release may take.
     pub patience: Duration,
+    pub has_workers: bool,
+    /// The images that real engines have been given.
+    pub tagged_images: BTreeSet<String>,
     /// The home directories. They are not with the cluster's files, because a host path in
     /// `/dev/shm` would not count as data.
     homes: TempDir,
 }
 
 impl Site {
-    pub(crate) fn start(programs: &Binaries, patience: Duration) -> Result<Self> {
-        let mut cluster = Cluster::loopback("sim")?;
+    pub(crate) fn start(
+        mut cluster: Cluster,
+        programs: &Binaries,
+        patience: Duration,
+    ) -> Result<Self> {
         cluster.install(programs);
         cluster.form(1, 0)?;
 
@@ -44,17 +51,39 @@ impl Site {
             account: "ann".to_owned(),
             transcript: String::new(),
             patience,
+            has_workers: false,
+            tagged_images: BTreeSet::new(),
             homes: tempfile::tempdir()?,
         })
     }
 
     pub(crate) fn add_workers(&mut self) -> Result<()> {
-        self.swarmctl("cluster update --dispatcher-heartbeat=3s")?.ok()?;
+        self.has_workers = true;
+        if !self.has_engines() {
+            self.swarmctl("cluster update --dispatcher-heartbeat=3s")?.ok()?;
+        }
         self.swarmctl("node update --availability=drain n1")?.ok()?;
 
         for _ in 0..2 {
             let worker = self.cluster.join(MANAGER, integration::Role::Worker, &[])?;
             self.wait_for_status(worker, "Ready")?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn add_managers(&mut self) -> Result<()> {
+        for _ in 0..2 {
+            let manager = self.cluster.join(MANAGER, integration::Role::Manager, &[])?;
+            self.wait_for_status(manager, "Ready")?;
+            let name = self.cluster.node(manager).name.clone();
+            self.swarmctl(&format!("node update --availability=drain {name}"))?.ok()?;
+        }
+        self.cluster.wait_voters(MANAGER, 3)
+    }
+
+    pub(crate) fn change_leader(&mut self) -> Result<()> {
+        if self.cluster.voters(MANAGER)? > 1 {
+            self.swarmctl("cluster transfer-leadership")?.ok()?;
         }
         Ok(())
     }
@@ -103,7 +132,10 @@ impl Site {
                 format!("service scale -d {service}=1")
             }
             Command::RunOnce(role) => {
-                format!("compose run -d --no-deps --pull never -l sim.run-ms=1 {}", name_of(role))
+                format!(
+                    "compose run -d --no-deps --pull never -l sim.run-ms=1 {} true",
+                    name_of(role)
+                )
             }
             Command::Down => "compose --profile tools down --remove-orphans".to_owned(),
             Command::PanelUpdate(role) => return self.update_from_panel(&name_of(role)),
@@ -116,7 +148,12 @@ impl Site {
         let home = self.homes.path().join(&self.account);
         let checkout = home.join("shop");
         fs::create_dir_all(&checkout)?;
-        fs::write(checkout.join("compose.yaml"), self.project.to_compose_file())?;
+        let file = if self.has_engines() {
+            self.file_for_engines()?
+        } else {
+            self.project.to_compose_file()
+        };
+        fs::write(checkout.join("compose.yaml"), file)?;
 
         // Not every command has a timeout of its own.
         let args: Vec<&str> = line.split(' ').collect();

@@ -16,6 +16,7 @@ mod compose;
 mod console;
 mod daemon;
 mod daily;
+mod databases;
 mod debug_output;
 mod deploy_output;
 mod dev;

@@ -6,21 +6,12 @@ use integration::{Cluster, program_or_skip};
 use crate::backups::{
     SLOW, assert_has, ctl, exec, file, import_postgres, transactions, wait_listed,
 };
-use crate::support::{IMAGE, empty_cluster};
+use crate::support::{IMAGE, POSTGRES, empty_cluster};
 
 const DATABASE: &str = r#"
 services:
   db:
-    image: postgres:test
-    user: postgres
-    environment: {PGDATA: /data}
-    command:
-      - sh
-      - -c
-      - |
-        [ -e /data/PG_VERSION ] || initdb --no-sync
-        echo host all all all trust >> /data/pg_hba.conf; exec postgres -h 0.0.0.0
-    stop_signal: SIGINT
+    <<: *postgres
     ports: [{target: 5432, published: 5432, mode: host}]
     volumes: ["data:/data"]
 volumes:
@@ -70,11 +61,13 @@ fn deployed(compose: &str) -> Result<Option<Cluster>> {
     let Some(mut cluster) = empty_cluster(3)? else {
         return Ok(None);
     };
+    let mut compose = compose.to_owned();
     if compose == DATABASE {
+        compose.insert_str(0, POSTGRES);
         import_postgres(&cluster, 3)?;
     }
     cluster.form(1, 2)?;
-    let compose = file(&cluster, "compose.yaml", compose)?;
+    let compose = file(&cluster, "compose.yaml", &compose)?;
     for line in [
         "cluster update --dispatcher-heartbeat 10s",
         "node drain n1 n3",

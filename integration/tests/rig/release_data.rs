@@ -6,27 +6,18 @@ use anyhow::{Result, ensure};
 use integration::{Cluster, Output};
 
 use crate::backups::import_postgres;
-use crate::support::{IMAGE, cluster};
+use crate::support::{IMAGE, POSTGRES, cluster};
 
 /// `web` commits rows, and lists those that the database has acknowledged. Its broken version exits
 /// after 20 rows, without ever being healthy.
 const SHOP: &str = r#"
 services:
   DATABASE:
-    image: postgres:test
-    user: postgres
-    environment: {PGDATA: /data}
-    command:
-      - sh
-      - -c
-      - |
-        [ -e /data/PG_VERSION ] || initdb --no-sync
-        echo host all all all trust >> /data/pg_hba.conf; exec postgres -h 0.0.0.0
+    <<: *postgres
     healthcheck:
       test: [CMD, psql, -c, "create table if not exists orders (id uuid default gen_random_uuid())"]
       interval: 2s
       retries: 100
-    stop_signal: SIGINT
     volumes: ["data:/data"]
   web:
     image: postgres:test
@@ -99,7 +90,7 @@ fn a_renamed_database_keeps_every_acknowledged_row() -> Result<()> {
     import_postgres(&cluster, 1)?;
     let deploy = |database, is_broken: bool| {
         let text = SHOP.replace("DATABASE", database).replace("IS_BROKEN", &is_broken.to_string());
-        up(&cluster, "shop", &text)
+        up(&cluster, "shop", &format!("{POSTGRES}{text}"))
     };
     deploy("db", false)?.ok()?;
 

@@ -13,6 +13,21 @@ pub(crate) const SOON: Duration = Duration::from_secs(40);
 /// An image that every engine of a rig has.
 pub(crate) const IMAGE: &str = "busybox:latest";
 
+/// The start of a compose file, with an anchor for a PostgreSQL server whose files are in `/data`.
+pub(crate) const POSTGRES: &str = "
+x-postgres: &postgres
+  image: postgres:test
+  user: postgres
+  environment: {PGDATA: /data}
+  command:
+    - sh
+    - -c
+    - |
+      [ -e /data/PG_VERSION ] || initdb --no-sync
+      echo host all all all trust >> /data/pg_hba.conf; exec postgres -h 0.0.0.0
+  stop_signal: SIGINT
+";
+
 /// Forms a cluster with one host per node. Returns `None` if the test is skipped.
 pub(crate) fn cluster(managers: usize, workers: usize) -> anyhow::Result<Option<Cluster>> {
     let Some(mut cluster) = empty_cluster(managers + workers)? else {

@@ -32,6 +32,7 @@ impl Area {
             "torture",
             "sim",
             "planted-bugs",
+            "planted-rules",
         ]
         .contains(&self.name)
     }
@@ -167,7 +168,7 @@ pub(super) const AREAS: &[Area] = &[
     },
     Area {
         name: "histories",
-        about: "generated histories of a compose project, on loopback",
+        about: "generated histories of a compose project, on loopback and on real engines",
         covers: "compose deploy control volume-claims allocator orchestrator",
         runs: CLUSTERS,
         steps: CLUSTER_TESTS,
@@ -325,6 +326,13 @@ pub(super) const AREAS: &[Area] = &[
         covers: "sim invariants leadership swarm-sim",
         runs: "swarm-sim",
         steps: &[BUILD_SIMULATOR, Step::Program("sim/swarm-sim --bugs")],
+    },
+    Area {
+        name: "planted-rules",
+        about: "unit tests must notice when a rule that protects data is turned off",
+        covers: "control volume-claims allocator integration/planted_rules.py",
+        runs: "control",
+        steps: &[Step::PlainScript("integration/planted_rules.py")],
     },
     Area {
         name: "instructions",

@@ -1,0 +1,133 @@
+#!/usr/bin/env python3
+"""Turns off each rule that protects data, and fails unless a unit test notices.
+
+All bugs are planted in one copy of the sources, so that one build is enough. The variable
+PLANTED_BUG selects one of them when the tests run.
+"""
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from typing import NamedTuple
+
+ROOT = Path(__file__).resolve().parent.parent
+ALLOCATOR = "crates/core/allocator"
+CLAIMS = "crates/core/volume-claims"
+CONTROL = "crates/api/control"
+
+TESTS = ["release::", "admission::", "access::tests::host_paths"]
+TIMEOUT_SECONDS = 900
+
+
+class Bug(NamedTuple):
+    """A function that returns a fixed result instead of applying its rule."""
+
+    name: str
+    crate: str
+    module: str
+    function: str
+    result: str
+
+
+BUGS = [
+    Bug("unchanged-mount-changes", CLAIMS, "continuity/mounts", "keep_unchanged", ""),
+    Bug("rollback-unmounts", CLAIMS, "continuity/mounts", "keep_used", ""),
+    Bug("image-volume-dropped", CLAIMS, "continuity", "keep_image_volumes", ""),
+    Bug("protection-ends", CLAIMS, "continuity/protection", "keep_protection", ""),
+    Bug("kept-data-unreachable", CLAIMS, "continuity/placement", "reach_kept_data", ""),
+    Bug("removed-writer-overlaps", CLAIMS, "fence", "stopping_writer", "None"),
+    Bug("first-start-is-killed", CLAIMS, "upgrades", "is_first_start", "false"),
+    Bug("conversion-downgraded", CLAIMS, "upgrades", "was_killed", "false"),
+    Bug("upgrade-is-undone", CLAIMS, "upgrades", "changes_image_on_data", "false"),
+    Bug("peer-starts-empty", CLAIMS, "image", "is_awaited_by_peers", "false"),
+    Bug("left-data-unnamed", CONTROL, "admission/data", "left", "vec![]"),
+    Bug("left-data-no-problem", CONTROL, "admission/left_data", "changed_claims", "vec![]"),
+    Bug("protection-ends-silently", CONTROL, "admission/data", "unprotected", "vec![]"),
+    Bug("login-ends-silently", CONTROL, "admission/logins", "weakened", "vec![]"),
+    Bug("second-writer", CONTROL, "admission/writers", "conflicts", "vec![]"),
+    Bug("image-forgotten", CONTROL, "admission/former_writers", "describe", "None"),
+    Bug("downgrade-unannounced", CONTROL, "admission/images", "downgrade", "None"),
+    Bug("downgrade-no-problem", CONTROL, "monitoring/downgrades", "is_downgraded", "false"),
+    Bug("handover-unprotected", CONTROL, "release/returned_data", "take_over_protection", ""),
+    Bug("ports-stay", CONTROL, "release/upgrade", "reachable_as_before", "upgraded.clone()"),
+    Bug("dependency-removed", CONTROL, "release/undo/plan", "keep_dependencies", ""),
+    Bug("failed-job-retries", CONTROL, "release/jobs", "cancel_unfinished", "false"),
+    Bug("rollback-unordered", CONTROL, "release/order", "held", "Default::default()"),
+    Bug("false-success", CONTROL, "release/undo", "outcome", "ReleaseState::RolledBack"),
+    Bug("script-downgrades", CONTROL, "release/rollback", "refuse_downgrade", "Ok(())"),
+    Bug("deployer-blocked", CONTROL, "access/unchanged", "is_unchanged_service", "false"),
+    Bug("failed-job-blocks", ALLOCATOR, "start_order", "will_never_run", "false"),
+]
+
+
+def plant(sources: Path, bug: Bug) -> None:
+    path = sources / bug.crate / "src" / f"{bug.module}.rs"
+    is_selected = f'std::env::var("PLANTED_BUG").is_ok_and(|bug| bug == "{bug.name}")'
+    text, count = re.subn(
+        rf"fn {bug.function}[(<][^{{]*{{",
+        rf"\g<0> if {is_selected} {{ return {bug.result}; }}",
+        path.read_text(),
+    )
+    if count != 1:
+        sys.exit(f"{bug.name}: {bug.module}.rs has {count} functions named {bug.function}")
+    path.write_text(text)
+
+
+def build(sources: Path) -> str:
+    """Returns the path of the test program."""
+    command = ["cargo", "test", "--locked", "-p", "control", "--lib", "--no-run"]
+    command += ["--target-dir", "../target", "--message-format=json-render-diagnostics"]
+    # Clippy forbids environment variables in the core.
+    variables = {**os.environ, "RUSTC_WORKSPACE_WRAPPER": ""}
+    output = subprocess.check_output(command, cwd=sources, env=variables, text=True)
+    programs = [json.loads(line).get("executable") for line in output.splitlines()]
+    return str(next(filter(None, programs)))
+
+
+def failed_tests(program: str, bug_name: str) -> list[str]:
+    run = subprocess.run(
+        [program, *TESTS],
+        env={**os.environ, "PLANTED_BUG": bug_name},
+        capture_output=True,
+        text=True,
+        timeout=TIMEOUT_SECONDS,
+        check=False,
+    )
+    return re.findall(r"^test (\S+) \.\.\. FAILED$", run.stdout, re.MULTILINE)
+
+
+def check(program: str) -> None:
+    if failed := failed_tests(program, ""):
+        sys.exit(f"{failed[0]} fails without a bug")
+
+    missed = []
+    for bug in BUGS:
+        if failed := failed_tests(program, bug.name):
+            print(f"{bug.name}: found by {failed[0]}", flush=True)
+        else:
+            missed.append(bug.name)
+    if missed:
+        sys.exit(f"no test finds {', '.join(missed)}")
+
+
+def main() -> None:
+    sources = ROOT / "target" / "planted-rules" / "sources"
+    shutil.rmtree(sources, ignore_errors=True)
+    shutil.copytree(
+        ROOT,
+        sources,
+        symlinks=True,
+        ignore=lambda directory, _: ["target", ".git"] if Path(directory) == ROOT else [],
+    )
+
+    for bug in BUGS:
+        plant(sources, bug)
+    check(build(sources))
+
+
+if __name__ == "__main__":
+    main()
