@@ -12,7 +12,8 @@ use crate::site::{MANAGER, Site};
 /// A manager and two workers.
 pub(crate) const HOSTS: usize = 3;
 
-const FILE_PREFIX: &str = "written.";
+/// How the names of `mktemp` begin.
+const FILE_PREFIX: &str = "tmp.";
 
 impl Site {
     pub(crate) fn has_engines(&self) -> bool {
@@ -57,7 +58,7 @@ fn script(labels: &Value) -> String {
     let keys = labels.as_object().into_iter().flat_map(|labels| labels.keys());
     let mut commands: Vec<_> = keys
         .filter_map(|key| key.strip_prefix(ENTRY_LABEL))
-        .map(|target| format!("mktemp {target}/{FILE_PREFIX}XXXXXX"))
+        .map(|target| format!("mktemp -p {target}"))
         .collect();
 
     let end = if labels[EXIT_CODE_LABEL].is_string() {

@@ -70,7 +70,7 @@ pub(crate) fn token() -> Result<(Bearer, Sha256)> {
     Ok((Bearer(Some(value)), pinned))
 }
 
-/// Connects to the first of several managers that answers. A connection that breaks is dialed again,
+/// Connects to the first of several managers that answers. A broken connection is dialed again,
 /// so a command that is under way fails over too.
 pub(crate) async fn dial_first(
     mut addresses: Vec<(String, u16)>,

@@ -38,7 +38,7 @@ pub(super) fn setting(builder: &mut Builder<'_>, value: &Field<'_>) -> Result<()
     Ok(())
 }
 
-/// Warns of a Swarm template that the Compose dialect passes on as text. Other templates are meant
+/// Warns of a Swarm template that the Compose dialect treats as text. Other templates are meant
 /// for the program in the container.
 fn warn_of_template(builder: &Builder<'_>, field: &Field<'_>, subject: &str, text: &str) {
     let is_swarm_template = text.split("{{").skip(1).any(|action| {

@@ -945,7 +945,7 @@ pub struct MetaRecord {
     pub updated_at_ns: u64,
 }
 /// Binds one copy of a local volume to a node.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClaimRecord {
     #[prost(bytes = "bytes", tag = "1")]
     pub id: ::prost::bytes::Bytes,
@@ -967,6 +967,8 @@ pub struct ClaimRecord {
     /// The service that wrote the data until its mount was changed; empty if there is none.
     #[prost(string, tag = "30")]
     pub left_by: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "910")]
+    pub former_writers: ::prost::alloc::vec::Vec<FormerWriter>,
     #[prost(uint64, tag = "230")]
     pub generation: u64,
     /// The tag of the backups of its data; empty for the claim's ID.
@@ -975,6 +977,23 @@ pub struct ClaimRecord {
     /// The epoch in which the claim was last known to name the current copy.
     #[prost(uint64, tag = "232")]
     pub epoch: u64,
+}
+/// How a service of a stack has used a volume.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FormerWriter {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub service: ::prost::alloc::string::String,
+    /// Empty if the service has only changed its mounts.
+    #[prost(string, tag = "3")]
+    pub image: ::prost::alloc::string::String,
+    /// The relative path that the compose file had for the volume, such as "./db" or "~/db", if any.
+    #[prost(string, tag = "4")]
+    pub source: ::prost::alloc::string::String,
+    /// The path of the node that the service had bound, if any.
+    #[prost(string, tag = "5")]
+    pub host_path: ::prost::alloc::string::String,
 }
 /// The named volumes of a node.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -987,6 +1006,8 @@ pub struct InventoryRecord {
     pub local: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "4")]
     pub shared: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "910")]
+    pub empty: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(bool, tag = "50")]
     pub disk_full: bool,
     #[prost(message, repeated, tag = "230")]
@@ -6380,6 +6401,12 @@ pub struct LocalVolume {
     /// At most 10.
     #[prost(message, repeated, tag = "4")]
     pub problems: ::prost::alloc::vec::Vec<VolumeProblem>,
+    /// The services that have stopped mounting it, oldest first.
+    #[prost(message, repeated, tag = "910")]
+    pub former_writers: ::prost::alloc::vec::Vec<FormerWriter>,
+    /// For a volume that only an image declares: whether other services may copy from its service.
+    #[prost(bool, tag = "911")]
+    pub has_peers: bool,
     /// Set if the volume is replicated.
     #[prost(message, optional, tag = "480")]
     pub mirror: ::core::option::Option<MirrorStatus>,
@@ -6550,6 +6577,9 @@ pub struct ReportVolumesRequest {
     /// Volumes of plugins or with options.
     #[prost(string, repeated, tag = "2")]
     pub shared: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The local volumes that only an image declares, and that hold no file.
+    #[prost(string, repeated, tag = "910")]
+    pub empty: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The disk that holds the engine's images and volumes is almost full.
     #[prost(bool, tag = "50")]
     pub disk_full: bool,

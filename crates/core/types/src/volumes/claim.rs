@@ -111,7 +111,7 @@ pub struct FormerWriter {
     pub service: String,
     /// Its image; empty if the service has only changed its mounts.
     pub image: String,
-    /// The relative path that the compose file had for the volume, such as `./db` or `~/db`, if any.
+    /// The relative path that the compose file had for it, such as `./db` or `~/db`, if any.
     pub source: String,
     /// The path of the node that the service had bound, if any.
     pub host_path: String,
