@@ -23,7 +23,9 @@ use crate::volume::names;
 /// exist for a short time after they have stopped.
 const IN_USE_TIME_MAX: Duration = Duration::from_secs(15);
 
-const IN_USE_PAUSE: Duration = Duration::from_millis(250);
+/// The pause between those attempts doubles. The first one is usually enough.
+const IN_USE_PAUSE_MIN: Duration = Duration::from_millis(15);
+const IN_USE_PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// How long to wait until a replicated volume has left its group, so that its name can be used
 /// again. The name of a group's last volume is free at once, and its space a moment later.
@@ -219,13 +221,15 @@ async fn delete_when_unused(
     at: &VolumeLocation,
 ) -> Result<Result<(), NotDeleted>> {
     let until = Instant::now() + IN_USE_TIME_MAX;
+    let mut pause = IN_USE_PAUSE_MIN;
     loop {
         match call(attempt, engine::delete(client, name, at)).await? {
             Err(refusal) if refusal.is_in_use && Instant::now() < until => {
                 // If this fails or is not allowed, the next refusal names the containers.
                 let _best_effort =
                     call(attempt, engine::remove_ended_tasks(client, name, at)).await;
-                sleep(IN_USE_PAUSE).await;
+                sleep(pause).await;
+                pause = IN_USE_PAUSE_MAX.min(2 * pause);
             }
             answer => return Ok(answer),
         }

@@ -10,7 +10,7 @@ use manager_client::error::{CliError, Result};
 use manager_client::out::inspect::combine_errors;
 use manager_client::resolve::Named;
 use manager_client::secret_config::Kind;
-use manager_client::wait::WaitArgs;
+use manager_client::wait::{WaitArgs, removal};
 use manager_client::{list, network, out, service};
 use rpc::Refusal;
 use tokio::time::{Instant, sleep};
@@ -112,7 +112,27 @@ pub async fn remove_in_order(
         stop_order(services)
     };
 
-    for group in groups {
+    let detached = WaitArgs { detach: true, ..*wait };
+    let mut stopping: Vec<&api::Service> = Vec::new();
+    for (index, group) in groups.iter().enumerate() {
+        for name in group {
+            match service::remove_all(client, std::slice::from_ref(name), &detached).await {
+                Ok(()) => stopping.extend(services.iter().find(|service| service.name() == name)),
+                Err(error) => errors.push(error),
+            }
+        }
+
+        // The next group waits only for its own dependents. The others keep stopping beside it.
+        let is_awaited = |service: &mut &api::Service| {
+            let needs = Dependent::of(service).needs;
+            groups.get(index + 1).is_none_or(|next| next.iter().any(|name| needs.contains(name)))
+        };
+        let awaited: Vec<_> =
+            stopping.extract_if(.., is_awaited).map(|service| service.id.clone()).collect();
+        if awaited.is_empty() {
+            continue;
+        }
+
         // The timeout is for all groups together.
         let waited = Duration::from_secs(began.elapsed().as_secs());
         // After a timeout or Ctrl+C, the other groups are removed without waiting.
@@ -122,7 +142,10 @@ pub async fn remove_in_order(
             timeout: wait.timeout.map(|timeout| timeout.saturating_sub(waited)),
             ..*wait
         };
-        errors.extend(service::remove_all(client, &group, &group_wait).await.err());
+        let tasks = removal::Tasks::OfServices(awaited);
+        errors.extend(
+            removal::wait_until_stopped(client, &tasks, "stopping", &group_wait).await.err(),
+        );
     }
     combine_errors(errors)
 }

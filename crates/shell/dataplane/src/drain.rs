@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use overlay::{Backend, Directory, Mesh, NodeNetworks};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use types::TaskId;
 use types::service::Protocol;
 
@@ -42,7 +42,13 @@ pub(crate) async fn wait(
         return;
     }
 
-    sleep(DRAIN_TIME).await;
+    // The other tasks may stop meanwhile, as when the service is removed just after an update.
+    let is_alone = |desired: &Option<NodeNetworks>| {
+        let mut states = balancing_states(desired, task).peekable();
+        states.peek().is_some() && states.all(|state| !state.has_substitute)
+    };
+    drop(timeout(DRAIN_TIME, desired.wait_for(is_alone)).await);
+
     if is_in_mesh(&desired.borrow(), task) {
         mesh::forget_connections(pid).await;
     }
