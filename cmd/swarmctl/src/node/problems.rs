@@ -39,7 +39,7 @@ pub(crate) fn warn(nodes: &[Node]) {
 pub(crate) fn warn_of_disks(names: &[String]) {
     for name in names.iter().take(LINES_MAX) {
         let name = out::escape::line(name);
-        out::note(&format!("warning: node {name}: the disk of its Docker Engine is almost full"));
+        out::note(&format!("warning: node {name}: its disk is almost full"));
     }
     if let more @ 1.. = names.len().saturating_sub(LINES_MAX) {
         out::note(&format!("warning: the disks of {more} more nodes are almost full"));

@@ -126,10 +126,9 @@ pub fn report(draft: &mut Draft, node: NodeId, request: pb::ReportVolumesRequest
 /// because their reports are stale.
 pub fn nodes_with_full_disk(state: &State) -> Vec<String> {
     let mut names: Vec<_> = state
-        .inventories()
+        .nodes()
         .iter()
-        .filter(|inventory| inventory.is_disk_full)
-        .filter_map(|inventory| state.nodes().get(inventory.id))
+        .filter(|node| state.has_full_disk(node))
         .filter(|node| node.status.state != types::NodeState::Down)
         .map(|node| state.node_name(node.id))
         .collect();

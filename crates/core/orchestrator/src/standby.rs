@@ -23,13 +23,14 @@ pub(crate) fn is_needed(service_view: &ServiceView<'_>, old: &Task) -> bool {
 
 /// Returns the node for a standby. It is normally the node of `old`, because the scheduler would
 /// count both tasks and spread them. Returns `None`, which lets the scheduler choose, if the update
-/// is meant to move the task or its volumes decide.
+/// is meant to move the task, its volumes decide, or the node's disk is full.
 pub(crate) fn choose_node(service_view: &ServiceView<'_>, old: &Task) -> Option<NodeId> {
     let spec = &service_view.service.spec;
     let node = service_view.node_of(old)?;
 
     let is_eligible = node.spec.availability == Availability::Active
         && matches!(node.status.state, NodeState::Ready | NodeState::Unknown)
+        && !service_view.view.has_full_disk(node)
         && node_fit::constraints_hold(node, &spec.task);
     (is_eligible && in_place::keeps_node(&old.service_spec, spec)).then_some(node.id)
 }

@@ -38,6 +38,13 @@ const HOLDERS_FEW: usize = 64;
 /// Random draws per task before the search falls back to a full scan.
 const DRAWS_PER_TASK_MAX: usize = 8;
 
+/// The nodes that a search considers.
+#[derive(Clone, Copy)]
+pub(crate) enum Nodes {
+    All,
+    WithDiskSpace,
+}
+
 /// The candidate search for one group.
 pub(crate) struct Search<'a> {
     /// The cluster state that the plan is based on.
@@ -67,6 +74,21 @@ impl Search<'_> {
             return self.group_by_branch(index, candidates);
         }
         Tree::flat(candidates.unwrap_or_else(|| keep_best(self.scan_all_nodes(index), tasks)))
+    }
+
+    /// Like [`Self::build_tree`], without the nodes to avoid. Nodes on which the tasks keep failing
+    /// are no better than those, so they are left out too.
+    pub(crate) fn build_tree_without(&self, index: &NodeIndex, avoided: &BTreeSet<NodeId>) -> Tree {
+        let mut candidates = self.scan_all_nodes(index);
+        candidates.retain(|candidate| {
+            candidate.rank.failures == 0 && !avoided.contains(&index.entry(candidate.pos).id)
+        });
+
+        if self.class.requirements.spread.is_empty() {
+            Tree::flat(candidates)
+        } else {
+            self.group_by_branch(index, candidates)
+        }
     }
 
     /// Charges one task to a candidate. Returns the node's new rank and the task's load, or `None`

@@ -239,6 +239,7 @@ struct Closeness {
 /// The sort key of a suitable node; lower is better.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Score {
+    has_full_disk: bool,
     /// The service's tasks in each branch that contains the node, outermost first.
     branch_tasks: Vec<u64>,
     rank: Rank,
@@ -349,7 +350,7 @@ impl<'a> Explainer<'a> {
             ),
             pulls: ranked.holds_image == Some(false),
         };
-        (Score { branch_tasks, rank, node: node.id }, ranked)
+        (Score { has_full_disk: self.view.has_full_disk(node), branch_tasks, rank, node: node.id }, ranked)
     }
 
     /// Why the volumes of the task exclude a node.

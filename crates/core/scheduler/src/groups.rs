@@ -47,6 +47,7 @@ struct Member<'a> {
 struct NodeRank {
     is_unavailable: bool,
     is_full: bool,
+    has_full_disk: bool,
     /// The soft expressions of the members that the node does not satisfy.
     misses: u32,
     /// The active tasks of other services.
@@ -186,6 +187,6 @@ impl<'a> Planner<'a> {
         }
 
         let misses = members.iter().map(|member| u32::from(member.constraints.misses(node))).sum();
-        NodeRank { is_unavailable: !node.accepts_tasks(), is_full, misses, tasks }
+        NodeRank { is_unavailable: !node.accepts_tasks(), is_full, has_full_disk: self.view.has_full_disk(node), misses, tasks }
     }
 }

@@ -22,6 +22,7 @@ mod classes;
 pub mod explain;
 mod failures;
 mod filter;
+mod full_disks;
 pub mod groups;
 pub mod in_place;
 mod index;

@@ -25,9 +25,10 @@ use types::{
     Timestamp,
 };
 
-use crate::candidates::{Search, seed_of};
+use crate::candidates::{Nodes, Search, seed_of};
 use crate::classes::{ClassId, Classes, Verdict};
 use crate::failures::{Failures, SpecKey};
+use crate::full_disks::FullDisks;
 use crate::index::{NodeIndex, NodePos, ServiceKey, occupied};
 use crate::pinned_tasks::PinnedTasks;
 use crate::preempt::{AWAITING_VICTIMS, Nomination, PREEMPTIONS_MAX, Preemption};
@@ -52,6 +53,7 @@ pub struct Scheduler {
     queue: Queue,
     pins: PinnedTasks,
     failures: Failures,
+    full_disks: FullDisks,
     /// Classes in which groups wait because nothing fits.
     waiting: BTreeSet<ClassId>,
     /// The nominations, by preemptor.
@@ -110,6 +112,7 @@ impl Scheduler {
             queue: Queue::default(),
             pins: PinnedTasks::default(),
             failures: Failures::default(),
+            full_disks: FullDisks::new(view),
             waiting: BTreeSet::new(),
             nominations: BTreeMap::new(),
             has_tried_preemption: false,
@@ -135,6 +138,7 @@ impl Scheduler {
         }
 
         self.pins.observe(change);
+        self.full_disks.observe(change);
         match change {
             Change::Node(diff) => self.node_changed(diff),
             Change::Service(diff) => self.service_changed(diff),
@@ -149,6 +153,7 @@ impl Scheduler {
     /// `entropy` only generates claim IDs; the `random` strategy is seeded from task IDs.
     pub fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
         self.failures.expire(now);
+        self.full_disks.refresh(view);
         let mut cycle = Cycle {
             view,
             now,
@@ -641,6 +646,23 @@ impl Scheduler {
 
     /// Places the tasks of a group in order until one does not fit. Returns the number placed.
     fn place_tasks(&mut self, key: GroupKey, tasks: &[TaskId], cycle: &mut Cycle) -> usize {
+        let mut placed = 0;
+        if !self.full_disks.nodes().is_empty() {
+            placed = self.place_among(Nodes::WithDiskSpace, key, tasks, cycle);
+            if placed == tasks.len() {
+                return placed;
+            }
+        }
+        placed + self.place_among(Nodes::All, key, &tasks[placed..], cycle)
+    }
+
+    fn place_among(
+        &mut self,
+        nodes: Nodes,
+        key: GroupKey,
+        tasks: &[TaskId],
+        cycle: &mut Cycle,
+    ) -> usize {
         if cycle.exhausted.contains_key(&key.class) {
             return 0;
         }
@@ -658,7 +680,10 @@ impl Scheduler {
             seed: seed_of(tasks.first()),
             holders: image_holders(key, tasks.first(), &self.index, cycle.view),
         };
-        let mut tree = search.build_tree(&mut self.index, tasks.len());
+        let mut tree = match nodes {
+            Nodes::All => search.build_tree(&mut self.index, tasks.len()),
+            Nodes::WithDiskSpace => search.build_tree_without(&self.index, self.full_disks.nodes()),
+        };
 
         for (placed, id) in tasks.iter().enumerate() {
             let Some(task) = cycle.pending(*id) else {

@@ -13,6 +13,7 @@ pub mod container;
 pub mod csi;
 pub mod data_path;
 pub mod defaults;
+pub mod disk_status;
 pub mod dual_stack;
 pub mod entropy;
 mod extension;

@@ -1,19 +1,32 @@
-//! Watches the free space of the engine's data directory, and removes unused images when it is low.
+//! Watches the disks that the engine and its tasks write to, and removes unused images when space
+//! for them is low.
 
+use std::collections::{BTreeSet, HashMap};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use nix::sys::statvfs::statvfs;
+use bollard::models::SystemInfo;
+use bollard::query_parameters::ListContainersOptionsBuilder;
+use executor::disk_space::{FullPaths, shortage};
+use tokio::net::UnixStream;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
+use types::Labels;
+use types::disk_status::{ENGINE_LABEL, MOUNTS_LABEL};
 
 use crate::engine::Engine;
 use crate::image_gc::PulledImages;
 use crate::lifecycle::Lifecycle;
 
-/// Time between two checks.
+/// Time between two checks of the engine's own disks.
 const CHECK_PERIOD: Duration = Duration::from_secs(10);
+
+/// Time between two checks of the tasks' mounts.
+const MOUNTS_PERIOD: Duration = Duration::from_secs(60);
 
 /// Images are removed below this percentage of free space. Both thresholds match the kubelet's.
 const COLLECT_BELOW: u64 = 15;
@@ -21,81 +34,126 @@ const COLLECT_BELOW: u64 = 15;
 /// Images are removed until this much is free.
 const COLLECT_UNTIL: u64 = 20;
 
-/// The disk is reported as full below this percentage.
-const FULL_BELOW: u64 = 10;
-
-/// A full disk is reported until this percentage is free, so that the report does not flap.
-const FULL_UNTIL: u64 = 12;
-
-/// Percentages apply to at most this size, because a tenth of a large disk is plenty of space.
+/// Percentages apply to at most this size.
 const SIZE_MAX: u64 = 100 << 30;
 
-/// Checks the disk until it is dropped.
+const CONTAINERD_DEFAULT_ROOT: &str = "/var/lib/containerd";
+
+/// The database that containerd keeps open, relative to its root directory.
+const CONTAINERD_DATABASE: &str = "io.containerd.metadata.v1.bolt/meta.db";
+
+/// Checks the disks until it is dropped.
 #[derive(Debug)]
 pub(crate) struct DiskMonitor {
-    is_full: Arc<AtomicBool>,
-    _checks: AbortOnDropHandle<()>,
+    engine_disks: watch::Receiver<FullPaths>,
+    mounts: watch::Receiver<FullPaths>,
+    _checks: [AbortOnDropHandle<()>; 2],
 }
 
 impl DiskMonitor {
     pub(crate) fn watch(engine: Engine, tasks: Arc<Lifecycle>, pulled: Arc<PulledImages>) -> Self {
-        let is_full = Arc::new(AtomicBool::new(false));
-        let flag = is_full.clone();
-        let checks = tokio::spawn(async move {
-            while engine.address.is_local() {
-                sleep(CHECK_PERIOD).await;
-                let dir = tasks.last_info().and_then(|i| i.docker_root_dir.clone());
-                if let Some(dir) = dir {
-                    check(dir, &engine, &pulled, &flag).await;
-                }
-            }
-        });
-        Self { is_full, _checks: AbortOnDropHandle::new(checks) }
+        let (engine_report, engine_disks) = watch::channel(FullPaths::default());
+        let (mounts_report, mounts) = watch::channel(FullPaths::default());
+
+        // The mounts have their own loop, because a network file system may hang.
+        let checks = [
+            tokio::spawn(watch_mounts(engine.clone(), tasks.clone(), mounts_report)),
+            tokio::spawn(watch_engine(engine, tasks, pulled, engine_report)),
+        ];
+        Self { engine_disks, mounts, _checks: checks.map(AbortOnDropHandle::new) }
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.is_full.load(Ordering::Relaxed)
+        self.engine_disks.borrow().describe().is_some()
+    }
+
+    /// Adds the full disks to the node's engine labels.
+    pub(crate) fn describe(&self, labels: &mut Labels) {
+        for (key, paths) in [(ENGINE_LABEL, &self.engine_disks), (MOUNTS_LABEL, &self.mounts)] {
+            labels.extend(paths.borrow().describe().map(|text| (key.to_owned(), text)));
+        }
     }
 }
 
-async fn check(dir: String, engine: &Engine, pulled: &PulledImages, is_full: &AtomicBool) {
-    if has_less_free_space(dir.clone(), COLLECT_BELOW).await {
-        let is_short = || has_less_free_space(dir.clone(), COLLECT_UNTIL);
-        pulled.collect(engine, is_short).await;
-    }
-    let was_full = is_full.load(Ordering::Relaxed);
-    let is_full_now =
-        has_less_free_space(dir.clone(), if was_full { FULL_UNTIL } else { FULL_BELOW }).await;
-    is_full.store(is_full_now, Ordering::Relaxed);
-    match (was_full, is_full_now) {
-        (false, true) => tracing::warn!(dir, "the disk of the Docker Engine is almost full"),
-        (true, false) => tracing::info!(dir, "the disk of the Docker Engine has space again"),
-        _ => {}
+async fn watch_engine(
+    engine: Engine,
+    tasks: Arc<Lifecycle>,
+    pulled: Arc<PulledImages>,
+    report: watch::Sender<FullPaths>,
+) {
+    while engine.address.is_local() {
+        sleep(CHECK_PERIOD).await;
+        let Some(info) = tasks.last_info() else { continue };
+        let Some(root) = info.docker_root_dir.as_ref().map(PathBuf::from) else { continue };
+
+        let images = containerd_root(&info).await.unwrap_or_else(|| root.clone());
+        if is_short(images.clone(), COLLECT_BELOW).await {
+            pulled.collect(&engine, || is_short(images.clone(), COLLECT_UNTIL)).await;
+        }
+
+        let volumes = root.join("volumes");
+        check(&report, vec![root, images, volumes], None).await;
     }
 }
 
-/// Whether less than this percentage is free; `false` if the directory cannot be examined.
-async fn has_less_free_space(dir: String, percent: u64) -> bool {
-    let stat = tokio::task::spawn_blocking(move || statvfs(dir.as_str())).await;
-    let Ok(Ok(stat)) = stat else { return false };
-    let bytes = |blocks: u64| blocks.saturating_mul(stat.fragment_size());
-    is_below(bytes(stat.blocks_available()), bytes(stat.blocks()), percent)
-}
+async fn watch_mounts(engine: Engine, tasks: Arc<Lifecycle>, report: watch::Sender<FullPaths>) {
+    while engine.address.is_local() {
+        sleep(MOUNTS_PERIOD).await;
+        let of_tasks = HashMap::from([("label", vec![types::naming::LABEL_TASK_ID])]);
+        let options = ListContainersOptionsBuilder::default().all(true).filters(&of_tasks).build();
+        let Ok(containers) = engine.docker().list_containers(Some(options)).await else { continue };
 
-fn is_below(free: u64, size: u64, percent: u64) -> bool {
-    free < size.min(SIZE_MAX) / 100 * percent
-}
+        let mut sources: Vec<_> = containers
+            .into_iter()
+            .flat_map(|container| container.mounts.unwrap_or_default())
+            .filter(|mount| mount.rw == Some(true))
+            .filter_map(|mount| mount.source.map(PathBuf::from))
+            .collect();
+        sources.sort();
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_large_disk_is_short_of_space_only_when_few_gigabytes_are_left() {
-        let gib = 1 << 30;
-        assert!(is_below(gib, 20 * gib, FULL_BELOW) && !is_below(3 * gib, 20 * gib, FULL_BELOW));
-        assert!(!is_below(40 * gib, 4_000 * gib, COLLECT_UNTIL));
-        assert!(is_below(9 * gib, 4_000 * gib, FULL_BELOW));
-        assert!(!is_below(0, 0, FULL_BELOW), "some file systems have no size");
+        let root = tasks.last_info().and_then(|info| info.docker_root_dir.clone());
+        check(&report, sources, root.map(PathBuf::from)).await;
     }
+}
+
+/// Checks the first path on each file system, except on the file system of `ignored`.
+async fn check(report: &watch::Sender<FullPaths>, paths: Vec<PathBuf>, ignored: Option<PathBuf>) {
+    let mut full = report.borrow().clone();
+    let checked = spawn_blocking(move || {
+        let device = |path: &Path| path.metadata().ok().map(|metadata| metadata.dev());
+        let mut seen = BTreeSet::from([ignored.as_deref().and_then(device)]);
+        full.check(paths.into_iter().filter(|path| seen.insert(device(path))), SIZE_MAX);
+        full
+    });
+    if let Ok(full) = checked.await {
+        report.send_replace(full);
+    }
+}
+
+async fn is_short(dir: PathBuf, percent: u64) -> bool {
+    matches!(spawn_blocking(move || shortage(&dir, percent, SIZE_MAX)).await, Ok(Some(_)))
+}
+
+/// Returns the directory of the images if the engine uses the containerd image store.
+async fn containerd_root(info: &SystemInfo) -> Option<PathBuf> {
+    let mut driver_status = info.driver_status.iter().flatten().flatten();
+    if !driver_status.any(|value| value == "io.containerd.snapshotter.v1") {
+        return None;
+    }
+
+    let default = || Some(PathBuf::from(CONTAINERD_DEFAULT_ROOT)).filter(|dir| dir.is_dir());
+    root_of_running_containerd(info).await.or_else(default)
+}
+
+/// The engine names containerd's socket but not its directory, which flags and several files may
+/// set. The open files of the process behind the socket show the result.
+async fn root_of_running_containerd(info: &SystemInfo) -> Option<PathBuf> {
+    let socket = UnixStream::connect(info.containerd.as_ref()?.address.as_ref()?).await.ok()?;
+    let process = socket.peer_cred().ok()?.pid()?;
+
+    let database = std::fs::read_dir(format!("/proc/{process}/fd"))
+        .ok()?
+        .filter_map(|descriptor| descriptor.ok()?.path().read_link().ok())
+        .find(|file| file.ends_with(CONTAINERD_DATABASE))?;
+    Some(database.parent()?.parent()?.to_owned())
 }

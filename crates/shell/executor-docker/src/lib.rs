@@ -182,6 +182,7 @@ impl Executor for DockerExecutor {
             let mut description = describe::description(info, images, drivers);
             self.lifecycle.offer.describe(facts, &mut description);
             self.networks.describe(&self.engine, &mut description.engine, is_rootless);
+            self.disk.describe(&mut description.engine.labels);
 
             description.engine.plugins.push(types::standalone::plugin());
             if self.is_local() && !is_rootless {

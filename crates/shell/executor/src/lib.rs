@@ -18,6 +18,7 @@
 
 mod command;
 pub mod conformance;
+pub mod disk_space;
 mod engine_access;
 mod engine_request;
 #[doc(hidden)]

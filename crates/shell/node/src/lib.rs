@@ -30,6 +30,7 @@ mod recovery;
 mod saved_state;
 mod serve;
 mod session;
+mod state_disk;
 mod supervisor;
 mod unlocker;
 mod volumes;

@@ -372,6 +372,7 @@ fn description_amender(
     stored_tls: watch::Receiver<Option<TlsInfo>>,
 ) -> Arc<dyn Fn(&mut NodeDescription) + Send + Sync> {
     let config = config.clone();
+    let state_disk = crate::state_disk::StateDisk::default();
     Arc::new(move |description| {
         if let Some(hostname) = &config.hostname {
             description.hostname.clone_from(hostname);
@@ -379,6 +380,7 @@ fn description_amender(
 
         let labels = &mut description.engine.labels;
         labels.extend(config.labels.iter().map(|(key, value)| (key.clone(), value.clone())));
+        state_disk.describe(&config.state_dir, labels);
         if config.plane.get().is_some()
             && let Some(mtu) = data_path::link_mtu(data_path.as_deref(), &addresses)
         {

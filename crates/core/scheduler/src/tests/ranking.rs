@@ -222,3 +222,35 @@ fn a_node_that_rejected_a_task_comes_last_at_once() {
         world.report(task, TaskState::Rejected);
     }
 }
+
+fn set_disk_full(world: &mut World, node: u64, is_full: bool) {
+    world.edit_node(node, |node| {
+        let description = std::sync::Arc::make_mut(node.description.as_mut().unwrap());
+        let label = types::disk_status::ENGINE_LABEL;
+        if is_full {
+            description.engine.labels.insert(label.into(), "/ is short of space".into());
+        } else {
+            description.engine.labels.remove(label);
+        }
+    });
+}
+
+#[test]
+fn a_node_with_a_full_disk_gets_only_the_tasks_that_fit_nowhere_else() {
+    let mut world = World::with([labelled(1, "zone", "a"), labelled(2, "zone", "b")]);
+    world.create(service(1, |_| {}));
+    world.create(service(2, |s| spread_over(s, &["node.labels.zone"])));
+    world.create(service(3, |s| place(s, |p| p.max_replicas = 3)));
+    set_disk_full(&mut world, 1, true);
+
+    let [plain, by_zone, limited] = [1, 2, 3].map(|service| world.pending(service, 4));
+    world.settle();
+    assert_eq!(world.spread(&plain), [(2, 4)].into());
+    assert_eq!(world.spread(&by_zone), [(2, 4)].into());
+    assert_eq!(world.spread(&limited), [(1, 1), (2, 3)].into());
+
+    set_disk_full(&mut world, 1, false);
+    let later = world.pending(1, 2);
+    world.settle();
+    assert_eq!(world.spread(&later), [(1, 2)].into());
+}
