@@ -29,6 +29,7 @@ pub mod explain;
 pub mod extension;
 pub mod filter;
 mod hint;
+pub mod full_disk;
 pub mod image;
 pub mod ingress;
 pub mod monitoring;

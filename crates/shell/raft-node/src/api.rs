@@ -142,6 +142,8 @@ pub struct Status {
 pub enum Disk {
     /// Writable.
     Ok,
+    /// The disk of the only voter is full. Proposals use the space that the log has set aside.
+    OnBallast,
     /// The disk is full. Proposals are rejected until space is freed.
     Full,
     /// A write or sync failed, and the raft node has stopped.

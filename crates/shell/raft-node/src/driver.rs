@@ -35,7 +35,7 @@ use crate::api::{Config, Disk, Failure, ProposeError, Status, Stopped};
 use crate::apply_thread::ApplyTask;
 use crate::events::{Event, EventSender};
 use crate::handle::{Control, Proposal, ReadReply};
-use crate::log_thread::{DiskGauge, LogTask};
+use crate::log_thread::{Space, DiskGauge, LogTask};
 use crate::peers::Peers;
 use crate::requests::{Requests, Waiter};
 use crate::snapshotter::{self, SnapshotPolicy};
@@ -203,6 +203,16 @@ impl Driver {
         self.maybe_snapshot();
     }
 
+    /// The only voter has nobody to transfer leadership to, so it continues on its ballast.
+    fn disk(&self) -> Disk {
+        let is_only_voter = || self.consensus.status().membership.voters.iter().eq([&self.config.id]);
+        match self.gauge.space() {
+            Space::Enough => Disk::Ok,
+            Space::OnlyBallast if is_only_voter() => Disk::OnBallast,
+            Space::OnlyBallast | Space::Exhausted => Disk::Full,
+        }
+    }
+
     fn message(&mut self, message: Message) {
         if self.gauge.is_full() && !message.entries.is_empty() {
             return;
@@ -214,7 +224,7 @@ impl Driver {
         let Proposal { term, chain, data, reply } = proposal;
         let refused = if self.chains.is_broken(chain) {
             Some(ProposeError::ChainBroken)
-        } else if self.gauge.is_full() {
+        } else if self.disk() == Disk::Full {
             Some(ProposeError::DiskFull)
         } else if self.delivered - self.applied > APPLY_LAG_ENTRIES_MAX {
             Some(ProposeError::Overloaded)
@@ -548,7 +558,7 @@ impl Driver {
             progress,
             removal: raft.removal,
             health: raft.health,
-            disk: if self.gauge.is_full() { Disk::Full } else { Disk::Ok },
+            disk: self.disk(),
             stopped: None,
             membership: raft.membership,
         }

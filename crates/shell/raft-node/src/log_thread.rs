@@ -7,8 +7,7 @@
 //! message that depends on it is sent. Any other error stops the thread: the content of the device
 //! is then unknown, and a successful retry would prove nothing.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use consensus::Persist;
@@ -39,18 +38,33 @@ pub(crate) enum LogTask {
     Reseal(oneshot::Sender<std::io::Result<()>>),
 }
 
-/// Whether the log's disk is full. The raft thread checks it before accepting entries.
+/// The space on the log's disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Space {
+    #[default]
+    Enough,
+    /// The disk is full, but the log has set some space aside.
+    OnlyBallast,
+    Exhausted,
+}
+
+/// Tells the raft thread, before it accepts entries, how much space the log has.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct DiskGauge(Arc<AtomicBool>);
+pub(crate) struct DiskGauge(Arc<Mutex<Space>>);
 
 impl DiskGauge {
-    pub(crate) fn is_full(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
+    pub(crate) fn space(&self) -> Space {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets whether the disk is full. Returns whether the value changed.
-    fn set(&self, full: bool) -> bool {
-        self.0.swap(full, Ordering::Relaxed) != full
+    pub(crate) fn is_full(&self) -> bool {
+        self.space() != Space::Enough
+    }
+
+    /// Returns whether the value changed.
+    fn set(&self, space: Space) -> bool {
+        let mut current = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::replace(&mut *current, space) != space
     }
 }
 
@@ -143,7 +157,7 @@ impl LogThread {
             match write(self.log.as_mut()) {
                 Ok(()) => return Ok(()),
                 Err(AppendError::Full) => {
-                    self.report(true);
+                    self.report(Space::Exhausted);
                     if self.events.is_closed() {
                         return Err(End);
                     }
@@ -159,11 +173,17 @@ impl LogThread {
     }
 
     fn check_free_space(&self) {
-        self.report(!self.log.has_space(HEADROOM_BYTES));
+        self.report(if self.log.has_space(HEADROOM_BYTES) {
+            Space::Enough
+        } else if self.log.has_ballast() {
+            Space::OnlyBallast
+        } else {
+            Space::Exhausted
+        });
     }
 
-    fn report(&self, full: bool) {
-        if self.gauge.set(full) {
+    fn report(&self, space: Space) {
+        if self.gauge.set(space) {
             self.events.send(Event::DiskChanged);
         }
     }

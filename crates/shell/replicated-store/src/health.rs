@@ -93,7 +93,7 @@ impl From<&Problem> for pb::ManagerProblem {
 /// Returns the disk problem that blocks writes, if any.
 pub(crate) fn disk_problem(disk: &Disk) -> Option<Problem> {
     match disk {
-        Disk::Ok => None,
+        Disk::Ok | Disk::OnBallast => None,
         Disk::Full => Some(Problem::DiskFull),
         Disk::Failed(why) => Some(Problem::DiskFailed(why.clone())),
     }
@@ -110,6 +110,7 @@ pub fn problems(status: &Status) -> Vec<Problem> {
     let all = [
         // A stall that is caused by a full disk is not reported separately.
         disk_problem(&status.disk).or(stall),
+        (status.disk == Disk::OnBallast).then_some(Problem::DiskFull),
         health.diverged_at.map(Problem::LogDiverged),
         rival.map(|rival| Problem::SecondCluster(rival.addr.clone())),
     ];

@@ -22,6 +22,8 @@ pub struct RaftStatus {
     pub applied: u64,
     /// The disk problem that blocks writes, if any.
     pub disk_problem: Option<String>,
+    /// Whether the disk is full, and writes use the little space that the log has set aside.
+    pub is_on_ballast: bool,
 }
 
 /// The raft group of a cluster's managers.

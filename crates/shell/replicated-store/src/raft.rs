@@ -173,6 +173,7 @@ impl Quorum for Raft {
             term: status.term,
             committed: status.committed,
             applied: status.applied,
+            is_on_ballast: status.disk == raft_node::Disk::OnBallast,
             disk_problem: health::disk_problem(&status.disk).map(|problem| problem.to_string()),
         }
     }

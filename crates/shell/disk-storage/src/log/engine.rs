@@ -22,6 +22,7 @@ use seal::{Opener, Sealer};
 use super::codec::{self, BadRecord, StateRecord};
 use super::end_mark;
 use super::guarded_fs::{DiskFaults, GuardedFs, NO_DESCRIPTOR, lacks_descriptors};
+use super::ballast::{BALLAST_BYTES, Ballast};
 use super::tail::{self, NewestFile, Tail};
 use super::{AppendError, LoadedLog, LogBatch, LogStore, OpenLogError, SnapshotMark, check_order};
 use crate::disk;
@@ -71,6 +72,8 @@ pub struct EngineLogConfig {
     pub budget: DiskBudget,
     /// File that records where the log ended when it was closed; a shorter log is refused.
     pub end_mark: Option<PathBuf>,
+    /// File that sets space aside for writes on a full disk.
+    pub ballast: Option<PathBuf>,
     /// The keys that encrypt entries.
     pub keys: Keys,
     /// Fault injection for tests.
@@ -84,6 +87,7 @@ impl EngineLogConfig {
             dir: dir.into(),
             budget: DiskBudget::default(),
             end_mark: None,
+            ballast: None,
             keys: Keys::default(),
             faults: DiskFaults::default(),
         }
@@ -158,7 +162,7 @@ impl EngineLog {
         }
 
         let newest = NewestFile::read(&dir).map_err(io_error)?;
-        let fs = GuardedFs::new(config.faults.clone());
+        let fs = GuardedFs::new(config.faults.clone(), config.ballast.clone().map(Ballast));
         let engine = open_engine(&dir, &fs)?;
         // The engine does not sync the directory entry of its first file.
         disk::sync_dir(&dir).map_err(io_error)?;
@@ -215,6 +219,27 @@ impl EngineLog {
     fn check_space(&self, bytes: u64, keep: u64) -> Result<(), AppendError> {
         let needed = bytes.saturating_add(BATCH_OVERHEAD_BYTES).saturating_add(keep);
         if self.free_bytes() < needed { Err(AppendError::Full) } else { Ok(()) }
+    }
+
+    /// Checks that a write of `bytes` will not run out of space halfway.
+    fn check_floor(&self, bytes: u64) -> Result<(), AppendError> {
+        let checked = self.check_space(bytes, self.config.budget.floor_bytes);
+        if checked.is_err() && bytes < ALLOCATE_BYTES && self.has_ballast() {
+            return Ok(());
+        }
+        checked
+    }
+
+    /// Restores the ballast, unless that would bring the disk close to being full.
+    fn refill_ballast(&self) {
+        let full_size = u64::from(BALLAST_BYTES);
+        if let Some(ballast) = &self.fs.ballast
+            && ballast.bytes() < full_size
+            && self.has_space(3 * full_size)
+            && let Err(error) = ballast.fill()
+        {
+            tracing::trace!(%error, "cannot set space aside for the raft log");
+        }
     }
 
     fn check_usable(&self) -> Result<(), AppendError> {
@@ -306,7 +331,8 @@ impl LogStore for EngineLog {
         let bytes: u64 = batch.entries.iter().map(|entry| entry.data.len() as u64).sum();
         // These entries were already accepted, so they may use the reserve. Holding them would
         // block the votes queued after them.
-        self.check_space(bytes, self.config.budget.floor_bytes)?;
+        self.check_floor(bytes)?;
+        self.refill_ballast();
 
         let mut next = self.state.clone();
         next.batch += 1;
@@ -337,7 +363,7 @@ impl LogStore for EngineLog {
             return Ok(());
         }
         let keep_from = keep_from.min(mark.index + 1).min(self.state.last_index + 1);
-        self.check_space(0, self.config.budget.floor_bytes)?;
+        self.check_floor(0)?;
         let mut next = self.state.clone();
         next.batch += 1;
         next.snapshot = mark;
@@ -355,6 +381,10 @@ impl LogStore for EngineLog {
     fn has_space(&self, bytes: u64) -> bool {
         let bytes = bytes.saturating_add(ALLOCATE_BYTES);
         self.check_space(bytes, self.config.budget.reserve_bytes).is_ok()
+    }
+
+    fn has_ballast(&self) -> bool {
+        self.fs.ballast.as_ref().is_some_and(|ballast| ballast.bytes() > 0)
     }
 
     fn first_index(&self) -> u64 {

@@ -14,6 +14,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use nix::errno::Errno;
 use raft_engine::env::{DefaultFileSystem, FileSystem, Handle, Permission, WriteExt};
 
+use super::ballast::Ballast;
+
 type InnerHandle = <DefaultFileSystem as FileSystem>::Handle;
 type InnerReader = <DefaultFileSystem as FileSystem>::Reader;
 type InnerWriter = <DefaultFileSystem as FileSystem>::Writer;
@@ -55,11 +57,12 @@ impl DiskFaults {
 pub(super) struct GuardedFs {
     faults: DiskFaults,
     sync_failed: Arc<AtomicBool>,
+    pub(super) ballast: Option<Ballast>,
 }
 
 impl GuardedFs {
-    pub(super) fn new(faults: DiskFaults) -> Self {
-        Self { faults, sync_failed: Arc::default() }
+    pub(super) fn new(faults: DiskFaults, ballast: Option<Ballast>) -> Self {
+        Self { faults, ballast, sync_failed: Arc::default() }
     }
 
     /// Whether any sync has failed since the log was opened.
@@ -79,6 +82,7 @@ pub(super) struct GuardedHandle {
 
 pub(super) struct GuardedWriter {
     inner: InnerWriter,
+    ballast: Option<Ballast>,
     faults: DiskFaults,
 }
 
@@ -128,7 +132,7 @@ impl FileSystem for GuardedFs {
 
     fn new_writer(&self, handle: Arc<Self::Handle>) -> io::Result<Self::Writer> {
         let inner = DefaultFileSystem.new_writer(handle.inner.clone())?;
-        Ok(GuardedWriter { inner, faults: self.faults.clone() })
+        Ok(GuardedWriter { inner, ballast: self.ballast.clone(), faults: self.faults.clone() })
     }
 }
 
@@ -186,6 +190,13 @@ impl WriteExt for GuardedWriter {
         if self.faults.is_full() {
             return Err(no_space());
         }
-        self.inner.allocate(offset, size)
+
+        loop {
+            let allocated = self.inner.allocate(offset, size);
+            let release = |ballast: &Ballast| ballast.release_for(size as u64);
+            if allocated.is_ok() || !self.ballast.as_ref().is_some_and(release) {
+                return allocated;
+            }
+        }
     }
 }

@@ -8,6 +8,7 @@
 //! Never retries a failed sync: after one, what is on the device is unknown and the log refuses
 //! every further write.
 
+mod ballast;
 mod codec;
 mod end_mark;
 mod engine;
@@ -72,6 +73,11 @@ pub trait LogStore: Send {
     /// Returns whether `bytes` of new entries fit. Check this before accepting entries, so that the
     /// log stops growing while there is still space for the hard state.
     fn has_space(&self, bytes: u64) -> bool;
+
+    /// Returns whether the log has set space aside, so that small writes succeed on a full disk.
+    fn has_ballast(&self) -> bool {
+        false
+    }
 
     /// Index of the first entry, or of the next one in an empty log.
     fn first_index(&self) -> u64;

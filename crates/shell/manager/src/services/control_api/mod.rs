@@ -122,7 +122,14 @@ impl ControlApi {
     ) -> Result<Response<R>, Status> {
         let login = transport::current_login()?;
         let mut replay = None;
-        let edit = |draft: &mut Draft| access::authorized_edit(draft, login, edit, &mut replay);
+        let is_disk_full = self.quorum.raft_status().is_on_ballast;
+        let edit = |draft: &mut Draft| {
+            let answer = access::authorized_edit(draft, login, edit, &mut replay)?;
+            if is_disk_full {
+                control::full_disk::check(draft.changes())?;
+            }
+            Ok::<_, ControlError>(answer)
+        };
         let confirm = |leadership| self.still_leads(leadership);
         let written = tokio::select! {
             biased;
