@@ -4,6 +4,7 @@
 //! are deleted only by name.
 
 pub mod content;
+pub mod newer;
 pub mod registry_login;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -131,7 +132,7 @@ pub fn commit(
     check_manifest(&state, &manifest)?;
 
     let mut new =
-        StoredImage { id: ImageId::random(entropy), meta: Meta::default(), kind, manifest };
+        StoredImage { id: ImageId::random(entropy), meta: Meta::default(), kind, manifest, released_by: BTreeSet::new() };
     let reference = new.reference();
 
     if kind == ImageKind::Tagged

@@ -161,6 +161,12 @@ fn fields_level(object: &Object) -> Option<u32> {
         _ if has_floating_addresses(object) => Some(types::level::FLOATING_ADDRESSES),
         Object::Stack(stack) if !stack.logins.is_empty() => Some(types::level::LOGINS),
         Object::Stack(stack) if stack.quota.is_set() => Some(types::level::QUOTAS),
+        Object::StoredImage(image) if !image.released_by.is_empty() => {
+            Some(types::level::IMAGE_RETENTION)
+        }
+        Object::Webhook(webhook) if webhook.channel != types::webhook::Channel::Json => {
+            Some(types::level::ALERT_CHANNELS)
+        }
         Object::Webhook(webhook) if webhook.is_text_only || webhook.is_failing => {
             Some(types::level::WEBHOOK_DELIVERY)
         }

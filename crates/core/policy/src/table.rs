@@ -260,6 +260,7 @@ pub const TABLE: &[Row] = rows! {
         VIEWERS Local: ListProblems;
         OPERATORS Leader: AddWebhook RemoveWebhook TestWebhook;
         OPERATORS Read: ListWebhooks;
+        VIEWERS Read: ListNewerImages;
     }
     "swarm.v1.Images" {
         // Restricted because it makes this machine's engine contact a registry.

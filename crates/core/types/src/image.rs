@@ -17,6 +17,12 @@ pub const PLUGIN_KIND: &str = "Image";
 /// Name of that plugin.
 pub const PLUGIN_NAME: &str = "cluster-store";
 
+/// Cluster label: with the value `on`, a stored image is deleted with the last release that uses it.
+pub const PRUNE_LABEL: &str = "swarmd.prune-images";
+
+/// Cluster label: with the value `off`, the leader does not ask registries for newer images.
+pub const CHECK_LABEL: &str = "swarmd.check-images";
+
 /// The maximum number of stored images in a cluster.
 pub const IMAGES_MAX: usize = 2_000;
 
@@ -139,6 +145,8 @@ pub struct StoredImage {
     pub kind: ImageKind,
     /// The name, platform and blobs.
     pub manifest: Manifest,
+    /// The stacks whose releases have used it since it was last pushed.
+    pub released_by: BTreeSet<String>,
 }
 
 impl StoredImage {

@@ -108,6 +108,12 @@ pub const REPEATED_RESOURCES: u32 = 4;
 /// A webhook stores the form of its payload, and whether its deliveries fail.
 pub const WEBHOOK_DELIVERY: u32 = 4;
 
+/// Alerts may go to e-mail and ntfy, and the leader may send a heartbeat.
+pub const ALERT_CHANNELS: u32 = 5;
+
+/// A stored image records the stacks whose releases have used it.
+pub const IMAGE_RETENTION: u32 = 5;
+
 /// A mount may say how many copies its volume has, and on which node the first one should be.
 pub const SINGLE_COPIES: u32 = 4;
 

@@ -11,6 +11,12 @@ use crate::time::Timestamp;
 /// The number of releases that are kept for each stack, besides the newest one that succeeded.
 pub const RELEASES_KEPT: usize = 10;
 
+/// Label of a secret or config that is named `NAME.vN`: the name `NAME` of its first version.
+pub const VERSION_LABEL: &str = "swarmctl.version-of";
+
+/// Label of a secret or config that holds a file which a service binds from its project.
+pub const PROJECT_FILE_LABEL: &str = "swarmctl.project-file";
+
 /// The maximum encoded size of a release's specs, including those that its rollback would restore.
 /// The release and the services that it changes must fit into one transaction.
 pub const RELEASE_BYTES_MAX: usize = 384 << 10;

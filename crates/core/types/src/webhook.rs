@@ -27,4 +27,33 @@ pub struct Webhook {
     /// Whether several deliveries in a row have failed. It is stored so that every manager lists
     /// the problem.
     pub is_failing: bool,
+    /// What is sent to the URL.
+    pub channel: Channel,
+    /// The password for a mail server, or the access token for ntfy. It may be empty.
+    pub password: SecretBytes,
+}
+
+/// The protocol of a receiver.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum Channel {
+    /// Reports are posted as JSON.
+    #[default]
+    Json,
+    /// Reports are published to a topic of ntfy.
+    Ntfy,
+    /// The URL gets no reports. It is requested at intervals of [`Webhook::delay`].
+    Heartbeat,
+    /// Reports are sent through the mail server at the URL.
+    Email(Email),
+}
+
+/// The sender and the recipients of e-mail.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Email {
+    /// The sender's address.
+    pub from: String,
+    /// The recipients' addresses.
+    pub to: Vec<String>,
+    /// The user at the mail server; empty if it needs no login.
+    pub user: String,
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use types::access::{Credential, CredentialKind, Login, Owned, Quota, Stack, User, UserAuthority};
 use types::id::{AuthorityId, StackId, UserId, WebhookId};
 use types::image::Sha256;
-use types::webhook::Webhook;
+use types::webhook::{Channel, Email, Webhook};
 use types::{Annotations, ConfigId, NetworkId, SecretBytes, SecretId, ServiceId, Timestamp};
 
 use crate::record::field::{RecordError, Result, column, id, id_bytes, meta, read_meta};
@@ -144,6 +144,8 @@ pub(crate) fn webhook(webhook: &Webhook) -> v1::WebhookRecord {
         reported: webhook.reported.iter().cloned().collect(),
         is_text_only: webhook.is_text_only,
         is_failing: webhook.is_failing,
+        channel: (webhook.channel != Channel::Json).then(|| (&webhook.channel).into()),
+        password: Bytes::copy_from_slice(webhook.password.expose()),
     }
 }
 
@@ -157,5 +159,34 @@ pub(crate) fn read_webhook(record: v1::WebhookRecord) -> Result<Webhook> {
         reported: record.reported.into_iter().collect(),
         is_text_only: record.is_text_only,
         is_failing: record.is_failing,
+        channel: record.channel.unwrap_or_default().try_into()?,
+        password: SecretBytes::new(&record.password[..]),
     })
+}
+
+impl From<&Channel> for v1::AlertChannel {
+    fn from(channel: &Channel) -> Self {
+        let (kind, email) = match channel {
+            Channel::Json => (v1::AlertChannelKind::Json, Email::default()),
+            Channel::Ntfy => (v1::AlertChannelKind::Ntfy, Email::default()),
+            Channel::Heartbeat => (v1::AlertChannelKind::Heartbeat, Email::default()),
+            Channel::Email(email) => (v1::AlertChannelKind::Email, email.clone()),
+        };
+        Self { kind: kind.into(), mail_from: email.from, mail_to: email.to, mail_user: email.user }
+    }
+}
+
+impl TryFrom<v1::AlertChannel> for Channel {
+    type Error = RecordError;
+
+    fn try_from(channel: v1::AlertChannel) -> Result<Self> {
+        let v1::AlertChannel { kind, mail_from: from, mail_to: to, mail_user: user } = channel;
+        match v1::AlertChannelKind::try_from(kind) {
+            Ok(v1::AlertChannelKind::Json) => Ok(Self::Json),
+            Ok(v1::AlertChannelKind::Ntfy) => Ok(Self::Ntfy),
+            Ok(v1::AlertChannelKind::Heartbeat) => Ok(Self::Heartbeat),
+            Ok(v1::AlertChannelKind::Email) => Ok(Self::Email(Email { from, to, user })),
+            Err(_) => Err(RecordError::Unknown("channel")),
+        }
+    }
 }

@@ -80,6 +80,7 @@ pub(crate) fn record(image: &StoredImage) -> v1::ImageRecord {
         meta: meta(&image.meta),
         kind: v1::ImageKind::from(image.kind).into(),
         manifest: Some((&image.manifest).into()),
+        released_by: image.released_by.iter().cloned().collect(),
     }
 }
 
@@ -95,5 +96,6 @@ pub(crate) fn read(record: v1::ImageRecord) -> Result<StoredImage, RecordError> 
             Err(_) => return Err(RecordError::Unknown("kind")),
         },
         manifest: manifest.ok_or(RecordError::Unknown("manifest"))?,
+        released_by: record.released_by.into_iter().collect(),
     })
 }

@@ -8,7 +8,7 @@ use types::access::{
 };
 use types::id::{AuthorityId, StackId, UserId, WebhookId};
 use types::image::Sha256;
-use types::webhook::Webhook;
+use types::webhook::{Channel, Email, Webhook};
 use types::{Annotations, ConfigId, NetworkId, SecretId, ServiceId};
 
 use super::Gen;
@@ -80,6 +80,13 @@ impl Gen {
             reported: self.ordered(|g| g.text()),
             is_text_only: self.pick(&[false, true]),
             is_failing: self.pick(&[false, true]),
+            channel: match self.pick(&[0, 1, 2, 3]) {
+                0 => Channel::Json,
+                1 => Channel::Ntfy,
+                2 => Channel::Heartbeat,
+                _ => Channel::Email(Email { from: self.text(), to: vec![self.text()], user: self.text() }),
+            },
+            password: self.secret_bytes(),
         }
     }
 }

@@ -360,6 +360,7 @@ impl Gen {
             size_bytes: g.number(),
         };
         types::StoredImage {
+            released_by: self.ordered(|g| g.text()),
             id: types::ImageId::random(&mut self.0),
             meta: self.meta(),
             kind: self.pick(&[ImageKind::Tagged, ImageKind::Untagged, ImageKind::Copy]),

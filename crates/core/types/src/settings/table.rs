@@ -420,6 +420,20 @@ pub static SETTINGS: &[Setting] = &[
         role: CLUSTER_ADMIN,
         codec: Codec::Verbatim,
     },
+    Setting {
+        key: crate::image::PRUNE_LABEL,
+        carrier: Carrier::ClusterLabel,
+        level: Level::Any,
+        role: CLUSTER_ADMIN,
+        codec: Codec::Verbatim,
+    },
+    Setting {
+        key: crate::image::CHECK_LABEL,
+        carrier: Carrier::ClusterLabel,
+        level: Level::Any,
+        role: CLUSTER_ADMIN,
+        codec: Codec::Verbatim,
+    },
     // Parsed by the crate `pki`.
     Setting {
         key: "swarmd.cert-grace",
