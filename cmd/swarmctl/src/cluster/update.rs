@@ -64,6 +64,12 @@ pub(crate) struct UpdateArgs {
     /// Whether tasks may evict those with a lower priority
     #[arg(long, value_name = "SWITCH", value_parser = ["on", "off"])]
     preemption: Option<String>,
+    /// Whether a stored image is deleted with the last release that uses it
+    #[arg(long, value_name = "SWITCH", value_parser = ["on", "off"])]
+    prune_images: Option<String>,
+    /// Whether the leader asks the registries once a day which tags have newer images
+    #[arg(long, value_name = "SWITCH", value_parser = ["on", "off"])]
+    check_images: Option<String>,
     /// What a task does when the node of its volume is unavailable: "pin" waits for the node,
     /// "warn" starts elsewhere without the data
     #[arg(long, value_name = "POLICY", value_parser = ["pin", "warn"])]
@@ -252,6 +258,12 @@ fn apply_label_flags(spec: &mut ClusterSpec, args: &UpdateArgs) -> Result<()> {
     }
     options.put(labels);
 
+    if let Some(switch) = &args.prune_images {
+        labels.insert(types::image::PRUNE_LABEL.into(), switch.clone());
+    }
+    if let Some(switch) = &args.check_images {
+        labels.insert(types::image::CHECK_LABEL.into(), switch.clone());
+    }
     if let Some(grace) = args.cert_grace {
         labels.insert(pki::expired_renewal::GRACE_LABEL.into(), grace.as_secs().to_string());
     }

@@ -20,6 +20,7 @@ mod monitor;
 mod notes;
 mod order;
 mod returned_data;
+pub mod retention;
 mod rollback;
 mod routes;
 mod size;

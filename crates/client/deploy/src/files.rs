@@ -10,12 +10,10 @@ use manager_client::client::Client;
 use manager_client::error::{CliError, Result};
 use manager_client::out;
 use manager_client::secret_config::{Entry, Kind, NewEntry};
+use types::release::{PROJECT_FILE_LABEL, VERSION_LABEL};
 use wire::api::Service;
 use wire::api::task_spec::Runtime;
 use wire::swarm::v1::proposed_change::Change;
-
-/// Distinguishes a version from an unrelated object with a similar name.
-const VERSION_LABEL: &str = "swarmctl.version-of";
 
 /// A secret or config that the stack declares.
 pub(crate) struct File {
@@ -33,12 +31,17 @@ pub(crate) struct File {
 
 impl File {
     pub(crate) fn new(file: &compose::File) -> Self {
+        let mut labels = file.labels.clone();
+        if file.is_project_file {
+            labels.insert(PROJECT_FILE_LABEL.to_owned(), "true".to_owned());
+        }
+
         Self {
             kind: kind(file.kind),
             declared: file.name.clone(),
             new: NewEntry {
                 name: file.name.clone(),
-                labels: file.labels.clone(),
+                labels,
                 data: file.data.clone(),
                 templating: file.template_driver.clone(),
             },

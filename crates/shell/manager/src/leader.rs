@@ -14,6 +14,7 @@ mod learners;
 mod log_access;
 pub mod one_offs;
 pub mod pipeline;
+mod retention;
 mod roles;
 mod root_rotation;
 
@@ -212,6 +213,7 @@ impl Leader {
         self.spawn(components, self.logs.clone());
         self.one_offs.reset();
         self.spawn(components, self.one_offs.clone());
+        self.spawn(components, retention::Retention);
         self.spawn(components, LearnerPromotion::new(self.handle.clone()));
         self.scaling.begin(self.store.clock(leadership));
         self.spawn(components, Autoscaler::new(self.scaling.clone(), self.usage.clone()));

@@ -350,6 +350,10 @@ impl Manager {
     fn spawn_maintenance(&mut self) {
         let replica = self.handle.clone();
         let on_shrunk = move || replica.shrunk();
+        self.spawn(replicated_store::compaction::evict_old_deploys(
+            self.store.clone(),
+            on_shrunk.clone(),
+        ));
         self.spawn(replicated_store::compaction::evict_mass_removals(
             self.store.clone(),
             on_shrunk,

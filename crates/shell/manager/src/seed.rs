@@ -71,7 +71,10 @@ pub async fn bootstrap(
 
 pub(crate) fn initial_cluster(seed: &Seed) -> Cluster {
     let spec = ClusterSpec {
-        annotations: Annotations::named(CLUSTER_NAME),
+        annotations: Annotations {
+            labels: [(types::image::PRUNE_LABEL.to_owned(), "on".to_owned())].into(),
+            ..Annotations::named(CLUSTER_NAME)
+        },
         task_history_retention_limit: defaults::TASK_HISTORY_RETENTION_LIMIT,
         raft: defaults::RAFT,
         heartbeat_period: Some(defaults::HEARTBEAT_PERIOD),

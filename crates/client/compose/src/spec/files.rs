@@ -50,6 +50,8 @@ pub struct File {
     /// Whether the compose file sets the name explicitly, in which case other stacks may rely on
     /// it.
     pub has_fixed_name: bool,
+    /// Whether it holds a file that a service binds, and is not declared in the compose file.
+    pub is_project_file: bool,
     /// The value.
     pub data: Vec<u8>,
     /// The labels.
@@ -110,6 +112,7 @@ impl File {
             kind,
             name,
             has_fixed_name: false,
+            is_project_file: false,
             data,
             labels: [(STACK_LABEL.to_owned(), stack.clone())].into(),
             template_driver: is_empty.then(|| "golang".to_owned()),

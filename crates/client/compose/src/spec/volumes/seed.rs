@@ -119,6 +119,7 @@ impl Seed {
             kind: FileKind::Secret,
             name,
             has_fixed_name: false,
+            is_project_file: false,
             data,
             labels: [(STACK_LABEL.to_owned(), stack.to_owned())].into(),
             template_driver: None,
