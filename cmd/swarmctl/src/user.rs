@@ -193,7 +193,9 @@ fn describe(credential: &pb::CredentialSummary) -> String {
         kind => kind,
     };
     let until = Timestamp(credential.expires_at_ns).to_string();
-    format!("{kind} {} until {until:.10}", credential.id)
+    let expiry = std::time::UNIX_EPOCH + Duration::from_nanos(credential.expires_at_ns);
+    let remark = if expiry <= std::time::SystemTime::now() { " (expired)" } else { "" };
+    format!("{kind} {} until {until:.10}{remark}", credential.id)
 }
 
 async fn issue(

@@ -62,3 +62,8 @@ pub(crate) fn remove_node(state: &State, id: NodeId) -> String {
 pub(crate) fn logs(service: &str) -> String {
     format!("`swarmctl service logs --tail 20 {service}` shows the output of the service")
 }
+
+/// How to see why the tasks of a service do not start.
+pub(crate) fn explain(name: &str) -> String {
+    format!("`swarmctl task explain {name}` shows the cause")
+}

@@ -3,8 +3,13 @@
 mod causes;
 mod census;
 pub mod counters;
+mod crashes;
+mod credentials;
+mod deploys;
 mod downgrades;
 pub mod events;
+mod jobs;
+pub mod notifier;
 pub mod observed;
 pub mod overview;
 pub mod problems;

@@ -138,6 +138,13 @@ impl<H: Host> rpc::v1::authority_server::Authority for Authority<H> {
         let cluster = self.cluster()?;
         let state = self.host.state();
         let who = certificate::authenticate_expired(&state, &cluster, &chain, &csr, H::now());
+        if who.is_err()
+            && let Some(node) = certificate::refused_as_expired(&state, &chain, &csr, H::now())
+        {
+            tracing::warn!(node = %node.id, "refused a node whose certificate expired too long ago");
+            let update = cluster_state::Action::Update(node.into());
+            let _refused_anyway = self.host.commit(|draft| control::crud::run(draft, update)).await;
+        }
         let (id, role) = who.map_err(H::error_status)?;
 
         let mut signed = self.sign(&cluster, id, role, csr.into_bytes()).await?;

@@ -73,6 +73,32 @@ pub fn authenticate_expired(
     }
 }
 
+/// The status message of a node that has returned after the grace period for its certificate.
+pub const REFUSED_AS_EXPIRED: &str =
+    "it was refused, because its certificate has been expired for longer than --cert-grace allows";
+
+/// Returns the record of a node with [`REFUSED_AS_EXPIRED`], if that is why
+/// [`authenticate_expired`] has failed and the record does not say so yet.
+pub fn refused_as_expired(state: &State, chain: &str, csr: &str, now: Timestamp) -> Option<Node> {
+    let cluster = state.cluster()?;
+    let roots = RootBundle::parse(&cluster.root_ca.ca_cert).ok()?;
+    let proof = Proof::check(&roots, &NodeChain::parse(chain).ok()?, csr.as_bytes()).ok()?;
+    let mut node = Node::clone(state.nodes().get(proof.identity.node_id)?);
+
+    let grace = expired_renewal::grace(&cluster.spec.annotations.labels).unwrap_or_default();
+    let is_too_late = matches!(
+        proof.admits(&node, grace, now),
+        Err(expired_renewal::ExpiredRenewalError::TooLate { .. })
+    );
+    let is_news = node.status.message != REFUSED_AS_EXPIRED;
+    if !is_too_late || !is_news || node.status.state != types::NodeState::Down {
+        return None;
+    }
+
+    REFUSED_AS_EXPIRED.clone_into(&mut node.status.message);
+    Some(node)
+}
+
 /// Rejects a certificate that was signed before the latest step of a root rotation.
 pub fn check_signer(state: &State, signed_in: &Cluster) -> Result<()> {
     let old_root = &signed_in.root_ca;

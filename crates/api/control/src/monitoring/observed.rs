@@ -45,3 +45,15 @@ pub fn route(state: &State, failing: &FailingRoute) -> Option<Problem> {
     );
     Some(problem("route-failing", true, ("route", route), &text))
 }
+
+/// Describes a manager whose wall clock has jumped by this many seconds.
+pub fn clock_jump(state: &State, manager: NodeId, seconds: i64) -> Problem {
+    let name = state.node_name(manager);
+    let direction = if seconds < 0 { "back" } else { "forward" };
+    let text = format!(
+        "the clock of manager {name} has jumped {direction} by {} seconds\n\
+         hint: check its time synchronization; schedules and certificates depend on it",
+        seconds.unsigned_abs()
+    );
+    problem("clock-jumped", false, ("node", &name), &text)
+}

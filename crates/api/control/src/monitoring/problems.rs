@@ -6,17 +6,14 @@ use cluster_state::State;
 use types::data_path::TrafficEncryption;
 use types::replication::ReplicationState;
 use types::service::{CanaryPhase, UpdateState};
-use types::{NodeId, NodeState, Refusal, Service, Timestamp};
+use types::{NodeId, NodeState, Refusal, Service, Timestamp, disk_status};
 use wire::swarm::v1::{self as pb, Problem};
 
 use super::census::{Census, ServiceTasks};
+use crate::ca::certificate::REFUSED_AS_EXPIRED;
 use crate::network::data_path::may_send_cleartext;
 use crate::service::TaskCounts;
 use crate::{Member, hint};
-
-/// A service is in a crash loop if this many of its tasks have failed within [`CRASH_WINDOW`].
-const CRASHES_MIN: usize = 3;
-const CRASH_WINDOW: Duration = Duration::from_secs(10 * 60);
 
 /// An update that has run this long is reported.
 const UPDATE_TIME_MAX: Duration = Duration::from_secs(30 * 60);
@@ -77,8 +74,12 @@ pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> 
     problems.extend(of_encryption(state));
     problems.extend(of_secrets(state));
     problems.extend(of_webhooks(state));
+    problems.extend(of_disks(state));
+    problems.extend(super::credentials::problems(state, now));
+    problems.extend(super::deploys::problems(state, now));
     for tasks in Census::of(state).services.values() {
         problems.extend(of_service(tasks, now));
+        problems.extend(super::jobs::problem_of(state, tasks.service, now));
     }
     problems.extend(of_data(state, now));
     problems.extend(of_ingress(state, now));
@@ -131,7 +132,11 @@ fn of_nodes(state: &State) -> Vec<Problem> {
             |kind, text: String| problems.push(problem(kind, false, ("node", &name), &text));
         if node.status.state == NodeState::Down {
             let hint = unreachable_node_hint(state, node.id);
-            add("node-down", format!("node {name} is down\nhint: {hint}"));
+            let why = match node.status.message.as_str() {
+                REFUSED_AS_EXPIRED => format!(": {REFUSED_AS_EXPIRED}"),
+                _ => String::new(),
+            };
+            add("node-down", format!("node {name} is down{why}\nhint: {hint}"));
         } else if let Some(trouble) = types::network_status::problem(node) {
             add(
                 "node-network",
@@ -139,10 +144,28 @@ fn of_nodes(state: &State) -> Vec<Problem> {
             );
         }
     }
+    problems
+}
 
-    for name in crate::volume::nodes_with_full_disk(state) {
-        let text = format!("the disk of node {name} is almost full\nhint: {DOCTOR}");
-        problems.push(problem("node-disk-full", false, ("node", &name), &text));
+fn of_disks(state: &State) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for node in state.nodes().iter().filter(|node| node.status.state != NodeState::Down) {
+        let name = state.node_name(node.id);
+
+        if state.has_full_disk(node) {
+            let mut parts = vec![format!("the disk of node {name} is almost full")];
+            parts.extend(disk_status::system_shortages(node).map(str::to_owned));
+            let text = format!("{}\nhint: {DOCTOR}", parts.join("; "));
+            problems.push(problem("node-disk-full", false, ("node", &name), &text));
+        }
+
+        if let Some(shortages) = disk_status::mount_shortages(node) {
+            let text = format!(
+                "a disk that tasks write to on node {name} is almost full; {shortages}\n\
+                 hint: delete files there, or enlarge the disk"
+            );
+            problems.push(problem("mount-full", false, ("node", &name), &text));
+        }
     }
     problems
 }
@@ -200,7 +223,7 @@ fn of_service(tasks: &ServiceTasks<'_>, now: Timestamp) -> Vec<Problem> {
     let name = &service.spec.annotations.name;
     let mut problems = Vec::new();
     let mut add = |kind, critical, what: String| {
-        let explain = format!("`swarmctl task explain {name}` shows the cause");
+        let explain = hint::explain(name);
         let hint = match kind {
             "crash-loop" => hint::logs(name),
             "update-paused" => format!("{explain}, and {}", hint::logs(name)),
@@ -215,9 +238,7 @@ fn of_service(tasks: &ServiceTasks<'_>, now: Timestamp) -> Vec<Problem> {
         add("replicas-missing", running == 0, format!("runs {running} of {desired} tasks"));
     }
 
-    let crashes =
-        tasks.failed.iter().filter(|task| now.since(task.meta.updated_at) < CRASH_WINDOW).count();
-    if crashes >= CRASHES_MIN {
+    if !service.spec.mode.is_job() && super::crashes::is_looping(tasks, now) {
         add("crash-loop", false, "has tasks that keep failing".to_owned());
     }
 

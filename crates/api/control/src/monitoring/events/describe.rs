@@ -234,7 +234,7 @@ fn node_change(old: &Node, new: &Node) -> Option<Event> {
 
     Some(if old.description.is_none() && new.description.is_some() {
         info("joined", format!("as a {}", new.role.name()))
-    } else if !is_down(old) && is_down(new) {
+    } else if is_down(new) && (!is_down(old) || old.status.message != new.status.message) {
         warning("down", new.status.message.as_str())
     } else if is_down(old) && new.status.state == NodeState::Ready {
         info("ready", "it is back")
