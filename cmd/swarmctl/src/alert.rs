@@ -1,5 +1,7 @@
 //! `alert …`: the cluster's problems, and the webhooks that report them.
 
+mod channels;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -22,6 +24,15 @@ pub(crate) enum Command {
     /// Manage the webhooks that are told when the list of problems changes
     #[command(subcommand)]
     Webhook(Webhook),
+    /// Manage the e-mail addresses that are told when the list of problems changes
+    #[command(subcommand)]
+    Email(channels::Email),
+    /// Manage the ntfy topics that are told when the list of problems changes
+    #[command(subcommand)]
+    Ntfy(channels::Ntfy),
+    /// Manage the URLs that the leader keeps calling, so that others notice when it stops
+    #[command(subcommand)]
+    Heartbeat(channels::Heartbeat),
 }
 
 /// Commands about webhooks.
@@ -41,18 +52,25 @@ pub(crate) enum Webhook {
         /// The URL that the leader posts JSON to, or "-" to read it from standard input
         url: String,
     },
-    /// List webhooks, with the error of the last delivery
+    #[command(flatten)]
+    Manage(Manage),
+}
+
+/// The commands that all kinds of receivers have.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Manage {
+    /// List the receivers, with the error of the last delivery
     #[command(alias = "list")]
     Ls(ListArgs),
-    /// Post the current problems now
+    /// Send to a receiver now
     Test {
-        /// Name of the webhook
+        /// Name of the receiver
         name: String,
     },
-    /// Remove a webhook
+    /// Remove a receiver
     #[command(alias = "remove")]
     Rm {
-        /// Name of the webhook
+        /// Name of the receiver
         name: String,
     },
 }
@@ -68,55 +86,67 @@ fn is_wanted(filters: &Filters, key: &str, value: &str) -> bool {
 
 /// Runs an `alert` subcommand.
 pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
-    let mut alerts = client.alerts();
-    let named = |name: &String| pb::WebhookRequest { name: name.clone() };
-
-    let name = match command {
-        Command::Ls(args) => return list_problems(client, &args).await,
-        Command::Webhook(Webhook::Ls(args)) => return list_webhooks(client, &args).await,
+    match command {
+        Command::Ls(args) => list_problems(client, &args).await,
+        Command::Email(command) => Box::pin(command.run(client)).await,
+        Command::Ntfy(command) => Box::pin(command.run(client)).await,
+        Command::Heartbeat(command) => Box::pin(command.run(client)).await,
+        Command::Webhook(Webhook::Manage(command)) => manage(client, command, None).await,
         Command::Webhook(Webhook::Add { delay, payload, name, url }) => {
             let is_text_only = payload == "text";
             if is_text_only {
-                check_payload_level(client).await?;
+                require_level(client, WEBHOOK_DELIVERY, "--payload text").await?;
             }
+            let request = add_request(name, url, delay)?;
+            add(client, pb::AddWebhookRequest { is_text_only, ..request }).await
+        }
+    }
+}
 
-            let url = match url.as_str() {
-                "-" => std::io::read_to_string(std::io::stdin())?.trim().to_owned(),
-                _ => url,
-            };
-            let request = pb::AddWebhookRequest {
-                name: name.clone(),
-                url,
-                delay_secs: delay.as_secs(),
-                is_text_only,
-            };
-            call(&format!("add webhook {name}"), alerts.add_webhook(request)).await?;
-            name
-        }
-        Command::Webhook(Webhook::Test { name }) => {
-            call(&format!("deliver webhook {name}"), alerts.test_webhook(named(&name))).await?;
-            name
-        }
-        Command::Webhook(Webhook::Rm { name }) => {
-            call(&format!("remove webhook {name}"), alerts.remove_webhook(named(&name))).await?;
-            name
-        }
+fn add_request(name: String, url: String, delay: Duration) -> Result<pb::AddWebhookRequest> {
+    let url = match url.as_str() {
+        "-" => std::io::read_to_string(std::io::stdin())?.trim().to_owned(),
+        _ => url,
     };
+    Ok(pb::AddWebhookRequest { name, url, delay_secs: delay.as_secs(), ..Default::default() })
+}
 
+async fn add(client: &Client, request: pb::AddWebhookRequest) -> Result<()> {
+    let name = request.name.clone();
+    let noun = if request.channel.is_some() { "receiver" } else { "webhook" };
+    call(&format!("add {noun} {name}"), client.alerts().add_webhook(request)).await?;
     out::print(&name)
 }
 
-/// Fails if the leader may be one that would ignore `--payload`.
-async fn check_payload_level(client: &Client) -> Result<()> {
-    let mut cluster = client.cluster();
-    let status = call("ask for the status", cluster.status(pb::StatusRequest {})).await?;
-    match status.feature_level {
-        WEBHOOK_DELIVERY.. => Ok(()),
-        level => Err(CliError::Failed(format!(
-            "--payload text needs feature level {WEBHOOK_DELIVERY}, and the cluster is at level \
-             {level}\nhint: upgrade all managers, and let the level rise"
-        ))),
+/// Runs a command of the receivers of one kind. Those of `alert webhook` cover all kinds.
+async fn manage(client: &Client, command: Manage, kind: Option<pb::AlertChannelKind>) -> Result<()> {
+    let mut alerts = client.alerts();
+    let named = |name: &String| pb::WebhookRequest { name: name.clone() };
+
+    match command {
+        Manage::Ls(args) => list_webhooks(client, &args, kind).await,
+        Manage::Test { name } => {
+            call(&format!("deliver to {name}"), alerts.test_webhook(named(&name))).await?;
+            out::print(&name)
+        }
+        Manage::Rm { name } => {
+            call(&format!("remove receiver {name}"), alerts.remove_webhook(named(&name))).await?;
+            out::print(&name)
+        }
     }
+}
+
+/// Fails if the leader may be one that would ignore a part of the request.
+async fn require_level(client: &Client, needed: u32, what: &str) -> Result<()> {
+    let mut cluster = client.cluster();
+    let level = call("ask for the status", cluster.status(pb::StatusRequest {})).await?.feature_level;
+    if level >= needed {
+        return Ok(());
+    }
+    Err(CliError::Failed(format!(
+        "{what} needs feature level {needed}, and the cluster is at level {level}\n\
+         hint: upgrade all managers, and let the level rise"
+    )))
 }
 
 async fn list_problems(client: &Client, args: &ListArgs) -> Result<()> {
@@ -163,13 +193,16 @@ async fn list_problems(client: &Client, args: &ListArgs) -> Result<()> {
     Ok(())
 }
 
-async fn list_webhooks(client: &Client, args: &ListArgs) -> Result<()> {
+async fn list_webhooks(client: &Client, args: &ListArgs, kind: Option<pb::AlertChannelKind>) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["name"])?;
     let response =
         call("list webhooks", client.alerts().list_webhooks(pb::ListWebhooksRequest {})).await?;
 
     let to_row = |webhook: pb::WebhookSummary| {
+        let channel = webhook.channel.unwrap_or_default();
         row([
+            ("Type", channels::name(channel.kind()).to_owned()),
+            ("To", channel.mail_to.join(", ")),
             ("ID", webhook.name.clone()),
             ("Name", webhook.name),
             ("Origin", webhook.origin),
@@ -179,11 +212,11 @@ async fn list_webhooks(client: &Client, args: &ListArgs) -> Result<()> {
         ])
     };
     let webhooks =
-        response.webhooks.into_iter().filter(|webhook| is_wanted(&filters, "name", &webhook.name));
+        response.webhooks.into_iter().filter(|webhook| is_wanted(&filters, "name", &webhook.name)).filter(|webhook| kind.is_none() || kind == webhook.channel.as_ref().map(pb::AlertChannel::kind));
 
     let listing = Listing {
         columns: &[("Name", "NAME"), ("Origin", "ORIGIN"), ("Delay", "DELAY"), ("Error", "ERROR")],
-        extra: &[("ID", "ID"), ("Payload", "PAYLOAD")],
+        extra: &[("ID", "ID"), ("Payload", "PAYLOAD"), ("Type", "TYPE"), ("To", "TO")],
         table: None,
         rows: webhooks.map(to_row).collect(),
     };

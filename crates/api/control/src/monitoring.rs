@@ -2,6 +2,7 @@
 
 mod causes;
 mod census;
+pub mod clock_jumps;
 pub mod counters;
 mod crashes;
 mod credentials;

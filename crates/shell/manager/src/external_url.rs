@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use control::monitoring::webhook::DeliveryError;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
+use http::request::Builder;
 use http::uri::{Authority, Uri};
 use http::{Method, Request};
 use https_client::Client;
@@ -12,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// The timeout of a delivery. It is shorter than the timeout of `swarmctl`, so that a webhook test
 /// can report the error.
-const POST_TIMEOUT: Duration = Duration::from_secs(8);
+pub(crate) const POST_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A longer error response is not quoted.
 const RESPONSE_BYTES_MAX: usize = 16 << 10;
@@ -60,6 +61,11 @@ impl Url {
         format!("{scheme}://{}", self.authority)
     }
 
+    /// Whether anything but a query follows the host.
+    pub(crate) fn has_path(&self) -> bool {
+        self.path.split('?').next() != Some("/")
+    }
+
     /// Posts `json`, with a bearer token if there is one. Fails unless the receiver returns a
     /// success status in time.
     pub(crate) async fn post(
@@ -67,9 +73,19 @@ impl Url {
         json: String,
         token: Option<&str>,
     ) -> Result<(), DeliveryError> {
+        self.deliver(json_request(Method::POST), json, token).await
+    }
+
+    /// Like [`Self::post`], with the method and headers of `request`.
+    pub(crate) async fn deliver(
+        &self,
+        request: Builder,
+        body: String,
+        token: Option<&str>,
+    ) -> Result<(), DeliveryError> {
         let origin = self.origin();
         let deadline = Instant::now() + POST_TIMEOUT;
-        let sent = Box::pin(self.send(Method::POST, "", token, json));
+        let sent = Box::pin(self.exchange(request.uri(&self.path), token, body));
         let response = timeout_at(deadline, sent).await;
         let (head, body) = response
             .map_err(|_| unanswered(format!("{origin} did not answer in time")))?
@@ -130,14 +146,21 @@ impl Url {
             _ => self.path.trim_end_matches('/').to_owned() + subpath,
         };
 
-        let mut request = Request::builder().method(method).uri(path);
+        self.exchange(json_request(method).uri(path), token, json).await
+    }
+
+    async fn exchange(
+        &self,
+        mut request: Builder,
+        token: Option<&str>,
+        body: String,
+    ) -> Result<https_client::Response, https_client::Error> {
         if let Some(token) = token {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }
         let request = request
-            .header(CONTENT_TYPE, "application/json")
             .header(USER_AGENT, concat!("swarmd/", env!("CARGO_PKG_VERSION")))
-            .body(json.into())?;
+            .body(body.into())?;
 
         let client = if self.is_tls {
             Client::https(https_client::system_roots(), None)?
@@ -146,6 +169,10 @@ impl Url {
         };
         client.send(&self.authority, request).await
     }
+}
+
+fn json_request(method: Method) -> Builder {
+    Request::builder().method(method).header(CONTENT_TYPE, "application/json")
 }
 
 /// The error of a delivery that got no response.

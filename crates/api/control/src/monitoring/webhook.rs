@@ -1,13 +1,13 @@
-//! Webhooks, and when they are notified of changes to the list of problems.
+//! Webhooks, and the pauses after their deliveries fail.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{Action, Draft, Key, Kind, State};
 use types::id::WebhookId;
-use types::level::WEBHOOK_DELIVERY;
-use types::webhook::Webhook;
+use types::level::{ALERT_CHANNELS, WEBHOOK_DELIVERY};
+use types::webhook::{Channel, Webhook};
 use types::{Annotations, Entropy, Meta, SecretBytes, Timestamp};
 use wire::swarm::v1 as pb;
 
@@ -19,6 +19,9 @@ type Result<T> = std::result::Result<T, ControlError>;
 /// Maximum number of webhooks in a cluster.
 const WEBHOOKS_MAX: usize = 10;
 const URL_BYTES_MAX: usize = 2_048;
+const RECIPIENTS_MAX: usize = 20;
+const LOGIN_BYTES_MAX: usize = 1_024;
+const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_secs(5);
 const DELAY_MAX: Duration = Duration::from_secs(24 * 3_600);
 
 /// The pause after the first failed delivery.
@@ -72,8 +75,43 @@ pub fn add(
         reported: BTreeSet::new(),
         is_text_only: request.is_text_only,
         is_failing: false,
+        channel: channel_of(draft.state(), request)?,
+        password: SecretBytes::new(request.password.as_bytes()),
     };
     crud::run(draft, Action::Create(webhook.into()))
+}
+
+fn channel_of(state: &State, request: &pb::AddWebhookRequest) -> Result<Channel> {
+    let channel = Channel::try_from(request.channel.clone().unwrap_or_default())
+        .map_err(|error| ControlError::Argument(error.to_string()))?;
+    if channel != Channel::Json {
+        crud::require_level(state, ALERT_CHANNELS, "e-mail, ntfy or a heartbeat")?;
+    }
+
+    let mut texts = vec![&request.password];
+    if let Channel::Email(email) = &channel {
+        texts.extend(email.to.iter().chain([&email.from, &email.user]));
+    }
+    let is_invalid = |text: &&String| text.len() > LOGIN_BYTES_MAX || text.contains(char::is_control);
+    if texts.iter().any(is_invalid) {
+        return Err(ControlError::Argument(format!(
+            "an address, user, password or token must be one line of up to {LOGIN_BYTES_MAX} bytes"
+        )));
+    }
+
+    let why = match &channel {
+        Channel::Json | Channel::Heartbeat if !request.password.is_empty() => {
+            "only e-mail and ntfy take a password".to_owned()
+        }
+        Channel::Heartbeat if request.delay_secs < HEARTBEAT_INTERVAL_MIN.as_secs() => {
+            format!("the interval of a heartbeat must be at least {HEARTBEAT_INTERVAL_MIN:?}")
+        }
+        Channel::Email(email) if !(1..=RECIPIENTS_MAX).contains(&email.to.len()) => {
+            format!("e-mail needs 1 to {RECIPIENTS_MAX} recipients")
+        }
+        _ => return Ok(channel),
+    };
+    Err(ControlError::Argument(why))
 }
 
 /// Removes a webhook.
@@ -148,37 +186,6 @@ impl Failures {
     }
 }
 
-/// Tracks, for one webhook, when each problem appeared or disappeared that the webhook has not been
-/// notified of. A new leader starts these timers again, which only delays a notification.
-#[derive(Debug, Default)]
-pub struct PendingNotifications(BTreeMap<Difference, Timestamp>);
-
-/// The key of a problem, and whether it has begun or ended.
-type Difference = (String, bool);
-
-impl PendingNotifications {
-    /// Returns the new set of reported problem keys if a notification is due. A problem enters or
-    /// leaves the set once it has been present or absent for the webhook's delay.
-    pub fn due(
-        &mut self,
-        webhook: &Webhook,
-        current: &BTreeSet<String>,
-        now: Timestamp,
-    ) -> Option<BTreeSet<String>> {
-        let differing = webhook.reported.symmetric_difference(current);
-        let since = |key: &String| {
-            let difference = (key.clone(), current.contains(key));
-            let since = self.0.get(&difference).copied().unwrap_or(now);
-            (difference, since)
-        };
-        self.0 = differing.map(since).collect();
-        let due = self.0.iter().filter(|(_, since)| now.since(**since) >= webhook.delay);
-        let due: BTreeSet<_> = due.map(|((key, _), _)| key.clone()).collect();
-        // The symmetric difference adds the problems that began, and removes those that ended.
-        (!due.is_empty()).then(|| &webhook.reported ^ &due)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -207,37 +214,5 @@ mod tests {
         assert_eq!(pauses(Some(404), None)[9..], [2_560, 3_600, 3_600]);
         assert_eq!(pauses(Some(429), Some(600)), [600; 12]);
         assert_eq!(pauses(Some(429), Some(u64::MAX)), [86_400; 12]);
-    }
-
-    #[test]
-    fn notification_is_due_after_the_delay_and_until_it_is_delivered() {
-        let mut webhook = Webhook {
-            id: WebhookId::MIN,
-            meta: Meta::default(),
-            annotations: Annotations::named("chat"),
-            url: SecretBytes::default(),
-            delay: Duration::from_secs(30),
-            reported: BTreeSet::new(),
-            is_text_only: false,
-            is_failing: false,
-        };
-        let keys = |text: &str| text.chars().map(String::from).collect::<BTreeSet<_>>();
-        let mut pending = PendingNotifications::default();
-        for (secs, current, due, is_delivered) in [
-            (0, "ab", None, false),
-            (20, "a", None, false),
-            (30, "ab", Some("a"), false),
-            (35, "ab", Some("a"), true),
-            (40, "", None, false),
-            (69, "", None, false),
-            (70, "", Some(""), true),
-            (200, "", None, false),
-        ] {
-            let found = pending.due(&webhook, &keys(current), Timestamp::from_secs(secs));
-            assert_eq!(found, due.map(keys), "at {secs}");
-            if is_delivered {
-                webhook.reported = found.unwrap();
-            }
-        }
     }
 }

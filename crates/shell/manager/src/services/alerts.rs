@@ -1,43 +1,36 @@
 //! Serves `swarm.v1.Alerts`, and notifies webhooks when the list of problems changes.
 //!
-//! Problems are computed on demand. Each webhook stores the keys of the problems that it was last
-//! told about, and the leader sends it a report when the current keys differ. A report is recorded
-//! only after its delivery, so it may be repeated but is not lost.
+//! Problems are computed on demand. [`control::monitoring::notifier`] decides when a report is due,
+//! `delivery` runs that for each webhook, and `channels` sends the reports.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod channels;
+mod delivery;
+mod email;
+mod message;
+
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
-use cluster_state::State;
+use control::image::newer::ImageChecks;
+use control::monitoring::notifier::{PROBLEMS_MAX, Report};
 use control::monitoring::counters::Counters;
 use control::monitoring::problems::{self, Managers};
-use control::monitoring::webhook::{self, DeliveryError, Failures, PendingNotifications};
-use futures_util::future::join_all;
+use control::monitoring::webhook::{self, DeliveryError, Failures};
 use replicated_store::clock;
 use replicated_store::entropy::SystemEntropy;
 use replicated_store::offload::blocking_if_large;
 use replicated_store::quorum::Quorum;
 use replicated_store::{FeedItem, ReplicatedStore};
-use serde_json::{Value, json};
 use tonic::{Request, Response, Status};
 use types::NodeId;
 use types::id::WebhookId;
-use types::webhook::Webhook;
+use types::webhook::{Channel, Webhook};
 use wire::swarm::v1 as pb;
 
-use crate::external_url::{Url, unanswered};
+use crate::external_url::POST_TIMEOUT;
 use crate::services::control_api::ControlApi;
 use crate::services::control_api::status::OrStatus;
 use crate::services::observations::Observations;
-
-/// How often the leader checks for problems and for retries that are due.
-const PERIOD: Duration = Duration::from_secs(5);
-
-/// The most problems in a response or a notification.
-const PROBLEMS_MAX: usize = 1_000;
-
-/// The length limit of a notification's text. Discord allows 2,000 characters.
-const TEXT_CHARS_MAX: usize = 1_900;
 
 type Reply<T> = Result<Response<T>, Status>;
 
@@ -52,6 +45,7 @@ pub struct Alerts {
     /// The webhooks whose last delivery failed.
     failures: Arc<Mutex<BTreeMap<WebhookId, Failures>>>,
     counters: Arc<Mutex<Counters>>,
+    image_checks: Arc<Mutex<ImageChecks>>,
 }
 
 impl Alerts {
@@ -70,6 +64,7 @@ impl Alerts {
             node_id,
             failures: Arc::default(),
             counters: Arc::default(),
+            image_checks: Arc::default(),
         }
     }
 
@@ -138,151 +133,22 @@ impl Alerts {
         self.failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notifies the webhooks while this manager is the leader, until the future is dropped.
-    pub(crate) async fn notify(self) {
-        let mut pending = BTreeMap::<WebhookId, PendingNotifications>::new();
-        loop {
-            tokio::time::sleep(PERIOD).await;
-
-            let webhooks = self.store.state().webhooks().clone();
-            let is_leader = self.store.leadership().is_some();
-            pending.retain(|id, _| is_leader && webhooks.contains(*id));
-            self.failures().retain(|id, _| is_leader && webhooks.contains(*id));
-            if !is_leader || webhooks.is_empty() {
-                continue;
-            }
-
-            let mut current = self.problems();
-            current.truncate(PROBLEMS_MAX);
-            let keys = current.iter().map(problems::key).collect();
-            let now = clock::now();
-
-            let mut deliveries = Vec::new();
-            for webhook in webhooks.iter() {
-                let due = pending.entry(webhook.id).or_default().due(webhook, &keys, now);
-                let is_backing_off =
-                    self.failures().get(&webhook.id).is_some_and(|failed| failed.next > now);
-                if !is_backing_off && let Some(due) = due {
-                    deliveries.push(self.deliver(webhook, &current, due));
-                }
-            }
-            join_all(deliveries).await;
-        }
+    /// Returns the leader's checks for newer images. The node carries them out.
+    pub fn image_checks(&self) -> MutexGuard<'_, ImageChecks> {
+        self.image_checks.lock().unwrap_or_else(PoisonError::into_inner)
     }
-
-    /// Sends a report and records the outcome. `due` holds the keys of the problems to report as
-    /// open.
-    async fn deliver(&self, webhook: &Webhook, current: &[pb::Problem], due: BTreeSet<String>) {
-        let body = build_report(&self.store.state(), &webhook.reported, current, &due);
-
-        // If a write fails, the report is sent again, which is better than losing one.
-        match Box::pin(send(webhook, &body)).await {
-            Ok(()) => {
-                self.failures().remove(&webhook.id);
-                let record = |draft: &mut _| webhook::delivered(draft, webhook.id, due);
-                let _repeated = self.store.write(record).await;
-            }
-            Err(error) => {
-                if self.count_failure(webhook, error) && !webhook.is_failing {
-                    let record = |draft: &mut _| webhook::set_failing(draft, webhook.id, true);
-                    let _repeated = self.store.write(record).await;
-                }
-            }
-        }
-    }
-
-    /// Schedules the next attempt, and returns whether the webhook's failures are now a problem.
-    fn count_failure(&self, webhook: &Webhook, error: DeliveryError) -> bool {
-        let mut by_webhook = self.failures();
-        let now = clock::now();
-        let failures = by_webhook.entry(webhook.id).or_insert_with(|| {
-            let webhook = &webhook.annotations.name;
-            let error = &error.message;
-            tracing::warn!(webhook, error, "cannot deliver a webhook; retrying");
-            Failures::default()
-        });
-        failures.add(error, now);
-        failures.is_problem(now)
-    }
-}
-
-fn url_of(webhook: &Webhook) -> Result<Url, String> {
-    String::from_utf8_lossy(webhook.url.expose()).parse()
-}
-
-async fn send(webhook: &Webhook, report: &Value) -> Result<(), DeliveryError> {
-    let body = if webhook.is_text_only {
-        json!({"text": report["text"]}).to_string()
-    } else {
-        report.to_string()
-    };
-    url_of(webhook).map_err(unanswered)?.post(body, None).await
 }
 
 /// Returns the message of a failed test, with the usual fix for a rejected payload.
 fn with_hint(webhook: &Webhook, error: DeliveryError) -> String {
     match error.status {
-        Some(400 | 422) if !webhook.is_text_only => format!(
+        Some(400 | 422) if webhook.channel == Channel::Json && !webhook.is_text_only => format!(
             "{}\nhint: if the receiver rejects unknown fields, remove the webhook and add it with \
              --payload text",
             error.message
         ),
         _ => error.message,
     }
-}
-
-/// Neutralizes markup and mentions, which chat services would interpret in user-chosen names.
-fn escape_markup(text: &str) -> String {
-    let plain = |c| match c {
-        '<' | '[' => '(',
-        '>' | ']' => ')',
-        '@' | '`' | '*' | '&' => '_',
-        c if char::is_control(c) => ' ',
-        c => c,
-    };
-    text.chars().map(plain).collect()
-}
-
-/// Builds the notification for a change from the problems `before` to the problems `after`.
-fn build_report(
-    state: &State,
-    before: &BTreeSet<String>,
-    current: &[pb::Problem],
-    after: &BTreeSet<String>,
-) -> Value {
-    let open: Vec<_> =
-        current.iter().filter(|problem| after.contains(&problems::key(problem))).collect();
-    let is_new = |problem: &pb::Problem| !before.contains(&problems::key(problem));
-    let resolved: Vec<_> = before.difference(after).collect();
-
-    let mut text = format!("swarmd: {} open problem(s)", after.len());
-    for problem in open.iter().filter(|problem| is_new(problem)) {
-        let severity = if problem.critical { "CRITICAL" } else { "Warning" };
-        text += &format!("\n{severity}: {}", escape_markup(&problem.message));
-    }
-    text.extend(resolved.iter().map(|key| format!("\nResolved: {}", escape_markup(key))));
-    let text: String = text.chars().take(TEXT_CHARS_MAX).collect();
-
-    let to_json = |problem: &&pb::Problem| {
-        json!({
-            "key": problems::key(problem),
-            "kind": problem.kind,
-            "severity": if problem.critical { "critical" } else { "warning" },
-            "object_kind": problem.object_kind,
-            "object_name": problem.object_name,
-            "message": problem.message,
-            "hint": problem.hint,
-            "new": is_new(problem),
-        })
-    };
-    json!({
-        "cluster": state.cluster().map(|cluster| cluster.id.to_string()),
-        "text": text,
-        // Slack reads `text`, and Discord reads `content`.
-        "content": text,
-        "problems": open.iter().map(to_json).collect::<Vec<_>>(),
-        "resolved": resolved,
-    })
 }
 
 #[tonic::async_trait]
@@ -298,12 +164,20 @@ impl rpc::v1::alerts_server::Alerts for Alerts {
         Ok(Response::new(pb::ListProblemsResponse { problems, omitted }))
     }
 
+    async fn list_newer_images(
+        &self,
+        _: Request<pb::ListNewerImagesRequest>,
+    ) -> Reply<pb::ListNewerImagesResponse> {
+        let state = self.control.read().await?;
+        Ok(Response::new(self.image_checks().list(&state)))
+    }
+
     async fn add_webhook(
         &self,
         request: Request<pb::AddWebhookRequest>,
     ) -> Reply<pb::WebhookResponse> {
         let request = request.into_inner();
-        request.url.parse::<Url>().map_err(Status::invalid_argument)?;
+        channels::check(&request).map_err(Status::invalid_argument)?;
         let add = |draft: &mut _| webhook::add(draft, &request, &mut SystemEntropy);
         self.control.edit(add).await?;
         Ok(Response::new(pb::WebhookResponse {}))
@@ -327,9 +201,9 @@ impl rpc::v1::alerts_server::Alerts for Alerts {
 
         let mut current = self.problems();
         current.truncate(PROBLEMS_MAX);
-        let keys = current.iter().map(problems::key).collect();
-        let body = build_report(&state, &BTreeSet::new(), &current, &keys);
-        let sent = Box::pin(send(webhook, &body)).await;
+        let report = Report::of_all(current);
+        let message = message::Message::new(&state, self.node_id, &report);
+        let sent = Box::pin(channels::send(webhook, &message, POST_TIMEOUT)).await;
         sent.map_err(|error| Status::failed_precondition(with_hint(webhook, error)))?;
 
         // The receiver works again, so a waiting report need not wait for its retry.
@@ -348,7 +222,7 @@ impl rpc::v1::alerts_server::Alerts for Alerts {
         let state = self.control.read().await?;
         let summary = |webhook: &Arc<Webhook>| pb::WebhookSummary {
             name: webhook.annotations.name.clone(),
-            origin: url_of(webhook).map(|url| url.origin()).unwrap_or_default(),
+            origin: channels::origin(webhook).unwrap_or_default(),
             delay_secs: webhook.delay.as_secs(),
             error: self
                 .failures()
@@ -356,6 +230,7 @@ impl rpc::v1::alerts_server::Alerts for Alerts {
                 .map(|failed| failed.message.clone())
                 .unwrap_or_default(),
             is_text_only: webhook.is_text_only,
+            channel: Some((&webhook.channel).into()),
         };
         let webhooks = state.webhooks().by_name_prefix("").map(summary).collect();
         Ok(Response::new(pb::ListWebhooksResponse { webhooks }))

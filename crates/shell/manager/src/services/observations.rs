@@ -2,7 +2,9 @@
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
+use control::monitoring::clock_jumps::ClockJumps;
 use control::monitoring::observed;
 use replicated_store::ReplicatedStore;
 use types::NodeId;
@@ -27,16 +29,25 @@ pub struct Observations {
     store: Arc<ReplicatedStore>,
     scaling: Arc<Scaling>,
     node_id: NodeId,
+    started: Instant,
+    clock_jumps: Mutex<ClockJumps>,
     user_ports: Mutex<UserPorts>,
 }
 
 impl Observations {
     pub(crate) fn new(store: Arc<ReplicatedStore>, scaling: Arc<Scaling>, node_id: NodeId) -> Self {
-        Self { store, scaling, node_id, user_ports: Mutex::default() }
+        Self { store, scaling, node_id, started: Instant::now(), clock_jumps: Mutex::default(), user_ports: Mutex::default() }
     }
 
     fn user_ports(&self) -> MutexGuard<'_, UserPorts> {
         self.user_ports.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the seconds by which the system time has recently jumped, if it has.
+    pub(crate) fn check_clock(&self) -> Option<i64> {
+        let mut jumps = self.clock_jumps.lock().unwrap_or_else(PoisonError::into_inner);
+        jumps.check(replicated_store::clock::now(), self.started.elapsed());
+        jumps.recent()
     }
 
     /// Records the state of the ports for users.
@@ -53,11 +64,12 @@ impl Observations {
         let state = self.store.state();
         let failed = self.user_ports().failed.clone();
         let port = failed.map(|(addr, why)| observed::user_port(&state, self.node_id, addr, &why));
+        let clock = self.check_clock().map(|secs| observed::clock_jump(&state, self.node_id, secs));
 
         // A former leader still has the statistics of its leadership.
         let is_leader = self.store.leadership().is_some();
         let failing = if is_leader { self.scaling.failing_routes() } else { Vec::new() };
         let routes = failing.iter().filter_map(|route| observed::route(&state, route));
-        port.into_iter().chain(routes.take(ROUTES_MAX)).collect()
+        port.into_iter().chain(clock).chain(routes.take(ROUTES_MAX)).collect()
     }
 }
