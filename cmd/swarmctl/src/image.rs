@@ -1,6 +1,7 @@
 //! `image …`: images that the managers store.
 
 pub(crate) mod lost;
+pub(crate) mod newer;
 pub(crate) mod platforms;
 pub(crate) mod push;
 

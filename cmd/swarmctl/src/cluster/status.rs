@@ -33,6 +33,7 @@ pub(crate) async fn run(client: &Client, args: &StatusArgs) -> Result<()> {
         crate::volume::warn::print_cluster_problems(client, pins_volumes(&status)).await;
         crate::volume::backup::show::warn(&crate::volume::backup::show::health(client).await);
         crate::ingress::warn(client).await;
+        crate::image::newer::note(client).await;
     }
     Ok(())
 }

@@ -281,7 +281,14 @@ async fn overview(client: &Client, snapshot: &Snapshot) -> Result<Page> {
     let worst_case =
         if snapshot.status.has_quorum { worst_case::of(client, "").await } else { None };
     let problems = problems::grouped(snapshot, &listed.problems);
-    Ok(cluster::overview(snapshot, problems, worst_case))
+    let mut page = cluster::overview(snapshot, problems, worst_case);
+
+    // The notice follows the problems, which are the first part.
+    let mut alerts = client.alerts();
+    let newer = call(READ, alerts.list_newer_images(pb::ListNewerImagesRequest {}));
+    let newer = Box::pin(optional(snapshot, newer)).await.unwrap_or_default();
+    page.parts.splice(1..1, crate::pages::newer_images::remarks(&newer.images));
+    Ok(page)
 }
 
 async fn stack(client: &Client, snapshot: &Snapshot, name: &str) -> Result<Page> {

@@ -3,6 +3,7 @@
 pub(crate) mod cluster;
 mod entry;
 pub(crate) mod networks;
+pub(crate) mod newer_images;
 pub(crate) mod operations;
 pub(crate) mod problems;
 pub(crate) mod releases;
