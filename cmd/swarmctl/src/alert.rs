@@ -119,7 +119,11 @@ async fn add(client: &Client, request: pb::AddWebhookRequest) -> Result<()> {
 }
 
 /// Runs a command of the receivers of one kind. Those of `alert webhook` cover all kinds.
-async fn manage(client: &Client, command: Manage, kind: Option<pb::AlertChannelKind>) -> Result<()> {
+async fn manage(
+    client: &Client,
+    command: Manage,
+    kind: Option<pb::AlertChannelKind>,
+) -> Result<()> {
     let mut alerts = client.alerts();
     let named = |name: &String| pb::WebhookRequest { name: name.clone() };
 
@@ -139,7 +143,8 @@ async fn manage(client: &Client, command: Manage, kind: Option<pb::AlertChannelK
 /// Fails if the leader may be one that would ignore a part of the request.
 async fn require_level(client: &Client, needed: u32, what: &str) -> Result<()> {
     let mut cluster = client.cluster();
-    let level = call("ask for the status", cluster.status(pb::StatusRequest {})).await?.feature_level;
+    let level =
+        call("ask for the status", cluster.status(pb::StatusRequest {})).await?.feature_level;
     if level >= needed {
         return Ok(());
     }
@@ -193,7 +198,11 @@ async fn list_problems(client: &Client, args: &ListArgs) -> Result<()> {
     Ok(())
 }
 
-async fn list_webhooks(client: &Client, args: &ListArgs, kind: Option<pb::AlertChannelKind>) -> Result<()> {
+async fn list_webhooks(
+    client: &Client,
+    args: &ListArgs,
+    kind: Option<pb::AlertChannelKind>,
+) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["name"])?;
     let response =
         call("list webhooks", client.alerts().list_webhooks(pb::ListWebhooksRequest {})).await?;
@@ -211,8 +220,13 @@ async fn list_webhooks(client: &Client, args: &ListArgs, kind: Option<pb::AlertC
             ("Payload", if webhook.is_text_only { "text" } else { "full" }.to_owned()),
         ])
     };
-    let webhooks =
-        response.webhooks.into_iter().filter(|webhook| is_wanted(&filters, "name", &webhook.name)).filter(|webhook| kind.is_none() || kind == webhook.channel.as_ref().map(pb::AlertChannel::kind));
+    let webhooks = response
+        .webhooks
+        .into_iter()
+        .filter(|webhook| is_wanted(&filters, "name", &webhook.name))
+        .filter(|webhook| {
+            kind.is_none() || kind == webhook.channel.as_ref().map(pb::AlertChannel::kind)
+        });
 
     let listing = Listing {
         columns: &[("Name", "NAME"), ("Origin", "ORIGIN"), ("Delay", "DELAY"), ("Error", "ERROR")],

@@ -187,6 +187,14 @@ fn a_cluster_restarts_after_all_certificates_expired() -> anyhow::Result<()> {
     cluster.ctl_ok(0, &["cluster", "update", "--cert-grace=24h"])?;
     let stderr = cluster.swarmd(late, &["run"])?.refused(1)?;
     anyhow::ensure!(stderr.contains("allows 1 d 0 h"), "{stderr}");
+    cluster.wait("the managers to say why", SOON * 3, |cluster| {
+        cluster.swarmd(late, &["run"])?;
+        Ok(cluster
+            .ctl_ok(0, &["alert", "ls"])?
+            .contains("n5 is down: it was refused")
+            .then_some(()))
+    })?;
+    anyhow::ensure!(cluster.ctl_ok(0, &["node", "inspect", "n5"])?.contains("--cert-grace"));
     let longer = advice("`swarmctl cluster update --cert-grace` changes").printed_in(&stderr)?;
     longer.with(&["480h"]).run(&mut cluster, 0)?;
     cluster.ctl_ok(0, &["node", "rotate-certificate", "--detach", "n5"])?;

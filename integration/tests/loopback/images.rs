@@ -14,19 +14,23 @@ use crate::support::SOON;
 
 /// Writes an archive of the image `web:1` whose layers have this content.
 pub(crate) fn archive(cluster: &Cluster, layers: &[&[u8]]) -> Result<String> {
+    named_archive(cluster, "web:1", layers)
+}
+
+pub(crate) fn named_archive(cluster: &Cluster, name: &str, layers: &[&[u8]]) -> Result<String> {
     let blob =
         |bytes: &[u8]| Blob { digest: Hasher::digest(bytes), size_bytes: bytes.len() as u64 };
     let ids: Vec<_> = layers.iter().map(|l| blob(l).digest.to_string()).collect();
     let json = serde_json::json!({"os": "linux", "rootfs": {"diff_ids": ids}}).to_string();
     let config = Config::parse(json.as_bytes())?;
     let manifest = Manifest {
-        name: "web:1".to_owned(),
+        name: name.to_owned(),
         platform: config.platform.clone(),
         config: blob(json.as_bytes()),
         layers: layers.iter().map(|layer| blob(layer)).collect(),
     };
     let mut bytes = Vec::new();
-    for part in parts("web:1", &manifest, &config, 0) {
+    for part in parts(name, &manifest, &config, 0) {
         bytes.extend_from_slice(match &part {
             Part::Bytes(bytes) => bytes,
             Part::Blob(wanted) => {
@@ -130,5 +134,8 @@ fn a_full_manager_refuses_a_push_and_keeps_the_other_from_being_demoted() -> Res
     assert!(refused.contains("128 MiB are reserved"), "{refused}");
     wait_listed(&cluster, 0, "web:1 1/2")?;
     wait_files(&cluster, small, 0)?;
+    crate::advice::advice("`swarmctl image prune --all` deletes the images that no service")
+        .printed_in(&refused)?
+        .run(&mut cluster, 0)?;
     cluster.kill(small)
 }

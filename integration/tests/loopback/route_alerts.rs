@@ -25,6 +25,7 @@ fn a_route_that_keeps_failing_is_a_problem_until_it_recovers() -> Result<()> {
     }
     let mut own = Cluster::loopback("process")?;
     own.form(2, 0)?;
+    let inbox = crate::alert_inbox::Inbox::of(&own)?;
     let (cluster, dir) = (&own, own.dir().display().to_string());
     let port = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
     std::fs::create_dir_all(cluster.dir().join("www/cgi-bin"))?;
@@ -55,6 +56,7 @@ fn a_route_that_keeps_failing_is_a_problem_until_it_recovers() -> Result<()> {
     let logs =
         advice("`swarmctl service logs --tail 20 {service}` shows the output of the service");
     logs.printed_in(problem)?.run(&mut own, 0)?;
+    inbox.wait_open(&own, "route-failing route web.localhost")?;
     sh(&own, "touch mended")?;
     own.wait("the recovery", SLOW, |cluster| {
         Ok(problems(cluster)?.concat().is_empty().then_some(()))

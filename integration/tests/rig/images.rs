@@ -177,3 +177,30 @@ fn a_credential_helper_logs_in_and_the_managers_copy_replaces_the_registry() -> 
     assert!(logged.contains("the pull is slow"), "{logged}");
     Ok(())
 }
+
+#[test]
+#[ignore = "soak: waits two minutes for the first check"]
+fn a_tag_that_has_moved_is_listed_until_its_command_is_run() -> Result<()> {
+    let Some(mut cluster) = empty_cluster(1)? else {
+        return Ok(());
+    };
+    cluster.rig()?.on(1, &["python3", "-c", include_str!("registry.py")])?;
+    let config = cluster.dir().join("config.json");
+    fs::write(&config, r#"{"auths": {"localhost:5000": {"auth": "dXNlcjp3b3Jk"}}}"#)?;
+    cluster.form_with(1, 0, &["--registry-config", &config.display().to_string()])?;
+    let ctl = |line: &str| cluster.ctl(0, &line.split(' ').collect::<Vec<_>>());
+
+    let old = format!("localhost:5000/app:1@sha256:{}", "1".repeat(64));
+    ctl(&format!("service create -d --name=app --replicas=0 --no-resolve-image {old}"))?.ok()?;
+    let notice = cluster.wait("the notice", std::time::Duration::from_secs(300), |_| {
+        std::thread::sleep(std::time::Duration::from_secs(5));
+        Ok(Some(ctl("cluster status")?.err).filter(|text| text.contains("newer version")))
+    })?;
+    assert!(ctl("service inspect app")?.ok()?.contains(&old), "nothing is updated by itself");
+
+    let command = "service update --image localhost:5000/app:1 app";
+    assert!(notice.contains(command), "{notice}");
+    ctl(command)?.ok()?;
+    assert!(!ctl("cluster status")?.err.contains("newer version"));
+    Ok(())
+}

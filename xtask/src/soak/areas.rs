@@ -160,6 +160,13 @@ pub(super) const AREAS: &[Area] = &[
         steps: CLUSTER_TESTS,
     },
     Area {
+        name: "year",
+        about: "a thousand deploys with failures: resources level off, and each failure is reported",
+        covers: "control manager replicated-store",
+        runs: CLUSTERS,
+        steps: CLUSTER_TESTS,
+    },
+    Area {
         name: "upgrades",
         about: "upgrades from each release, and its stored state",
         covers: "wire rpc seal disk-storage cluster-state types integration/fixtures",
@@ -369,6 +376,7 @@ pub(super) fn of_test(suite: &Suite, test: &Test) -> Option<&'static str> {
     Some(match (suite.package.as_str(), suite.target.as_str()) {
         _ if test.tier == Tier::Manual => return None,
         ("integration", "loopback") if ["upgrades", "stored_state"].contains(&module) => "upgrades",
+        ("integration", "loopback") if module == "year" => "year",
         ("integration", "loopback") => "loopback",
         ("integration", "histories") => "histories",
         ("integration", "rig") if test.name.contains(REQUESTS_TEST) => "requests",

@@ -120,7 +120,9 @@ impl Ntfy {
 impl Heartbeat {
     pub(super) async fn run(self, client: &Client) -> Result<()> {
         match self {
-            Self::Manage(command) => manage(client, command, Some(AlertChannelKind::Heartbeat)).await,
+            Self::Manage(command) => {
+                manage(client, command, Some(AlertChannelKind::Heartbeat)).await
+            }
             Self::Add { interval, name, url } => {
                 add(client, add_request(name, url, interval)?, &Channel::Heartbeat).await
             }

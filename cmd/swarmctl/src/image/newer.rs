@@ -20,13 +20,18 @@ pub(crate) async fn note(client: &Client) {
 
     let print = |line: String| out::note(&escape::line(&line));
     for newer in &listed.images {
-        print(format!("note: service {}: image {} has a newer version", newer.service, newer.image));
+        print(format!(
+            "note: service {}: image {} has a newer version",
+            newer.service, newer.image
+        ));
     }
     for hint in listed.images.iter().map(|newer| &newer.hint).collect::<BTreeSet<_>>() {
         print(format!("hint: {hint}"));
     }
     if !listed.unchecked.is_empty() {
         let images = listed.unchecked.join(", ");
-        print(format!("note: cannot check for newer versions of {images}; the leader's log says why"));
+        print(format!(
+            "note: cannot check for newer versions of {images}; the leader's log says why"
+        ));
     }
 }

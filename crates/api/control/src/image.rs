@@ -131,8 +131,13 @@ pub fn commit(
     let state = draft.state().clone();
     check_manifest(&state, &manifest)?;
 
-    let mut new =
-        StoredImage { id: ImageId::random(entropy), meta: Meta::default(), kind, manifest, released_by: BTreeSet::new() };
+    let mut new = StoredImage {
+        id: ImageId::random(entropy),
+        meta: Meta::default(),
+        kind,
+        manifest,
+        released_by: BTreeSet::new(),
+    };
     let reference = new.reference();
 
     if kind == ImageKind::Tagged

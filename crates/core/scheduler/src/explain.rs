@@ -350,7 +350,15 @@ impl<'a> Explainer<'a> {
             ),
             pulls: ranked.holds_image == Some(false),
         };
-        (Score { has_full_disk: self.view.has_full_disk(node), branch_tasks, rank, node: node.id }, ranked)
+        (
+            Score {
+                has_full_disk: self.view.has_full_disk(node),
+                branch_tasks,
+                rank,
+                node: node.id,
+            },
+            ranked,
+        )
     }
 
     /// Why the volumes of the task exclude a node.

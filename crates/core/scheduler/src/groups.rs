@@ -187,6 +187,12 @@ impl<'a> Planner<'a> {
         }
 
         let misses = members.iter().map(|member| u32::from(member.constraints.misses(node))).sum();
-        NodeRank { is_unavailable: !node.accepts_tasks(), is_full, has_full_disk: self.view.has_full_disk(node), misses, tasks }
+        NodeRank {
+            is_unavailable: !node.accepts_tasks(),
+            is_full,
+            has_full_disk: self.view.has_full_disk(node),
+            misses,
+            tasks,
+        }
     }
 }

@@ -255,7 +255,8 @@ impl<'a> DryRun<'a> {
             && in_place::pulls_first(self.state.feature_level(), &old.service_spec, &service.spec)
             && in_place::keeps_node(&old.service_spec, &service.spec);
         let node = self.state.nodes().get(old.node_id?)?;
-        (stays && !self.state.has_full_disk(node) && is_eligible(node, &service.spec.task)).then_some(node.id)
+        (stays && !self.state.has_full_disk(node) && is_eligible(node, &service.spec.task))
+            .then_some(node.id)
     }
 
     /// Creates a task on `home` if it fits there, and otherwise on any node.

@@ -535,7 +535,11 @@ impl Supervisor {
         manager.spawn(EncryptionReconciler::new(self.dir.key_store().clone(), &manager).run());
         manager.spawn(ImageCopier::new(&manager, self.config.executor.clone()).run());
         let executor = self.config.executor.clone();
-        manager.spawn(crate::images::newer::check(manager.alerts(), manager.store().clone(), executor));
+        manager.spawn(crate::images::newer::check(
+            manager.alerts(),
+            manager.store().clone(),
+            executor,
+        ));
 
         let port = match serve::manager(&manager, self.credentials.clone(), port) {
             Ok(port) => port,

@@ -35,7 +35,7 @@ use crate::api::{Config, Disk, Failure, ProposeError, Status, Stopped};
 use crate::apply_thread::ApplyTask;
 use crate::events::{Event, EventSender};
 use crate::handle::{Control, Proposal, ReadReply};
-use crate::log_thread::{Space, DiskGauge, LogTask};
+use crate::log_thread::{DiskGauge, LogTask, Space};
 use crate::peers::Peers;
 use crate::requests::{Requests, Waiter};
 use crate::snapshotter::{self, SnapshotPolicy};
@@ -205,7 +205,8 @@ impl Driver {
 
     /// The only voter has nobody to transfer leadership to, so it continues on its ballast.
     fn disk(&self) -> Disk {
-        let is_only_voter = || self.consensus.status().membership.voters.iter().eq([&self.config.id]);
+        let is_only_voter =
+            || self.consensus.status().membership.voters.iter().eq([&self.config.id]);
         match self.gauge.space() {
             Space::Enough => Disk::Ok,
             Space::OnlyBallast if is_only_voter() => Disk::OnBallast,

@@ -115,7 +115,11 @@ impl Storage {
     /// Opens the raft directory of member `id`: `log/`, `snapshots/` and the file `member`.
     pub fn open(dir: &Path, id: RaftId, keys: &Keys) -> Result<Self, StartError> {
         let ballast = Some(dir.join("ballast"));
-        Self::open_with(dir, id, EngineLogConfig { ballast, ..EngineLogConfig::of_member(dir, keys) })
+        Self::open_with(
+            dir,
+            id,
+            EngineLogConfig { ballast, ..EngineLogConfig::of_member(dir, keys) },
+        )
     }
 
     /// Like [`open`](Self::open), with explicit log settings. The log's directory must be

@@ -69,8 +69,11 @@ pub struct ImageChecks {
 impl ImageChecks {
     /// Returns the lookup that is most overdue among those whose registry may be asked.
     pub fn next(&mut self, state: &State, now: Duration) -> Option<Lookup> {
-        let containers: Vec<_> =
-            state.services().iter().filter_map(|service| checked_container(state, service)).collect();
+        let containers: Vec<_> = state
+            .services()
+            .iter()
+            .filter_map(|service| checked_container(state, service))
+            .collect();
 
         let images: BTreeSet<_> = containers.iter().map(|container| &container.image).collect();
         let registries: BTreeSet<_> = images.iter().map(|image| registry_of(image)).collect();
@@ -121,14 +124,21 @@ impl ImageChecks {
             let image = without_digest(&container.image).to_owned();
             if check.has_moved {
                 let hint = how_to_apply(service, &image);
-                images.push(pb::NewerImage { service: service.spec.annotations.name.clone(), image, hint });
+                images.push(pb::NewerImage {
+                    service: service.spec.annotations.name.clone(),
+                    image,
+                    hint,
+                });
             } else if check.has_failed {
                 unchecked.insert(image);
             }
         }
 
         images.truncate(LISTED_MAX);
-        pb::ListNewerImagesResponse { images, unchecked: unchecked.into_iter().take(LISTED_MAX).collect() }
+        pb::ListNewerImagesResponse {
+            images,
+            unchecked: unchecked.into_iter().take(LISTED_MAX).collect(),
+        }
     }
 }
 
@@ -146,7 +156,8 @@ fn checked_container<'a>(state: &State, service: &'a Service) -> Option<&'a Cont
     let container = service.spec.task.container()?;
     let (tag, _) = container.image.split_once('@')?;
     let declared = service.spec.annotations.labels.get(DECLARED_IMAGE_LABEL);
-    let is_pinned_by_user = repository(tag) == tag || declared.is_some_and(|image| image.contains('@'));
+    let is_pinned_by_user =
+        repository(tag) == tag || declared.is_some_and(|image| image.contains('@'));
     (!is_stored(tag) && !is_pinned_by_user).then_some(container)
 }
 
@@ -197,7 +208,8 @@ mod tests {
         let mut checks = ImageChecks::default();
         assert_eq!(play(&mut checks, &state, &Ok("any@sha256:2".into())), [2, 22, 1_442, 1_462]);
 
-        let listed: Vec<_> = checks.list(&state).images.into_iter().map(|row| row.service).collect();
+        let listed: Vec<_> =
+            checks.list(&state).images.into_iter().map(|row| row.service).collect();
         assert_eq!(listed, ["s0", "s1"]);
         assert_eq!(checks.list(&running(&["db:17@sha256:3"], "on")).images, []);
     }

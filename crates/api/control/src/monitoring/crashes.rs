@@ -20,7 +20,8 @@ pub(super) fn is_looping(tasks: &ServiceTasks<'_>, now: Timestamp) -> bool {
 
     // An update may be the fix, so only the failures of the current spec count for longer.
     let current = tasks.failed.iter().filter(|task| *task.spec() == tasks.service.spec.task);
-    tasks.counts.desired > 0 && is_slow_loop(current.map(|task| task.meta.updated_at).collect(), now)
+    tasks.counts.desired > 0
+        && is_slow_loop(current.map(|task| task.meta.updated_at).collect(), now)
 }
 
 /// A slow loop is over when the tasks have run for twice the longest pause between its failures.

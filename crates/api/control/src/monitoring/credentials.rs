@@ -19,7 +19,9 @@ pub(super) fn problems(state: &State, now: Timestamp) -> Vec<Problem> {
             .credentials
             .iter()
             .filter(|credential| !credential.kind.is_for_console())
-            .filter(|credential| (now.minus(NOTICE)..now.plus(NOTICE)).contains(&credential.expires_at))
+            .filter(|credential| {
+                (now.minus(NOTICE)..now.plus(NOTICE)).contains(&credential.expires_at)
+            })
             .collect();
 
         // The list keeps only the first problem of each kind for a user.

@@ -22,7 +22,8 @@ pub(super) fn problems(state: &State, now: Timestamp) -> Vec<Problem> {
     let mut problems: Vec<_> =
         stacks.into_iter().filter_map(|stack| failed_release(state, stack, now)).collect();
 
-    problems.extend(state.services().iter().filter_map(|service| failed_update(state, service, now)));
+    problems
+        .extend(state.services().iter().filter_map(|service| failed_update(state, service, now)));
     problems
 }
 

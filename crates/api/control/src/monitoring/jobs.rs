@@ -48,7 +48,8 @@ impl Outcome {
             task.desired_state < TaskState::Shutdown && !task.status.state.is_terminal()
         };
         let is_late = |task: &Task| {
-            task.status.state < TaskState::Starting && now.since(task.meta.created_at) > START_TIME_MAX
+            task.status.state < TaskState::Starting
+                && now.since(task.meta.created_at) > START_TIME_MAX
         };
 
         if any(&|task| task.status.has_finished()) {
@@ -107,7 +108,12 @@ pub(super) fn problem_of(state: &State, service: &Service, now: Timestamp) -> Op
             Some(Outcome::NotStarted) => hint::explain(name),
             _ => hint::logs(name),
         };
-        problem(kind, false, ("service", name), &format!("a run of job {name} {what}\nhint: {hint}"))
+        problem(
+            kind,
+            false,
+            ("service", name),
+            &format!("a run of job {name} {what}\nhint: {hint}"),
+        )
     };
     if let Some(failure) = last_outcome.and_then(Outcome::failure) {
         return Some(describe("job-failed", failure));
@@ -138,7 +144,8 @@ pub(super) fn problem_of(state: &State, service: &Service, now: Timestamp) -> Op
 
 /// Whether the last due time has started no run, and no run has succeeded since.
 fn was_due_run_skipped(service: &Service, current_run: &[&Task], is_undecided: bool) -> bool {
-    let Some((job, schedule)) = service.job_status.zip(service.spec.options.schedule.as_ref()) else {
+    let Some((job, schedule)) = service.job_status.zip(service.spec.options.schedule.as_ref())
+    else {
         return false;
     };
 
@@ -152,5 +159,6 @@ fn was_due_run_skipped(service: &Service, current_run: &[&Task], is_undecided: b
     };
 
     // A change of the schedule also sets `last_execution`, but not to a due time.
-    is_run_older && Calendar::of(schedule).is_ok_and(|calendar| calendar.last_until(due) == Some(due))
+    is_run_older
+        && Calendar::of(schedule).is_ok_and(|calendar| calendar.last_until(due) == Some(due))
 }

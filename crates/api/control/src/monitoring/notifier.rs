@@ -206,7 +206,8 @@ mod tests {
             };
 
             let new = report.open.iter().filter(|problem| report.is_new(problem));
-            let resolved = report.resolved().map(|key| format!("-{}", key.replace(" cluster ", "")));
+            let resolved =
+                report.resolved().map(|key| format!("-{}", key.replace(" cluster ", "")));
             let text = new.map(|problem| format!("+{}", problem.kind)).chain(resolved).collect();
             if !self.is_receiver_down {
                 self.notifier.delivered(report, role);

@@ -92,7 +92,8 @@ fn channel_of(state: &State, request: &pb::AddWebhookRequest) -> Result<Channel>
     if let Channel::Email(email) = &channel {
         texts.extend(email.to.iter().chain([&email.from, &email.user]));
     }
-    let is_invalid = |text: &&String| text.len() > LOGIN_BYTES_MAX || text.contains(char::is_control);
+    let is_invalid =
+        |text: &&String| text.len() > LOGIN_BYTES_MAX || text.contains(char::is_control);
     if texts.iter().any(is_invalid) {
         return Err(ControlError::Argument(format!(
             "an address, user, password or token must be one line of up to {LOGIN_BYTES_MAX} bytes"

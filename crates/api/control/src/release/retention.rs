@@ -187,7 +187,8 @@ fn delete_images(
     references: &References<'_>,
 ) -> Result<()> {
     let state = draft.state().clone();
-    let setting = state.cluster().and_then(|cluster| cluster.spec.annotations.labels.get(PRUNE_LABEL));
+    let setting =
+        state.cluster().and_then(|cluster| cluster.spec.annotations.labels.get(PRUNE_LABEL));
     if setting.is_none_or(|value| value != "on") {
         return Ok(());
     }

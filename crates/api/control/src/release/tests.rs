@@ -6,6 +6,8 @@ mod failures;
 mod first_starts;
 mod history;
 mod peers;
+mod problems;
+mod retention;
 mod working;
 mod writers;
 

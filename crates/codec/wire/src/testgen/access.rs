@@ -84,7 +84,11 @@ impl Gen {
                 0 => Channel::Json,
                 1 => Channel::Ntfy,
                 2 => Channel::Heartbeat,
-                _ => Channel::Email(Email { from: self.text(), to: vec![self.text()], user: self.text() }),
+                _ => Channel::Email(Email {
+                    from: self.text(),
+                    to: vec![self.text()],
+                    user: self.text(),
+                }),
             },
             password: self.secret_bytes(),
         }

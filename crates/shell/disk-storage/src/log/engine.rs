@@ -19,10 +19,10 @@ use protobuf::well_known_types::BytesValue;
 use raft_engine::{Command, Config, Engine, LogBatch as EngineBatch, MessageExt, ReadableSize};
 use seal::{Opener, Sealer};
 
+use super::ballast::{BALLAST_BYTES, Ballast};
 use super::codec::{self, BadRecord, StateRecord};
 use super::end_mark;
 use super::guarded_fs::{DiskFaults, GuardedFs, NO_DESCRIPTOR, lacks_descriptors};
-use super::ballast::{BALLAST_BYTES, Ballast};
 use super::tail::{self, NewestFile, Tail};
 use super::{AppendError, LoadedLog, LogBatch, LogStore, OpenLogError, SnapshotMark, check_order};
 use crate::disk;

@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use control::image::newer::ImageChecks;
-use control::monitoring::notifier::{PROBLEMS_MAX, Report};
 use control::monitoring::counters::Counters;
+use control::monitoring::notifier::{PROBLEMS_MAX, Report};
 use control::monitoring::problems::{self, Managers};
 use control::monitoring::webhook::{self, DeliveryError, Failures};
 use replicated_store::clock;

@@ -36,7 +36,14 @@ pub struct Observations {
 
 impl Observations {
     pub(crate) fn new(store: Arc<ReplicatedStore>, scaling: Arc<Scaling>, node_id: NodeId) -> Self {
-        Self { store, scaling, node_id, started: Instant::now(), clock_jumps: Mutex::default(), user_ports: Mutex::default() }
+        Self {
+            store,
+            scaling,
+            node_id,
+            started: Instant::now(),
+            clock_jumps: Mutex::default(),
+            user_ports: Mutex::default(),
+        }
     }
 
     fn user_ports(&self) -> MutexGuard<'_, UserPorts> {

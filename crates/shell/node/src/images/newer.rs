@@ -11,7 +11,11 @@ use tokio::time::{Instant, sleep};
 const POLL_PERIOD: Duration = Duration::from_secs(10);
 
 /// Runs as long as the manager does.
-pub(crate) async fn check(alerts: Alerts, store: Arc<ReplicatedStore>, executor: Arc<dyn Executor>) {
+pub(crate) async fn check(
+    alerts: Alerts,
+    store: Arc<ReplicatedStore>,
+    executor: Arc<dyn Executor>,
+) {
     let started = Instant::now();
     loop {
         sleep(POLL_PERIOD).await;

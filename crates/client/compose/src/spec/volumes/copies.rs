@@ -169,7 +169,11 @@ fn config(
     if !context.notes.borrow().files.contains_key(&name) {
         let file =
             File::new(context, kind, name.clone(), Source::File(context.project.dir.join(source)))?;
-        context.notes.borrow_mut().files.insert(name.clone(), File { is_project_file: true, ..file });
+        context
+            .notes
+            .borrow_mut()
+            .files
+            .insert(name.clone(), File { is_project_file: true, ..file });
     }
 
     let file = FileTarget {

@@ -37,7 +37,8 @@ struct Sample {
 impl Alerts {
     /// Notifies the webhooks until the future is dropped.
     pub(crate) async fn notify(self) {
-        let samples = watch::Sender::new(Arc::new(Sample { role: Role::Follower, problems: Vec::new() }));
+        let samples =
+            watch::Sender::new(Arc::new(Sample { role: Role::Follower, problems: Vec::new() }));
         let mut tasks = BTreeMap::new();
 
         loop {
@@ -50,7 +51,9 @@ impl Alerts {
             for webhook in webhooks.iter() {
                 tasks.entry(webhook.id).or_insert_with(|| {
                     let sender = Sender::new(self.clone());
-                    AbortOnDropHandle::new(tokio::spawn(sender.run(webhook.id, samples.subscribe())))
+                    AbortOnDropHandle::new(tokio::spawn(
+                        sender.run(webhook.id, samples.subscribe()),
+                    ))
                 });
             }
 
@@ -65,16 +68,17 @@ impl Alerts {
         problems.truncate(PROBLEMS_MAX);
 
         let members = self.quorum.members();
-        let role = if let Some(lost) = problems.iter_mut().find(|problem| problem.kind == "no-quorum") {
-            // The others may have a quorum, and only this manager may be cut off.
-            let name = self.store.state().node_name(self.node_id);
-            lost.message = format!("as manager {name} sees it, {}", lost.message);
-            Role::Leaderless
-        } else if members.iter().any(|member| member.leader && member.node_id == self.node_id) {
-            Role::Leader
-        } else {
-            Role::Follower
-        };
+        let role =
+            if let Some(lost) = problems.iter_mut().find(|problem| problem.kind == "no-quorum") {
+                // The others may have a quorum, and only this manager may be cut off.
+                let name = self.store.state().node_name(self.node_id);
+                lost.message = format!("as manager {name} sees it, {}", lost.message);
+                Role::Leaderless
+            } else if members.iter().any(|member| member.leader && member.node_id == self.node_id) {
+                Role::Leader
+            } else {
+                Role::Follower
+            };
         Sample { role, problems }
     }
 }
@@ -161,7 +165,11 @@ impl Sender {
             let mut by_webhook = self.alerts.failures();
             let failures = by_webhook.entry(webhook.id).or_insert_with(|| {
                 let webhook = &webhook.annotations.name;
-                tracing::warn!(webhook, error = error.message, "cannot deliver a webhook; retrying");
+                tracing::warn!(
+                    webhook,
+                    error = error.message,
+                    "cannot deliver a webhook; retrying"
+                );
                 Failures::default()
             });
             failures.add(error, self.clock.now());

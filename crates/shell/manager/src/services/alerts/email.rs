@@ -46,7 +46,9 @@ impl FromStr for MailServer {
         const EXPECTED: &str = "expected the mail server as HOST[:PORT], smtps://HOST[:PORT] or \
                                 smtp+insecure://HOST[:PORT]";
         if text.contains('@') {
-            return Err(format!("{EXPECTED}\nhint: give the login with --user and --password-stdin"));
+            return Err(format!(
+                "{EXPECTED}\nhint: give the login with --user and --password-stdin"
+            ));
         }
 
         let (scheme, rest) = text.split_once("://").unwrap_or(("smtp", text));
@@ -91,7 +93,8 @@ impl MailServer {
         let failed = |error| self.describe_failure(&error, password);
         let mut builder = self.transport().map_err(failed)?.hello_name(ClientId::Domain(domain));
         if !account.user.is_empty() {
-            builder = builder.credentials(Credentials::new(account.user.clone(), password.to_owned()));
+            builder =
+                builder.credentials(Credentials::new(account.user.clone(), password.to_owned()));
         }
         let transport: Transport = builder.port(self.port).build();
         transport.send(mail).await.map(drop).map_err(failed)
@@ -111,7 +114,10 @@ impl MailServer {
             cause = cause.replace(password, "(hidden)");
         }
         DeliveryError {
-            message: format!("cannot send mail through {}, port {}: {cause:.300}", self.host, self.port),
+            message: format!(
+                "cannot send mail through {}, port {}: {cause:.300}",
+                self.host, self.port
+            ),
             status: None,
             retry_after: error.is_permanent().then_some(REJECTED_PAUSE),
         }

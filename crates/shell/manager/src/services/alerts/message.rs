@@ -64,13 +64,15 @@ impl<'a> Message<'a> {
         paragraphs.extend(self.resolutions());
 
         let known = self.report.open.iter().filter(|problem| !self.report.is_new(problem));
-        paragraphs.extend(known.map(|problem| format!("Still open: {}", one_line(&problem.message))));
+        paragraphs
+            .extend(known.map(|problem| format!("Still open: {}", one_line(&problem.message))));
         if self.report.after.is_empty() {
             paragraphs.push("The cluster has no open problems.".to_owned());
         }
 
         let cluster = self.cluster.as_deref().unwrap_or_default();
-        paragraphs.push(format!("Sent by manager {} of cluster {cluster}.", one_line(&self.manager)));
+        paragraphs
+            .push(format!("Sent by manager {} of cluster {cluster}.", one_line(&self.manager)));
         paragraphs.join("\n\n")
     }
 
