@@ -135,6 +135,10 @@ install_node() {
     while IFS= read -r file; do put "$work/$file" "$root/$file"; done <"$work/files"
     ! needs_restic || put "$work/usr/lib/swarmd/restic" "$root/usr/local/bin/restic"
     [ -e "$root/etc/default/swarmd" ] || put "$work/usr/share/doc/swarmd/swarmd.default" "$root/etc/default/swarmd"
+    # Archives before 0.5.0 lack this file.
+    if [ -e "$work/usr/share/doc/swarmd/swarmd.logrotate" ] && [ ! -e "$root/etc/logrotate.d/swarmd" ]; then
+        put "$work/usr/share/doc/swarmd/swarmd.logrotate" "$root/etc/logrotate.d/swarmd"
+    fi
     remember_url "$root/usr"
     echo "Installed swarmd and $version in $root/usr/bin."
     [ -z "$root" ] || return 0

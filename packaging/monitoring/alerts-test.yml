@@ -233,3 +233,14 @@ tests:
           - exp_labels: {"job": "s", "object": "chat", "kind": "webhook-failing", "severity": "warning"}
             exp_annotations:
               summary: "The cluster has the problem webhook-failing."
+  - interval: 1m
+    input_series:
+      - series: 'swarm_problem{job="s",instance="a",kind="job-failed",object_kind="service",object="dump"}'
+        values: "1x5"
+    alert_rule_test:
+      - {eval_time: 0m, alertname: SwarmdJobOrDeployFailed, exp_alerts: []}
+      - eval_time: 2m
+        alertname: SwarmdJobOrDeployFailed
+        exp_alerts:
+          - exp_labels: {job: s, object: dump, kind: job-failed, severity: warning}
+            exp_annotations: {summary: Service or stack dump has the problem job-failed.}

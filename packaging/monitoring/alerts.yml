@@ -44,7 +44,7 @@ groups:
           summary: "Node {{ $labels.object }} reports a network problem."
       - alert: SwarmdNodeDiskFull
         expr: >-
-          max by (job, object) (swarm_problem{kind="node-disk-full"})
+          max by (job, object) (swarm_problem{kind=~"node-disk-full|mount-full"})
         for: 5m
         labels:
           severity: warning
@@ -122,10 +122,18 @@ groups:
           severity: warning
         annotations:
           summary: "Service or stack {{ $labels.object }} has the problem {{ $labels.kind }}."
+      - alert: SwarmdJobOrDeployFailed
+        expr: >-
+          max by (job, object, kind) (swarm_problem{kind=~"job-.*|release-failed|update-failed"})
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Service or stack {{ $labels.object }} has the problem {{ $labels.kind }}."
       - alert: SwarmdConfigurationProblem
         expr: >-
           max by (job, object, kind)
-          (swarm_problem{kind=~"encryption-pending|node-unencrypted|secret-driver|webhook-failing"})
+          (swarm_problem{kind=~"encryption-pending|node-unencrypted|secret-driver|webhook-failing|token-.*|clock-jumped"})
         for: 5m
         labels:
           severity: warning
