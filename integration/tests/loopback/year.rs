@@ -1,6 +1,6 @@
 //! Plays a year: a thousand deploys, with crashes, job runs, a full disk and a lost log keeper.
 //!
-//! Every deploy has a new image, file and secret. Three managers run simulated tasks, and one worker
+//! Every deploy has a new image, file and secret. The managers run simulated tasks, and one worker
 //! runs processes, whose logs are kept. `SWARM_YEAR_DEPLOYS` sets another number of deploys.
 
 use std::fs;

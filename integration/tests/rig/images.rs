@@ -193,7 +193,6 @@ fn a_tag_that_has_moved_is_listed_until_its_command_is_run() -> Result<()> {
     let old = format!("localhost:5000/app:1@sha256:{}", "1".repeat(64));
     ctl(&format!("service create -d --name=app --replicas=0 --no-resolve-image {old}"))?.ok()?;
     let notice = cluster.wait("the notice", std::time::Duration::from_secs(300), |_| {
-        std::thread::sleep(std::time::Duration::from_secs(5));
         Ok(Some(ctl("cluster status")?.err).filter(|text| text.contains("newer version")))
     })?;
     assert!(ctl("service inspect app")?.ok()?.contains(&old), "nothing is updated by itself");

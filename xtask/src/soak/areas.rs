@@ -161,7 +161,7 @@ pub(super) const AREAS: &[Area] = &[
     },
     Area {
         name: "year",
-        about: "a thousand deploys with failures: resources level off, and each failure is reported",
+        about: "a thousand deploys with failures: resources level off, and each is reported",
         covers: "control manager replicated-store",
         runs: CLUSTERS,
         steps: CLUSTER_TESTS,

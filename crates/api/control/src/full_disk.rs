@@ -23,6 +23,6 @@ pub fn check(changes: &[Change]) -> Result<(), ControlError> {
     }
 
     let text = "the disk of this manager is full: free some space on it\n\
-                hint: you can still stop, update and remove services, and remove images and volumes";
+                hint: you can still update services, and remove services, images and volumes";
     Err(ControlError::Precondition(text.to_owned()))
 }

@@ -77,7 +77,7 @@ impl Search<'_> {
     }
 
     /// Like [`Self::build_tree`], without the nodes to avoid. Nodes on which the tasks keep failing
-    /// are no better than those, so they are left out too.
+    /// are just as bad, so they are left out too.
     pub(crate) fn build_tree_without(&self, index: &NodeIndex, avoided: &BTreeSet<NodeId>) -> Tree {
         let mut candidates = self.scan_all_nodes(index);
         candidates.retain(|candidate| {

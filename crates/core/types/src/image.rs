@@ -17,7 +17,7 @@ pub const PLUGIN_KIND: &str = "Image";
 /// Name of that plugin.
 pub const PLUGIN_NAME: &str = "cluster-store";
 
-/// Cluster label: with the value `on`, a stored image is deleted with the last release that uses it.
+/// Cluster label: with `on`, a stored image is deleted with the last release that uses it.
 pub const PRUNE_LABEL: &str = "swarmd.prune-images";
 
 /// Cluster label: with the value `off`, the leader does not ask registries for newer images.

@@ -141,7 +141,7 @@ impl<H: Host> rpc::v1::authority_server::Authority for Authority<H> {
         if who.is_err()
             && let Some(node) = certificate::refused_as_expired(&state, &chain, &csr, H::now())
         {
-            tracing::warn!(node = %node.id, "refused a node whose certificate expired too long ago");
+            tracing::warn!(node = %node.id, "refused a node whose certificate has expired");
             let update = cluster_state::Action::Update(node.into());
             let _refused_anyway = self.host.commit(|draft| control::crud::run(draft, update)).await;
         }

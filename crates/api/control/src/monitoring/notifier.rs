@@ -82,7 +82,7 @@ pub struct Notifier {
 }
 
 impl Notifier {
-    /// Returns the report that is due, if any. It stays due until it is [delivered](Self::delivered).
+    /// Returns the report that is due. It stays due until it is [delivered](Self::delivered).
     pub fn due(
         &mut self,
         webhook: &Webhook,

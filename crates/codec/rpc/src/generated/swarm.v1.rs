@@ -212,6 +212,31 @@ pub mod alerts_client {
                 .insert(GrpcMethod::new("swarm.v1.Alerts", "ListWebhooks"));
             self.inner.unary(req, path, codec).await
         }
+        /// The results of the leader's daily checks. The call itself contacts no registry.
+        pub async fn list_newer_images(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListNewerImagesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListNewerImagesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.v1.Alerts/ListNewerImages",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.v1.Alerts", "ListNewerImages"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -253,6 +278,14 @@ pub mod alerts_server {
             request: tonic::Request<super::ListWebhooksRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ListWebhooksResponse>,
+            tonic::Status,
+        >;
+        /// The results of the leader's daily checks. The call itself contacts no registry.
+        async fn list_newer_images(
+            &self,
+            request: tonic::Request<super::ListNewerImagesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListNewerImagesResponse>,
             tonic::Status,
         >;
     }
@@ -536,6 +569,51 @@ pub mod alerts_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListWebhooksSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Alerts/ListNewerImages" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListNewerImagesSvc<T: Alerts>(pub Arc<T>);
+                    impl<
+                        T: Alerts,
+                    > tonic::server::UnaryService<super::ListNewerImagesRequest>
+                    for ListNewerImagesSvc<T> {
+                        type Response = super::ListNewerImagesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListNewerImagesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Alerts>::list_newer_images(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListNewerImagesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -1,6 +1,6 @@
 //! The *ballast* is a file that only occupies space, which the log takes when the disk is full.
 //!
-//! Free space is no reserve, because a runaway writer takes it too. The ballast is therefore
+//! Free space is not safe, because a runaway writer takes it too. The ballast is therefore
 //! released in pieces, each at the moment when the log allocates it. See `design/storage.md`.
 
 use std::fs::{self, File};

@@ -146,7 +146,7 @@ impl Files {
 
         Err(Status::resource_exhausted(format!(
             "{} needs {} MiB more, but its disk has {} MiB free, of which {} MiB are reserved\n\
-             hint: `swarmctl image prune --all` deletes the images that no service or release needs",
+             hint: `swarmctl image prune --all` deletes the images that no service needs",
             self.dir.display(),
             needed_bytes.div_ceil(1 << 20),
             free >> 20,
