@@ -34,7 +34,7 @@ fn world(phase: GroupPhase, volumes: &[&str]) -> World {
             copies: [(ReplicationGroupId::MIN, copy(&spec, node == 1))].into(),
             ..<_>::default()
         };
-        world.run(replication::report(&world.state, id(node), report).unwrap());
+        world.run(::replication::report(&world.state, id(node), report).unwrap());
     }
     world.create(ReplicationGroup {
         id: ReplicationGroupId::MIN,
@@ -110,7 +110,7 @@ fn a_primary_without_a_disk_does_not_outlast_its_standby() {
         let mut report = world.state.replication_report(id(1)).unwrap().clone();
         let copy = report.copies.get_mut(&ReplicationGroupId::MIN).unwrap();
         copy.device.as_mut().unwrap().disk = DiskState::Diskless;
-        world.run(replication::report(&world.state, id(1), report).unwrap());
+        world.run(::replication::report(&world.state, id(1), report).unwrap());
         let loss = world.loss_of(2, &managers(&[true; 3]));
         let found = &loss.replicated_volumes[0];
         assert!(
