@@ -19,9 +19,11 @@ use types::Timestamp;
 use types::options::Schedule;
 
 pub use skipped_runs::SkippedRuns;
+pub use window::WeeklyWindow;
 
 mod mistakes;
 mod skipped_runs;
+mod window;
 
 /// The maximum length of a cron expression.
 pub const CRON_LEN_MAX: usize = 256;

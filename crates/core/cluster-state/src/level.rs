@@ -153,6 +153,7 @@ fn fields_level(object: &Object) -> Option<u32> {
         Object::Release(release) if !release.consequences.is_empty() => {
             Some(types::level::ADMISSION)
         }
+        _ if has_reboots(object) => Some(types::level::REBOOTS),
         _ if has_generations(object) => Some(types::level::COPY_GENERATIONS),
         Object::ReplicationGroup(_) => Some(types::level::REPLICATED_VOLUMES),
         Object::Inventory(inventory) if inventory.replication != <_>::default() => {
@@ -190,6 +191,14 @@ fn has_floating_addresses(object: &Object) -> bool {
     match object {
         Object::Ingress(ingress) => !ingress.addresses.is_empty(),
         Object::Proxy(proxy) => !proxy.addresses.is_empty(),
+        _ => false,
+    }
+}
+
+fn has_reboots(object: &Object) -> bool {
+    match object {
+        Object::Node(node) => node.reboot != types::reboot::NodeReboot::default(),
+        Object::Cluster(cluster) => cluster.reboots != types::reboot::Reboots::default(),
         _ => false,
     }
 }

@@ -21,6 +21,8 @@ pub enum Ineligible {
     NotEntry,
     /// The node is drained. Its proxy still answers.
     Drained,
+    /// The node is about to reboot. Its proxy still answers.
+    Rebooting,
     /// The node has not reported a proxy.
     NoProxy,
     /// The node's proxy reports a problem.
@@ -35,6 +37,7 @@ impl fmt::Display for Ineligible {
             Self::Down => "is down",
             Self::NotEntry => "is not an entry node",
             Self::Drained => "is drained",
+            Self::Rebooting => "is being rebooted",
             Self::NoProxy => "has not started its proxy",
             Self::ProxyFailing => "has a failing proxy",
         })
@@ -57,6 +60,7 @@ pub fn check(state: &State, node: &Node) -> Result<(), Ineligible> {
         _ if node.status.state == NodeState::Down => Err(Ineligible::Down),
         _ if !is_entry(ingress, node) => Err(Ineligible::NotEntry),
         _ if node.spec.availability == Availability::Drain => Err(Ineligible::Drained),
+        _ if node.is_in_maintenance() => Err(Ineligible::Rebooting),
         None => Err(Ineligible::NoProxy),
         Some(proxy) if !proxy.problems.is_empty() => Err(Ineligible::ProxyFailing),
         Some(_) => Ok(()),

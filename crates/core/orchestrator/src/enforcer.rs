@@ -182,6 +182,7 @@ fn violating_nodes<'a>(
 /// Whether a node has changed in a way that constraints or reservations can depend on.
 pub(crate) fn eligibility_changed(old: &Node, new: &Node) -> bool {
     old.spec != new.spec
+        || old.reboot.maintenance != new.reboot.maintenance
         || old.role != new.role
         || old.status.addr != new.status.addr
         || old.description != new.description

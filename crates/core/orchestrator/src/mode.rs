@@ -64,7 +64,7 @@ pub(crate) fn is_filled_when_empty(service_view: &ServiceView<'_>, key: SlotKey)
 
     let is_job = service_view.service.spec.mode.is_job();
     service_view.view.nodes().get(node).is_some_and(|node| {
-        node.spec.availability == Availability::Active
+        node.effective_availability() == Availability::Active
             && (!is_job || node.status.state == NodeState::Ready)
     })
 }

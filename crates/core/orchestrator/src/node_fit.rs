@@ -13,7 +13,7 @@ pub(crate) fn constraints_hold(node: &Node, spec: &TaskSpec) -> bool {
 /// Whether a global service keeps a task on this node.
 pub(crate) fn keeps_task(node: &Node, spec: &TaskSpec) -> bool {
     node.status.state != NodeState::Down
-        && node.spec.availability != Availability::Drain
+        && node.effective_availability() != Availability::Drain
         && node.spec.membership == Membership::Accepted
         && constraints_hold(node, spec)
 }
@@ -21,5 +21,5 @@ pub(crate) fn keeps_task(node: &Node, spec: &TaskSpec) -> bool {
 /// Whether any node that is not down accepts new tasks and satisfies the constraints.
 pub(crate) fn has_available_node(view: &cluster_state::State, spec: &TaskSpec) -> bool {
     let mut nodes = view.nodes().iter();
-    nodes.any(|node| node.spec.availability == Availability::Active && keeps_task(node, spec))
+    nodes.any(|node| node.effective_availability() == Availability::Active && keeps_task(node, spec))
 }

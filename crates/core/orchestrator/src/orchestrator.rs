@@ -580,6 +580,7 @@ fn node_matters(diff: &Diff<Node>) -> bool {
     old.status.state != new.status.state
         || old.status.addr != new.status.addr
         || old.spec != new.spec
+        || old.reboot.maintenance != new.reboot.maintenance
         || old.role != new.role
         || constraint_inputs(old) != constraint_inputs(new)
 }

@@ -65,7 +65,7 @@ impl<'a> Candidate<'a> {
     }
 }
 
-fn restart_policy(spec: &ServiceSpec) -> RestartPolicy {
+pub(crate) fn restart_policy(spec: &ServiceSpec) -> RestartPolicy {
     spec.task.restart.clone().unwrap_or_default()
 }
 

@@ -209,7 +209,7 @@ impl<'a> ServiceView<'a> {
 
     /// Whether the task's node is being drained.
     pub(crate) fn is_leaving(&self, task: &Task) -> bool {
-        self.node_of(task).is_some_and(is_draining)
+        self.node_of(task).is_some_and(is_draining) || self.is_evacuated(task)
     }
 
     pub(crate) fn condition(&self, task: &Task) -> TaskCondition {
@@ -223,7 +223,7 @@ impl<'a> ServiceView<'a> {
         let node = self.node_of(task);
         if task.node_id.is_some() && is_node_gone(node) && !self.stays_on_down_node(task) {
             TaskCondition::Lost
-        } else if node.is_some_and(is_draining) {
+        } else if node.is_some_and(is_draining) || self.is_evacuated(task) {
             TaskCondition::Leaving
         } else if self.is_outdated_on(task, node) {
             TaskCondition::Outdated
@@ -300,7 +300,7 @@ fn is_node_gone(node: Option<&Node>) -> bool {
 }
 
 fn is_draining(node: &Node) -> bool {
-    node.spec.availability == Availability::Drain
+    node.effective_availability() == Availability::Drain
 }
 
 fn compare_specs(old: &Arc<types::ServiceSpec>, new: &Arc<types::ServiceSpec>) -> Difference {

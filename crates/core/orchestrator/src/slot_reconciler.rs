@@ -257,17 +257,15 @@ impl SlotReconciler<'_, '_> {
             return;
         }
 
-        if !self.service_view.starts_first() {
-            for task in old {
-                self.step.stop_beside(task, new);
-            }
-            return;
-        }
-
-        let Some(monitored_until) = monitored_until(self.service_view, new) else {
-            return;
-        };
         for task in old {
+            if !self.service_view.waits_for_replacement(task) {
+                self.step.stop_beside(task, new);
+                continue;
+            }
+
+            let Some(monitored_until) = monitored_until(self.service_view, new) else {
+                continue;
+            };
             if task.status.state == TaskState::Running && monitored_until > self.service_view.now {
                 self.wake(monitored_until);
             } else {
@@ -314,7 +312,7 @@ impl SlotReconciler<'_, '_> {
 
         let version = version_after(self.service_view, task);
         // No replacement of a pinned task can start first: it needs the node that is drained.
-        let starts_first = self.service_view.starts_first() && !self.service_view.is_pinned(task);
+        let starts_first = self.service_view.waits_for_replacement(task) && !self.service_view.is_pinned(task);
         if !starts_first || task.status.state != TaskState::Running {
             self.stop_all(gone);
             return self.stop_and_replace(task, version);

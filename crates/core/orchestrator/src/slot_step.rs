@@ -120,7 +120,7 @@ impl<'a, 'g> SlotStep<'a, 'g> {
     /// dropped and its restart policy applies.
     pub(crate) fn create_beside(&mut self, old: &Task, spec_version: u64) {
         debug_assert!(
-            self.service_view.starts_first(),
+            self.service_view.starts_first() || self.service_view.is_evacuated(old),
             "two tasks of a slot run only where replacements start first"
         );
         self.guard_task(old);

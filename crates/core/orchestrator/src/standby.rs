@@ -28,7 +28,7 @@ pub(crate) fn choose_node(service_view: &ServiceView<'_>, old: &Task) -> Option<
     let spec = &service_view.service.spec;
     let node = service_view.node_of(old)?;
 
-    let is_eligible = node.spec.availability == Availability::Active
+    let is_eligible = node.effective_availability() == Availability::Active
         && matches!(node.status.state, NodeState::Ready | NodeState::Unknown)
         && !service_view.view.has_full_disk(node)
         && node_fit::constraints_hold(node, &spec.task);

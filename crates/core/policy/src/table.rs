@@ -225,6 +225,12 @@ pub const TABLE: &[Row] = rows! {
         OPERATORS Read: PlanRecovery;
         OPERATORS Leader: Abandon Recover;
     }
+    "swarm.v1.Reboots" {
+        VIEWERS Read: Get;
+        OPERATORS Read: Plan;
+        OPERATORS Leader: Start Cancel SetWindow ReportPatch;
+        MEMBERS Leader: Report;
+    }
     "swarm.v1.Releases" {
         VIEWERS Read: List Watch Compare;
         DEPLOYERS Leader: Start Rollback;

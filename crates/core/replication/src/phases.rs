@@ -243,7 +243,8 @@ impl<'a> Decision<'a> {
         }
 
         let node = self.view.nodes().get(spec.primary)?;
-        if destination.is_none() && node.spec.availability != Availability::Drain {
+        let is_leaving = node.spec.availability == Availability::Drain || node.is_in_maintenance();
+        if destination.is_none() && !is_leaving {
             return None;
         }
 
@@ -391,6 +392,13 @@ impl<'a> Decision<'a> {
         let standby = spec.standby.filter(|id| self.view.nodes().contains(*id));
         let degraded_at = self.group.degraded_at;
         if standby.is_some() && !self.timer.has_passed(degraded_at, STANDBY_ABSENCE_MAX) {
+            return None;
+        }
+
+        // A standby that reboots keeps its copy, unless the reboot has stalled.
+        let turn = self.view.cluster().and_then(|cluster| cluster.reboots.run.as_ref()?.turn.as_ref());
+        if turn.is_some_and(|turn| Some(turn.node) == standby && turn.is_under_way()) {
+            self.timer.check_again(SEARCH_PERIOD);
             return None;
         }
 

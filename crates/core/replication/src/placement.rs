@@ -45,8 +45,8 @@ pub fn lacks_space(view: &State, node: NodeId, size: u64) -> Option<String> {
 
 /// Why a node would not run the tasks of a group, however many resources it had.
 fn rejects_tasks(colocated: &Group, node: &Node) -> Option<String> {
-    if node.spec.availability != Availability::Active {
-        return Some(format!("its availability is {}", node.spec.availability.name()));
+    if node.effective_availability() != Availability::Active {
+        return Some(format!("its availability is {}", node.effective_availability().name()));
     }
 
     let rejection = scheduler::groups::rejection_on(colocated, node)?;

@@ -42,12 +42,14 @@ pub enum Permission {
     HostNamespaces,
     /// Security options that may weaken isolation.
     Unconfined,
+    /// Reboots that the cluster orders. No task needs this.
+    Reboot,
 }
 
 impl Permission {
     /// All permissions.
-    pub const ALL: [Self; 4] =
-        [Self::Privileged, Self::Devices, Self::HostNamespaces, Self::Unconfined];
+    pub const ALL: [Self; 5] =
+        [Self::Privileged, Self::Devices, Self::HostNamespaces, Self::Unconfined, Self::Reboot];
 
     /// Returns the name that `--allow` accepts.
     pub fn name(self) -> &'static str {
@@ -56,6 +58,7 @@ impl Permission {
             Self::Devices => "devices",
             Self::HostNamespaces => "host-namespaces",
             Self::Unconfined => "unconfined",
+            Self::Reboot => "reboot",
         }
     }
 }

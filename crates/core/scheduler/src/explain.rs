@@ -541,8 +541,9 @@ impl<'a> Explainer<'a> {
     fn describe_rejection(&self, failed: Filter, node: &Node) -> String {
         match failed {
             Filter::Ready => format!("is {}", node.status.state.name()),
+            Filter::Availability if node.is_in_maintenance() => "is being rebooted".to_owned(),
             Filter::Availability => {
-                format!("its availability is {}", node.spec.availability.name())
+                format!("its availability is {}", node.effective_availability().name())
             }
             Filter::Platform => match &node.description {
                 Some(description) => format!(

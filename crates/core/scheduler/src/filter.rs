@@ -214,7 +214,7 @@ pub(crate) fn check_node(
     if node.status.state != NodeState::Ready {
         return Some(Filter::Ready);
     }
-    if node.spec.availability != Availability::Active {
+    if node.effective_availability() != Availability::Active {
         return Some(Filter::Availability);
     }
 

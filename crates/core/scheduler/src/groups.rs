@@ -67,6 +67,7 @@ fn first_rejection(members: &[Member<'_>], node: &Node) -> Option<Rejection> {
     let mut node = node.clone();
     node.status.state = NodeState::Ready;
     node.spec.availability = Availability::Active;
+    node.reboot.maintenance = None;
 
     members.iter().find_map(|member| {
         Some(Rejection {

@@ -59,7 +59,7 @@ fn is_within_reach(view: &State, binding: &Binding) -> bool {
     binding.required.as_ref().is_none_or(|required| {
         let mut nodes = required.nodes.iter().filter_map(|id| view.nodes().get(*id));
         nodes.any(|node| {
-            node.status.state != NodeState::Down && node.spec.availability == Availability::Active
+            node.status.state != NodeState::Down && node.effective_availability() == Availability::Active
         })
     })
 }
@@ -83,9 +83,10 @@ pub(crate) fn unavailable_reason(
 
     let why = match (failed, view.nodes().get(node)) {
         (None, _) | (_, None) => ", which was removed".to_owned(),
+        (_, Some(node)) if node.is_in_maintenance() => ", which is being rebooted".to_owned(),
         (Some(Filter::Ready), Some(node)) => format!(", which is {}", node.status.state.name()),
         (Some(Filter::Availability), Some(node)) => {
-            format!(", whose availability is {}", node.spec.availability.name())
+            format!(", whose availability is {}", node.effective_availability().name())
         }
         (Some(other), _) => format!(": {}", other.reason(1)),
     };

@@ -455,7 +455,7 @@ impl Difference {
 fn is_eligible(node: &Node, spec: &TaskSpec) -> bool {
     let placement = spec.placement.as_ref();
     node.status.state != NodeState::Down
-        && node.spec.availability == Availability::Active
+        && node.effective_availability() == Availability::Active
         && node.spec.membership == Membership::Accepted
         && placement.is_none_or(|placement| constraint::check_all(&placement.constraints, node))
 }
@@ -480,7 +480,7 @@ fn is_current(state: &State, task: &Task, new: &ServiceSpec) -> bool {
     let Some(node) = state.nodes().get(node_id) else {
         return false;
     };
-    if node.status.state == NodeState::Down || node.spec.availability == Availability::Drain {
+    if node.status.state == NodeState::Down || node.effective_availability() == Availability::Drain {
         return false;
     }
 

@@ -9,6 +9,7 @@ use crate::data_path::TrafficEncryption;
 use crate::id::ClusterId;
 use crate::meta::{Annotations, Driver, Labels, Meta};
 use crate::options::ClusterOptions;
+use crate::reboot::Reboots;
 use crate::secret::SecretBytes;
 use crate::time::Timestamp;
 
@@ -114,6 +115,8 @@ pub struct Cluster {
     pub volume_policy: VolumePolicy,
     /// How often the cluster state was restored or forced, and so may have lost changes.
     pub recoveries: u64,
+    /// The reboot window and queue.
+    pub reboots: Reboots,
     /// Whether managers keep a copy of the registry images of services.
     pub keep_images: bool,
     /// After how long a worker that is down and holds no data is removed; `None` for never.
@@ -141,6 +144,7 @@ impl Cluster {
             feature_level: 0,
             volume_policy: VolumePolicy::default(),
             recoveries: 0,
+            reboots: Reboots::default(),
             keep_images: false,
             remove_down_nodes_after: None,
         }

@@ -155,6 +155,9 @@ pub const FIRST_START_DEADLINES: u32 = 5;
 /// The replicas of services may be members of a set.
 pub const MEMBERS: u32 = 5;
 
+/// The cluster stores which nodes require a reboot, and reboots them one at a time.
+pub const REBOOTS: u32 = 5;
+
 /// A service remembers its login services and the routes of its outdated tasks, and a stack may be
 /// granted a login service.
 pub const LOGINS: u32 = 5;

@@ -35,6 +35,7 @@ pub mod one_off;
 pub mod options;
 pub mod port_scope;
 pub mod reason;
+pub mod reboot;
 mod refusal;
 pub mod release;
 pub mod resources;

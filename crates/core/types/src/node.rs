@@ -7,6 +7,7 @@ use crate::data_path::DataPath;
 use crate::id::NodeId;
 use crate::meta::{Annotations, Labels, Meta};
 use crate::network::NetworkAttachment;
+use crate::reboot::NodeReboot;
 use crate::resources::Resources;
 
 /// The user-defined part of a node.
@@ -98,6 +99,8 @@ pub struct Node {
     pub vxlan_udp_port: u32,
     /// How the traffic of tasks reaches it.
     pub data_path: DataPath,
+    /// Whether its machine needs a reboot, or is getting one.
+    pub reboot: NodeReboot,
 }
 
 impl Node {
@@ -114,6 +117,7 @@ impl Node {
             attachments: Vec::new(),
             vxlan_udp_port: 0,
             data_path: DataPath::default(),
+            reboot: NodeReboot::default(),
         }
     }
 
@@ -124,7 +128,7 @@ impl Node {
 
     /// Whether tasks may be placed on it.
     pub fn accepts_tasks(&self) -> bool {
-        self.status.state == NodeState::Ready && self.spec.availability == Availability::Active
+        self.status.state == NodeState::Ready && self.effective_availability() == Availability::Active
     }
 }
 

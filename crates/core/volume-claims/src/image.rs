@@ -87,7 +87,7 @@ fn prefix_of(task: &Task) -> Option<String> {
 /// is in maintenance, and its tasks keep waiting for it.
 fn is_given_up(view: &State, node: NodeId) -> bool {
     let is_drained =
-        view.nodes().get(node).is_some_and(|node| node.spec.availability == Availability::Drain);
+        view.nodes().get(node).is_some_and(|node| node.effective_availability() == Availability::Drain);
     view.is_node_lost(node) && !is_drained
 }
 

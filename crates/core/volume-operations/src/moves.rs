@@ -178,7 +178,7 @@ fn check_source(view: &State, moved: &Move) -> Result<()> {
     }
 
     let source = view.nodes().get(moved.from);
-    if source.is_some_and(|node| node.spec.availability == Availability::Pause) {
+    if source.is_some_and(|node| node.effective_availability() == Availability::Pause) {
         let name = view.node_name(moved.from);
         let cause = format!("node {name} is paused, so no task could return to it after a failure");
         return Err(Refusal::new(cause, "set its availability to active first"));
@@ -244,9 +244,9 @@ fn check_destination(view: &State, moved: &Move, to: NodeId) -> Result<()> {
 fn check_until_commit(view: &State, moved: &Move, to: NodeId) -> Result<()> {
     let name = view.node_name(to);
     if let Some(node) = view.nodes().get(to)
-        && node.spec.availability != Availability::Active
+        && node.effective_availability() != Availability::Active
     {
-        let cause = format!("the availability of node {name} is {}", node.spec.availability.name());
+        let cause = format!("the availability of node {name} is {}", node.effective_availability().name());
         return Err(Refusal::new(cause, SELECT_ANOTHER_NODE));
     }
 

@@ -67,10 +67,10 @@ fn check_placement(state: &State, task: &Task) -> Verdict {
         };
         may_start_first(s) && slot.iter().any(|t| t.is_runnable() || tried(t))
     };
-    let drained = node.spec.availability == Availability::Drain && !service.is_some_and(kept);
+    let drained = node.effective_availability() == Availability::Drain && !service.is_some_and(kept);
     let specs = service.map(|s| &s.spec.task).into_iter();
     let mut specs = specs.chain([task.spec()]);
-    let fits = node.spec.availability == Availability::Pause
+    let fits = node.effective_availability() == Availability::Pause
         || specs.any(|s| constraint::check_all(&constraints(s), node));
     must!(
         !runs || (fits && !drained),
@@ -78,7 +78,7 @@ fn check_placement(state: &State, task: &Task) -> Verdict {
         "task {} runs on node {}, which is {} and where it does not belong",
         task.id,
         node.id,
-        node.spec.availability.name()
+        node.effective_availability().name()
     );
     Ok(())
 }
@@ -105,7 +105,7 @@ pub fn nothing_misplaced(state: &State) -> Verdict {
         for task in live.filter(due) {
             let node = task.node_id.and_then(|n| state.nodes().get(n));
             let is_enforced = |n: &Node| {
-                n.status.state == NodeState::Ready && n.spec.availability != Availability::Pause
+                n.status.state == NodeState::Ready && n.effective_availability() != Availability::Pause
             };
             let node = node.filter(|n| is_enforced(n) && moved(task, n));
             must!(
@@ -239,7 +239,7 @@ fn check_update_ended(state: &State, service: &Service) -> Verdict {
 /// Whether a global service must have a task on the node.
 fn belongs(node: &Node, service: &Service) -> bool {
     node.status.state == NodeState::Ready
-        && node.spec.availability == Availability::Active
+        && node.effective_availability() == Availability::Active
         && constraint::check_all(&constraints(&service.spec.task), node)
 }
 

@@ -73,7 +73,7 @@ fn node_justifies_stop(state: &State, task: &Task) -> bool {
     let node = task.node_id.and_then(|n| state.nodes().get(n));
     node.is_none_or(|n| {
         n.status.state == NodeState::Down
-            || n.spec.availability == Availability::Drain
+            || n.effective_availability() == Availability::Drain
             || (state.eviction(task) == Some(Eviction::NodeUnfit) && no_longer_fits(state, n, task))
     })
 }

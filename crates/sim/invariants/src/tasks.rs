@@ -103,8 +103,8 @@ fn fits(before: &State, after: &State, task: &Task) -> Verdict {
     let node = task.node_id.and_then(|n| before.nodes().get(n));
     must!(node.is_some(), "O3", "task {} is assigned to a node that does not exist", task.id);
     let Some(node) = node else { return Ok(()) };
-    let may = node.spec.availability == Availability::Active
-        || (task.service_spec.mode.is_global() && node.spec.availability == Availability::Pause);
+    let may = node.effective_availability() == Availability::Active
+        || (task.service_spec.mode.is_global() && node.effective_availability() == Availability::Pause);
     must!(
         node.status.state == NodeState::Ready && may,
         "O3",
@@ -112,7 +112,7 @@ fn fits(before: &State, after: &State, task: &Task) -> Verdict {
         task.id,
         node.id,
         node.status.state.name(),
-        node.spec.availability.name()
+        node.effective_availability().name()
     );
     let constraints = constraints(task.spec());
     must!(

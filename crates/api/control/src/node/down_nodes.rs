@@ -55,7 +55,7 @@ pub fn is_expired(state: &State, node: &Node, now: Timestamp) -> bool {
         && node.role == NodeRole::Worker
         && node.spec.desired_role == NodeRole::Worker
         // A drained or paused node is under maintenance.
-        && node.spec.availability == Availability::Active
+        && node.effective_availability() == Availability::Active
         && holds_nothing(state, node.id)
 }
 

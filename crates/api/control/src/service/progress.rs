@@ -389,7 +389,7 @@ impl<'a> Summary<'a> {
 fn is_eligible_for_global(node: &Node, service: &Service) -> bool {
     let placement = service.spec.task.placement.as_ref();
     node.status.state == NodeState::Ready
-        && node.spec.availability == Availability::Active
+        && node.effective_availability() == Availability::Active
         && node.spec.membership == Membership::Accepted
         && placement.is_none_or(|p| constraint::check_all(&p.constraints, node))
 }

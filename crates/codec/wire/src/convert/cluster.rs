@@ -243,6 +243,7 @@ impl TryFrom<api::Cluster> for Cluster {
             feature_level: 0,
             volume_policy: types::claim::VolumePolicy::default(),
             recoveries: 0,
+            reboots: types::reboot::Reboots::default(),
             keep_images: false,
             remove_down_nodes_after: None,
         })

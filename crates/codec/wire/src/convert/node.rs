@@ -81,6 +81,7 @@ impl TryFrom<api::Node> for Node {
             attachments: list("attachments", node.attachments)?,
             vxlan_udp_port: node.vxlanudp_port,
             data_path: types::data_path::DataPath::default(),
+            reboot: types::reboot::NodeReboot::default(),
         })
     }
 }

@@ -14,6 +14,7 @@ mod image;
 mod ingress;
 mod ingress_address;
 mod object;
+mod reboot;
 mod release;
 mod task;
 pub(crate) mod volumes;

@@ -9,7 +9,7 @@ use super::field::{RecordError, Result, id, id_bytes, known};
 use super::guards::{guards, read_guards};
 use super::task::{Shared, read_task, task};
 use super::volumes::{claim, operation};
-use super::{access, image, ingress};
+use super::{access, image, ingress, reboot};
 use crate::swarm::v1::{self, ObjectKind, object_record};
 use crate::{api, reason};
 
@@ -143,6 +143,8 @@ fn cluster(cluster: &Cluster) -> v1::ClusterRecord {
         feature_level: cluster.feature_level,
         volume_policy: v1::VolumePolicy::from(cluster.volume_policy).into(),
         recoveries: cluster.recoveries,
+        reboot_window: cluster.reboots.window.as_ref().map(reboot::window),
+        reboot_run: cluster.reboots.run.as_ref().map(reboot::run),
         keep_images: cluster.keep_images,
         remove_down_nodes_after_secs: cluster.remove_down_nodes_after.map_or(0, |d| d.as_secs()),
         traffic_encryption: v1::TrafficEncryption::from(cluster.traffic_encryption).into(),
@@ -162,6 +164,10 @@ fn read_cluster(record: v1::ClusterRecord) -> Result<Cluster> {
         feature_level: record.feature_level,
         volume_policy: policy.into(),
         recoveries: record.recoveries,
+        reboots: types::reboot::Reboots {
+            window: record.reboot_window.map(reboot::read_window),
+            run: record.reboot_run.map(reboot::read_run).transpose()?,
+        },
         keep_images: record.keep_images,
         remove_down_nodes_after: Some(record.remove_down_nodes_after_secs)
             .filter(|secs| *secs > 0)
@@ -173,12 +179,14 @@ fn read_cluster(record: v1::ClusterRecord) -> Result<Cluster> {
 /// Encodes a node as SwarmKit's plain message, unless it has data for which that has no fields.
 fn node(node: &types::Node) -> object_record::Object {
     let data_path = Some(&node.data_path).filter(|path| **path != Default::default());
+    let reboot = reboot::node(&node.reboot);
     match &node.certificate.previous_key[..] {
-        [] if data_path.is_none() => object_record::Object::Node(Box::new(node.into())),
+        [] if data_path.is_none() && reboot.is_none() => object_record::Object::Node(Box::new(node.into())),
         key => object_record::Object::NodeRecord(Box::new(v1::NodeRecord {
             node: Some(node.into()),
             previous_key: Bytes::copy_from_slice(key),
             data_path: data_path.map(Into::into),
+            reboot,
         })),
     }
 }
@@ -187,6 +195,7 @@ fn read_node(record: v1::NodeRecord) -> Result<types::Node> {
     let mut node = types::Node::try_from(record.node.ok_or(RecordError::Unknown("node"))?)?;
     node.certificate.previous_key = record.previous_key.into();
     node.data_path = record.data_path.unwrap_or_default().try_into()?;
+    node.reboot = reboot::read_node(record.reboot.unwrap_or_default())?;
     Ok(node)
 }
 

@@ -3,6 +3,7 @@
 mod access;
 mod ingress;
 mod operation;
+mod reboot;
 mod release;
 mod replication;
 mod workload;
@@ -188,6 +189,7 @@ impl Gen {
             feature_level: self.pick(&[types::level::OLDEST, types::level::NEWEST]),
             volume_policy: types::claim::VolumePolicy::Warn,
             recoveries: 0,
+            reboots: types::reboot::Reboots::default(),
             keep_images: false,
             remove_down_nodes_after: None,
             traffic_encryption: types::data_path::TrafficEncryption::Off,
@@ -415,6 +417,7 @@ impl Gen {
             attachments: self.list(Self::attachment),
             vxlan_udp_port: self.number_u32(),
             data_path: types::data_path::DataPath::default(),
+            reboot: types::reboot::NodeReboot::default(),
         }
     }
 

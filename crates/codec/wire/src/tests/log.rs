@@ -25,6 +25,7 @@ fn object(g: &mut Gen) -> Object {
             let mut cluster = g.cluster();
             cluster.volume_policy = g.pick(&[VolumePolicy::Warn, VolumePolicy::Pin]);
             cluster.recoveries = g.number();
+            cluster.reboots = g.reboots();
             cluster.keep_images = g.pick(&[false, true]);
             let week = std::time::Duration::from_secs(604_800);
             cluster.remove_down_nodes_after = g.pick(&[None, Some(week)]);
@@ -36,6 +37,7 @@ fn object(g: &mut Gen) -> Object {
             let mut node = g.node();
             node.certificate.previous_key = node.certificate.csr.clone();
             node.data_path = g.maybe(data_path).unwrap_or_default();
+            node.reboot = g.maybe(Gen::node_reboot).unwrap_or_default();
             node.into()
         }
         2 => types::Service { guards: g.maybe(guards).unwrap_or_default(), ..g.service() }.into(),

@@ -43,7 +43,7 @@ impl Dispatcher {
             task.is_runnable() && task.is_active() && task.status.state < TaskState::Running
         };
         let keeps_tasks = absence == Absence::TasksRun
-            && node.spec.availability != Availability::Drain
+            && node.effective_availability() != Availability::Drain
             && !cx.view.tasks().on_node(id).any(is_starting);
 
         if keeps_tasks {
