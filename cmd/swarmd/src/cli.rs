@@ -164,9 +164,13 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_name = "FILE", env = "SWARMD_REGISTRY_CONFIG")]
     pub registry_config: Option<String>,
     /// Run options that tasks may use on this node: privileged, devices, host-namespaces,
-    /// unconfined. Not saved; give it at every start
+    /// unconfined. With reboot, the cluster may reboot this machine. Not saved; give it at every
+    /// start
     #[arg(long, env = "SWARMD_ALLOW", value_name = "PERMISSION,...", value_parser = permissions)]
     pub allow: Vec<BTreeSet<Permission>>,
+    /// For tests: a directory with the boot ID and the systemctl of a simulated machine
+    #[arg(long, env = "SWARMD_SIMULATED_ROOT", value_name = "DIR", hide = true)]
+    pub simulated_root: Option<PathBuf>,
     /// GPUs to offer with --allow devices, as CDI names or as IDs for the engine's GPU driver
     /// [default: the CDI devices of the class gpu]
     #[arg(long, env = "SWARMD_GPUS", value_name = "GPU,...", value_parser = gpus)]

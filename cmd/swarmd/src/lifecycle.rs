@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use node::{Node, NodeConfig, Status};
+use run_options::Permission;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use types::node::Availability;
 
@@ -48,6 +49,10 @@ fn config(args: NodeArgs, start_options: StartOptions, chosen: SelectedExecutor)
             addr: args.data_path_addr,
             port: start_options.data_path_port,
             encrypt: start_options.encrypt_traffic,
+        },
+        reboot: node::RebootOptions {
+            is_allowed: args.allow.iter().any(|allowed| allowed.contains(&Permission::Reboot)),
+            simulated_root: args.simulated_root,
         },
         unlock_key: start_options.unlock_key,
         metrics_addr: args.metrics_addr,

@@ -37,6 +37,7 @@ pub mod network;
 pub mod node;
 pub mod node_loss;
 mod one_off;
+pub mod reboot;
 pub mod recovery;
 pub mod release;
 pub mod secret;

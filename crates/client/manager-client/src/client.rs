@@ -25,6 +25,7 @@ use rpc::v1::mirrors_client::MirrorsClient;
 use rpc::v1::networks_client::NetworksClient;
 use rpc::v1::node_loss_client::NodeLossClient;
 use rpc::v1::overview_client::OverviewClient;
+use rpc::v1::reboots_client::RebootsClient;
 use rpc::v1::releases_client::ReleasesClient;
 use rpc::v1::scaling_client::ScalingClient;
 use rpc::v1::usage_client::UsageClient;
@@ -227,6 +228,11 @@ impl Client {
     /// The effects of losing a node, and the recovery of its volumes.
     pub fn node_loss(&self) -> NodeLossClient<Channel> {
         NodeLossClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// The reboot queue.
+    pub fn reboots(&self) -> RebootsClient<Channel> {
+        RebootsClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// The releases of stacks.

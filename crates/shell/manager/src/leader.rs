@@ -15,6 +15,7 @@ mod log_access;
 pub mod one_offs;
 pub mod pipeline;
 mod retention;
+mod reboots;
 mod roles;
 mod root_rotation;
 
@@ -40,6 +41,7 @@ use self::certificate_expiry::CertificateExpiry;
 use self::down_nodes::DownNodeRemoval;
 use self::feature_level::FeatureLevel;
 use self::learners::LearnerPromotion;
+use self::reboots::RebootQueue;
 use self::roles::RoleManager;
 use self::root_rotation::RootRotation;
 use crate::controller::{Controller, drive};
@@ -204,6 +206,7 @@ impl Leader {
         self.spawn(components, CertificateExpiry::default());
         self.spawn(components, RootRotation::new());
         self.spawn(components, DownNodeRemoval::new(self.quorum.clone()));
+        self.spawn(components, RebootQueue { quorum: self.quorum.clone() });
 
         self.spawn(components, AddressHolders);
         self.spawn(components, AddressProviders::default());

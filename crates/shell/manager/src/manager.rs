@@ -49,6 +49,7 @@ use crate::services::logs::LogBroker;
 use crate::services::membership::MembershipApi;
 use crate::services::networks::{self, NetworksApi};
 use crate::services::node_loss::NodeLossApi;
+use crate::services::reboots::RebootsApi;
 use crate::services::observations::Observations;
 use crate::services::overview::OverviewApi;
 use crate::services::releases::ReleasesApi;
@@ -506,10 +507,12 @@ impl Manager {
             OverviewApi { store: self.store.clone(), masks: self.services.control.masks.clone() };
         let events = self.services.events.clone();
         let node_loss = NodeLossApi::new(self.services.control.clone());
+        let reboots = RebootsApi { control: self.services.control.clone() };
         let releases = ReleasesApi::new(self.services.control.clone(), self.store.clone());
 
         Routes::default()
             .with(rpc::v1::node_loss_server::NodeLossServer::new(node_loss))
+            .with(rpc::v1::reboots_server::RebootsServer::new(reboots))
             .with(rpc::v1::releases_server::ReleasesServer::new(releases))
             .with(rpc::v1::events_server::EventsServer::new(events))
             .with(rpc::v1::overview_server::OverviewServer::new(overview))

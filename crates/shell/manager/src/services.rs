@@ -18,6 +18,7 @@ pub mod networks;
 pub(crate) mod node_loss;
 pub mod observations;
 pub(crate) mod overview;
+pub(crate) mod reboots;
 pub(crate) mod releases;
 pub mod scaling;
 pub(crate) mod unlock_key;

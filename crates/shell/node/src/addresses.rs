@@ -340,6 +340,7 @@ mod tests {
             managers: Vec::new(),
             address_pool: None,
             data_path: crate::DataPathOptions::default(),
+            reboot: crate::RebootOptions::default(),
         };
         let resolved = Addresses::resolve(&config, &SavedState::default()).unwrap();
         assert_eq!(resolved.advertise, "[fd00::1]:2377");

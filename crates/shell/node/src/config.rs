@@ -81,6 +81,8 @@ pub struct NodeConfig {
     pub address_pool: Option<AddressPool>,
     /// The settings for traffic between tasks.
     pub data_path: DataPathOptions,
+    /// Whether the cluster may reboot the machine.
+    pub reboot: crate::RebootOptions,
     /// Enables autolock in a new cluster, or unlocks the state directory or the backup.
     pub unlock_key: Option<seal::Key>,
 }

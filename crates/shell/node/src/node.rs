@@ -451,6 +451,7 @@ impl Parts {
         let volume_runner =
             VolumeRunner::start(&config, &supervisor.dir.worker(), &agent, connect, stop);
         let ingress = Box::pin(ingress::run(routed_tasks, listen, agent.channel()));
+        let reboots = Box::pin(crate::reboot::run(config.reboot.clone(), agent.channel()));
         let usage = usage::run(config.clone(), agent.processes(), agent.channel());
         let data_path = data_path::report(config.plane.clone(), data_path_addr, agent.channel());
         let replication = replication::run(&config, identity.cluster_id, identity.node_id, &agent);
@@ -459,7 +460,8 @@ impl Parts {
         let with_usage = Box::pin(with_background(supervisor.run(agent, stop.clone()), usage));
         let with_volumes = volume_runner.during(Box::pin(with_background(with_usage, replication)));
         let with_data_path = with_background(with_volumes, Box::pin(data_path));
-        let with_ingress = with_background(with_data_path, ingress);
+        let with_reboots = with_background(Box::pin(with_data_path), reboots);
+        let with_ingress = with_background(with_reboots, ingress);
         tokio::spawn(with_background(with_ingress, metrics))
     }
 }

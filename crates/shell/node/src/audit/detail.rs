@@ -113,6 +113,15 @@ impl Words {
         }
     }
 
+    fn reboot(&mut self, request: &pb::RebootRequest) -> &mut Self {
+        let options = request.options.unwrap_or_default();
+        self.each("node", &request.node_ids)
+            .flag("all", request.all)
+            .flag("patch", request.patch)
+            .flag("allow-downtime", options.allows_downtime)
+            .flag("ignore-members", options.ignores_members)
+    }
+
     fn rotation(&mut self, rotation: &api::KeyRotation) -> &mut Self {
         self.flag("rotate-worker-token", rotation.worker_join_token)
             .flag("rotate-manager-token", rotation.manager_join_token)
@@ -144,6 +153,7 @@ pub(super) fn describe_request(call: &str, bytes: &[u8]) -> Option<String> {
             words.value("node", &request.node_id).flag("force", request.force);
             words.flag("dry-run", request.dry_run)
         }
+        "Reboots/Start" => words.reboot(&Message::decode(bytes).ok()?),
         "NodeLoss/Recover" => {
             let request = pb::RecoveryRequest::decode(bytes).ok()?;
             words.value("to", &request.destination_id);

@@ -113,6 +113,7 @@ impl Machine {
             managers: Vec::new(),
             address_pool: None,
             data_path: node::DataPathOptions::default(),
+            reboot: node::RebootOptions::default(),
             unlock_key: None,
         }
     }
