@@ -298,7 +298,7 @@ impl Cli {
             }
             command => {
                 let client = connect().await?;
-                match Box::pin(command.run_with(client.clone())).await {
+                match Box::pin(command.run_with(client.clone(), &selection)).await {
                     Err(error) => Err(Box::pin(hints::with_full_name(&client, error)).await),
                     done => done,
                 }
@@ -309,11 +309,11 @@ impl Cli {
 
 impl Command {
     /// Runs a command that needs a connection to a manager and nothing else.
-    async fn run_with(self, client: Client) -> Result<()> {
+    async fn run_with(self, client: Client, selection: &Selection) -> Result<()> {
         // Box each future, because their sizes vary widely and the largest would size this one.
         match self {
             Self::Service(command) => Box::pin(service::run(&client, command)).await,
-            Self::Node(command) => Box::pin(node::run(&client, command)).await,
+            Self::Node(command) => Box::pin(node::run(&client, selection, command)).await,
             Self::Task(command) => Box::pin(task::run(&client, command)).await,
             Self::Exec(args) => Box::pin(exec::run(&client, &args)).await,
             Self::PortForward(args) => Box::pin(crate::port_forward::run(&client, &args)).await,

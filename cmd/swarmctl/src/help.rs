@@ -31,6 +31,10 @@ machine add --manager root@m2 root@m3
 machine add --label disk=ssd ubuntu@w1
 machine ssh w1 df -h
 machine upgrade --all --from ./new
+machine patch --all
+machine create --driver hcloud -o type=cx23 -o ssh-key=laptop w2
+node reboot --all --plan
+node reboot --all --if-needed
 context create prod ssh://root@m1
 compose up -d
 compose up -d --build

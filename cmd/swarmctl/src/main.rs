@@ -9,7 +9,6 @@ mod cli;
 mod cluster;
 mod completion;
 mod compose;
-mod confirm;
 mod console;
 mod doctor;
 mod events;
@@ -37,6 +36,7 @@ mod volume;
 use std::process::ExitCode;
 
 use docker_cli::{flags, parse, show, spec};
+use manager_client::out::confirm;
 use manager_client::{client, error, input, leave, list, out, registry, resolve, ssh, wait};
 
 #[tokio::main(flavor = "current_thread")]

@@ -9,7 +9,8 @@ use types::options::ClusterOptions;
 use types::user_port::{self, UserPort};
 use wire::api::{self, ClusterSpec};
 use wire::swarm::v1::{
-    SetImagePolicyRequest, SetNodeRemovalRequest, SetVolumePolicyRequest, VolumePolicy,
+    SetImagePolicyRequest, SetNodeRemovalRequest, SetRebootWindowRequest, SetVolumePolicyRequest,
+    VolumePolicy,
 };
 
 use super::unlock_key_change::{KeyChange, KeyChangeReason};
@@ -85,6 +86,12 @@ pub(crate) struct UpdateArgs {
     #[arg(long, value_name = "SWITCH", num_args = 0..=1, default_missing_value = "true")]
     #[arg(value_parser = ["true", "false", "force"])]
     encrypt_traffic: Option<String>,
+    /// When nodes that require a reboot get one, such as "sun 03:00-05:00 Europe/Berlin", or "off"
+    #[arg(long, value_name = "WINDOW")]
+    reboot_window: Option<String>,
+    /// In that window, also reboot nodes that the quorum or a service cannot do without
+    #[arg(long, requires = "reboot_window")]
+    allow_downtime: bool,
     /// Port on which every manager serves users with a token or a certificate: PORT, IP:PORT or off
     #[arg(long, value_name = "PORT")]
     user_port: Option<UserPort>,
@@ -121,6 +128,7 @@ async fn apply(client: &Client, args: &UpdateArgs) -> Result<()> {
     if let Some(value) = &args.encrypt_traffic {
         has_new_policy |= Box::pin(super::encryption::set(client, value)).await?;
     }
+    has_new_policy |= set_reboot_window(client, args).await?;
     let update =
         async |key: &KeyChange| retry_on_conflict(async || change(client, args, key).await).await;
     if args.autolock != Some(true) {
@@ -142,6 +150,15 @@ async fn set_volume_policy(client: &Client, args: &UpdateArgs) -> Result<bool> {
     let request = SetVolumePolicyRequest { policy: policy.into() };
     call("set the volume policy", client.volumes().set_policy(request)).await?;
     Ok(before != policy)
+}
+
+/// Applies `--reboot-window` if it was given. Returns whether the setting changed.
+async fn set_reboot_window(client: &Client, args: &UpdateArgs) -> Result<bool> {
+    let Some(schedule) = args.reboot_window.clone() else {
+        return Ok(false);
+    };
+    let request = SetRebootWindowRequest { schedule, allows_downtime: args.allow_downtime };
+    Ok(call("set --reboot-window", client.reboots().set_window(request)).await?.changed)
 }
 
 /// Applies `--keep-images` if it was given. Returns whether the setting changed.

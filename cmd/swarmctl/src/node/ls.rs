@@ -35,6 +35,14 @@ const TABLE_WITH_ENCRYPTION: &str = "{{.ID}}{{if eq .Self true}} *{{end}}\t{{.Ho
                                      {{.Status}}\t{{.Availability}}\t{{.ManagerStatus}}\t\
                                      {{.EngineVersion}}\t{{.Encryption}}";
 
+/// Those two tables with a column for reboots, while a node requires one or has its turn.
+const TABLE_WITH_REBOOT: &str = "{{.ID}}{{if eq .Self true}} *{{end}}\t{{.Hostname}}\t\
+                                 {{.Status}}\t{{.Availability}}\t{{.ManagerStatus}}\t\
+                                 {{.EngineVersion}}\t{{.Reboot}}";
+const TABLE_WITH_BOTH: &str = "{{.ID}}{{if eq .Self true}} *{{end}}\t{{.Hostname}}\t\
+                               {{.Status}}\t{{.Availability}}\t{{.ManagerStatus}}\t\
+                               {{.EngineVersion}}\t{{.Encryption}}\t{{.Reboot}}";
+
 /// Lists the nodes.
 pub(super) async fn run(client: &Client, args: &LsArgs) -> Result<()> {
     let given = Filters::parse(&args.list.filter, &FILTERS)?;
@@ -66,9 +74,18 @@ pub(super) async fn run(client: &Client, args: &LsArgs) -> Result<()> {
         .await
         .unwrap_or_default();
     let encryption = encryption::status(client).await.unwrap_or_default();
+    let reboots = provision::reboot::status(client).await.unwrap_or_default();
 
     let mut listing = listing(&nodes, &status.node_id);
     add_encryption(&mut listing, &nodes, &encryption);
+    for (row, node) in listing.rows.iter_mut().zip(&nodes) {
+        let summary = provision::reboot::summary(&reboots, &node.id);
+        row.insert("Reboot".into(), summary.into());
+        if !summary.is_empty() {
+            listing.table =
+                Some(if encryption.is_in_use { TABLE_WITH_BOTH } else { TABLE_WITH_REBOOT });
+        }
+    }
     out::list(&listing, &args.list)?;
 
     encryption::warn(&encryption);
@@ -95,6 +112,7 @@ fn listing(nodes: &[Node], local_node_id: &str) -> Listing {
             ("Agent", "AGENT"),
             ("Encryption", "ENCRYPTION"),
             ("DataPathAddr", "DATA PATH ADDRESS"),
+            ("Reboot", "REBOOT"),
         ],
         table: Some(TABLE),
         rows: nodes.iter().map(|node| row(node, local_node_id)).collect(),

@@ -7,6 +7,7 @@ mod update;
 
 use clap::Subcommand;
 use types::message::MUST_BE_DEMOTED;
+use provision::context::Selection;
 use wire::api;
 use wire::swarm::v1::AdmitRequest;
 
@@ -57,6 +58,8 @@ pub(crate) enum Command {
     Update(update::UpdateArgs),
     /// Move all tasks off nodes and wait until they have stopped
     Drain(update::DrainArgs),
+    /// Reboot machines one at a time, each only when the others can carry the load
+    Reboot(provision::reboot::RebootArgs),
     /// Restore the volumes of a lost node from their backups, and restart their tasks elsewhere
     Recover(recover::RecoverArgs),
     /// Remove nodes that are down
@@ -72,7 +75,7 @@ pub(crate) enum Command {
 }
 
 /// Runs a `node` subcommand.
-pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
+pub(crate) async fn run(client: &Client, selection: &Selection, command: Command) -> Result<()> {
     match command {
         Command::Ls(args) => {
             crate::cluster::status::warn(client).await;
@@ -105,6 +108,9 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
         Command::Admit { all, node_ids } => admit(client, AdmitRequest { node_ids, all }).await,
         Command::Update(args) => update::run(client, &args).await,
         Command::Drain(args) => update::drain(client, &args).await,
+        Command::Reboot(args) => {
+            Box::pin(provision::reboot::run(selection, client.clone(), &args)).await
+        }
         Command::Recover(args) => Box::pin(recover::run(client, &args)).await,
         Command::Rm { force, nodes } => {
             let mut errors = Vec::new();

@@ -68,7 +68,7 @@ impl Access {
     }
 }
 
-fn dir() -> Option<PathBuf> {
+pub(crate) fn dir() -> Option<PathBuf> {
     let var = |name| std::env::var_os(name).filter(|value| !value.is_empty());
     let below = |name, path| var(name).map(|dir| PathBuf::from(dir).join(path));
     let own = var("SWARMCTL_CONFIG").map(PathBuf::from);

@@ -110,6 +110,11 @@ impl Selection {
         Ok(all)
     }
 
+    /// Whether the user has named a cluster, has a current context, or works on a node.
+    pub(crate) fn has_cluster(&self) -> Result<bool> {
+        Ok(self.is_remote()? || self.names_socket || self.socket.try_exists().unwrap_or(true))
+    }
+
     /// Whether the selected manager is on another machine.
     ///
     /// # Errors
@@ -279,7 +284,7 @@ fn select(config: &mut Config, name: &str) -> Result<()> {
     Ok(())
 }
 
-fn remove(config: &mut Config, name: &str) -> Result<()> {
+pub(crate) fn remove(config: &mut Config, name: &str) -> Result<()> {
     config.contexts.remove(name).ok_or_else(|| unknown(name))?;
     if config.current.as_deref() == Some(name) { select(config, DEFAULT) } else { Ok(()) }
 }

@@ -16,6 +16,7 @@ use crate::facts::Facts;
 use crate::login::{Login, split_address};
 use crate::plan::{Goal, Step};
 use crate::ports::{self, Seed};
+use crate::provider::inventory;
 use crate::session::Session;
 use crate::source::SourceArgs;
 use crate::{address, cluster, failed};
@@ -28,16 +29,16 @@ const VXLAN_PORT: u32 = 4789;
 pub struct InitArgs {
     /// Name of the context for the new cluster (default: the host name)
     #[arg(long, value_parser = context::new_name)]
-    name: Option<String>,
+    pub(crate) name: Option<String>,
     /// Encrypt all overlay networks and the routing mesh with WireGuard
     #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set, require_equals = true)]
     #[arg(num_args = 0..=1, default_value = "true", default_missing_value = "true")]
-    encrypt_traffic: bool,
+    pub(crate) encrypt_traffic: bool,
     #[command(flatten)]
-    common: Common,
+    pub(crate) common: Common,
     /// SSH login of the machine: root, or a user who can run sudo without a password
     #[arg(value_name = "USER@HOST")]
-    login: Login,
+    pub(crate) login: Login,
 }
 
 /// Flags of `machine add`.
@@ -45,18 +46,18 @@ pub struct InitArgs {
 pub struct AddArgs {
     /// Join as managers instead of workers
     #[arg(long)]
-    manager: bool,
+    pub(crate) manager: bool,
     #[command(flatten)]
-    common: Common,
+    pub(crate) common: Common,
     /// SSH logins of the machines: root, or a user who can run sudo without a password
     #[arg(required = true, value_name = "USER@HOST")]
-    logins: Vec<Login>,
+    pub(crate) logins: Vec<Login>,
 }
 
-#[derive(Debug, clap::Args)]
-struct Common {
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct Common {
     #[command(flatten)]
-    source: SourceArgs,
+    pub(crate) source: SourceArgs,
     /// Address or network interface at which other nodes reach a manager (default: a private
     /// address)
     #[arg(long, value_name = "HOST|INTERFACE", value_parser = advertise_addr)]
@@ -66,7 +67,7 @@ struct Common {
     labels: Vec<(String, String)>,
     /// Check the machines and print the steps, without changing anything
     #[arg(long)]
-    dry_run: bool,
+    pub(crate) dry_run: bool,
 }
 
 fn advertise_addr(text: &str) -> Result<String, &'static str> {
@@ -182,6 +183,7 @@ async fn finish(client: &Client, machine: &Machine, id: &str, args: &Common) -> 
     // Record the login before waiting, so that `machine rm` works even if the node never becomes
     // ready.
     record(None)?;
+    inventory::record_node(&machine.login, id)?;
     let node = cluster::wait_until_ready(client, id).await?;
     if node.role() == NodeRole::Manager {
         record(Some(cluster::status(client).await?.cluster_id))?;

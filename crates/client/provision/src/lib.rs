@@ -1,13 +1,14 @@
 //! `swarmctl machine` and `swarmctl context`.
 //!
 //! A command reads the facts of a machine, a pure function turns them into steps, and `steps.sh`
-//! carries each step out over the user's own `ssh`. Nothing about an unfinished run is stored, so
+//! carries each step out over the user's own `ssh`. The steps that are done are not stored, so
 //! running a command again continues wherever the machine is.
 //!
 //! - `login`, `session`: who to log in as, and how a step reaches a machine.
 //! - `facts`, `source`, `release`, `files`: what a machine has, and what can be installed.
 //! - `plan`, `address`: the decisions. `apply`, `ports`: their execution.
-//! - `enroll`, `upgrade`, `remove`, `list`: the commands. `cluster`: their calls to a manager.
+//! - `enroll`, `upgrade`, `remove`, `list`, `inspect`: commands. `cluster`: their calls to a manager.
+//! - `provider`: machines that a driver creates. [`reboot`]: reboots and patches, one at a time.
 //! - `config`, [`context`]: the settings that are stored on the user's machine.
 
 mod address;
@@ -18,10 +19,13 @@ pub mod context;
 mod enroll;
 mod facts;
 mod files;
+mod inspect;
 mod list;
 mod login;
 mod plan;
 mod ports;
+mod provider;
+pub mod reboot;
 mod release;
 mod remove;
 mod replication;
@@ -41,11 +45,29 @@ pub enum Command {
     Init(enroll::InitArgs),
     /// Set up machines over SSH and join them to the cluster
     Add(enroll::AddArgs),
+    /// Create machines at a provider, and join them or create a cluster on them
+    Create(provider::create::CreateArgs),
     /// List the nodes with their SSH logins and versions
     #[command(alias = "list")]
     Ls(ListArgs),
     /// Log in to a node, or run a command on it
     Ssh(list::SshArgs),
+    /// Copy files to, from or between machines
+    Scp(inspect::ScpArgs),
+    /// Print the IP addresses of machines
+    Ip {
+        /// Host names or node IDs
+        #[arg(required = true, value_name = "MACHINE")]
+        machines: Vec<String>,
+    },
+    /// Show details of machines
+    Inspect(inspect::MachineInspectArgs),
+    /// Start created machines
+    Start(provider::power::StartArgs),
+    /// Drain created machines and shut them down
+    Stop(provider::power::StopArgs),
+    /// Upgrade the distribution's packages one machine at a time, and reboot where needed
+    Patch(reboot::patch::PatchArgs),
     /// Upgrade nodes one at a time; their tasks keep running
     Upgrade(upgrade::UpgradeArgs),
     /// Drain nodes, take them out of the cluster and remove them
@@ -64,6 +86,16 @@ pub async fn run(selection: &Selection, command: Command) -> Result<()> {
         Command::Ls(args) => Box::pin(list::ls(selection, &args)).await,
         Command::Ssh(args) => Box::pin(list::ssh(selection, &args)).await,
         Command::Upgrade(args) => Box::pin(upgrade::run(selection, &args)).await,
+        Command::Create(args) => Box::pin(provider::create::run(selection, &args)).await,
+        Command::Scp(args) => Box::pin(inspect::scp(selection, &args)).await,
+        Command::Inspect(args) => Box::pin(inspect::inspect(selection, &args)).await,
+        Command::Start(args) => Box::pin(provider::power::start(selection, &args)).await,
+        Command::Stop(args) => Box::pin(provider::power::stop(selection, &args)).await,
+        Command::Patch(args) => Box::pin(reboot::patch::run(selection, &args)).await,
+        Command::Ip { machines } => Box::pin(inspect::ip(selection, &machines)).await,
+        Command::Rm(args) if args.destroy => {
+            Box::pin(provider::destroy::run(selection, &args)).await
+        }
         Command::Rm(args) => Box::pin(remove::run(selection, &args)).await,
     }
 }

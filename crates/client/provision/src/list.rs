@@ -12,6 +12,9 @@ use wire::api::node_status::State;
 
 use crate::config::Config;
 use crate::context::Selection;
+use crate::inspect::Known;
+use crate::login::Login;
+use crate::provider::inventory::{self, Record};
 use crate::{cluster, failed};
 
 /// Arguments of `machine ssh`.
@@ -27,14 +30,26 @@ pub struct SshArgs {
     command: Vec<String>,
 }
 
-/// Lists the nodes.
+/// Lists the nodes, and the created machines that are not among them.
 pub(crate) async fn ls(selection: &Selection, args: &ListArgs) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["name"])?;
     let wanted = filters.get("name");
-    let mut nodes = list::nodes(&selection.connect().await?, Vec::new()).await?;
-    nodes.retain(|node| {
-        wanted.is_empty() || wanted.iter().any(|prefix| node.name().starts_with(prefix.as_str()))
+    let is_wanted = |name: &str| {
+        wanted.is_empty() || wanted.iter().any(|prefix| name.starts_with(prefix.as_str()))
+    };
+
+    // A created machine costs money, so it is listed even if no cluster answers.
+    let mut created = inventory::load()?;
+    let listed = Box::pin(async { list::nodes(&selection.connect().await?, Vec::new()).await });
+    let (mut nodes, error) = match listed.await {
+        Ok(nodes) => (nodes, None),
+        Err(error) if created.is_empty() => return Err(error),
+        Err(error) => (Vec::new(), selection.has_cluster()?.then_some(error)),
+    };
+    created.retain(|record| {
+        is_wanted(&record.name) && !nodes.iter().any(|node| record.is_node(&node.id))
     });
+    nodes.retain(|node| is_wanted(node.name()));
     nodes.sort_by(|a, b| (a.name(), &a.id).cmp(&(b.name(), &b.id)));
 
     let config = Config::load()?;
@@ -49,9 +64,33 @@ pub(crate) async fn ls(selection: &Selection, args: &ListArgs) -> Result<()> {
         ],
         extra: &[("ID", "ID")],
         table: None,
-        rows: nodes.iter().map(|node| row(node, &config)).collect(),
+        rows: nodes
+            .iter()
+            .map(|node| row(node, &config))
+            .chain(created.iter().map(created_row))
+            .collect(),
     };
-    out::list(&listing, args)
+    out::list(&listing, args)?;
+    error.map_or(Ok(()), Err)
+}
+
+fn created_row(record: &Record) -> Row {
+    let status = match (&record.id, &record.node_id) {
+        (None, _) => "Unconfirmed",
+        (Some(_), None) => "Not joined",
+        (Some(_), Some(_)) => "Unknown",
+    };
+    let login = record.login.as_ref();
+    let fields = [
+        ("ID", record.name.as_str()),
+        ("Hostname", &record.name),
+        ("Role", ""),
+        ("Status", status),
+        ("Addr", login.map_or("", Login::host)),
+        ("Version", ""),
+        ("Login", &login.map(Login::to_string).unwrap_or_default()),
+    ];
+    Row::from_iter(fields.map(|(key, value)| (key.to_owned(), value.into())))
 }
 
 fn row(node: &Node, config: &Config) -> Row {
@@ -77,8 +116,7 @@ fn row(node: &Node, config: &Config) -> Row {
 
 /// Replaces this process with `ssh`.
 pub(crate) async fn ssh(selection: &Selection, args: &SshArgs) -> Result<()> {
-    let node = cluster::find(&selection.connect().await?, &args.node).await?;
-    let login = cluster::access(&Config::load()?, &node)?.login;
+    let login = Known::find(selection, &args.node).await?.login()?;
     let mut ssh = std::process::Command::new("ssh");
     ssh.args(args.tty.then_some("-t")).args(login.arguments());
     let error = ssh.args(&args.command).exec();

@@ -61,6 +61,21 @@ impl Login {
         format!("ssh://{self}")
     }
 
+    /// The argument of `scp` for a path on this machine.
+    pub(crate) fn scp_operand(&self, path: &str) -> String {
+        if self.port.is_none() {
+            return format!("{self}:{path}");
+        }
+
+        // Only the URI form has a port for each operand, and `scp` decodes its user and its path.
+        let login =
+            Self { user: self.user.as_ref().map(|user| user.replace('@', "%40")), ..self.clone() };
+        format!(
+            "scp://{login}/{}",
+            path.replace('%', "%25").replace('+', "%2B").replace('@', "%40")
+        )
+    }
+
     /// The manager on this machine.
     pub(crate) fn remote(&self, sudo: bool) -> Result<Remote> {
         let remote = self.url().parse::<Remote>();

@@ -17,6 +17,8 @@ use wire::swarm::v1::{ListLocalVolumesRequest, LocalVolume, VolumeLocation};
 use crate::apply::Machine;
 use crate::config::Config;
 use crate::context::Selection;
+use crate::provider::driver::Drivers;
+use crate::provider::inventory::{self, Contents, Record};
 use crate::replication::{blocks_removal, wait_until_free};
 use crate::{cluster, enroll, failed, plan};
 
@@ -25,7 +27,15 @@ use crate::{cluster, enroll, failed, plan};
 pub struct RmArgs {
     /// Remove a node even if its machine cannot be reached over SSH
     #[arg(short, long)]
-    force: bool,
+    pub(crate) force: bool,
+    /// Also delete the machine at its provider; only for machines that you created with swarmctl
+    #[arg(long, conflicts_with = "abandon_volumes")]
+    pub(crate) destroy: bool,
+    /// Destroy without asking
+    #[arg(short, long, requires = "destroy")]
+    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) drivers: Drivers,
     /// Remove a node even if it holds the only copy of a volume; the data stays on the machine
     #[arg(long)]
     abandon_volumes: bool,
@@ -34,17 +44,22 @@ pub struct RmArgs {
     timeout: Duration,
     /// Host names or IDs
     #[arg(required = true, value_name = "NODE")]
-    nodes: Vec<String>,
+    pub(crate) nodes: Vec<String>,
 }
 
-/// Removes nodes one at a time. All are checked before the first is changed.
+/// Removes the named nodes, and keeps their machines.
 pub(crate) async fn run(selection: &Selection, args: &RmArgs) -> Result<()> {
     let client = selection.connect().await?;
     let nodes = cluster::named(&client, &args.nodes).await?;
+    Box::pin(remove_all(client, &nodes, args)).await
+}
+
+/// Removes nodes one at a time. All are checked before the first is changed.
+pub(crate) async fn remove_all(client: Client, nodes: &[Node], args: &RmArgs) -> Result<()> {
     let ids: Vec<_> = nodes.iter().map(|node| node.id.clone()).collect();
     let config = Config::load()?;
     let mut machines = Vec::new();
-    for node in &nodes {
+    for node in nodes {
         check_volumes(&client, node, &ids, args).await?;
         check_replication(&client, node, Duration::ZERO, args).await?;
         machines.push(reach(&config, node, args.force).await?);
@@ -146,7 +161,7 @@ async fn remove(
     held.retain(|group| replication::is_primary(group, id) || replication::is_standby(group, id));
 
     report("drain");
-    drain(client, node, args).await?;
+    drain(client, node, args.timeout, args.abandon_volumes).await?;
     check_replication(client, node, args.timeout, args).await?;
     // A task may have created a volume since the first check.
     check_volumes(client, node, leaving, args).await?;
@@ -166,6 +181,7 @@ async fn remove(
     let request = RemoveNodeRequest { node_id: id.to_owned(), force: true };
     call(&format!("remove node {name}"), client.control().remove_node(request)).await?;
     report("removed");
+    record_removal(id, args)?;
 
     for group in replication::list(client, "").await.unwrap_or_default() {
         if !group.can_fail_over && held.iter().any(|known| known.id == group.id) {
@@ -182,21 +198,39 @@ async fn remove(
     })
 }
 
-async fn drain(client: &Client, node: &Node, args: &RmArgs) -> Result<()> {
+/// Records what a created machine may still hold, now that no cluster knows it.
+fn record_removal(node_id: &str, args: &RmArgs) -> Result<()> {
+    let Some(record) = inventory::of_node(node_id)? else {
+        return Ok(());
+    };
+    if args.destroy {
+        return Record { node_id: None, contents: Contents::Disposable, ..record }.save();
+    }
+
+    out::note(&format!("warning: machine {} remains at its provider", record.name));
+    let contents = if args.abandon_volumes { Contents::Abandoned } else { Contents::Used };
+    Record { node_id: None, contents, ..record }.save()
+}
+
+/// Drains a node, and waits until its tasks have stopped and its volumes have switched over.
+pub(crate) async fn drain(
+    client: &Client,
+    node: &Node,
+    limit: Duration,
+    abandons_volumes: bool,
+) -> Result<()> {
     let change = |spec: &mut NodeSpec| spec.set_availability(Availability::Drain);
     match cluster::change(client, &node.id, "drain", change).await {
         // The node has the only current copy of a volume. Leaving the cluster also stops its tasks.
-        Err(CliError::Call { code: tonic::Code::FailedPrecondition, .. })
-            if args.abandon_volumes =>
-        {
+        Err(CliError::Call { code: tonic::Code::FailedPrecondition, .. }) if abandons_volumes => {
             return Ok(());
         }
         changed => changed?,
     }
-    let wait = WaitArgs { timeout: Some(args.timeout), ..WaitArgs::default() };
+    let wait = WaitArgs { timeout: Some(limit), ..WaitArgs::default() };
     let ids = vec![node.id.clone()];
     removal::wait_until_stopped(client, &Tasks::OnNodes(ids.clone()), node.name(), &wait).await?;
-    if !args.abandon_volumes {
+    if !abandons_volumes {
         replication::wait_for_switchovers(client, &ids, wait.timeout).await?;
     }
     Ok(())
@@ -215,7 +249,8 @@ async fn check_replication(
     Box::pin(wait_until_free(client, node, blocks_removal, limit, words)).await
 }
 
-async fn check_volumes(
+/// Fails if a volume exists only on this node, or on nodes that leave with it.
+pub(crate) async fn check_volumes(
     client: &Client,
     node: &Node,
     leaving: &[String],
@@ -253,7 +288,9 @@ async fn check_volumes(
     let name = node.name();
     let names = names.join(", ");
     let state = node.status.as_ref().map(|status| status.state());
-    let hint = if state == Some(node_status::State::Down) {
+    let hint = if args.destroy {
+        "move, restore or remove these volumes first"
+    } else if state == Some(node_status::State::Down) {
         "restore them with `swarmctl node recover NODE` first, or add --abandon-volumes"
     } else {
         "move or remove these volumes first, or add --abandon-volumes"

@@ -211,7 +211,7 @@ fn ssh(login: &Login, dir: &TempDir, options: &[&str]) -> std::process::Command 
 }
 
 /// The cause and the hint in what a step wrote to standard error.
-fn explanation(stderr: &str) -> (String, Option<String>) {
+pub(crate) fn explanation(stderr: &str) -> (String, Option<String>) {
     const LINES_MAX: usize = 6;
     let lines = stderr.lines().map(str::trim).filter(|l| !l.is_empty());
     let (hints, causes): (Vec<_>, Vec<_>) = lines.partition(|line| line.starts_with("hint: "));

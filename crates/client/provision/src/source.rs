@@ -20,7 +20,7 @@ pub(crate) const FROM_HINT: &str = "use --from to name the URL of a release, a .
 const RELEASED: [&str; 2] = ["x86_64", "aarch64"];
 
 /// Flags that choose what is installed.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Clone, clap::Args)]
 pub(crate) struct SourceArgs {
     /// URL or directory of a release, its archive or .deb package, or a directory with swarmd,
     /// swarmctl and optionally restic (default: the directory of this program, or the release that

@@ -310,6 +310,20 @@ step_probe() {
     done
 }
 
+knows_reboots() { [[ $(/usr/bin/swarmd run --help) == *'With reboot'* ]]; }
+
+# Lets the cluster reboot a new node, unless its administrator has chosen the permissions.
+allow_reboots() {
+    has_systemd && knows_reboots || return 0
+    grep -qsE '^[^#]*(SWARMD_ALLOW=|--allow[ =])' $settings || printf '\nSWARMD_ALLOW=reboot\n' >>$settings
+}
+
+# After a downgrade, the daemon would not start with a permission that it does not know.
+drop_unknown_permission() {
+    grep -qsx SWARMD_ALLOW=reboot $settings || return 0
+    knows_reboots || sed -i '/^SWARMD_ALLOW=reboot$/d' $settings
+}
+
 # Creates a cluster, or joins the one with this manager.
 step_enter() {
     local advertise manager token encrypt flags=(--detach)
@@ -321,6 +335,7 @@ step_enter() {
         die "this version of swarmd cannot encrypt traffic" \
             "hint: install 0.3.0 or later, or add --encrypt-traffic=false"
     fi
+    allow_reboots
     ! has_systemd || quietly systemctl enable swarmd
     # The daemon must not choose host processes because the engine is not ready.
     export SWARMD_EXECUTOR=docker
@@ -337,6 +352,7 @@ step_start() {
     local restart key pid status
     take restart key
     lock
+    drop_unknown_permission
     if pid=$(daemon_pid) && [ "$restart" = yes ] && [ ! "/proc/$pid/exe" -ef /usr/bin/swarmd ]; then
         if is_in_unit "$pid"; then quietly systemctl restart swarmd; else quietly swarmd stop; fi
     fi
@@ -353,6 +369,58 @@ step_start() {
     done
     node_facts
     say version "$(version_of /usr/bin/swarmd)"
+}
+
+step_unlock() {
+    local key
+    take key
+    [[ $(swarmd status 2>&1) != *locked* ]] || echo "$key" | swarmctl cluster unlock
+}
+
+# Debian creates the file only if unattended-upgrades is installed, so kernels are checked too.
+reboot_facts() {
+    local booted
+    booted=$(sed -n 's/^btime //p' /proc/stat)
+    if [ -e /run/reboot-required ] ||
+        [ "$(find /boot -maxdepth 1 -name 'vmlinu[xz]-*' -newerct "@$booted" 2>/dev/null)" ] ||
+        { ! has apt-get && [[ $(dnf needs-restarting -r 2>&1) == *'Reboot is required'* ]]; }; then
+        say reboot
+    fi
+}
+
+step_download() {
+    lock
+    if has apt-get; then
+        apt_update 0
+        [ -z "$update_error" ] || say warning "$update_error"
+        apt_get 0 -d --with-new-pkgs upgrade || die "$apt_error" "$update_error"
+        ! apt-get -s --with-new-pkgs upgrade | grep -q '^Inst ' || say upgrades
+    elif has dnf; then
+        quietly dnf -y --refresh --downloadonly upgrade </dev/null
+        dnf -q check-update >/dev/null </dev/null || say upgrades
+    else
+        die "the machine has neither apt-get nor dnf" "hint: upgrade its packages yourself"
+    fi
+    reboot_facts
+}
+
+# Installs new dependencies, such as a kernel, but removes no package and keeps edited settings.
+step_patch() {
+    local hint='hint: repair the packages, cancel the stalled reboots, and run the same command again'
+    lock
+    if has apt-get; then
+        apt_get 0 --with-new-pkgs upgrade || die "$apt_error" "$hint"
+    else
+        (quietly dnf -y upgrade </dev/null) || die "$hint"
+    fi
+    reboot_facts
+}
+
+step_volumes() {
+    local names
+    has dockerd || return 0
+    names=$(timeout 60 docker -H unix:///var/run/docker.sock volume ls -q) || die "the engine does not answer"
+    say volume "${names%%$'\n'*}"
 }
 
 step_leave() {

@@ -11,7 +11,8 @@ use crate::{CRON_LEN_MAX, Calendar, parse_cron, parse_zone};
 
 const MINUTES_PER_DAY: u32 = 24 * 60;
 
-const EXPECTED: &str = "expected [DAYS] HH:MM-HH:MM [ZONE], such as \"sun 03:00-05:00 Europe/Berlin\"";
+const EXPECTED: &str =
+    "expected [DAYS] HH:MM-HH:MM [ZONE], such as \"sun 03:00-05:00 Europe/Berlin\"";
 
 /// A period that opens at one local time on some days of the week. It may pass midnight, and keeps
 /// its length when the clocks change.

@@ -21,5 +21,6 @@ pub(crate) fn keeps_task(node: &Node, spec: &TaskSpec) -> bool {
 /// Whether any node that is not down accepts new tasks and satisfies the constraints.
 pub(crate) fn has_available_node(view: &cluster_state::State, spec: &TaskSpec) -> bool {
     let mut nodes = view.nodes().iter();
-    nodes.any(|node| node.effective_availability() == Availability::Active && keeps_task(node, spec))
+    nodes
+        .any(|node| node.effective_availability() == Availability::Active && keeps_task(node, spec))
 }

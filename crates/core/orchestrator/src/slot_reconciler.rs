@@ -312,7 +312,8 @@ impl SlotReconciler<'_, '_> {
 
         let version = version_after(self.service_view, task);
         // No replacement of a pinned task can start first: it needs the node that is drained.
-        let starts_first = self.service_view.waits_for_replacement(task) && !self.service_view.is_pinned(task);
+        let starts_first =
+            self.service_view.waits_for_replacement(task) && !self.service_view.is_pinned(task);
         if !starts_first || task.status.state != TaskState::Running {
             self.stop_all(gone);
             return self.stop_and_replace(task, version);

@@ -396,7 +396,8 @@ impl<'a> Decision<'a> {
         }
 
         // A standby that reboots keeps its copy, unless the reboot has stalled.
-        let turn = self.view.cluster().and_then(|cluster| cluster.reboots.run.as_ref()?.turn.as_ref());
+        let turn =
+            self.view.cluster().and_then(|cluster| cluster.reboots.run.as_ref()?.turn.as_ref());
         if turn.is_some_and(|turn| Some(turn.node) == standby && turn.is_under_way()) {
             self.timer.check_again(SEARCH_PERIOD);
             return None;

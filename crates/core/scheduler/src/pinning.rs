@@ -59,7 +59,8 @@ fn is_within_reach(view: &State, binding: &Binding) -> bool {
     binding.required.as_ref().is_none_or(|required| {
         let mut nodes = required.nodes.iter().filter_map(|id| view.nodes().get(*id));
         nodes.any(|node| {
-            node.status.state != NodeState::Down && node.effective_availability() == Availability::Active
+            node.status.state != NodeState::Down
+                && node.effective_availability() == Availability::Active
         })
     })
 }

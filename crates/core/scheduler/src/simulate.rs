@@ -480,7 +480,8 @@ fn is_current(state: &State, task: &Task, new: &ServiceSpec) -> bool {
     let Some(node) = state.nodes().get(node_id) else {
         return false;
     };
-    if node.status.state == NodeState::Down || node.effective_availability() == Availability::Drain {
+    if node.status.state == NodeState::Down || node.effective_availability() == Availability::Drain
+    {
         return false;
     }
 

@@ -128,7 +128,8 @@ impl Node {
 
     /// Whether tasks may be placed on it.
     pub fn accepts_tasks(&self) -> bool {
-        self.status.state == NodeState::Ready && self.effective_availability() == Availability::Active
+        self.status.state == NodeState::Ready
+            && self.effective_availability() == Availability::Active
     }
 }
 

@@ -175,7 +175,14 @@ pub struct Turn {
 impl Turn {
     /// Creates a turn at its first step.
     pub fn new(node: NodeId, now: Timestamp) -> Self {
-        Self { node, step: Step::Wait, since: now, boot_id: String::new(), obstacle: String::new(), is_stalled: false }
+        Self {
+            node,
+            step: Step::Wait,
+            since: now,
+            boot_id: String::new(),
+            obstacle: String::new(),
+            is_stalled: false,
+        }
     }
 
     /// Begins a step.

@@ -86,8 +86,10 @@ fn prefix_of(task: &Task) -> Option<String> {
 /// Whether tasks give up the image volumes on a node. A node that was drained before it went down
 /// is in maintenance, and its tasks keep waiting for it.
 fn is_given_up(view: &State, node: NodeId) -> bool {
-    let is_drained =
-        view.nodes().get(node).is_some_and(|node| node.effective_availability() == Availability::Drain);
+    let is_drained = view
+        .nodes()
+        .get(node)
+        .is_some_and(|node| node.effective_availability() == Availability::Drain);
     view.is_node_lost(node) && !is_drained
 }
 

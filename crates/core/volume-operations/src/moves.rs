@@ -246,7 +246,8 @@ fn check_until_commit(view: &State, moved: &Move, to: NodeId) -> Result<()> {
     if let Some(node) = view.nodes().get(to)
         && node.effective_availability() != Availability::Active
     {
-        let cause = format!("the availability of node {name} is {}", node.effective_availability().name());
+        let cause =
+            format!("the availability of node {name} is {}", node.effective_availability().name());
         return Err(Refusal::new(cause, SELECT_ANOTHER_NODE));
     }
 

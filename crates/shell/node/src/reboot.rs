@@ -173,7 +173,8 @@ fn has_automatic_reboot(dir: &Path) -> bool {
 
     let setting = |line: &str| {
         let mut parts = line.split('"');
-        let is_key = parts.next()?.trim().eq_ignore_ascii_case("Unattended-Upgrade::Automatic-Reboot");
+        let is_key =
+            parts.next()?.trim().eq_ignore_ascii_case("Unattended-Upgrade::Automatic-Reboot");
         is_key.then_some(matches!(parts.next()?, "true" | "True" | "yes" | "on" | "1"))
     };
     let mut texts = paths.iter().rev().filter_map(|path| fs::read_to_string(path).ok());

@@ -67,7 +67,8 @@ fn check_placement(state: &State, task: &Task) -> Verdict {
         };
         may_start_first(s) && slot.iter().any(|t| t.is_runnable() || tried(t))
     };
-    let drained = node.effective_availability() == Availability::Drain && !service.is_some_and(kept);
+    let drained =
+        node.effective_availability() == Availability::Drain && !service.is_some_and(kept);
     let specs = service.map(|s| &s.spec.task).into_iter();
     let mut specs = specs.chain([task.spec()]);
     let fits = node.effective_availability() == Availability::Pause
@@ -105,7 +106,8 @@ pub fn nothing_misplaced(state: &State) -> Verdict {
         for task in live.filter(due) {
             let node = task.node_id.and_then(|n| state.nodes().get(n));
             let is_enforced = |n: &Node| {
-                n.status.state == NodeState::Ready && n.effective_availability() != Availability::Pause
+                n.status.state == NodeState::Ready
+                    && n.effective_availability() != Availability::Pause
             };
             let node = node.filter(|n| is_enforced(n) && moved(task, n));
             must!(

@@ -104,7 +104,8 @@ fn fits(before: &State, after: &State, task: &Task) -> Verdict {
     must!(node.is_some(), "O3", "task {} is assigned to a node that does not exist", task.id);
     let Some(node) = node else { return Ok(()) };
     let may = node.effective_availability() == Availability::Active
-        || (task.service_spec.mode.is_global() && node.effective_availability() == Availability::Pause);
+        || (task.service_spec.mode.is_global()
+            && node.effective_availability() == Availability::Pause);
     must!(
         node.status.state == NodeState::Ready && may,
         "O3",

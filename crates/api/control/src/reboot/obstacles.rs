@@ -60,7 +60,12 @@ pub(super) fn absent_node(state: &State) -> Option<String> {
 }
 
 /// Returns why the cluster cannot do without the node now.
-pub(super) fn in_cluster(state: &State, members: &[Member], run: &Run, node: &Node) -> Option<String> {
+pub(super) fn in_cluster(
+    state: &State,
+    members: &[Member],
+    run: &Run,
+    node: &Node,
+) -> Option<String> {
     if let Some(obstacle) = absent_node(state) {
         return Some(obstacle);
     }
@@ -87,7 +92,12 @@ pub(super) fn in_cluster(state: &State, members: &[Member], run: &Run, node: &No
 }
 
 /// Returns why a turn cannot begin.
-pub(super) fn before_turn(state: &State, members: &[Member], run: &Run, node: &Node) -> Option<String> {
+pub(super) fn before_turn(
+    state: &State,
+    members: &[Member],
+    run: &Run,
+    node: &Node,
+) -> Option<String> {
     if let Some(obstacle) = in_cluster(state, members, run, node) {
         return Some(obstacle);
     }
@@ -198,12 +208,19 @@ fn is_moving(state: &State, address: &FloatingAddress, node: &Node) -> bool {
 pub(super) fn has_unplaced_replacement(state: &State, task: &Task) -> bool {
     let mut slot = task.service_id.into_iter().flat_map(|id| state.tasks().of_slot(id, task.slot));
     slot.any(|other| {
-        other.is_runnable() && other.status.state == TaskState::Pending && !other.status.err.is_empty()
+        other.is_runnable()
+            && other.status.state == TaskState::Pending
+            && !other.status.err.is_empty()
     })
 }
 
 /// Returns why a node does not count as healthy yet.
-pub(super) fn to_return(state: &State, members: &[Member], run: &Run, node: &Node) -> Option<String> {
+pub(super) fn to_return(
+    state: &State,
+    members: &[Member],
+    run: &Run,
+    node: &Node,
+) -> Option<String> {
     if node.status.state != NodeState::Ready {
         return Some("it is not connected".to_owned());
     }

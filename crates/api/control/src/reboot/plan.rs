@@ -27,7 +27,11 @@ const EFFECTS_MAX: usize = 50;
 const DRY_RUN_BUDGET: usize = 20_000;
 
 /// Answers `Reboots.Plan`.
-pub fn plan(state: &State, request: &pb::RebootRequest, members: &[Member]) -> Result<pb::RebootPlan> {
+pub fn plan(
+    state: &State,
+    request: &pb::RebootRequest,
+    members: &[Member],
+) -> Result<pb::RebootPlan> {
     let options = Options::from(request.options.unwrap_or_default());
     let run = queue::new_run(state, requested_nodes(state, request, members)?, options);
     let nodes = run.queue.iter().filter_map(|id| state.nodes().get(*id));
@@ -98,13 +102,21 @@ pub(super) fn returns_locked(state: &State, node: &Node) -> bool {
 }
 
 /// Returns why a node cannot take part in a run, whatever its tasks are.
-pub(super) fn exclusion(state: &State, members: &[Member], run: &Run, node: &Node) -> Option<Refusal> {
+pub(super) fn exclusion(
+    state: &State,
+    members: &[Member],
+    run: &Run,
+    node: &Node,
+) -> Option<Refusal> {
     if obstacles::is_switched_off(node) {
         return Some(Refusal::new("it is drained and down", ""));
     }
     if node.reboot.report.boot_id.is_empty() {
         if node.description.as_ref().is_some_and(|description| !description.runs_swarmd()) {
-            return Some(Refusal::new("it is a stock Docker Engine", "drain and reboot it yourself"));
+            return Some(Refusal::new(
+                "it is a stock Docker Engine",
+                "drain and reboot it yourself",
+            ));
         }
         return Some(Refusal::new(
             "it runs swarmd without --allow reboot",
@@ -133,7 +145,9 @@ pub(super) fn exclusion(state: &State, members: &[Member], run: &Run, node: &Nod
 pub(super) fn runs_elsewhere(state: &State, task: &Task) -> bool {
     let mut tasks = task.service_id.into_iter().flat_map(|id| state.tasks().of_service(id));
     tasks.any(|other| {
-        other.node_id != task.node_id && other.is_runnable() && other.status.state == TaskState::Running
+        other.node_id != task.node_id
+            && other.is_runnable()
+            && other.status.state == TaskState::Running
     })
 }
 
@@ -253,7 +267,8 @@ fn effect_on_task(state: &State, predicted: &State, task: &Task) -> Effect {
     let survives = runs_elsewhere(predicted, task);
     if let Some(volume) = volume_claims::pinned_volume(state, task) {
         let group = state.mirror_of(&volume);
-        let text = if group.is_some_and(|group| mirrors::failover_obstacle(state, group).is_none()) {
+        let text = if group.is_some_and(|group| mirrors::failover_obstacle(state, group).is_none())
+        {
             format!("restarts on the standby of volume {volume}")
         } else if survives {
             format!("lacks a task until the node is back, because volume {volume} is there")
@@ -263,7 +278,8 @@ fn effect_on_task(state: &State, predicted: &State, task: &Task) -> Effect {
         return effect(Severity::Gap, &text);
     }
 
-    let mut slot = task.service_id.into_iter().flat_map(|id| predicted.tasks().of_slot(id, task.slot));
+    let mut slot =
+        task.service_id.into_iter().flat_map(|id| predicted.tasks().of_slot(id, task.slot));
     let is_replaced = !spec.mode.is_global()
         && slot.any(|new| new.is_runnable() && new.is_active() && new.node_id != task.node_id);
     if !survives {

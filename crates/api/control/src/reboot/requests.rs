@@ -119,7 +119,7 @@ pub fn report_patch(draft: &mut Draft, request: &pb::ReportPatchRequest) -> Resu
     let mut reboots = load(draft.state());
     let Some(run) = reboots.run.as_mut().filter(|run| run.started_at.0 == request.started_at_ns)
     else {
-        return Err(refuse("the node has lost its turn", "run the same command again"));
+        return Err(ControlError::Argument("other reboots have replaced this one".to_owned()));
     };
     if !run.patch_lease.is_set() || !run.is_active() {
         return Ok(());
@@ -130,7 +130,9 @@ pub fn report_patch(draft: &mut Draft, request: &pb::ReportPatchRequest) -> Resu
         run.patch_lease = now.plus(PATCH_LEASE);
     }
 
-    if let Some(turn) = run.turn.as_mut().filter(|turn| turn.step == Step::Patch && !turn.is_stalled) {
+    if let Some(turn) =
+        run.turn.as_mut().filter(|turn| turn.step == Step::Patch && !turn.is_stalled)
+    {
         match request.progress() {
             Progress::Working => return store(draft, reboots),
             Progress::Done => turn.enter(Step::Return, now),

@@ -76,7 +76,11 @@ impl Decision<'_> {
             self.run.patch_lease.is_set() && self.run.patch_lease < self.state.time();
         if has_lost_client {
             let cause = "the command that upgrades its packages was interrupted".to_owned();
-            return if step < Step::Patch { Transition::Skip(cause) } else { Transition::Stall(cause) };
+            return if step < Step::Patch {
+                Transition::Skip(cause)
+            } else {
+                Transition::Stall(cause)
+            };
         }
 
         // Until the order is given, the cluster may need this node back.

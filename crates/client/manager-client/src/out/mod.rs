@@ -1,5 +1,6 @@
 //! How results are written to standard output.
 
+pub mod confirm;
 pub mod inspect;
 pub mod overlay;
 mod spool;

@@ -181,7 +181,9 @@ fn node(node: &types::Node) -> object_record::Object {
     let data_path = Some(&node.data_path).filter(|path| **path != Default::default());
     let reboot = reboot::node(&node.reboot);
     match &node.certificate.previous_key[..] {
-        [] if data_path.is_none() && reboot.is_none() => object_record::Object::Node(Box::new(node.into())),
+        [] if data_path.is_none() && reboot.is_none() => {
+            object_record::Object::Node(Box::new(node.into()))
+        }
         key => object_record::Object::NodeRecord(Box::new(v1::NodeRecord {
             node: Some(node.into()),
             previous_key: Bytes::copy_from_slice(key),

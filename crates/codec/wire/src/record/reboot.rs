@@ -44,7 +44,8 @@ impl From<v1::RebootReport> for Report {
 
 impl From<v1::RebootOptions> for Options {
     fn from(options: v1::RebootOptions) -> Self {
-        let v1::RebootOptions { only_if_needed, allows_downtime, allows_locked, ignores_members } = options;
+        let v1::RebootOptions { only_if_needed, allows_downtime, allows_locked, ignores_members } =
+            options;
         Self { only_if_needed, allows_downtime, allows_locked, ignores_members }
     }
 }
@@ -98,7 +99,12 @@ pub(super) fn run(run: &Run) -> v1::RebootRunRecord {
 
     v1::RebootRunRecord {
         started_at_ns: run.started_at.0,
-        options: Some(v1::RebootOptions { only_if_needed, allows_downtime, allows_locked, ignores_members }),
+        options: Some(v1::RebootOptions {
+            only_if_needed,
+            allows_downtime,
+            allows_locked,
+            ignores_members,
+        }),
         window_ends_at_ns: run.window_ends_at.0,
         patch_lease_ns: run.patch_lease.0,
         recoveries: run.recoveries,

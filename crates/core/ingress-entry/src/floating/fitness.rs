@@ -83,7 +83,10 @@ pub fn check<'a>(
 }
 
 fn is_tolerable(why: Unfit<'_>) -> bool {
-    matches!(why, Unfit::Node(Ineligible::Drained | Ineligible::Rebooting | Ineligible::ProxyFailing))
+    matches!(
+        why,
+        Unfit::Node(Ineligible::Drained | Ineligible::Rebooting | Ineligible::ProxyFailing)
+    )
 }
 
 pub(super) fn tier(state: &State, address: &FloatingAddress, node: &Node) -> Tier {

@@ -66,7 +66,10 @@ impl rpc::v1::reboots_server::Reboots for RebootsApi {
         Ok(self.control.edit(set).await?.map(|changed| pb::SetRebootWindowResponse { changed }))
     }
 
-    async fn report_patch(&self, request: Request<pb::ReportPatchRequest>) -> Reply<pb::RebootStatus> {
+    async fn report_patch(
+        &self,
+        request: Request<pb::ReportPatchRequest>,
+    ) -> Reply<pb::RebootStatus> {
         self.change(|draft| reboot::report_patch(draft, request.get_ref())).await
     }
 

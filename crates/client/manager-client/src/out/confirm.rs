@@ -3,7 +3,7 @@
 use crate::out;
 
 /// Returns whether the user answers a question with yes. The end of the input means no.
-pub(crate) fn ask(question: &str) -> bool {
+pub fn ask(question: &str) -> bool {
     out::note(&format!("{question} [y/N]"));
     let answer = std::io::stdin().lines().next().and_then(|line| line.ok());
     answer.is_some_and(|word| ["y", "yes"].contains(&&*word.trim().to_lowercase()))
