@@ -23,6 +23,7 @@ mod docker;
 mod grpc;
 mod loopback;
 mod process;
+mod reboots;
 mod releases;
 mod rig;
 mod waiting;

@@ -79,6 +79,16 @@ fn each_planted_bug_of_floating_addresses_is_caught() {
 }
 
 #[test]
+fn machines_are_rebooted_in_turn_and_never_while_another_is_down() {
+    let text = scenario!(machines_are_rebooted_in_turn);
+    assert_eq!(run(text, text).get("node rebooted in its turn"), Some(&5));
+
+    let options = Options { bug: Some(Bug::RebootBlindly), ..Options::default() };
+    let failure = run_scenario(&text.parse().unwrap(), &options, None).err();
+    assert_eq!(failure.as_ref().map(|failure| failure.rule()), Some("T2"));
+}
+
+#[test]
 fn each_trap_of_drbd_loses_a_write_without_its_defense() {
     let text = scenario!(a_replicated_volume_meets_the_traps_of_drbd);
     for bug in [Bug::UnfreezeFirst, Bug::PromoteOutdated, Bug::PromoteConsistent] {

@@ -48,6 +48,7 @@ mod node_loss;
 mod other_roots;
 mod platforms;
 mod project_sources;
+mod reboots;
 mod recovery;
 mod redeploys;
 mod refusals;

@@ -6,8 +6,8 @@ mod recover;
 mod update;
 
 use clap::Subcommand;
-use types::message::MUST_BE_DEMOTED;
 use provision::context::Selection;
+use types::message::MUST_BE_DEMOTED;
 use wire::api;
 use wire::swarm::v1::AdmitRequest;
 

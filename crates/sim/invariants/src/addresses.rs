@@ -15,8 +15,9 @@ fn is_eligible(state: &State, address: &FloatingAddress, id: NodeId) -> bool {
         (report.address, report.generation) == (address.address, address.generation)
             && matches!(report.state, AddressState::Standby | AddressState::Holding)
     });
-    let is_in_service =
-        node.status.state != NodeState::Down && node.spec.availability != Availability::Drain;
+    let is_in_service = node.status.state != NodeState::Down
+        && node.spec.availability != Availability::Drain
+        && !node.is_in_maintenance();
     is_able && is_in_service && proxy.problems.is_empty()
 }
 

@@ -84,12 +84,16 @@ impl Checker {
                         if slots::is_step(self, before, task) {
                             self.steps.insert(task.id);
                         }
+                        self.record_evacuation(before, task, now);
                         self.record_creation(after, task, now)?;
                     }
                 }
                 Change::Ingress(diff) => crate::addresses::check_moves(before, diff)?,
                 Change::Claim(diff) => volumes::check_claim(around, diff)?,
-                Change::Node(diff) => access::check_role_change(diff)?,
+                Change::Node(diff) => {
+                    access::check_role_change(diff)?;
+                    crate::reboots::check(after, diff)?;
+                }
                 _ => {}
             }
         }
@@ -99,6 +103,17 @@ impl Checker {
             }
         }
         Ok(())
+    }
+
+    /// Before a reboot, a service may start tasks first whatever its update order.
+    fn record_evacuation(&mut self, before: &State, task: &Task, now: Timestamp) {
+        if let Some(service) = task.service_id
+            && crate::reboots::replaces_evacuated_task(before, task)
+            && let Some(ceased) = self.starts_first.entry(service).or_insert(Some(now))
+        {
+            // The overlap lasts until the new task has started.
+            *ceased = now.plus(Duration::from_secs(15 * 60));
+        }
     }
 
     fn record_stop(&mut self, diff: &Diff<Task>) {

@@ -11,6 +11,7 @@ mod addresses;
 mod checker;
 mod convergence;
 mod networks;
+mod reboots;
 mod releases;
 mod replication;
 mod services;

@@ -31,7 +31,8 @@ pub(crate) fn check(
     // Start-first is accepted if the service used it before or after the transaction, because a
     // later step of the transaction may have changed the policy in effect.
     let known = before.services().get(service.id);
-    let beside = created && known.into_iter().chain([service]).any(|s| may_start_first(s));
+    let starts_first = known.into_iter().chain([service]).any(|s| may_start_first(s));
+    let beside = created && (starts_first || crate::reboots::replaces_evacuated_task(before, task));
     if task.desired_state == goal && (created || held) && !beside {
         slot_is_free(after, task, &slot, commit)?;
     }

@@ -96,6 +96,8 @@ pub(crate) struct Agent {
     pub(crate) node: NodeId,
     pub(crate) worker: Option<Worker>,
     pub(crate) boot: u64,
+    /// How often the machine has rebooted on the order of the cluster.
+    pub(crate) ordered_reboots: u64,
     pub(crate) link: Option<Link>,
     pub(crate) containers: BTreeMap<TaskId, Container>,
     pub(crate) pending: BTreeMap<TaskId, PendingCommand>,
@@ -163,6 +165,7 @@ impl World {
             node,
             worker: None,
             boot: 0,
+            ordered_reboots: 0,
             link: None,
             containers: BTreeMap::new(),
             pending: BTreeMap::new(),

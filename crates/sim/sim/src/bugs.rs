@@ -198,6 +198,8 @@ bugs! {
     KeepDeadHolder,
     /// Nodes never remove a floating address.
     ForgetAddress,
+    /// The reboot queue does not notice that another node is down.
+    RebootBlindly,
     /// The leader deletes the addresses of a DNS name before it writes the new ones.
     DeleteRecordsFirst,
     /// The leader replaces foreign DNS records without an adoption.

@@ -10,6 +10,7 @@ pub(crate) mod ingress_certificates;
 pub(crate) mod leader;
 mod membership;
 pub(crate) mod network;
+mod reboots;
 pub(crate) mod snapshot;
 pub(crate) mod state_backup;
 mod upgrades;

@@ -7,8 +7,8 @@ use cluster_state::State;
 use ingress_entry::{eligibility, records};
 use members::Purpose;
 use types::ingress::address::{AddressState, FloatingAddress};
-use types::mirror::{Mirror, MirrorPhase};
 use types::reboot::Run;
+use types::replication::{GroupPhase, ReplicationGroup};
 use types::service::UpdateState;
 use types::task::RestartCondition;
 use types::{Availability, Node, NodeId, NodeState, Service, ServiceSpec, Task, TaskState};
@@ -120,19 +120,19 @@ fn lost_tasks(state: &State, run: &Run, service: &Service) -> Option<String> {
         .then(|| format!("service {} lacks healthy tasks", service.spec.annotations.name))
 }
 
-fn groups_on(state: &State, node: NodeId) -> impl Iterator<Item = &Arc<Mirror>> {
-    state.mirrors().iter().filter(move |group| group.spec.involves(node))
+fn groups_on(state: &State, node: NodeId) -> impl Iterator<Item = &Arc<ReplicationGroup>> {
+    state.replication_groups().iter().filter(move |group| group.spec.involves(node))
 }
 
-fn volume_names(group: &Mirror) -> String {
+fn volume_names(group: &ReplicationGroup) -> String {
     group.spec.volumes.keys().cloned().collect::<Vec<_>>().join(", ")
 }
 
 fn unpaired_volume(state: &State, node: &Node) -> Option<String> {
     let group = groups_on(state, node.id).find(|group| {
-        let primary = state.mirror_copy(group.id, group.spec.primary);
+        let primary = state.replicated_copy(group.id, group.spec.primary);
         let is_serving = primary.is_some_and(|copy| copy.is_mounted && copy.is_in_sync());
-        group.spec.phase != MirrorPhase::Paired || !is_serving
+        group.spec.phase != GroupPhase::Paired || !is_serving
     })?;
     Some(format!("volume {} does not have two current copies", volume_names(group)))
 }
@@ -140,8 +140,8 @@ fn unpaired_volume(state: &State, node: &Node) -> Option<String> {
 pub(super) fn is_resyncing(state: &State, node: &Node) -> bool {
     node.status.state == NodeState::Ready
         && groups_on(state, node.id).any(|group| {
-            let copy = state.mirror_copy(group.id, node.id);
-            matches!(group.spec.phase, MirrorPhase::Syncing | MirrorPhase::Confirming)
+            let copy = state.replicated_copy(group.id, node.id);
+            matches!(group.spec.phase, GroupPhase::Syncing | GroupPhase::Confirming)
                 && copy.is_some_and(|copy| copy.is_connected())
         })
 }
@@ -149,7 +149,7 @@ pub(super) fn is_resyncing(state: &State, node: &Node) -> bool {
 /// Returns what the node still has, although another node could take it.
 pub(super) fn to_hand_over(state: &State, node: &Node) -> Option<String> {
     let switching = groups_on(state, node.id).find(|group| {
-        group.spec.primary == node.id && mirrors::failover_obstacle(state, group).is_none()
+        group.spec.primary == node.id && replication::failover_obstacle(state, group).is_none()
     });
     if let Some(group) = switching {
         return Some(format!("volume {} has not switched to its standby", volume_names(group)));

@@ -217,7 +217,7 @@ impl Decision<'_> {
         } else if is_ready {
             "it has not gone down"
         } else if plan::returns_locked(self.state, self.node) {
-            "it has not come back, or needs `swarmctl cluster unlock` on its machine"
+            "it has not come back, or waits to be unlocked"
         } else {
             "it has not come back"
         };

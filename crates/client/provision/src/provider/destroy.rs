@@ -62,16 +62,16 @@ async fn examine(
         return Err(driver::vanished(record));
     }
 
-    // What remains of a cluster that is being destroyed has no quorum to answer with.
-    if record.contents == Contents::Disposable {
-        return Ok(None);
+    let is_disposable = record.contents == Contents::Disposable;
+    if let Some(client) = client {
+        match node_of(client, record).await {
+            Ok(None) => {}
+            // What remains of a cluster that is being destroyed has no quorum to answer with.
+            Err(_) if is_disposable => {}
+            found => return found,
+        }
     }
-    if let Some(client) = client
-        && let Some(node) = node_of(client, record).await?
-    {
-        return Ok(Some(node));
-    }
-    if !is_absent {
+    if !is_absent && !is_disposable {
         Box::pin(check_unused(record)).await?;
     }
     Ok(None)

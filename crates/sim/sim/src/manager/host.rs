@@ -383,6 +383,7 @@ impl World {
             self.choose_holders(at);
             self.remove_down_nodes(at);
             self.shorten_certificates(at);
+            self.drive_reboots(at);
         }
         self.autoscale(at);
         self.order_certificates(at);

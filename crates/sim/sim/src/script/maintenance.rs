@@ -92,6 +92,14 @@ const RELEASES: &[Part] = &[
     (Act::Heal, 10_000, 5_000, 0),
 ];
 
+/// Machines are rebooted in turn, while others fail.
+const REBOOTS: &[Part] = &[
+    (Act::Heal, 10_000, 0, 0),
+    (Act::RebootAll, 10_000, 5_000, 0),
+    (Act::RebootNode, 6_000, 10_000, 40_000),
+    (Act::CrashManager, 4_000, 20_000, 5_000),
+];
+
 const ZONES: &[Part] = &[
     (Act::AddZone, 10_000, 0, 0),
     (Act::CrashManager, 6_000, 8_000, 5_000),
@@ -128,7 +136,7 @@ pub(crate) fn from_seed(rng: &mut Rng, params: &Params) -> Vec<Step> {
     // A manager without an agent reports nothing, and would block a rotation forever.
     let rotation = if params.combined > 0 { ROTATION } else { &[] };
     let all = [LOCK, BACKUP, VOLUMES, TRAFFIC_KEYS, LOST_MOVES, ADDRESSES];
-    for parts in [rotation].into_iter().chain(all).chain([RELEASES, ZONES, MIRRORS]) {
+    for parts in [rotation].into_iter().chain(all).chain([RELEASES, ZONES, MIRRORS, REBOOTS]) {
         let (is_enabled, mut at) = (rng.chance(SHARE), 0);
         while is_enabled && at < params.chaos {
             at += rng.between(SEC, PAUSE_MAX.min(params.chaos / 2).max(SEC));

@@ -207,6 +207,8 @@ acts! {
     RemoveDownNodes = "remove-down-nodes",
     /// Certificates live for `ms` from now on. Every manager must be an agent too.
     ShortenCertificates = "shorten-certificates",
+    /// All machines are rebooted in turn. Every manager must be an agent too.
+    RebootAll = "reboot-all",
     /// A stack is deployed as a release. `how` selects what changes, and whether that works.
     Deploy = "deploy",
     /// That stack returns to its last good release.
