@@ -40,7 +40,7 @@ serve() {
     mkdir -p /run/sshd
     # With another home, logins do not run the tester's .bashrc.
     /usr/sbin/sshd -f /dev/null -h "$dir/key" -o AuthorizedKeysFile=/etc/ssh/rig_keys -o StrictModes=no \
-        -o SetEnv=HOME=/run
+        -o SetEnv=HOME=/run -o 'Subsystem=sftp internal-sftp'
 }
 
 offer() {
@@ -78,7 +78,8 @@ keys)
         "UserKnownHostsFile $dir/known_hosts" 'KexAlgorithms curve25519-sha256' >"$dir/config"
     mkdir "$dir/bin"
     printf '#!/bin/sh\nexec "%s" ssh "%s" "$@"\n' "$(readlink -f "$0")" "$dir" >"$dir/bin/ssh"
-    chmod +x "$dir/bin/ssh"
+    printf '#!/bin/sh\nexec /usr/bin/scp -F "%s" "$@"\n' "$dir/config" >"$dir/bin/scp"
+    chmod +x "$dir"/bin/{ssh,scp}
     ;;
 serve | offer)
     [[ $(hostname) == *-h[0-9]* ]] || { echo "sshd.sh: run $verb on a host of the rig" >&2; exit 2; }

@@ -42,6 +42,7 @@ mod install;
 mod kept_data;
 mod leaving;
 mod locks;
+mod machine_drivers;
 mod managers;
 mod moving;
 mod node_loss;

@@ -1,5 +1,7 @@
 //! `swarmctl machine` and `swarmctl context` against hosts with a real SSH server.
 
+mod lifecycle;
+
 use std::io::Write;
 use std::path::Path;
 use std::time::Instant;

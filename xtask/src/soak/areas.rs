@@ -24,6 +24,7 @@ impl Area {
         [
             "loopback",
             "machines",
+            "reboots",
             "drbd",
             "replication",
             "replication-life",
@@ -264,6 +265,13 @@ pub(super) const AREAS: &[Area] = &[
         covers: "packaging provision dataplane swarmd integration/rig",
         runs: CLUSTERS,
         steps: &[BUILD_PROGRAMS, Step::Script("integration/rig/cluster.sh")],
+    },
+    Area {
+        name: "reboots",
+        about: "three emulated machines, created by a driver, and rebooted and patched in turn",
+        covers: "provision crates/api/control/src/reboot integration/rig",
+        runs: CLUSTERS,
+        steps: &[BUILD_PROGRAMS, Step::Script("integration/rig/reboots.sh")],
     },
     Area {
         name: "drbd",

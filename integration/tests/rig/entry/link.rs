@@ -131,6 +131,30 @@ fn an_ipv6_address_survives_a_drain_and_a_power_cut_of_the_leader() -> Result<()
     visitor.recovered(&cluster, "a power cut of the leader")
 }
 
+#[test]
+#[ignore = "soak: hosts with engines"]
+fn a_reboot_of_all_machines_fails_no_new_connection() -> Result<()> {
+    let Some(mut cluster) = cluster(3, 0)? else {
+        return Ok(());
+    };
+    ctl(&cluster, 0, "cluster update --dispatcher-heartbeat=10s")?;
+    (0..3).try_for_each(|node| cluster.allow_reboots(0, node))?;
+    ctl(&cluster, 0, "ingress enable")?;
+    let server = "mkdir /www; echo hello >/www/index.html; exec httpd -f -h /www";
+    service(&cluster, 0, "web", &["--route=shop.internal:80"], &["sh", "-c", server])?;
+    let writer = ["sh", "-c", "echo start >>/data/log; exec sleep 9999"];
+    service(&cluster, 0, "db", &["--mount=source=data,target=/data"], &writer)?;
+    let (address, _) = add(&cluster)?;
+    wait_all_eligible(&cluster, 0)?;
+    let mut visitor = Visitor::start(&cluster, &address)?;
+
+    eprintln!("{}", cluster.reboot_all(0)?);
+
+    visitor.kept_connecting(&cluster, "a reboot of all machines")?;
+    assert_eq!(ctl(&cluster, 0, "exec db cat /data/log")?, "start\nstart\n");
+    Ok(())
+}
+
 /// Restarts a daemon with a `systemctl` that says that the machine shuts down.
 fn prepare_shutdown(cluster: &mut Cluster, node: usize) -> Result<()> {
     let program = cluster.dir().join("systemctl");

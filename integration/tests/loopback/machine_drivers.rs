@@ -1,0 +1,169 @@
+//! `machine create` and its drivers, up to the first login. `ssh` is a script that connects nowhere.
+
+mod hetzner;
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::process::{Command, Stdio};
+
+use anyhow::{Result, ensure};
+use integration::{Binaries, program_or_skip, wait_for};
+use serde_json::json;
+use tempfile::TempDir;
+
+use self::hetzner::Hetzner;
+use crate::support::SOON;
+
+const CREATE: &str = "create --name lab --from programs";
+
+/// A user's computer without any cluster.
+struct Laptop {
+    dir: TempDir,
+    hetzner: Hetzner,
+}
+
+impl Laptop {
+    fn new() -> Result<Self> {
+        let laptop = Self { dir: tempfile::tempdir()?, hetzner: Hetzner::start()? };
+        laptop.install("ssh", "echo 'Host key verification failed.' >&2; exit 255")?;
+
+        // The programs are read, but never installed.
+        let programs = laptop.dir.path().join("programs");
+        fs::create_dir(&programs)?;
+        for name in ["swarmd", "swarmctl"] {
+            fs::copy("/bin/true", programs.join(name))?;
+        }
+        Ok(laptop)
+    }
+
+    fn install(&self, name: &str, script: &str) -> Result<()> {
+        let path = self.dir.path().join(name);
+        fs::write(&path, format!("#!/bin/sh\n{script}\n"))?;
+        Ok(fs::set_permissions(path, PermissionsExt::from_mode(0o755))?)
+    }
+
+    /// Installs the driver `files`, whose machines are files. `then` runs after each creation.
+    fn install_driver(&self, then: &str) -> Result<()> {
+        let script = format!(
+            r#"case $1 in
+            create) echo $MACHINE_NAME >>orders; echo id=1 >$MACHINE_TAG; {then} ;;
+            inspect) cat $MACHINE_TAG && printf 'state=running\nlogin=127.0.0.1\n' || echo state=absent ;;
+            destroy) echo $MACHINE_ID >destroyed; rm $MACHINE_TAG ;;
+            esac"#
+        );
+        self.install("swarmctl-driver-files", &script)
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.dir.path().join(name)).unwrap_or_default()
+    }
+
+    fn command(&self, line: &str) -> Result<Command> {
+        let dir = self.dir.path();
+        let mut command = Command::new(Binaries::built()?.swarmctl());
+        command.args(["--socket", "none.sock", "machine"]).args(line.split(' '));
+        command.current_dir(dir).stdin(Stdio::null()).env_clear().env("HOME", dir);
+        command.env("PATH", format!("{}:{}", dir.display(), std::env::var("PATH")?));
+        command.env("HCLOUD_ENDPOINT", &self.hetzner.url).env("HCLOUD_TOKEN", "x".repeat(64));
+        Ok(command)
+    }
+
+    /// Runs a `machine` command that must have this exit code and print this text.
+    fn expect(&self, line: &str, code: i32, text: &str) -> Result<()> {
+        let output = self.command(line)?.output()?;
+        let printed = String::from_utf8([output.stdout, output.stderr].concat())?;
+        ensure!(output.status.code() == Some(code) && printed.contains(text), "{line}: {printed}");
+        Ok(())
+    }
+
+    fn listed(&self) -> Result<String> {
+        Ok(String::from_utf8(self.command("ls -q")?.output()?.stdout)?)
+    }
+}
+
+#[test]
+fn an_interrupted_create_leaves_a_listed_machine_and_no_driver() -> Result<()> {
+    let laptop = Laptop::new()?;
+    laptop.install_driver("sleep 300 & echo $! >pid; wait")?;
+    let create = format!("{CREATE} -d files w1");
+    let mut child = laptop.command(&create)?.stdout(Stdio::null()).spawn()?;
+    let pid: u32 = wait_for("the driver", SOON, || Ok(laptop.read("pid").trim().parse().ok()))?;
+    laptop.expect(&create, 1, "another command is changing machine w1")?;
+
+    child.kill()?;
+    child.wait()?;
+    wait_for("the driver's child to end", SOON, || {
+        Ok(fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default().is_empty().then_some(()))
+    })?;
+    assert_eq!(laptop.listed()?, "w1\n");
+
+    laptop.expect(&create, 1, "ssh-keygen -R")?;
+    assert_eq!(laptop.read("orders"), "w1\n");
+
+    laptop.expect("rm --destroy w1", 1, "nothing was destroyed")?;
+    laptop.expect("rm --destroy --abandon-volumes -y w1", 2, "cannot be used with")?;
+    laptop.expect("rm --destroy -y w1", 0, "w1: destroyed")?;
+    assert_eq!([laptop.read("destroyed"), laptop.listed()?], ["1\n", ""]);
+    Ok(())
+}
+
+#[test]
+fn a_broken_driver_is_reported_with_its_cause() -> Result<()> {
+    let laptop = Laptop::new()?;
+    let create = format!("{CREATE} -d files w1");
+    laptop.expect(&create, 1, "swarmctl-driver-NAME")?;
+
+    for (script, cause) in [
+        ("echo '<html>'", "\"<html>\" is not KEY=VALUE"),
+        ("head -c 2000000 /dev/zero", "more than 1 MiB"),
+        ("exit 3", "it failed without a message"),
+        ("echo state=stopped; echo id=7", "before it is created"),
+    ] {
+        laptop.install("swarmctl-driver-files", script)?;
+        laptop.expect(&create, 1, cause)?;
+    }
+    laptop.install("swarmctl-driver-files", "sleep 300")?;
+    laptop.expect(&format!("{create} --driver-timeout 200ms"), 1, "did not finish within")?;
+    assert_eq!(laptop.listed()?, "");
+
+    laptop.install_driver("exit 1")?;
+    laptop.expect(&create, 1, "may exist, and remains listed")?;
+    laptop.install("swarmctl-driver-files", "echo state=stopped; echo id=7")?;
+    laptop.expect("rm --destroy --force -y w1", 1, "but it was created with ID 1")
+}
+
+#[test]
+fn hcloud_manages_only_the_servers_that_it_has_created() -> Result<()> {
+    if program_or_skip("hcloud")?.is_none() {
+        return Ok(());
+    }
+    let laptop = Laptop::new()?;
+    let project = || laptop.hetzner.project();
+    project().limit = 2;
+    project().create(json!({"name": "foreign"}));
+
+    laptop.expect(&format!("{CREATE} -d hcloud w1"), 1, "--opt type=NAME")?;
+    let create = format!("{CREATE} -d hcloud -o type=cx23 -o ssh-key=me -o network=lan");
+    laptop.expect(&format!("{create} -o size=2 w1"), 1, "unknown option size")?;
+    laptop.expect(&format!("{create} foreign"), 1, "another server of this name")?;
+    laptop.expect(&format!("{create} w1 w2"), 1, "ask Hetzner for a higher limit")?;
+    assert_eq!(laptop.listed()?, "w1\n");
+    let order = project().orders[1].clone();
+    assert_eq!([&order["ssh_keys"], &order["networks"]], [&json!([7]); 2]);
+
+    laptop.expect("stop w1", 0, "w1: stopped")?;
+    assert_eq!(project().servers["101"]["status"], "off");
+    laptop.install("ssh", "case $* in *accept-new*) ;; *) exit 255 ;; esac")?;
+    laptop.expect("start w1", 0, "w1: running")?;
+    laptop.expect("ip w1", 0, "127.0.0.101\n")?;
+    laptop.expect("inspect -f {{.Driver.ID}}/{{.Driver.State}} w1", 0, "101/running")?;
+
+    // In another project, the machine seems to be gone, and must stay listed.
+    let servers = std::mem::take(&mut project().servers);
+    laptop.expect("rm --destroy -y w1", 1, "does not find machine w1")?;
+    project().servers = servers;
+
+    laptop.expect("rm --destroy -y w1", 0, "w1: destroyed")?;
+    assert_eq!(Vec::from_iter(project().servers.keys()), ["100"]);
+    Ok(())
+}
