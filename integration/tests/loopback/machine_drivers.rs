@@ -1,4 +1,4 @@
-//! `machine create` and its drivers, up to the first login. `ssh` is a script that connects nowhere.
+//! `machine create` and its drivers, up to the first login. Their `ssh` connects nowhere.
 
 mod hetzner;
 
@@ -47,7 +47,8 @@ impl Laptop {
         let script = format!(
             r#"case $1 in
             create) echo $MACHINE_NAME >>orders; echo id=1 >$MACHINE_TAG; {then} ;;
-            inspect) cat $MACHINE_TAG && printf 'state=running\nlogin=127.0.0.1\n' || echo state=absent ;;
+            inspect) cat $MACHINE_TAG && printf 'state=running\nlogin=127.0.0.1\n' ||
+                echo state=absent ;;
             destroy) echo $MACHINE_ID >destroyed; rm $MACHINE_TAG ;;
             esac"#
         );

@@ -93,8 +93,9 @@ impl Known {
         }
 
         let node = self.node.as_ref();
+        let created_name = self.record.as_ref().map(|record| record.name.as_str());
         json!({
-            "Name": node.map(Named::name).or(self.record.as_ref().map(|record| record.name.as_str())),
+            "Name": node.map(Named::name).or(created_name),
             "IP": self.ip().ok(),
             "Login": self.login().ok(),
             "Driver": driver,

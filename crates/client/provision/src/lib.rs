@@ -7,7 +7,7 @@
 //! - `login`, `session`: who to log in as, and how a step reaches a machine.
 //! - `facts`, `source`, `release`, `files`: what a machine has, and what can be installed.
 //! - `plan`, `address`: the decisions. `apply`, `ports`: their execution.
-//! - `enroll`, `upgrade`, `remove`, `list`, `inspect`: commands. `cluster`: their calls to a manager.
+//! - `enroll`, `upgrade`, `remove`, `list`, `inspect`: commands. `cluster`: calls to a manager.
 //! - `provider`: machines that a driver creates. [`reboot`]: reboots and patches, one at a time.
 //! - `config`, [`context`]: the settings that are stored on the user's machine.
 

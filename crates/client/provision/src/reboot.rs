@@ -16,7 +16,9 @@ use crate::{cluster, failed};
 
 /// Flags of `node reboot`.
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("subject").required(true).args(["all", "nodes", "status", "cancel"]))]
+#[command(group = clap::ArgGroup::new("subject")
+    .required(true)
+    .args(["all", "nodes", "status", "cancel"]))]
 pub struct RebootArgs {
     /// Reboot all nodes
     #[arg(long)]

@@ -16,7 +16,8 @@ case $1 in
 create | start) echo state=running >"$file" ;;
 stop) echo state=stopped >"$file" ;;
 destroy) rm "$file" ;;
-inspect) cat "$file" || echo state=absent; echo "id=$MACHINE_NAME"; echo "login=root@${2#net=}${MACHINE_NAME#m}:22" ;;
+inspect) cat "$file" || echo state=absent
+    echo "id=$MACHINE_NAME"; echo "login=root@${2#net=}${MACHINE_NAME#m}:22" ;;
 esac
 "#;
 
@@ -25,7 +26,10 @@ const SIMULATE_REBOOTS: &str = r#"set -e
 mkdir -p /run/machine/bin /run/machine/proc/sys/kernel/random
 id=/run/machine/proc/sys/kernel/random/boot_id
 echo first >$id
-printf '#!/bin/sh\ndocker ps -q >/run/at-reboot; rm /run/reboot-required; echo second >%s\n' $id >/run/machine/bin/systemctl
+cat >/run/machine/bin/systemctl <<END
+#!/bin/sh
+docker ps -q >/run/at-reboot; rm /run/reboot-required; echo second >$id
+END
 chmod +x /run/machine/bin/systemctl
 echo 'SWARMD_FLAGS="--simulated-root=/run/machine --allow=reboot"' >/etc/default/swarmd"#;
 

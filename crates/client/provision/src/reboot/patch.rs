@@ -1,4 +1,4 @@
-//! `machine patch`: upgrades the packages of each machine while it has its turn in the reboot queue.
+//! `machine patch`: upgrades the packages of each machine during its turn in the reboot queue.
 //!
 //! An upgrade of the engine stops all containers, so it needs the same care as a reboot. Machines
 //! are queued one by one, so that an interrupted command takes no further machine out of service.
@@ -119,8 +119,9 @@ impl Target {
         let mut follower = Follower::new(selection, client, &started);
         Box::pin(wait_for_turn(&mut follower)).await?;
 
+        let upgrade = Box::pin(machine.session.run("upgrade the packages", &["patch"]));
         let upgraded = tokio::select! {
-            upgraded = Box::pin(machine.session.run("upgrade the packages", &["patch"])) => upgraded,
+            upgraded = upgrade => upgraded,
             never = Box::pin(keep_turn(&mut follower)) => match never {},
         };
         drop(machine);
