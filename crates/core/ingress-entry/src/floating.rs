@@ -9,12 +9,14 @@ pub mod keeper;
 mod tests;
 
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use cluster_state::State;
 use types::ingress::Ingress;
 use types::ingress::address::{
     AddressAssignment, AddressState, Duty, FloatingAddress, Phase, Provider,
 };
+use types::reboot::Step;
 use types::{Node, NodeId, Timestamp};
 
 use self::fitness::{Tier, tier};
@@ -23,6 +25,9 @@ use crate::eligibility::{is_connected, is_entry};
 
 /// The number of former holders that an address remembers.
 const FORMER_HOLDERS_MAX: usize = 8;
+
+/// How long the requests in progress get to finish before a reboot moves an address.
+pub const DRAIN_TIME: Duration = Duration::from_secs(2);
 
 /// Returns a new address, which has not passed its checks yet.
 pub fn probing(
@@ -61,7 +66,22 @@ pub fn plan(state: &State, now: Timestamp) -> Option<Ingress> {
 /// Returns whether a timeout may make a change due, even if the cluster state does not change.
 pub fn is_waiting(state: &State) -> bool {
     let mut all = state.enabled_ingress().into_iter().flat_map(|i| &i.addresses);
-    all.any(|address| matches!(address.phase, Phase::Probing | Phase::Verifying))
+    all.any(|address| {
+        matches!(address.phase, Phase::Probing | Phase::Verifying)
+            || drained_until(state, address).is_some()
+    })
+}
+
+/// Returns when an address moves whose holder is about to reboot. The time that a provider takes
+/// is unknown, so its addresses are not drained.
+fn drained_until(state: &State, address: &FloatingAddress) -> Option<Timestamp> {
+    let holder = state.nodes().get(address.holder?)?;
+    let turn = state.cluster()?.reboots.run.as_ref()?.turn.as_ref()?;
+    let is_draining = holder.reboot.maintenance == Some(Step::HandOver)
+        && is_connected(holder)
+        && address.provider.is_none()
+        && standby(state, address).next().is_some();
+    is_draining.then(|| turn.since.plus(DRAIN_TIME))
 }
 
 fn advance(
@@ -76,6 +96,7 @@ fn advance(
             fail_over(state, addresses, address, now);
             admission::verify(state, address, now);
         }
+        Phase::Active if drained_until(state, address).is_some_and(|end| now < end) => {}
         Phase::Active => fail_over(state, addresses, address, now),
         Phase::Paused => {
             resume_if_held(state, address, now);
@@ -211,6 +232,7 @@ fn duty(state: &State, ingress: &Ingress, address: &FloatingAddress, node: &Node
         Phase::Probing => Duty::Probe,
         Phase::Paused => Duty::Keep,
         Phase::Verifying | Phase::Active if is_holder && is_routed => Duty::Accept,
+        Phase::Active if is_holder && drained_until(state, address).is_some() => Duty::Drain,
         Phase::Verifying | Phase::Active if is_holder => Duty::Hold,
         Phase::Active if is_routed && is_entry(ingress, node) => Duty::Accept,
         Phase::Verifying if !is_routed && is_served(state, address) => {

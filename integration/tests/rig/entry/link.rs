@@ -133,7 +133,7 @@ fn an_ipv6_address_survives_a_drain_and_a_power_cut_of_the_leader() -> Result<()
 
 #[test]
 #[ignore = "soak: hosts with engines"]
-fn a_reboot_of_all_machines_fails_no_new_connection() -> Result<()> {
+fn a_reboot_of_all_machines_fails_no_request() -> Result<()> {
     let Some(mut cluster) = cluster(3, 0)? else {
         return Ok(());
     };
@@ -150,7 +150,7 @@ fn a_reboot_of_all_machines_fails_no_new_connection() -> Result<()> {
 
     eprintln!("{}", cluster.reboot_all(0)?);
 
-    visitor.kept_connecting(&cluster, "a reboot of all machines")?;
+    visitor.noticed_nothing(&cluster, "a reboot of all machines")?;
     assert_eq!(ctl(&cluster, 0, "exec db cat /data/log")?, "start\nstart\n");
     Ok(())
 }

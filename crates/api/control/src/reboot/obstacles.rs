@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::State;
-use ingress_entry::{eligibility, records};
+use ingress_entry::{eligibility, floating, records};
 use members::Purpose;
-use types::ingress::address::{AddressState, FloatingAddress};
+use types::ingress::address::FloatingAddress;
 use types::reboot::Run;
 use types::replication::{GroupPhase, ReplicationGroup};
 use types::service::UpdateState;
@@ -19,8 +19,8 @@ use crate::service::TaskCounts;
 /// How long a node and its tasks must have been back. A task in a crash loop also runs briefly.
 const SETTLE_TIME: Duration = types::defaults::UPDATE_MONITOR;
 
-/// How long the former holder of a floating address gets to finish its connections.
-const ADDRESS_DRAIN_TIME: Duration = Duration::from_secs(5);
+/// How long the network may still send a floating address to its former holder.
+const ADDRESS_SETTLE_TIME: Duration = Duration::from_secs(5);
 
 /// Returns the tasks of services that may have a process on the node.
 pub(super) fn active_tasks(state: &State, node: NodeId) -> impl Iterator<Item = &Arc<Task>> {
@@ -172,35 +172,16 @@ pub(super) fn to_hand_over(state: &State, node: &Node) -> Option<String> {
     Some(format!("its DNS record for {host} has not expired"))
 }
 
-fn address_state(state: &State, address: &FloatingAddress, node: NodeId) -> Option<AddressState> {
-    let mut reports = state.proxies().get(node)?.addresses.iter();
-    reports.find(|report| report.address == address.address).map(|report| report.state)
-}
-
-/// Returns whether a node other than the holder could take a floating address.
-pub(super) fn has_other_holder(state: &State, address: &FloatingAddress) -> bool {
-    state.nodes().iter().any(|other| {
-        address.holder != Some(other.id)
-            && eligibility::check(state, other).is_ok()
-            && matches!(
-                address_state(state, address, other.id),
-                Some(AddressState::Standby | AddressState::Holding)
-            )
-    })
-}
-
 fn is_moving(state: &State, address: &FloatingAddress, node: &Node) -> bool {
     let Some(holder) = address.holder else {
         return false;
     };
     if holder == node.id {
-        return has_other_holder(state, address);
+        return floating::standby(state, address).next().is_some();
     }
 
-    let is_routed = address.provider.is_none() || address.routing.confirmed == address.counter;
-    let has_arrived = is_routed
-        && address_state(state, address, holder) == Some(AddressState::Holding)
-        && state.time().since(address.changed_at) >= ADDRESS_DRAIN_TIME;
+    let has_arrived = floating::is_served(state, address)
+        && state.time().since(address.changed_at) >= ADDRESS_SETTLE_TIME;
     address.former_holders.last() == Some(&node.id) && !has_arrived
 }
 

@@ -189,7 +189,7 @@ impl Impact {
         let addresses = state.enabled_ingress().into_iter().flat_map(|ingress| &ingress.addresses);
         for held in addresses.filter(|address| address.holder == Some(node.id)) {
             let subject = format!("floating address {}", held.address);
-            if obstacles::has_other_holder(state, held) {
+            if ingress_entry::floating::standby(state, held).next().is_some() {
                 impact.add(Severity::Harmless, format!("{subject} moves first"));
             } else {
                 impact.add(Severity::Downtime, format!("{subject} has no other node"));

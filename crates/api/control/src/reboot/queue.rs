@@ -24,8 +24,14 @@ pub fn is_idle(state: &State) -> bool {
 pub fn must_transfer_leadership(state: &State, members: &[Member]) -> bool {
     let turn = current_run(state).and_then(|run| run.turn.as_ref());
     let leaving = turn.filter(|turn| turn.is_under_way() && turn.step <= Step::Stop);
-    let member = leaving.and_then(|turn| member_of(members, turn.node));
-    member.is_some_and(|member| member.leader) && !plan::pauses_control_plane(members)
+    let Some(node) = leaving.and_then(|turn| state.nodes().get(turn.node)) else {
+        return false;
+    };
+
+    // Leadership goes last, because an election would interrupt the other hand-overs.
+    member_of(members, node.id).is_some_and(|member| member.leader)
+        && !plan::pauses_control_plane(members)
+        && obstacles::to_hand_over(state, node).is_none()
 }
 
 /// Makes the next transition, if one is due at the draft's time.

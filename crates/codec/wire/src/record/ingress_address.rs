@@ -143,6 +143,7 @@ impl From<&AddressAssignment> for v1::AddressAssignment {
             Duty::Standby => (v1::AddressDuty::Standby, None),
             Duty::Verify(holder) => (v1::AddressDuty::Standby, Some(holder.to_string())),
             Duty::Hold => (v1::AddressDuty::Hold, None),
+            Duty::Drain => (v1::AddressDuty::Drain, None),
             Duty::Accept => (v1::AddressDuty::Accept, None),
             Duty::Keep => (v1::AddressDuty::Keep, None),
         };
@@ -168,6 +169,7 @@ impl TryFrom<v1::AddressAssignment> for AddressAssignment {
                 v1::AddressDuty::Probe => Duty::Probe,
                 v1::AddressDuty::Standby => holder.map_or(Duty::Standby, Duty::Verify),
                 v1::AddressDuty::Hold => Duty::Hold,
+                v1::AddressDuty::Drain => Duty::Drain,
                 v1::AddressDuty::Accept => Duty::Accept,
                 v1::AddressDuty::Keep => Duty::Keep,
             },

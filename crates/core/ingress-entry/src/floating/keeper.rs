@@ -124,7 +124,7 @@ impl Keeper {
     /// Takes the leader's last assignment, which may be out of date unless `is_current`.
     pub fn assign(&mut self, mut new: AddressAssignment, is_current: bool) {
         let is_paused = new.duty == Duty::Keep;
-        if !is_current && matches!(new.duty, Duty::Hold | Duty::Accept) {
+        if !is_current && matches!(new.duty, Duty::Hold | Duty::Drain | Duty::Accept) {
             new.duty = Duty::Keep;
         }
         if new.generation != self.assignment.generation {
@@ -159,7 +159,8 @@ impl Keeper {
         };
 
         match self.duty() {
-            Duty::Keep => remove_if(is_taken),
+            // A late announcement of a draining holder could undo that of its successor.
+            Duty::Keep | Duty::Drain => remove_if(is_taken),
             // Until the successor has announced the address, visitors still arrive here.
             Duty::Standby | Duty::Verify(_) => {
                 remove_if(is_taken || self.duty_age >= HANDOVER_TIMEOUT)

@@ -193,6 +193,8 @@ pub enum Duty {
     Verify(SocketAddr),
     /// Configures the address on its link, and announces it.
     Hold,
+    /// Hold the address, but delay new connections, because it is about to move.
+    Drain,
     /// Configures the address on the loopback interface, for the traffic that a provider sends.
     Accept,
     /// Neither adds nor removes the address, as if the node had no session.

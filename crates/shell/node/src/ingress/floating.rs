@@ -4,6 +4,7 @@
 //! hold it, or to verify that it can be reached on its holder. [`Machine`] configures the kernel,
 //! and [`Checks`] verifies. See `design/floating-addresses.md`.
 
+mod drain;
 mod machine;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 use types::ingress::address::{AddressAssignment, AddressReport, Duty};
 
+use self::drain::Drains;
 use self::machine::Machine;
 
 /// How often the sockets are read and the timers are checked.
@@ -65,9 +67,11 @@ pub(super) async fn run(
 ) -> Infallible {
     let machine = Arc::new(Mutex::new(Machine::new(owner_mark(dir), listen)));
     let mut checks = Checks::default();
+    let mut drains = Drains::default();
 
     loop {
         let latest = assignments.borrow_and_update().clone();
+        drains.follow(latest.list.as_deref().unwrap_or_default());
         checks.follow(latest.list.as_deref().unwrap_or_default());
 
         let shared = machine.clone();
