@@ -58,7 +58,7 @@ const COMMANDS: &[&str] = &[
     "down ; up",
 ];
 
-const NODE_EVENTS: &[&str] = &["drain|move-to n2|n3", "outage|recover n2|n3"];
+const NODE_EVENTS: &[&str] = &["drain|move-to|reboot n2|n3", "outage|recover n2|n3"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scope {

@@ -69,6 +69,8 @@ pub(crate) enum Entrance {
 pub(crate) enum NodeEvent {
     /// The node is drained, and then made active again.
     Drain,
+    /// The cluster reboots the node, unless that would leave data behind.
+    Reboot,
     /// The node is down for a while, and returns with its data.
     Outage,
     /// The node is lost with its data, which `node recover` gives up.
@@ -149,6 +151,7 @@ fn parse_action(words: &[&str]) -> Result<Action> {
         ["panel-update", role] => Action::Command(Command::PanelUpdate(parse_role(role)?)),
         ["run", role] => Action::Command(Command::RunOnce(parse_role(role)?)),
         ["down"] => Action::Command(Command::Down),
+        ["reboot", name] => on_node(name, NodeEvent::Reboot),
         ["drain", node] => on_node(node, NodeEvent::Drain),
         ["outage", node] => on_node(node, NodeEvent::Outage),
         ["recover", node] => on_node(node, NodeEvent::Recovery),

@@ -172,6 +172,7 @@ impl Runner {
             NodeEvent::Drain => {
                 site.swarmctl(&format!("node update --availability=drain {name}"))?.ok()?;
             }
+            NodeEvent::Reboot => site.reboot(node)?,
             NodeEvent::Move => {
                 for volume in site.swarmctl("volume ls -q")?.ok()?.lines() {
                     if site.has_engines() {

@@ -88,6 +88,22 @@ impl Site {
         Ok(())
     }
 
+    pub(crate) fn reboot(&mut self, node: usize) -> Result<()> {
+        // The programs of earlier releases cannot reboot nodes.
+        if self.cluster.ctl(MANAGER, &["node", "reboot", "--help"])?.code != 0 {
+            return Ok(());
+        }
+        self.cluster.allow_reboots(MANAGER, node)?;
+
+        let name = self.cluster.node(node).name.clone();
+        let output = self.cluster.reboot(MANAGER, &["--allow-downtime", &name])?;
+        self.transcript.extend(["$ node reboot\n", &output.out, &output.err]);
+        if !output.err.contains("would move without its data") {
+            output.ok()?;
+        }
+        Ok(())
+    }
+
     pub(crate) fn ensure_backup_target(&self) -> Result<()> {
         let dir = self.homes.path().join("offsite");
         if !dir.exists() {
