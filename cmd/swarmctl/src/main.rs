@@ -21,6 +21,7 @@ mod join_token;
 mod listing;
 #[cfg(test)]
 mod manual;
+mod member_sets;
 mod network;
 mod node;
 mod port_forward;

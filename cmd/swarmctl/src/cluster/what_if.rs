@@ -9,7 +9,7 @@ use wire::swarm::v1::route_failure::Cause;
 use wire::swarm::v1::service_impact::Outcome;
 use wire::swarm::v1::{
     AddressImpact, HeldVolume, NodeImpact, ReplicationImpact, RouteFailure, ServiceImpact,
-    WhatIfRequest, WhatIfResponse,
+    SetImpact, WhatIfRequest, WhatIfResponse,
 };
 
 use crate::client::{Client, call};
@@ -79,6 +79,11 @@ fn describe_node_loss(node: &NodeImpact, now: Timestamp) -> String {
         add(format!("route {}", route.route), route_effect(route));
     }
 
+    for set in &node.sets {
+        let loss = if set.keeps_majority { "" } else { ", which is not a majority" };
+        let effect = format!("keeps {} of {} members{loss}", set.remaining, set.members);
+        add(format!("set {}", set.name), effect);
+    }
     for service in &node.services {
         add(format!("service {}", service.name), service_effect(service));
     }
@@ -177,6 +182,13 @@ fn value(answer: &WhatIfResponse) -> Value {
     })
 }
 
+fn set_value(set: &SetImpact) -> Value {
+    json!({
+        "Name": set.name, "Services": set.services, "Members": set.members,
+        "Remaining": set.remaining, "KeepsMajority": set.keeps_majority,
+    })
+}
+
 fn node_value(node: &NodeImpact) -> Value {
     let service = |service: &ServiceImpact| {
         json!({
@@ -217,6 +229,7 @@ fn node_value(node: &NodeImpact) -> Value {
         "Summary": node.summary, "Remedy": node.remedy,
         "Quorum": keyword(node.quorum().as_str_name()), "Entry": node.is_entry,
         "Services": node.services.iter().map(service).collect::<Value>(),
+        "Sets": node.sets.iter().map(set_value).collect::<Value>(),
         "Routes": node.routes.iter().map(route).collect::<Value>(),
         "Volumes": node.volumes.iter().map(volume).collect::<Value>(),
         "ReplicatedVolumes": node.replicated_volumes.iter().map(replicated).collect::<Value>(),

@@ -9,6 +9,7 @@ use super::start::Start;
 use super::{ProjectArgs, report, stop, up};
 use crate::client::Client;
 use crate::error::Result;
+use crate::member_sets::{MemberArgs, Scope};
 use crate::out;
 use crate::resolve::Named;
 
@@ -21,6 +22,8 @@ pub(super) struct RestartArgs {
     /// Stop all tasks at once, and kill them after this long (default: a rolling update)
     #[arg(short, long, value_name = "SECONDS")]
     timeout: Option<u32>,
+    #[command(flatten)]
+    members: MemberArgs,
     /// Only these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
@@ -63,10 +66,19 @@ pub(super) async fn run(
     }
 
     if args.timeout.is_some() && !dry_run {
-        stop::stop(client, services.clone(), args.timeout, dry_run).await?;
+        // The members of a set are still restarted in turn.
+        let mut at_once = services.clone();
+        at_once.retain(|one| options_of(one).members.is_none() || args.members.ignore_members);
+        stop::stop(client, at_once, args.timeout, dry_run).await?;
         let stopped = deploy::services(client, Some(&deployed.name)).await?;
         let is_selected = |id: &String| services.iter().any(|service| service.id == *id);
         services = stopped.into_iter().filter(|s| is_selected(&s.id)).collect();
+    }
+
+    if !dry_run {
+        for service in &services {
+            args.members.give(client, Scope::Service, &service.id).await?;
+        }
     }
 
     let start = Start {

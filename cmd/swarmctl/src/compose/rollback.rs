@@ -10,6 +10,7 @@ use wire::swarm::v1::{Release, ReleaseAction, ReleaseServiceState, RollbackRelea
 use super::ProjectArgs;
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
+use crate::member_sets::{MemberArgs, Scope};
 use crate::out;
 use crate::wait::WaitArgs;
 
@@ -22,6 +23,8 @@ pub(super) struct RollbackArgs {
     /// Return as soon as the cluster has accepted all changes
     #[arg(long)]
     no_wait: bool,
+    #[command(flatten)]
+    members: MemberArgs,
     /// Do not show progress
     #[arg(short, long)]
     quiet: bool,
@@ -89,12 +92,14 @@ pub(super) async fn run(
         timeout: args.wait_timeout.filter(|timeout| !timeout.is_zero()),
         quiet: args.quiet,
     };
+    let given = args.members.give(client, Scope::Stack, &release.stack).await?;
     let subject = Subject::stack(&release.stack);
     let change = async {
         let ended = Box::pin(release::follow(client, release, lines, &wait)).await;
         ended.map(|()| Some(number))
     };
-    Box::pin(report.follow(client, subject, &wait, change)).await
+    let result = Box::pin(report.follow(client, subject, &wait, change)).await;
+    given.end(client, wait.detach, result).await
 }
 
 /// Returns the name of each service that the rollback changes, with the line to print for it.

@@ -12,6 +12,7 @@ use super::build::{self, Builds};
 use super::{ProjectArgs, report};
 use crate::client::Client;
 use crate::error::{CliError, Result};
+use crate::member_sets::{MemberArgs, Scope};
 use crate::out;
 use crate::resolve::Named;
 use crate::service::logs::ProjectLogsArgs;
@@ -35,6 +36,8 @@ pub(super) struct UpArgs {
     /// Leave a release that fails as it is, instead of rolling it back
     #[arg(long)]
     no_rollback: bool,
+    #[command(flatten)]
+    members: MemberArgs,
     /// Remove services of the project that the files do not declare
     #[arg(long)]
     remove_orphans: bool,
@@ -203,7 +206,9 @@ pub(super) async fn run(
         warn_of_orphans(&plan, args);
         let subject = Box::pin(plan.subject(client)).await;
         let change = apply(client, plan, take_over, &wait);
-        Box::pin(report.follow(client, subject, &wait, change)).await
+        let given = args.members.give(client, Scope::Stack, &name).await?;
+        let result = Box::pin(report.follow(client, subject, &wait, change)).await;
+        given.end(client, wait.detach, result).await
     });
     Box::pin(with_lease(client, (&name, wait.timeout), change)).await?;
     if args.detach || args.wait || args.no_wait || attached.is_empty() {

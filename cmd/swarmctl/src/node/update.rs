@@ -11,6 +11,7 @@ use wire::api::{self, Node, NodeRole, NodeSpec};
 
 use crate::client::{CALL_TIMEOUT, Client, call, retry_on_conflict};
 use crate::error::{CliError, Result};
+use crate::member_sets::{self, MemberArgs, Scope};
 use crate::out::human;
 use crate::out::inspect::combine_errors;
 use crate::parse::{keyed, scalar};
@@ -59,6 +60,8 @@ pub(crate) struct UpdateArgs {
     /// With --wait: stop waiting after this long, with exit code 3
     #[arg(long, value_name = "DURATION", value_parser = scalar::duration, requires = "wait")]
     timeout: Option<Duration>,
+    #[command(flatten)]
+    members: MemberArgs,
     /// Host name or ID
     #[arg(value_name = "NODE")]
     node: String,
@@ -71,6 +74,8 @@ pub(crate) struct DrainArgs {
     /// First move the pinned volumes to other nodes, with their data and their tasks
     #[arg(long)]
     move_volumes: bool,
+    #[command(flatten)]
+    members: MemberArgs,
     #[command(flatten)]
     wait: WaitArgs,
     /// Host names or IDs
@@ -218,8 +223,12 @@ pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
     if args.wait && !drains {
         return Err(CliError::Usage("--wait needs --availability drain".into()));
     }
+    if args.members.ignore_members && !drains {
+        return Err(CliError::Usage("--ignore-members needs --availability drain".into()));
+    }
     if drains {
         let id = resolve::node(client, &args.node).await?.id;
+        args.members.give(client, Scope::Node, &id).await?;
         crate::volume::warn::before_drain(client, &[id]).await;
     }
     let node = update(client, args).await?;
@@ -227,6 +236,8 @@ pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
         let wait = WaitArgs { timeout: args.timeout, ..WaitArgs::default() };
         let what = format!("node {}", args.node);
         wait_until_drained(client, vec![node.id], &what, &wait).await?;
+    } else if drains {
+        member_sets::show_drain_waits(client, &[node.id], &[]).await;
     }
     Ok(())
 }
@@ -240,6 +251,9 @@ pub(super) async fn drain(client: &Client, args: &DrainArgs) -> Result<()> {
     // Resolve all names first, so that a typo drains no node.
     for name in &args.nodes {
         ids.push(resolve::node(client, name).await?.id);
+    }
+    for id in &ids {
+        args.members.give(client, Scope::Node, id).await?;
     }
 
     // Move volumes before draining, so that a task can restart on its old node if a move fails.
@@ -269,7 +283,12 @@ async fn wait_until_drained(
     wait: &WaitArgs,
 ) -> Result<()> {
     let began = Instant::now();
-    removal::wait_until_stopped(client, &removal::Tasks::OnNodes(ids.clone()), what, wait).await?;
+    let tasks = removal::Tasks::OnNodes(ids.clone());
+    let shown = member_sets::show_drain_waits(client, &ids, &[]).await;
+    tokio::select! {
+        stopped = removal::wait_until_stopped(client, &tasks, what, wait) => stopped?,
+        never = member_sets::follow_drain_waits(client, &ids, shown), if !wait.quiet => match never {},
+    }
     if wait.detach {
         return Ok(());
     }

@@ -5,6 +5,7 @@ use clap::Args;
 use super::change::{Update, send};
 use crate::client::Client;
 use crate::error::Result;
+use crate::member_sets::{MemberArgs, Scope};
 use crate::wait::{self, WaitArgs};
 use crate::{out, resolve};
 
@@ -13,6 +14,8 @@ use crate::{out, resolve};
 pub(crate) struct RollbackArgs {
     #[command(flatten)]
     wait: WaitArgs,
+    #[command(flatten)]
+    members: MemberArgs,
     /// Name or ID
     service: String,
 }
@@ -22,5 +25,7 @@ pub(crate) async fn run(client: &Client, args: &RollbackArgs) -> Result<()> {
     let service = resolve::service(client, &args.service).await?;
     let target = send(client, Update::rollback(&service)).await?;
     out::print(&target.name)?;
-    wait::converge(client, vec![target], &args.wait).await
+    let given = args.members.give(client, Scope::Service, &target.id).await?;
+    let result = wait::converge(client, vec![target], &args.wait).await;
+    given.end(client, args.wait.detach, result).await
 }

@@ -12,6 +12,7 @@ use crate::client::{Client, retry_on_conflict};
 use crate::error::{CliError, Result};
 use crate::flags::lists::UpdateLists;
 use crate::flags::policy::Policies;
+use crate::member_sets::{MemberArgs, Scope};
 use crate::parse::reference::Ids;
 use crate::parse::words;
 use crate::spec::args::SpecArgs;
@@ -22,8 +23,17 @@ use crate::{out, resolve};
 
 /// The arguments that can be combined with `--rollback`. A rollback restores the whole previous
 /// spec, so flags that edit the spec are rejected.
-const ALLOWED_WITH_ROLLBACK: [&str; 8] =
-    ["rollback", "service", "detach", "timeout", "quiet", "dry_run", "format", "check_version"];
+const ALLOWED_WITH_ROLLBACK: [&str; 9] = [
+    "rollback",
+    "service",
+    "detach",
+    "timeout",
+    "quiet",
+    "dry_run",
+    "format",
+    "check_version",
+    "ignore_members",
+];
 
 fn unless_rollback(arg: Arg) -> Arg {
     if ALLOWED_WITH_ROLLBACK.contains(&arg.get_id().as_str()) {
@@ -58,6 +68,8 @@ pub(crate) struct UpdateArgs {
     wait: WaitArgs,
     #[command(flatten)]
     pub plan: PlanArgs,
+    #[command(flatten)]
+    member_sets: MemberArgs,
     /// Name or ID
     service: String,
 }
@@ -92,7 +104,9 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
     let target = if args.rollback { send().await? } else { retry_on_conflict(send).await? };
 
     out::print(&target.name)?;
-    change::follow(client, vec![target], &args.wait).await
+    let given = args.member_sets.give(client, Scope::Service, &target.id).await?;
+    let result = change::follow(client, vec![target], &args.wait).await;
+    given.end(client, args.wait.detach, result).await
 }
 
 /// Builds the update from the service's current spec.

@@ -10,6 +10,7 @@ use deploy::{Plan, Report};
 use crate::client::Client;
 use crate::compose::report;
 use crate::error::Result;
+use crate::member_sets::{MemberArgs, Scope};
 use crate::out;
 use crate::wait::WaitArgs;
 
@@ -41,6 +42,8 @@ pub(crate) struct DeployArgs {
     dry_run: bool,
     #[command(flatten)]
     wait: WaitArgs,
+    #[command(flatten)]
+    members: MemberArgs,
     /// Name; what is made for the stack begins with it
     #[arg(value_parser = super::name)]
     stack: String,
@@ -106,7 +109,9 @@ pub(super) async fn run(client: &Client, args: &DeployArgs) -> Result<()> {
         let plan = Plan::prepare(client, stack, args.options()).await?;
         let subject = Box::pin(plan.subject(client)).await;
         let change = plan.apply(client, &args.wait);
-        Box::pin(report.follow(client, subject, &args.wait, change)).await
+        let given = args.members.give(client, Scope::Stack, &args.stack).await?;
+        let result = Box::pin(report.follow(client, subject, &args.wait, change)).await;
+        given.end(client, args.wait.detach, result).await
     });
     Box::pin(with_lease(client, (&args.stack, args.wait.timeout), change)).await
 }

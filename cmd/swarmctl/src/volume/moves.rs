@@ -11,6 +11,7 @@ use super::operation::perform;
 use super::{host_paths, promote};
 use crate::client::{Client, call};
 use crate::error::Result;
+use crate::member_sets::{MemberArgs, Scope};
 use crate::volume::names;
 use crate::wait::WaitArgs;
 use crate::{out, resolve};
@@ -24,6 +25,8 @@ pub(crate) struct MoveArgs {
     /// Print the ID of the operation instead of waiting for it
     #[arg(short, long)]
     detach: bool,
+    #[command(flatten)]
+    members: MemberArgs,
     /// Volume name, or an absolute host path
     #[arg(value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new())]
     volume: String,
@@ -56,6 +59,7 @@ pub(super) async fn run(client: &Client, mut args: MoveArgs) -> Result<()> {
         let wait = WaitArgs { detach: args.detach, ..WaitArgs::default() };
         return promote::promote(client, "move", request, &wait).await;
     }
+    args.members.give_for_slot(client, Scope::Volume, &args.volume, request.slot).await?;
     if args.detach {
         let attempt = format!("move volume {}", args.volume);
         return out::print(&call(&attempt, client.backups().start(request)).await?.id);

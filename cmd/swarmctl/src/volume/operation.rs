@@ -37,8 +37,11 @@ pub(crate) async fn follow(
 fn describe_step(status: &OperationStatus) -> Option<String> {
     let OperationStatus { id, hostname: node, .. } = status;
     let kind = status.kind.as_str();
+    let message = status.outcome.as_ref().map_or("", |outcome| &outcome.message);
 
     match (kind, status.phase()) {
+        // It waits for a member of a set.
+        (_, OperationPhase::Stopping) if !message.is_empty() => Some(format!("{kind}: {message}")),
         ("backup" | "restore" | "verification", OperationPhase::Assigned) => {
             Some(format!("{kind} {id:.12} started on node {node}"))
         }

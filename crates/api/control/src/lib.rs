@@ -12,6 +12,7 @@
 //! - [`secret`], [`config`], [`extension`]: objects that only store data.
 //! - [`volume`]: local volumes, their backups and their moves.
 //! - [`node_loss`]: what the loss of a node would mean, and the recovery of its volumes.
+//! - [`member_sets`]: services that replicate themselves.
 //! - [`image`]: stored images and registry logins.
 //! - [`access`]: users, and what viewers and deployers may read and change.
 //! - [`monitoring`]: events, usage, problems and webhooks.
@@ -32,6 +33,7 @@ pub mod full_disk;
 mod hint;
 pub mod image;
 pub mod ingress;
+pub mod member_sets;
 pub mod monitoring;
 pub mod network;
 pub mod node;

@@ -11,6 +11,7 @@ mod downgrades;
 pub mod events;
 mod jobs;
 pub mod notifier;
+mod member_sets;
 pub mod observed;
 pub mod overview;
 pub mod problems;

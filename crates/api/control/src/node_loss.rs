@@ -2,6 +2,7 @@
 //! volumes of a lost node are recovered.
 
 pub mod recover;
+mod sets;
 #[cfg(test)]
 mod tests;
 pub mod what_if;

@@ -468,7 +468,7 @@ impl TaskCounts {
         }
         let is_wanted = task.desired_state < TaskState::Shutdown;
         let is_done = mode.is_job() && task.status.has_finished();
-        let runs = task.status.state == TaskState::Running && !state.is_stranded(task);
+        let runs = task.status.is_healthy() && !state.is_stranded(task);
         self.desired += u64::from(mode.is_global() && is_wanted && !is_done);
         self.running += u64::from(runs && is_wanted);
         self.completed += u64::from(is_done);

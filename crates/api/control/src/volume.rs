@@ -67,6 +67,9 @@ pub fn set_policy(draft: &mut Draft, policy: VolumePolicy) -> Result<()> {
             "set x-replicated: false for them first",
         );
     }
+    if policy == VolumePolicy::Warn && !members::Set::all(state).is_empty() {
+        return refuse("the members of a set need volume pinning", "remove x-members first");
+    }
     if policy == VolumePolicy::Pin
         && let Some(problem) = problems::first_divergence(state)
     {
@@ -157,6 +160,9 @@ pub fn pin(
     let slot = slot_to_pin(&state, request)?;
     let stored = state.claim(name, slot);
     let claim_on_node = stored.filter(|claim| claim.node == node);
+    if claim_on_node.is_none() {
+        volume_operations::check_member_pin(&state, name, slot, node).map_err(backup::refused)?;
+    }
     if claim_on_node.is_none() && !request.allow_empty {
         check_node_has_volume(&state, node, name)?;
     }

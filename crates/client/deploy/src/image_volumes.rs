@@ -63,6 +63,12 @@ fn wants_label(spec: &ServiceSpec) -> bool {
     given.map_or(!is_scheduled(spec), |v| v == "true")
 }
 
+fn is_member(spec: &ServiceSpec) -> bool {
+    spec.annotations
+        .iter()
+        .any(|annotations| annotations.labels.contains_key(types::members::LABEL))
+}
+
 fn has_label(spec: &ServiceSpec) -> bool {
     container(spec).is_some_and(|container| container.labels.contains_key(LABEL))
 }
@@ -87,8 +93,8 @@ fn inherit_image_volumes(service: &str, container: &mut ContainerSpec, volumes: 
 }
 
 impl Plan {
-    fn keeps_image_volumes(&self) -> bool {
-        self.options.dialect == Dialect::Compose && self.level >= IMAGE_VOLUMES
+    fn keeps_image_volumes(&self, spec: &ServiceSpec) -> bool {
+        (self.options.dialect == Dialect::Compose || is_member(spec)) && self.level >= IMAGE_VOLUMES
     }
 
     /// Finds the data that the services have in the volumes of their images.
@@ -97,11 +103,12 @@ impl Plan {
         client: &Client,
         volumes: &Volumes,
     ) -> Result<()> {
-        if !self.keeps_image_volumes() {
-            return Ok(());
-        }
+        for index in 0..self.stack.services.len() {
+            if !self.keeps_image_volumes(&self.stack.services[index].spec) {
+                continue;
+            }
 
-        for service in &mut self.stack.services {
+            let service = &mut self.stack.services[index];
             let task = service.spec.task.get_or_insert_default();
             inherit_image_volumes(&service.name, container_mut(task)?, volumes);
 
@@ -126,10 +133,12 @@ impl Plan {
     ) -> Result<()> {
         let task = |spec: &ServiceSpec| normalized(spec).map(|spec| spec.task);
         let is_due = |before| {
-            has_label(before) || (is_final && (self.options.force || task(before) != task(spec)))
+            has_label(before)
+                || (is_member(spec) && !is_member(before))
+                || (is_final && (self.options.force || task(before) != task(spec)))
         };
 
-        if self.keeps_image_volumes() && wants_label(spec) && before.is_none_or(is_due) {
+        if self.keeps_image_volumes(spec) && wants_label(spec) && before.is_none_or(is_due) {
             let labels = &mut container_mut(spec.task.get_or_insert_default())?.labels;
             labels.insert(LABEL.to_owned(), true.to_string());
         }

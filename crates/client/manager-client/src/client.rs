@@ -21,6 +21,7 @@ use rpc::v1::image_store_client::ImageStoreClient;
 use rpc::v1::images_client::ImagesClient;
 use rpc::v1::ingress_client::IngressClient;
 use rpc::v1::lock_client::LockClient;
+use rpc::v1::member_sets_client::MemberSetsClient;
 use rpc::v1::mirrors_client::MirrorsClient;
 use rpc::v1::networks_client::NetworksClient;
 use rpc::v1::node_loss_client::NodeLossClient;
@@ -213,6 +214,11 @@ impl Client {
     /// The HTTP ingress and its routes.
     pub fn ingress(&self) -> IngressClient<Channel> {
         IngressClient::new(self.channel.clone())
+    }
+
+    /// Sets of tasks that replicate each other's data.
+    pub fn member_sets(&self) -> MemberSetsClient<Channel> {
+        MemberSetsClient::new(self.channel.clone())
     }
 
     /// Canary updates and autoscaling.

@@ -282,6 +282,7 @@ fn prepare_for_agent(view: &State, task: &Arc<Task>) -> Arc<Task> {
     update_stop_grace_period(view, task, &mut sent);
     mark_required_volumes(view, task, &mut sent);
     restore_binds(view, task, &mut sent);
+    members::add_identity(view, &mut sent);
     mark_first_start(view, &mut sent);
     sent
 }

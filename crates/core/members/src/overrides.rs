@@ -35,6 +35,15 @@ impl Override {
         labels.insert(label(self.purpose).to_owned(), self.given_at.0.to_string());
         task
     }
+
+    /// Returns the task without an override for this purpose.
+    pub fn withdraw(self, task: &Task) -> Task {
+        let mut task = task.clone();
+        if let Some(annotations) = &mut task.annotations {
+            annotations.labels.remove(label(self.purpose));
+        }
+        task
+    }
 }
 
 fn label(purpose: Purpose) -> &'static str {

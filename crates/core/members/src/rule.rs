@@ -31,7 +31,7 @@ pub enum Purpose {
     Update,
     /// Its node is drained, or no longer meets its constraints.
     Drain,
-    /// Its volumes are moved or restored, or it is rebalanced.
+    /// Its volumes are moved or restored.
     Move,
     /// Its machine is rebooted.
     Reboot,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cluster_state::State;
 use types::members::{SetId, member_name, slots, stack_of};
-use types::{NodeId, Service, ServiceSpec, Task, TaskState};
+use types::{Claim, NodeId, Service, ServiceSpec, Task, TaskId, TaskState};
 
 /// The declared members of one set.
 #[derive(Debug, Clone)]
@@ -108,10 +108,24 @@ impl<'a> Member<'a> {
 
     /// Returns the node that has the member's data, or else the one that runs it.
     pub fn node(&self, view: &State) -> Option<NodeId> {
-        let task = self.task?;
-        let volumes = volume_claims::uses(view, task);
-        let claim = volumes.iter().filter(|used| used.waits).find_map(|used| used.claim(view));
-        claim.map(|claim| claim.node).or(task.node_id)
+        let assigned = || self.task.filter(|task| task.is_active())?.node_id;
+        self.claims(view).first().map(|claim| claim.node).or_else(assigned)
+    }
+
+    /// Returns the claims of the volumes that the member waits for.
+    pub fn claims<'s>(&self, view: &'s State) -> Vec<&'s Arc<Claim>> {
+        let task = self.placeholder();
+        let volumes = volume_claims::uses(view, &task);
+        volumes.iter().filter(|used| used.waits).filter_map(|used| used.claim(view)).collect()
+    }
+
+    /// Returns a task like the next one that the member will get.
+    pub fn placeholder(&self) -> Task {
+        Task {
+            service_id: Some(self.service.id),
+            slot: self.slot,
+            ..Task::new(TaskId::MIN, self.service.spec.clone())
+        }
     }
 }
 

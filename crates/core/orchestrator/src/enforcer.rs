@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster_state::{Action, Change, Diff, Guard, Plan, State, Step};
+use members::Purpose;
 use types::service::UpdateState;
 use types::task::{EVICTED, TaskStatus};
 use types::{
@@ -38,6 +39,8 @@ use crate::spec_diff::Difference;
 pub struct Enforcer {
     /// The nodes whose tasks must be checked.
     dirty_nodes: BTreeSet<NodeId>,
+    /// The nodes with a member of a set to evict. Any change may give that member its turn.
+    nodes_with_members: BTreeSet<NodeId>,
     /// Services whose spec has changed.
     services: BTreeSet<ServiceId>,
     /// Services whose update may not have started yet. Cleared once every node is checked.
@@ -98,8 +101,10 @@ impl Enforcer {
             self.dirty_nodes.extend(violating_nodes(view, service, now));
         }
         self.recent.extend(changed);
+        self.dirty_nodes.append(&mut self.nodes_with_members);
 
         let mut budget = Budget::new();
+        let mut retry_times = Vec::new();
         while !budget.is_spent()
             && let Some(id) = self.dirty_nodes.pop_first()
         {
@@ -107,7 +112,17 @@ impl Enforcer {
                 && node.spec.availability != Availability::Pause
             {
                 for eviction in find_evictions(view, node, &self.recent) {
-                    budget.push(eviction.step(view, node, EVICTED, now));
+                    let mut step = eviction.step(view, node, EVICTED, now);
+                    if members::Set::of_task(view, eviction.task).is_some() {
+                        self.nodes_with_members.insert(id);
+                    }
+                    match members::may_stop(view, eviction.task, Purpose::Drain, now) {
+                        Ok(permit) => {
+                            step.guards.extend(permit.guards);
+                            budget.push(step);
+                        }
+                        Err(wait) => retry_times.extend(wait.retry_at),
+                    }
                 }
             }
         }
@@ -118,6 +133,7 @@ impl Enforcer {
         }
 
         let mut plan = budget.into_plan();
+        retry_times.into_iter().for_each(|at| plan.wake(at));
         self.planned = Guarded::by(&plan);
         if self.dirty_nodes.is_empty() {
             self.recent.clear();

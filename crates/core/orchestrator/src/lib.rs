@@ -28,6 +28,7 @@
 //!
 //! See `design/orchestration.md` and `design/task-model.md`.
 
+mod away_replicas;
 mod budget;
 mod canary;
 mod dependencies;
@@ -36,6 +37,7 @@ mod evacuation;
 mod inspector;
 mod job_deadline;
 mod job_schedule;
+mod member_turns;
 mod mode;
 mod node_fit;
 mod orchestrator;
@@ -69,6 +71,7 @@ pub use evacuation::moves_without_gap;
 pub use inspector::TaskInspector;
 pub use job_deadline::exceeded_deadline;
 pub use job_schedule::{ON_TIME_MAX, job_after_update, next_run, runs_only_when_due};
+pub use member_turns::update_wait;
 pub use orchestrator::Orchestrator;
 pub use policies::{PLACED_DEADLINE, placed_deadline};
 pub use previous_spec::return_to_previous;

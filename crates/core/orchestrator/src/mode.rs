@@ -35,6 +35,12 @@ pub(crate) fn intent(service_view: &ServiceView<'_>, key: SlotKey) -> SlotIntent
 fn intent_by_mode(service_view: &ServiceView<'_>, key: SlotKey) -> SlotIntent {
     let spec = &service_view.service.spec;
     match (service_view.mode, key) {
+        // The members of a set are numbered without gaps.
+        (ServiceMode::Replicated { replicas }, SlotKey::Number(number))
+            if number > replicas && types::members::is_member(spec) =>
+        {
+            SlotIntent::Remove
+        }
         (ServiceMode::Replicated { .. }, SlotKey::Number(_)) => SlotIntent::Keep,
         (ServiceMode::ReplicatedJob { total_completions, .. }, SlotKey::Number(number))
             if number < total_completions =>

@@ -15,6 +15,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use cluster_state::{Action, Change, Diff, Plan, State, Step};
+use types::members::is_member;
 use types::{
     Entropy, Node, NodeId, ServiceId, ServiceMode, SlotKey, Task, TaskState, Timers, Timestamp,
 };
@@ -22,6 +23,7 @@ use types::{
 use crate::budget::{Budget, Guarded};
 use crate::job_deadline::Deadline;
 use crate::job_schedule::{self, RunState};
+use crate::member_turns;
 use crate::mode::{self, SlotIntent};
 use crate::reaper;
 use crate::service_view::ServiceView;
@@ -50,6 +52,7 @@ struct TimerKey {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum TimerScope {
     Service,
+    Members,
     Slot { run: Option<u64>, key: SlotKey },
 }
 
@@ -78,6 +81,10 @@ pub struct Orchestrator {
     stalled: BTreeSet<(ServiceId, SlotKey)>,
     /// Whether a node, claim or setting has changed since the last plan.
     must_recheck_stalled: bool,
+    /// The services that run members of a set. Their steps depend on other slots and services.
+    member_services: BTreeSet<ServiceId>,
+    /// Whether the health of a member may have changed since the last plan.
+    must_recheck_members: bool,
     timers: Timers<TimerKey>,
     /// The guards of the latest plan. Even an otherwise irrelevant change to one can drop a step.
     planned: Guarded,
@@ -104,6 +111,9 @@ impl Orchestrator {
 
     /// Marks the slots that a change affects.
     pub fn observe(&mut self, change: &Change) {
+        self.must_recheck_members |=
+            !self.member_services.is_empty() && self.affects_members(change);
+
         match change {
             Change::Service(diff) => {
                 self.dirty.insert(diff.latest().id, Dirty::All);
@@ -142,6 +152,9 @@ impl Orchestrator {
                 self.mark_slot(service, key);
             }
         }
+        if std::mem::take(&mut self.must_recheck_members) {
+            self.dirty.extend(self.member_services.iter().map(|id| (*id, Dirty::All)));
+        }
 
         let scanned_tasks = self.initial_scan(view);
         let mut work = Work { view, now, entropy, budget: Budget::new(), scanned_tasks };
@@ -166,6 +179,33 @@ impl Orchestrator {
         plan
     }
 
+    fn affects_members(&self, change: &Change) -> bool {
+        match change {
+            Change::Task(diff) => {
+                let task = diff.latest();
+                task.service_id.is_some_and(|id| self.member_services.contains(&id))
+                    || is_member(&task.service_spec)
+            }
+            Change::Service(_) | Change::Node(_) | Change::Operation(_) | Change::Claim(_) => true,
+            _ => false,
+        }
+    }
+
+    /// Remembers a service that has or had members, and when the next one may get its turn.
+    fn watch_members(&mut self, service_view: &ServiceView<'_>, slots: &[Slot<'_>]) {
+        let service = service_view.service;
+        let records = slots.iter().flat_map(|slot| &slot.records).map(|task| &task.service_spec);
+        let mut specs = [&service.spec].into_iter().chain(&service.previous_spec).chain(records);
+        if !specs.any(|spec| is_member(spec)) {
+            return;
+        }
+
+        self.member_services.insert(service.id);
+        let wake_at = member_turns::set_of(service_view)
+            .and_then(|set| member_turns::next_change(service_view.view, &set, service_view.now));
+        self.timers.set(TimerKey { service: service.id, scope: TimerScope::Members }, wake_at);
+    }
+
     fn mark_slot(&mut self, service: ServiceId, key: SlotKey) {
         let dirty = self.dirty.entry(service).or_insert_with(|| Dirty::Slots(BTreeSet::new()));
         if let Dirty::Slots(slots) = dirty {
@@ -179,6 +219,7 @@ impl Orchestrator {
             match timer.scope {
                 TimerScope::Slot { key, .. } => self.mark_slot(timer.service, key),
                 TimerScope::Service => self.mark_service(timer.service),
+                TimerScope::Members => self.must_recheck_members = true,
             }
         }
     }
@@ -249,6 +290,7 @@ impl Orchestrator {
         let view = work.view;
         let Some(service) = view.services().get(id) else {
             self.slot_indexes.remove(&id);
+            self.member_services.remove(&id);
             self.clear_timers(id);
             return self.remove_service(id, dirty, work);
         };
@@ -274,6 +316,7 @@ impl Orchestrator {
             }
         };
         service_view.cache_differences(slots.iter().flat_map(|slot| slot.records.iter().copied()));
+        self.watch_members(&service_view, &slots);
 
         let budget_before = work.budget.left();
         for slot in &slots {
@@ -560,6 +603,7 @@ fn task_matters(diff: &Diff<Task>) -> bool {
     // Becoming unschedulable matters, because an update replaces unschedulable tasks last.
     old.desired_state != new.desired_state
         || old.node_id != new.node_id
+        || old.annotations != new.annotations
         || (old_state != new_state && new_state >= TaskState::Running)
         || is_unschedulable(old) != is_unschedulable(new)
         || crossed(TaskState::Ready)

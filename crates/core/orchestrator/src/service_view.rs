@@ -290,6 +290,7 @@ impl<'a> ServiceView<'a> {
     /// the image declares, because whoever chose the order could not see that both would write.
     pub(crate) fn starts_first(&self) -> bool {
         self.update_config().order == UpdateOrder::StartFirst
+            && !types::members::is_member(&self.service.spec)
             && !volume_claims::has_image_volumes(self.view, &self.service.spec)
     }
 }

@@ -30,13 +30,15 @@ impl<'a, 'g> SlotStep<'a, 'g> {
     }
 
     /// Returns the step, guarded by the service and the relevant nodes, so that a change that is
-    /// reverted immediately does not stop a task.
+    /// reverted immediately does not stop a task. It is empty if a member must keep running.
     pub(crate) fn finish(mut self) -> Step {
-        if !self.step.actions.is_empty() {
-            self.guard_service();
-            self.guard_nodes();
+        if self.step.actions.is_empty() {
+            return self.step;
         }
-        self.step
+
+        self.guard_service();
+        self.guard_nodes();
+        crate::member_turns::permitted(self.service_view, self.slot, self.step)
     }
 
     /// Stops a task and keeps its record. An unassigned task is marked as shut down immediately.

@@ -11,6 +11,7 @@ use types::defaults::UPDATE_MONITOR;
 use types::{Task, TaskState, Timestamp};
 
 use crate::job_schedule::keeps_failing;
+use crate::member_turns::unhealthy_deadline;
 use crate::mode::{SlotIntent, takes_updates};
 use crate::policies::{monitored, was_stopped};
 use crate::restart::{is_done, may_restart};
@@ -261,6 +262,7 @@ impl Progress {
         // A repeated or resumed update gets the full timeout again.
         let update_start = service_view.latest_update().started_at();
         let deadline = first.meta.created_at.max(update_start).plus(timeout);
-        Self::Waiting { deadline }
+        let unhealthy = attempt.last().and_then(|task| unhealthy_deadline(service_view, task));
+        Self::Waiting { deadline: deadline.min(unhealthy.unwrap_or(deadline)) }
     }
 }

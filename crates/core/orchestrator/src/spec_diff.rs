@@ -31,7 +31,10 @@ impl Difference {
     /// Compares two specs of a service.
     pub(crate) fn between(old: &ServiceSpec, new: &ServiceSpec) -> Self {
         let endpoint = |spec: &ServiceSpec| spec.endpoint.clone().unwrap_or_default();
-        if endpoint(old) != endpoint(new) || old.networks != new.networks {
+        if endpoint(old) != endpoint(new)
+            || old.networks != new.networks
+            || old.options.members != new.options.members
+        {
             return Self::Hard;
         }
 

@@ -150,7 +150,7 @@ fn advance(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> UpdatePlan
     let wakes = [next_delay_over, deadline].into_iter().flatten();
     let update_plan = UpdatePlan {
         wake_at: wakes.filter(|at| *at > service_view.now).min(),
-        ..select_slots(slot_index, &config, slot_index.waiting_count(), cooling.len())
+        ..select_slots(service_view, slot_index, &config, slot_index.waiting_count(), cooling.len())
     };
 
     let is_settled = slot_index.waiting_count() == 0 && cooling.is_empty();
@@ -177,18 +177,23 @@ fn catch_up(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> UpdatePla
     let waiting: Vec<_> = slot_index.all_waiting().filter(may_run).collect();
     UpdatePlan {
         wake_at: waiting.first().map(|(deadline, _)| *deadline),
-        ..select_slots(slot_index, &service_view.update_config(), waiting.len(), 0)
+        ..select_slots(service_view, slot_index, &service_view.update_config(), waiting.len(), 0)
     }
 }
 
 /// Selects the next slots to update. `waiting` slots have a new task that has not run yet, and
 /// `cooling` slots are in their monitor period or delay.
 fn select_slots(
+    service_view: &ServiceView<'_>,
     slot_index: &SlotIndex,
     config: &UpdateConfig,
     waiting: usize,
     cooling: usize,
 ) -> UpdatePlan {
+    if types::members::is_member(&service_view.service.spec) {
+        return crate::member_turns::select_slots(service_view, slot_index, cooling > 0);
+    }
+
     let parallelism = match config.parallelism {
         0 => usize::MAX,
         limit => usize::try_from(limit).unwrap_or(usize::MAX),
@@ -204,7 +209,8 @@ fn select_slots(
         Vec::new()
     };
 
-    UpdatePlan { slots, unplaced, ..UpdatePlan::default() }
+    let plan = UpdatePlan { slots, unplaced, ..UpdatePlan::default() };
+    crate::away_replicas::limit(service_view, slot_index, free, plan)
 }
 
 /// Returns the reason if the update has failed.

@@ -16,9 +16,9 @@ pub fn data_path_port(view: &State) -> u16 {
         .unwrap_or(VXLAN_PORT_DEFAULT)
 }
 
-/// Whether a task should get new connections: it is running and not asked to stop.
+/// Whether a task should get new connections: it is healthy and not asked to stop.
 pub(crate) fn serves(task: &Task) -> bool {
-    task.status.state == TaskState::Running && task.desired_state <= TaskState::Complete
+    task.status.is_healthy() && task.desired_state <= TaskState::Complete
 }
 
 pub(crate) fn answers_probes(node: &Node) -> bool {

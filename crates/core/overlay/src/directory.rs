@@ -31,6 +31,8 @@ pub struct DirectoryEntry {
     pub serves: bool,
     /// Whether it is starting, and its service's name leads to it while no task serves.
     pub is_fallback: bool,
+    /// Its name as a member of a set, which leads to it whatever its health; empty for other tasks.
+    pub member: String,
     /// Whether its spec sets upstream DNS servers.
     pub has_nameservers: bool,
     /// The host name that its spec gives it; empty if there is none.
@@ -167,10 +169,21 @@ impl DirectoryEntry {
             add(service, NameKind::Service);
             add(&format!("tasks.{service}"), NameKind::AllTasks);
         }
-        for name in [slot, &self.name, &self.reverse_name(network)] {
+        for name in [
+            slot,
+            self.short_slot_name(slot),
+            &self.member,
+            &self.name,
+            &self.reverse_name(network),
+        ] {
             add(name, NameKind::Task);
         }
         names
+    }
+
+    /// Returns `web.1` for `shop_web.1`, or an empty name outside a stack.
+    fn short_slot_name<'a>(&self, slot: &'a str) -> &'a str {
+        slot.strip_prefix(&self.stack).and_then(|rest| rest.strip_prefix('_')).unwrap_or_default()
     }
 
     /// Returns `shop-web-1`, the name that Docker Compose gives to the container of `shop_web.1`.

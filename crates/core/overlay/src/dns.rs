@@ -6,6 +6,7 @@
 //! | `tasks.web`, also with an alias | all tasks that serve |
 //! | `web.1` | the task in that slot, whether it serves or not |
 //! | `shop-web-1` | the task in slot 1 of service `shop_web` of stack `shop` |
+//! | `db-2`, `etcd2` | that member of a set, whether it serves or not |
 //! | `web.1.9glogtc6m7sb…` | that task |
 //! | a host name, a short container id | the tasks that have it and serve; if none does, all |
 //! | the name or alias of a standalone container | all containers that have it |

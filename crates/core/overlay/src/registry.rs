@@ -365,6 +365,7 @@ impl Member {
             virtual_ip,
             serves: self.serves(),
             is_fallback: self.is_fallback(),
+            member: member_name(task).unwrap_or_default(),
             has_nameservers: nameservers.is_some_and(|dns| !dns.nameservers.is_empty()),
             hostname: self.hostname.to_string(),
             container: self.container().to_owned(),
@@ -438,11 +439,16 @@ fn is_placed(task: &Task) -> bool {
     !task.networks.is_empty() && task.is_active() && task.node_id.is_some()
 }
 
+fn member_name(task: &Task) -> Option<String> {
+    let spec = &task.service_spec;
+    types::members::is_member(spec).then(|| types::members::member_name(spec, task.slot))
+}
+
 /// The host name that the spec of a task gives it on a node.
 fn hostname(task: &Task, node: Option<&Node>) -> Option<String> {
     let template = &task.spec().container()?.hostname;
     if template.is_empty() {
-        return None;
+        return member_name(task);
     }
     let node = node?.description.clone().unwrap_or_default();
     let facts = TemplateContext::of(task, task.node_id, &node.hostname, &node.platform);

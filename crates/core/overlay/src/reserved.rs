@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use cluster_state::State;
 use imbl::OrdMap;
+use types::members::{is_member, member_name, slots};
 use types::naming::STACK_LABEL;
 use types::{NetworkId, Service, ServiceId};
 
@@ -66,10 +67,15 @@ fn names_of(service: &Service, view: &State) -> Vec<(NetworkId, Arc<ReservedName
     let Some(stack) = annotations.labels.get(STACK_LABEL) else {
         return Vec::new();
     };
+    let mut members = Vec::new();
+    if is_member(&service.spec) {
+        members.extend(slots(&service.spec).map(|slot| member_name(&service.spec, slot)));
+    }
+
     let attachments = service.spec.attachments().iter();
     let on_network = attachments.filter_map(|attachment| {
         let network = view.attached_network(&attachment.target)?;
-        let names = attachment.aliases.iter().chain([&annotations.name]);
+        let names = attachment.aliases.iter().chain([&annotations.name]).chain(&members);
         let names = ReservedNames {
             stack: stack.clone(),
             names: names.map(|name| name.to_lowercase()).collect(),

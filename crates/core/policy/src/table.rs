@@ -248,6 +248,10 @@ pub const TABLE: &[Row] = rows! {
         // A node gets its own table, which has private keys only if it is an entry node.
         MEMBERS Leader: Watch Report;
     }
+    "swarm.v1.MemberSets" {
+        VIEWERS Read: ListDrainWaits;
+        DEPLOYERS Leader: SetOverride;
+    }
     "swarm.v1.Scaling" {
         VIEWERS Read: ListAutoscalers;
         DEPLOYERS Leader: Promote;

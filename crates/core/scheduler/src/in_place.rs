@@ -16,7 +16,10 @@ pub fn keeps_node(old: &ServiceSpec, new: &ServiceSpec) -> bool {
 
     let mounts =
         |spec: &ServiceSpec| volume_claims::named_volumes(spec).cloned().collect::<Vec<_>>();
-    same_preferences && !volume_claims::has_claims(new) && mounts(old) == mounts(new)
+    same_preferences
+        && !types::members::is_member(new)
+        && !volume_claims::has_claims(new)
+        && mounts(old) == mounts(new)
 }
 
 /// Whether an update from spec `old` to spec `new` pulls the new image before it stops the old

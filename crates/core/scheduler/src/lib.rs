@@ -26,6 +26,7 @@ mod full_disks;
 pub mod groups;
 pub mod in_place;
 mod index;
+mod member_nodes;
 mod pinned_tasks;
 pub mod pinning;
 mod preempt;

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::Change;
+use types::members::is_member;
 use types::shared_network::Role;
 use types::{NodeId, Task, TaskId, TaskState};
 
@@ -68,6 +69,7 @@ impl PinnedTasks {
                     volume_claims::named_volumes(spec).next().is_some()
                         || Role::of(spec).is_some()
                         || types::image_volume::are_kept(spec)
+                        || is_member(spec)
                 });
 
                 // The replica count decides which claims a task needs. A waiting task may have an
@@ -83,6 +85,10 @@ impl PinnedTasks {
 
     /// Applies the creation, update or removal of a task.
     pub(crate) fn task_changed(&mut self, old: Option<&Task>, new: Option<&Task>) {
+        // Where one member of a set is decides where the others may go.
+        let is_of_set = old.or(new).is_some_and(|task| is_member(&task.service_spec));
+        self.is_all_stale |= is_of_set && !self.reviews.is_empty();
+
         if let Some(task) = new
             && awaits_review(task)
         {

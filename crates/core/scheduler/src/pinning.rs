@@ -33,6 +33,8 @@ pub fn binding(view: &State, task: &Task) -> Result<Binding, VolumeConflict> {
             binding = narrowed;
         }
     }
+
+    crate::member_nodes::restrict(view, task, &is_allowed, &mut binding)?;
     Ok(binding)
 }
 

@@ -217,7 +217,9 @@ fn skip_reason(view: &State, service: &Service) -> Option<SkipReason> {
     {
         return Some(SkipReason::Volumes);
     }
-    if types::shared_network::Role::of(&service.spec).is_some() {
+    if types::shared_network::Role::of(&service.spec).is_some()
+        || types::members::is_member(&service.spec)
+    {
         return Some(SkipReason::Affinity);
     }
 

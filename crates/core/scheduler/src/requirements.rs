@@ -181,7 +181,7 @@ impl Load {
 
 /// Returns the priority of a task, if it can be preempted. Only tasks that would restart on another
 /// node can be. That excludes tasks without a service, global tasks, tasks with local data,
-/// a shared network namespace or the restart condition `none`, and
+/// a shared network namespace or the restart condition `none`, members of a set, and
 /// scheduled jobs that allow concurrent runs.
 pub(crate) fn preemptible(task: &Task) -> Option<u8> {
     let spec = &task.service_spec;
@@ -191,6 +191,7 @@ pub(crate) fn preemptible(task: &Task) -> Option<u8> {
         && schedule.is_none_or(|runs| runs.concurrency != Concurrency::Allow)
         && !spec.mode.is_global()
         && !volume_claims::follows_data(spec)
+        && !types::members::is_member(spec)
         && shared_network::Role::of(spec).is_none()
         && policy.is_none_or(|restart| restart.condition != RestartCondition::None)
         && task.desired_state <= TaskState::Complete;

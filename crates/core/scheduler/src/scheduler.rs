@@ -99,6 +99,8 @@ struct Cycle<'a> {
     preemptions: usize,
     /// Volumes and slots whose claims this plan changes.
     claimed: BTreeSet<(String, u64)>,
+    /// Whether this plan assigns a member of a set.
+    has_placed_member: bool,
     entropy: &'a mut dyn Entropy,
 }
 
@@ -168,6 +170,7 @@ impl Scheduler {
             preempted: BTreeSet::new(),
             preemptions: 0,
             claimed: BTreeSet::new(),
+            has_placed_member: false,
             entropy,
         };
 

@@ -89,6 +89,10 @@ pub enum CommandOutcome {
     Prepared,
     /// The task is running and has passed its health check, if it has one.
     Started(Started),
+    /// A member of a set keeps running, but fails its health check with this output.
+    Unhealthy(String),
+    /// Such a member passes its health check again.
+    Recovered,
     /// The task has exited.
     Ended(Ended),
     /// The node killed the task. This counts as a failure regardless of the exit code.

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backoff::Backoff;
-use types::message::VANISHED;
+use types::message::{UNHEALTHY, VANISHED};
 use types::task::{ContainerStatus, message};
 use types::{Task, TaskReason, TaskState, TaskStatus, Timestamp, defaults};
 
@@ -431,6 +431,14 @@ impl TaskMachine {
             }
             (Operation::Start, CommandOutcome::Started(started)) => {
                 self.handle_started(started, now)
+            }
+            // The interrupted command is issued again.
+            (Operation::Start | Operation::Wait, CommandOutcome::Unhealthy(output)) => {
+                let separator = if output.is_empty() { "" } else { ": " };
+                self.set_wait_reason(format!("{UNHEALTHY}{separator}{output}"), now);
+            }
+            (Operation::Start | Operation::Wait, CommandOutcome::Recovered) => {
+                self.set_wait_reason(String::new(), now);
             }
             (Operation::Start | Operation::Wait, CommandOutcome::Ended(ended)) => {
                 self.handle_exit(ended, now)

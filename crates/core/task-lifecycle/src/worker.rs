@@ -133,6 +133,11 @@ impl Worker {
         self.machines.get(&task)?.assignment.as_deref()
     }
 
+    /// Returns whether the status of a task says that it fails its health check.
+    pub fn is_unhealthy(&self, task: TaskId) -> bool {
+        self.machines.get(&task).is_some_and(|machine| machine.status.fails_health_check())
+    }
+
     /// Returns the number of tasks, including those being removed.
     pub fn len(&self) -> usize {
         self.machines.len()

@@ -13,6 +13,10 @@ use crate::service::{ServiceMode, ServiceSpec};
 /// The service label that stores [`Members`].
 pub const LABEL: &str = "swarm.update.members";
 
+/// The container label with a member's name. The leader adds it to assignments, and a node keeps
+/// such a container running while its health check fails.
+pub const CONTAINER_LABEL: &str = "swarmd.member";
+
 /// The maximum number of members in one set.
 pub const MEMBERS_MAX: u64 = 50;
 
@@ -111,12 +115,12 @@ pub fn slots(spec: &ServiceSpec) -> RangeInclusive<u64> {
     1..=count
 }
 
-/// Returns the name of a member: `db-2` for a replica, and `etcd2` for a service in a named set.
-/// It does not depend on the number of replicas, so scaling renames no member.
+/// Returns the name of a member: `db-2` for a replica, and `etcd2` for the only replica of a
+/// service in a named set.
 pub fn member_name(spec: &ServiceSpec, slot: u64) -> String {
     let service = short_name(spec);
     match &spec.options.members {
-        Some(Members::Named(_)) if slot == 1 => service.to_owned(),
+        Some(Members::Named(_)) if slot == 1 && *slots(spec).end() <= 1 => service.to_owned(),
         _ => format!("{service}-{slot}"),
     }
 }

@@ -122,6 +122,11 @@ impl TaskStatus {
             && self.err.starts_with("its health check failed")
     }
 
+    /// Returns whether the task runs, and passes its health check if it has one.
+    pub fn is_healthy(&self) -> bool {
+        self.state == TaskState::Running && !self.fails_health_check()
+    }
+
     /// Returns whether the task completed successfully.
     pub fn has_finished(&self) -> bool {
         self.reason() == Some(TaskReason::Finished)

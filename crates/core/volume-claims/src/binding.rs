@@ -50,15 +50,18 @@ pub enum VolumeConflict {
     Held(String),
     /// This replicated volume is not ready for tasks.
     Replicating(String),
+    /// Every available node has another member of this set, or the data of one.
+    NoNodeForMember(String),
 }
 
 impl VolumeConflict {
-    /// Returns the name of the volume that causes the conflict.
+    /// Returns the name of the volume or set that causes the conflict.
     pub fn volume(&self) -> &str {
         match self {
             Self::Split(_, required) | Self::Ambiguous(required) => &required.volume,
             Self::NotFound(volume) | Self::Held(volume) => volume,
             Self::NoCommonNode(volume) | Self::Replicating(volume) => volume,
+            Self::NoNodeForMember(set) => set,
         }
     }
 
@@ -72,6 +75,9 @@ impl VolumeConflict {
             Self::NotFound(volume) => format!("external volume {volume:?} is not on any node"),
             Self::NoCommonNode(volume) => {
                 format!("no node can run all services that share a node with volume {volume:?}")
+            }
+            Self::NoNodeForMember(set) => {
+                format!("each member of {set} needs its own node, and none is free; add a node")
             }
             Self::Replicating(volume) => {
                 let reason = crate::replicated::hold_reason(view, volume).unwrap_or("is not ready");
@@ -132,7 +138,7 @@ pub fn binding(
     is_allowed: &dyn Fn(NodeId) -> bool,
 ) -> Result<Binding, VolumeConflict> {
     let mut volumes = uses(view, task);
-    check_not_held(view, &volumes)?;
+    check_not_held(view, task, &volumes)?;
 
     // The copies that a task depends on come before those that it only prefers.
     volumes.sort_by_key(|used| !used.waits);
@@ -179,9 +185,13 @@ pub fn binding(
 }
 
 /// Refuses volumes on which a restore, a move or their replication group is working.
-fn check_not_held(view: &State, volumes: &[VolumeUse<'_>]) -> Result<(), VolumeConflict> {
+fn check_not_held(
+    view: &State,
+    task: &Task,
+    volumes: &[VolumeUse<'_>],
+) -> Result<(), VolumeConflict> {
     for used in volumes {
-        if view.operation_holding(&used.volume).is_some()
+        if is_held(view, task, used)
             || used.slot.is_some_and(|slot| view.is_being_recovered(&used.volume, slot))
         {
             return Err(VolumeConflict::Held(used.volume.clone()));
@@ -192,6 +202,18 @@ fn check_not_held(view: &State, volumes: &[VolumeUse<'_>]) -> Result<(), VolumeC
         return Err(VolumeConflict::Replicating(held.volume.clone()));
     }
     Ok(())
+}
+
+/// Whether an operation keeps a task off a volume. One that works on another member's copy does
+/// not, because it may be waiting for this member to return.
+fn is_held(view: &State, task: &Task, used: &VolumeUse<'_>) -> bool {
+    match used.slot {
+        Some(slot) if types::members::is_member(&task.service_spec) => {
+            let mut holding = view.operations().iter().filter(|other| other.holds_volume());
+            holding.any(|operation| operation.concerns_copy(&used.volume, slot))
+        }
+        _ => view.operation_holding(&used.volume).is_some(),
+    }
 }
 
 /// The nodes that a deploy has chosen for the volumes that have no claim yet.

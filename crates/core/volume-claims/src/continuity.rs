@@ -8,6 +8,7 @@
 
 mod data;
 mod deployers;
+mod former_members;
 mod mounts;
 mod placement;
 mod protection;
@@ -63,7 +64,7 @@ impl Author<'_> {
 /// edit of the stored spec would keep the label.
 fn drops_image_label(current: &ServiceSpec, wanted: &ServiceSpec) -> bool {
     let container = wanted.task.container();
-    image_volume::are_kept(current)
+    current.task.container().is_some_and(image_volume::are_kept_by)
         && container.is_some_and(|container| !container.labels.contains_key(image_volume::LABEL))
 }
 
@@ -83,6 +84,7 @@ pub fn admit(
         mounts::keep_used(state, current, &mut wanted, returned);
     }
     keep_protection(current, &mut wanted, author);
+    former_members::keep_own_copies(state, current, &mut wanted);
 
     if mounts_of(&wanted) != wanted_mounts {
         match author {
@@ -101,6 +103,11 @@ pub fn keep_image_volumes(
     wanted: &mut ServiceSpec,
     author: Author<'_>,
 ) {
+    // A member keeps them without the label, and adding it would replace the tasks.
+    let has_label = current.task.container().is_some_and(image_volume::are_kept_by);
+    if !has_label && image_volume::are_kept(wanted) {
+        return;
+    }
     let Some(container) = wanted.task.container_mut() else {
         return;
     };

@@ -16,6 +16,7 @@ pub const FIRST_COPY: u64 = 1;
 
 fn mounts_as_one(spec: &ServiceSpec, volume: &str) -> bool {
     !spec.mode.is_global()
+        && !types::members::is_member(spec)
         && named_volumes(spec)
             .any(|mount| mount.source == volume && mount.copies() == Some(Copies::One))
 }

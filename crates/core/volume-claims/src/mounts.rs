@@ -9,6 +9,7 @@ use template::spec::{TemplateContext, expand_text};
 use types::claim::{Copies, EXCLUSIVE_LABEL, EXTERNAL_LABEL, PIN_LABEL, is_volume_name};
 use types::container::{Mount, MountKind};
 use types::level::VOLUME_CLAIMS;
+use types::members::is_member;
 use types::node::Platform;
 use types::{ServiceMode, ServiceSpec, Task};
 
@@ -59,7 +60,9 @@ pub fn follows_data(spec: &ServiceSpec) -> bool {
 
 /// Whether a spec mounts a volume as one copy.
 pub fn has_single_copy(spec: &ServiceSpec) -> bool {
-    !spec.mode.is_global() && named_volumes(spec).any(|mount| mount.copies() == Some(Copies::One))
+    !spec.mode.is_global()
+        && !is_member(spec)
+        && named_volumes(spec).any(|mount| mount.copies() == Some(Copies::One))
 }
 
 /// Whether its data, or that of the members of its network namespace, may decide the node of a
@@ -73,6 +76,7 @@ pub fn needs_review(task: &Task) -> bool {
     named_volumes(spec).next().is_some()
         || unpinned_paths(spec).next().is_some()
         || types::image_volume::are_kept(spec)
+        || is_member(spec)
         || types::shared_network::is_owner(spec)
 }
 
@@ -148,7 +152,9 @@ fn use_of<'a>(
     let pin = mount.volume_flag(PIN_LABEL);
     let copies = mount.copies();
 
-    let asks_for_one_copy = copies == Some(Copies::One) || is_exclusive(mount);
+    // Each member of a set has one copy of its own.
+    let has_own_copy = is_member(&task.service_spec);
+    let asks_for_one_copy = !has_own_copy && (copies == Some(Copies::One) || is_exclusive(mount));
     let is_sole = is_per_slot || !has_replicas || asks_for_one_copy;
     let slot = if is_sole { FIRST_COPY } else { task.slot };
 
@@ -164,7 +170,7 @@ fn use_of<'a>(
         slot: is_claimed.then_some(slot),
         is_per_slot,
         is_sole,
-        waits: is_claimed && (needs_its_copy || pin == Some(true)),
+        waits: is_claimed && (needs_its_copy || has_own_copy || pin == Some(true)),
         // Treat a shared volume as external, because a node that lacks the volume would create an
         // empty local one with the same name.
         is_external: is_shared || mount.volume_flag(EXTERNAL_LABEL) == Some(true),

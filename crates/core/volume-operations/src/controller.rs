@@ -64,7 +64,7 @@ impl BackupController {
             Change::Inventory(_) | Change::ReplicationGroup(_) => true,
             Change::Service(_) if self.is_busy => true,
             Change::Service(diff) => diff.old.iter().chain(&diff.new).any(|s| has_settings(s)),
-            Change::Node(_) => self.is_busy,
+            Change::Node(_) => self.is_busy || self.awaits_tasks,
             Change::Cluster(_) => true,
             Change::Task(diff) => self.awaits_tasks && volume_claims::needs_review(diff.latest()),
             _ => false,
@@ -145,7 +145,7 @@ fn remove(operation: &Operation, plan: &mut Plan) {
 fn advance(view: &State, operation: &Operation, now: Timestamp, plan: &mut Plan) {
     match failure_reason(view, operation, now, plan) {
         Some(why) => plan.push(Step::unguarded(fail(operation, why))),
-        None if operation.phase == Phase::Stopping => stop_tasks(view, operation, plan),
+        None if operation.phase == Phase::Stopping => stop_tasks(view, operation, now, plan),
         None => {}
     }
 }
@@ -252,7 +252,7 @@ pub(crate) fn users<'a>(
 /// Stops the tasks that use the volumes of an operation's batch, once all of its data is ready.
 /// Advances the batch to `Swapping` once each task has ended, or is on a node that was removed or
 /// that the operator has abandoned.
-fn stop_tasks(view: &State, operation: &Operation, plan: &mut Plan) {
+fn stop_tasks(view: &State, operation: &Operation, now: Timestamp, plan: &mut Plan) {
     let mut batch = restore_group::batch(view, operation);
     // A leader of an earlier release may have advanced some of them alone.
     batch.retain(|member| member.phase <= Phase::Stopping);
@@ -296,6 +296,11 @@ fn stop_tasks(view: &State, operation: &Operation, plan: &mut Plan) {
     let abandoned_node = abandoned.and_then(|node| view.nodes().get(node));
     step.guards.extend(abandoned_node.map(|node| Guard::node(node)));
     for task in &running {
+        match members::may_stop(view, task, members::Purpose::Move, now) {
+            Ok(permit) => step.guards.extend(permit.guards),
+            Err(wait) => return wait.retry_at.into_iter().for_each(|at| plan.wake(at)),
+        }
+
         // An eviction does not count against the restart policy.
         step.guards.push(Guard::task(task));
         step.actions.push(Action::Evict { task: task.id, cause: Eviction::NodeUnfit });

@@ -15,6 +15,7 @@ use types::{Claim, Entropy, Meta, Operation, OperationId, TaskState, Timestamp};
 
 use crate::controller::has_passed;
 use crate::history::{History, Latest};
+use crate::member_sets::{may_pause, member_using};
 use crate::moment::written_together;
 use crate::replicated::check_access;
 use crate::schedule::{Scheduled, Subject, choose_manager, jobs};
@@ -42,7 +43,7 @@ struct Candidate<'a> {
     is_busy: bool,
 }
 
-/// Starts the backups that are due. Returns whether a first backup is waiting for its tasks.
+/// Starts the backups that are due. Returns whether a backup is waiting for tasks.
 pub(crate) fn start_backups<'a>(
     view: &'a State,
     history: &History<'a>,
@@ -76,8 +77,26 @@ pub(crate) fn start_backups<'a>(
 
     if candidates.iter().any(|candidate| candidate.due.is_some() && !candidate.is_busy) {
         let mut started = BTreeSet::new();
-        for group in group_candidates(view, &candidates) {
+        let mut pauses_member = false;
+
+        // The backup that has waited longest goes first, so that every member gets its turn.
+        let mut groups = group_candidates(view, &candidates);
+        groups.sort_by_cached_key(|group| {
+            group.iter().filter(|one| one.pauses_member(view)).filter_map(|one| one.due).min()
+        });
+        for group in groups {
             let mut members = members_to_start(group, now, plan);
+            if let Some(first) = members.first().filter(|first| first.pauses_member(view)) {
+                // The rule cannot see the backups of this plan, so the next plan asks again.
+                let wait = may_pause(view, &first.subject, now).err();
+                if pauses_member || wait.is_some() {
+                    wait.and_then(|wait| wait.retry_at).into_iter().for_each(|at| plan.wake(at));
+                    awaits_tasks = true;
+                    continue;
+                }
+                pauses_member = true;
+            }
+
             // The cluster state is scheduled for each target, but only one backup runs at a time.
             members.retain(|candidate| started.insert(&candidate.subject));
             start(view, &members, entropy, plan);
@@ -95,6 +114,13 @@ fn must_wait(view: &State, claim: &Claim) -> bool {
 }
 
 impl Candidate<'_> {
+    /// Whether the backup pauses a member of a set.
+    fn pauses_member(&self, view: &State) -> bool {
+        matches!(self.schedule.method, Method::Snapshot(_))
+            && !self.schedule.claim.is_some_and(|claim| view.is_node_lost(claim.node))
+            && member_using(view, &self.subject).is_some()
+    }
+
     fn is_untried(&self) -> bool {
         self.latest.success.is_none() && self.latest.failure.is_none()
     }

@@ -272,6 +272,7 @@ pub(crate) fn check_constraints(
     };
 
     for task in tasks_using(view, claims) {
+        crate::member_sets::check_apart(view, &task, to)?;
         if let Some(unmet) = unmet_constraint(&task, node) {
             let name = view.node_name(to);
             let service = &task.service_annotations().name;

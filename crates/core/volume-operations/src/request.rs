@@ -131,6 +131,9 @@ fn assign(
                 .or(settings.map(|settings| settings.method))
                 .unwrap_or(Method::Snapshot(PAUSE_DEFAULT));
             let node = node_to_back_up(view, &subject, target)?;
+            if matches!(method, Method::Snapshot(_)) {
+                crate::member_sets::check_snapshot(view, &subject)?;
+            }
             Ok(Assignment {
                 subject,
                 node,

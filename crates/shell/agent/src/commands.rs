@@ -4,7 +4,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use executor::{ExecError, Executor, Exit, ExitCause, NodeFacts, TaskObjects, TaskRun};
+use executor::{ExecError, Executor, Exit, ExitCause, Health, NodeFacts, TaskObjects, TaskRun};
 use futures_util::FutureExt;
 use task_lifecycle::{Command, CommandOutcome, Ended, Failure, Run, Started};
 use tokio::sync::watch;
@@ -33,6 +33,10 @@ pub(crate) struct CommandSettings {
     is_balanced: bool,
     /// Whether to report the exit without its code while the engine is unreachable.
     reports_exit_early: bool,
+    /// Whether the task is a member of a set, whose health is reported while it runs.
+    is_member: bool,
+    /// Whether the task's status says that it fails its health check.
+    pub(crate) is_unhealthy: bool,
 }
 
 impl CommandSettings {
@@ -50,6 +54,9 @@ impl CommandSettings {
             drain,
             is_balanced: has_ports || !task.networks.is_empty(),
             reports_exit_early: gets_requests && !runs_once && !task.is_unmanaged(),
+            is_member: (task.spec().container())
+                .is_some_and(|spec| spec.labels.contains_key(types::members::CONTAINER_LABEL)),
+            is_unhealthy: false,
         }
     }
 }
@@ -78,11 +85,32 @@ impl CommandRunner {
         command: Command,
         settings: CommandSettings,
     ) -> CommandOutcome {
-        let work = AssertUnwindSafe(self.call_executor(task, command, settings)).catch_unwind();
-        work.await.unwrap_or_else(|_| {
+        let work = if settings.is_member && matches!(command, Command::Start(_) | Command::Wait) {
+            Box::pin(self.call_until_health_changes(task, command, settings)).left_future()
+        } else {
+            self.call_executor(task, command, settings).right_future()
+        };
+        AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(|_| {
             let text = format!("executor {} failed by a bug", self.executor.name());
             CommandOutcome::Failed(Failure::Retry(text))
         })
+    }
+
+    async fn call_until_health_changes(
+        &mut self,
+        task: TaskId,
+        command: Command,
+        settings: CommandSettings,
+    ) -> CommandOutcome {
+        let executor = self.executor.clone();
+        tokio::select! {
+            biased;
+            outcome = self.call_executor(task, command, settings) => outcome,
+            health = executor.health_changed(task, settings.is_unhealthy) => match health {
+                Health::Passing => CommandOutcome::Recovered,
+                Health::Failing(output) => CommandOutcome::Unhealthy(output),
+            },
+        }
     }
 
     async fn call_executor(

@@ -269,7 +269,8 @@ impl Running {
         runner.keeps_data = self.leaving.is_none() && !self.removals.is_ordered(task);
         let outcomes = self.outcomes.clone();
         let assignment = self.event_loop.worker.assignment(task);
-        let settings = assignment.map(CommandSettings::of).unwrap_or_default();
+        let mut settings = assignment.map(CommandSettings::of).unwrap_or_default();
+        settings.is_unhealthy = self.event_loop.worker.is_unhealthy(task);
 
         let work = async move {
             if let Some(previous) = previous {

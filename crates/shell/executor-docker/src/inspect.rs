@@ -59,7 +59,8 @@ impl Phase {
                 }
             }
             _ => Self::Ended {
-                exit: exit(state, health, container),
+                // A member that exits while it is unhealthy was not stopped for that.
+                exit: exit(state, if is_set_member(inspect) { None } else { health }, container),
                 has_check: !matches!(health, None | Some(Health::NONE | Health::EMPTY)),
             },
         }
@@ -89,6 +90,12 @@ impl Phase {
             Self::Ended { exit, .. } => FoundState::Exited(exit),
         }
     }
+}
+
+/// Returns whether a container is a member of a set.
+pub(crate) fn is_set_member(inspect: &ContainerInspectResponse) -> bool {
+    let labels = inspect.config.as_ref().and_then(|config| config.labels.as_ref());
+    labels.is_some_and(|labels| labels.contains_key(types::members::CONTAINER_LABEL))
 }
 
 /// The task a container belongs to.

@@ -96,6 +96,17 @@ impl Executor for LazyDockerExecutor {
         })
     }
 
+    fn health_changed(&self, task: TaskId, was_failing: bool) -> BoxFuture<'_, executor::Health> {
+        Box::pin(async move {
+            loop {
+                match self.get().await {
+                    Ok(docker) => return docker.health_changed(task, was_failing).await,
+                    Err(_) => tokio::time::sleep(RECONNECT_DELAY).await,
+                }
+            }
+        })
+    }
+
     fn stop(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {
         Box::pin(async move { self.get().await?.stop(task).await })
     }

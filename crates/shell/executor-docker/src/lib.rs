@@ -227,6 +227,10 @@ impl Executor for DockerExecutor {
         })
     }
 
+    fn health_changed(&self, task: TaskId, was_failing: bool) -> BoxFuture<'_, executor::Health> {
+        Box::pin(self.lifecycle.health_changed(task, was_failing))
+    }
+
     fn vanished(&self, task: TaskId) -> BoxFuture<'_, Exit> {
         Box::pin(self.lifecycle.vanished(task))
     }

@@ -2,6 +2,7 @@
 
 mod exit_cause;
 mod first_start;
+mod health;
 mod leftovers;
 mod one_off;
 mod shared_network;
@@ -486,7 +487,7 @@ impl Lifecycle {
                 Ok(Some(Phase::Ended { exit, .. })) => {
                     break self.with_exit_cause(task, exit).await?;
                 }
-                Ok(Some(Phase::Unhealthy(_, grace))) => {
+                Ok(Some(Phase::Unhealthy(_, grace))) if !entry.observed().is_set_member => {
                     self.stop_unhealthy(task, grace).await?;
                     continue;
                 }
@@ -704,6 +705,7 @@ async fn wait_for_change(changes: &mut watch::Receiver<u64>, pause: Duration) {
 /// Records what an inspection says about a task's container, and returns its phase.
 fn observe(inspect: &ContainerInspectResponse, entry: &Entry) -> Phase {
     entry.set_joined(joined_container(inspect));
+    entry.observed().is_set_member = crate::inspect::is_set_member(inspect);
     Phase::of(inspect)
 }
 

@@ -31,6 +31,8 @@ pub(crate) struct Observed {
     pub(crate) stopped_at: Option<Timestamp>,
     /// The health check output, if the container is being stopped as unhealthy.
     pub(crate) unhealthy: Option<String>,
+    /// It is a member of a set, and so keeps running while it is unhealthy.
+    pub(crate) is_set_member: bool,
     /// Its main process, if that was seen on this machine.
     pub(crate) process: Option<ContainerStatus>,
     /// It is being stopped, so no other container may join its network namespace.

@@ -21,6 +21,14 @@ macro_rules! without_engine {
             Box::pin(std::future::pending())
         }
 
+        fn health_changed(
+            &self,
+            _: $crate::engineless::TaskId,
+            _: bool,
+        ) -> $crate::BoxFuture<'_, $crate::Health> {
+            Box::pin(std::future::pending())
+        }
+
         fn tear_down(&self) -> $crate::BoxFuture<'_, Result<(), $crate::ExecError>> {
             Box::pin(std::future::ready(Ok(())))
         }

@@ -57,7 +57,9 @@ pub use labels::{
 };
 pub use log::{LOG_QUEUE_CHUNKS_MAX, LogChunk, LogOptions, LogSender, LogStream, Output};
 pub use signal::{SignalError, parse_signal};
-pub use status::{Exit, ExitCause, FoundState, FoundTask, ResolvedImage, Started, TaskContainer};
+pub use status::{
+    Exit, ExitCause, FoundState, FoundTask, Health, ResolvedImage, Started, TaskContainer,
+};
 pub use task_run::{FileKind, NodeFacts, TaskFile, TaskObjects, TaskRun};
 pub use volumes::{Volume, VolumeStorage, VolumeUser, Volumes};
 
@@ -121,6 +123,10 @@ pub trait Executor: Send + Sync + 'static {
     /// exit code is unknown then. While the engine responds, this never completes, and `wait`
     /// returns the exit.
     fn vanished(&self, task: TaskId) -> BoxFuture<'_, Exit>;
+
+    /// Completes when the health of a member of a set differs from what the caller knows. Unlike
+    /// other tasks, a member is not stopped when its check fails.
+    fn health_changed(&self, task: TaskId, was_failing: bool) -> BoxFuture<'_, Health>;
 
     /// Sends the stop signal, kills the task after its grace period, and waits for the exit.
     /// Succeeds if the task does not exist.

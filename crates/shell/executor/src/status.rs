@@ -128,3 +128,12 @@ pub enum FoundState {
     /// Exited.
     Exited(Exit),
 }
+
+/// The result of a running task's health check.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Health {
+    /// The check passes.
+    Passing,
+    /// The check has used up its retries, and last printed this.
+    Failing(String),
+}

@@ -469,6 +469,7 @@ impl Manager {
         let backups = BackupsApi::new(services.control.clone(), self.store.clone());
         let ingress = IngressApi::new(&services.control, &self.store, &services.scaling);
         let scaling = ingress.scaling_api();
+        let member_sets = crate::services::member_sets::MemberSetsApi(scaling.control.clone());
         let authority =
             rpc::v1::authority_server::AuthorityServer::from_arc(services.ca.authority.clone());
         let dispatcher = server!(dispatcher::DispatcherServer, services.dispatch, BULK_BYTES_MAX);
@@ -498,6 +499,7 @@ impl Manager {
             .with(server!(mirrors_server::MirrorsServer, replication, usual))
             .with(server!(ingress_server::IngressServer, ingress, usual))
             .with(server!(scaling_server::ScalingServer, scaling, usual))
+            .with(server!(member_sets_server::MemberSetsServer, member_sets, usual))
             .with(server!(raft_transport::RaftTransportServer, services.raft, BULK_BYTES_MAX))
     }
 

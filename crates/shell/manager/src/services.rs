@@ -13,6 +13,7 @@ pub(crate) mod events;
 pub mod exec;
 pub mod images;
 pub mod logs;
+pub(crate) mod member_sets;
 pub mod membership;
 pub mod networks;
 pub(crate) mod node_loss;

@@ -32,7 +32,7 @@ pub(super) fn plan(plan: &RecoveryPlan, allow_empty: bool) -> Result<()> {
     out::print(&table::align(&rows))?;
 
     for (number, group) in (1..).zip(&plan.groups) {
-        for text in [&group.problem, &group.warning] {
+        for text in [&group.set_note, &group.problem, &group.warning] {
             if !text.is_empty() {
                 out::note_with_hints(&format!("warning: group {number}: {text}"));
             }

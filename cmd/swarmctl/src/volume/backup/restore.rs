@@ -10,6 +10,7 @@ use wire::swarm::v1::{OperationStatus, StartOperationRequest};
 use super::RepositoryArgs;
 use crate::client::{Client, call};
 use crate::error::Result;
+use crate::member_sets::{MemberArgs, Scope};
 use crate::volume::moves::move_group;
 use crate::volume::names;
 use crate::volume::operation::follow;
@@ -35,6 +36,8 @@ pub(crate) struct RestoreArgs {
     /// Print the ID of the operation instead of waiting for it
     #[arg(short, long)]
     detach: bool,
+    #[command(flatten)]
+    members: MemberArgs,
     /// Name of the volume that was backed up, or an absolute host path
     #[arg(value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new())]
     volume: String,
@@ -56,6 +59,7 @@ pub(crate) async fn run(client: &Client, mut args: RestoreArgs) -> Result<()> {
         ..args.repository.request(Kind::Restore, &args.volume)
     };
     let attempt = format!("restore volume {}", args.volume);
+    args.members.give_for_slot(client, Scope::Volume, &args.volume, request.slot).await?;
     let started = start(client, &attempt, request).await?;
     if args.detach {
         return out::print(&started.id);

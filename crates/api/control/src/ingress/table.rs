@@ -66,7 +66,7 @@ pub fn routed(state: &State) -> Vec<ServiceId> {
 pub(super) fn serving(state: &State, service: ServiceId) -> impl Iterator<Item = (&Task, NodeId)> {
     state.tasks().of_service(service).filter_map(|task| {
         let node = task.node_id.filter(|node| state.proxies().contains(*node))?;
-        let serves = task.status.state == TaskState::Running && task.is_runnable();
+        let serves = task.status.is_healthy() && task.is_runnable();
         serves.then_some((&**task, node))
     })
 }

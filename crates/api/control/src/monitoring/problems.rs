@@ -82,6 +82,7 @@ pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> 
         problems.extend(of_service(tasks, now));
         problems.extend(super::jobs::problem_of(state, tasks.service, now));
     }
+    problems.extend(super::member_sets::problems(state, now));
     problems.extend(of_data(state, now));
     problems.extend(of_ingress(state, now));
     problems.extend(of_addresses(state));

@@ -251,6 +251,7 @@ fn describe_group(state: &State, recovery: &Recovery, group: &RecoveryGroup) -> 
     };
     let mut shown = pb::RecoveryGroup {
         volumes: group.volumes.iter().map(volume).collect(),
+        set_note: super::sets::recovery_note(state, recovery.node, group).unwrap_or_default(),
         ..pb::RecoveryGroup::default()
     };
 

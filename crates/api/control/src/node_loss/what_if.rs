@@ -160,12 +160,14 @@ impl Forecast<'_> {
         let after =
             if has_leader { dry_run::settle(failed_over, self.now, budget)? } else { failed_over };
 
+        let mut sets = super::sets::impacts(before, &after, &self.copies, node.id);
         let comparison = Comparison {
             before,
             after: &after,
             lost: node.id,
             has_leader,
             sleeping: &self.sleeping,
+            sets: &sets,
         };
         let entries = entry_nodes(before);
         let mut services = comparison.impacts();
@@ -178,6 +180,7 @@ impl Forecast<'_> {
             effects.iter().flat_map(|effect| effect.impacts(before)).collect();
 
         if !self.stack.is_empty() {
+            sets.retain(|set| set.services.iter().any(|name| self.is_in_stack(name)));
             services.retain(|service| self.is_in_stack(&service.name));
             routes.retain(|route| self.is_in_stack(&route.service));
             volumes.retain(|copy| copy.services.iter().any(|name| self.is_in_stack(name)));
@@ -197,6 +200,7 @@ impl Forecast<'_> {
             leaves_dns_records: has_leader && address::can_leave_records(before, node),
             has_unprotected_hosts: self.has_unprotected_hosts && entries.contains(&node.id),
             services,
+            sets,
             routes,
             volumes: volumes.iter().map(|copy| held_volume(before, copy)).collect(),
             replicated_volumes: replicated,
@@ -334,6 +338,7 @@ fn shorten(impact: &mut pb::NodeImpact) {
 
     let omitted = cut(&mut impact.services)
         + cut(&mut impact.routes)
+        + cut(&mut impact.sets)
         + cut(&mut impact.volumes)
         + cut(&mut impact.replicated_volumes)
         + cut(&mut impact.lost_images);

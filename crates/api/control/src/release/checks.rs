@@ -51,7 +51,8 @@ fn time_allowed(task: &Task) -> Option<Duration> {
     let has_command = check.test.first().is_some_and(|kind| kind != "NONE");
 
     // A task with any other error waits for something, and has no running container.
-    let fails_health_check = has_command && task.status.err.is_empty();
+    let fails_health_check =
+        (has_command && task.status.err.is_empty()) || task.status.fails_health_check();
     if !fails_health_check && !task.status.fails_route_check() {
         return None;
     }

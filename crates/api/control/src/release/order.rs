@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use types::members::SetId;
 use types::options::DependencyCondition;
 use types::release::{MemberState, Release};
 use types::service::Protocol;
@@ -61,6 +62,11 @@ fn prerequisites(transitions: &[Transition<'_>], spec: Option<&ServiceSpec>) -> 
     let mut prerequisites = Vec::new();
     for (index, other) in transitions.iter().enumerate() {
         let mut conditions = conditions_on(spec, other.name);
+        // The members of a set take turns anyway. A fixed order could put a healthy one before the
+        // broken one that it waits for.
+        if SetId::of(spec).is_some() && SetId::of(spec) == other.to.and_then(SetId::of) {
+            conditions.fill(DependencyCondition::Started);
+        }
         if other.frees_address_for(spec) {
             conditions.push(DependencyCondition::Started);
         }

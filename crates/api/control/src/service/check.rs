@@ -206,7 +206,7 @@ impl Checker {
         self.answer.warnings.extend(admission::sentences(&consequences));
     }
 
-    /// Reports what the routes of the services still lack, now that all of them exist.
+    /// Reports what the routes and sets of the services still lack, now that all of them exist.
     fn check_routes(&mut self) {
         let state = self.draft.state();
         let mut refused = crate::ingress::traefik::refusals(state);
@@ -221,7 +221,8 @@ impl Checker {
             let missing = crate::ingress::missing(state, Some(service.id), &service.spec);
             let undelivered =
                 crate::ingress::delivery::warnings(state, &service.spec, &self.disconnected_nodes);
-            for text in missing.into_iter().chain(undelivered) {
+            let of_set = crate::member_sets::check::warnings(state, service);
+            for text in missing.into_iter().chain(undelivered).chain(of_set) {
                 push_message(&mut self.answer.warnings, &subject, &text);
             }
         }

@@ -56,6 +56,10 @@ impl Progress {
                 self.has_changes = true;
             }
             Change::Service(diff) if diff.latest().id == self.id => *self = Self::new(self.id),
+            // An update may be waiting for a member that belongs to another service.
+            Change::Task(diff) if types::members::is_member(&diff.latest().service_spec) => {
+                self.has_changes = true;
+            }
             // Whether a task is up to date depends on its node.
             Change::Node(diff) => {
                 self.counted = None;
@@ -343,7 +347,9 @@ impl<'a> Summary<'a> {
 
     fn blocked_by(&self) -> String {
         let most_common = self.tally.reasons.iter().max_by_key(|(_, count)| **count);
-        most_common.map(|(reason, _)| reason.clone()).unwrap_or_default()
+        let own_reason = most_common.map(|(reason, _)| reason.clone());
+        let wait = orchestrator::update_wait(self.state, self.service, self.state.time());
+        wait.or(own_reason).unwrap_or_default()
     }
 
     /// Returns the first rows, beginning with the tasks that are not running.

@@ -327,6 +327,10 @@ fn describe_operation(state: &State, operation: &Operation) -> pb::OperationStat
     let moved = operation.as_move();
     let volumes = moved.into_iter().flat_map(|moved| moved.volumes());
     let claim = state.claim(&operation.volume, operation.slot);
+    let mut outcome = operation.outcome.clone();
+    if let Some(wait) = crate::member_sets::wait_of_operation(state, operation) {
+        outcome.message = wait.to_string();
+    }
 
     pb::OperationStatus {
         origin: claim.map(|claim| claim.origin()).unwrap_or_default(),
@@ -339,7 +343,7 @@ fn describe_operation(state: &State, operation: &Operation) -> pb::OperationStat
         target: operation.target.clone(),
         hostname: state.node_name(operation.node),
         phase: pb::OperationPhase::from(operation.phase).into(),
-        outcome: Some((&operation.outcome).into()),
+        outcome: Some((&outcome).into()),
         created_at_ns: operation.meta.created_at.0,
         other_ids: Vec::new(),
     }

@@ -24,6 +24,7 @@ pub(crate) fn check(
     spec: &ServiceSpec,
     mode: CheckMode,
 ) -> Result<()> {
+    crate::member_sets::check::check(state, old, spec, mode).map_err(super::backup::refused)?;
     if volume_claims::named_volumes(spec).next().is_none() && !types::image_volume::are_kept(spec) {
         return Ok(());
     }
@@ -41,7 +42,9 @@ pub(crate) fn check(
         replication::check(state, &task, mode)?;
     }
 
-    for volume in &uses(state, &task) {
+    // A member of a set is the only user of its copies, whatever its mounts say.
+    let shared = if types::members::is_member(spec) { Vec::new() } else { uses(state, &task) };
+    for volume in &shared {
         if volume_claims::is_exclusive(volume.mount) {
             check_exclusive(spec, volume)?;
         }
@@ -201,7 +204,7 @@ pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec)
 /// Returns the most important warning about one mounted volume.
 fn volume_warning(state: &State, spec: &ServiceSpec, volume: &VolumeUse<'_>) -> Option<String> {
     let is_claimed = volume.slot.is_some();
-    if !is_claimed || volume.is_image() {
+    if !is_claimed || volume.is_image() || types::members::is_member(spec) {
         return None;
     }
     let mount = volume.mount;
@@ -264,7 +267,10 @@ pub(crate) fn check_node_removal(state: &State, node: &Node) -> Result<()> {
     if state.is_node_lost(node.id) {
         // Most tasks do not wait for an image volume on a node that is down.
         names.retain(|name| {
-            types::image_volume::parse(name).is_none()
+            types::image_volume::parse(name).is_none_or(|name| {
+                let mut owners = state.services().by_name(name.service);
+                owners.any(|owner| types::members::is_member(&owner.spec))
+            })
                 || state
                     .claims_of(name)
                     .any(|claim| volume_claims::is_awaited_by_peers(state, claim))

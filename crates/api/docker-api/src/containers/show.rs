@@ -204,7 +204,8 @@ fn rename_networks(task: &Task, shown: &mut Value) {
     let Some(Value::Object(networks)) = shown.pointer_mut("/NetworkSettings/Networks") else {
         return;
     };
-    let has_hostname = (task.spec().container()).is_some_and(|spec| !spec.hostname.is_empty());
+    let has_hostname = (task.spec().container()).is_some_and(|spec| !spec.hostname.is_empty())
+        || types::members::is_member(&task.service_spec);
     for network in task.networks.iter().map(|attached| &attached.network) {
         let name = engine_network_name(network, &task.service_annotations().name, has_hostname);
         if let Some(Value::Object(mut endpoint)) = networks.remove(&name) {

@@ -20,7 +20,7 @@ const ON_VOLUME_OR_MOUNT: &str = "on a volume or a mount";
 const ON_VOLUME_MOUNT_OR_TOP: &str = "on a volume or a mount, or at the top level";
 
 /// Each key, the mappings in which it is read, and how to tell the user.
-const KEYS: [(&str, &[&str], &str); 14] = [
+const KEYS: [(&str, &[&str], &str); 15] = [
     ("x-backup", &[TOP, MOUNT, VOLUME], ON_VOLUME_MOUNT_OR_TOP),
     ("x-canary", &[UPDATE], "in deploy.update_config"),
     ("x-constraints", &[PORT], "on a port"),
@@ -29,6 +29,7 @@ const KEYS: [(&str, &[&str], &str); 14] = [
     ("x-first-start-deadline", &[UPDATE], "in deploy.update_config"),
     ("x-interface", &[PORT], "on a port"),
     ("x-job-deadline", &[DEPLOY], "in deploy"),
+    ("x-members", &[SERVICE], "on a service"),
     ("x-pin", &[MOUNT, VOLUME], ON_VOLUME_OR_MOUNT),
     ("x-replicated", &[VOLUME], "on a volume"),
     ("x-rollback-on-errors", &[UPDATE], "in deploy.update_config"),

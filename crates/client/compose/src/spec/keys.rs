@@ -181,6 +181,10 @@ const KEYS: &[Key] = &[
 pub(super) fn apply(builder: &mut Builder<'_>, name: &str, value: &Field<'_>) -> Result<()> {
     let context = builder.context;
     match name {
+        "x-members" if !value.is_empty() => {
+            builder.args.options.members = builder.value("members", value)?;
+            return Ok(());
+        }
         "x-routes" if !value.is_empty() => return super::routes::convert(builder, value),
         "x-scale" if !value.is_empty() && super::routes::is_scale(builder, value)? => {
             return super::routes::scale(builder, value);

@@ -85,6 +85,7 @@ const LABELS: &[(&str, &str)] = &[
     ("swarm.update.first-start-deadline", "deploy.update_config.x-first-start-deadline"),
     ("swarm.update.rollback-on-errors", "deploy.update_config.x-rollback-on-errors"),
     ("swarm.strategy.autoscale", "x-scale"),
+    (types::members::LABEL, "x-members"),
     ("swarm.volume.external", "external"),
     ("swarm.volume.pin", "x-pin"),
     ("swarm.volume.copies", "x-copies"),

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use types::members::Members;
 use types::meta::Labels;
 use types::options::{
     Concurrency, Dependency, MissedRuns, PRIORITY_MAX, Rebalance, Schedule, ServiceOptions,
@@ -34,6 +35,10 @@ pub struct OptionArgs {
     #[arg(long, value_name = "N", help_heading = "Resources and placement")]
     #[arg(value_parser = clap::value_parser!(u8).range(0..=i64::from(PRIORITY_MAX)))]
     pub priority: Option<u8>,
+    /// Make the replicas members of a set, of which only one may be away: true, false, or a name
+    /// that several services share
+    #[arg(long, value_name = "SET", help_heading = "Resources and placement")]
+    pub members: Option<String>,
     /// Whether tasks move to new nodes automatically
     #[arg(long, value_name = "WHEN", help_heading = "Resources and placement")]
     #[arg(value_parser = ["manual", "auto"])]
@@ -96,6 +101,11 @@ pub fn apply(spec: &mut ServiceSpec, args: &OptionArgs, edits: &Edits) -> Result
     }
     if let Some(priority) = args.priority {
         options.priority = priority;
+    }
+    match args.members.as_deref() {
+        Some(text) if Members::parse_setting(text) == Ok(None) => options.members = None,
+        Some(text) => options.members = Some(word("members", text)?),
+        None => {}
     }
     if let Some(when) = &args.rebalance {
         options.rebalance = word::<Rebalance>("rebalance", when)?;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use cluster_state::{Guard, Step};
 use types::level::VOLUME_CLAIMS;
+use types::members::{SetId, is_member};
 use types::{NodeId, NodeState, ServiceId, ServiceMode, Task};
 use volume_claims::{Binding, Group};
 
@@ -85,6 +86,13 @@ impl Scheduler {
             }
             review.nodes.extend(writer.node_id);
             return (Some(VolumePin::Blocked), review);
+        }
+
+        if let Some(id) = SetId::of(&task.service_spec) {
+            let set = members::Set::read(cycle.view, id);
+            let claims = set.members.iter().flat_map(|member| member.claims(cycle.view));
+            review.volumes.extend(claims.map(|claim| claim.volume.clone()));
+            review.nodes.extend(cycle.view.nodes().iter().map(|node| node.id));
         }
 
         match pinning::binding(cycle.view, task) {
@@ -260,6 +268,12 @@ impl Cycle<'_> {
     /// changes a claim of the task or its group; the next plan then reviews the task again.
     /// Also returns `None`, and reports why, if the task's data is on another node.
     pub(super) fn claim_step(&mut self, task: &Task, node: NodeId) -> Option<Step> {
+        // A review cannot see the assignments of this plan, so a plan places only one member.
+        if is_member(&task.service_spec) && std::mem::replace(&mut self.has_placed_member, true) {
+            self.has_more_work = true;
+            return None;
+        }
+
         let volumes = volume_claims::uses(self.view, task);
         if volumes.is_empty() {
             return Some(self.without_claims());

@@ -38,9 +38,12 @@ impl Name<'_> {
     }
 }
 
-/// Whether the tasks of a spec keep the volumes of their image.
+/// Whether the tasks of a spec keep the volumes of their image. Members of a set do by default.
 pub fn are_kept(spec: &ServiceSpec) -> bool {
-    spec.task.container().is_some_and(are_kept_by)
+    spec.task.container().is_some_and(|container| {
+        are_kept_by(container)
+            || (crate::members::is_member(spec) && !container.labels.contains_key(LABEL))
+    })
 }
 
 /// Whether a container keeps the volumes of its image.

@@ -172,6 +172,13 @@ impl Operation {
         self.volume == volume || moved.any(|(name, _)| name == volume)
     }
 
+    /// Whether it works on this copy of a volume.
+    pub fn concerns_copy(&self, volume: &str, slot: u64) -> bool {
+        let mut moved = self.as_move().into_iter().flat_map(|moved| &moved.claims);
+        (self.volume == volume && self.slot == slot)
+            || moved.any(|(name, number)| name == volume && *number == slot)
+    }
+
     /// The name of the volume that a restore fills, and that then keeps the previous data.
     pub fn spare_volume(&self) -> String {
         format!("{:.200}.before-{:.8}", self.volume, self.id)

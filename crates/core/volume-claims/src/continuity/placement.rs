@@ -22,7 +22,7 @@ pub(super) fn reach_kept_data(state: &State, current: &ServiceSpec, wanted: &mut
     let needs_one_node = mounts_of(wanted)
         .iter()
         .any(|mount| mount.copies() == Some(Copies::One) && !mount.source.contains("{{"));
-    if needs_one_node {
+    if needs_one_node && !types::members::is_member(wanted) {
         fit_on_one_node(wanted);
     }
 }

@@ -147,7 +147,7 @@ fn declare_same_volume(from: &Mount, to: &mut Mount) {
 }
 
 fn needs_single_writer(spec: &ServiceSpec) -> bool {
-    mounts_of(spec).iter().any(is_exclusive)
+    !types::members::is_member(spec) && mounts_of(spec).iter().any(is_exclusive)
 }
 
 /// Replaces the settings of a restored spec that would start a second writer.

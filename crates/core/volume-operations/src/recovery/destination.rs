@@ -179,6 +179,11 @@ impl<'a> Destinations<'a> {
             return refuse(format!("node {name} does not accept tasks"));
         }
 
+        for task in &demand.tasks {
+            crate::member_sets::check_apart(view, task, node.id)
+                .map_err(|refusal| Obstacle::NoDestination(refusal.cause))?;
+        }
+
         for (copy, source) in demand.volumes {
             if *source == Source::Backup {
                 check_node(view, node.id, "")

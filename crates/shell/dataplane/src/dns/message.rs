@@ -218,6 +218,7 @@ mod tests {
             virtual_ip: None,
             serves: true,
             is_fallback: false,
+            member: String::new(),
             has_nameservers: service == "own",
             hostname: String::new(),
             container: String::new(),

@@ -87,6 +87,7 @@ impl Managers {
                 virtual_ip: None,
                 serves: true,
                 is_fallback: false,
+                member: String::new(),
                 has_nameservers: false,
                 hostname: String::new(),
                 container: String::new(),

@@ -73,6 +73,9 @@ impl Lifecycle {
         let task = run.id();
         let decision = match first_start::assigned_deadline(&run.task) {
             Some(deadline) => self.examine_first_start(task, container, deadline).await?,
+            None if self.tasks.entry(task).observed().is_set_member => {
+                Decision::Wait(RECHECK_INTERVAL)
+            }
             None => Decision::StopAsUnhealthy,
         };
         if let Decision::Wait(time) = decision {

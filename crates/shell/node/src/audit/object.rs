@@ -103,6 +103,7 @@ impl FirstMessage {
             | "Ingress/AdoptDnsName"
             | "Ingress/AddAddress"
             | "Ingress/RemoveAddress"
+            | "MemberSets/SetOverride"
             | "Mirrors/Promote"
             | "Mirrors/Verify"
             | "NodeLoss/Abandon"

@@ -17,6 +17,11 @@ pub(super) fn is_down(impact: &pb::ServiceImpact) -> bool {
     impact.running_before > 0 && impact.running_after == 0
 }
 
+/// Returns the set that a service belongs to.
+pub(super) fn set_of<'a>(sets: &'a [pb::SetImpact], service: &str) -> Option<&'a pb::SetImpact> {
+    sets.iter().find(|set| set.services.iter().any(|name| name == service))
+}
+
 /// What becomes of a service, and why. A worse outcome sorts later.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Verdict {
@@ -39,6 +44,8 @@ pub(super) struct Comparison<'a> {
     pub(super) has_leader: bool,
     /// The services that run only in the dry run, because they have scaled to zero.
     pub(super) sleeping: &'a BTreeSet<ServiceId>,
+    /// The sets that lose a member.
+    pub(super) sets: &'a [pb::SetImpact],
 }
 
 impl Comparison<'_> {
@@ -187,7 +194,11 @@ impl Comparison<'_> {
             for dependency in &service.spec.options.depends_on {
                 dependents.entry(&dependency.service).or_default().push(name);
             }
-            if !service.spec.mode.is_job() && impacts.get(name).is_some_and(is_down) {
+            let has_failed = match set_of(self.sets, name) {
+                Some(set) => !set.keeps_majority,
+                None => impacts.get(name).is_some_and(is_down),
+            };
+            if !service.spec.mode.is_job() && has_failed {
                 unvisited.push((name, name));
             }
         }

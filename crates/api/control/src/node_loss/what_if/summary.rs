@@ -7,8 +7,8 @@ use wire::swarm::v1::node_impact::Quorum;
 use wire::swarm::v1::route_failure::Cause;
 use wire::swarm::v1::service_impact::Outcome;
 
-use super::services::is_down;
-use crate::node_loss::clause;
+use super::services::{is_down, set_of};
+use crate::node_loss::{clause, sets};
 use crate::{Member, hint};
 
 /// The smallest number of managers that keeps a quorum without one of them.
@@ -34,7 +34,8 @@ pub(super) fn severity(impact: &pb::NodeImpact) -> Severity {
         loses_data: !unprotected_volumes(impact).is_empty(),
         dead_addresses: dead_addresses(impact).len(),
         failed_routes: impact.routes.len(),
-        services_down: impact.services.iter().filter(|service| is_down(service)).count(),
+        services_down: services_outside_sets(impact).filter(|service| is_down(service)).count()
+            + impact.sets.iter().filter(|set| !set.keeps_majority).count(),
         loses_quorum: impact.quorum() == Quorum::Lost,
         lost_images: impact.lost_images.len(),
         waiting: services_with(impact, Outcome::Waits).len()
@@ -50,6 +51,7 @@ fn unprotected_volumes(impact: &pb::NodeImpact) -> Vec<&str> {
         .volumes
         .iter()
         .filter(|volume| volume.backup.is_none() && !volume.services.is_empty())
+        .filter(|volume| !set_of_volume(impact, &volume.name).is_some_and(|set| set.has_backup))
         .map(|volume| volume.name.as_str())
         .collect()
 }
@@ -81,11 +83,19 @@ fn dead_addresses(impact: &pb::NodeImpact) -> Vec<&str> {
     dead.map(|impact| impact.address.as_str()).collect()
 }
 
+/// The affected services, without those that their set speaks for.
+fn services_outside_sets(impact: &pb::NodeImpact) -> impl Iterator<Item = &pb::ServiceImpact> {
+    impact.services.iter().filter(|service| set_of(&impact.sets, &service.name).is_none())
+}
+
+fn set_of_volume<'a>(impact: &'a pb::NodeImpact, name: &str) -> Option<&'a pb::SetImpact> {
+    let volume = impact.volumes.iter().find(|volume| volume.name == name)?;
+    volume.services.iter().find_map(|service| set_of(&impact.sets, service))
+}
+
 /// The services with an outcome. One that stops counts only if it has no task elsewhere.
 fn services_with(impact: &pb::NodeImpact, outcome: Outcome) -> Vec<&str> {
-    impact
-        .services
-        .iter()
+    services_outside_sets(impact)
         .filter(|service| service.outcome() == outcome)
         .filter(|service| outcome != Outcome::Stops || is_down(service))
         .map(|service| service.name.as_str())
@@ -119,7 +129,8 @@ pub(super) fn sentence(impact: &pb::NodeImpact) -> String {
         clause("volume", &only_dumped(impact), ["has only a dump", "have only dumps"]),
     ];
 
-    let clauses: Vec<_> = possible_clauses.into_iter().flatten().collect();
+    let of_sets = impact.sets.iter().map(sets::describe);
+    let clauses: Vec<_> = of_sets.chain(possible_clauses.into_iter().flatten()).collect();
     let effects = match &clauses[..] {
         [] => "every service keeps running or moves".to_owned(),
         [only] => only.clone(),
@@ -138,7 +149,10 @@ pub(super) fn remedy(
     let has = |outcome| !services_with(impact, outcome).is_empty();
     let is_only_entry = impact.routes.iter().any(|route| route.cause() == Cause::NoEntryNode);
     if let Some(volume) = unprotected_volumes(impact).first() {
-        return backup_remedy(state, volume);
+        return match set_of_volume(impact, volume) {
+            Some(set) => format!("back up at least one member of {} with x-backup", set.name),
+            None => backup_remedy(state, volume),
+        };
     }
     if impact.quorum() == Quorum::Lost {
         return quorum_remedy(state, members);
@@ -148,6 +162,8 @@ pub(super) fn remedy(
         "let a second node satisfy the constraints of the ingress"
     } else if !dead_addresses(impact).is_empty() {
         "`swarmctl ingress status` shows what keeps the address from moving"
+    } else if impact.sets.iter().any(|set| !set.keeps_majority) {
+        "bring back the members that are away, and run at least three"
     } else if has(Outcome::NoRoom) {
         "add a node, or relax the service's constraints or reservations"
     } else if !only_dumped(impact).is_empty() {

@@ -109,7 +109,7 @@ impl Tally {
             return sign.count(&mut self.undecided, is_undecided);
         }
 
-        let is_running = task.status.state == TaskState::Running && !slot.state.is_stranded(task);
+        let is_running = task.status.is_healthy() && !slot.state.is_stranded(task);
         let live = LiveTask { is_running, slot: task.slot, id: task.id };
         match sign {
             Sign::Plus => self.live.insert(live),

@@ -1,0 +1,54 @@
+//! Keeps the members of a set on different nodes.
+
+use std::collections::BTreeMap;
+
+use cluster_state::State;
+use types::members::SetId;
+use types::{NodeId, Task};
+
+use crate::set::{Member, Set};
+
+/// Returns the nodes that the other members of a task's set occupy, each with that member's name.
+/// A member occupies the node of its data even while it does not run.
+pub fn occupied_nodes(view: &State, task: &Task) -> BTreeMap<NodeId, String> {
+    let Some(id) = SetId::of(&task.service_spec) else {
+        return BTreeMap::new();
+    };
+
+    let mut occupied = BTreeMap::new();
+    for member in Set::read(view, id).members.iter().filter(|member| !member.has(task)) {
+        let tasks = view.tasks().of_slot(member.service.id, member.slot);
+        let assigned = tasks.filter(|task| task.is_active()).filter_map(|task| task.node_id);
+
+        let nodes = assigned.chain(member.node(view)).chain(destinations(view, member));
+        occupied.extend(nodes.map(|node| (node, member.name.clone())));
+    }
+    occupied
+}
+
+/// Returns the nodes to which a move or a restore is bringing a member's data.
+fn destinations(view: &State, member: &Member<'_>) -> Vec<NodeId> {
+    let claims = member.claims(view);
+    view.operations()
+        .iter()
+        .filter(|operation| operation.is_active() && operation.work.replaces_data())
+        .filter(|operation| claims.iter().any(|c| operation.concerns_copy(&c.volume, c.slot)))
+        .map(|operation| operation.node)
+        .collect()
+}
+
+/// Returns whether a new member would find another member's data on a node. Replicas use the same
+/// volume name, and both a move and scaling down leave a copy behind.
+pub fn has_foreign_copy(view: &State, task: &Task, node: NodeId) -> bool {
+    let inventory = view.inventories().get(node);
+    volume_claims::uses(view, task).iter().filter(|used| used.waits).any(|used| {
+        let mut others = view.claims_of(&used.volume).filter(|c| Some(c.slot) != used.slot);
+        others.any(|claim| {
+            let was_here = inventory.is_some_and(|inventory| {
+                inventory.contains(&claim.volume)
+                    && inventory.generations.get(&claim.volume, claim.slot).is_some()
+            });
+            claim.node == node || was_here
+        })
+    })
+}
