@@ -456,7 +456,7 @@ impl Manager {
         };
         use rpc::v1::{
             alerts_server, backups_server, cluster_server as cluster, exec_server as exec,
-            image_store_server as images, ingress_server, mirrors_server,
+            image_store_server as images, ingress_server, member_sets_server, mirrors_server,
             networks_server as networks, raft_transport_server as raft_transport, scaling_server,
             users_server, volumes_server as volumes,
         };

@@ -77,6 +77,7 @@ impl Checker {
                 }
                 Change::Task(diff) => {
                     tasks::check(before, after, diff)?;
+                    crate::members::check(before, after, diff)?;
                     stops::check(around, diff)?;
                     volumes::check_task(around, diff)?;
                     self.record_stop(diff);

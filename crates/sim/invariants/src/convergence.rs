@@ -13,7 +13,7 @@ use types::{
 
 use crate::slots::{is_standby, may_start_first, workload_differs};
 use crate::stops::may_displace;
-use crate::{Verdict, must};
+use crate::{Verdict, members, must};
 
 /// The records that a slot may keep beyond the history limit and its restart attempts: the newest
 /// two, and the three that an update monitors.
@@ -74,7 +74,7 @@ fn check_placement(state: &State, task: &Task) -> Verdict {
     let fits = node.effective_availability() == Availability::Pause
         || specs.any(|s| constraint::check_all(&constraints(s), node));
     must!(
-        !runs || (fits && !drained),
+        !runs || (fits && !drained) || service.is_some_and(|s| members::has_member_away(state, s)),
         "L1",
         "task {} runs on node {}, which is {} and where it does not belong",
         task.id,
@@ -90,7 +90,8 @@ fn check_placement(state: &State, task: &Task) -> Verdict {
 /// # Errors
 /// The first task that should have been evicted.
 pub fn nothing_misplaced(state: &State) -> Verdict {
-    for service in state.services().iter() {
+    // A member of a set waits for its turn. L1 checks that it leaves in the end.
+    for service in state.services().iter().filter(|s| !types::members::is_member(&s.spec)) {
         let asked = constraints(&service.spec.task);
         let tasks = state.tasks().of_service(service.id);
         // The task's own constraints held when it was assigned. If they fail now as well as the
@@ -219,15 +220,16 @@ pub fn updates_timed_out(state: &State) -> Verdict {
         config.unwrap_or_default().failure_action == FailureAction::Continue
     };
     let mut over = state.services().iter().filter(|s| !has_no_deadline(s));
-    let stuck = over.find(|s| updates(s));
-    stuck.map_or(Ok(()), |s| check_update_ended(state, s))
+    over.try_for_each(|s| check_update_ended(state, s))
 }
 
 /// Checks that the service's update has ended.
 fn check_update_ended(state: &State, service: &Service) -> Verdict {
     let tasks: Vec<_> = state.tasks().of_service(service.id).collect();
+    let may_wait = members::has_member_away(state, service)
+        || tasks.iter().any(|task| crate::volumes::is_away_with_own_data(state, task));
     must!(
-        !updates(service),
+        !updates(service) || may_wait,
         "L1",
         "the update of service {} to spec {} does not end: {:?}{}",
         service.id,
@@ -303,7 +305,10 @@ fn classify_slot(
         _ => false,
     };
     let may_be_two = may_start_first(service) || wanted.iter().any(|t| is_standby(t, tasks));
-    if wanted.len() == 2 && may_be_two && wanted.iter().any(|t| waits(t)) {
+    if wanted.len() == 2
+        && may_be_two
+        && (wanted.iter().any(|t| waits(t)) || members::has_member_away(state, service))
+    {
         // The old task keeps running until there is capacity for the new one.
         return Ok(SlotCondition::Waiting);
     }
@@ -400,7 +405,11 @@ fn a_node_fits(state: &State, task: &Task) -> bool {
     state.nodes().iter().any(|node| {
         let bound = task.node_id.is_none_or(|n| n == node.id);
         let open = node.accepts_tasks() && constraint::check_all(&constraints, node);
-        bound && open && crate::volumes::allow(state, task, node) && has_capacity(state, node, task)
+        bound
+            && open
+            && members::is_free(state, task, node.id)
+            && crate::volumes::allow(state, task, node)
+            && has_capacity(state, node, task)
     })
 }
 

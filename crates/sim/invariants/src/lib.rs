@@ -10,6 +10,7 @@ mod access;
 mod addresses;
 mod checker;
 mod convergence;
+mod members;
 mod networks;
 mod reboots;
 mod releases;

@@ -243,7 +243,8 @@ fn respects_parallelism(
     }
     let state = service.update_status.as_ref().map(|s| s.state);
     let config = match state {
-        _ if service.spec.mode.is_job() => return Ok(()),
+        // S1 limits the updates of a set, which replace all members that are away at once.
+        _ if service.spec.mode.is_job() || service.spec.options.members.is_some() => return Ok(()),
         Some(UpdateState::Updating) => service.spec.update,
         Some(UpdateState::RollbackStarted) => service.spec.rollback,
         _ => return Ok(()),

@@ -65,6 +65,7 @@ pub(crate) fn may_displace(state: &State, urgent: &Task, other: &Task) -> bool {
     state.cluster().is_some_and(|c| c.spec.options.preemption)
         && urgent.service_spec.options.priority > present.max(spec.options.priority)
         && !spec.mode.is_global()
+        && !types::members::is_member(spec)
         && crate::volumes::sources(other).next().is_none()
         && policy.condition != RestartCondition::None
 }

@@ -31,13 +31,15 @@ fn required_claims(state: &State, task: &Task) -> Vec<RequiredClaim> {
     let service = task.service_id.and_then(|id| state.services().get(id));
     let mode = service.map_or(task.service_spec.mode, |service| service.spec.mode);
     let is_single = !matches!(mode, ServiceMode::Replicated { replicas: 2.. });
+    let is_member = types::members::is_member(&task.service_spec);
     let claim = |mount: &Mount| {
         let source = &mount.source;
-        let is_sole = is_single || source.contains(SLOT) || mount.copies() == Some(Copies::One);
+        let is_shared = mount.copies() == Some(Copies::One) && !is_member;
+        let is_sole = is_single || source.contains(SLOT) || is_shared;
         RequiredClaim {
             volume: source.replace(SLOT, &task.slot.to_string()),
             slot: if is_sole { 1 } else { task.slot },
-            is_pinned: is_sole && state.pins_volumes(),
+            is_pinned: (is_sole || is_member) && state.pins_volumes(),
         }
     };
     mounts(task).map(claim).collect()
@@ -60,10 +62,17 @@ fn claim_node(state: &State, needed: &RequiredClaim) -> Option<NodeId> {
 }
 
 /// Whether the task has a pinned volume that is claimed on the task's current node.
-fn is_pinned_to_its_node(state: &State, task: &Task) -> bool {
+pub(crate) fn is_pinned_to_its_node(state: &State, task: &Task) -> bool {
     let mut all = required_claims(state, task).into_iter();
     task.node_id.is_some()
         && all.any(|one| one.is_pinned && claim_node(state, &one) == task.node_id)
+}
+
+/// Whether a task does not run, and is pinned to a node by a volume that only its slot has.
+pub(crate) fn is_away_with_own_data(state: &State, task: &Task) -> bool {
+    let is_away = task.status.state != TaskState::Running || state.is_stranded(task);
+    let has_own_volume = sources(task).any(|source| source.contains(SLOT));
+    task.is_runnable() && is_away && has_own_volume && state.pins_volumes()
 }
 
 /// Whether a move or a restore currently blocks access to one of the task's volumes.

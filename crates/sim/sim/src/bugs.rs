@@ -2,6 +2,7 @@
 //! `leadership` ([`planted`]), in the stages' plans ([`corrupt_plan`]), or in the simulator's
 //! drivers.
 
+mod members;
 mod pinning;
 mod plans;
 pub(crate) mod planted;
@@ -120,6 +121,8 @@ bugs! {
     LeaveVolume,
     /// A successor starts without waiting for the pinned task before it.
     SecondWriter,
+    /// A member of a set is stopped although the same plan stops another one.
+    SecondMember,
     /// A port of the routing mesh is given to a second service.
     PortTwice,
     /// An assigned port changes whenever anything is allocated.

@@ -3,6 +3,7 @@
 
 pub(crate) mod edits;
 mod maintenance;
+mod member_sets;
 pub(crate) mod params;
 pub(crate) mod rng;
 pub(crate) mod scenario;

@@ -16,7 +16,7 @@ use ingress_routes::{
 use types::ingress::Ingress;
 use types::route::Route;
 use types::service::{UpdateOrder, UpdateState};
-use types::{NodeId, SecretBytes, Service, ServiceId, ServiceSpec, Task, TaskState};
+use types::{NodeId, SecretBytes, Service, ServiceId, ServiceSpec, Task};
 
 use super::served::{self, Served};
 use super::{all_routes, auth_service, console, hosts, traefik};

@@ -53,11 +53,19 @@ pub(super) fn check(state: &State, spec: &ServiceSpec, used: &VolumeUse<'_>) -> 
 
     if let Some(nodes) = separate_copies(state, volume)
         && !volume_claims::is_single_copy(state, volume)
+        && !is_command_of_member(state, spec, volume)
     {
         let cause = describe_split(state, &format!("volume {volume:?}"), &nodes);
         return refuse(&cause, &choose_hint(volume));
     }
     Ok(())
+}
+
+/// Whether a one-off command mounts the volume of a set. It gets the copy of the first member.
+fn is_command_of_member(state: &State, spec: &ServiceSpec, volume: &str) -> bool {
+    let members = state.services().iter().filter(|other| types::members::is_member(&other.spec));
+    let mut mounts = members.flat_map(|member| volume_claims::named_volumes(&member.spec));
+    types::one_off::OneOff::of(spec).is_some() && mounts.any(|mount| mount.source == volume)
 }
 
 /// What keeps the replicas of a spec from sharing a node.

@@ -70,6 +70,7 @@ fn orchestrator(plan: &mut Plan, head: &State, bug: Bug, rng: &mut dyn Entropy) 
             plan.steps.retain(|s| !gone(s));
         }
         Bug::SecondWriter => pinning::second_writer(plan, head),
+        Bug::SecondMember => super::members::forget_peers(plan, head),
         Bug::OneMoreInFlight => plan.steps.extend(update_extra_slot(plan, head, rng)),
         Bug::OneMoreOfJob => plan.steps.extend(one_more_of_job(plan, head, rng)),
         Bug::RestartForever => plan.steps.extend(restart_against_policy(head, rng)),

@@ -102,6 +102,7 @@ fn set(spec: &mut ServiceSpec, key: &str, value: &str, head: &State) -> Result<(
     match key {
         "replicas" => spec.mode = ServiceMode::Replicated { replicas: count()? },
         "autoscale" => spec.options.autoscale = Some(value.parse()?),
+        "members" => spec.options.members = Some(value.parse()?),
         "route" => {
             let routes = &mut spec.options.routes;
             routes.insert(routes.len().to_string(), value.parse()?);

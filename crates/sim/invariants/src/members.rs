@@ -1,0 +1,130 @@
+//! Invariants of member sets (S1, S2).
+
+use std::sync::Arc;
+
+use cluster_state::{Diff, State};
+use types::members::{SetId, is_member, slots};
+use types::{NodeId, Service, ServiceId, Task, TaskState};
+
+use crate::{Verdict, must, volumes};
+
+/// A declared member.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Member {
+    service: ServiceId,
+    slot: u64,
+}
+
+impl Member {
+    fn tasks(self, state: &State) -> impl Iterator<Item = &Arc<Task>> {
+        state.tasks().of_slot(self.service, self.slot)
+    }
+
+    fn serves(self, state: &State) -> bool {
+        self.tasks(state).any(|task| serves(state, task))
+    }
+}
+
+fn serves(state: &State, task: &Task) -> bool {
+    task.status.is_healthy()
+        && task.is_runnable()
+        && task.node_id.is_some_and(|node| !state.is_node_lost(node))
+}
+
+fn members_of(state: &State, service: &Service) -> Vec<Member> {
+    let services = SetId::of(&service.spec).into_iter().flat_map(|id| state.services_of_set(id));
+    services
+        .flat_map(|other| slots(&other.spec).map(|slot| Member { service: other.id, slot }))
+        .collect()
+}
+
+fn peers(state: &State, task: &Task) -> Vec<Member> {
+    let Some(service) = task.service_id.and_then(|id| state.services().get(id)) else {
+        return Vec::new();
+    };
+    let mut members = members_of(state, service);
+    members.retain(|member| *member != Member { service: service.id, slot: task.slot });
+    members
+}
+
+pub(crate) fn check(before: &State, after: &State, diff: &Diff<Task>) -> Verdict {
+    let (Some(old), Some(task)) = (&diff.old, &diff.new) else {
+        return Ok(());
+    };
+    if !is_member(&task.service_spec) {
+        return Ok(());
+    }
+
+    if old.status.state < TaskState::Assigned && task.status.state == TaskState::Assigned {
+        check_apart(before, after, task)?;
+    }
+    if serves(before, old) && task.desired_state == TaskState::Shutdown {
+        check_stop(before, after, task)?;
+    }
+    Ok(())
+}
+
+/// S1: the leader stops a member that serves only while all others serve. An update of a set
+/// without a majority may stop one at a time.
+fn check_stop(before: &State, after: &State, task: &Task) -> Verdict {
+    let Some(service) = task.service_id.and_then(|id| before.services().get(id)) else {
+        return Ok(());
+    };
+    let is_ordered = service.spec.options.stopped.is_some()
+        || task.labels().is_some_and(|labels| !labels.is_empty())
+        || !slots(&service.spec).contains(&task.slot)
+        || volumes::is_pinned_elsewhere(before, after, task);
+    if is_ordered || volumes::is_superseded((before, after), task) {
+        return Ok(());
+    }
+
+    let peers = peers(before, task);
+    let away = |state| peers.iter().filter(|peer| !peer.serves(state)).count();
+    let is_update = task.spec_version != Some(service.spec_version);
+    let is_repair = is_update && away(before) >= 2 && away(before) * 2 > peers.len();
+    must!(
+        away(after) <= if is_repair { away(before) } else { 0 },
+        "S1",
+        "member {} of service {} is stopped while {} of its {} peers are away",
+        task.slot,
+        service.spec.annotations.name,
+        away(after),
+        peers.len()
+    );
+    Ok(())
+}
+
+/// S2: a member without data is not placed on the node of another.
+fn check_apart(before: &State, after: &State, task: &Task) -> Verdict {
+    let mut others = peers(before, task).into_iter().flat_map(|peer| peer.tasks(after));
+    let is_shared = others.any(|other| other.is_active() && other.node_id == task.node_id);
+    must!(
+        !is_shared || volumes::is_pinned_to_its_node(before, task),
+        "S2",
+        "task {} is placed beside another member of its set",
+        task.id
+    );
+    Ok(())
+}
+
+/// Whether updates, drains and evictions may be waiting for a member of the service's set.
+pub(crate) fn has_member_away(state: &State, service: &Service) -> bool {
+    members_of(state, service).iter().any(|member| !member.serves(state))
+}
+
+/// Whether a node certainly has nothing of the other members of a task's set.
+pub(crate) fn is_free(state: &State, task: &Task, node: NodeId) -> bool {
+    let inventory = state.inventories().get(node);
+    let has_copy = |volume: &str| {
+        state.claims_of(volume).any(|claim| claim.node == node)
+            || inventory.is_some_and(|inventory| inventory.contains(volume))
+    };
+
+    let placed = Task { node_id: Some(node), ..task.clone() };
+    let mut others = peers(state, task).into_iter().flat_map(|peer| peer.tasks(state));
+    volumes::is_pinned_to_its_node(state, &placed)
+        || !others.any(|other| {
+            (other.is_active() && other.node_id == Some(node))
+                || volumes::sources(other).any(has_copy)
+        })
+}
