@@ -10,6 +10,7 @@ mod container;
 mod engines;
 mod generator;
 mod history;
+mod members;
 mod observer;
 mod oracle;
 mod project;

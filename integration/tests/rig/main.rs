@@ -39,6 +39,7 @@ mod power;
 mod project_data;
 mod provision;
 mod publishing;
+mod recipes;
 mod release_data;
 mod releases;
 mod restarts;

@@ -227,6 +227,13 @@ pub(super) const AREAS: &[Area] = &[
         steps: CLUSTER_TESTS,
     },
     Area {
+        name: "rig-recipes",
+        about: "the manual's clustered databases, through maintenance and power cuts",
+        covers: "members docs/recipes",
+        runs: CLUSTERS,
+        steps: CLUSTER_TESTS,
+    },
+    Area {
         name: "rig-backups",
         about: "backups, restores and the recovery of nodes, on hosts",
         covers: "volume-claims volume-operations volume-runner sandbox web-console \
@@ -389,6 +396,7 @@ pub(super) fn of_test(suite: &Suite, test: &Test) -> Option<&'static str> {
         ("integration", "histories") => "histories",
         ("integration", "rig") if test.name.contains(REQUESTS_TEST) => "requests",
         ("integration", "rig") if NETWORK_MODULES.contains(&module) => "rig-networks",
+        ("integration", "rig") if module == "recipes" => "rig-recipes",
         ("integration", "rig") if module == "entry" => "rig-entry",
         ("integration", "rig") if DOCKER_MODULES.contains(&module) => "rig-docker",
         ("integration", "rig") if COMPOSE_MODULES.contains(&module) => "rig-compose",
