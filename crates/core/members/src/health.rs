@@ -1,5 +1,7 @@
 //! Determines whether the rest of a set can rely on a member.
 
+use std::time::Duration;
+
 use cluster_state::State;
 use types::backup::Method;
 use types::defaults::UPDATE_MONITOR;
@@ -7,6 +9,9 @@ use types::operation::{OperationKind, Phase};
 use types::{Availability, NodeState, Operation, Task, TaskReason, TaskState, Timestamp};
 
 use crate::set::{Member, has_process};
+
+/// How long the scheduler gets to place a task that has waited for its predecessor or its volumes.
+const PLACEMENT_TIME: Duration = Duration::from_secs(5);
 
 /// The condition of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,6 +29,8 @@ pub enum Health {
 pub enum Transition {
     /// Its task has been told to stop.
     Stopping,
+    /// Its new task has had to wait for a node, and is expected to get it by this time.
+    Placing(Timestamp),
     /// Its new task has neither passed nor failed its health check yet.
     Starting,
     /// It runs, but the monitor period of its service lasts until this time.
@@ -50,11 +57,24 @@ pub enum Fault {
 }
 
 impl Health {
+    /// Returns when the condition ends, even if the cluster state does not change.
+    pub fn ends_at(self) -> Option<Timestamp> {
+        match self {
+            Self::Changing(Transition::Placing(until) | Transition::Monitored(until)) => {
+                Some(until)
+            }
+            _ => None,
+        }
+    }
+
     /// Returns whether the member was serving when its node last reported.
     pub fn is_up(self) -> bool {
         match self {
             Self::Healthy => true,
-            Self::Changing(Transition::Stopping | Transition::Starting) | Self::Away(_) => false,
+            Self::Changing(
+                Transition::Stopping | Transition::Placing(_) | Transition::Starting,
+            )
+            | Self::Away(_) => false,
             Self::Changing(_) => true,
         }
     }
@@ -71,7 +91,7 @@ impl Member<'_> {
         };
 
         if !has_process(view, task) {
-            return self.health_without_process(view, task);
+            return self.health_without_process(view, task, now);
         }
         if !task.is_runnable() {
             return Health::Changing(Transition::Stopping);
@@ -100,15 +120,40 @@ impl Member<'_> {
         Health::Healthy
     }
 
-    fn health_without_process(&self, view: &State, task: &Task) -> Health {
+    fn health_without_process(&self, view: &State, task: &Task, now: Timestamp) -> Health {
         if self.node(view).is_some_and(|node| view.is_node_lost(node)) {
             return Health::Away(Fault::NodeDown);
         }
 
         match task.status.reason() {
-            Some(TaskReason::Unallocated | TaskReason::Unplaceable) => Health::Away(Fault::Pending),
+            Some(TaskReason::Unallocated | TaskReason::Unplaceable) => {
+                self.health_while_pending(view, now)
+            }
             None => self.health_while_starting(view, task),
             Some(_) => Health::Away(Fault::Failed),
+        }
+    }
+
+    /// A pending task is not at fault while it waits for the ports of its predecessor, or for a
+    /// snapshot or move of its volumes.
+    fn health_while_pending(&self, view: &State, now: Timestamp) -> Health {
+        let node = self.node(view).and_then(|id| view.nodes().get(id));
+        if node.is_some_and(|node| node.effective_availability() != Availability::Active) {
+            return Health::Away(Fault::Pending);
+        }
+
+        let claims = self.claims(view);
+        let mut operations: Vec<_> = view.operations().iter().collect();
+        operations.retain(|one| claims.iter().any(|c| one.concerns_copy(&c.volume, c.slot)));
+        if operations.iter().any(|operation| operation.holds_volume()) {
+            return Health::Changing(Transition::Starting);
+        }
+
+        let ended = view.tasks().of_slot(self.service.id, self.slot).filter(|t| !t.is_runnable());
+        let changes = ended.map(|task| task.meta).chain(operations.iter().map(|one| one.meta));
+        match changes.map(|meta| meta.updated_at.plus(PLACEMENT_TIME)).max() {
+            Some(until) if until > now => Health::Changing(Transition::Placing(until)),
+            _ => Health::Away(Fault::Pending),
         }
     }
 
@@ -132,7 +177,7 @@ impl Member<'_> {
         let condition = match health {
             Health::Healthy => "is healthy",
             Health::Changing(Transition::Stopping) => "is stopping",
-            Health::Changing(Transition::Starting) => "is starting",
+            Health::Changing(Transition::Placing(_) | Transition::Starting) => "is starting",
             Health::Changing(Transition::Monitored(_)) => "has only just started",
             Health::Changing(Transition::Snapshot) => "is being backed up",
             Health::Changing(Transition::Unconfirmed) => "is on a node that has not reported yet",
@@ -156,6 +201,7 @@ impl Member<'_> {
             Some(node) if node.status.state == NodeState::Down => "is down",
             Some(node) if node.spec.availability == Availability::Drain => "is drained",
             Some(node) if node.spec.availability == Availability::Pause => "is paused",
+            Some(node) if node.effective_availability() != Availability::Active => "is rebooting",
             Some(_) => "cannot run it now",
         };
         format!("node {} {condition}", view.node_name(id))

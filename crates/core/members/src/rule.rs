@@ -155,17 +155,18 @@ impl Case {
     }
 
     fn waits_for(self, peer: &Peer<'_>, now: Timestamp) -> bool {
-        use Transition::{Monitored, Snapshot, Starting, Stopping};
+        use Transition::{Monitored, Placing, Snapshot, Starting, Stopping};
 
         match (self, peer.health) {
             (_, Health::Healthy) | (Self::AlreadyAway, _) => false,
             (Self::Normal, _) => true,
 
-            (Self::Overridden { since }, Health::Changing(Stopping | Starting | Monitored(_))) => {
-                peer.changed_at() >= since
-            }
+            (
+                Self::Overridden { since },
+                Health::Changing(Stopping | Placing(_) | Starting | Monitored(_)),
+            ) => peer.changed_at() >= since,
             (Self::Snapshot, Health::Changing(Snapshot)) => true,
-            (Self::Snapshot, Health::Changing(Stopping | Starting)) => {
+            (Self::Snapshot, Health::Changing(Stopping | Placing(_) | Starting)) => {
                 peer.changed_at().plus(SNAPSHOT_WAIT_MAX) > now
             }
             (Self::Overridden { .. } | Self::Snapshot, _) => false,
@@ -182,10 +183,8 @@ impl Case {
     }
 
     fn retry_at(self, peer: &Peer<'_>) -> Option<Timestamp> {
-        if let Health::Changing(Transition::Monitored(until)) = peer.health {
-            return Some(until);
-        }
-        (self == Self::Snapshot).then(|| peer.changed_at().plus(SNAPSHOT_WAIT_MAX))
+        let limit = (self == Self::Snapshot).then(|| peer.changed_at().plus(SNAPSHOT_WAIT_MAX));
+        peer.health.ends_at().or(limit)
     }
 }
 

@@ -107,7 +107,8 @@ fn find(service_view: &ServiceView<'_>) -> Vec<Away> {
     let locate = |slot: Slot<'_>| {
         let node = node_of_own_data(service_view, slot.key)?;
         let known = view.nodes().get(node);
-        let is_active = known.is_some_and(|node| node.spec.availability == Availability::Active);
+        let is_active =
+            known.is_some_and(|node| node.effective_availability() == Availability::Active);
         Some(Away { key: slot.key, node, is_node_available: is_active && !view.is_node_lost(node) })
     };
     Slot::read_all(service_view).into_iter().filter(is_away).filter_map(locate).collect()

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{Action, State, Step};
-use members::{Health, Permit, Purpose, Set, Transition, Wait};
+use members::{Permit, Purpose, Set, Wait};
 use types::members::is_member;
 use types::service::UpdateState;
 use types::{Service, Task, TaskState, Timestamp};
@@ -101,11 +101,7 @@ pub(crate) fn set_of<'a>(service_view: &ServiceView<'a>) -> Option<Set<'a>> {
 
 /// Returns when the rule may answer differently, although nothing has changed.
 pub(crate) fn next_change(view: &State, set: &Set<'_>, now: Timestamp) -> Option<Timestamp> {
-    let times = set.members.iter().filter_map(|member| match member.health(view, now) {
-        Health::Changing(Transition::Monitored(until)) => Some(until),
-        _ => None,
-    });
-    times.min()
+    set.members.iter().filter_map(|member| member.health(view, now).ends_at()).min()
 }
 
 /// Describes the member or replica that a service's update or rollback waits for.

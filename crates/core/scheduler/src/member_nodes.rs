@@ -38,7 +38,7 @@ pub(crate) fn restrict(
 
     let occupied: BTreeSet<_> = members::occupied_nodes(view, task).into_keys().collect();
     nodes.retain(|node| {
-        node.spec.availability == Availability::Active
+        node.effective_availability() == Availability::Active
             && !view.is_node_lost(node.id)
             && !occupied.contains(&node.id)
             && !members::has_foreign_copy(view, task, node.id)

@@ -3,7 +3,9 @@
 use test_cluster::Behaviour;
 use types::Availability::{Active, Drain};
 use types::NodeState;
-use types::service::{FailureAction, UpdateConfig, UpdateOrder};
+use types::service::{
+    EndpointSpec, FailureAction, PortConfig, PublishMode, UpdateConfig, UpdateOrder,
+};
 
 use super::*;
 
@@ -95,10 +97,10 @@ fn an_update_waits_for_a_replica_that_is_away_with_or_without_the_key() {
             world.upgrade("db:2");
             assert_eq!((world.run(), world.count("db:1")), (2, 2));
 
-            let mut services = world.state().services().iter();
+            let state = world.state().clone();
+            let mut services = state.services().iter();
             let wait = services
                 .find_map(|s| orchestrator::update_wait(world.state(), s, world.cluster.now));
-            drop(services);
             assert_has(wait.unwrap(), &world.state().node_name(world.homes[2]));
 
             world.edit_home(3, |node| {
@@ -172,4 +174,20 @@ fn a_deploy_repairs_a_set_without_a_majority_one_running_member_at_a_time() {
         world.run();
         assert_eq!(world.count("db:3"), 1);
     }
+}
+
+#[test]
+fn a_repair_waits_for_a_member_whose_predecessor_has_held_its_port() {
+    let port = PortConfig {
+        target_port: 80,
+        published_port: 80,
+        publish_mode: PublishMode::Host,
+        ..PortConfig::default()
+    };
+    let endpoint = Some(EndpointSpec { ports: vec![port], ..EndpointSpec::default() });
+    let mut world = World::with([ServiceSpec { endpoint, ..spec("db", 3, "true") }]);
+
+    running(world.state()).iter().for_each(|task| world.make_unhealthy(task));
+    world.update(|spec| spec.task.force_update += 1).unwrap();
+    assert_eq!(world.run(), 2);
 }
