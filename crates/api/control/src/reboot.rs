@@ -34,8 +34,8 @@ use types::{Cluster, Node, NodeState};
 pub use plan::plan;
 pub use queue::{advance, is_idle, must_transfer_leadership};
 pub use requests::{cancel, is_news, order, report, report_patch, set_window, start};
-pub(crate) use status::problems;
 pub use status::status;
+pub(crate) use status::{is_expected, problems};
 
 use crate::crud;
 use crate::error::ControlError;

@@ -199,6 +199,7 @@ impl Member<'_> {
         let condition = match view.nodes().get(id) {
             None => "was removed",
             Some(node) if node.status.state == NodeState::Down => "is down",
+            Some(node) if node.is_in_maintenance() => "is being rebooted",
             Some(node) if node.spec.availability == Availability::Drain => "is drained",
             Some(node) if node.spec.availability == Availability::Pause => "is paused",
             Some(node) if node.effective_availability() != Availability::Active => "is rebooting",

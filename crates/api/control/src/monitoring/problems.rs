@@ -72,6 +72,7 @@ pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> 
     problems.extend(managers.observed.iter().cloned());
     problems.extend(of_nodes(state));
     problems.extend(of_encryption(state));
+    problems.retain(|problem| !crate::reboot::is_expected(state, problem));
     problems.extend(crate::reboot::problems(state, now));
     problems.extend(of_secrets(state));
     problems.extend(of_webhooks(state));

@@ -38,9 +38,7 @@ pub(super) fn missing_tasks(state: &State, service: &Service) -> u64 {
     }
 
     let counts = TaskCounts::of(state, service);
-    let tasks = state.tasks().of_service(service.id);
-    let unhealthy = tasks.filter(|task| task.is_runnable() && task.status.fails_health_check());
-    counts.desired.saturating_sub(counts.running) + unhealthy.count() as u64
+    counts.desired.saturating_sub(counts.running)
 }
 
 /// Returns whether an operator has drained the node and turned it off. Nothing waits for it.

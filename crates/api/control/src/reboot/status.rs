@@ -106,6 +106,16 @@ pub(crate) fn problems(state: &State, now: Timestamp) -> Vec<Problem> {
     problems
 }
 
+/// Returns whether a problem only says that a node is away for its planned reboot. Nobody should be
+/// woken for that, and `reboot-stalled` follows if the node stays away.
+pub(crate) fn is_expected(state: &State, problem: &Problem) -> bool {
+    let turn = current_run(state).and_then(|run| run.turn.as_ref());
+    matches!(problem.kind.as_str(), "node-down" | "manager-unreachable")
+        && turn.is_some_and(|turn| {
+            turn.is_under_way() && state.node_name(turn.node) == problem.object_name
+        })
+}
+
 fn overdue_reboot(node: &Node, now: Timestamp) -> Option<Refusal> {
     if node.reboot.is_still_required {
         return Some(Refusal::new(

@@ -18,6 +18,7 @@ use wire::swarm::v1 as pb;
 use wire::swarm::v1::report_patch_request::Progress;
 
 use crate::Member;
+use crate::monitoring::problems::{self, Managers};
 use crate::service::TaskCounts;
 
 /// A Friday, at 08:00 UTC.
@@ -202,7 +203,9 @@ impl World {
     }
 
     fn problems(&self) -> Vec<String> {
-        let problems = super::problems(&self.cluster.state, self.cluster.now);
+        let managers = Managers { has_quorum: true, ..Managers::default() };
+        let mut problems = problems::list(&self.cluster.state, &managers, self.cluster.now);
+        problems.retain(|problem| problem.object_kind == "node");
         problems.into_iter().map(|problem| problem.kind).collect()
     }
 
@@ -363,8 +366,9 @@ fn a_node_that_stays_away_stops_the_queue_even_if_it_returns_later() {
     world.start(&[1, 2]);
     world.reach(Step::Reboot);
     world.change(1, |node| node.status.state = NodeState::Down);
+    assert!(world.problems().is_empty());
     world.jump(15);
-    assert_eq!(world.problems(), ["reboot-stalled"]);
+    assert_eq!(world.problems(), ["reboot-stalled", "node-down"]);
 
     world.change(1, |node| node.status.state = NodeState::Ready);
     world.report(1, |report| report.boot_id.push('b'));
