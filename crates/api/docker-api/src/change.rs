@@ -1,11 +1,12 @@
 //! Translates create, update and remove requests into control API calls.
 
+pub mod image_tag;
 mod service;
 
 use cluster_state::{Record, State, Table};
 use docker_json::read::{self, FromJson, Json};
 use serde_json::Value;
-use types::Timestamp;
+use types::{Service, Timestamp};
 use wire::api;
 
 pub use self::service::warnings;
@@ -28,6 +29,31 @@ pub enum Call {
     UpdateNode(api::UpdateNodeRequest),
     RemoveNode(api::RemoveNodeRequest),
     UpdateCluster(Box<api::UpdateClusterRequest>),
+}
+
+/// The new spec in a call that creates or updates a service.
+pub struct NewSpec<'a> {
+    /// The spec.
+    pub spec: &'a mut api::ServiceSpec,
+    /// The service, if it exists.
+    pub old: Option<&'a Service>,
+}
+
+impl Call {
+    /// Returns the service spec that this call stores. A rollback has none.
+    pub fn new_spec<'a>(&'a mut self, state: &'a State) -> Option<NewSpec<'a>> {
+        use api::update_service_request::Rollback;
+        match self {
+            Self::CreateService(request) => {
+                Some(NewSpec { spec: request.spec.as_mut()?, old: None })
+            }
+            Self::UpdateService(request) if request.rollback() == Rollback::None => {
+                let old = state.services().get(request.service_id.parse().ok()?)?;
+                Some(NewSpec { spec: request.spec.as_mut()?, old: Some(old) })
+            }
+            _ => None,
+        }
+    }
 }
 
 /// A mutating request, and the cluster state in which its names are resolved.

@@ -15,6 +15,7 @@ use types::message::remove_health_output;
 use types::{Config, Node, NodeId, Secret, Service, Task};
 use wire::api;
 
+use crate::change::image_tag;
 use crate::route::Kind;
 use crate::{ApiError, Filters, Query, Result, find};
 
@@ -189,6 +190,7 @@ fn service(mut service: api::Service) -> Fields {
     // The Docker CLI always sets these fields, and Traefik skips services without them.
     service.endpoint.get_or_insert_default().spec.get_or_insert_default();
     for spec in service.spec.iter_mut().chain(&mut service.previous_spec) {
+        image_tag::show_as_sent(spec);
         spec.endpoint.get_or_insert_default();
         let task = spec.task.get_or_insert_default();
         fill(task);
@@ -249,7 +251,9 @@ fn service_status(state: &State, service: &Service) -> Value {
 }
 
 fn task(task: &Task) -> Value {
+    let service_labels = &task.service_annotations().labels;
     let mut task = api::Task::from(task);
+    image_tag::show_task_as_sent(service_labels, task.spec.get_or_insert_default());
     task.status.get_or_insert_default().port_status.get_or_insert_default();
     fill(task.spec.get_or_insert_default());
     show::task::task(&task).done()

@@ -283,6 +283,7 @@ fn prepare_for_agent(view: &State, task: &Arc<Task>) -> Arc<Task> {
     mark_required_volumes(view, task, &mut sent);
     restore_binds(view, task, &mut sent);
     members::add_identity(view, &mut sent);
+    crate::image_fallback::mark_image_fallback(view, &mut sent);
     mark_first_start(view, &mut sent);
     sent
 }

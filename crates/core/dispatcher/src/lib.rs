@@ -13,6 +13,7 @@ mod batch;
 mod dispatcher;
 mod error;
 mod first_start;
+mod image_fallback;
 mod input;
 mod labels;
 pub mod limits;

@@ -33,6 +33,7 @@ pub mod network_status;
 pub mod node;
 pub mod one_off;
 pub mod options;
+pub mod pinned_tag;
 pub mod port_scope;
 pub mod reason;
 pub mod reboot;

@@ -1,7 +1,7 @@
 //! Create, update and remove requests. Each maps to one control API call and responds like dockerd.
 
 use cluster_state::State;
-use docker_api::change::{self, Call, Input};
+use docker_api::change::{self, Call, Input, NewSpec, image_tag};
 use docker_api::route::Change;
 use docker_api::{ApiError, Result};
 use docker_json::show::Fields;
@@ -37,13 +37,22 @@ pub(crate) async fn apply(cx: &Context, change: &Change, mut request: Request) -
     if let Call::UpdateService(update) = &mut prepared {
         cx.reader_of(&cx.manager()?).restore_registry_login(update);
     }
-    Ok(Box::pin(call(control, prepared, &state)).await?)
+
+    let mut warnings = Vec::new();
+    if let Some(NewSpec { spec, old }) = prepared.new_spec(&state) {
+        if let Some(lookup) = image_tag::plan(&state, old, spec) {
+            warnings.extend(Box::pin(crate::image_tags::resolve(cx, lookup, spec)).await?);
+        }
+    }
+
+    Ok(Box::pin(call(control, prepared, &state, warnings)).await?)
 }
 
 async fn call(
     mut control: ControlClient<LocalChannel>,
     call: Call,
     state: &State,
+    mut warnings: Vec<String>,
 ) -> tonic::Result<Response> {
     let done = body::empty(StatusCode::OK);
     let gone = body::empty(StatusCode::NO_CONTENT);
@@ -53,15 +62,15 @@ async fn call(
         Call::CreateService(request) => {
             let response = control.create_service(*request).await?.into_inner();
             let service = response.service.unwrap_or_default();
-            let shown = Fields::default()
-                .with("ID", service.id.as_str())
-                .unless_empty("Warnings", change::warnings(state, service));
+            let id = service.id.clone();
+            warnings.extend(change::warnings(state, service));
+            let shown = Fields::default().with("ID", id).unless_empty("Warnings", warnings);
             Ok(body::json(StatusCode::CREATED, &shown.done()))
         }
         Call::UpdateService(request) => {
             let request = rpc::admission::from_limited_client(*request);
             let response = control.update_service(request).await?;
-            let mut warnings = rpc::admission::consequences(response.metadata());
+            warnings.extend(rpc::admission::consequences(response.metadata()));
             warnings
                 .extend(change::warnings(state, response.into_inner().service.unwrap_or_default()));
             Ok(body::ok(&json!({"Warnings": (!warnings.is_empty()).then_some(warnings)})))

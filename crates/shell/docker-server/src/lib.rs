@@ -18,6 +18,7 @@ mod context;
 mod engine;
 mod events;
 mod handler;
+mod image_tags;
 mod interrupted_execs;
 mod log_end;
 mod logs;

@@ -1,5 +1,6 @@
 //! Pulls images, and resolves tags to digests.
 
+pub(crate) mod local_copy;
 mod origin;
 
 use std::collections::HashMap;

@@ -219,7 +219,12 @@ impl Lifecycle {
 
         // The engine lacks the image, so fetch it and try once more.
         let fetched = self.images.fetch_or_copy(&self.engine, &expanded, pull_error);
-        body.image = Some(Box::pin(fetched).await?);
+        body.image = Some(match Box::pin(fetched).await {
+            Ok(image) => image,
+            Err(error) => {
+                Box::pin(image::local_copy::fall_back(&self.engine, &run.task, error)).await?
+            }
+        });
         match Box::pin(self.create(run, &expanded.mounts, body)).await? {
             Created::Yes => Ok(()),
             Created::ImageMissing(error) => Err(image::not_here(&expanded.image, &error)),

@@ -64,6 +64,14 @@ pub fn restore(state: &State, request: &mut api::UpdateServiceRequest) {
     }
 }
 
+/// Returns the login that the leader would store with a spec, or an empty string. Only that login
+/// may be sent to the registry of the spec's image.
+pub fn effective(old: Option<&Service>, spec: &ServiceSpec) -> String {
+    let mut spec = spec.clone();
+    resolve(old, &mut spec);
+    of(&spec).unwrap_or_default().to_owned()
+}
+
 /// Replaces the placeholder in a new spec with the stored login, and drops a login that is for a
 /// different registry from that of the image.
 pub(crate) fn resolve(old: Option<&Service>, spec: &mut ServiceSpec) {

@@ -76,7 +76,8 @@ fn updated_spec(input: &Input<'_>, service: &Service) -> Result<ServiceSpec> {
     let mut spec = normalized(input.state, input.spec()?);
     default_order(&mut spec, input.body);
     default_name(&mut spec, service.spec.annotations.name.clone());
-    let stored = ServiceSpec::from(service.spec.as_ref());
+    let mut stored = ServiceSpec::from(service.spec.as_ref());
+    super::image_tag::show_as_sent(&mut stored);
     let resources = |spec: &ServiceSpec| spec.task.as_ref().map(|task| task.resources.clone());
     let had = resources(&stored);
     keep_unchanged(input.state, &mut spec, stored);
@@ -204,7 +205,7 @@ fn default_name(spec: &mut ServiceSpec, name: String) {
     }
 }
 
-fn container(spec: &mut ServiceSpec) -> Option<&mut api::ContainerSpec> {
+pub(super) fn container(spec: &mut ServiceSpec) -> Option<&mut api::ContainerSpec> {
     match spec.task.as_mut()?.runtime.as_mut()? {
         Runtime::Container(container) => Some(container),
         _ => None,

@@ -1,0 +1,167 @@
+//! Gives an image without a digest the meaning that it has in Docker's swarm mode.
+//!
+//! | The request | The stored image |
+//! |---|---|
+//! | Creates the service, changes its image or raises `ForceUpdate` | What the registry has now |
+//! | The same, if the lookup fails | The digest that the service has for this tag, or else the tag |
+//! | Changes anything else | Unchanged |
+//!
+//! [`plan`] decides, the server asks the registry, and [`pin`] stores the answer. [`show_as_sent`]
+//! hides the digest again. See [`types::pinned_tag`].
+
+use cluster_state::State;
+use control::image::registry_login;
+use run_options::RunOptions;
+use types::{Service, pinned_tag};
+use wire::api::{self, task_spec::Runtime};
+
+use super::service::container;
+
+/// A tag whose digest the server must look up.
+#[derive(PartialEq, Eq)]
+pub struct Lookup {
+    /// The image as the client named it.
+    pub tag: String,
+    /// The login for its registry, or an empty string.
+    pub registry_auth: String,
+    /// The service's present image, if that is this tag with a digest.
+    pub current_image: Option<String>,
+}
+
+/// Returns the lookup that a new spec needs. If the image stays the same, restores its digest.
+pub fn plan(state: &State, old: Option<&Service>, spec: &mut api::ServiceSpec) -> Option<Lookup> {
+    // The leader explains what is wrong with an invalid spec.
+    let wanted = control::service::spec(Some(spec.clone())).ok()?;
+    let tag = wanted.task.container()?.image.as_str();
+    let has_pull_policy =
+        RunOptions::of(&wanted.task).ok()?.is_some_and(|options| options.pull.is_some());
+    if has_pull_policy || !is_registry_tag(tag) {
+        return None;
+    }
+
+    let old_image = old.and_then(|old| Some(old.spec.task.container()?.image.as_str()));
+    if let (Some(old), Some(old_image)) = (old, old_image)
+        && pinned_tag::of(&old.spec).unwrap_or(old_image) == tag
+        && wanted.task.force_update <= old.spec.task.force_update
+    {
+        pin(spec, tag, old_image);
+        return None;
+    }
+
+    // An image that was pushed to the cluster takes the place of the registry's.
+    if control::image::named(state, tag).is_some() {
+        return None;
+    }
+
+    let current_image = old_image.filter(|image| pinned_tag::label_value(tag, image).is_some());
+    Some(Lookup {
+        tag: tag.to_owned(),
+        registry_auth: registry_login::effective(old, &wanted),
+        current_image: current_image.map(str::to_owned),
+    })
+}
+
+fn is_registry_tag(image: &str) -> bool {
+    let is_id = types::image::Sha256::from_hex(image).is_some() || image.starts_with("sha256:");
+    !is_id
+        && !image.contains('@')
+        && !types::image::is_stored(image)
+        && validate::parse_image(image).is_ok()
+}
+
+/// Stores `image` in a spec, if it is `tag` with a digest.
+pub fn pin(spec: &mut api::ServiceSpec, tag: &str, image: &str) {
+    if let Some(value) = pinned_tag::label_value(tag, image)
+        && let Some(container) = container(spec)
+    {
+        image.clone_into(&mut container.image);
+        spec.annotations.get_or_insert_default().labels.insert(pinned_tag::LABEL.to_owned(), value);
+    }
+}
+
+/// Reverses [`pin`].
+pub(crate) fn show_as_sent(spec: &mut api::ServiceSpec) {
+    if let (Some(annotations), Some(task)) = (&mut spec.annotations, &mut spec.task) {
+        show_task_as_sent(&annotations.labels, task);
+        annotations.labels.remove(pinned_tag::LABEL);
+    }
+}
+
+/// Removes the digest that [`pin`] has added from a task spec.
+pub(crate) fn show_task_as_sent(service_labels: &types::Labels, task: &mut api::TaskSpec) {
+    if let Some(Runtime::Container(container)) = &mut task.runtime
+        && let Some(tag) = pinned_tag::sent_name(service_labels, &container.image)
+    {
+        tag.clone_into(&mut container.image);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::container::PullOptions;
+    use types::{Annotations, ServiceId, ServiceSpec};
+
+    use super::*;
+
+    const TAG: &str = "one.test/app";
+    const PINNED: &str = "one.test/app:latest@sha256:01";
+
+    fn sent(image: &str, force_update: u64) -> api::ServiceSpec {
+        let mut spec =
+            ServiceSpec { annotations: Annotations::named("app"), ..ServiceSpec::default() };
+        spec.task.force_update = force_update;
+        let container = spec.task.container_mut().unwrap();
+        container.image = image.to_owned();
+        container.pull_options = Some(PullOptions { registry_auth: "login".to_owned() });
+        (&spec).into()
+    }
+
+    fn deployed() -> Service {
+        let mut spec = sent(TAG, 1);
+        pin(&mut spec, TAG, PINNED);
+        Service::new(ServiceId::MAX, control::service::spec(Some(spec)).unwrap())
+    }
+
+    fn update(spec: &mut api::ServiceSpec) -> Option<Lookup> {
+        plan(&State::default(), Some(&deployed()), spec)
+    }
+
+    #[test]
+    fn a_spec_reads_back_as_sent_and_keeps_its_digest_when_it_is_sent_again() {
+        let stored = api::ServiceSpec::from(&*deployed().spec);
+        let mut spec = stored.clone();
+        assert_eq!(container(&mut spec).unwrap().image, PINNED);
+
+        show_as_sent(&mut spec);
+        assert_eq!(spec, sent(TAG, 1));
+
+        assert!(update(&mut spec).is_none());
+        assert_eq!(spec, stored);
+    }
+
+    #[test]
+    fn a_forced_update_looks_the_tag_up_and_can_fall_back_to_its_digest() {
+        let lookup = update(&mut sent(TAG, 2)).unwrap();
+        assert_eq!(lookup.current_image.as_deref(), Some(PINNED));
+        assert_eq!(lookup.registry_auth, "login");
+    }
+
+    #[test]
+    fn another_registry_gets_neither_the_login_nor_the_digest() {
+        let lookup = update(&mut sent("two.test/app", 1)).unwrap();
+        assert_eq!(lookup.current_image, None);
+        assert_eq!(lookup.registry_auth, "");
+    }
+
+    #[test]
+    fn digests_ids_and_pull_policies_are_left_alone() {
+        let id = "ab".repeat(32);
+        for image in [format!("app@sha256:{id}"), format!("sha256:{id}"), id] {
+            assert!(update(&mut sent(&image, 2)).is_none(), "{image}");
+        }
+
+        let mut spec = sent(TAG, 2);
+        container(&mut spec).unwrap().labels.insert(run_options::label("pull"), "never".into());
+        assert!(update(&mut spec).is_none());
+    }
+}
