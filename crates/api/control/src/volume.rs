@@ -8,6 +8,7 @@ pub mod backup;
 mod check;
 mod copies;
 pub(crate) mod databases;
+pub mod deletion;
 pub mod generations;
 mod groups;
 mod list;

@@ -191,7 +191,7 @@ pub const TABLE: &[Row] = rows! {
         DEPLOYERS Leader: Release;
         OPERATORS Leader: Pin SetPolicy;
         // A node reports only its own volumes: the service takes the node from the certificate.
-        MEMBERS Leader: Report CheckStart;
+        MEMBERS Leader: Report CheckStart ReportDeletion;
     }
     "swarm.v1.Mirrors" {
         VIEWERS Read: List;

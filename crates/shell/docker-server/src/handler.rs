@@ -75,9 +75,8 @@ async fn dispatch(cx: &mut Context, route: Route, request: Request) -> Result<Re
         Route::Exec(id, operation) if cx.is_cluster_view => {
             Box::pin(containers::exec(cx, &id, &operation, request)).await
         }
-        Route::ListContainers | Route::Container(..) | Route::Exec(..) | Route::Engine => {
-            cx.forward(request).await
-        }
+        Route::ListContainers | Route::Container(..) | Route::Exec(..) => cx.forward(request).await,
+        Route::Engine => crate::volume_deletion::forward(cx, request).await,
     }
 }
 

@@ -37,6 +37,7 @@ mod system;
 mod tls;
 mod user_port;
 mod user_port_setting;
+mod volume_deletion;
 
 pub use context::MembershipRequest;
 pub use phase::Phase;

@@ -198,6 +198,21 @@ impl Handle {
         peers.map(|(peer, _)| (peer.node, peer.addr.clone())).collect()
     }
 
+    /// Connects to the manager that answers first. Calls are authorized as this node's own.
+    pub async fn connect_to_manager(&self) -> Option<tonic::transport::Channel> {
+        let mut attempts = tokio::task::JoinSet::new();
+        for (_, addr) in self.managers() {
+            let dialer = transport::Dialer::member(self.credentials.clone());
+            attempts.spawn(async move { dialer.connect(&addr).await });
+        }
+
+        loop {
+            if let Ok(Ok(channel)) = attempts.join_next().await? {
+                return Some(channel);
+            }
+        }
+    }
+
     /// Returns the local manager, if one is running.
     pub fn manager(&self) -> Option<LocalManager> {
         Some(self.running_manager.borrow().as_ref()?.local.clone())

@@ -172,7 +172,10 @@ pub(crate) async fn remove(engines: &Engines, wanted: &str) -> Result<Response> 
             return Err(ApiError::new(StatusCode::CONFLICT, why));
         }
         Some(node) if Some(*node) == primary => release(engines, name).await?,
-        Some(node) => _ = engines.delete(*node, &path(name)).await?,
+        Some(node) => {
+            engines.delete(*node, &path(name)).await?;
+            crate::volume_deletion::report(&engines.cx, name, *node).await;
+        }
         None if !volume.pending.found.is_empty() => volume.remove_pending(engines).await?,
         None if engines.cx.query.flag("force") => {}
         None => return Err(volume.not_found_error()),

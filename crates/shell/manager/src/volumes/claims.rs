@@ -47,6 +47,18 @@ impl rpc::v1::volumes_server::Volumes for VolumesApi {
         Ok(Response::new(pb::ReleaseVolumeResponse {}))
     }
 
+    async fn report_deletion(
+        &self,
+        request: Request<pb::ReportVolumeDeletionRequest>,
+    ) -> Reply<pb::ReportVolumeDeletionResponse> {
+        let caller = Caller::of(&request)?.node_id()?;
+        let report = |draft: &mut _| {
+            volume::deletion::report(draft, caller, request.get_ref(), &mut SystemEntropy)
+        };
+        self.control.edit(report).await?;
+        Ok(Response::new(pb::ReportVolumeDeletionResponse {}))
+    }
+
     async fn set_policy(
         &self,
         request: Request<pb::SetVolumePolicyRequest>,

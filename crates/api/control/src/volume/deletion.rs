@@ -1,0 +1,167 @@
+//! Ends the claim of a volume that a user has deleted by name through the Engine API.
+//!
+//! A claim keeps a service from starting without its data. A user who has removed the service and
+//! deleted the volume wants a new service of that name to start empty. A prune is never reported
+//! here, because it does not show that the user meant this volume.
+
+use std::collections::BTreeSet;
+
+use cluster_state::{Draft, State};
+use types::{Claim, Entropy, NodeId, NodeRole};
+use wire::swarm::v1 as pb;
+
+use super::{Result, Users, forget_volume};
+use crate::crud;
+use crate::error::ControlError;
+
+/// Records a deletion that the node `caller` reports.
+pub fn report(
+    draft: &mut Draft,
+    caller: NodeId,
+    request: &pb::ReportVolumeDeletionRequest,
+    entropy: &mut dyn Entropy,
+) -> Result<()> {
+    let state = draft.state().clone();
+    let name = request.name.as_str();
+    let node = crud::find(state.nodes(), &request.node_id)?.id;
+    let is_manager = state.nodes().get(caller).is_some_and(|node| node.role == NodeRole::Manager);
+    if node != caller && !is_manager {
+        return Err(ControlError::Forbidden("a worker reports only its own volumes".to_owned()));
+    }
+
+    let ended: Vec<_> =
+        state.claims_of(name).filter(|claim| is_current_copy(&state, claim, node)).collect();
+    if ended.is_empty()
+        || state.mirror_of(name).is_some()
+        || !Users::of(&state, name).services.is_empty()
+    {
+        return Ok(());
+    }
+
+    // Without a claim, a new service would start on an outdated copy. The claim then stays, and
+    // stands for an empty volume on this node.
+    let keeps_claims = has_unclaimed_copy_elsewhere(&state, name, node);
+    let nodes: BTreeSet<_> = ended.iter().map(|claim| claim.node).chain([node]).collect();
+    for action in forget_volume(&state, name, &nodes) {
+        if !(keeps_claims && matches!(action, cluster_state::Action::Remove(_))) {
+            crud::run(draft, action)?;
+        }
+    }
+    if keeps_claims {
+        for claim in ended {
+            let empty = pb::PinVolumeRequest {
+                name: name.to_owned(),
+                node_id: node.to_string(),
+                slot: claim.slot,
+                allow_empty: true,
+                ..pb::PinVolumeRequest::default()
+            };
+            super::pin(draft, &empty, entropy)?;
+        }
+    }
+    Ok(())
+}
+
+/// Whether `node` had the data of a claim. A machine that was removed from the cluster returns as
+/// another node, which then reports the volume without having a claim.
+fn is_current_copy(state: &State, claim: &Claim, node: NodeId) -> bool {
+    if state.nodes().contains(claim.node) {
+        return claim.node == node;
+    }
+
+    let has_volume =
+        state.inventories().get(node).is_some_and(|inventory| inventory.contains(&claim.volume));
+    let has_joined_later =
+        state.nodes().get(node).is_some_and(|node| node.meta.created_at >= claim.meta.created_at);
+    has_volume
+        && has_joined_later
+        && !claim.left_on.contains(&node)
+        && state.claims_of(&claim.volume).all(|other| other.node != node)
+}
+
+fn has_unclaimed_copy_elsewhere(state: &State, name: &str, node: NodeId) -> bool {
+    state.inventories().iter().any(|inventory| {
+        inventory.id != node
+            && inventory.contains(name)
+            && state.claims_of(name).all(|claim| claim.node != inventory.id)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_state::Object;
+    use types::container::{Mount, MountKind};
+    use types::entropy::SeededEntropy;
+    use types::{
+        ClaimId, Cluster, ClusterId, ClusterSpec, Node, NodeSpec, Service, ServiceId, ServiceSpec,
+        Timestamp,
+    };
+    use volume_claims::FIRST_COPY;
+
+    use super::*;
+
+    const HOME: NodeId = NodeId::MIN;
+    const OTHER: NodeId = NodeId::MAX;
+
+    /// Returns a cluster in which `db` is claimed on `HOME`, and exists on `holders`.
+    fn cluster(nodes: &[NodeId], holders: &[NodeId]) -> Draft {
+        let mut cluster = Cluster::new(ClusterId::MIN, ClusterSpec::default());
+        cluster.feature_level = types::level::NEWEST;
+        let claim = Claim { created: true, ..Claim::new(ClaimId::MIN, "db", FIRST_COPY, HOME) };
+        let mut objects: Vec<Object> = vec![cluster.into(), claim.into()];
+        objects.extend(nodes.iter().map(|id| Node::new(*id, NodeSpec::default()).into()));
+
+        let now = Timestamp::from_secs(1);
+        let mut draft = Draft::new(&crate::testing::state_with(now, objects), now);
+        for node in holders {
+            let local = vec!["db".to_owned()];
+            let inventory = pb::ReportVolumesRequest { local, ..Default::default() };
+            crate::volume::report(&mut draft, *node, inventory).unwrap();
+        }
+        draft
+    }
+
+    /// Reports a deletion, and returns the claim that remains.
+    fn delete(mut draft: Draft, caller: NodeId, node: NodeId) -> Result<Option<Claim>> {
+        let request =
+            pb::ReportVolumeDeletionRequest { name: "db".to_owned(), node_id: node.to_string() };
+        report(&mut draft, caller, &request, &mut SeededEntropy::new(1))?;
+        Ok(draft.state().claim("db", FIRST_COPY).map(|claim| Claim::clone(claim)))
+    }
+
+    #[test]
+    fn only_the_deletion_of_the_current_copy_ends_the_claim() {
+        let both = [HOME, OTHER];
+        assert_eq!(delete(cluster(&both, &[HOME]), HOME, HOME).unwrap(), None);
+        assert!(delete(cluster(&both, &both), OTHER, OTHER).unwrap().unwrap().created);
+        assert!(delete(cluster(&both, &[HOME]), OTHER, HOME).is_err());
+    }
+
+    #[test]
+    fn an_outdated_copy_does_not_take_the_place_of_the_deleted_one() {
+        let both = [HOME, OTHER];
+        let claim = delete(cluster(&both, &both), HOME, HOME).unwrap().unwrap();
+        assert_eq!((claim.node, claim.created), (HOME, false));
+    }
+
+    #[test]
+    fn a_machine_that_has_joined_again_ends_the_claim_of_its_former_node() {
+        assert_eq!(delete(cluster(&[OTHER], &[OTHER]), OTHER, OTHER).unwrap(), None);
+        assert!(delete(cluster(&[OTHER], &[]), OTHER, OTHER).unwrap().is_some());
+    }
+
+    #[test]
+    fn a_service_without_tasks_keeps_its_claim() {
+        let mut draft = cluster(&[HOME], &[]);
+        let mut spec = ServiceSpec::default();
+        spec.task.container_mut().unwrap().mounts.push(Mount {
+            kind: MountKind::Volume,
+            source: "db".to_owned(),
+            target: "/data".to_owned(),
+            ..Mount::default()
+        });
+        crud::create(&mut draft, Service::new(ServiceId::MIN, spec), State::services).unwrap();
+
+        assert!(delete(draft, HOME, HOME).unwrap().unwrap().created);
+    }
+}
