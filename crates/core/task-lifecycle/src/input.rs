@@ -87,6 +87,8 @@ pub enum Change {
 pub enum CommandOutcome {
     /// The task is ready to start.
     Prepared,
+    /// The task is ready to start, and its container has this ID.
+    Created(String),
     /// The task is running and has passed its health check, if it has one.
     Started(Started),
     /// A member of a set keeps running, but fails its health check with this output.

@@ -54,6 +54,9 @@ pub(crate) struct TaskMachine {
     pub(crate) awaits_dependency: bool,
     /// The task was already running when this agent started.
     adopted: bool,
+    /// The ID of the prepared container. The status has it from the start on, because managers
+    /// take a container as a sign that the task may have run.
+    prepared_container: Option<String>,
     /// This agent's last start command for the task.
     last_start: Option<Attempt>,
     /// The task was killed, and the executor could not confirm that it ended.
@@ -151,6 +154,7 @@ impl TaskMachine {
             watched: false,
             awaits_dependency: false,
             adopted: false,
+            prepared_container: None,
             last_start: None,
             survived_kill: false,
         }
@@ -349,6 +353,9 @@ impl TaskMachine {
                 }
 
                 if self.status.state < TaskState::Starting {
+                    self.status.container = self.prepared_container.take().map(|container_id| {
+                        Box::new(ContainerStatus { container_id, ..ContainerStatus::default() })
+                    });
                     self.move_to(TaskState::Starting, "starting", now);
                 }
                 Some(NextCommand { operation: Operation::Start, command: Command::Start(run) })
@@ -427,6 +434,11 @@ impl TaskMachine {
             (Operation::Remove, CommandOutcome::Failed(Failure::Missing(_))) => return true,
             (_, CommandOutcome::Failed(failure)) => self.handle_failure(operation, failure, now),
             (Operation::Prepare, CommandOutcome::Prepared) => {
+                self.move_to(TaskState::Ready, "prepared", now)
+            }
+            (Operation::Prepare, CommandOutcome::Created(container_id)) => {
+                self.watched = true;
+                self.prepared_container = Some(container_id);
                 self.move_to(TaskState::Ready, "prepared", now)
             }
             (Operation::Start, CommandOutcome::Started(started)) => {

@@ -143,7 +143,10 @@ impl CommandRunner {
         let run = self.resolve(run).await?;
         match self.executor.prepare(&run).await {
             // The task ran and exited before the agent restarted. `start` reports the exit.
-            Ok(()) | Err(ExecError::Exited(_)) => Ok(CommandOutcome::Prepared),
+            Ok(()) | Err(ExecError::Exited(_)) => {
+                let id = self.executor.engine().and_then(|engine| engine.container_id(run.id()));
+                Ok(id.map_or(CommandOutcome::Prepared, CommandOutcome::Created))
+            }
             Err(error) => Err(error),
         }
     }

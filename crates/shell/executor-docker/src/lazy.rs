@@ -273,6 +273,10 @@ impl EngineAccess for LazyDockerExecutor {
         Box::pin(async move { self.get().await?.dial(task, port).await })
     }
 
+    fn container_id(&self, task: TaskId) -> Option<String> {
+        self.connected.get()?.container_id(task)
+    }
+
     fn set_attacher(&self, managers: Arc<dyn Attacher>) {
         // A session starts only after `describe` has succeeded, so the engine is connected.
         if let Some(docker) = self.connected.get() {

@@ -348,6 +348,10 @@ impl EngineAccess for DockerExecutor {
         Box::pin(self.lifecycle.dial(task, port))
     }
 
+    fn container_id(&self, task: TaskId) -> Option<String> {
+        self.lifecycle.tasks().get(task)?.container()
+    }
+
     fn set_attacher(&self, managers: Arc<dyn Attacher>) {
         self.networks.attachments.set_attacher(managers);
     }

@@ -52,6 +52,9 @@ pub trait EngineAccess: Send + Sync {
     /// [`ExecError::Rejected`] if the task is not running, or nothing listens on the port.
     fn dial(&self, task: TaskId, port: u16) -> BoxFuture<'_, Result<RunningCommand, ExecError>>;
 
+    /// Returns the ID of the container that this process has prepared or found for a task.
+    fn container_id(&self, task: TaskId) -> Option<String>;
+
     /// Returns the proxy for clients' requests, or `None` until the engine has been reached.
     fn proxy(&self) -> Option<Arc<dyn EngineProxy>>;
 

@@ -20,7 +20,7 @@ pub(super) fn container_state(state: &State, task: &Task) -> &'static str {
         TaskState::Orphaned => "dead",
         ended if ended.is_terminal() => "exited",
         _ if !is_up(state, task) || task.is_standalone() => "dead",
-        TaskState::Running => "running",
+        TaskState::Starting | TaskState::Running => "running",
         _ => "created",
     }
 }
