@@ -21,6 +21,7 @@ mod find;
 pub mod images;
 pub mod logs;
 pub mod membership;
+mod mesh_addresses;
 pub mod networks;
 pub mod objects;
 mod query;

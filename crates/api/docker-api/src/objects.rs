@@ -17,7 +17,7 @@ use wire::api;
 
 use crate::change::image_tag;
 use crate::route::Kind;
-use crate::{ApiError, Filters, Query, Result, find};
+use crate::{ApiError, Filters, Query, Result, find, mesh_addresses};
 
 /// The status of each manager, as the leader reports it.
 pub type Managers = BTreeMap<NodeId, api::ManagerStatus>;
@@ -50,7 +50,7 @@ impl View {
                 let counted = query.flag("status");
                 items(services(state, filters)?, move |found| {
                     let status = counted.then(|| service_status(&view.state, found));
-                    service(control::service::to_api(found)).maybe("ServiceStatus", status).done()
+                    service(&view.state, found, control::service::to_api(found)).maybe("ServiceStatus", status).done()
                 })
             }
             Kind::Task => {
@@ -59,7 +59,7 @@ impl View {
                 found.retain(|found| !is_leftover(state, found));
                 let shown: Vec<_> =
                     found.into_iter().map(|task| control::task::for_clients(state, task)).collect();
-                items(shown.iter().map(AsRef::as_ref).collect(), task)
+                items(shown.iter().map(AsRef::as_ref).collect(), move |found| task(&view.state, found))
             }
             Kind::Secret => {
                 items(named(state.secrets(), &filters.only("id label name names")?), secret)
@@ -79,13 +79,15 @@ impl View {
         Ok(match kind {
             Kind::Node => self.node(find::object(state.nodes(), wanted)?),
             Kind::Service => {
+                let found = find::object(state.services(), wanted)?;
                 let request = api::GetServiceRequest {
-                    service_id: find::object(state.services(), wanted)?.id.to_string(),
+                    service_id: found.id.to_string(),
                     insert_defaults: query.flag("insertDefaults"),
                 };
-                service(control::service::get(state, &request).map_err(ApiError::invalid)?).done()
+                let shown = control::service::get(state, &request).map_err(ApiError::invalid)?;
+ service(state, found, shown).done()
             }
-            Kind::Task => task(&control::task::for_clients(state, find::task(state, wanted)?)),
+            Kind::Task => task(state, &control::task::for_clients(state, find::task(state, wanted)?)),
             Kind::Secret => secret(find::object(state.secrets(), wanted)?),
             Kind::Config => config(find::object(state.configs(), wanted)?),
         })
@@ -186,9 +188,12 @@ fn is_leftover(state: &State, task: &Task) -> bool {
     task.status.state.is_terminal() && task.service_id.is_some_and(is_removed)
 }
 
-fn service(mut service: api::Service) -> Fields {
+fn service(state: &State, stored: &Service, mut service: api::Service) -> Fields {
+    let endpoint = service.endpoint.get_or_insert_default();
+    endpoint.virtual_ips.extend(mesh_addresses::virtual_ip(state, stored));
+
     // The Docker CLI always sets these fields, and Traefik skips services without them.
-    service.endpoint.get_or_insert_default().spec.get_or_insert_default();
+    endpoint.spec.get_or_insert_default();
     for spec in service.spec.iter_mut().chain(&mut service.previous_spec) {
         image_tag::show_as_sent(spec);
         spec.endpoint.get_or_insert_default();
@@ -250,10 +255,12 @@ fn service_status(state: &State, service: &Service) -> Value {
     })
 }
 
-fn task(task: &Task) -> Value {
-    let service_labels = &task.service_annotations().labels;
-    let mut task = api::Task::from(task);
+fn task(state: &State, stored: &Task) -> Value {
+    let mut task = api::Task::from(stored);
+    let service_labels = &stored.service_annotations().labels;
     image_tag::show_task_as_sent(service_labels, task.spec.get_or_insert_default());
+    task.networks.extend(mesh_addresses::attachment(state, stored));
+
     task.status.get_or_insert_default().port_status.get_or_insert_default();
     fill(task.spec.get_or_insert_default());
     show::task::task(&task).done()
