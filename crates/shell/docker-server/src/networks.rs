@@ -92,6 +92,11 @@ pub(crate) async fn create(cx: &Context, mut request: Request) -> Result<Respons
     };
 
     let mut control = cx.control()?;
+    let name = spec.annotations.clone().unwrap_or_default().name;
+    if inspect_local(cx, &name).await.is_some_and(|local| local["Name"] == name) {
+        return Err(name_taken(&name));
+    }
+
     let mut warning = networks::drop_foreign_options(&mut spec);
     let create_request = |spec| api::CreateNetworkRequest { spec: Some(spec) };
     let mut created = control.create_network(create_request(spec.clone())).await;
@@ -211,11 +216,11 @@ async fn reject_duplicate_name(cx: &Context, name: &str) -> Result<()> {
             found.ok().flatten().as_ref().is_some_and(is_named)
         }
     };
-    if is_taken {
-        Err(ApiError::new(StatusCode::CONFLICT, format!("network with name {name} already exists")))
-    } else {
-        Ok(())
-    }
+    if is_taken { Err(name_taken(name)) } else { Ok(()) }
+}
+
+fn name_taken(name: &str) -> ApiError {
+    ApiError::new(StatusCode::CONFLICT, format!("network with name {name} already exists"))
 }
 
 async fn remove_from_cluster(cx: &Context, network: &Network) -> Result<()> {

@@ -20,6 +20,7 @@ pub(crate) mod reconcile;
 mod resolv;
 mod rewrite;
 mod stranded;
+mod task_filter;
 mod task_networks;
 #[cfg(test)]
 mod tests;

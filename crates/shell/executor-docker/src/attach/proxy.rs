@@ -18,6 +18,7 @@ use types::Network;
 
 use super::resolv;
 use super::rewrite::{self, text};
+use super::task_filter::TaskFilter;
 use super::task_networks::TaskNetworks;
 use crate::engine::{ApiVersion, Engine};
 use crate::networks::Networks;
@@ -382,17 +383,22 @@ impl Proxy {
         let filters_by_network = rewrite::filter(&given, &TaskNetworks::default()).is_some();
         if filters_by_network {
             let query = rewrite::filter(&given, &self.task_networks().await?).unwrap_or_default();
-            match request.extensions_mut().get_mut() {
-                Some(LongQuery(long)) => *long = query.into(),
-                None => {
-                    let uri = format!("{}?{query}", request.uri().path());
-                    *request.uri_mut() = uri.parse().map_err(invalid)?;
-                }
-            }
+            set_query(&mut request, &query)?;
+        }
+        let task_filter = TaskFilter::parse(query_of(&request));
+        if let Some(filter) = &task_filter {
+            set_query(&mut request, &filter.engine_query)?;
         }
 
         let (mut head, body) = self.send_unchanged(request).await?.into_parts();
         let mut bytes = body.collect().await?.to_bytes();
+
+        if let Some(filter) = task_filter
+            && let Value::Array(mut rows) = parse(&bytes)
+        {
+            filter.apply(&mut rows);
+            bytes = format!("{}\n", Value::Array(rows)).into();
+        }
 
         // The response is parsed only if it may contain names that the client does not know.
         let has_tasks = TaskNetworks::may_apply(&bytes);
@@ -421,6 +427,17 @@ impl Proxy {
 }
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
+
+fn set_query(request: &mut Request, query: &str) -> Result<(), ProxyError> {
+    match request.extensions_mut().get_mut() {
+        Some(LongQuery(long)) => *long = query.into(),
+        None => {
+            let uri = format!("{}?{query}", request.uri().path());
+            *request.uri_mut() = uri.parse().map_err(invalid)?;
+        }
+    }
+    Ok(())
+}
 
 async fn read(request: Request) -> Result<(Parts, Bytes), ProxyError> {
     let (head, body) = request.into_parts();
