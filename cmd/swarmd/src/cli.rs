@@ -478,7 +478,7 @@ pub(crate) fn host_port(text: &str) -> Result<String, String> {
     if text.is_empty() || text.contains(char::is_whitespace) || text.contains('/') {
         return Err("expected HOST:PORT".to_owned());
     }
-    if let Ok(ip) = text.parse::<std::net::IpAddr>() {
+    if let Some(ip) = types::network::parse_host_ip(text) {
         return Ok(SocketAddr::new(ip, default).to_string());
     }
     match text.rsplit_once(':') {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use disk_storage::{KeyStore, StateDir};
-use docker_api::ApiError;
+use docker_api::{ApiError, phrases};
 use docker_api::membership::{Command, NodeOptions};
 use docker_server::{Phase, Server};
 use node::{AddressPool, Addresses, Locked, Node, Start};
@@ -304,5 +304,23 @@ fn pool(ranges: &[String], subnet_size: u32) -> Result<Option<AddressPool>, ApiE
 }
 
 fn api_error(error: anyhow::Error) -> ApiError {
-    error.downcast().unwrap_or_else(|other| ApiError::unavailable(exit::format_error(&other)))
+    error.downcast().unwrap_or_else(|other| {
+        let error = ApiError::unavailable(exit::format_error(&other));
+        match other.downcast_ref().and_then(dockerd_phrase) {
+            Some(phrase) => error.with_phrase(phrase),
+            None => error,
+        }
+    })
+}
+
+fn dockerd_phrase(error: &node::NodeError) -> Option<&'static str> {
+    use node::NodeError;
+    Some(match error {
+        NodeError::Token(_) => phrases::TOKEN_INVALID,
+        NodeError::TokenOfOtherRoot(_) => phrases::OTHER_ROOT,
+        NodeError::Bind(transport::BindError::InUse { .. }) => phrases::PORT_IN_USE,
+        NodeError::Address { flag: "--advertise-addr", .. } => phrases::ADVERTISE_ADDRESS,
+        NodeError::Address { flag: "--data-path-addr", .. } => phrases::DATA_PATH_ADDRESS,
+        _ => return None,
+    })
 }

@@ -65,5 +65,5 @@ pub fn list<'a>(
         id_prefixes: &filters.id_prefixes,
         labels: Some(&filters.labels),
     };
-    common.select(state.configs())
+    common.select_by_name_or_id(state.configs())
 }

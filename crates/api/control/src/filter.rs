@@ -20,6 +20,20 @@ pub struct CommonFilters<'a> {
 }
 
 impl CommonFilters<'_> {
+    /// Like [`Self::select`], but a value that is given both as a name and as an ID prefix may match
+    /// as either. SwarmKit's clients look up secrets and configs that way.
+    pub fn select_by_name_or_id<'t, T: Record>(&self, table: &'t Table<T>) -> Vec<&'t Arc<T>> {
+        if self.names.is_empty() || self.names != self.id_prefixes {
+            return self.select(table);
+        }
+
+        let mut found = Self { id_prefixes: &[], ..*self }.select(table);
+        found.extend(Self { names: &[], ..*self }.select(table));
+        found.sort_unstable_by_key(|row| row.id());
+        found.dedup_by_key(|row| row.id());
+        found
+    }
+
     /// The objects that pass, in the order of their ids. Names and ids are looked up by index.
     pub fn select<'t, T: Record>(&self, table: &'t Table<T>) -> Vec<&'t Arc<T>> {
         let names: BTreeSet<_> = self.names.iter().map(|name| name.to_lowercase()).collect();
@@ -142,6 +156,12 @@ mod tests {
         assert_eq!(found([&[], &["d", "web2"], &["0", "f"]]), "Web2 db");
         assert_eq!(found([&[], &["", "x"], &[]]), "web Web2 db");
         assert_eq!(found([&[], &[], &["web", "-"]]), "");
+
+        for wanted in ["db", "f"] {
+            let given = &[wanted.to_owned()];
+            let filter = CommonFilters { names: given, id_prefixes: given, ..Default::default() };
+            assert_eq!(filter.select_by_name_or_id(state.services())[0].name(), "db");
+        }
     }
 
     #[test]

@@ -31,6 +31,17 @@ pub fn create(
     if spec.ipv6_enabled {
         crud::require_level(draft.state(), types::level::DUAL_STACK, "an IPv6 network")?;
     }
+    if spec.is_local() {
+        let what = format!("a {} network", spec.driver_name());
+        crud::require_level(draft.state(), types::level::LOCAL_NETWORKS, &what)?;
+    }
+    if spec.ingress
+        && let Some(existing) = draft.state().networks().iter().find(|other| other.spec.ingress)
+    {
+        let text = format!("the ingress network {} is already present", existing.name());
+        return Err(ControlError::Precondition(text));
+    }
+
     let network = allocator::allocate_network(draft.state(), spec, entropy);
     let network = network.map_err(|error| ControlError::Precondition(error.to_string()))?;
     crud::create(draft, network, State::networks)

@@ -1,6 +1,7 @@
 //! Translates create, update and remove requests into control API calls.
 
 pub mod image_tag;
+pub mod lenient;
 mod service;
 
 use cluster_state::{Record, State, Table};
@@ -40,6 +41,17 @@ pub struct NewSpec<'a> {
 }
 
 impl Call {
+    /// Returns the kind and the name of the object that this call creates, such as `service web`.
+    pub fn new_object(&self) -> Option<String> {
+        let (kind, annotations) = match self {
+            Self::CreateService(request) => ("service", &request.spec.as_ref()?.annotations),
+            Self::CreateSecret(request) => ("secret", &request.spec.as_ref()?.annotations),
+            Self::CreateConfig(request) => ("config", &request.spec.as_ref()?.annotations),
+            _ => return None,
+        };
+        Some(format!("{kind} {}", annotations.as_ref()?.name))
+    }
+
     /// Returns the service spec that this call stores. A rollback has none.
     pub fn new_spec<'a>(&'a mut self, state: &'a State) -> Option<NewSpec<'a>> {
         use api::update_service_request::Rollback;

@@ -7,6 +7,8 @@ use http::StatusCode;
 use rpc::Refusal;
 use tonic::{Code, Status};
 
+use crate::phrases;
+
 /// Tools retry an update if the message ends with these words.
 const STALE: &str = "update out of sequence";
 
@@ -49,6 +51,33 @@ impl ApiError {
         Self::new(status, response["message"].as_str().unwrap_or("the engine refused"))
     }
 
+    /// Adds dockerd's [phrase](crate::phrases) for this error to the cause, before any hint.
+    #[must_use]
+    pub fn with_phrase(self, phrase: impl Display) -> Self {
+        let mut refusal = types::Refusal::from_message(&self.message);
+        refusal.cause = format!("{} ({phrase})", refusal.cause);
+        Self::new(self.status, refusal)
+    }
+
+    /// Converts the failure of a call that only needs the leader. A leader that has just lost its
+    /// quorum knows only that it no longer leads.
+    pub fn from_leader(status: Status) -> Self {
+        if status.code() == Code::Unavailable && Refusal::of(&status).is_none() {
+            return Self::from(status).with_phrase(phrases::NO_QUORUM);
+        }
+        status.into()
+    }
+
+    /// Converts the failure of a write. `new_object` is what it creates, such as `service web`.
+    pub fn from_write(status: Status, new_object: Option<String>) -> Self {
+        match (status.code(), new_object) {
+            (Code::AlreadyExists, Some(object)) => {
+                Self::from(status).with_phrase(format_args!("{object} already exists"))
+            }
+            _ => Self::from_leader(status),
+        }
+    }
+
     /// Creates a 404 error for the named object.
     pub fn not_found(what: impl Display) -> Self {
         Self::new(StatusCode::NOT_FOUND, format!("{what} not found"))
@@ -83,6 +112,11 @@ impl From<Status> for ApiError {
             Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        Self::new(code, status.message())
+        let error = Self::new(code, status.message());
+
+        if Refusal::of(&status) == Some(Refusal::NoQuorum) {
+            return error.with_phrase(format_args!("{}. {}", phrases::NO_LEADER, phrases::NO_QUORUM));
+        }
+        error
     }
 }

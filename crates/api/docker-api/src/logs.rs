@@ -6,6 +6,7 @@ use types::{Labels, Timestamp};
 use wire::LogCursor;
 use wire::api::{self, LogStream};
 
+use crate::log_attributes::LogAttributes;
 use crate::route::{Kind, Version};
 use crate::{ApiError, Query, Result, find};
 
@@ -27,6 +28,7 @@ pub struct LogReader {
     tty: bool,
     timestamps: bool,
     details: bool,
+    attributes: LogAttributes,
     assembler: Assembler,
     seen: LogCursor,
 }
@@ -45,13 +47,16 @@ impl LogReader {
     ) -> Result<Self> {
         let options = options(query)?;
         let mut selector = api::LogSelector::default();
+        let mut tasks = Vec::new();
         let spec = if kind == Kind::Task {
             let task = find::task(state, wanted)?;
             selector.task_ids.push(task.id.to_string());
+            tasks.push(task);
             task.spec()
         } else {
             let service = find::object(state.services(), wanted)?;
             selector.service_ids.push(service.id.to_string());
+            tasks.extend(state.tasks().of_service(service.id));
             &service.spec.task
         };
 
@@ -62,6 +67,7 @@ impl LogReader {
             tty: spec.container().is_some_and(|container| container.tty),
             timestamps: query.flag("timestamps"),
             details: query.flag("details"),
+            attributes: LogAttributes::new(spec, tasks.into_iter().map(AsRef::as_ref)),
             assembler: Assembler::default(),
         })
     }
@@ -107,6 +113,7 @@ impl LogReader {
         let mut out = Vec::new();
         for mut message in messages {
             if self.seen.is_new(&message) {
+                self.attributes.add_to(&mut message);
                 message.attrs = details(&message);
                 for line in self.assembler.take(message) {
                     self.write(&line, &mut out);

@@ -1,6 +1,6 @@
 //! Parses `docker swarm init`, `join` and `leave`, and validates them before a node is started.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 use cluster_state::{Draft, State};
 use control::{ControlError, crud};
@@ -217,10 +217,10 @@ fn listen_addr(given: &str) -> Result<Option<SocketAddr>> {
     if matches!(given, "" | "0.0.0.0:2377") {
         return Ok(None);
     }
-    let without_port = |_| given.parse::<IpAddr>().map(|ip| (ip, LISTEN_PORT).into());
-    let addr = given.parse().or_else(without_port).map(Some);
+    let without_port = || types::network::parse_host_ip(given).map(|ip| (ip, LISTEN_PORT).into());
+    let addr = given.parse().ok().or_else(without_port).map(Some);
     let why = format!("ListenAddr: expected IP[:PORT] or INTERFACE[:PORT], not {given:?}");
-    addr.map_err(|_| ApiError::invalid(why))
+    addr.ok_or_else(|| ApiError::invalid(why))
 }
 
 fn availability(given: &str) -> Result<Option<Availability>> {

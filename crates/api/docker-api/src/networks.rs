@@ -145,7 +145,12 @@ pub fn to_create(body: &Value) -> Result<Option<api::NetworkSpec>> {
     if json.get::<String>("Driver")? != OVERLAY && json.get::<String>("Scope")? != "swarm" {
         return Ok(None);
     }
-    Ok(Some(api::NetworkSpec::from_json(&json)?))
+
+    let lacks_ipv4 = json.get::<Option<bool>>("EnableIPv4")? == Some(false);
+    match api::NetworkSpec::from_json(&json).map_err(ApiError::from) {
+        Err(error) if lacks_ipv4 => Err(error.with_phrase(crate::phrases::IPV4_REQUIRED)),
+        spec => spec.map(Some),
+    }
 }
 
 /// Removes the options of Docker's own drivers that have no effect here, and returns a warning
@@ -154,9 +159,19 @@ pub fn drop_foreign_options(spec: &mut api::NetworkSpec) -> String {
     let Some(driver) = &mut spec.driver_config else {
         return String::new();
     };
-    let is_foreign = |key: &String| key.starts_with("com.docker.network.") && key != MTU_OPTION;
-    let foreign: Vec<_> = driver.options.keys().filter(|key| is_foreign(key)).cloned().collect();
+    if types::local_network::is_driver(&driver.name) {
+        return String::new();
+    }
+
+    // The routing mesh has a fixed subnet, and follows the MTU of each link.
+    let is_foreign =
+        |key: &String| key.starts_with("com.docker.network.") && (key != MTU_OPTION || spec.ingress);
+    let mut foreign: Vec<_> = driver.options.keys().filter(|key| is_foreign(key)).cloned().collect();
     driver.options.retain(|key, _| !is_foreign(key));
+    if spec.ingress && spec.ipam.take().is_some_and(|ipam| !ipam.configs.is_empty()) {
+        foreign.push("--subnet".to_owned());
+    }
+
     if foreign.is_empty() {
         String::new()
     } else {
@@ -251,6 +266,17 @@ fn service(service: &Service, network: &Network, tasks: Vec<Value>) -> Value {
         .done()
 }
 
+/// Returns the options that were given with `--ipam-opt`. Like dockerd, adds the one which says
+/// that addresses are allocated in ascending order.
+fn ipam_options(network: &Network) -> Option<Value> {
+    let mut options = network.spec.ipam.as_ref()?.driver.as_ref()?.options.clone();
+    if options.is_empty() {
+        return None;
+    }
+    options.entry("com.docker.network.ipam.serial".to_owned()).or_insert_with(|| "true".to_owned());
+    Some(texts(&options))
+}
+
 fn summary(network: &Network) -> Fields {
     let subnet = |config: &IpamConfig| {
         Fields::default()
@@ -271,7 +297,7 @@ fn summary(network: &Network) -> Fields {
         .with("Driver", OVERLAY)
         .with("EnableIPv4", true)
         .with("EnableIPv6", spec.ipv6_enabled)
-        .with("IPAM", json!({"Driver": "default", "Options": null, "Config": subnets}))
+        .with("IPAM", json!({"Driver": "default", "Options": ipam_options(network), "Config": subnets}))
         .with("Internal", spec.internal)
         .with("Attachable", spec.attachable)
         .with("Ingress", spec.ingress)

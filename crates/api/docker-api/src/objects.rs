@@ -17,7 +17,7 @@ use wire::api;
 
 use crate::change::image_tag;
 use crate::route::Kind;
-use crate::{ApiError, Filters, Query, Result, find, mesh_addresses};
+use crate::{ApiError, Filters, Query, Result, find, mesh_addresses, phrases};
 
 /// The status of each manager, as the leader reports it.
 pub type Managers = BTreeMap<NodeId, api::ManagerStatus>;
@@ -261,7 +261,15 @@ fn task(state: &State, stored: &Task) -> Value {
     image_tag::show_task_as_sent(service_labels, task.spec.get_or_insert_default());
     task.networks.extend(mesh_addresses::attachment(state, stored));
 
-    task.status.get_or_insert_default().port_status.get_or_insert_default();
+    let status = task.status.get_or_insert_default();
+    // A stock engine reports the phrase itself.
+    if stored.status.reason() == Some(types::TaskReason::Unhealthy)
+        && !status.err.contains(phrases::UNHEALTHY)
+    {
+        status.err = format!("{} ({})", status.err, phrases::UNHEALTHY);
+    }
+
+    status.port_status.get_or_insert_default();
     fill(task.spec.get_or_insert_default());
     show::task::task(&task).done()
 }

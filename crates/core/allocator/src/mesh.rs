@@ -1,5 +1,5 @@
 //! The ingress network of the routing mesh, which is created when a service first publishes an
-//! ingress port.
+//! ingress port, unless a user has created it before.
 
 use cluster_state::{Action, Object, State};
 use types::network::{INGRESS, IpamConfig, IpamOptions};
@@ -12,6 +12,12 @@ use crate::subnets::allocate_network;
 /// The subnet of the tunnels, with addresses for 16,382 nodes. This link-local range is otherwise
 /// unused (cloud metadata services are above it), and never appears outside the tunnels.
 const TUNNELS: &str = "169.254.64.0/18";
+
+/// Returns the addresses of the ingress network.
+pub(crate) fn ipam() -> IpamOptions {
+    let tunnels = IpamConfig { subnet: TUNNELS.to_owned(), ..IpamConfig::default() };
+    IpamOptions { driver: None, configs: vec![tunnels] }
+}
 
 /// Whether a service publishes a port in the routing mesh.
 pub(crate) fn has_ingress_ports(service: &Service) -> bool {
@@ -28,10 +34,6 @@ pub(crate) fn create_network(view: &State, entropy: &mut dyn Entropy) -> Option<
     let spec = NetworkSpec {
         annotations: Annotations::named(INGRESS),
         ingress: true,
-        ipam: Some(IpamOptions {
-            driver: None,
-            configs: vec![IpamConfig { subnet: TUNNELS.to_owned(), ..IpamConfig::default() }],
-        }),
         ..NetworkSpec::default()
     };
 

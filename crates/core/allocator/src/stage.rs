@@ -57,6 +57,8 @@ pub struct Allocator {
     tasks: BTreeSet<TaskId>,
     /// Nodes to reconcile.
     nodes: BTreeSet<NodeId>,
+    /// Whether the ingress network has changed, so that all nodes need reconciliation.
+    has_mesh_changed: bool,
     /// Tasks that wait for their service.
     pub(crate) waiting: BTreeMap<ServiceId, BTreeSet<TaskId>>,
     /// Services whose allocation failed.
@@ -100,7 +102,10 @@ impl Allocator {
             Change::Service(diff) => self.observe_service(diff),
             Change::Task(diff) => self.observe_task(diff),
             Change::Node(diff) => self.observe_node(diff),
-            Change::Network(_) => self.retry_failed(),
+            Change::Network(diff) => {
+                self.has_mesh_changed |= diff.latest().spec.ingress;
+                self.retry_failed();
+            }
             _ => {}
         }
     }
@@ -235,11 +240,13 @@ impl Allocator {
             if services.any(|service| mesh::has_ingress_ports(service)) {
                 let create = mesh::create_network(view, entropy);
                 plan.steps.extend(create.map(Step::unguarded));
-                self.nodes.extend(view.nodes().iter().map(|node| node.id));
             }
             return;
         };
 
+        if std::mem::take(&mut self.has_mesh_changed) {
+            self.nodes.extend(view.nodes().iter().map(|node| node.id));
+        }
         let nodes =
             std::mem::take(&mut self.nodes).into_iter().filter_map(|id| view.nodes().get(id));
         for node in nodes.filter(|node| mesh::needs_address(node, mesh.id)) {

@@ -56,9 +56,13 @@ pub enum SubnetError {
 /// If the subnet is taken, or none is left.
 pub fn allocate_network(
     view: &State,
-    spec: NetworkSpec,
+    mut spec: NetworkSpec,
     entropy: &mut dyn Entropy,
 ) -> Result<Network, SubnetError> {
+    if spec.ingress {
+        spec.ipam = Some(crate::mesh::ipam());
+    }
+
     let requested = || spec.ipam.iter().flat_map(|ipam| &ipam.configs);
     let requested_ipv4 = requested().find(|config| !config.is_ipv6());
     let requested_ipv6 = requested().find(|config| config.is_ipv6());

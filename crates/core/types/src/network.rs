@@ -152,6 +152,14 @@ pub fn ipv4_without_prefix(text: &str) -> Option<Ipv4Addr> {
     }
 }
 
+/// Parses a host that is an IP address. An IPv6 address may be in brackets, as before a port.
+pub fn parse_host_ip(text: &str) -> Option<IpAddr> {
+    match text.strip_prefix('[') {
+        Some(rest) => rest.strip_suffix(']')?.parse().ok().map(IpAddr::V6),
+        None => text.parse().ok(),
+    }
+}
+
 /// A request to attach to a network.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NetworkAttachmentConfig {

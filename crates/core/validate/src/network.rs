@@ -30,7 +30,7 @@ pub fn network(spec: &NetworkSpec) -> Result<(), Invalid> {
     check_name(&mut check, &spec.annotations);
     let name = spec.annotations.name.as_str();
     check.require(
-        !NODE_NETWORKS.contains(&name) && name != INGRESS,
+        !NODE_NETWORKS.contains(&name) && (name != INGRESS || spec.ingress),
         "annotations.name",
         format_args!("{name} means another network already, choose another name"),
     );
@@ -40,21 +40,34 @@ pub fn network(spec: &NetworkSpec) -> Result<(), Invalid> {
         format_args!("{PREDEFINED_LABEL} is set by the cluster only"),
     );
 
-    check_driver(&mut check, spec.driver.as_ref());
-    check.require(
-        !spec.ingress,
-        "ingress",
-        "that of the routing mesh is made by itself when a service needs it",
-    );
-    check.require(
-        spec.config_from.is_none(),
-        "config_from",
-        "a network takes its settings from this command only",
-    );
+    if spec.is_local() {
+        crate::local_network::check_spec(&mut check, spec);
+    } else {
+        check_driver(&mut check, spec.driver.as_ref());
+        check.require(
+            spec.config_from.is_none(),
+            "config_from",
+            "an overlay network has one configuration for all nodes; use macvlan, ipvlan or bridge",
+        );
+    }
+    if spec.ingress {
+        check_ingress(&mut check, spec);
+    }
 
     check_ipam(&mut check, spec.ipam.as_ref());
     check_ipv6(&mut check, spec);
     check.finish()
+}
+
+fn check_ingress(check: &mut Check, spec: &NetworkSpec) {
+    let has_options = spec.driver.iter().any(|driver| !driver.options.is_empty());
+    let has_flags = spec.internal || spec.attachable || spec.ipv6_enabled;
+    check.require(
+        !(spec.is_local() || spec.ipam.is_some() || has_options || has_flags),
+        "ingress",
+        "the network of the routing mesh is an overlay network with only a name and labels; it is \
+         encrypted if the cluster encrypts all traffic",
+    );
 }
 
 fn check_driver(check: &mut Check, driver: Option<&Driver>) {
@@ -64,7 +77,8 @@ fn check_driver(check: &mut Check, driver: Option<&Driver>) {
         matches!(name, "" | OVERLAY),
         "driver.name",
         format_args!(
-            "{name:?} does not reach across nodes, use overlay (each node has {} by itself)",
+            "{name:?} is not supported, use overlay, macvlan, ipvlan or bridge (each node has {} \
+             by itself)",
             NODE_NETWORKS.join(", ")
         ),
     );

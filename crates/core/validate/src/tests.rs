@@ -527,8 +527,9 @@ fn rejects_unsupported_network_settings() {
     assert_eq!(refused(|s| s.annotations.name = "host".into()), ["annotations.name"]);
     assert_eq!(refused(|s| s.attachable = true), [""; 0]);
     assert_eq!(refused(|s| s.ipv6_enabled = true), [""; 0]);
-    assert_eq!(refused(|s| s.ingress = true), ["ingress"]);
-    assert_eq!(refused(|s| s.driver = Some(driver("macvlan", &[]))), ["driver.name"]);
+    assert_eq!(refused(|s| s.ingress = true), [""; 0]);
+    assert_eq!(refused(|s| (s.ingress, s.attachable) = (true, true)), ["ingress"]);
+    assert_eq!(refused(|s| s.driver = Some(driver("weave", &[]))), ["driver.name"]);
     assert_eq!(
         refused(|s| s.driver = Some(driver("", &[("encrypted", ""), ("fast", "")]))),
         ["driver.options[fast]"]

@@ -1,5 +1,6 @@
 //! `docker swarm unlock` and `unlock-key`.
 
+use docker_api::phrases::INVALID_KEY;
 use docker_api::{ApiError, Result};
 use docker_json::read::Json;
 use http::StatusCode;
@@ -27,8 +28,9 @@ pub(crate) async fn unlock(cx: &Context, mut request: Request) -> Result<Respons
     };
     let body = body::read_json(&mut request).await?;
     let text: String = Json::new(&body).get("UnlockKey")?;
-    let unlocked = unlocker.unlock(text.parse().map_err(ApiError::invalid)?);
-    unlocked.map_err(|wrong| ApiError::new(StatusCode::UNAUTHORIZED, wrong))?;
+    let key = text.parse().map_err(|why| ApiError::invalid(why).with_phrase(INVALID_KEY))?;
+    unlocker.unlock(key).map_err(|wrong| ApiError::new(StatusCode::UNAUTHORIZED, wrong).with_phrase(INVALID_KEY))?;
+
     let mut phases = cx.shared.phase.subscribe();
     let started = phases.wait_for(|phase| !matches!(phase, Phase::Locked(_) | Phase::Pending));
     match started.await.as_deref() {

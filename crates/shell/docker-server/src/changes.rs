@@ -40,12 +40,15 @@ pub(crate) async fn apply(cx: &Context, change: &Change, mut request: Request) -
 
     let mut warnings = Vec::new();
     if let Some(NewSpec { spec, old }) = prepared.new_spec(&state) {
+        warnings = change::lenient::amend(&state, old, spec);
         if let Some(lookup) = image_tag::plan(&state, old, spec) {
             warnings.extend(Box::pin(crate::image_tags::resolve(cx, lookup, spec)).await?);
         }
     }
 
-    Ok(Box::pin(call(control, prepared, &state, warnings)).await?)
+    let new_object = prepared.new_object();
+    let answer = Box::pin(call(control, prepared, &state, warnings)).await;
+    answer.map_err(|status| ApiError::from_write(status, new_object))
 }
 
 async fn call(

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use docker_api::membership::{self, Command};
-use docker_api::{ApiError, Result};
+use docker_api::{ApiError, Result, phrases};
 use http::StatusCode;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
-use types::Cluster;
+use types::{Annotations, Cluster, NetworkSpec};
 
 use crate::body::{self, Request, Response};
 use crate::context::Context;
@@ -41,7 +41,22 @@ pub(crate) async fn init(cx: &mut Context, mut request: Request) -> Result<Respo
     if sets_root {
         wait_for_root(cx).await?;
     }
+    if is_new && let Err(error) = create_ingress_network(cx).await {
+        tracing::warn!(%error, "cannot create the ingress network before a service needs it");
+    }
     Ok(body::ok(&cx.node()?.id().to_string().into()))
+}
+
+/// Creates the network `ingress`, which scripts inspect or replace right after `init`.
+async fn create_ingress_network(cx: &Context) -> Result<()> {
+    let spec = NetworkSpec {
+        annotations: Annotations::named(types::network::INGRESS),
+        ingress: true,
+        ..NetworkSpec::default()
+    };
+    let request = wire::api::CreateNetworkRequest { spec: Some((&spec).into()) };
+    cx.control()?.create_network(request).await?;
+    Ok(())
 }
 
 /// Waits for the root CA rotation to finish. Clients read the join tokens right after `init`, and
@@ -69,7 +84,12 @@ async fn configure(cx: &Context, init: &serde_json::Value) -> Result<()> {
 
 pub(crate) async fn join(cx: &Context, mut request: Request) -> Result<Response> {
     let body = body::read_json(&mut request).await?;
-    submit(cx, membership::join(&body)?).await
+    let command = membership::join(&body)?;
+    let lacks_token = matches!(&command, Command::Join { token, .. } if token.trim().is_empty());
+    match submit(cx, command).await {
+        Err(error) if lacks_token => Err(error.with_phrase(phrases::TOKEN_MISSING)),
+        answer => answer,
+    }
 }
 
 pub(crate) async fn leave(cx: &Context) -> Result<Response> {
@@ -83,7 +103,11 @@ async fn submit(cx: &Context, command: Command) -> Result<Response> {
     let _permit = cx.shared.membership_lock.try_acquire().map_err(busy)?;
     let phase = cx.shared.phase.borrow().clone();
     if let Some(why) = rejection_reason(&phase, &command) {
-        return Err(ApiError::unavailable(why));
+        let error = ApiError::unavailable(why);
+        return Err(match (phase, command) {
+            (Phase::Locked(_), Command::Leave { .. }) => error.with_phrase(phrases::LEAVE_LOCKED),
+            _ => error,
+        });
     }
 
     let Some(requests) = cx.shared.membership_requests.get() else {

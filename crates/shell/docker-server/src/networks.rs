@@ -112,7 +112,8 @@ pub(crate) async fn create(cx: &Context, mut request: Request) -> Result<Respons
         created = control.create_network(create_request(spec)).await;
     }
 
-    let id = created?.into_inner().network.map(|network| network.id);
+    let refused = |status| ApiError::from_write(status, Some(format!("network with name {name}")));
+    let id = created.map_err(refused)?.into_inner().network.map(|network| network.id);
     Ok(body::json(StatusCode::CREATED, &json!({"Id": id, "Warning": warning})))
 }
 

@@ -200,8 +200,8 @@ fn with_port(addr: &str, port: u16) -> Result<String, NodeError> {
         return Err(bad("expected HOST or HOST:PORT, without a prefix length or a scheme"));
     }
 
-    let ip = addr.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, port));
-    if let Ok(numeric) = ip.or_else(|_| addr.parse::<SocketAddr>()) {
+    let ip = types::network::parse_host_ip(addr).map(|ip| SocketAddr::new(ip, port));
+    if let Some(numeric) = ip.or_else(|| addr.parse().ok()) {
         return if numeric.ip().is_unspecified() {
             Err(bad("others cannot reach an unspecified address; give the machine's own"))
         } else {

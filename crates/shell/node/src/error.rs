@@ -189,6 +189,9 @@ pub enum NodeError {
     /// The join token is invalid or belongs to a different cluster.
     #[error("cannot join: {0}")]
     Token(String),
+    /// The join token is for another root CA.
+    #[error("cannot join: {0}")]
+    TokenOfOtherRoot(String),
     /// No manager could be reached.
     #[error("cannot join through {addr}: {source}")]
     Dial {

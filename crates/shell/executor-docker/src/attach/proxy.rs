@@ -30,6 +30,9 @@ type Response = http::Response<HttpBody>;
 /// The maximum size of a request body that the proxy parses.
 const BODY_BYTES_MAX: usize = 4 << 20;
 
+/// The option that names an interface. The engine applies it only for its built-in drivers.
+const IFNAME_OPTION: &str = "com.docker.network.endpoint.ifname";
+
 /// The reason why the proxy could not complete a request.
 pub(super) enum ProxyError {
     NoResponse(io::Error),
@@ -281,12 +284,19 @@ impl Proxy {
             return Ok(response);
         }
 
-        let created = parse(&response.into_body().collect().await?.to_bytes());
+        let mut created = parse(&response.into_body().collect().await?.to_bytes());
         let id = text(&created["Id"]);
         if let Err(failure) = self.reconnect_with_id(id, cluster_networks, &later).await {
             let path = format!("/containers/{id}?v=1");
             let _best_effort = self.call(Method::DELETE, &path, &Value::Null).await;
             return Err(failure);
+        }
+
+        let names_interface = |settings: &Value| settings["DriverOpts"][IFNAME_OPTION].is_string();
+        if cluster_networks.iter().any(|(_, settings)| names_interface(settings)) {
+            let mut warnings = rewrite::texts(&created["Warnings"]);
+            warnings.push(format!("{IFNAME_OPTION} has no effect on an overlay network"));
+            created["Warnings"] = warnings.into();
         }
         Ok(json_response(StatusCode::CREATED, &created))
     }
@@ -340,8 +350,26 @@ impl Proxy {
             let why = "the container is a task; use `docker service update --network-add`";
             return Err(not_attached(name, &ExecError::rejected(why)));
         }
+
+        let engine_name = attached_network_name(&network);
+        let is_connected = rewrite::endpoints(&container).any(|(on, _)| *on == engine_name);
+        if is_connected && container["State"]["Running"] == true {
+            let container = text(&container["Name"]).trim_start_matches('/');
+            let why = format!(
+                "endpoint with name {container} already exists in network {name}: {container} is \
+                 already attached to network {name}"
+            );
+            return Err(ProxyError::Refused(StatusCode::FORBIDDEN, why));
+        }
+        rewrite::address(&body["EndpointConfig"]).map_err(invalid)?;
+
         self.with_networks_held(|this| async move {
             this.ensure_created(&network).await?;
+            // The engine would keep the earlier settings, which hold the aliases.
+            if is_connected {
+                let path = format!("/networks/{engine_name}/disconnect");
+                this.call(Method::POST, &path, &json!({"Container": container["Id"]})).await?;
+            }
             this.connect_to(&container, &network, &body["EndpointConfig"]).await?;
             resolv::update(&this, text(&container["Id"])).await;
             Ok(Response::default())

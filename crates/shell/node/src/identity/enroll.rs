@@ -130,7 +130,7 @@ async fn download_root(
     let clocks = Clocks::of(reply.metadata());
     let root = reply.into_inner().certificate;
 
-    token.check_root(&root).map_err(|error| NodeError::Token(error.to_string()))?;
+    token.check_root(&root).map_err(|error| NodeError::TokenOfOtherRoot(error.to_string()))?;
     if let Some(clocks) = clocks {
         clocks.check().map_err(NodeError::Clock)?;
     }

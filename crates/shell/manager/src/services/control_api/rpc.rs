@@ -380,7 +380,7 @@ impl Control for ControlApi {
     ) -> Reply<api::ListSecretsResponse> {
         let filters = request.into_inner().filters.unwrap_or_default();
         self.view(|state| {
-            let rows = common_filters!(filters).select(state.secrets());
+            let rows = common_filters!(filters).select_by_name_or_id(state.secrets());
             check_size(api::ListSecretsResponse {
                 secrets: rows.into_iter().map(|row| redacted_secret(row)).collect(),
             })
