@@ -1,4 +1,4 @@
-//! `network …`: overlay networks.
+//! `network …`: the networks of the cluster.
 
 use clap::{Args, Subcommand};
 use manager_client::network::{self, remove};
@@ -21,7 +21,7 @@ use crate::{list, out, resolve, show};
 /// Commands about networks.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Create an overlay network
+    /// Create a network
     Create(CreateArgs),
     /// List networks
     #[command(alias = "list")]
@@ -59,9 +59,15 @@ pub(crate) struct PruneArgs {
 /// Flags of `network create`.
 #[derive(Debug, Args)]
 pub(crate) struct CreateArgs {
-    /// Network driver; only overlay is supported
+    /// Network driver: overlay, macvlan, ipvlan or bridge
     #[arg(short, long, default_value = OVERLAY)]
     driver: String,
+    /// Take the subnet and the options from this config-only network of each node
+    #[arg(long, value_name = "NETWORK")]
+    config_from: Option<String>,
+    /// Scope; accepted for compatibility with Docker
+    #[arg(long = "scope", value_name = "SCOPE", value_parser = ["swarm"])]
+    _scope: Option<String>,
     /// Subnet, such as 10.1.0.0/24; with --ipv6, one of each IP version [default: chosen]
     #[arg(long, value_name = "CIDR")]
     subnet: Vec<String>,
@@ -134,7 +140,7 @@ fn to_json(network: &api::Network) -> Value {
         ("Id", json!(network.id)),
         ("Name", json!(network.name())),
         ("Scope", json!("swarm")),
-        ("Driver", json!(OVERLAY)),
+        ("Driver", json!(driver_name(network))),
         ("Internal", json!(spec.internal)),
         ("Ingress", json!(spec.ingress)),
         ("Attachable", json!(spec.attachable)),
@@ -145,6 +151,10 @@ fn to_json(network: &api::Network) -> Value {
         shown[out::object::unprinted(name)] = value;
     }
     shown
+}
+
+fn driver_name(network: &api::Network) -> &str {
+    network.driver_state.as_ref().map_or(OVERLAY, |driver| &driver.name)
 }
 
 async fn create(client: &Client, args: CreateArgs) -> Result<()> {
@@ -180,6 +190,7 @@ fn spec(args: CreateArgs) -> Result<api::NetworkSpec> {
         ipv6_enabled: args.ipv6,
         internal: args.internal,
         attachable: args.attachable,
+        config_from: args.config_from.map(api::network_spec::ConfigFrom::Network),
         ipam: (!configs.is_empty()).then_some(api::IpamOptions { driver: None, configs }),
         ..api::NetworkSpec::default()
     })
@@ -228,13 +239,10 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
     };
 
     let mut networks = list::networks(client, filters).await?;
-    // All networks of a cluster have the same driver and scope.
-    for (key, value) in [("driver", OVERLAY), ("scope", "swarm")] {
-        let wanted = given.get(key);
-        if !wanted.is_empty() && !wanted.iter().any(|candidate| candidate == value) {
-            networks.clear();
-        }
-    }
+    let allows = |key: &str, value: &str| {
+        given.get(key).is_empty() || given.get(key).iter().any(|wanted| wanted == value)
+    };
+    networks.retain(|network| allows("driver", driver_name(network)) && allows("scope", "swarm"));
     networks.sort_by(|a, b| a.name().cmp(b.name()));
 
     let row = |network: &api::Network| {

@@ -50,7 +50,7 @@ fn select<'a>(
     let passes = |network: &&Arc<Network>| {
         filters.allows("scope", "swarm")
             && filters.allows("type", "custom")
-            && filters.allows("driver", OVERLAY)
+            && filters.allows("driver", network.spec.driver_name())
             && any(&names, |name| name.is_match(network.name()))
             && any(&ids, |id| id.is_match(&network.id.to_string()))
             && has_labels(&network.spec.annotations.labels, &labels)
@@ -142,7 +142,9 @@ pub fn predefined(name: &str) -> Option<Value> {
 /// If the body cannot be read.
 pub fn to_create(body: &Value) -> Result<Option<api::NetworkSpec>> {
     let json = Json::new(body);
-    if json.get::<String>("Driver")? != OVERLAY && json.get::<String>("Scope")? != "swarm" {
+    let is_swarm_scoped =
+        json.get::<String>("Driver")? == OVERLAY || json.get::<String>("Scope")? == "swarm";
+    if !is_swarm_scoped || json.get("ConfigOnly")? {
         return Ok(None);
     }
 
@@ -248,9 +250,10 @@ pub fn inspect(state: &State, network: &Network, local_node: NodeId, verbose: bo
         .done()
 }
 
-fn address(task: &Task, network: NetworkId) -> Option<&String> {
+fn address(task: &Task, network: NetworkId) -> Option<&str> {
     let attached = task.networks.iter().find(|attachment| attachment.network.id == network)?;
-    attached.addresses.first()
+    // The cluster does not know an address that an engine has allocated.
+    Some(attached.addresses.first().map_or("", String::as_str))
 }
 
 fn service(service: &Service, network: &Network, tasks: Vec<Value>) -> Value {
@@ -294,14 +297,14 @@ fn summary(network: &Network) -> Fields {
         .with("Id", network.id.to_string())
         .with("Created", network.meta.created_at.to_string())
         .with("Scope", "swarm")
-        .with("Driver", OVERLAY)
+        .with("Driver", spec.driver_name())
         .with("EnableIPv4", true)
         .with("EnableIPv6", spec.ipv6_enabled)
         .with("IPAM", json!({"Driver": "default", "Options": ipam_options(network), "Config": subnets}))
         .with("Internal", spec.internal)
         .with("Attachable", spec.attachable)
         .with("Ingress", spec.ingress)
-        .with("ConfigFrom", json!({"Network": ""}))
+        .with("ConfigFrom", json!({"Network": spec.config_from.as_deref().unwrap_or_default()}))
         .with("ConfigOnly", false)
         .with("Containers", Value::Null)
         .with("Options", network.driver_state.as_ref().map(|driver| texts(&driver.options)))

@@ -126,6 +126,7 @@ fn to_job(mut spec: ServiceSpec, options: &OneOffOptions) -> ServiceSpec {
     spec.options = ServiceOptions { affinities, depends_on, ..ServiceOptions::default() };
 
     for network in spec.task.networks.iter_mut() {
+        network.clear_static_addresses();
         if network.aliases.is_empty() {
             continue;
         }

@@ -62,6 +62,15 @@ fn network(object: &Value) -> Converted {
     if let Some(driver) = &mut spec.driver_config {
         driver.options.remove(VXLAN_OPTION);
     }
+
+    // An engine that runs a task on the network shows its own settings as those of the network.
+    if spec.config_from.is_some() {
+        spec.driver_config.get_or_insert_default().options.clear();
+        spec.ipv6_enabled = false;
+    }
+    if spec.config_from.is_some() || object["Driver"] == types::local_network::BRIDGE {
+        spec.ipam = None;
+    }
     Ok(Change::Network(spec))
 }
 

@@ -11,7 +11,7 @@ fn swarm(services: Vec<Value>) -> Swarm {
     Swarm {
         networks: vec![
             json!({"Name": "front", "Id": "n1", "Driver": "overlay"}),
-            json!({"Name": "shared", "Id": "n2", "ConfigFrom": {"Network": "other"}}),
+            json!({"Name": "shared", "Id": "n2", "EnableIPv4": false}),
             json!({"Name": "ingress", "Id": "n3", "Ingress": true}),
         ],
         services,

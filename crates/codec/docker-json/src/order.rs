@@ -25,6 +25,7 @@ pub fn may_overlap(spec: &ServiceSpec) -> bool {
     let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     mounts.all(|m| m.readonly || m.r#type() == mount::Type::Tmpfs)
         && ports.all(|port| port.publish_mode() != PublishMode::Host)
+        && task.networks.iter().all(|network| network.addresses.is_empty())
         && task.placement.as_ref().is_none_or(|p| p.max_replicas == 0)
         && !matches!(spec.mode, Some(Mode::ReplicatedJob(_) | Mode::GlobalJob(_)))
 }

@@ -155,6 +155,9 @@ pub(crate) struct AddressPool {
     reserved_numbers: BTreeSet<u128>,
     /// The gateway and all reserved addresses.
     reserved: Vec<IpAddr>,
+    /// The static addresses of services, and on a local network the addresses of nodes. They are
+    /// never allocated automatically.
+    withheld: BTreeSet<IpAddr>,
     allocated: BTreeMap<u128, Holder>,
     /// This plan's allocations to services and nodes.
     allocated_to: BTreeMap<Holder, u128>,
@@ -184,6 +187,15 @@ impl AddressPool {
             return Err(AddressError::NoSubnet { network: name, subnet: config.subnet });
         };
 
+        let mut withheld = claims.static_addresses.on(view, network);
+        if network.spec.is_local() {
+            for node in view.nodes().iter() {
+                let links = node.data_path.links.iter();
+                withheld.extend(links.flat_map(|links| links.addresses.iter().copied()));
+                withheld.extend(node.status.ip());
+            }
+        }
+
         let reserved = config.reserved.values().chain([&config.gateway]);
         let mut pool = Self {
             view: view.clone(),
@@ -195,6 +207,7 @@ impl AddressPool {
             hosts,
             reserved_numbers: BTreeSet::new(),
             reserved: reserved.filter_map(|address| parse_address(address)).collect(),
+            withheld,
             allocated: BTreeMap::new(),
             allocated_to: BTreeMap::new(),
             users: BTreeMap::new(),
@@ -257,7 +270,7 @@ impl AddressPool {
     /// If every address is held.
     pub(crate) fn choose(&mut self, task: &Task) -> Result<String, AddressError> {
         let holder = Holder::of(task);
-        let reused = self.claimed_by(holder).find(|number| self.is_reusable(task, *number));
+        let reused = self.claimed_by(holder).find(|number| self.is_reusable(task, *number) && !self.was_ceded(holder, *number));
         let number = self.allocate(holder, reused)?;
         debug_assert!(self.is_reusable(task, number), "no other task goes on using it");
         self.users.entry(number).or_default().push(User::new(task));
@@ -278,12 +291,7 @@ impl AddressPool {
             return Err(AddressError::Outside { address, network, subnet });
         }
 
-        // Only a task without a service gives up its address as soon as it ends.
-        let keeps_address = |holder| !matches!(holder, Holder::Task(_));
-        if self.reserved.contains(&address)
-            || self.holder_of(number).is_some_and(keeps_address)
-            || self.users_of(number).next().is_some()
-        {
+        if self.reserved.contains(&address) || !self.may_take(task, number) {
             return Err(AddressError::Taken { address, network });
         }
 
@@ -292,6 +300,49 @@ impl AddressPool {
         }
         self.users.entry(number).or_default().push(User::new(task));
         Ok(self.to_cidr(number))
+    }
+
+    /// Whether a task can have an address that it asks for.
+    fn may_take(&self, task: &Task, number: u128) -> bool {
+        if task.service_id.is_some() {
+            return self.is_reusable(task, number) && !self.is_kept_by_other_slot(task, number);
+        }
+
+        // Only a task without a service gives up its address as soon as it ends.
+        !self.is_withheld(number)
+            && self.holder_of(number).is_none_or(|holder| matches!(holder, Holder::Task(_)))
+            && self.users_of(number).next().is_none()
+    }
+
+    /// Whether the slot of another service had an address last, and its next task will inherit it.
+    fn is_kept_by_other_slot(&self, task: &Task, number: u128) -> bool {
+        self.claims_to(number).any(|claim| match claim {
+            Claim::Ended(ended, Holder::Slot(service, slot)) if Some(service) != task.service_id => {
+                let allocated = self.view.tasks().of_slot(service, slot).filter(|other| {
+                    other.status.state > TaskState::New || !other.networks.is_empty()
+                });
+                let last = allocated.max_by_key(|other| other.meta.created_at);
+                let mut successors = self.view.tasks().of_slot(service, slot);
+                last.is_some_and(|last| last.id == ended)
+                    && successors.any(|next| next.is_runnable())
+            }
+            _ => false,
+        })
+    }
+
+    /// Whether only stopping tasks of the same slot keep a task from an address.
+    pub(crate) fn is_being_handed_over(&self, task: &Task, address: IpAddr) -> bool {
+        let mut users = self.users_of(number(address)).peekable();
+        users.peek().is_some() && users.all(|user| user.hands_over && user.holder == Holder::of(task))
+    }
+
+    fn is_withheld(&self, number: u128) -> bool {
+        self.withheld.contains(&self.subnet.address(number))
+    }
+
+    /// Whether an earlier address of a slot has become the static address of another.
+    fn was_ceded(&self, holder: Holder, number: u128) -> bool {
+        self.is_withheld(number) && self.claims_to(number).any(|claim| claim.holder() != holder)
     }
 
     /// Whether a task can reuse an earlier address of its slot.
@@ -362,15 +413,12 @@ impl AddressPool {
         let highest_allocated = self.allocated.keys().next_back().copied();
         let highest = highest_reserved.max(highest_allocated).max(self.claimed(first).next_back());
 
-        match highest {
-            None => Some(first),
-            Some(highest) if highest < last => Some(highest + 1),
-            Some(_) => {
-                let gap = self.lowest_free();
-                self.search_start = gap.unwrap_or(last);
-                gap.or_else(|| self.lowest_idle())
-            }
-        }
+        let next = highest.map_or(first, |highest| highest + 1);
+        (next..=last).find(|number| !self.is_withheld(*number)).or_else(|| {
+            let gap = self.lowest_free();
+            self.search_start = gap.unwrap_or(last);
+            gap.or_else(|| self.lowest_idle())
+        })
     }
 
     /// Returns the lowest free address.
@@ -380,6 +428,7 @@ impl AddressPool {
             claimed.next_if_eq(number).is_none()
                 && !self.reserved_numbers.contains(number)
                 && !self.allocated.contains_key(number)
+                && !self.is_withheld(*number)
         })
     }
 
@@ -388,6 +437,7 @@ impl AddressPool {
         self.claimed(*self.hosts.start()).find(|number| {
             self.holder_of(*number).is_some_and(Holder::is_of_tasks)
                 && self.users_of(*number).next().is_none()
+                && !self.is_withheld(*number)
         })
     }
 

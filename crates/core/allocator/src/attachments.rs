@@ -5,9 +5,10 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use cluster_state::State;
-use types::network::{NODE_NETWORKS, NetworkAttachment};
+use types::network::{NODE_NETWORKS, NetworkAttachment, NetworkAttachmentConfig};
+use types::level::STATIC_ADDRESSES;
 use types::service::{ResolutionMode, VirtualIp};
-use types::{Attachment, Labels, Network, NetworkId, Node, Service, ServiceSpec, Task};
+use types::{Attachment, Labels, Network, NetworkId, Node, Service, ServiceSpec, Task, static_address};
 
 use crate::addresses::{AddressError, AddressPool, Holder};
 use crate::claims::Claims;
@@ -47,12 +48,12 @@ impl AddressPools {
                 continue;
             }
 
-            match self.attach_to(view, task, &wanted.target) {
+            match self.attach_to(view, task, wanted) {
                 Ok(address) => allocated.push(address),
                 Err(error) => {
                     // Release the partial allocation, so that other tasks can use it.
                     for (network, address) in allocated {
-                        self.pool(view, network)?.release(task, &address);
+if let Some(pool) = self.pools.get_mut(&network.id) { pool.release(task, &address); }
                     }
                     return Err(error);
                 }
@@ -62,17 +63,40 @@ impl AddressPools {
         Ok(allocated.into_iter().map(|(network, address)| (network.id, address)).collect())
     }
 
-    /// Allocates a task's address on the network with this name or ID.
+    /// Allocates a task's address on one network. It is empty if the engine allocates it.
     fn attach_to<'a>(
         &mut self,
         view: &'a State,
         task: &Task,
-        target: &str,
+        wanted: &NetworkAttachmentConfig,
     ) -> Result<(&'a Arc<Network>, String), AddressError> {
         let network = view
-            .attached_network(target)
-            .ok_or_else(|| AddressError::Removed { network: target.to_owned() })?;
-        let address = self.pool(view, network)?.choose(task)?;
+            .attached_network(&wanted.target)
+            .ok_or_else(|| AddressError::Removed { network: wanted.target.clone() })?;
+        let is_required = wanted.requires_address(network);
+        let may_choose = view.feature_level() >= STATIC_ADDRESSES
+            && static_address::obstacle(&task.service_spec).is_none();
+        let chosen = if is_required || may_choose { wanted.static_ipv4(network) } else { None };
+
+        // Only the node knows the subnet. Validation has made a static address unique.
+        if network.has_engine_ipam() {
+            return Ok((network, chosen.map(|ip| format!("{ip}/32")).unwrap_or_default()));
+        }
+
+        let pool = self.pool(view, network)?;
+        let Some(chosen) = chosen else {
+            return Ok((network, pool.choose(task)?));
+        };
+        let address = match pool.grant(task, chosen.into()) {
+            Ok(address) => address,
+            Err(error) if is_required => return Err(error),
+            Err(error @ AddressError::Taken { address, .. })
+                if pool.is_being_handed_over(task, address) =>
+            {
+                return Err(error);
+            }
+            Err(_) => pool.choose(task)?,
+        };
         Ok((network, address))
     }
 
@@ -140,7 +164,7 @@ fn networks_with_virtual_ip<'a>(
 ) -> impl Iterator<Item = &'a Arc<Network>> {
     let attachments =
         if spec.resolution() == ResolutionMode::Vip { spec.attachments() } else { &[] };
-    attachments.iter().filter_map(|attachment| view.attached_network(&attachment.target))
+    attachments.iter().filter_map(|attachment| view.attached_network(&attachment.target)).filter(|network| !network.spec.is_local())
 }
 
 /// Whether a service has exactly the virtual IPs that it needs.

@@ -15,6 +15,7 @@ use types::service::Endpoint;
 use types::{NetworkId, Node, NodeId, Service, ServiceId, Task, TaskId, TaskState};
 
 use crate::addresses::Holder;
+use crate::static_addresses::StaticAddresses;
 
 /// A reference to an address. Several claims to one address are sorted in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,6 +64,7 @@ struct CountedClaim {
 pub(crate) struct Claims {
     by_address: BTreeMap<(NetworkId, IpAddr), Vec<CountedClaim>>,
     by_holder: BTreeMap<(NetworkId, Holder, IpAddr), usize>,
+    pub(crate) static_addresses: StaticAddresses,
 }
 
 impl Claims {
@@ -72,7 +74,7 @@ impl Claims {
         let nodes = view.nodes().iter().flat_map(|node| node_addresses(node));
         let tasks = view.tasks().iter().flat_map(|task| task_addresses(task));
 
-        let mut claims = Self::default();
+        let mut claims = Self { static_addresses: StaticAddresses::of(view), ..Self::default() };
         for listed in services.chain(nodes).chain(tasks) {
             claims.add(listed);
         }
@@ -81,6 +83,7 @@ impl Claims {
 
     /// Applies a change. The caller must pass all changes, in order.
     pub(crate) fn observe(&mut self, change: &Change) {
+        self.static_addresses.observe(change);
         match change {
             Change::Service(diff) => self.apply_diff(diff, service_addresses),
             Change::Node(diff) => self.apply_diff(diff, node_addresses),

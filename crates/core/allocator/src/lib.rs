@@ -13,6 +13,7 @@ mod mtu;
 mod ports;
 mod stage;
 mod start_order;
+mod static_addresses;
 mod subnets;
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ use types::service::Endpoint;
 use types::task::TaskStatus;
 use types::{
     Attachment, Entropy, NetworkId, Node, NodeId, NodeState, Service, ServiceId, Task, TaskId,
-    TaskState, Timestamp,
+    TaskState, Timestamp, static_address,
 };
 
 use crate::addresses::AddressError;
@@ -144,6 +144,11 @@ impl Allocator {
 
     fn observe_node(&mut self, diff: &Diff<Node>) {
         self.nodes.insert(diff.latest().id);
+
+        // The tasks of a lost node hand their static addresses over without having ended.
+        if diff.new.as_ref().is_none_or(|new| new.status.state == NodeState::Down) {
+            self.retry_failed();
+        }
 
         // When a node returns, the tasks that stayed on it can satisfy dependencies again.
         if diff.old.as_ref().is_some_and(|old| old.status.state == NodeState::Down) {
@@ -466,7 +471,10 @@ fn may_release(diff: &Diff<Task>) -> bool {
 
     let old = diff.old.as_deref();
     let new = diff.new.as_deref();
-    (old.is_some_and(uses_them) && !new.is_some_and(uses_them))
+    let may_hand_over = old.is_some_and(|old| old.is_runnable() && static_address::has_any(&old.service_spec))
+        && !new.is_some_and(Task::is_runnable);
+
+    may_hand_over ||     (old.is_some_and(uses_them) && !new.is_some_and(uses_them))
         || (old.is_some_and(keeps_them_for_slot) && !new.is_some_and(keeps_them_for_slot))
 }
 

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use cluster_state::State;
 use types::dual_stack::{DualStack, MESH_PREFIX};
-use types::network::{IpFamily, IpamConfig, IpamOptions, MTU_OPTION, OVERLAY, VNI_OPTION};
+use types::network::{IpFamily, IpamConfig, IpamOptions, MTU_OPTION, VNI_OPTION};
 use types::subnet::number;
 use types::{Driver, Entropy, Meta, Network, NetworkId, NetworkSpec, Subnet, network_status};
 
@@ -63,6 +63,37 @@ pub fn allocate_network(
         spec.ipam = Some(crate::mesh::ipam());
     }
 
+    let has_subnet = spec.ipam.iter().any(|ipam| !ipam.configs.is_empty());
+    let is_left_to_engines = spec.is_local() && !has_subnet;
+    let ipam = IpamOptions {
+        driver: Some(Driver { name: "default".to_owned(), ..Driver::default() }),
+        configs: if is_left_to_engines { Vec::new() } else { subnets(view, &spec, entropy)? },
+    };
+
+    let mut options = spec.driver.clone().unwrap_or_default().options;
+    if !spec.is_local() {
+        if let Some(mtu) = crate::mtu::reduced(view, &spec) {
+            options.entry(MTU_OPTION.to_owned()).or_insert_with(|| mtu.to_string());
+        }
+        options.insert(VNI_OPTION.to_owned(), choose_vni(view, entropy).to_string());
+    }
+
+    Ok(Network {
+        id: NetworkId::random(entropy),
+        meta: Meta::default(),
+        driver_state: Some(Driver { name: spec.driver_name().to_owned(), options }),
+        spec,
+        ipam: Some(ipam),
+        pending_delete: false,
+    })
+}
+
+/// Returns the IPv4 subnet of a new network, and then its IPv6 subnet if it is dual-stack.
+fn subnets(
+    view: &State,
+    spec: &NetworkSpec,
+    entropy: &mut dyn Entropy,
+) -> Result<Vec<IpamConfig>, SubnetError> {
     let requested = || spec.ipam.iter().flat_map(|ipam| &ipam.configs);
     let requested_ipv4 = requested().find(|config| !config.is_ipv6());
     let requested_ipv6 = requested().find(|config| config.is_ipv6());
@@ -78,26 +109,7 @@ pub fn allocate_network(
     } else {
         None
     };
-
-    let mut options = spec.driver.clone().unwrap_or_default().options;
-    if let Some(mtu) = crate::mtu::reduced(view, &spec) {
-        options.entry(MTU_OPTION.to_owned()).or_insert_with(|| mtu.to_string());
-    }
-    options.insert(VNI_OPTION.to_owned(), choose_vni(view, entropy).to_string());
-
-    let driver = Driver { name: OVERLAY.to_owned(), options };
-    let ipam = IpamOptions {
-        driver: Some(Driver { name: "default".to_owned(), ..Driver::default() }),
-        configs: [ipv4].into_iter().chain(ipv6).collect(),
-    };
-    Ok(Network {
-        id: NetworkId::random(entropy),
-        meta: Meta::default(),
-        spec,
-        driver_state: Some(driver),
-        ipam: Some(ipam),
-        pending_delete: false,
-    })
+    Ok([ipv4].into_iter().chain(ipv6).collect())
 }
 
 /// Completes the requested IPv4 settings. The default gateway is the subnet's first host address.

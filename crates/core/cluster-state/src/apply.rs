@@ -320,7 +320,8 @@ impl<'a> Applier<'a> {
                 .unwrap_or_default();
             Ok(NetworkAttachment {
                 network: self.state.networks.expect(*network)?.clone(),
-                addresses: vec![address.clone()],
+                // The address is empty if the engine allocates it.
+                addresses: if address.is_empty() { Vec::new() } else { vec![address.clone()] },
                 aliases: wanted.aliases,
                 driver_attachment_opts: wanted.driver_attachment_opts,
             })

@@ -161,6 +161,7 @@ fn fields_level(object: &Object) -> Option<u32> {
         }
         _ if has_floating_addresses(object) => Some(types::level::FLOATING_ADDRESSES),
         Object::Stack(stack) if !stack.logins.is_empty() => Some(types::level::LOGINS),
+        Object::Network(network) if network.spec.is_local() => Some(types::level::LOCAL_NETWORKS),
         Object::Stack(stack) if stack.quota.is_set() => Some(types::level::QUOTAS),
         Object::StoredImage(image) if !image.released_by.is_empty() => {
             Some(types::level::IMAGE_RETENTION)

@@ -228,7 +228,8 @@ impl Registry {
             hostname: hostname(task, known).unwrap_or_default().into(),
         };
 
-        for attached in task.networks.iter() {
+        // Engines carry the traffic of local networks themselves.
+        for attached in task.networks.iter().filter(|attached| !attached.network.spec.is_local()) {
             let shared = self
                 .endpoints
                 .entry(attached.network.id)

@@ -678,6 +678,10 @@ impl<'a> Explainer<'a> {
 
 /// Describes a missing plugin. Ours stand for features of swarmd, which are named instead.
 fn describe_plugin(plugin: &Plugin) -> String {
+    if let Some(prerequisite) = types::local_network::Prerequisite::from_plugin(&plugin.name) {
+        return prerequisite.to_string();
+    }
+
     let feature = match (plugin.kind, plugin.name.as_str()) {
         (types::ingress::PLUGIN_KIND, types::ingress::PLUGIN_NAME) => {
             "support for routes, which needs swarmd 0.3.0 on the machine of its tasks"

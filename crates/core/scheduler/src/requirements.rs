@@ -279,6 +279,10 @@ fn add_network_plugins(task: &Task, is_in_mesh: bool, add: &mut impl FnMut(&'sta
         add("Network", NETWORK_PLUGIN);
     }
     for attachment in task.networks.iter() {
+        if let Some(prerequisite) = attachment.network.spec.prerequisite() {
+            add("Network", &prerequisite.plugin().name);
+            continue;
+        }
         if attachment.network.spec.ipv6_enabled {
             add("Network", dual_stack::PLUGIN);
         }

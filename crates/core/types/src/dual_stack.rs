@@ -76,7 +76,7 @@ impl Network {
 
     /// Whether its tasks exchange IPv6 packets with the world outside.
     pub fn has_external_ipv6(&self) -> bool {
-        self.spec.ipv6_enabled && !self.spec.internal
+        self.spec.ipv6_enabled && !self.spec.internal && !self.spec.is_local()
     }
 }
 

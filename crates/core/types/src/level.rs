@@ -149,6 +149,12 @@ pub const ONE_OFFS: u32 = 4;
 /// The cluster stores replication groups, which keep replicated volumes on two nodes.
 pub const REPLICATED_VOLUMES: u32 = 4;
 
+/// A network may have the driver `macvlan`, `ipvlan` or `bridge`.
+pub const LOCAL_NETWORKS: u32 = 5;
+
+/// A service with one replica may choose its addresses.
+pub const STATIC_ADDRESSES: u32 = 5;
+
 /// A service may set the deadline for the first start of another image on its data.
 pub const FIRST_START_DEADLINES: u32 = 5;
 

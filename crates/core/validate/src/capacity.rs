@@ -77,6 +77,8 @@ pub fn service_policies(
 pub fn capacity_warnings(view: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<Problem> {
     let mut check = Check::default();
     warn_deadline(&mut check, spec);
+    crate::local_network::warn(&mut check, view, spec);
+    crate::static_address::warn(&mut check, view, id, spec);
     if fixed_ports(spec).is_empty()
         && spec.task.placement.is_none()
         && spec.task.reservations().is_none()

@@ -31,7 +31,7 @@ pub(crate) fn warn(check: &mut Check, spec: &ServiceSpec) {
     for (index, network) in spec.attachments().iter().enumerate() {
         for key in network.driver_attachment_opts.keys() {
             check.require(
-                key == SYSCTLS_OPTION,
+                key == SYSCTLS_OPTION || key == types::static_address::PREFERRED_OPTION,
                 format_args!("task.networks[{index}].driver_attachment_opts"),
                 format_args!("{key:?} is ignored; only {SYSCTLS_OPTION} has an effect"),
             );

@@ -25,6 +25,8 @@ pub fn service_refs(
     check_timing_refs(&mut check, view, spec);
     check_networks(&mut check, view, "networks", &spec.networks);
     check_networks(&mut check, view, "task.networks", &spec.task.networks);
+    crate::local_network::check_service(&mut check, view, id, spec);
+    crate::static_address::check(&mut check, view, id, spec);
     check_ports(&mut check, view, id, spec);
     crate::shared_network::check_owner(&mut check, view, spec);
     check.finish()
@@ -117,11 +119,6 @@ fn check_networks(check: &mut Check, view: &State, path: &str, wanted: &[Network
                 "there is no network {target:?}: use one of `swarmctl network ls`, or bridge, \
                  host or none"
             ),
-        );
-        check.require(
-            network.addresses.is_empty(),
-            format_args!("{path}.addresses"),
-            "the cluster chooses the addresses of tasks",
         );
     }
 }

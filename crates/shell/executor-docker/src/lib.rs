@@ -25,6 +25,7 @@ mod inspect;
 mod lazy;
 mod lifecycle;
 mod limiter;
+mod local_networks;
 mod logins;
 mod logs;
 mod networks;
@@ -114,6 +115,7 @@ pub struct DockerExecutor {
     engine: Engine,
     image_list: ImageList,
     plugins: Plugins,
+    local_networks: local_networks::Prerequisites,
     networks: Arc<Networks>,
     disk: DiskMonitor,
     _tasks: [AbortOnDropHandle<()>; 4],
@@ -154,6 +156,7 @@ impl DockerExecutor {
             engine,
             image_list: ImageList::default(),
             plugins: Plugins::default(),
+            local_networks: local_networks::Prerequisites::default(),
             networks,
             _tasks: [watch, remove_unused, revived, attached].map(AbortOnDropHandle::new),
         })
@@ -184,6 +187,9 @@ impl Executor for DockerExecutor {
             self.networks.describe(&self.engine, &mut description.engine, is_rootless);
             self.disk.describe(&mut description.engine.labels);
 
+            if self.is_local() && !is_rootless {
+                description.engine.plugins.extend(self.local_networks.plugins(&self.engine).await);
+            }
             description.engine.plugins.push(types::standalone::plugin());
             if self.is_local() && !is_rootless {
                 description.engine.plugins.push(types::seed::plugin());

@@ -171,7 +171,13 @@ impl Networks {
             return Err(ExecError::rejected(format!("this node {UNABLE}: {why}")));
         }
         let _one_at_a_time = self.creating.lock().await;
-        ensure_created(engine, name, network).await
+        ensure_created(engine, name, network).await?;
+
+        // The managers send no updates about a local network, so its removal needs periodic checks.
+        if network.spec.is_local() {
+            self.released.notify_one();
+        }
+        Ok(())
     }
 
     /// Connects a created container to the networks of its task, except the first, on which it was
@@ -295,6 +301,9 @@ async fn ensure_created(engine: &Engine, name: &str, network: &Network) -> Resul
     if exists(engine, name).await? {
         return Ok(());
     }
+    if network.spec.is_local() {
+        return Box::pin(crate::local_networks::create(engine, name, network)).await;
+    }
     if !network.spec.internal && !exists(engine, GATEWAY_BRIDGE).await? {
         create_gateway(engine).await;
     }
@@ -388,7 +397,7 @@ async fn remove_labelled(engine: &Engine, label: &str, wanted: &HashSet<String>)
 
 /// Whether no container refers to a network, including exited ones. Containers that never started
 /// refer to it by name only.
-async fn is_unused(engine: &Engine, name_and_id: [&str; 2]) -> bool {
+pub(crate) async fn is_unused(engine: &Engine, name_and_id: [&str; 2]) -> bool {
     let on_it = HashMap::from([("network", name_and_id.to_vec())]);
     let options = ListContainersOptionsBuilder::default().all(true).filters(&on_it);
     let listed = engine.docker().list_containers(Some(options.build())).await;

@@ -142,9 +142,13 @@ fn check_log_driver(Driver { name, options }: &Driver) -> Verdict {
 fn check_attachment(state: &State, stack: &Stack, attachment: &NetworkAttachmentConfig) -> Verdict {
     let NetworkAttachmentConfig { target, driver_attachment_opts, aliases: _, addresses: _ } =
         attachment;
-    admin_only(!driver_attachment_opts.is_empty(), "driver options of a network attachment")?;
+    let has_options =
+        driver_attachment_opts.keys().any(|key| key != types::static_address::PREFERRED_OPTION);
+    admin_only(has_options, "driver options of a network attachment")?;
     match state.attached_network(target) {
         Some(found) => {
+            // Even the stack's own network of this kind leads to the LAN or to the node.
+            admin_only(found.spec.is_local(), &format!("a {} network", found.spec.driver_name()))?;
             let is_owned = stack.owned.networks.contains(&found.id);
             require_owned(is_owned, "network", &found.spec.annotations.name, stack)
         }

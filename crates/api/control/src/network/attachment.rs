@@ -49,6 +49,13 @@ fn check_network(state: &State, network: &Network) -> Result<()> {
         let text = format!("network {} not manually attachable", network.name());
         return Err(ControlError::Forbidden(text));
     }
+    if network.spec.is_local() {
+        return Err(ControlError::Forbidden(format!(
+            "only services can use the {} network {}; create a local network for containers",
+            network.spec.driver_name(),
+            network.name()
+        )));
+    }
     let what = format!("a container on network {}", network.name());
     crud::require_level(state, ATTACHMENTS, &what)
 }

@@ -74,13 +74,14 @@ fn dropped_options(before: &types::ServiceSpec, after: &types::ServiceSpec) -> O
 
 fn updated_spec(input: &Input<'_>, service: &Service) -> Result<ServiceSpec> {
     let mut spec = normalized(input.state, input.spec()?);
-    default_order(&mut spec, input.body);
     default_name(&mut spec, service.spec.annotations.name.clone());
     let mut stored = ServiceSpec::from(service.spec.as_ref());
     super::image_tag::show_as_sent(&mut stored);
     let resources = |spec: &ServiceSpec| spec.task.as_ref().map(|task| task.resources.clone());
     let had = resources(&stored);
     keep_unchanged(input.state, &mut spec, stored);
+    keep_static_addresses(input.state, &mut spec, service);
+    default_order(&mut spec, input.body);
     if resources(&spec) != had {
         keep_empty_resources(&mut spec, input.body);
     }
@@ -90,6 +91,17 @@ fn updated_spec(input: &Input<'_>, service: &Service) -> Result<ServiceSpec> {
     };
     set_credentials(&mut spec, credentials);
     Ok(spec)
+}
+
+/// Keeps the static addresses on the networks that remain. Docker's JSON has no field for them.
+fn keep_static_addresses(state: &State, spec: &mut ServiceSpec, service: &Service) {
+    let id_of = |target: &str| state.attached_network(target).map(|network| network.id);
+    for old in service.spec.attachments().iter().filter(|old| !old.addresses.is_empty()) {
+        let mut attachments = spec.task.iter_mut().flat_map(|task| &mut task.networks);
+        if let Some(new) = attachments.find(|new| id_of(&new.target) == id_of(&old.target)) {
+            new.addresses.clone_from(&old.addresses);
+        }
+    }
 }
 
 /// Makes a service with routes update start-first, as `swarmctl` does, unless an order is given.

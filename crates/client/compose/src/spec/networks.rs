@@ -4,6 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use docker_cli::parse::keyed::labels;
 use serde_json::Value;
+use types::local_network::{self, BRIDGE};
+use types::static_address::PREFERRED_OPTION;
+use wire::api::network_spec::ConfigFrom;
 use types::network::{MTU_OPTION, NODE_NETWORKS, OVERLAY};
 use wire::api::{
     Annotations, Driver, IpamConfig, IpamOptions, NetworkAttachmentConfig, NetworkSpec,
@@ -18,6 +21,9 @@ use crate::field::{Field, keyed};
 
 /// The options of the overlay driver.
 const OPTIONS: [&str; 2] = [MTU_OPTION, types::network::ENCRYPTED_OPTION];
+
+/// The key that names the config-only network of each node.
+const CONFIG_FROM: &str = "x-config-from";
 
 const IPV4_ONLY: &str = "without enable_ipv6, the network has IPv4 addresses only";
 
@@ -61,17 +67,59 @@ fn attach(builder: &mut Builder<'_>, name: &str, options: &Field<'_>) -> Result<
         None if name == "default" => name_in_cluster(context, name, &Field::at("", &Value::Null))?,
         None => return options.fail(format!("network \"{name}\" is not declared under networks")),
     };
-    let mut aliases = Vec::new();
-    if NODE_NETWORKS.contains(&target.as_str()) {
-        builder.flag("network", &target);
+
+    let mut attachment = NetworkAttachmentConfig { target, ..NetworkAttachmentConfig::default() };
+    if NODE_NETWORKS.contains(&attachment.target.as_str()) {
+        builder.flag("network", &attachment.target);
     } else {
-        aliases = self::aliases(builder, options)?;
-        let pairs = aliases.iter().map(|alias| ("alias", alias.clone()));
-        let pairs: Vec<_> = [("name", target.clone())].into_iter().chain(pairs).collect();
-        builder.flag("network", keyed(&pairs));
+        attachment.aliases = aliases(builder, options)?;
+        add_static_addresses(context, options, &mut attachment)?;
+        builder.flag("network", network_flag(&attachment));
     }
-    builder.networks.retain(|known| known.target != target);
-    builder.networks.push(NetworkAttachmentConfig { target, aliases, ..<_>::default() });
+
+    builder.networks.retain(|known| known.target != attachment.target);
+    builder.networks.push(attachment);
+    Ok(())
+}
+
+/// Returns the value of `--network` for an attachment.
+fn network_flag(attachment: &NetworkAttachmentConfig) -> String {
+    let mut pairs = vec![("name", attachment.target.clone())];
+    pairs.extend(attachment.aliases.iter().map(|alias| ("alias", alias.clone())));
+    for address in &attachment.addresses {
+        pairs.push((if address.contains(':') { "ip6" } else { "ip" }, address.clone()));
+    }
+    for (key, value) in &attachment.driver_attachment_opts {
+        pairs.push(("driver-opt", format!("{key}={value}")));
+    }
+    keyed(&pairs)
+}
+
+/// Adds the [static addresses](types::static_address). A stack file deploys even if they are wrong.
+fn add_static_addresses(
+    context: &Context<'_>,
+    options: &Field<'_>,
+    attachment: &mut NetworkAttachmentConfig,
+) -> Result<()> {
+    let mut addresses = Vec::new();
+    for (key, value) in options.map().unwrap_or_default() {
+        if !["ipv4_address", "ipv6_address"].contains(&key) || value.is_empty() {
+            continue;
+        }
+        match value.text() {
+            Ok(text) => addresses.push(text.trim().to_owned()),
+            Err(error) if context.is_compose() => return Err(error),
+            Err(_) => context.warn(&value, "it is not an IP address, and has no effect"),
+        }
+    }
+    addresses.retain(|address| !address.is_empty());
+    addresses.sort_by_key(|address| address.contains(':'));
+
+    if context.is_compose() {
+        attachment.addresses = addresses;
+    } else if !addresses.is_empty() {
+        attachment.driver_attachment_opts.insert(PREFERRED_OPTION.to_owned(), addresses.join(" "));
+    }
     Ok(())
 }
 
@@ -80,9 +128,7 @@ fn aliases(builder: &Builder<'_>, options: &Field<'_>) -> Result<Vec<String>> {
     for (key, value) in options.map().unwrap_or_default() {
         match key {
             "aliases" => aliases.extend(value.texts()?),
-            "ipv4_address" | "ipv6_address" => {
-                builder.context.leave_out(&value, "remove the address and connect by service name");
-            }
+            "ipv4_address" | "ipv6_address" => {}
             "driver_opts" | "gw_priority" | "interface_name" | "link_local_ips" | "mac_address" => {
                 builder.context.leave_out(&value, REMOVE_HINT);
             }
@@ -150,7 +196,8 @@ fn network(context: &Context<'_>, name: String, field: &Field<'_>) -> Result<Net
     let mut spec = NetworkSpec::default();
     let mut flags = Vec::new();
     let mut annotations = Annotations { name: name.clone(), ..Annotations::default() };
-    let mut driver = Driver { name: OVERLAY.to_owned(), ..Driver::default() };
+    let mut driver = Driver { name: driver_name(field)?, ..Driver::default() };
+    let is_local = local_network::is_driver(&driver.name);
 
     let pairs = |flag: &str, value: &Field<'_>, flags: &mut Vec<String>| {
         let pairs = value.pairs()?;
@@ -162,15 +209,20 @@ fn network(context: &Context<'_>, name: String, field: &Field<'_>) -> Result<Net
 
     for (key, value) in field.map()? {
         match key {
+            "driver" if is_local => flags.push(format!("--driver={}", driver.name)),
             "driver" => match value.text()?.as_str() {
-                "" | "bridge" => {}
+                "" | BRIDGE => {}
                 OVERLAY => flags.push(format!("--driver={OVERLAY}")),
                 _ => context.refuse(&value, "remove the driver to get an overlay network"),
             },
+            CONFIG_FROM => {
+                flags.push(format!("--config-from={}", value.text()?));
+                spec.config_from = Some(ConfigFrom::Network(value.text()?));
+            }
             "driver_opts" => {
                 driver.options = pairs("opt", &value, &mut flags)?;
                 for (option, field) in value.named()? {
-                    if context.is_compose() && !OPTIONS.contains(&option.as_str()) {
+                    if context.is_compose() && !is_local && !OPTIONS.contains(&option.as_str()) {
                         context.refuse(&field, REMOVE_HINT);
                     }
                 }
@@ -196,6 +248,14 @@ fn network(context: &Context<'_>, name: String, field: &Field<'_>) -> Result<Net
     spec.annotations = Some(annotations);
     spec.driver_config = Some(driver);
     Ok(Network { name, spec, flags })
+}
+
+/// Returns the driver of a network. A plain `bridge` network becomes an overlay network, because
+/// its services expect to reach each other.
+fn driver_name(network: &Field<'_>) -> Result<String> {
+    let named = network.text_of("driver")?;
+    let is_plain_bridge = named == BRIDGE && network.get(CONFIG_FROM)?.is_none();
+    Ok(if local_network::is_driver(&named) && !is_plain_bridge { named } else { OVERLAY.into() })
 }
 
 fn is_ipv6(config: &Value) -> bool {

@@ -17,10 +17,8 @@ from_json! {
         templating: j.nonempty("Templating")?,
     };
     api::NetworkSpec => |j| {
-        let shared = "settings that networks take from each other";
-        j.refuse(j.get("ConfigOnly")?, "ConfigOnly", shared)?;
+        j.refuse(j.get("ConfigOnly")?, "ConfigOnly", "config-only networks of a cluster")?;
         let from: String = j.field("ConfigFrom")?.get("Network")?;
-        j.refuse(!from.is_empty(), "ConfigFrom", shared)?;
         let ipv4: Option<bool> = j.get("EnableIPv4")?;
         j.refuse(ipv4 == Some(false), "EnableIPv4", "networks without IPv4")?;
         Self {
@@ -31,7 +29,7 @@ from_json! {
             ipam: j.nonempty("IPAM")?,
             attachable: j.get("Attachable")?,
             ingress: j.get("Ingress")?,
-            config_from: None,
+            config_from: unless_default(from).map(api::network_spec::ConfigFrom::Network),
         }
     };
     api::IpamOptions => |j| Self {

@@ -1,6 +1,7 @@
 //! A network as JSON, in the form that the attachments of tasks have.
 
-use serde_json::Value;
+use serde_json::{Value, json};
+use wire::api::network_spec::ConfigFrom;
 use wire::api::{IpamConfig, IpamOptions, Network, NetworkSpec};
 
 use super::{Fields, annotations, begin, driver, each};
@@ -22,12 +23,15 @@ pub fn network(network: &Network) -> Value {
 
 /// A spec without its addresses.
 pub fn spec(spec: &NetworkSpec) -> Fields {
+    let config_from =
+        spec.config_from.as_ref().map(|ConfigFrom::Network(name)| json!({"Network": name}));
     annotations(spec.annotations.as_ref())
         .maybe("DriverConfiguration", spec.driver_config.as_ref().map(driver))
         .unless_empty("IPv6Enabled", spec.ipv6_enabled)
         .unless_empty("Internal", spec.internal)
         .unless_empty("Attachable", spec.attachable)
         .unless_empty("Ingress", spec.ingress)
+        .maybe("ConfigFrom", config_from)
 }
 
 fn ipam(ipam: &IpamOptions) -> Value {

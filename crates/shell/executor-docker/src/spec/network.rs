@@ -3,12 +3,12 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use bollard::models::{ContainerCreateBody, EndpointSettings, HostConfig, PortBinding};
+use bollard::models::{ContainerCreateBody, EndpointIpamConfig, EndpointSettings, HostConfig, PortBinding};
 use dataplane::{ADDRESS_OPTION, IPV6_ADDRESS_OPTION, NETWORK_OPTION, TASK_OPTION};
 use executor::{ExecError, TaskRun};
 use overlay::engine_network_name;
 use types::Network;
-use types::network::{NODE_NETWORKS, NetworkAttachment};
+use types::network::{NODE_NETWORKS, NetworkAttachment, NetworkAttachmentConfig, ipv4_without_prefix};
 use types::network_status::SYSCTLS_OPTION;
 use types::service::{PortConfig, PublishMode};
 
@@ -48,7 +48,8 @@ pub(crate) struct Endpoint {
     pub(crate) settings: EndpointSettings,
 }
 
-/// Returns the endpoints of a task on cluster networks, in the order of its spec.
+/// Returns the endpoints of a task on cluster networks, in the order of its spec. Overlay
+/// networks come first, because the first network serves DNS.
 ///
 /// # Errors
 ///
@@ -66,7 +67,36 @@ pub(crate) fn endpoints(run: &TaskRun) -> Result<Vec<Endpoint>, ExecError> {
             settings: EndpointSettings { driver_opts, ..EndpointSettings::default() },
         });
     }
+
+    // The predefined network `bridge` has a local driver too, but exists in every engine.
+    let local = run.task.networks.iter().filter(|attached| {
+        let spec = &attached.network.spec;
+        spec.is_local() && !NODE_NETWORKS.contains(&spec.annotations.name.as_str())
+    });
+    endpoints.extend(local.map(|attached| local_endpoint(run, attached)));
     Ok(endpoints)
+}
+
+/// Returns the endpoint on a [local network](types::local_network).
+fn local_endpoint(run: &TaskRun, attached: &NetworkAttachment) -> Endpoint {
+    let network = &attached.network;
+    let ipv4 = attached.addresses.first().and_then(|cidr| ipv4_without_prefix(cidr));
+    let ipv6 = attachment_config(run, network)
+        .and_then(NetworkAttachmentConfig::static_ipv6)
+        .or_else(|| network.dual_stack()?.ipv6_of(ipv4?));
+
+    let settings = EndpointSettings {
+        ipam_config: Some(EndpointIpamConfig {
+            ipv4_address: ipv4.map(|address| address.to_string()),
+            ipv6_address: ipv6.map(|address| address.to_string()),
+            ..EndpointIpamConfig::default()
+        }),
+        driver_opts: sysctls(run, network)
+            .map(|sysctls| [(SYSCTLS_OPTION.to_owned(), sysctls.clone())].into()),
+        ..EndpointSettings::default()
+    };
+    // All services share one network of the engine, which allows a subnet only once.
+    Endpoint { name: engine_network_name(network, "", false), network: network.clone(), settings }
 }
 
 /// Returns the options from which the network driver learns the task and its addresses.
@@ -89,7 +119,7 @@ fn driver_options(
         options.insert(SYSCTLS_OPTION.to_owned(), sysctls.clone());
     }
     if let Some(dual_stack) = network.dual_stack()
-        && let Some(ipv4) = types::network::ipv4_without_prefix(address)
+        && let Some(ipv4) = ipv4_without_prefix(address)
         && let Some(ipv6) = dual_stack.cidr_of(ipv4)
     {
         options.insert(IPV6_ADDRESS_OPTION.to_owned(), ipv6);
@@ -99,11 +129,14 @@ fn driver_options(
 
 /// Returns the sysctls of a task's interface on a network.
 fn sysctls<'a>(run: &'a TaskRun, network: &Network) -> Option<&'a String> {
+    attachment_config(run, network)?.driver_attachment_opts.get(SYSCTLS_OPTION)
+}
+
+fn attachment_config<'a>(run: &'a TaskRun, network: &Network) -> Option<&'a NetworkAttachmentConfig> {
     let names = [network.id.to_string(), network.spec.annotations.name.clone()];
-    let attachment = run.task.service_spec.attachments().iter().find(|attachment| {
+    run.task.service_spec.attachments().iter().find(|attachment| {
         names.iter().any(|name| name.eq_ignore_ascii_case(&attachment.target))
-    })?;
-    attachment.driver_attachment_opts.get(SYSCTLS_OPTION)
+    })
 }
 
 /// Adds the [search domains](crate::dns_search) that a task needs, given the node's
@@ -130,8 +163,8 @@ pub(crate) fn add_search_domains(body: &mut ContainerCreateBody, run: &TaskRun, 
 
 /// Puts the DNS server of a container's first network before its own servers.
 pub(super) fn add_cluster_dns(host: &mut HostConfig, endpoints: &[Endpoint]) {
-    let subnet = endpoints.first().and_then(|endpoint| endpoint.network.subnet());
-    if let Some(subnet) = subnet {
+    let overlay = endpoints.iter().find(|endpoint| !endpoint.network.spec.is_local());
+    if let Some(subnet) = overlay.and_then(|endpoint| endpoint.network.subnet()) {
         let servers = host.dns.get_or_insert_default();
         servers.insert(0, subnet.gateway.clone());
     }

@@ -1,0 +1,121 @@
+//! Swarm-scoped networks with a local driver: `macvlan`, `ipvlan` or `bridge`.
+//!
+//! Each engine builds such a *local network* itself, so it has no virtual IPs and no names. If its
+//! spec has a subnet, the cluster allocates the addresses. Otherwise each engine does, usually from
+//! the config-only network that `config_from` names. See `design/networks.md`.
+
+use std::fmt;
+
+use crate::network::OVERLAY;
+use crate::node::PluginDescription;
+use crate::{Network, NetworkSpec};
+
+/// The driver whose networks stay within a node.
+pub const BRIDGE: &str = "bridge";
+
+/// The driver option that names the node's interface on the LAN.
+pub const PARENT_OPTION: &str = "parent";
+
+const PLUGIN: &str = "swarmd-local-networks";
+const INTERFACE_PLUGIN: &str = "swarmd-interface/";
+const CONFIG_PLUGIN: &str = "swarmd-network-config/";
+
+/// Whether this is the name of a local driver.
+pub fn is_driver(name: &str) -> bool {
+    ["macvlan", "ipvlan", BRIDGE].contains(&name)
+}
+
+/// Returns the interface that a parent needs. The engine creates a VLAN such as `eth0.10` itself.
+pub fn base_interface(parent: &str) -> &str {
+    parent.split_once('.').map_or(parent, |(base, _)| base)
+}
+
+/// What a node must have to run a task on a local network. Nodes list what they have as network
+/// plugins, by which the scheduler filters them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Prerequisite<'a> {
+    /// Support for local networks.
+    Support,
+    /// A network interface.
+    Interface(&'a str),
+    /// A config-only network whose parent interface exists.
+    Config(&'a str),
+}
+
+impl<'a> Prerequisite<'a> {
+    /// Returns the plugin that a node lists for it.
+    pub fn plugin(self) -> PluginDescription {
+        let name = match self {
+            Self::Support => PLUGIN.to_owned(),
+            Self::Interface(name) => format!("{INTERFACE_PLUGIN}{name}"),
+            Self::Config(name) => format!("{CONFIG_PLUGIN}{name}"),
+        };
+        PluginDescription { name, ..PluginDescription::overlay_networks() }
+    }
+
+    /// Reverses [`Self::plugin`].
+    pub fn from_plugin(name: &'a str) -> Option<Self> {
+        (name == PLUGIN)
+            .then_some(Self::Support)
+            .or_else(|| name.strip_prefix(INTERFACE_PLUGIN).map(Self::Interface))
+            .or_else(|| name.strip_prefix(CONFIG_PLUGIN).map(Self::Config))
+    }
+}
+
+/// Names the prerequisite and how to get it, to follow the words "has no".
+impl fmt::Display for Prerequisite<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Support => f.write_str("support for this network driver, which needs swarmd 0.5.0"),
+            Self::Interface(name) => write!(
+                f,
+                "parent interface {name} (add it, or name each node's own with --config-from)"
+            ),
+            Self::Config(name) => write!(
+                f,
+                "config-only network {name} with an existing parent interface (create it there \
+                 with `docker network create --config-only`)"
+            ),
+        }
+    }
+}
+
+impl NetworkSpec {
+    /// Returns the name of the driver.
+    pub fn driver_name(&self) -> &str {
+        match &self.driver {
+            Some(driver) if !driver.name.is_empty() => &driver.name,
+            _ => OVERLAY,
+        }
+    }
+
+    /// Whether this is a [local network](crate::local_network).
+    pub fn is_local(&self) -> bool {
+        is_driver(self.driver_name())
+    }
+
+    /// Whether its tasks send their traffic straight to the LAN, where their node cannot reach them.
+    pub fn bypasses_node(&self) -> bool {
+        self.is_local() && self.driver_name() != BRIDGE && !self.internal
+    }
+
+    /// Returns what a node needs for this network, or `None` for an overlay network.
+    pub fn prerequisite(&self) -> Option<Prerequisite<'_>> {
+        if !self.is_local() {
+            return None;
+        }
+        let parent = self.driver.as_ref()?.options.get(PARENT_OPTION);
+        Some(match (&self.config_from, parent) {
+            (Some(config), _) => Prerequisite::Config(config),
+            (None, Some(parent)) => Prerequisite::Interface(base_interface(parent)),
+            (None, None) => Prerequisite::Support,
+        })
+    }
+}
+
+impl Network {
+    /// Whether each engine allocates the addresses, instead of the cluster.
+    pub fn has_engine_ipam(&self) -> bool {
+        self.spec.is_local() && self.subnet().is_none()
+    }
+}
