@@ -45,6 +45,8 @@ pub struct DirectoryEntry {
     pub answers_probes: bool,
     /// The engine's endpoint ID for a standalone container; empty for tasks.
     pub endpoint: String,
+    /// The ports that it listens on, for SRV records.
+    pub ports: Vec<types::service::PortConfig>,
 }
 
 /// One network as a node knows it.

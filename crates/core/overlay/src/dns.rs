@@ -167,7 +167,7 @@ impl NodeNetworks {
     }
 
     /// Returns `network`, then the client's other networks.
-    fn networks_of(
+    pub(crate) fn networks_of(
         &self,
         network: NetworkId,
         client: Ipv4Addr,

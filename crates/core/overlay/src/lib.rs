@@ -18,6 +18,7 @@ mod node_networks;
 mod registry;
 mod replication_link;
 mod reserved;
+mod srv;
 mod subscription;
 mod update;
 
@@ -40,5 +41,6 @@ pub use node_networks::NodeNetworks;
 pub use registry::Registry;
 pub use replication_link::{REPLICATION_PORTS, replication_port};
 pub use reserved::{Reservation, ReservedNames};
+pub use srv::SrvRecord;
 pub use subscription::{NodeSubscription, UPDATE_ENTRIES_MAX};
 pub use update::NetworkUpdate;

@@ -373,6 +373,7 @@ impl Member {
             stack: stack.cloned().unwrap_or_default(),
             answers_probes: self.at.answers_probes,
             endpoint: String::new(),
+            ports: crate::srv::listening_ports(spec),
         };
 
         // A standalone container brings its own names.

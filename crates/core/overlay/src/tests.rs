@@ -185,6 +185,38 @@ fn group_spec(primary: u128, standby: u128) -> GroupSpec {
 
 #[test]
 fn only_nodes_that_a_replication_group_names_or_that_report_a_copy_run_wireguard() {
+fn srv_records_list_the_serving_tasks_of_the_clients_networks_with_their_ports() {
+    let mut harness = Harness::new();
+    harness.run(1, "client", HERE, &[0], None);
+    harness.run(2, "hidden", HERE, &[1], None);
+    for (slot, state) in [(3, TaskState::Running), (4, TaskState::Starting)] {
+        let mut task = harness.task(slot, "web", THERE, &[0], Some("10.0.0.100"));
+        task.status.state = state;
+        let labels = &mut Arc::make_mut(&mut task.service_spec).annotations.labels;
+        labels.insert("swarmctl.srv.Metrics".to_owned(), "9100".to_owned());
+        labels.insert("swarmctl.srv.dns".to_owned(), "53/udp".to_owned());
+        harness.apply(Action::Create(Object::from(task)));
+    }
+    let attached = harness.known(HERE);
+
+    let front = harness.networks[0].id;
+    let client = ip("10.0.0.10");
+    let records = |name: &str| attached.resolve_srv(front, client, name);
+    let ports = |name: &str| records(name).unwrap().iter().map(|r| r.port).collect::<Vec<_>>();
+    assert_eq!(ports("web"), [53, 9100]);
+    assert_eq!(ports("_metrics._TCP.tasks.web-alias.front."), [9100]);
+    assert_eq!(ports("_80._tcp.web"), [80]);
+    assert_eq!(ports("client"), [0]);
+    assert!(ports("_dns._tcp.web").is_empty() && ports("_99999._tcp.web").is_empty());
+    assert_eq!(records("hidden"), None);
+    assert_eq!(records("_sip._udp.example.com"), None);
+
+    let target = records("web").unwrap().pop_first().unwrap().target;
+    assert_eq!(attached.resolve(front, client, &target), Some(vec![ip("10.0.0.12")]));
+}
+
+#[test]
+fn only_nodes_that_a_mirror_names_or_that_report_a_copy_run_wireguard() {
     let mut harness = Harness::new();
     let mut cluster = Cluster::new(ClusterId::MIN, <_>::default());
     cluster.feature_level = types::level::REPLICATED_VOLUMES;

@@ -61,6 +61,7 @@ impl TryFrom<v1::NetworkEntry> for (Ipv4Addr, DirectoryEntry) {
             stack: entry.stack,
             answers_probes: entry.answers_probes,
             endpoint: entry.endpoint_id,
+            ports: list("ports", entry.ports)?,
         };
         Ok((addr("addr", &entry.addr)?, known))
     }
@@ -86,6 +87,7 @@ fn entry((addr, entry): &(Ipv4Addr, DirectoryEntry)) -> v1::NetworkEntry {
         stack: entry.stack.clone(),
         answers_probes: entry.answers_probes,
         endpoint_id: entry.endpoint.clone(),
+        ports: entry.ports.iter().map(Into::into).collect(),
     }
 }
 
@@ -369,6 +371,7 @@ mod tests {
             stack: "shop".into(),
             answers_probes: true,
             endpoint: "e1".to_owned(),
+            ports: vec![PortConfig { target_port: 80, ..PortConfig::default() }],
         };
         let bare = DirectoryEntry { host: None, virtual_ip: None, serves: false, ..known.clone() };
         let at = |n| Ipv4Addr::new(10, 0, 0, n);

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use overlay::{NodeNetworks, Upstream};
-use simple_dns::rdata::{A, AAAA, OPT, PTR, RData};
+use simple_dns::rdata::{A, AAAA, OPT, PTR, RData, SRV};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord, TYPE};
 use types::NetworkId;
 
@@ -79,6 +79,16 @@ fn answer(
         return reply(packet.clone(), &name, vec![record], size_max);
     }
 
+    if kind == QTYPE::TYPE(TYPE::SRV)
+        && let Some(found) = attached.resolve_srv(client.network, client.address, &name)
+    {
+        let records = found.iter().filter_map(|record| {
+            let target = Name::new(&record.target).ok()?;
+            Some(RData::SRV(SRV { priority: 0, weight: 1, port: record.port, target }))
+        });
+        return reply(packet.clone(), &name, records.collect(), size_max);
+    }
+
     let found = attached.resolve(client.network, client.address, &name);
     let addresses = search.filter(client.address, &name, found)?;
     let mut records: Vec<_> = match kind {
@@ -143,14 +153,21 @@ fn reply(
         return Some(whole);
     }
 
-    // Keep as many of the equally sized records as fit: not every resolver retries over TCP.
+    // Keep as many records as fit: not every resolver retries over TCP.
     let mut answers = std::mem::take(&mut packet.answers);
     let header_bytes = packet.build_bytes_vec_compressed().ok()?.len();
     let record_bytes = (whole.len() - header_bytes).checked_div(answers.len())?;
     answers.truncate(size_max.saturating_sub(header_bytes) / record_bytes);
     packet.answers = answers;
     packet.set_flags(PacketFlag::TRUNCATION);
-    packet.build_bytes_vec_compressed().ok()
+
+    // SRV records differ in size, so their average may have let too many stay.
+    loop {
+        let truncated = packet.build_bytes_vec_compressed().ok()?;
+        if truncated.len() <= size_max || packet.answers.pop().is_none() {
+            return Some(truncated);
+        }
+    }
 }
 
 /// The address in `5.1.0.10.in-addr.arpa`.
@@ -225,6 +242,7 @@ mod tests {
             stack: String::new(),
             answers_probes: false,
             endpoint: String::new(),
+ports: Vec::new(),
         };
         let network = Arc::new(Network {
             id: network(),
@@ -276,6 +294,23 @@ mod tests {
         assert_eq!([first(0), first(1), first(2)], [ip(2), ip(3), ip(4)]);
         let (code, none, _) = got(3, &ask(0, "web", TYPE::AAAA), true);
         assert_eq!((code, none), (RCODE::NoError, Vec::new()));
+    }
+
+    #[test]
+    fn srv_records_of_different_sizes_fit_into_a_datagram() {
+        let client = Client { network: network(), address: ip(2) };
+        let query = ask(0, "_80._tcp.web", TYPE::SRV);
+        for count in 1..150 {
+            let Verdict::Reply(bytes) = verdict(&query, &attached(count), client, true) else {
+                panic!("it is forwarded");
+            };
+            let packet = Packet::parse(&bytes).unwrap();
+            let is_complete = packet.answers.len() == usize::from(count);
+
+            assert!(bytes.len() <= DATAGRAM_BYTES, "{count}");
+            assert_ne!(packet.has_flags(PacketFlag::TRUNCATION), is_complete);
+            assert!(matches!(packet.answers[0].rdata, RData::SRV(SRV { port: 80, .. })));
+        }
     }
 
     #[test]
