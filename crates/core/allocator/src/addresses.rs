@@ -318,13 +318,13 @@ impl AddressPool {
     fn is_kept_by_other_slot(&self, task: &Task, number: u128) -> bool {
         self.claims_to(number).any(|claim| match claim {
             Claim::Ended(ended, Holder::Slot(service, slot)) if Some(service) != task.service_id => {
-                let allocated = self.view.tasks().of_slot(service, slot).filter(|other| {
-                    other.status.state > TaskState::New || !other.networks.is_empty()
-                });
-                let last = allocated.max_by_key(|other| other.meta.created_at);
-                let mut successors = self.view.tasks().of_slot(service, slot);
-                last.is_some_and(|last| last.id == ended)
-                    && successors.any(|next| next.is_runnable())
+                let Some(ended) = self.view.tasks().get(ended) else { return false };
+                // A successor that has an address already does not need this one.
+                self.view.tasks().of_slot(service, ended.slot).any(|next| {
+                    SlotKey::of(next) == slot
+                        && next.is_runnable()
+                        && (next.id == ended.id || next.status.state == TaskState::New)
+                })
             }
             _ => false,
         })

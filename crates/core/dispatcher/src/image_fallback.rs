@@ -18,8 +18,8 @@ pub(crate) fn mark_image_fallback(view: &State, assignment: &mut Arc<Task>) {
     }
 
     let has_deployers = view.stacks().iter().any(|stack| stack.owned.services.contains(&service));
-    let is_failover = view.tasks().of_slot(service, SlotKey::of(assignment)).any(|earlier| {
-        earlier.node_id != assignment.node_id
+    let is_failover = view.tasks().of_slot(service, assignment.slot).any(|earlier| {
+        SlotKey::of(earlier) == SlotKey::of(assignment) && earlier.node_id != assignment.node_id
             && earlier.status.container.is_some()
             && image_of(earlier) == image_of(assignment)
     });

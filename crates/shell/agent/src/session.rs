@@ -329,7 +329,10 @@ impl Session<'_> {
         // Refresh immediately, because the cached description may be from an earlier session.
         let mut pause = Duration::ZERO;
         loop {
-            sleep(pause).await;
+            match self.executor.engine() {
+                Some(engine) => drop(tokio::time::timeout(pause, engine.description_changed()).await),
+                None => sleep(pause).await,
+            }
             pause = match cache.refresh(self.executor, self.amend).await {
                 Ok(()) => DESCRIBE_PERIOD,
                 Err(reason) if cache.is_stale() => return SessionError::Executor(reason),

@@ -277,6 +277,10 @@ impl EngineAccess for LazyDockerExecutor {
         self.connected.get()?.container_id(task)
     }
 
+    fn description_changed(&self) -> BoxFuture<'_, ()> {
+        match self.connected.get() { Some(docker) => docker.description_changed(), None => Box::pin(std::future::pending()), }
+    }
+
     fn set_attacher(&self, managers: Arc<dyn Attacher>) {
         // A session starts only after `describe` has succeeded, so the engine is connected.
         if let Some(docker) = self.connected.get() {

@@ -358,6 +358,10 @@ impl EngineAccess for DockerExecutor {
         self.lifecycle.tasks().get(task)?.container()
     }
 
+    fn description_changed(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.networks.created_by_client.notified())
+    }
+
     fn set_attacher(&self, managers: Arc<dyn Attacher>) {
         self.networks.attachments.set_attacher(managers);
     }

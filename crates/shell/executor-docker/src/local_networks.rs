@@ -24,7 +24,7 @@ const REPORTED_MAX: usize = 64;
 
 /// The interfaces that come and go with containers and networks. Reporting them would change the
 /// node's description all the time.
-const TRANSIENT_PREFIXES: [&str; 8] = ["veth", "docker", "swarmd", "vx", "wx", "so", "dm-", "di-"];
+const TRANSIENT_PREFIXES: [&str; 5] = ["veth", "docker", "swarmd", "vx", "wx"];
 
 /// The names of the config-only networks that were usable when the engine last answered.
 #[derive(Debug, Default)]
@@ -63,10 +63,10 @@ fn interfaces() -> BTreeSet<String> {
 }
 
 fn is_transient(interface: &str) -> bool {
-    let is_engine_bridge = interface.strip_prefix("br-").is_some_and(|id| {
-        id.len() == overlay::SHORT_ID_LEN && id.bytes().all(|byte| byte.is_ascii_hexdigit())
-    });
-    is_engine_bridge || TRANSIENT_PREFIXES.iter().any(|prefix| interface.starts_with(prefix))
+    // Most generated names end with an ID. So do those that systemd derives from a MAC address.
+    let id_digits = interface.bytes().rev().take_while(u8::is_ascii_hexdigit).count();
+    let is_generated = id_digits >= 8 && !interface.starts_with("en") && !interface.starts_with("wl");
+    is_generated || TRANSIENT_PREFIXES.iter().any(|prefix| interface.starts_with(prefix))
 }
 
 fn missing_parent<'a>(

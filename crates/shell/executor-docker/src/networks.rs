@@ -64,6 +64,8 @@ pub(crate) struct Networks {
     pub(crate) attachments: Arc<Attachments>,
     /// Notified when a network may have lost its last container.
     pub(crate) released: Notify,
+    /// Notified when a client has created a network, which may be a config-only one.
+    pub(crate) created_by_client: Notify,
 }
 
 impl Networks {
@@ -93,6 +95,7 @@ impl Networks {
             creating: Mutex::default(),
             attachments,
             released: Notify::new(),
+            created_by_client: Notify::new(),
         }
     }
 

@@ -55,6 +55,9 @@ pub trait EngineAccess: Send + Sync {
     /// Returns the ID of the container that this process has prepared or found for a task.
     fn container_id(&self, task: TaskId) -> Option<String>;
 
+    /// Completes when a client has created something that the node's description may list.
+    fn description_changed(&self) -> BoxFuture<'_, ()>;
+
     /// Returns the proxy for clients' requests, or `None` until the engine has been reached.
     fn proxy(&self) -> Option<Arc<dyn EngineProxy>>;
 

@@ -96,6 +96,11 @@ impl Proxy {
 
         let response = match (method.as_str(), &parts[usize::from(has_version)..]) {
             ("POST", ["containers", "create"]) => Box::pin(self.create(request)).await,
+            ("POST", ["networks", "create"]) => {
+                let response = self.send_unchanged(request).await;
+                self.networks.created_by_client.notify_one();
+                return response;
+            }
             ("POST", ["networks", name, "connect"]) => Box::pin(self.connect(name, request)).await,
             ("POST", ["networks", name, "disconnect"]) => {
                 Box::pin(self.disconnect(name, request)).await
