@@ -77,13 +77,15 @@ const NETWORK_MODULES: [&str; 12] = [
 ];
 
 /// Modules of the rig's tests that are in `rig-docker`.
-const DOCKER_MODULES: [&str; 8] = [
+const DOCKER_MODULES: [&str; 10] = [
     "clients",
     "cluster_view",
     "engine_api",
     "exec",
     "import",
+    "lan",
     "mixed_engines",
+    "panels",
     "run_anywhere",
     "stock_engine",
 ];

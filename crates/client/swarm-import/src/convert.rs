@@ -182,3 +182,22 @@ fn unknown_settings(path: &str, given: &Value, kept: &Value) -> Vec<String> {
     };
     Vec::from_iter((!is_default && kept.is_null()).then(|| path.to_owned()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_network_keeps_its_config_only_network_but_not_the_settings_of_one_node() {
+        let inspected = serde_json::json!({
+            "Name": "lan", "Driver": "macvlan", "ConfigFrom": {"Network": "settings"},
+            "Options": {"parent": "eth0"}, "IPAM": {"Config": [{"Subnet": "192.0.2.0/24"}]},
+        });
+        let Ok(Change::Network(spec)) = network(&inspected) else { panic!("it is refused") };
+        let spec = types::NetworkSpec::try_from(spec).unwrap();
+
+        assert_eq!(spec.config_from.as_deref(), Some("settings"));
+        assert_eq!(spec.driver_name(), "macvlan");
+        assert!(spec.ipam.is_none() && spec.driver.unwrap().options.is_empty());
+    }
+}
