@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use disk_storage::{KeyStore, StateDir};
-use docker_api::{ApiError, phrases};
 use docker_api::membership::{Command, NodeOptions};
+use docker_api::{ApiError, phrases};
 use docker_server::{Phase, Server};
 use node::{AddressPool, Addresses, Locked, Node, Start};
 use tokio::sync::oneshot;

@@ -95,7 +95,7 @@ fn check_config_only_networks(cluster: &Cluster, lan: &str) -> Result<()> {
     service(cluster, 0, "web", &flags, &["httpd", "-f", "-h", "/etc"])?;
     let first = fetch_host_name(cluster, &format!("{lan}.176"))?;
     let pending = manager.ok("docker service ps --no-trunc web | grep Pending")?;
-    ensure!(pending.contains("config-only network settings"), "{pending}");
+    ensure!(pending.contains("missing parent interface"), "{pending}");
     cluster.docker(1).ok("docker network rm settings")?;
     configure(1, "eth0", 184)?;
     fetch_host_name(cluster, &format!("{lan}.184"))?;
@@ -104,6 +104,17 @@ fn check_config_only_networks(cluster: &Cluster, lan: &str) -> Result<()> {
     cluster.ctl_ok(0, &["network", "create", "-d", "macvlan", "-o", "parent=eth9.7", "typo"])?;
     manager.refuses("docker service update -d --network-add typo web", "parent interface eth9")?;
     assert_eq!(fetch_host_name(cluster, &format!("{lan}.176"))?, first);
+
+    let outside = [
+        "service",
+        "create",
+        "-d",
+        "--no-resolve-image",
+        "--network=name=lan,ip=10.1.1.1",
+        "busybox",
+    ];
+    let refusal = cluster.ctl(0, &outside)?;
+    ensure!(refusal.code != 0 && refusal.err.contains("is in no subnet"), "{refusal:?}");
 
     // A bridge network supports published ports.
     manager.ok("docker network create -d bridge --scope swarm inner")?;

@@ -38,7 +38,8 @@ fn the_requests_of_panels_have_the_same_effect_as_in_swarm_mode() -> Result<()> 
     let expected = reference.replay().context("dockerd")?;
     for engine in [&reference.worker, &reference.manager] {
         engine.ok("docker swarm leave --force")?;
-        engine.eventually("docker ps -aq | xargs -r docker rm -f; docker volume prune -f >&2", "")?;
+        engine
+            .eventually("docker ps -aq | xargs -r docker rm -f; docker volume prune -f >&2", "")?;
     }
 
     cluster.form(1, 1)?;
@@ -106,7 +107,8 @@ impl Panel {
             template["ContainerSpec"]["Env"] = json!([format!("STEP={step}")]);
             edit(template);
 
-            let request = format!("POST /services/app/update?version={}", service["Version"]["Index"]);
+            let request =
+                format!("POST /services/app/update?version={}", service["Version"]["Index"]);
             let (status, answer) = self.manager.http(&request, &service["Spec"].to_string())?;
             ensure!(status == 200, "{answer}");
             Ok(Some(()))
@@ -130,7 +132,8 @@ impl Panel {
         seen.push(self.manager.ok(shown)?.replace(image, "IMAGE"));
 
         // Portainer removes the digest that the Docker CLI has added.
-        self.manager.ok(&format!("docker service update -d --env-add STEP=pinned --image {image} app"))?;
+        self.manager
+            .ok(&format!("docker service update -d --env-add STEP=pinned --image {image} app"))?;
         seen.push(self.releases("pinned")?);
         self.publish(3)?;
         seen.push(self.update("pulled", |template| {
@@ -183,7 +186,9 @@ impl Panel {
 
         [
             &format!("{task} '{{{{.Status.State}}}}'"),
-            &format!("{task} '{{{{range .NetworksAttachments}}}}{{{{.Network.Spec.Name}}}}{{{{end}}}}'"),
+            &format!(
+                "{task} '{{{{range .NetworksAttachments}}}}{{{{.Network.Spec.Name}}}}{{{{end}}}}'"
+            ),
             "docker service inspect -f '{{len .Endpoint.VirtualIPs}}' slow",
             "docker ps -n 1 -f is-task=false --format '{{.Names}}'",
             "docker ps -f is-task=true --format '{{.Names}}' | cut -d. -f1",
@@ -208,7 +213,9 @@ impl Panel {
         manager.refuses("docker network connect proxy tool", "is already attached to network")?;
 
         let seen = vec![
-            manager.ok("docker inspect -f '{{index .NetworkSettings.Networks.proxy.Aliases 0}}' tool")?,
+            manager.ok(
+                "docker inspect -f '{{index .NetworkSettings.Networks.proxy.Aliases 0}}' tool",
+            )?,
             manager.ok("docker network inspect -f '{{.IPAM.Options}}' proxy")?,
         ];
         manager.ok("docker rm -f tool")?;

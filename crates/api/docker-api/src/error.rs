@@ -115,7 +115,11 @@ impl From<Status> for ApiError {
         let error = Self::new(code, status.message());
 
         if Refusal::of(&status) == Some(Refusal::NoQuorum) {
-            return error.with_phrase(format_args!("{}. {}", phrases::NO_LEADER, phrases::NO_QUORUM));
+            return error.with_phrase(format_args!(
+                "{}. {}",
+                phrases::NO_LEADER,
+                phrases::NO_QUORUM
+            ));
         }
         error
     }

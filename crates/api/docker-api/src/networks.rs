@@ -166,9 +166,11 @@ pub fn drop_foreign_options(spec: &mut api::NetworkSpec) -> String {
     }
 
     // The routing mesh has a fixed subnet, and follows the MTU of each link.
-    let is_foreign =
-        |key: &String| key.starts_with("com.docker.network.") && (key != MTU_OPTION || spec.ingress);
-    let mut foreign: Vec<_> = driver.options.keys().filter(|key| is_foreign(key)).cloned().collect();
+    let is_foreign = |key: &String| {
+        key.starts_with("com.docker.network.") && (key != MTU_OPTION || spec.ingress)
+    };
+    let mut foreign: Vec<_> =
+        driver.options.keys().filter(|key| is_foreign(key)).cloned().collect();
     driver.options.retain(|key, _| !is_foreign(key));
     if spec.ingress && spec.ipam.take().is_some_and(|ipam| !ipam.configs.is_empty()) {
         foreign.push("--subnet".to_owned());
@@ -300,7 +302,10 @@ fn summary(network: &Network) -> Fields {
         .with("Driver", spec.driver_name())
         .with("EnableIPv4", true)
         .with("EnableIPv6", spec.ipv6_enabled)
-        .with("IPAM", json!({"Driver": "default", "Options": ipam_options(network), "Config": subnets}))
+        .with(
+            "IPAM",
+            json!({"Driver": "default", "Options": ipam_options(network), "Config": subnets}),
+        )
         .with("Internal", spec.internal)
         .with("Attachable", spec.attachable)
         .with("Ingress", spec.ingress)

@@ -50,7 +50,9 @@ impl View {
                 let counted = query.flag("status");
                 items(services(state, filters)?, move |found| {
                     let status = counted.then(|| service_status(&view.state, found));
-                    service(&view.state, found, control::service::to_api(found)).maybe("ServiceStatus", status).done()
+                    service(&view.state, found, control::service::to_api(found))
+                        .maybe("ServiceStatus", status)
+                        .done()
                 })
             }
             Kind::Task => {
@@ -59,7 +61,9 @@ impl View {
                 found.retain(|found| !is_leftover(state, found));
                 let shown: Vec<_> =
                     found.into_iter().map(|task| control::task::for_clients(state, task)).collect();
-                items(shown.iter().map(AsRef::as_ref).collect(), move |found| task(&view.state, found))
+                items(shown.iter().map(AsRef::as_ref).collect(), move |found| {
+                    task(&view.state, found)
+                })
             }
             Kind::Secret => {
                 items(named(state.secrets(), &filters.only("id label name names")?), secret)
@@ -85,9 +89,11 @@ impl View {
                     insert_defaults: query.flag("insertDefaults"),
                 };
                 let shown = control::service::get(state, &request).map_err(ApiError::invalid)?;
- service(state, found, shown).done()
+                service(state, found, shown).done()
             }
-            Kind::Task => task(state, &control::task::for_clients(state, find::task(state, wanted)?)),
+            Kind::Task => {
+                task(state, &control::task::for_clients(state, find::task(state, wanted)?))
+            }
             Kind::Secret => secret(find::object(state.secrets(), wanted)?),
             Kind::Config => config(find::object(state.configs(), wanted)?),
         })

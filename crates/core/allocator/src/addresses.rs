@@ -270,7 +270,9 @@ impl AddressPool {
     /// If every address is held.
     pub(crate) fn choose(&mut self, task: &Task) -> Result<String, AddressError> {
         let holder = Holder::of(task);
-        let reused = self.claimed_by(holder).find(|number| self.is_reusable(task, *number) && !self.was_ceded(holder, *number));
+        let reused = self
+            .claimed_by(holder)
+            .find(|number| self.is_reusable(task, *number) && !self.was_ceded(holder, *number));
         let number = self.allocate(holder, reused)?;
         debug_assert!(self.is_reusable(task, number), "no other task goes on using it");
         self.users.entry(number).or_default().push(User::new(task));
@@ -317,7 +319,9 @@ impl AddressPool {
     /// Whether the slot of another service had an address last, and its next task will inherit it.
     fn is_kept_by_other_slot(&self, task: &Task, number: u128) -> bool {
         self.claims_to(number).any(|claim| match claim {
-            Claim::Ended(ended, Holder::Slot(service, slot)) if Some(service) != task.service_id => {
+            Claim::Ended(ended, Holder::Slot(service, slot))
+                if Some(service) != task.service_id =>
+            {
                 let Some(ended) = self.view.tasks().get(ended) else { return false };
                 // A successor that has an address already does not need this one.
                 self.view.tasks().of_slot(service, ended.slot).any(|next| {
@@ -333,7 +337,8 @@ impl AddressPool {
     /// Whether only stopping tasks of the same slot keep a task from an address.
     pub(crate) fn is_being_handed_over(&self, task: &Task, address: IpAddr) -> bool {
         let mut users = self.users_of(number(address)).peekable();
-        users.peek().is_some() && users.all(|user| user.hands_over && user.holder == Holder::of(task))
+        users.peek().is_some()
+            && users.all(|user| user.hands_over && user.holder == Holder::of(task))
     }
 
     fn is_withheld(&self, number: u128) -> bool {

@@ -5,10 +5,12 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use cluster_state::State;
-use types::network::{NODE_NETWORKS, NetworkAttachment, NetworkAttachmentConfig};
 use types::level::STATIC_ADDRESSES;
+use types::network::{NODE_NETWORKS, NetworkAttachment, NetworkAttachmentConfig};
 use types::service::{ResolutionMode, VirtualIp};
-use types::{Attachment, Labels, Network, NetworkId, Node, Service, ServiceSpec, Task, static_address};
+use types::{
+    Attachment, Labels, Network, NetworkId, Node, Service, ServiceSpec, Task, static_address,
+};
 
 use crate::addresses::{AddressError, AddressPool, Holder};
 use crate::claims::Claims;
@@ -53,7 +55,9 @@ impl AddressPools {
                 Err(error) => {
                     // Release the partial allocation, so that other tasks can use it.
                     for (network, address) in allocated {
-if let Some(pool) = self.pools.get_mut(&network.id) { pool.release(task, &address); }
+                        if let Some(pool) = self.pools.get_mut(&network.id) {
+                            pool.release(task, &address);
+                        }
                     }
                     return Err(error);
                 }
@@ -164,7 +168,10 @@ fn networks_with_virtual_ip<'a>(
 ) -> impl Iterator<Item = &'a Arc<Network>> {
     let attachments =
         if spec.resolution() == ResolutionMode::Vip { spec.attachments() } else { &[] };
-    attachments.iter().filter_map(|attachment| view.attached_network(&attachment.target)).filter(|network| !network.spec.is_local())
+    attachments
+        .iter()
+        .filter_map(|attachment| view.attached_network(&attachment.target))
+        .filter(|network| !network.spec.is_local())
 }
 
 /// Whether a service has exactly the virtual IPs that it needs.

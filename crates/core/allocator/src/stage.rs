@@ -471,10 +471,12 @@ fn may_release(diff: &Diff<Task>) -> bool {
 
     let old = diff.old.as_deref();
     let new = diff.new.as_deref();
-    let may_hand_over = old.is_some_and(|old| old.is_runnable() && static_address::has_any(&old.service_spec))
+    let may_hand_over = old
+        .is_some_and(|old| old.is_runnable() && static_address::has_any(&old.service_spec))
         && !new.is_some_and(Task::is_runnable);
 
-    may_hand_over ||     (old.is_some_and(uses_them) && !new.is_some_and(uses_them))
+    may_hand_over
+        || (old.is_some_and(uses_them) && !new.is_some_and(uses_them))
         || (old.is_some_and(keeps_them_for_slot) && !new.is_some_and(keeps_them_for_slot))
 }
 

@@ -19,7 +19,8 @@ pub(crate) fn mark_image_fallback(view: &State, assignment: &mut Arc<Task>) {
 
     let has_deployers = view.stacks().iter().any(|stack| stack.owned.services.contains(&service));
     let is_failover = view.tasks().of_slot(service, assignment.slot).any(|earlier| {
-        SlotKey::of(earlier) == SlotKey::of(assignment) && earlier.node_id != assignment.node_id
+        SlotKey::of(earlier) == SlotKey::of(assignment)
+            && earlier.node_id != assignment.node_id
             && earlier.status.container.is_some()
             && image_of(earlier) == image_of(assignment)
     });
@@ -30,4 +31,42 @@ pub(crate) fn mark_image_fallback(view: &State, assignment: &mut Arc<Task>) {
 
 fn image_of(task: &Task) -> Option<&str> {
     Some(&task.spec().container()?.image)
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_state::{Action, Draft, Step};
+    use types::{NodeId, ServiceId, ServiceSpec, TaskId, Timestamp};
+
+    use super::*;
+
+    fn task(id: TaskId, node: NodeId, digest: &str) -> Task {
+        let image = format!("app:1@{digest}");
+        let mut spec = ServiceSpec::default();
+        spec.annotations.labels.insert(pinned_tag::LABEL.to_owned(), image.clone());
+        spec.task.container_mut().unwrap().image = image;
+        Task {
+            service_id: Some(ServiceId::MIN),
+            slot: 1,
+            node_id: Some(node),
+            ..Task::new(id, spec)
+        }
+    }
+
+    #[test]
+    fn a_restart_and_an_update_may_fall_back_but_a_failover_may_not() {
+        let mut earlier = task(TaskId::MIN, NodeId::MIN, "old");
+        earlier.status.container = Some(Box::default());
+        let mut draft = Draft::new(&State::default(), Timestamp::ZERO);
+        draft.add(Step::unguarded(Action::Create(earlier.into()))).unwrap();
+
+        let may_fall_back = |node, digest| {
+            let mut assignment = Arc::new(task(TaskId::MAX, node, digest));
+            mark_image_fallback(draft.state(), &mut assignment);
+            pinned_tag::fallback(&assignment).is_some()
+        };
+        assert!(may_fall_back(NodeId::MIN, "old"));
+        assert!(may_fall_back(NodeId::MAX, "new"));
+        assert!(!may_fall_back(NodeId::MAX, "old"));
+    }
 }

@@ -555,7 +555,7 @@ impl<'a> Explainer<'a> {
                 ),
                 None => "has not said what platform it is".to_owned(),
             },
-            Filter::Plugins => self.missing_plugins(node),
+            Filter::Plugins | Filter::Networks => self.missing_plugins(node),
             Filter::Constraints => self.unmet_constraint(node),
             Filter::RunOptions | Filter::Consent => {
                 let rejection = filter::check_run_options(&self.requirements, node);

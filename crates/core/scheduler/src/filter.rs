@@ -27,6 +27,8 @@ pub enum Filter {
     Platform,
     /// Plugins of the engine.
     Plugins,
+    /// The interfaces and config-only networks that local networks need.
+    Networks,
     /// Constraint expressions.
     Constraints,
     /// The node supports run options, and has the runtime and the devices that they name.
@@ -44,13 +46,14 @@ pub enum Filter {
 }
 
 /// All filters, in evaluation order.
-pub const FILTERS: [Filter; 13] = [
+pub const FILTERS: [Filter; 14] = [
     Filter::Volumes,
     Filter::Pinning,
     Filter::Ready,
     Filter::Availability,
     Filter::Platform,
     Filter::Plugins,
+    Filter::Networks,
     Filter::Constraints,
     Filter::RunOptions,
     Filter::Consent,
@@ -70,6 +73,7 @@ impl Filter {
             Self::Availability => "availability",
             Self::Platform => "platform",
             Self::Plugins => "plugins",
+            Self::Networks => "networks",
             Self::Constraints => "constraints",
             Self::RunOptions => "run-options",
             Self::Consent => "consent",
@@ -90,6 +94,9 @@ impl Filter {
             Self::Availability => format!("{nodes} node{plural} not available for new tasks"),
             Self::Platform => format!("unsupported platform on {nodes} node{plural}"),
             Self::Plugins => format!("missing plugin on {nodes} node{plural}"),
+            Self::Networks => {
+                format!("missing parent interface or network config on {nodes} node{plural}")
+            }
             Self::Constraints => {
                 format!("scheduling constraints not satisfied on {nodes} node{plural}")
             }
@@ -224,10 +231,13 @@ pub(crate) fn check_node(
     {
         return Some(Filter::Platform);
     }
-    if description.is_some_and(|description| {
-        requirements.plugins.iter().any(|plugin| !has_plugin(description, plugin))
-    }) {
-        return Some(Filter::Plugins);
+    if let Some(description) = description
+        && let Some(missing) =
+            requirements.plugins.iter().find(|plugin| !has_plugin(description, plugin))
+    {
+        let is_for_network =
+            types::local_network::Prerequisite::from_plugin(&missing.name).is_some();
+        return Some(if is_for_network { Filter::Networks } else { Filter::Plugins });
     }
     if lacks_encryption(requirements, node) || (requirements.is_in_mesh && node.blocks_mesh()) {
         return Some(Filter::Plugins);

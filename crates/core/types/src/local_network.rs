@@ -8,7 +8,7 @@ use std::fmt;
 
 use crate::network::OVERLAY;
 use crate::node::PluginDescription;
-use crate::{Network, NetworkSpec};
+use crate::{Network, NetworkSpec, Node, Subnet};
 
 /// The driver whose networks stay within a node.
 pub const BRIDGE: &str = "bridge";
@@ -19,6 +19,7 @@ pub const PARENT_OPTION: &str = "parent";
 const PLUGIN: &str = "swarmd-local-networks";
 const INTERFACE_PLUGIN: &str = "swarmd-interface/";
 const CONFIG_PLUGIN: &str = "swarmd-network-config/";
+const SUBNET_PLUGIN: &str = "swarmd-network-subnet/";
 
 /// Whether this is the name of a local driver.
 pub fn is_driver(name: &str) -> bool {
@@ -28,6 +29,19 @@ pub fn is_driver(name: &str) -> bool {
 /// Returns the interface that a parent needs. The engine creates a VLAN such as `eth0.10` itself.
 pub fn base_interface(parent: &str) -> &str {
     parent.split_once('.').map_or(parent, |(base, _)| base)
+}
+
+/// Returns the plugin by which a node reports a subnet of a config-only network.
+pub fn subnet_plugin(config: &str, subnet: &str) -> PluginDescription {
+    let name = format!("{SUBNET_PLUGIN}{config}/{subnet}");
+    PluginDescription { name, ..PluginDescription::overlay_networks() }
+}
+
+/// Returns the subnets that a node has reported for a config-only network.
+pub fn reported_subnets(node: &Node, config: &str) -> Vec<Subnet> {
+    let prefix = subnet_plugin(config, "").name;
+    let plugins = node.description.iter().flat_map(|description| &description.engine.plugins);
+    plugins.filter_map(|plugin| plugin.name.strip_prefix(&prefix)?.parse().ok()).collect()
 }
 
 /// What a node must have to run a task on a local network. Nodes list what they have as network
@@ -66,7 +80,9 @@ impl<'a> Prerequisite<'a> {
 impl fmt::Display for Prerequisite<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Support => f.write_str("support for this network driver, which needs swarmd 0.5.0"),
+            Self::Support => {
+                f.write_str("support for this network driver, which needs swarmd 0.5.0")
+            }
             Self::Interface(name) => write!(
                 f,
                 "parent interface {name} (add it, or name each node's own with --config-from)"

@@ -68,7 +68,9 @@ pub fn obstacle(spec: &ServiceSpec) -> Option<&'static str> {
         ServiceMode::Global | ServiceMode::GlobalJob => false,
     };
     if !is_single {
-        return Some("only a single replica can have a static address; run one, or remove the address");
+        return Some(
+            "only a single replica can have a static address; run one, or remove the address",
+        );
     }
 
     let mut policies = spec.update.iter().chain(&spec.rollback);

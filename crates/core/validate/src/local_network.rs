@@ -1,8 +1,8 @@
 //! Validates [local networks](types::local_network), and the services on them.
 
 use cluster_state::{Record, State};
-use types::local_network::PARENT_OPTION;
-use types::{Network, NetworkSpec, ServiceId, ServiceSpec};
+use types::local_network::{PARENT_OPTION, Prerequisite};
+use types::{Network, NetworkSpec, Node, ServiceId, ServiceMode, ServiceSpec, TaskState};
 
 use crate::problem::Check;
 
@@ -72,9 +72,10 @@ pub(crate) fn check_service(
             ),
         );
 
-        let is_added = old
-            .is_some_and(|old| local_networks(view, &old.spec).all(|known| known.id != network.id));
-        if is_added {
+        if let Some(old) = old
+            && local_networks(view, &old.spec).all(|known| known.id != network.id)
+        {
+            check_bound_tasks_fit(check, view, old.id, spec, network);
             check_some_node_fits(check, view, spec, network);
         }
     }
@@ -96,16 +97,53 @@ pub(crate) fn warn(check: &mut Check, view: &State, spec: &ServiceSpec) {
     }
 }
 
+/// Checks the nodes of the running tasks that cannot move: those of a global service, and those
+/// with data.
+fn check_bound_tasks_fit(
+    check: &mut Check,
+    view: &State,
+    id: ServiceId,
+    spec: &ServiceSpec,
+    network: &Network,
+) {
+    let Some(prerequisite) = network.spec.prerequisite() else {
+        return;
+    };
+    let mounts = || spec.task.container().into_iter().flat_map(|container| &container.mounts);
+    let is_bound_to = |node: &Node| {
+        let mut claims = mounts().flat_map(|mount| view.claims_of(&mount.source));
+        spec.mode == ServiceMode::Global || claims.any(|claim| claim.node == node.id)
+    };
+
+    let unfit = view
+        .tasks()
+        .of_service(id)
+        .filter(|task| task.is_runnable() && task.status.state == TaskState::Running)
+        .filter_map(|task| view.nodes().get(task.node_id?))
+        .find(|node| !has(node, prerequisite) && is_allowed(node, spec) && is_bound_to(node));
+    if let Some(node) = unfit {
+        check.fail(
+            "task.networks",
+            format_args!("node {} runs a task, but has no {prerequisite}", node.hostname()),
+        );
+    }
+}
+
+fn has(node: &Node, prerequisite: Prerequisite<'_>) -> bool {
+    let plugin = prerequisite.plugin();
+    node.description.iter().any(|description| description.engine.plugins.contains(&plugin))
+}
+
+fn is_allowed(node: &Node, spec: &ServiceSpec) -> bool {
+    spec.task.placement.iter().all(|placement| constraint::check_all(&placement.constraints, node))
+}
+
 fn check_some_node_fits(check: &mut Check, view: &State, spec: &ServiceSpec, network: &Network) {
     let Some(prerequisite) = network.spec.prerequisite() else {
         return;
     };
-    let plugin = prerequisite.plugin();
-    let constraints = spec.task.placement.clone().unwrap_or_default().constraints;
-    let some_node_fits = view.nodes().iter().any(|node| {
-        node.description.iter().any(|description| description.engine.plugins.contains(&plugin))
-            && constraint::check_all(&constraints, node)
-    });
+    let some_node_fits =
+        view.nodes().iter().any(|node| has(node, prerequisite) && is_allowed(node, spec));
 
     check.require(
         some_node_fits || view.nodes().is_empty(),

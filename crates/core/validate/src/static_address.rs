@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use cluster_state::{Record, State};
 use types::level::STATIC_ADDRESSES;
+use types::local_network::reported_subnets;
 use types::network::{NetworkAttachmentConfig, ipv4_without_prefix};
 use types::{Network, ServiceId, ServiceSpec, Subnet, Task, static_address};
 
@@ -99,9 +100,18 @@ impl Request<'_> {
     }
 
     fn check_subnet(&self, address: IpAddr) -> Result<(), String> {
-        // Only the nodes know the subnets of their config-only networks.
-        if self.network.spec.config_from.is_some() {
-            return Ok(());
+        if let Some(config) = &self.network.spec.config_from {
+            let nodes = self.view.nodes().iter();
+            let subnets: Vec<_> = nodes.flat_map(|node| reported_subnets(node, config)).collect();
+            return match subnets.first() {
+                Some(example) if !subnets.iter().any(|subnet| subnet.has_host(address)) => {
+                    Err(format!(
+                        "{address} is in no subnet of the config-only network {config}; choose an \
+                     address in {example}"
+                    ))
+                }
+                _ => Ok(()),
+            };
         }
 
         let name = self.network.name();

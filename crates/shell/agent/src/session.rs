@@ -330,7 +330,9 @@ impl Session<'_> {
         let mut pause = Duration::ZERO;
         loop {
             match self.executor.engine() {
-                Some(engine) => drop(tokio::time::timeout(pause, engine.description_changed()).await),
+                Some(engine) => {
+                    drop(tokio::time::timeout(pause, engine.description_changed()).await)
+                }
                 None => sleep(pause).await,
             }
             pause = match cache.refresh(self.executor, self.amend).await {

@@ -397,7 +397,7 @@ fn dummy_network() -> NodeNetworks {
         stack: String::new(),
         answers_probes: false,
         endpoint: String::new(),
-ports: Vec::new(),
+        ports: Vec::new(),
     };
 
     let mut attached = NodeNetworks::new(NodeId::random(&mut entropy));

@@ -29,7 +29,9 @@ pub(crate) async fn unlock(cx: &Context, mut request: Request) -> Result<Respons
     let body = body::read_json(&mut request).await?;
     let text: String = Json::new(&body).get("UnlockKey")?;
     let key = text.parse().map_err(|why| ApiError::invalid(why).with_phrase(INVALID_KEY))?;
-    unlocker.unlock(key).map_err(|wrong| ApiError::new(StatusCode::UNAUTHORIZED, wrong).with_phrase(INVALID_KEY))?;
+    unlocker
+        .unlock(key)
+        .map_err(|wrong| ApiError::new(StatusCode::UNAUTHORIZED, wrong).with_phrase(INVALID_KEY))?;
 
     let mut phases = cx.shared.phase.subscribe();
     let started = phases.wait_for(|phase| !matches!(phase, Phase::Locked(_) | Phase::Pending));

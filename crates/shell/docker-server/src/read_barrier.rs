@@ -76,7 +76,10 @@ async fn round(manager: &LocalManager) -> Result<View> {
         ..Default::default()
     });
     let mut control = ControlClient::new(manager.channel(DAEMON));
-    let response = control.list_nodes(api::ListNodesRequest { filters }).await.map_err(ApiError::from_leader)?;
+    let response = control
+        .list_nodes(api::ListNodesRequest { filters })
+        .await
+        .map_err(ApiError::from_leader)?;
     let version = response.metadata().get(VERSION_KEY);
     let version = version.and_then(|text| text.to_str().ok()?.parse().ok());
     let old = "the leader runs a version of swarmd without the Engine API; upgrade it";

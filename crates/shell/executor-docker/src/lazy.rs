@@ -278,7 +278,10 @@ impl EngineAccess for LazyDockerExecutor {
     }
 
     fn description_changed(&self) -> BoxFuture<'_, ()> {
-        match self.connected.get() { Some(docker) => docker.description_changed(), None => Box::pin(std::future::pending()), }
+        match self.connected.get() {
+            Some(docker) => docker.description_changed(),
+            None => Box::pin(std::future::pending()),
+        }
     }
 
     fn set_attacher(&self, managers: Arc<dyn Attacher>) {

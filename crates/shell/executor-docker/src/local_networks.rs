@@ -4,7 +4,7 @@
 //! The settings of a config-only network are copied instead of passed as `ConfigFrom`. The engine
 //! allows no labels with that field, and a label is how the node finds the network again.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bollard::models::{Ipam, IpamConfig, NetworkCreateRequest};
 use bollard::query_parameters::{InspectNetworkOptions, ListNetworksOptions};
@@ -12,7 +12,7 @@ use executor::ExecError;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 use types::Network;
-use types::local_network::{PARENT_OPTION, Prerequisite, base_interface};
+use types::local_network::{PARENT_OPTION, Prerequisite, base_interface, subnet_plugin};
 use types::node::PluginDescription;
 
 use crate::engine::{Engine, is_not_found};
@@ -26,9 +26,9 @@ const REPORTED_MAX: usize = 64;
 /// node's description all the time.
 const TRANSIENT_PREFIXES: [&str; 5] = ["veth", "docker", "swarmd", "vx", "wx"];
 
-/// The names of the config-only networks that were usable when the engine last answered.
+/// The subnets of each config-only network that was usable when the engine last answered.
 #[derive(Debug, Default)]
-pub(crate) struct Prerequisites(Mutex<BTreeSet<String>>);
+pub(crate) struct Prerequisites(Mutex<BTreeMap<String, Vec<String>>>);
 
 impl Prerequisites {
     /// Returns what this node has, as plugins for its description.
@@ -42,16 +42,24 @@ impl Prerequisites {
                 .into_iter()
                 .filter(|network| network.config_only == Some(true))
                 .filter(|network| missing_parent(network.options.as_ref(), &interfaces).is_none())
-                .filter_map(|network| network.name)
+                .filter_map(|network| {
+                    let configs = network.ipam.and_then(|ipam| ipam.config).unwrap_or_default();
+                    Some((
+                        network.name?,
+                        configs.into_iter().filter_map(|config| config.subnet).collect(),
+                    ))
+                })
                 .collect();
         }
 
         let lasting = interfaces.iter().filter(|name| !is_transient(name)).take(REPORTED_MAX);
-        std::iter::once(Prerequisite::Support)
-            .chain(lasting.map(|name| Prerequisite::Interface(name)))
-            .chain(configs.iter().take(REPORTED_MAX).map(|name| Prerequisite::Config(name)))
-            .map(Prerequisite::plugin)
-            .collect()
+        let mut plugins = vec![Prerequisite::Support.plugin()];
+        plugins.extend(lasting.map(|name| Prerequisite::Interface(name).plugin()));
+        for (name, subnets) in configs.iter().take(REPORTED_MAX) {
+            plugins.push(Prerequisite::Config(name).plugin());
+            plugins.extend(subnets.iter().map(|subnet| subnet_plugin(name, subnet)));
+        }
+        plugins
     }
 }
 
@@ -65,7 +73,8 @@ fn interfaces() -> BTreeSet<String> {
 fn is_transient(interface: &str) -> bool {
     // Most generated names end with an ID. So do those that systemd derives from a MAC address.
     let id_digits = interface.bytes().rev().take_while(u8::is_ascii_hexdigit).count();
-    let is_generated = id_digits >= 8 && !interface.starts_with("en") && !interface.starts_with("wl");
+    let is_generated =
+        id_digits >= 8 && !interface.starts_with("en") && !interface.starts_with("wl");
     is_generated || TRANSIENT_PREFIXES.iter().any(|prefix| interface.starts_with(prefix))
 }
 
@@ -78,7 +87,11 @@ fn missing_parent<'a>(
 }
 
 /// Creates a local network in the engine under `name`.
-pub(crate) async fn create(engine: &Engine, name: &str, network: &Network) -> Result<(), ExecError> {
+pub(crate) async fn create(
+    engine: &Engine,
+    name: &str,
+    network: &Network,
+) -> Result<(), ExecError> {
     let settings = match &network.spec.config_from {
         Some(config) => node_settings(engine, config).await?,
         None => cluster_settings(network),

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use docker_cli::parse::keyed::labels;
 use serde_json::Value;
 use types::local_network::{self, BRIDGE};
+use types::network::{MTU_OPTION, NODE_NETWORKS, OVERLAY};
 use types::static_address::PREFERRED_OPTION;
 use wire::api::network_spec::ConfigFrom;
-use types::network::{MTU_OPTION, NODE_NETWORKS, OVERLAY};
 use wire::api::{
     Annotations, Driver, IpamConfig, IpamOptions, NetworkAttachmentConfig, NetworkSpec,
 };

@@ -291,3 +291,25 @@ fn a_container_gets_the_address_that_it_asks_for_unless_that_is_held_or_outside(
         assert!(err.contains(why), "{err}");
     }
 }
+
+#[test]
+fn a_static_address_goes_only_to_its_service_and_to_one_task_at_a_time() {
+    let mut harness = Harness::new();
+    harness.network("front", "10.0.0.0/24").unwrap();
+    let mut spec = on("db", &["front"]);
+    spec.task.networks[0].addresses = vec!["10.0.0.2".to_owned()];
+    let db = harness.declare(spec);
+    harness.settle();
+    assert_eq!(harness.virtual_ips(db), ["10.0.0.3/24"]);
+
+    let first = harness.task(db);
+    harness.settle();
+    let second = harness.task(db);
+    harness.settle();
+    assert_eq!(harness.addresses(first), ["10.0.0.2/24"]);
+    assert!(harness.get(second).status.err.contains("already in use"));
+
+    harness.end(first);
+    harness.settle();
+    assert_eq!(harness.addresses(second), ["10.0.0.2/24"]);
+}

@@ -242,7 +242,7 @@ mod tests {
             stack: String::new(),
             answers_probes: false,
             endpoint: String::new(),
-ports: Vec::new(),
+            ports: Vec::new(),
         };
         let network = Arc::new(Network {
             id: network(),

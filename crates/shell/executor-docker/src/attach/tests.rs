@@ -78,7 +78,7 @@ impl Managers {
         records.extend(name.map(|name| (endpoint.to_owned(), name.to_owned())));
         let entry = |(n, (endpoint, name)): (u8, &(String, String))| {
             let entry = DirectoryEntry {
-ports: Vec::new(),
+                ports: Vec::new(),
                 node: NodeId::MIN,
                 host: None,
                 task: TaskId::MIN,

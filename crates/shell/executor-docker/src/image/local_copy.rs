@@ -34,7 +34,8 @@ async fn is_newest_copy(engine: &Engine, tag: &str) -> Option<bool> {
     let docker = engine.docker();
     let id = docker.inspect_image(tag).await.ok()?.id?;
 
-    let repository = without_tag(tag).trim_start_matches("docker.io/").trim_start_matches("library/");
+    let repository =
+        without_tag(tag).trim_start_matches("docker.io/").trim_start_matches("library/");
     let filters = HashMap::from([("reference", vec![repository])]);
     let options = ListImagesOptionsBuilder::default().filters(&filters).build();
     let images = docker.list_images(Some(options)).await.ok()?;

@@ -3,12 +3,16 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use bollard::models::{ContainerCreateBody, EndpointIpamConfig, EndpointSettings, HostConfig, PortBinding};
+use bollard::models::{
+    ContainerCreateBody, EndpointIpamConfig, EndpointSettings, HostConfig, PortBinding,
+};
 use dataplane::{ADDRESS_OPTION, IPV6_ADDRESS_OPTION, NETWORK_OPTION, TASK_OPTION};
 use executor::{ExecError, TaskRun};
 use overlay::engine_network_name;
 use types::Network;
-use types::network::{NODE_NETWORKS, NetworkAttachment, NetworkAttachmentConfig, ipv4_without_prefix};
+use types::network::{
+    NODE_NETWORKS, NetworkAttachment, NetworkAttachmentConfig, ipv4_without_prefix,
+};
 use types::network_status::SYSCTLS_OPTION;
 use types::service::{PortConfig, PublishMode};
 
@@ -132,11 +136,16 @@ fn sysctls<'a>(run: &'a TaskRun, network: &Network) -> Option<&'a String> {
     attachment_config(run, network)?.driver_attachment_opts.get(SYSCTLS_OPTION)
 }
 
-fn attachment_config<'a>(run: &'a TaskRun, network: &Network) -> Option<&'a NetworkAttachmentConfig> {
+fn attachment_config<'a>(
+    run: &'a TaskRun,
+    network: &Network,
+) -> Option<&'a NetworkAttachmentConfig> {
     let names = [network.id.to_string(), network.spec.annotations.name.clone()];
-    run.task.service_spec.attachments().iter().find(|attachment| {
-        names.iter().any(|name| name.eq_ignore_ascii_case(&attachment.target))
-    })
+    run.task
+        .service_spec
+        .attachments()
+        .iter()
+        .find(|attachment| names.iter().any(|name| name.eq_ignore_ascii_case(&attachment.target)))
 }
 
 /// Adds the [search domains](crate::dns_search) that a task needs, given the node's

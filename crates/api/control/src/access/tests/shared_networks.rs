@@ -106,3 +106,22 @@ fn a_privileged_or_foreign_member_closes_the_whole_namespace() {
         assert_refused(world.create(&shop, owner()), why);
     }
 }
+
+#[test]
+fn a_network_on_the_lan_is_for_admins_even_inside_the_stack() {
+    let (mut world, shop) = (World::new(), deployer("shop"));
+    for driver in ["macvlan", "ipvlan", "bridge"] {
+        let name = format!("shop_{driver}");
+        let spec = NetworkSpec {
+            annotations: labeled(&name, "shop"),
+            driver: Some(types::Driver { name: driver.to_owned(), ..Default::default() }),
+            ..NetworkSpec::default()
+        };
+        assert!(world.edit(&shop, |d, e| network::create(d, spec.clone(), e)).is_err());
+        world.edit(&ADMIN, |d, e| network::create(d, spec, e)).unwrap();
+
+        let mut service = plain(&name);
+        attach(&mut service, &name);
+        assert_refused(world.create(&shop, service), &format!("a {driver} network"));
+    }
+}
