@@ -10,11 +10,13 @@ const LIMITS: &str = "docs/reference/limits.md";
 const EXIT_CODES: &str = "docs/reference/exit-codes.md";
 
 /// Keys that look like labels, but that users neither set nor need to read.
-const INTERNAL_KEYS: [&str; 7] = [
+const INTERNAL_KEYS: [&str; 9] = [
     "swarm.localhost",
     "swarm.only:",
     "swarmd.endpoint",
     "swarmd.first-start",
+    "swarmd.local-image-fallback",
+    "swarmd.preferred-address",
     "swarmd.hostname",
     "swarmd.internal/",
     "swarmd.nameservers",

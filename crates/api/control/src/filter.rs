@@ -20,8 +20,8 @@ pub struct CommonFilters<'a> {
 }
 
 impl CommonFilters<'_> {
-    /// Like [`Self::select`], but a value that is given both as a name and as an ID prefix may match
-    /// as either. SwarmKit's clients look up secrets and configs that way.
+    /// Like [`Self::select`], but a value that is given both as a name and as an ID prefix may
+    /// match as either. SwarmKit's clients look up secrets and configs that way.
     pub fn select_by_name_or_id<'t, T: Record>(&self, table: &'t Table<T>) -> Vec<&'t Arc<T>> {
         if self.names.is_empty() || self.names != self.id_prefixes {
             return self.select(table);

@@ -90,11 +90,26 @@ fn check_locally(mut checker: Checker, plan: &Plan) -> Result<()> {
     // be allocated a subnet that one of those networks requests.
     let first_service = changes.partition_point(|change| !matches!(change, Change::Service(_)));
     changes.splice(first_service..first_service, placeholders(plan));
-    for change in changes {
+    for mut change in changes {
+        clear_addresses_on_placeholders(plan, &mut change);
         let checked = checker.check(ProposedChange { change: Some(change) });
         checked.map_err(|error| CliError::Failed(error.to_string()))?;
     }
     report_result(&checker.finish())
+}
+
+/// A placeholder lacks the subnet of its external network, so static addresses cannot be checked.
+fn clear_addresses_on_placeholders(plan: &Plan, change: &mut Change) {
+    let Change::Service(spec) = change else {
+        return;
+    };
+    let external = plan.external_networks();
+    for network in spec.task.iter_mut().flat_map(|task| &mut task.networks) {
+        if external.contains(&network.target) {
+            network.addresses.clear();
+            network.driver_attachment_opts.remove(types::static_address::PREFERRED_OPTION);
+        }
+    }
 }
 
 /// Returns placeholders for the external secrets, configs and networks.

@@ -95,6 +95,16 @@ fn network_differences(existing: &Network, new: &NetworkSpec) -> Vec<String> {
         }
     };
 
+    if let (Ok(old), Ok(new)) =
+        (types::NetworkSpec::try_from(old.clone()), types::NetworkSpec::try_from(new.clone()))
+    {
+        compare("driver", &old.driver_name(), &new.driver_name());
+        compare(
+            "x-config-from",
+            &old.config_from.unwrap_or_default(),
+            &new.config_from.unwrap_or_default(),
+        );
+    }
     compare("internal", &old.internal, &new.internal);
     compare("attachable", &old.attachable, &new.attachable);
     compare("enable_ipv6", &old.ipv6_enabled, &new.ipv6_enabled);

@@ -110,7 +110,7 @@ impl NetworkSpec {
         is_driver(self.driver_name())
     }
 
-    /// Whether its tasks send their traffic straight to the LAN, where their node cannot reach them.
+    /// Whether its tasks send traffic straight to the LAN, where their node cannot reach them.
     pub fn bypasses_node(&self) -> bool {
         self.is_local() && self.driver_name() != BRIDGE && !self.internal
     }

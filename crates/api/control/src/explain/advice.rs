@@ -168,6 +168,7 @@ fn filter_hint(task: &Task, explanation: &Explanation, nearest: &Nearest) -> Opt
             platforms(task),
             join(", or ")
         ),
+        Filter::Networks => format!("{host} {}", nearest.example.detail),
         Filter::Plugins => {
             format!("install on {host} what it lacks, or take it out of the service")
         }

@@ -3,7 +3,7 @@
 //! | The request | The stored image |
 //! |---|---|
 //! | Creates the service, changes its image or raises `ForceUpdate` | What the registry has now |
-//! | The same, if the lookup fails | The digest that the service has for this tag, or else the tag |
+//! | The same, if the lookup fails | The service's digest for this tag, or else the tag |
 //! | Changes anything else | Unchanged |
 //!
 //! [`plan`] decides, the server asks the registry, and [`pin`] stores the answer. [`show_as_sent`]
