@@ -184,7 +184,6 @@ fn group_spec(primary: u128, standby: u128) -> GroupSpec {
 }
 
 #[test]
-fn only_nodes_that_a_replication_group_names_or_that_report_a_copy_run_wireguard() {
 fn srv_records_list_the_serving_tasks_of_the_clients_networks_with_their_ports() {
     let mut harness = Harness::new();
     harness.run(1, "client", HERE, &[0], None);
@@ -216,7 +215,7 @@ fn srv_records_list_the_serving_tasks_of_the_clients_networks_with_their_ports()
 }
 
 #[test]
-fn only_nodes_that_a_mirror_names_or_that_report_a_copy_run_wireguard() {
+fn only_nodes_that_a_replication_group_names_or_that_report_a_copy_run_wireguard() {
     let mut harness = Harness::new();
     let mut cluster = Cluster::new(ClusterId::MIN, <_>::default());
     cluster.feature_level = types::level::REPLICATED_VOLUMES;

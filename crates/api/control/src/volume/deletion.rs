@@ -32,7 +32,7 @@ pub fn report(
     let ended: Vec<_> =
         state.claims_of(name).filter(|claim| is_current_copy(&state, claim, node)).collect();
     if ended.is_empty()
-        || state.mirror_of(name).is_some()
+        || state.replication_group_of(name).is_some()
         || !Users::of(&state, name).services.is_empty()
     {
         return Ok(());
