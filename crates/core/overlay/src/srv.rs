@@ -112,8 +112,10 @@ impl NodeNetworks {
                 None => entry.ports.iter().map(|port| port.target_port).collect(),
             };
 
+            // Members of a set identify each other by their stable names.
+            let target = if entry.member.is_empty() { &entry.name } else { &entry.member };
             let valid = ports.into_iter().filter_map(|port| u16::try_from(port).ok());
-            records.extend(valid.map(|port| SrvRecord { target: entry.name.clone(), port }));
+            records.extend(valid.map(|port| SrvRecord { target: target.clone(), port }));
         }
 
         // An alias may be a public domain, whose own records, such as those for mail, must resolve.
