@@ -118,6 +118,23 @@ fn a_deployer_runs_a_project_with_a_token_until_they_are_removed() -> Result<()>
 }
 
 #[test]
+fn a_token_fails_over_to_the_next_manager_of_a_list() -> Result<()> {
+    let site = Site::new()?;
+    site.ok("root user token ci > ci.token")?;
+    site.eventually("as ci user whoami")?;
+
+    // This port accepts connections and never answers, like a machine that hangs.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let hosts = format!("https://{}, https://{}", silent.local_addr()?, site.address);
+    let program = site.cluster.ctl_command(1, &[]).get_program().display().to_string();
+    let output =
+        site.ok(&format!("SWARMCTL_TOKEN_FILE=ci.token {program} -H '{hosts}' user whoami 2>&1"))?;
+
+    assert!(output.contains("trying the next manager") && output.contains("deployer"), "{output}");
+    Ok(())
+}
+
+#[test]
 fn docker_logs_in_with_a_certificate_and_gets_only_its_role() -> Result<()> {
     if !Docker::is_installed()? {
         return Ok(());

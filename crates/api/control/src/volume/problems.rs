@@ -303,6 +303,17 @@ mod tests {
             let objects = [cluster.into(), node.into(), inventory.into()];
             let state = crate::testing::state_with(Timestamp::ZERO, objects);
             assert_eq!(is_missing(&state, &claim), expected, "{volume}");
+
+            // The node was upgraded under a task that has bound the path directly.
+            let mut spec = types::ServiceSpec::default();
+            spec.task.container_mut().unwrap().mounts =
+                vec![crate::admission::tests::volume(volume, &[])];
+            let mut task =
+                Task { node_id: Some(NodeId::MIN), ..Task::new(types::TaskId::MIN, spec) };
+            task.status.state = TaskState::Running;
+            let mut draft = cluster_state::Draft::new(&state, Timestamp::ZERO);
+            crate::crud::run(&mut draft, cluster_state::Action::Create(task.into())).unwrap();
+            assert_eq!(is_missing(draft.state(), &claim), volume == "data", "{volume}");
         }
     }
 }

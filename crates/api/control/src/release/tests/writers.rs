@@ -264,6 +264,16 @@ fn a_volume_that_returns_to_another_service_stays_exclusive() {
 }
 
 #[test]
+fn a_deploy_may_prune_a_service_that_a_rollback_has_just_removed() {
+    let shop = Shop::new();
+    let mut checker = service::check::Checker::new(&shop.0.state, shop.0.now);
+    let removal = pb::proposed_change::Change::RemoveServiceId(types::ServiceId::MAX.to_string());
+
+    checker.check(pb::ProposedChange { change: Some(removal) }).unwrap();
+    assert_eq!(checker.finish().refusals.concat(), "");
+}
+
+#[test]
 fn an_undone_rename_leaves_no_data_behind() {
     let mut shop = slow_shop();
     shop.deploy(&[database("db", "db:1"), spec("web", "app:1")]);
