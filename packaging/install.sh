@@ -112,7 +112,10 @@ refuse_package() {
     fi
 }
 
-is_older() { [ "$1" != "$2" ] && [ "$(printf '%s\n' "$1" "$2" | sort -V | head -n 1)" = "$1" ]; }
+is_older() {
+    # A tilde sorts a release candidate before its release.
+    [ "$1" != "$2" ] && printf '%s\n' "$1" "$2" | tr - '~' | sort -V -C
+}
 
 # The state of a node may not open in an older version.
 refuse_downgrade() {

@@ -75,6 +75,9 @@ jobs:
         run: |
           mkdir downloads
           for dir in artifacts/*; do cp "$dir"/* downloads; done
+          # GitHub renames an asset with a tilde, which the packages of a release candidate have.
+          find downloads -name '*~*' | while read -r file; do mv "$file" "${file//\~/.}"; done
+          case $GITHUB_REF_NAME in *-*) prerelease=true ;; *) prerelease=false ;; esac
           cp packaging/install.sh downloads
           (cd downloads && sha256sum -- * >../SHA256SUMS)
-          gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "See CHANGELOG.md." SHA256SUMS downloads/*
+          gh release create "$GITHUB_REF_NAME" --draft --prerelease="$prerelease" --verify-tag --notes "See CHANGELOG.md." SHA256SUMS downloads/*
