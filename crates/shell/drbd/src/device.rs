@@ -110,7 +110,8 @@ pub(crate) async fn check_module(programs: &Programs) -> Result<()> {
 
     let version = programs.run("modinfo", &[&"-F", &"version", &"drbd"]).await.map_err(|_| {
         "the kernel has no drbd module\nhint: use a kernel of Debian or Ubuntu; on Ubuntu, \
-         install linux-modules-extra-$(uname -r)"
+         install linux-modules-extra-$(uname -r), and a metapackage such as \
+         linux-image-extra-virtual for later kernels"
     })?;
     check_version(version.trim())?;
 

@@ -43,6 +43,17 @@ pub(super) fn evaluate(
     let mut members = evidence.status.iter().flat_map(|status| &status.members);
     let is_manager = members.any(|member| member.node_id == id);
     disks(node, is_manager, &mut report.check(Check::Disks, name));
+
+    if !node.kernel_without_drbd.is_empty() {
+        let kernel = &node.kernel_without_drbd;
+        let problem = format!("kernel {kernel} has no drbd module for replicated volumes");
+        let fix = format!(
+            "before the next reboot, install linux-modules-extra-{kernel}, and a metapackage such \
+             as linux-image-extra-virtual for later kernels"
+        );
+        report.check(Check::Disks, name).fail(problem, &fix);
+    }
+
     if !node.executor_error.is_empty() {
         let problem = format!("the engine does not answer: {}", node.executor_error);
         let fix = "start or restart Docker on this node, and read its log \

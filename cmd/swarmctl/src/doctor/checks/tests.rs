@@ -182,6 +182,7 @@ fn reports_engines_with_known_problems() {
         node(evidence, "b").engine.as_mut().unwrap()
     }
     finds("Podman", |e| engine(e).is_podman = true);
+    finds("kernel 6.8 has no drbd", |e| node(e, "b").kernel_without_drbd = "6.8".into());
     finds("nftables", |e| engine(e).firewall_backend = "nftables".into());
     finds("26.1.3 or newer", |e| engine(e).version = "25.0.5+dfsg".into());
     finds("", |e| engine(e).version = "26.1.3".into());

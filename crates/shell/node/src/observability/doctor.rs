@@ -2,6 +2,7 @@
 //! needed.
 
 mod engine;
+mod kernels;
 mod machine;
 mod managers;
 mod survey;
@@ -98,6 +99,8 @@ impl Doctor {
             kernel,
             network_problem: network_problem.unwrap_or_default(),
             firewall: machine::firewall().to_owned(),
+            kernel_without_drbd: kernels::newest_without_drbd(std::path::Path::new("/"))
+                .unwrap_or_default(),
             managers,
             peers,
             encrypted_peers,
