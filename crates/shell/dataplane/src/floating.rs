@@ -5,4 +5,4 @@ mod packet;
 mod socket;
 
 pub use interfaces::{Interface, Interfaces, Location, Mark, Site};
-pub use socket::{Heard, NeighborSocket};
+pub use socket::{Heard, NeighborSocket, Received};

@@ -226,6 +226,16 @@ fn the_visitor_is_served_during_and_after_partitions() -> Result<()> {
     visitor.recovered(&cluster, "a cut from all nodes")?;
     ensure!(has(&cluster, second, &address)? && has(&cluster, third, &address)?);
 
+    // Both answer each new look-up. The holder then announces twice within a second.
+    let holder_mac = rig.on(third + 1, &["cat", "/sys/class/net/eth0/address"])?;
+    let look_up = format!(
+        "ip neigh flush to {address} dev br0; curl -s -m1 --noproxy '*' http://{address}/; \
+         sleep 2; ip neigh show to {address} dev br0"
+    );
+    for _ in 0..6 {
+        ensure!(rig.client(&["sh", "-c", &look_up])?.contains(holder_mac.trim()));
+    }
+
     // The visitor's cache names the old holder when the partition heals, and that node lets go.
     let mac = rig.on(second + 1, &["cat", "/sys/class/net/eth0/address"])?;
     let stale = format!("ip neigh replace {address} lladdr {} dev br0 nud reachable", mac.trim());
@@ -259,6 +269,16 @@ fn the_loss_of_the_quorum_changes_nothing() -> Result<()> {
     for _ in 0..8 {
         visitor.noticed_nothing(&cluster, "a restart without a quorum")?;
     }
+
+    let remove = format!("ip addr del {address}/32 dev eth0");
+    cluster.rig()?.on(first + 1, &["sh", "-c", &remove])?;
+    cluster.wait(
+        "the address",
+        SLOW,
+        |cluster| Ok(has(cluster, first, &address)?.then_some(())),
+    )?;
+    visitor.recovered(&cluster, "a restart of the network")?;
+
     cluster.power_on(others[0])?;
     cluster.ready(first)?;
     holder(&cluster, first, &address)?;
@@ -368,4 +388,22 @@ fn a_restored_copy_takes_the_address_only_when_the_original_is_gone() -> Result<
     cluster.cut_power(original)?;
     ctl(&cluster, copy, &again)?;
     visitor.recovered(&cluster, "the copy took over")
+}
+
+#[test]
+#[ignore = "soak: hosts"]
+fn the_address_leaves_a_hung_proxy() -> Result<()> {
+    let Some(cluster) = redirecting(3, 3)? else {
+        return Ok(());
+    };
+    let (address, first) = add(&cluster)?;
+    let mut visitor = Visitor::start(&cluster, &address)?;
+
+    let pid_files = cluster.node(first).state_dir.join("worker/proxy/*.pid");
+    let freeze = format!("kill -STOP $(cat {})", pid_files.display());
+    cluster.rig()?.on(first + 1, &["sh", "-c", &freeze])?;
+
+    successor(&cluster, 0, &address, first)?;
+    visitor.recovered(&cluster, "a hung proxy")?;
+    wait_all_eligible(&cluster, 0)
 }

@@ -2,7 +2,8 @@
 //!
 //! Only a holder with a session announces the address. A node without a session keeps what it has
 //! until it hears such an announcement. So the loss of the managers changes nothing, and two nodes
-//! never both give the address up.
+//! never both give the address up. If the kernel drops the address meanwhile, the node restores it
+//! unless another machine answers for it.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -30,6 +31,10 @@ const RIVAL_TIME: Duration = Duration::from_secs(14);
 /// How long a node stays ineligible after a failure. Without this pause, nodes that all fail would
 /// pass the address around as fast as they can report.
 const FAILURE_PAUSE: Duration = Duration::from_secs(60);
+
+/// A holder follows a neighbor's question with this many announcements, one [`PROBE_PERIOD`] apart.
+/// The first could still arrive before another machine's answer.
+const CORRECTIONS: u32 = 2;
 
 /// Where a node has configured a floating address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,6 +102,11 @@ pub struct Keeper {
     sent: u32,
     next_send: Duration,
     rival: Option<Rival>,
+    /// Where the node had the address while it was meant to, unless it has yielded since.
+    held: Option<Placement>,
+    /// The announcements that are still to follow a question, and when the next one may be sent.
+    corrections: u32,
+    next_correction: Duration,
     /// The last error, and when it expires.
     failure: Option<(String, Duration)>,
 }
@@ -112,6 +122,9 @@ impl Keeper {
             sent: 0,
             next_send: Duration::ZERO,
             rival: None,
+            held: None,
+            corrections: 0,
+            next_correction: Duration::ZERO,
             failure: None,
         }
     }
@@ -142,9 +155,18 @@ impl Keeper {
         self.failure = Some((error, now + FAILURE_PAUSE));
     }
 
+    /// Notes that a neighbor has asked who has the address. A former holder that is cut off from the
+    /// other nodes answers too, so the holder announces the address to have the last word.
+    pub fn hear_question(&mut self) {
+        if self.duty() == Duty::Hold {
+            self.corrections = CORRECTIONS;
+        }
+    }
+
     /// Returns whether the node must listen for the claims of other machines.
     pub fn listens(&self, seen: Observation) -> bool {
-        let is_probing = self.duty() == Duty::Probe && self.sent <= PROBES;
+        let may_restore = self.duty() == Duty::Keep && self.held == Some(Placement::Link);
+        let is_probing = may_restore || (self.duty() == Duty::Probe && self.sent <= PROBES);
         seen.placement == Some(Placement::Link) || (is_probing && seen.is_on_link)
     }
 
@@ -158,7 +180,16 @@ impl Keeper {
             if is_due && seen.placement.is_some() { vec![Effect::Remove] } else { Vec::new() }
         };
 
+        let may_hold = match self.duty() {
+            Duty::Hold | Duty::Accept => true,
+            Duty::Keep => !is_taken && !self.is_paused,
+            Duty::Drain | Duty::Probe | Duty::Standby | Duty::Verify(_) => false,
+        };
+        let working = seen.placement.filter(|placement| *placement != Placement::Stale);
+        self.held = if may_hold { working.or(self.held) } else { None };
+
         match self.duty() {
+            Duty::Keep if may_hold && working.is_none() => self.restore(seen, claims, now),
             // A late announcement of a draining holder could undo that of its successor.
             Duty::Keep | Duty::Drain => remove_if(is_taken),
             // Until the successor has announced the address, visitors still arrive here.
@@ -180,6 +211,40 @@ impl Keeper {
                 [remove_if(true), vec![Effect::AddToLink], announce].concat()
             }
         }
+    }
+
+    /// Adds the address again after the kernel has lost it, while no leader can be asked.
+    fn restore(&mut self, seen: Observation, claims: &[Claim], now: Duration) -> Vec<Effect> {
+        if !claims.is_empty() || seen.is_own {
+            self.held = None;
+        }
+        if self.held.is_none() || self.failure.is_some() {
+            return Vec::new();
+        }
+        if self.held == Some(Placement::Loopback) {
+            return vec![Effect::AddToLoopback];
+        }
+        if !seen.is_on_link {
+            self.sent = 0;
+            return Vec::new();
+        }
+
+        // The leader may have moved the address while this node was away, so ask the link first.
+        if self.sent <= PROBES {
+            return self.probe(&[], now);
+        }
+        self.sent = 0;
+        seen.placement.map(|_| Effect::Remove).into_iter().chain([Effect::AddToLink]).collect()
+    }
+
+    /// Returns an announcement that is due after a neighbor's question.
+    fn correct(&mut self, now: Duration) -> Vec<Effect> {
+        if self.corrections == 0 || now < self.next_correction {
+            return Vec::new();
+        }
+        self.corrections -= 1;
+        self.next_correction = now + PROBE_PERIOD;
+        vec![Effect::Announce]
     }
 
     fn hear(&mut self, claims: &[Claim], now: Duration) {
@@ -206,7 +271,7 @@ impl Keeper {
         self.hear(claims, now);
         self.rival.take_if(|rival| now >= rival.last_heard + RIVAL_TIME);
         if now < self.next_send {
-            return Vec::new();
+            return self.correct(now);
         }
         self.sent = self.sent.saturating_add(1);
         let (period, effects) = if self.sent < BURST {

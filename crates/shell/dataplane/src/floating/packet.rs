@@ -76,6 +76,27 @@ pub(super) fn read_arp(frame: &[u8], address: Ipv4Addr) -> Option<Claim> {
     is_sender.then_some(Claim { mac: Mac(*sender_mac), is_announcement: is_target })
 }
 
+/// Returns whether a frame asks all neighbors for `address`, in order to send to it.
+pub(super) fn is_arp_question(frame: &[u8], address: Ipv4Addr) -> bool {
+    let request = frame
+        .get(12..)
+        .and_then(|rest| rest.strip_prefix(&ARP_HEADER)?.strip_prefix(&ARP_REQUEST)?.get(..20));
+    let Some(request) = request else {
+        return false;
+    };
+
+    let sender = &request[6..10];
+    let is_probe_or_announcement = sender == [0; 4] || sender == address.octets();
+    frame.starts_with(&[0xff; 6])
+        && request.ends_with(&address.octets())
+        && !is_probe_or_announcement
+}
+
+/// Returns whether a message asks for `address`.
+pub(super) fn is_solicitation(message: &[u8], address: Ipv6Addr) -> bool {
+    message.first() == Some(&SOLICITATION) && message.get(8..24) == Some(&address.octets()[..])
+}
+
 /// Builds a neighbor discovery message. The kernel fills in the checksum.
 fn icmp(kind: u8, flags: u8, target: Ipv6Addr, option: [u8; 2], mac: Mac) -> Vec<u8> {
     let header = [kind, 0, 0, 0, flags, 0, 0, 0];
@@ -150,6 +171,17 @@ mod tests {
         let (message, group) = solicitation(MAC, V6);
         assert_eq!(read_advertisement(&message, V6), None);
         assert_eq!(group.to_string(), "ff02::1:ff34:50");
+    }
+
+    #[test]
+    fn probes_and_announcements_are_not_questions() {
+        let other = Ipv4Addr::new(192, 0, 2, 1);
+        let asks = |sender, target| is_arp_question(&arp_request(MAC, sender, target), V4);
+        assert!(asks(other, V4));
+        assert!(!asks(V4, V4) && !asks(Ipv4Addr::UNSPECIFIED, V4) && !asks(other, other));
+
+        assert!(is_solicitation(&solicitation(MAC, V6).0, V6));
+        assert!(!is_solicitation(&advertisement(MAC, V6), V6));
     }
 
     proptest! {

@@ -25,6 +25,20 @@ pub struct Heard {
     pub is_announcement: bool,
 }
 
+/// What has arrived on a socket.
+#[derive(Debug, Default)]
+pub struct Received {
+    /// The claims of other machines.
+    pub claims: Vec<Heard>,
+    /// Whether a neighbor has asked who has the address.
+    pub has_question: bool,
+}
+
+enum Packet {
+    Claim(Claim),
+    Question,
+}
+
 /// A non-blocking raw socket for one address on one link.
 #[derive(Debug)]
 pub struct NeighborSocket {
@@ -116,36 +130,47 @@ impl NeighborSocket {
         sent.map(drop)
     }
 
-    /// Returns the claims that have arrived from other machines.
-    pub fn receive(&self, local_interfaces: &Interfaces) -> Vec<Heard> {
+    /// Reads the packets that have arrived.
+    pub fn receive(&self, local_interfaces: &Interfaces) -> Received {
         let mut buffer = [0; 256];
-        (0..PACKETS_MAX)
-            .map_while(|_| self.receive_one(&mut buffer).ok())
-            .flatten()
-            .filter(|claim| !local_interfaces.has_mac(claim.mac))
-            .map(|claim| Heard {
-                mac: claim.mac.to_string(),
-                is_announcement: claim.is_announcement,
-            })
-            .collect()
+        let mut received = Received::default();
+        for packet in (0..PACKETS_MAX).map_while(|_| self.receive_one(&mut buffer).ok()).flatten() {
+            match packet {
+                Packet::Question => received.has_question = true,
+                Packet::Claim(claim) if local_interfaces.has_mac(claim.mac) => {}
+                Packet::Claim(Claim { mac, is_announcement }) => {
+                    received.claims.push(Heard { mac: mac.to_string(), is_announcement });
+                }
+            }
+        }
+        received
     }
 
-    /// Reads one packet, which may claim nothing. Fails if no packet is waiting.
-    fn receive_one(&self, buffer: &mut [u8]) -> io::Result<Option<Claim>> {
+    /// Reads one packet, which may concern another address. Fails if no packet is waiting.
+    fn receive_one(&self, buffer: &mut [u8]) -> io::Result<Option<Packet>> {
         match self.address {
             IpAddr::V4(ip) => {
                 let length = self.socket.recv(buffer)?;
-                Ok(packet::read_arp(&buffer[..length], ip))
+                if packet::is_arp_question(&buffer[..length], ip) {
+                    return Ok(Some(Packet::Question));
+                }
+                Ok(packet::read_arp(&buffer[..length], ip).map(Packet::Claim))
             }
             IpAddr::V6(ip) => {
                 let (length, from) = self.socket.recv_from(buffer)?;
+                if packet::is_solicitation(&buffer[..length], ip) {
+                    return Ok(Some(Packet::Question));
+                }
+
                 // No router forwards a link-local source, so only a neighbor can take the address.
                 let is_neighbor =
                     matches!(from, SocketAddr::V6(source) if source.ip().is_unicast_link_local());
                 let claim = packet::read_advertisement(&buffer[..length], ip);
-                Ok(claim.map(|claim| Claim {
-                    is_announcement: claim.is_announcement && is_neighbor,
-                    ..claim
+                Ok(claim.map(|claim| {
+                    Packet::Claim(Claim {
+                        is_announcement: claim.is_announcement && is_neighbor,
+                        ..claim
+                    })
                 }))
             }
         }

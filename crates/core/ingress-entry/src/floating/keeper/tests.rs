@@ -179,3 +179,46 @@ fn an_address_of_the_machine_itself_is_never_touched() {
         assert_eq!(machine.report().state, AddressState::Own);
     }
 }
+
+#[test]
+fn a_holder_without_a_session_restores_an_address_that_nobody_else_has() {
+    let mut machine = Machine::holding();
+    machine.disconnect();
+
+    for _ in 0..2 {
+        machine.seen.placement = None;
+        assert!(machine.keeper.listens(machine.seen));
+        let effects = Vec::from_iter(machine.run(60, None).into_iter().map(|(_, effect)| effect));
+        assert_eq!(effects, [Effect::Probe, Effect::Probe, Effect::Probe, Effect::AddToLink]);
+    }
+
+    machine.seen.placement = None;
+    machine.run(1, None);
+    machine.run(1, Some(false));
+    assert_eq!(machine.run(60, None), []);
+    assert_eq!(machine.seen.placement, None);
+}
+
+#[test]
+fn the_address_of_a_provider_is_restored_but_a_paused_one_is_not() {
+    let mut machine = Machine::new(Duty::Accept);
+    machine.run(1, None);
+    machine.disconnect();
+    machine.seen.placement = None;
+    assert_eq!(machine.run(5, None), [(0, Effect::AddToLoopback)]);
+
+    machine.assign(Duty::Keep);
+    machine.seen.placement = None;
+    assert_eq!(machine.run(5, None), []);
+}
+
+#[test]
+fn only_the_current_holder_announces_after_a_question() {
+    let mut machine = Machine::holding();
+    machine.keeper.hear_question();
+    assert_eq!(machine.run(2, None), [(0, Effect::Announce), (500, Effect::Announce)]);
+
+    machine.disconnect();
+    machine.keeper.hear_question();
+    assert_eq!(machine.run(2, None), []);
+}

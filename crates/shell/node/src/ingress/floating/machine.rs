@@ -59,9 +59,15 @@ impl AddressState {
             Some(socket) => socket,
             None => NeighborSocket::open(address, link)?,
         };
-        let heard = self.socket.insert(socket).receive(interfaces).into_iter();
-        let claims =
-            heard.map(|heard| Claim { mac: heard.mac, is_announcement: heard.is_announcement });
+        let received = self.socket.insert(socket).receive(interfaces);
+        if received.has_question {
+            self.keeper.hear_question();
+        }
+
+        let claims = received
+            .claims
+            .into_iter()
+            .map(|heard| Claim { mac: heard.mac, is_announcement: heard.is_announcement });
         Ok(claims.collect())
     }
 }
