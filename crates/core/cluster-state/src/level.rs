@@ -159,6 +159,10 @@ fn fields_level(object: &Object) -> Option<u32> {
         Object::Inventory(inventory) if inventory.replication != <_>::default() => {
             Some(types::level::REPLICATED_VOLUMES)
         }
+        Object::Ingress(ingress) if !ingress.maintenance.is_empty() => Some(types::level::SITES),
+        Object::HostCertificate(row) if row.attempts.validation_requested_at.is_set() => {
+            Some(types::level::VALIDATION_TIMES)
+        }
         _ if has_floating_addresses(object) => Some(types::level::FLOATING_ADDRESSES),
         Object::Stack(stack) if !stack.logins.is_empty() => Some(types::level::LOGINS),
         Object::Network(network) if network.spec.is_local() => Some(types::level::LOCAL_NETWORKS),

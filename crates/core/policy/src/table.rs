@@ -245,6 +245,7 @@ pub const TABLE: &[Row] = rows! {
         VIEWERS Read: Get ListRoutes;
         OPERATORS Leader: Enable Disable PublishConsole SetDnsZone RemoveDnsZone AdoptDnsName;
         OPERATORS Leader: AddAddress RemoveAddress;
+        DEPLOYERS Leader: SetMaintenance;
         // A node gets its own table, which has private keys only if it is an entry node.
         MEMBERS Leader: Watch Report;
     }

@@ -5,6 +5,7 @@ pub mod dns;
 pub mod guards;
 pub mod route;
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use crate::id::{CertificateId, IngressId, NodeId};
@@ -58,6 +59,17 @@ pub struct Ingress {
     pub console: Option<Console>,
     /// The DNS zones in which the cluster may write records, ordered by name.
     pub dns_zones: Vec<dns::Zone>,
+    /// The stacks in maintenance, by name. An entry outlasts deploys and the removal of its stack.
+    pub maintenance: BTreeMap<String, Maintenance>,
+}
+
+/// While a stack is in maintenance, the ingress answers the requests of its routes with a notice.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Maintenance {
+    /// The text for visitors; empty for the default one.
+    pub message: String,
+    /// The addresses and networks whose requests are still forwarded.
+    pub allowed: Vec<String>,
 }
 
 /// Where the web console is published.
@@ -161,6 +173,8 @@ pub struct Attempts {
     pub order_url: String,
     /// The private key for that order.
     pub order_key: SecretBytes,
+    /// When a leader asked the CA to validate that order; zero if none has.
+    pub validation_requested_at: Timestamp,
     /// The number of consecutive failures.
     pub failures: u32,
     /// The error of the last failure.

@@ -168,6 +168,13 @@ pub const REBOOTS: u32 = 5;
 /// granted a login service.
 pub const LOGINS: u32 = 5;
 
+/// A route may lead to a URL, take its users from a secret, and name an error page. A stack may be
+/// in maintenance.
+pub const SITES: u32 = 5;
+
+/// An ACME order stores when its validation was requested.
+pub const VALIDATION_TIMES: u32 = 5;
+
 /// The leader checks what each change does to the data of an application, and stores the answer.
 pub const ADMISSION: u32 = 5;
 

@@ -2,8 +2,8 @@
 
 use prost::bytes::Bytes;
 use types::ingress::{
-    Attempts, Console, HostCertificate, Ingress, IngressSettings, IssuedCertificate, Proxy,
-    RenewalAdvice,
+    Attempts, Console, HostCertificate, Ingress, IngressSettings, IssuedCertificate, Maintenance,
+    Proxy, RenewalAdvice,
 };
 use types::{Annotations, CertificateId, IngressId, NodeId, SecretBytes, Timestamp};
 
@@ -68,6 +68,10 @@ impl From<v1::PublishedConsole> for Console {
 }
 
 pub(crate) fn ingress(row: &Ingress) -> v1::IngressRecord {
+    let maintenance = row.maintenance.clone().into_iter().map(|(stack, notice)| {
+        v1::StackMaintenance { stack, message: notice.message, allowed: notice.allowed }
+    });
+
     v1::IngressRecord {
         id: id_bytes(row.id.to_bytes()),
         meta: meta(&row.meta),
@@ -78,6 +82,7 @@ pub(crate) fn ingress(row: &Ingress) -> v1::IngressRecord {
         thumbprint: row.thumbprint.clone(),
         local_ca: row.local_ca.clone(),
         local_ca_key: bytes(&row.local_ca_key),
+        maintenance: maintenance.collect(),
         dns_zones: row.dns_zones.iter().map(Into::into).collect(),
         console: row.console.as_ref().map(|console| v1::PublishedConsole {
             host: console.host.clone(),
@@ -87,6 +92,10 @@ pub(crate) fn ingress(row: &Ingress) -> v1::IngressRecord {
 }
 
 pub(crate) fn read_ingress(record: v1::IngressRecord) -> Result<Ingress> {
+    let maintenance = record.maintenance.into_iter().map(|notice| {
+        (notice.stack, Maintenance { message: notice.message, allowed: notice.allowed })
+    });
+
     Ok(Ingress {
         id: id("id", &record.id, IngressId::from_bytes)?,
         meta: read_meta(record.meta)?,
@@ -97,6 +106,7 @@ pub(crate) fn read_ingress(record: v1::IngressRecord) -> Result<Ingress> {
         thumbprint: record.thumbprint,
         local_ca: record.local_ca,
         local_ca_key: SecretBytes::new(&record.local_ca_key[..]),
+        maintenance: maintenance.collect(),
         dns_zones: dns_zone::read_all(record.dns_zones)?,
         console: record.console.map(Console::from),
     })
@@ -142,6 +152,7 @@ pub(crate) fn certificate(row: &HostCertificate) -> v1::HostCertificateRecord {
         }),
         order_url: row.attempts.order_url.clone(),
         order_key: bytes(&row.attempts.order_key),
+        validation_requested_at_ns: row.attempts.validation_requested_at.0,
         failures: row.attempts.failures,
         error: row.attempts.error.clone(),
         next_attempt_ns: row.attempts.next.0,
@@ -166,6 +177,7 @@ pub(crate) fn read_certificate(record: v1::HostCertificateRecord) -> Result<Host
         attempts: Attempts {
             order_url: record.order_url,
             order_key: SecretBytes::new(&record.order_key[..]),
+            validation_requested_at: Timestamp(record.validation_requested_at_ns),
             failures: record.failures,
             error: record.error,
             next: Timestamp(record.next_attempt_ns),

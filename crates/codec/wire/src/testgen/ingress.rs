@@ -7,8 +7,8 @@ use types::ingress::address::{
 };
 use types::ingress::dns::{ManagedName, Provider, Zone, ZoneAccess};
 use types::ingress::{
-    Attempts, Console, HostCertificate, Ingress, IngressSettings, IssuedCertificate, Proxy,
-    RenewalAdvice,
+    Attempts, Console, HostCertificate, Ingress, IngressSettings, IssuedCertificate, Maintenance,
+    Proxy, RenewalAdvice,
 };
 use types::{Annotations, CertificateId, IngressId, NodeId};
 
@@ -40,12 +40,17 @@ impl Gen {
             thumbprint: self.text(),
             local_ca: self.text(),
             local_ca_key: self.secret_bytes(),
+            maintenance: self.list(Self::maintenance).into_iter().collect(),
             dns_zones: self.list(Self::dns_zone),
             console: self.flip().then(|| Console {
                 host: self.text(),
                 certificate: Some(self.text()).filter(|name| !name.is_empty()),
             }),
         }
+    }
+
+    fn maintenance(&mut self) -> (String, Maintenance) {
+        (self.text(), Maintenance { message: self.text(), allowed: self.list(Self::text) })
     }
 
     fn dns_zone(&mut self) -> Zone {
@@ -154,6 +159,7 @@ impl Gen {
             attempts: Attempts {
                 order_url: self.text(),
                 order_key: self.secret_bytes(),
+                validation_requested_at: self.timestamp(),
                 failures: self.number_u32(),
                 error: self.text(),
                 next: self.timestamp(),

@@ -89,6 +89,59 @@ impl Phase {
     }
 }
 
+/// The state of a floating address that users see. The API carries its name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Health {
+    /// Its holder serves it.
+    Active,
+    /// Another node is taking it over.
+    Moving,
+    /// Its holder cannot serve it, and no other node can take over.
+    Unavailable,
+    /// See [`Phase::Probing`].
+    Probing,
+    /// See [`Phase::Verifying`].
+    Verifying,
+    /// See [`Phase::Paused`].
+    Paused,
+    /// See [`Phase::Refused`].
+    Refused,
+    /// The ingress is disabled.
+    Disabled,
+}
+
+impl Health {
+    const ALL: [Self; 8] = [
+        Self::Active,
+        Self::Moving,
+        Self::Unavailable,
+        Self::Probing,
+        Self::Verifying,
+        Self::Paused,
+        Self::Refused,
+        Self::Disabled,
+    ];
+
+    /// Name as users see it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Active => "active",
+            Self::Moving => "moving",
+            Self::Unavailable => "unavailable",
+            Self::Probing => "probing",
+            Self::Verifying => "verifying",
+            Self::Paused => "paused",
+            Self::Refused => "refused",
+            Self::Disabled => "disabled",
+        }
+    }
+
+    /// Returns `None` for a name from a later release.
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|health| health.name() == name)
+    }
+}
+
 /// A service that routes an address to a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Provider {

@@ -11,7 +11,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 pub use self::fields::quote;
-use self::middleware::{MIDDLEWARES, MiddlewareKey};
+use self::middleware::{ERROR_PAGE, MIDDLEWARES, MiddlewareKey, URL, USERS_SECRET};
 use crate::level;
 
 /// The key prefix of route labels. The rest of the key is the name of the route.
@@ -148,6 +148,11 @@ impl Route {
         self.port != 0
     }
 
+    /// Returns the URL of the server outside the cluster that gets the requests, if there is one.
+    pub fn url(&self) -> Option<&str> {
+        middleware::value_of(&self.middlewares, URL)
+    }
+
     /// Returns the middleware keys that decide who may reach the tasks.
     pub fn protections(&self) -> impl Iterator<Item = &MiddlewareKey> {
         let all = self.middlewares.iter();
@@ -173,6 +178,15 @@ impl Route {
     /// Returns the feature level that the route's keys need, with their name in errors, if it is
     /// above that of routes.
     pub fn level(&self) -> Option<(u32, &'static str)> {
+        let is_new =
+            |key: &str| key == USERS_SECRET || [URL, ERROR_PAGE].contains(&middleware::kind(key));
+        if self.middlewares.iter().any(|(key, _)| is_new(key)) {
+            return Some((
+                level::SITES,
+                "a route with a URL, an error page or users from a secret",
+            ));
+        }
+
         let name = "a route with middleware, a scheme, a rule or HTTPS to its tasks";
         let challenge = self.challenge.map(|_| (level::DNS_ZONES, "a route with a challenge"));
         let extended = self.is_extended().then_some((level::MIDDLEWARE, name));

@@ -4,14 +4,29 @@
 /// The key and value of a middleware, or of one of its options, such as `basic-auth.realm`.
 pub type MiddlewareKey = (String, String);
 
+/// The key that sends requests to a server outside the cluster.
+pub const URL: &str = "url";
+
+/// The key that names the config with a route's error page.
+pub const ERROR_PAGE: &str = "error-page";
+
+/// The key that names the secret with the users of basic authentication.
+pub const USERS_SECRET: &str = "basic-auth.secret";
+
+/// Returns the value of the first key with this name.
+pub fn value_of<'a>(keys: &'a [MiddlewareKey], name: &str) -> Option<&'a str> {
+    keys.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
+}
+
 /// All kinds of middleware.
-pub const MIDDLEWARES: [&str; 18] = [
+pub const MIDDLEWARES: [&str; 20] = [
     "add-prefix",
     "allow",
     "basic-auth",
     "compress",
     "cors",
     "deny",
+    ERROR_PAGE,
     "forward-auth",
     "hsts",
     "max-body",
@@ -24,6 +39,7 @@ pub const MIDDLEWARES: [&str; 18] = [
     "rewrite",
     "strip-prefix",
     "strip-regex",
+    URL,
 ];
 
 /// Returns the kind of middleware that a key belongs to.
@@ -38,5 +54,5 @@ pub fn is_protection(key: &str) -> bool {
 
 /// Returns whether a middleware answers requests itself, so that its route needs no port.
 pub(super) fn is_answer(key: &str) -> bool {
-    key == "deny" || key.starts_with("redirect-")
+    key == "deny" || key == URL || key.starts_with("redirect-")
 }
