@@ -220,6 +220,52 @@ fn a_zone_that_cannot_be_written_is_refused() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn a_record_hides_no_wildcard_and_none_is_written_below_a_delegation() -> Result<()> {
+    for (provider, dot) in [("cloudflare", ""), ("hetzner", ".")] {
+        let site = Site::new(provider)?;
+        let zone = format!("{KEPT}dev.example.org NS 3600 ns.example.net.\n");
+        std::fs::write(site.cluster.dir().join("zone"), zone)?;
+        site.serve(&["api.eu.example.org", "*.example.org", "a.dev.example.org"])?;
+
+        site.has("api.eu.example.org", &["A 60 127.0.0.11"])?;
+        for name in ["eu.example.org", "*.eu.example.org"] {
+            site.has(name, &[&format!("CNAME 60 swarmd-wildcard.example.org{dot}")])?;
+        }
+        site.shows(0, "ingress dns ls --no-trunc", "dev.example.org is delegated")?;
+        site.has("a.dev.example.org", &[])?;
+
+        site.ok(0, "service update -d --route-add eu.example.org:80 web")?;
+        site.has("eu.example.org", &["A 60 127.0.0.11"])?;
+    }
+    Ok(())
+}
+
+#[test]
+fn cloudflare_finds_an_internationalized_zone() -> Result<()> {
+    let mut site = Site::new("cloudflare")?;
+    site.add = site.add.replace("example.org", "xn--bcher-kva.example");
+    site.serve(&["shop.xn--bcher-kva.example"])?;
+    site.has("shop.xn--bcher-kva.example", &["A 60 127.0.0.11"])
+}
+
+#[test]
+#[ignore = "soak: waits for slow actions"]
+fn slow_actions_at_hetzner_fail_no_command_and_run_together() -> Result<()> {
+    let site = Site::new("hetzner")?;
+    let hosts = ["h", "i", "j", "k", "l"].map(|name| format!("{name}.example.org"));
+    site.serve(&hosts.each_ref().map(String::as_str))?;
+    site.has(&hosts[4], &["A 60 127.0.0.11"])?;
+
+    std::fs::write(site.cluster.dir().join("action-time"), "20")?;
+    site.ok(0, &format!("{} --credentials writing", site.add))?;
+
+    site.set_address(0, "127.0.0.12")?;
+    site.shows(0, "ingress dns ls", "127.0.0.12")?;
+    ensure!(site.read("overlap")?.parse::<usize>()? >= hosts.len());
+    Ok(())
+}
+
 fn records_follow_the_node_once_the_provider_works_again(provider: &str) -> Result<()> {
     let site = Site::new(provider)?;
     site.serve(&["shop.example.org"])?;

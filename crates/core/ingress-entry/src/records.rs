@@ -13,6 +13,7 @@ mod pool;
 mod report;
 #[cfg(test)]
 mod tests;
+mod wildcard;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,6 +26,7 @@ use types::ingress::dns::Zone;
 pub use intent::{Goal, Intent, Mark, NameRecords, RecordChange, Verdict, mark_name};
 pub use keeper::{Keeper, Pass, Plan};
 pub use report::{Outcome, Report, ZoneFailure};
+pub use wildcard::Ancestry;
 
 use crate::eligibility;
 

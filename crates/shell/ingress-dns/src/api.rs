@@ -1,11 +1,11 @@
 //! What the HTTP APIs of providers have in common: JSON, a bearer token and the kinds of errors.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
 use http::uri::Authority;
-use http::{Method, Request, Uri};
+use http::{HeaderMap, Method, Request, Uri};
 use ingress_entry::records::NameRecords;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -21,6 +21,9 @@ pub(crate) const PAGES_MAX: u64 = 200;
 
 /// The pause after a rate limit that names none.
 const RATE_LIMIT_PAUSE: Duration = Duration::from_secs(10);
+
+/// The requests that one pass needs for its changes.
+const PASS_REQUESTS: u32 = 120;
 
 pub(crate) struct Api {
     provider: &'static str,
@@ -92,7 +95,7 @@ impl Api {
                  the zone's records"
             )),
             429 => Error {
-                retry_after: https_client::retry_after(&head.headers).or(Some(RATE_LIMIT_PAUSE)),
+                retry_after: Some(rate_limit_pause(&head.headers, SystemTime::now())),
                 ..Error::of_zone(format!("the rate limit of {provider} is reached"))
             },
             400 | 409 | 412 | 422 | 423 => {
@@ -132,6 +135,20 @@ impl Api {
     }
 }
 
+/// Returns how long to wait after status 429.
+///
+/// Hetzner names the time at which its whole limit is available again, up to an hour later. The
+/// limit refills steadily, so the cluster waits only for the requests of one pass.
+fn rate_limit_pause(headers: &HeaderMap, now: SystemTime) -> Duration {
+    let number = |name: &str| headers.get(name)?.to_str().ok()?.parse::<u32>().ok();
+    let refill_time = || {
+        let reset = SystemTime::UNIX_EPOCH + Duration::from_secs(number("ratelimit-reset")?.into());
+        let limit = number("ratelimit-limit")?.max(PASS_REQUESTS);
+        Some(reset.duration_since(now).ok()? / limit * PASS_REQUESTS)
+    };
+    https_client::retry_after(headers).or_else(refill_time).unwrap_or(RATE_LIMIT_PAUSE)
+}
+
 /// Returns the value of a TXT record from its form in a zone file. Escapes stay, because the
 /// cluster's own values have none.
 pub(crate) fn unquote(content: &str) -> String {
@@ -152,7 +169,25 @@ pub(crate) fn collect(found: &mut NameRecords, kind: &str, content: &str) -> Res
             found.alias = Some(printable(&target));
         }
         "TXT" => drop(found.texts.insert(unquote(content))),
-        _ => {}
+        "NS" => found.is_delegated = true,
+        _ => found.has_other_types = true,
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limit_that_refills_is_awaited_for_one_pass() {
+        let mut headers = HeaderMap::new();
+        headers.insert("ratelimit-limit", 3_600.into());
+        headers.insert("ratelimit-reset", 4_600.into());
+        let pause_at =
+            |now| rate_limit_pause(&headers, SystemTime::UNIX_EPOCH + Duration::from_secs(now));
+
+        assert_eq!(pause_at(1_000), Duration::from_secs(120));
+        assert_eq!(pause_at(5_000), RATE_LIMIT_PAUSE);
+    }
 }

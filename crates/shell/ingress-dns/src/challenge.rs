@@ -65,6 +65,20 @@ impl Target {
         Err(Error::of_name(format!("the CNAME records of {name} form a loop")))
     }
 
+    /// Writes the aliases without which the TXT record would hide a wildcard record from the names
+    /// above it. They stay for the renewals.
+    ///
+    /// # Errors
+    /// If the provider fails, or the name is in a delegated subzone.
+    pub async fn preserve_wildcard(&self) -> Result<()> {
+        let parent = self.name.split_once('.').map_or("", |(_, parent)| parent);
+        let ancestry = self.client.ancestry(parent).await?;
+        if let Some(subzone) = ancestry.delegation() {
+            return Err(Error::of_name(crate::pass::describe_delegation(subzone)));
+        }
+        self.client.apply(&ancestry.missing_aliases()).await
+    }
+
     /// Adds a value beside the others, and waits until all authoritative servers have it. A
     /// wildcard and its parent have the same name, so the set is never replaced.
     ///
@@ -72,7 +86,7 @@ impl Target {
     /// If the provider fails, or a server does not get the value in time.
     pub async fn publish(&self, value: &str) -> Result<()> {
         let change = RecordChange::AddText(self.name.clone(), value.to_owned());
-        self.client.apply(&change).await?;
+        self.client.apply(&[change]).await?;
 
         let mut waiting = self.client.name_servers().await?;
         waiting.truncate(NAME_SERVERS_MAX);
@@ -108,7 +122,7 @@ impl Target {
     /// If the provider fails.
     pub async fn withdraw(&self, value: &str) -> Result<()> {
         let change = RecordChange::RemoveText(self.name.clone(), value.to_owned());
-        self.client.apply(&change).await
+        self.client.apply(&[change]).await
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ingress_entry::records::{NameRecords, RecordChange};
+use ingress_entry::records::{Ancestry, NameRecords, RecordChange};
 use types::ingress::dns::{Provider, ZoneAccess};
 
 use crate::api::Api;
@@ -14,9 +14,16 @@ use crate::tsig::Key;
 
 const TEST_VALUE: &str = "swarmd tests its credentials";
 
+const TESTED_HOSTS_MAX: usize = 20;
+
+/// The number of names that Hetzner changes at once.
+const CONCURRENT_ACTIONS: usize = 20;
+
 /// A client for one zone. It connects only when it is used.
 pub struct Client {
-    zone: String,
+    pub(crate) zone: String,
+    /// Some routed hosts of the zone, to whose challenges a key may be limited.
+    hosts: Vec<String>,
     backend: Backend,
 }
 
@@ -50,12 +57,40 @@ impl Client {
             }
             Provider::Hetzner => Backend::Hetzner(Box::new(Hetzner {
                 api: api("Hetzner", hetzner::URL)?,
+                polling: ().into(),
                 zone: zone.to_owned(),
             })),
         };
 
         let zone = zone.to_owned();
-        Ok(Self { zone, backend })
+        Ok(Self { zone, hosts: Vec::new(), backend })
+    }
+
+    /// Tells [`Self::check`] the routed hosts of the cluster.
+    #[must_use]
+    pub fn with_hosts<'a>(self, hosts: impl IntoIterator<Item = &'a str>) -> Self {
+        let suffix = format!(".{}", self.zone);
+        let hosts = hosts
+            .into_iter()
+            .filter(|host| host.ends_with(&suffix))
+            .map(|host| host.trim_start_matches("*.").to_owned())
+            .take(TESTED_HOSTS_MAX);
+        Self { hosts: hosts.collect(), ..self }
+    }
+
+    /// Returns how many names should be changed at once. Only Hetzner takes seconds for a change.
+    pub(crate) fn concurrency(&self) -> usize {
+        if matches!(self.backend, Backend::Hetzner(_)) { CONCURRENT_ACTIONS } else { 1 }
+    }
+
+    /// Reads the records that decide which wildcard covers a name.
+    pub(crate) async fn ancestry(&self, name: &str) -> Result<Ancestry> {
+        let mut ancestry = Ancestry::new(&self.zone, name);
+        for name in ancestry.names() {
+            let found = self.read(&name).await?;
+            ancestry.records.insert(name, found);
+        }
+        Ok(ancestry)
     }
 
     /// Reads the records of a name in the zone. Those of a wildcard that covers it do not count.
@@ -81,11 +116,15 @@ impl Client {
         }
     }
 
-    pub(crate) async fn apply(&self, change: &RecordChange) -> Result<()> {
+    /// Makes changes in one transaction, or in their order if the provider has no transactions.
+    pub(crate) async fn apply(&self, changes: &[RecordChange]) -> Result<()> {
+        if changes.is_empty() {
+            return Ok(());
+        }
         match &self.backend {
-            Backend::Rfc2136(server) => Box::pin(server.apply(change)).await,
-            Backend::Cloudflare(api) => Box::pin(api.apply(change)).await,
-            Backend::Hetzner(api) => Box::pin(api.apply(change)).await,
+            Backend::Rfc2136(server) => Box::pin(server.apply(changes)).await,
+            Backend::Cloudflare(api) => Box::pin(api.apply(changes)).await,
+            Backend::Hetzner(api) => Box::pin(api.apply(changes)).await,
         }
     }
 
@@ -104,13 +143,30 @@ impl Client {
     /// If the provider cannot be reached or refuses.
     pub async fn check(&self, manages_records: bool) -> Result<()> {
         let tested = match self.write_test("_swarmd-check").await {
-            // A key for certificates alone is often limited to this name.
+            // A key for certificates alone is often limited to the names of challenges.
             Err(_) if !manages_records && matches!(self.backend, Backend::Rfc2136(_)) => {
-                self.write_test("_acme-challenge").await
+                self.test_challenge_names().await
             }
             tested => tested,
         };
         tested.map_err(Error::widened)
+    }
+
+    async fn test_challenge_names(&self) -> Result<()> {
+        let error = match self.write_test("_acme-challenge").await {
+            Err(error) if error.is_denied => error,
+            result => return result,
+        };
+
+        // A server also authorizes the removal of an absent value, which cannot hide a wildcard.
+        for host in &self.hosts {
+            let removal =
+                RecordChange::RemoveText(format!("_acme-challenge.{host}"), TEST_VALUE.to_owned());
+            if self.apply(&[removal]).await.is_ok() {
+                return Ok(());
+            }
+        }
+        Err(error)
     }
 
     async fn write_test(&self, label: &str) -> Result<()> {
@@ -118,7 +174,12 @@ impl Client {
         let value = TEST_VALUE.to_owned();
 
         // The removal also writes, in case an interrupted test has left the value behind.
-        self.apply(&RecordChange::AddText(name.clone(), value.clone())).await?;
-        self.apply(&RecordChange::RemoveText(name, value)).await
+        self.apply(&[RecordChange::AddText(name.clone(), value.clone())]).await?;
+        let removal = RecordChange::RemoveText(name, value);
+        match &self.backend {
+            // A command waits for this test, and has no time for a second action.
+            Backend::Hetzner(api) => Box::pin(api.begin(&removal)).await.map(drop),
+            _ => self.apply(&[removal]).await,
+        }
     }
 }

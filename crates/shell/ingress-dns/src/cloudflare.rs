@@ -57,19 +57,36 @@ impl Cloudflare {
     async fn zone(&self) -> Result<&Zone> {
         let name = &self.name;
         let find = || async {
-            let page: Result<Page<Zone>> = self.api.get(&format!("/zones?name={name}")).await;
-            let mut zones = page.map_err(Error::widened)?.result.into_iter();
-            zones.find(|zone| zone.name == *name).ok_or_else(|| {
-                Error::of_zone(format!("the token has access to no zone {name} at Cloudflare"))
-            })
+            for spelling in spellings(name) {
+                let page: Result<Page<Zone>> =
+                    self.api.get(&format!("/zones?name={spelling}")).await;
+                let mut zones = page.map_err(Error::widened)?.result.into_iter();
+                if let Some(zone) = zones.find(|zone| to_ascii(&zone.name) == *name) {
+                    return Ok(zone);
+                }
+            }
+            Err(Error::of_zone(format!("the token has access to no zone {name} at Cloudflare")))
         };
         self.zone.get_or_try_init(find).await
     }
 
     /// Lists the records of one name, or of the whole zone.
     async fn records(&self, name: Option<&str>) -> Result<Vec<Record>> {
-        let filter =
-            name.map(|name| format!("&name={}", name.replace('*', "%2A"))).unwrap_or_default();
+        let Some(name) = name else {
+            return self.pages("").await;
+        };
+
+        for spelling in spellings(name) {
+            let mut records = self.pages(&format!("&name={spelling}")).await?;
+            records.retain(|record| to_ascii(&record.name) == name);
+            if !records.is_empty() {
+                return Ok(records);
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    async fn pages(&self, filter: &str) -> Result<Vec<Record>> {
         let id = &self.zone().await?.id;
 
         let mut records = Vec::new();
@@ -78,9 +95,6 @@ impl Cloudflare {
             let page: Page<Record> = self.api.get(&path).await?;
             records.extend(page.result);
             if page.result_info.is_none_or(|info| number >= info.total_pages) {
-                records.retain(|record| {
-                    name.is_none_or(|name| record.name.eq_ignore_ascii_case(name))
-                });
                 return Ok(records);
             }
         }
@@ -90,23 +104,26 @@ impl Cloudflare {
     pub(crate) async fn list(&self, name: Option<&str>) -> Result<BTreeMap<String, NameRecords>> {
         let mut names = BTreeMap::new();
         for record in self.records(name).await? {
-            let found = names.entry(record.name.to_ascii_lowercase()).or_default();
+            let found = names.entry(to_ascii(&record.name)).or_default();
             collect(found, &record.kind, &record.content)?;
         }
         Ok(names)
     }
 
-    /// Cloudflare applies a batch in one transaction.
-    pub(crate) async fn apply(&self, change: &RecordChange) -> Result<()> {
+    /// Returns the batch for one change, whose lists may be empty or absent.
+    async fn batch_for(&self, change: &RecordChange) -> Result<Value> {
         let is_text =
             |record: &Record, text: &str| record.kind == "TXT" && unquote(&record.content) == text;
-        let batch = match change {
+        Ok(match change {
+            RecordChange::AddAlias(name, target) => {
+                json!({"posts": [{"name": name, "type": "CNAME", "content": target, "ttl": TTL}]})
+            }
             RecordChange::SetAddresses(name, addresses) => {
                 address_batch(name, addresses, &self.records(Some(name)).await?)
             }
             RecordChange::AddText(name, text) => {
                 if self.records(Some(name)).await?.iter().any(|record| is_text(record, text)) {
-                    return Ok(());
+                    return Ok(Value::Null);
                 }
                 let content = format!("\"{text}\"");
                 json!({"posts": [{"name": name, "type": "TXT", "content": content, "ttl": TTL}]})
@@ -116,13 +133,26 @@ impl Cloudflare {
                 let matching = records.iter().filter(|record| is_text(record, text));
                 json!({"deletes": Vec::from_iter(matching.map(|record| json!({"id": record.id})))})
             }
-        };
-        if ["deletes", "patches", "posts"].iter().all(|list| batch[list][0].is_null()) {
+        })
+    }
+
+    /// Cloudflare applies a batch in one transaction.
+    pub(crate) async fn apply(&self, changes: &[RecordChange]) -> Result<()> {
+        let mut batch = BTreeMap::<&str, Vec<Value>>::new();
+        for change in changes {
+            let part = self.batch_for(change).await?;
+            for list in ["deletes", "patches", "posts"] {
+                for entry in part[list].as_array().into_iter().flatten() {
+                    batch.entry(list).or_default().push(entry.clone());
+                }
+            }
+        }
+        if batch.is_empty() {
             return Ok(());
         }
 
         let path = format!("/zones/{}/dns_records/batch", self.zone().await?.id);
-        let answer: Value = self.api.call(Method::POST, &path, Some(batch)).await?;
+        let answer: Value = self.api.call(Method::POST, &path, Some(json!(batch))).await?;
         match answer["success"].as_bool() {
             Some(true) => Ok(()),
             _ => Err(Error::of_name("Cloudflare did not confirm the change")),
@@ -132,6 +162,28 @@ impl Cloudflare {
     pub(crate) async fn name_servers(&self) -> Result<Vec<String>> {
         Ok(self.zone().await?.name_servers.clone().unwrap_or_default())
     }
+}
+
+/// Returns a name as the cluster stores it. Cloudflare writes internationalized names in Unicode.
+fn to_ascii(name: &str) -> String {
+    idna::domain_to_ascii(name).unwrap_or_else(|_| name.to_ascii_lowercase())
+}
+
+/// Returns a name in Punycode and, if that differs, in Unicode. Both are encoded for a query.
+fn spellings(name: &str) -> Vec<String> {
+    let encode_byte = |byte: u8| {
+        if byte.is_ascii() && byte != b'*' {
+            char::from(byte).to_string()
+        } else {
+            format!("%{byte:02X}")
+        }
+    };
+
+    let (unicode, _errors) = idna::domain_to_unicode(name);
+    let mut spellings: Vec<String> =
+        [name, &unicode].map(|text| text.bytes().map(encode_byte).collect()).into();
+    spellings.dedup();
+    spellings
 }
 
 fn address_batch(name: &str, addresses: &BTreeSet<IpAddr>, records: &[Record]) -> Value {

@@ -14,6 +14,8 @@ pub struct Error {
     pub message: String,
     /// Whether calls for the other names of the zone may still work.
     pub concerns_one_name: bool,
+    /// Whether a name server does not allow the key to make the change.
+    pub is_denied: bool,
     /// How long the provider asked us to wait.
     pub retry_after: Option<Duration>,
 }
@@ -21,11 +23,20 @@ pub struct Error {
 impl Error {
     /// Creates an error that concerns all names of a zone.
     pub fn of_zone(message: impl ToString) -> Self {
-        Self { message: message.to_string(), concerns_one_name: false, retry_after: None }
+        Self {
+            message: message.to_string(),
+            concerns_one_name: false,
+            is_denied: false,
+            retry_after: None,
+        }
     }
 
     pub(crate) fn of_name(message: impl ToString) -> Self {
         Self { concerns_one_name: true, ..Self::of_zone(message) }
+    }
+
+    pub(crate) fn denied(self) -> Self {
+        Self { is_denied: true, ..self }
     }
 
     pub(crate) fn widened(self) -> Self {

@@ -4,19 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use http::Method;
 use ingress_entry::records::{NameRecords, RecordChange, TTL};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::time::sleep;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep_until};
 
 use crate::api::{Api, PAGES_MAX, collect, unquote};
 use crate::error::{Error, Result};
 
 pub(crate) const URL: &str = "https://api.hetzner.cloud/v1";
 
-/// The pauses before each request for the status of an action, in seconds.
-const ACTION_PAUSES: [u64; 9] = [1, 1, 1, 2, 2, 4, 8, 16, 25];
+/// An action commonly takes 2 to 20 s.
+const POLL_PERIOD: Duration = Duration::from_secs(2);
+const ACTION_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Deserialize)]
 struct Page {
@@ -46,7 +49,7 @@ struct WithAction {
 }
 
 #[derive(Deserialize)]
-struct Action {
+pub(crate) struct Action {
     id: u64,
     status: String,
     #[serde(default)]
@@ -56,6 +59,9 @@ struct Action {
 pub(crate) struct Hetzner {
     pub(crate) api: Api,
     pub(crate) zone: String,
+    /// Held while an action is polled. Polls count against the rate limit, and the actions of a pass
+    /// end at about the same time, so the others then need only one each.
+    pub(crate) polling: Mutex<()>,
 }
 
 impl Hetzner {
@@ -109,39 +115,71 @@ impl Hetzner {
         Ok(names)
     }
 
-    /// Starts an action on a record set, or deletes the set, and waits for the end.
-    async fn act(&self, name: &str, kind: &str, action: Option<(&str, Value)>) -> Result<()> {
+    /// Starts an action on a record set, or the deletion of the set.
+    async fn start(&self, name: &str, kind: &str, action: Option<(&str, Value)>) -> Result<Action> {
         let set = format!("/zones/{}/rrsets/{}/{kind}", self.zone, self.relative(name));
         let (method, path, body) = match action {
             Some((verb, body)) => (Method::POST, format!("{set}/actions/{verb}"), Some(body)),
             None => (Method::DELETE, set, None),
         };
-        let mut answer: WithAction = self.api.call(method, &path, body).await?;
+        Ok(self.api.call::<WithAction>(method, &path, body).await?.action)
+    }
 
-        // The change is made in the background, so poll until it has ended.
-        for pause in ACTION_PAUSES {
-            if answer.action.status != "running" {
-                break;
-            }
-            sleep(Duration::from_secs(pause)).await;
-            answer = self.api.get(&format!("/actions/{}", answer.action.id)).await?;
+    async fn act(&self, name: &str, kind: &str, action: Option<(&str, Value)>) -> Result<()> {
+        self.wait_for(self.start(name, kind, action).await?).await
+    }
+
+    async fn wait_for(&self, mut action: Action) -> Result<()> {
+        let started = Instant::now();
+        let _turn = self.polling.lock().await;
+
+        let mut polled = started;
+        while action.status == "running" && polled < started + ACTION_TIMEOUT {
+            sleep_until(polled + POLL_PERIOD).await;
+            polled = Instant::now();
+            action = self.api.get::<WithAction>(&format!("/actions/{}", action.id)).await?.action;
         }
 
-        let Action { status, error, .. } = answer.action;
+        let Action { status, error, .. } = action;
         let detail = self.api.quote(error["message"].as_str().unwrap_or(&status));
         match status.as_str() {
             "success" => Ok(()),
-            "running" => Err(Error::of_zone("Hetzner has not completed a change in a minute")),
+            "running" => Err(Error::of_zone("Hetzner has not completed a change in two minutes")),
             _ => Err(Error::of_name(format!("Hetzner did not make the change ({detail})"))),
         }
     }
 
-    pub(crate) async fn apply(&self, change: &RecordChange) -> Result<()> {
+    /// Hetzner has no transactions. Additions do not wait for each other, so that they take effect
+    /// almost together.
+    pub(crate) async fn apply(&self, changes: &[RecordChange]) -> Result<()> {
+        let mut running = Vec::new();
+        for change in changes {
+            if matches!(change, RecordChange::RemoveText(..)) {
+                self.wait_for_all(std::mem::take(&mut running)).await?;
+            }
+            running.extend(self.begin(change).await?);
+        }
+        self.wait_for_all(running).await
+    }
+
+    async fn wait_for_all(&self, actions: Vec<Action>) -> Result<()> {
+        try_join_all(actions.into_iter().map(|action| self.wait_for(action))).await.map(drop)
+    }
+
+    /// Begins a change, and returns its action unless the change is complete.
+    pub(crate) async fn begin(&self, change: &RecordChange) -> Result<Option<Action>> {
         let (name, text, is_added) = match change {
-            RecordChange::SetAddresses(name, all) => return self.set_addresses(name, all).await,
+            RecordChange::SetAddresses(name, addresses) => {
+                return Box::pin(self.set_addresses(name, addresses)).await.map(|()| None);
+            }
+            RecordChange::AddAlias(name, target) => {
+                let body = json!({"records": [{"value": format!("{target}.")}], "ttl": TTL});
+                return self.start(name, "CNAME", Some(("add_records", body))).await.map(Some);
+            }
             RecordChange::AddText(name, text) => (name, text, true),
             RecordChange::RemoveText(name, text) => (name, text, false),
         };
+
         let sets = self.sets(Some(name)).await?;
         let set = sets.iter().find(|set| set.kind == "TXT");
         let is_present = set.is_some_and(|s| s.records.iter().any(|r| unquote(&r.value) == *text));
@@ -150,11 +188,12 @@ impl Hetzner {
         if set.is_none() {
             body["ttl"] = TTL.into();
         }
-        match (is_added, is_present) {
-            (true, false) => self.act(name, "TXT", Some(("add_records", body))).await,
-            (false, true) => self.act(name, "TXT", Some(("remove_records", body))).await,
-            _ => Ok(()),
+
+        if is_added == is_present {
+            return Ok(None);
         }
+        let verb = if is_added { "add_records" } else { "remove_records" };
+        self.start(name, "TXT", Some((verb, body))).await.map(Some)
     }
 
     async fn set_addresses(&self, name: &str, addresses: &BTreeSet<IpAddr>) -> Result<()> {

@@ -234,6 +234,10 @@ impl Response {
 
     /// Adds the answers for a name to `found`.
     pub(crate) fn collect(&self, name: &str, found: &mut NameRecords) {
+        // A referral has its NS records in the authority section.
+        found.is_delegated |=
+            self.records.iter().any(|record| record.kind == NS && record.name == name);
+
         for record in self.answers(name) {
             let data = &self.bytes[record.data.clone()];
             let mut reader = self.data(record);

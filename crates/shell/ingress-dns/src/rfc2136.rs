@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 use crate::exchange::{over_tcp, request};
 use crate::message::{
     A, AAAA, ANY, CLASS_IN, CLASS_NONE, CNAME, NAME_ERROR, NO_ERROR, NS, QUERY, Request, Response,
-    SOA, Section, TSIG, TXT, UPDATE, encode_text,
+    SOA, Section, TSIG, TXT, UPDATE, encode_name, encode_text,
 };
 use crate::tsig::Key;
 
@@ -48,9 +48,11 @@ impl Rfc2136 {
             NO_ERROR | NAME_ERROR => verified.map(|()| response),
             REFUSED => Err(Error::of_name(format!(
                 "the name server refuses the request for {name}; allow the key to update it"
-            ))),
+            ))
+            .denied()),
             NOT_AUTHORITATIVE | NOT_IN_ZONE => {
-                Err(Error::of_zone(format!("{server} has no zone {zone} that the key may update")))
+                Err(Error::of_zone(format!("{server} has no zone {zone} that the key may update"))
+                    .denied())
             }
             code => Err(Error::of_zone(format!(
                 "the name server {server} failed with response code {code}"
@@ -77,38 +79,42 @@ impl Rfc2136 {
                     self.query(name, kind).await?.collect(name, &mut found);
                 }
             }
+            found.has_other_types = found == NameRecords::default();
         }
         Ok(found)
     }
 
     /// The server applies all parts of one update, or none.
-    pub(crate) async fn apply(&self, change: &RecordChange) -> Result<()> {
+    pub(crate) async fn apply(&self, changes: &[RecordChange]) -> Result<()> {
         let mut update = request(UPDATE, &self.zone, SOA)?;
-        let name = match change {
-            RecordChange::SetAddresses(name, addresses) => {
-                for kind in [CNAME, A, AAAA] {
-                    update.add(CHANGES, name, (kind, ANY, 0), &[])?;
+        for change in changes {
+            match change {
+                RecordChange::SetAddresses(name, addresses) => {
+                    for kind in [CNAME, A, AAAA] {
+                        update.add(CHANGES, name, (kind, ANY, 0), &[])?;
+                    }
+                    for address in addresses {
+                        let (kind, data) = match address {
+                            IpAddr::V4(v4) => (A, v4.octets().to_vec()),
+                            IpAddr::V6(v6) => (AAAA, v6.octets().to_vec()),
+                        };
+                        update.add(CHANGES, name, (kind, CLASS_IN, TTL), &data)?;
+                    }
                 }
-                for address in addresses {
-                    let (kind, data) = match address {
-                        IpAddr::V4(v4) => (A, v4.octets().to_vec()),
-                        IpAddr::V6(v6) => (AAAA, v6.octets().to_vec()),
-                    };
-                    update.add(CHANGES, name, (kind, CLASS_IN, TTL), &data)?;
+                RecordChange::AddText(name, text) => {
+                    update.add(CHANGES, name, (TXT, CLASS_IN, TTL), &encode_text(text))?;
                 }
-                name
+                RecordChange::RemoveText(name, text) => {
+                    update.add(CHANGES, name, (TXT, CLASS_NONE, 0), &encode_text(text))?;
+                }
+                RecordChange::AddAlias(name, target) => {
+                    update.add(CHANGES, name, (CNAME, CLASS_IN, TTL), &encode_name(target)?)?;
+                }
             }
-            RecordChange::AddText(name, text) => {
-                update.add(CHANGES, name, (TXT, CLASS_IN, TTL), &encode_text(text))?;
-                name
-            }
-            RecordChange::RemoveText(name, text) => {
-                update.add(CHANGES, name, (TXT, CLASS_NONE, 0), &encode_text(text))?;
-                name
-            }
-        };
+        }
 
-        self.send(update, name).await.map(drop)
+        let names: Vec<_> = changes.iter().map(RecordChange::name).collect();
+        self.send(update, &names.join(", ")).await.map(drop)
     }
 
     /// Returns the names of the zone's servers, or an address for those that are in the zone. The

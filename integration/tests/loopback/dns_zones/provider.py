@@ -5,11 +5,15 @@ Usage: provider.py DIR. It listens on a loopback port, which it prints. DIR/zone
 one per line as `NAME TYPE TTL VALUE`; tests may edit it. DIR/calls lists the requests. While
 DIR/limited exists, all requests meet the rate limit. A page holds two entries. The token
 `writing-t0ken` may write, `reading-t0ken` may read, and any other is repeated in the error.
+
+An action at Hetzner takes the seconds in DIR/action-time, and DIR/overlap gets the largest number
+that ran at once. Cloudflare also has the zone bücher.example, which it knows only in Unicode.
 """
 
 import hashlib
 import json
 import sys
+import time
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -20,6 +24,10 @@ PAGE_SIZE = 2
 DIR = Path(sys.argv[1])
 
 Json = dict[str, Any]
+
+# When each action ends. Its index is its ID.
+action_ends: list[float] = []
+overlaps = [0]
 
 
 class Record(NamedTuple):
@@ -65,7 +73,7 @@ def page(entries: list[Json], query: dict[str, str]) -> tuple[list[Json], int, i
 def cloudflare(method: str, path: list[str], query: dict[str, str], body: Json) -> Json:
     records = load()
     if (method, path) == ("GET", ["zones"]):
-        zones = [{"id": "z1", "name": ZONE, "name_servers": []}]
+        zones = [{"id": "z1", "name": name, "name_servers": []} for name in (ZONE, "bücher.example")]
         return {"success": True, "result": page(zones, query)[0]}
     if (method, path) == ("GET", ["zones", "z1", "dns_records"]):
         listed: list[Json] = [
@@ -97,9 +105,22 @@ def hetzner_list(query: dict[str, str]) -> Json:
     return {"rrsets": rrsets, "meta": {"pagination": {"next_page": following}}}
 
 
+def describe_action(number: int) -> Json:
+    status = "running" if time.monotonic() < action_ends[number] else "success"
+    return {"action": {"id": number, "status": status, "error": None}}
+
+
+def start_action(default_seconds: float) -> Json:
+    setting, now = DIR / "action-time", time.monotonic()
+    action_ends.append(now + (float(setting.read_text()) if setting.exists() else default_seconds))
+    overlaps.append(sum(end > now for end in action_ends))
+    (DIR / "overlap").write_text(str(max(overlaps)))
+    return describe_action(len(action_ends) - 1)
+
+
 def hetzner(method: str, path: list[str], query: dict[str, str], body: Json) -> Json:
-    if (method, path) == ("GET", ["actions", "7"]):
-        return {"action": {"id": 7, "status": "success", "error": None}}
+    if (method, path[0]) == ("GET", "actions"):
+        return describe_action(int(path[1]))
     if path[:3] != ["zones", ZONE, "rrsets"]:
         raise RefusedError(404, "zone not found")
     if method == "GET":
@@ -123,9 +144,8 @@ def hetzner(method: str, path: list[str], query: dict[str, str], body: Json) -> 
         "delete": [],
     }[action]
     store([r for r in records if r not in old] + [Record(*key, ttl, value) for value in values])
-    # Some actions are still running when the answer is sent.
-    status = "running" if action == "set_records" else "success"
-    return {"action": {"id": 7, "status": status, "error": None}}
+    # Some actions are always still running when the answer is sent.
+    return start_action(0.1 if action == "set_records" else 0)
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -155,7 +175,10 @@ class Handler(BaseHTTPRequestHandler):
         text = json.dumps(answer).encode()
         self.send_response_only(status)
         self.send_header("Content-Length", str(len(text)))
-        if status == 429:
+        if status == 429 and self.path.startswith("/hetzner"):
+            self.send_header("RateLimit-Limit", "3600")
+            self.send_header("RateLimit-Reset", str(int(time.time()) + 120))
+        elif status == 429:
             self.send_header("Retry-After", "4")
         self.end_headers()
         self.wfile.write(text)

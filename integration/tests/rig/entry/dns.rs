@@ -32,7 +32,7 @@ fn with_name_servers() -> Result<Option<Cluster>> {
     cluster.ctl(0, &["ingress", "enable"])?;
     let states = "ingress status --format {{.State}}";
     shows(&cluster, 0, states, "ready\nready\nready")?;
-    for name in ["key", "acme-key", "wrong-key"] {
+    for name in ["key", "acme-key", "host-key", "wrong-key"] {
         ctl(&cluster, 0, &format!("secret create {name} {dir}/{name}"))?;
     }
     Ok(Some(cluster))
@@ -272,4 +272,69 @@ fn a_certificate_is_renewed_on_the_advice_of_the_ca() -> Result<()> {
         ensure!(!log.contains("validate w/ HTTP"), "{log}");
         Ok(Some(()))
     })
+}
+
+/// Starts Unbound in front of the primary. It caches nothing, so that it shows each change of the
+/// zone. Returns the command to ask it.
+fn start_resolver(cluster: &Cluster) -> Result<String> {
+    let dir = cluster.dir().display();
+    let address = cluster.rig()?.client_address();
+    let config = format!(
+        "server:
+           interface: {address}@5353
+           access-control: {address}/32 allow
+           module-config: iterator
+           username: ''
+           chroot: ''
+           pidfile: ''
+           cache-max-ttl: 0
+         stub-zone:
+           name: .
+           stub-addr: {address}
+         stub-zone:
+           name: example.org
+           stub-addr: {address}\n"
+    );
+    std::fs::write(cluster.dir().join("unbound.conf"), config)?;
+
+    let start = format!("unbound -d -c {dir}/unbound.conf >{dir}/unbound.log 2>&1 </dev/null &");
+    cluster.rig()?.client(&["sh", "-c", &start])?;
+    Ok(format!("kdig +short -p 5353 @{address}"))
+}
+
+#[test]
+#[ignore = "soak: hosts, and waits for a secondary name server"]
+fn a_resolver_keeps_the_addresses_of_a_wildcard_beside_challenges_and_records() -> Result<()> {
+    const COVERED: [&str; 4] = ["shop", "www.shop", "eu", "other.eu"];
+    let programs = program_or_skip("pebble")?.zip(program_or_skip("unbound")?);
+    let (Some(_), Some(cluster)) = (programs, with_name_servers()?) else {
+        return Ok(());
+    };
+
+    let names = COVERED.map(|name| format!("{name}.home.example.org")).join(" ");
+    let dig = format!("{} {names}", start_resolver(&cluster)?);
+    let count_addresses = || -> Result<usize> {
+        Ok(cluster.rig()?.client(&["sh", "-c", &dig])?.matches("192.0.2.44").count())
+    };
+    cluster
+        .wait("the resolver", SLOW, |_| Ok((count_addresses()? == COVERED.len()).then_some(())))?;
+
+    route(&cluster, "web", &["shop.home.example.org"])?;
+    for key in ["host-key", "key"] {
+        let flags = format!("--credentials {key} --challenge dns");
+        ctl(&cluster, 0, &add_zone(&cluster, "example.org", &flags)?)?;
+    }
+    let enable = start_pebble(&cluster, "pebble", 86_400)?;
+    ctl(&cluster, 0, &format!("{enable} --acme-eab-kid ops --acme-eab-key binding"))?;
+    cluster.wait("the certificate", 2 * SLOW, |cluster| {
+        assert_eq!(count_addresses()?, COVERED.len());
+        Ok(pebble_log(cluster)?.contains("Issued certificate").then_some(()))
+    })?;
+
+    ctl(&cluster, 0, "service rm web")?;
+    route(&cluster, "api", &["api.eu.home.example.org", "a.dev.example.org"])?;
+    ctl(&cluster, 0, "ingress dns add example.org --manage-records")?;
+    points_at(&cluster, "api.eu.home.example.org", &[0, 1, 2])?;
+    assert_eq!(count_addresses()?, COVERED.len());
+    shows(&cluster, 0, "ingress dns ls --no-trunc", "dev.example.org is delegated").map(drop)
 }

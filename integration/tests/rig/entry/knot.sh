@@ -5,7 +5,8 @@
 #     knot.sh DIR secondary ADDRESS PRIMARY_ADDRESS
 #
 # The key in DIR/key may update example.org, and the one in DIR/acme-key only its _acme-challenge
-# name. Nobody may update example.net. The secondary gets no notifications, so it lags by up to 20 s.
+# name. The one in DIR/host-key may update only that of shop.home.
+# Nobody may update example.net. The secondary gets no notifications, so it lags by up to 20 s.
 set -euo pipefail
 
 role=$2 own=$3 other=$4
@@ -32,6 +33,9 @@ key:
   - id: acme
     algorithm: hmac-sha512
     secret: $secret
+  - id: host
+    algorithm: hmac-sha256
+    secret: $secret
 remote:
   - id: other
     address: $other
@@ -46,6 +50,13 @@ acl:
     update-owner: name
     update-owner-match: equal
     update-owner-name: _acme-challenge
+  - id: one-host
+    key: host
+    action: update
+    update-type: TXT
+    update-owner: name
+    update-owner-match: equal
+    update-owner-name: _acme-challenge.shop.home
   - id: transfer
     address: [$own, $other]
     action: transfer
@@ -58,10 +69,11 @@ CONF
 if [ "$role" = secondary ]; then
   printf '  - domain: %s\n    master: other\n' example.org example.net >>"$dir/knot.conf"
 else
-  printf '  - domain: example.org\n    acl: [update, challenges, transfer]\n' >>"$dir/knot.conf"
+  printf '  - domain: example.org\n    acl: [update, challenges, one-host, transfer]\n' >>"$dir/knot.conf"
   printf '  - domain: example.net\n    acl: transfer\n' >>"$dir/knot.conf"
   printf 'key "swarm" {\n  algorithm hmac-sha256;\n  secret "%s";\n};\n' "$secret" >"$1/key"
   echo "hmac-sha512:acme:$secret" >"$1/acme-key"
+  echo "hmac-sha256:host:$secret" >"$1/host-key"
   echo "hmac-sha256:swarm:AAAA$secret" >"$1/wrong-key"
   for zone in org net; do
     cat >"$dir/example.$zone.zone" <<ZONE
@@ -80,6 +92,8 @@ old A 192.0.2.80
 old AAAA 2001:db8::80
 old TXT "kept"
 *.parked CNAME parking.example.net.
+*.home A 192.0.2.44
+dev NS ns.example.net.
 _acme-challenge.inner CNAME inner.acme
 _acme-challenge TXT "of somebody else"
 ZONE

@@ -41,6 +41,7 @@ impl World {
             local_ca: String::new(),
             local_ca_key: <_>::default(),
             console: None,
+            maintenance: [].into(),
             dns_zones: Vec::new(),
         });
         for number in 1..=3 {

@@ -15,6 +15,10 @@ pub struct NameRecords {
     pub alias: Option<String>,
     /// The values of the TXT records.
     pub texts: BTreeSet<String>,
+    /// Whether it is known to have records of other types.
+    pub has_other_types: bool,
+    /// Whether it has NS records. Below the apex, they hand it to other name servers.
+    pub is_delegated: bool,
 }
 
 impl NameRecords {
@@ -39,6 +43,19 @@ pub enum RecordChange {
     AddText(String, String),
     /// Removes a value from the TXT records of a name.
     RemoveText(String, String),
+    /// Gives a name without records a CNAME record with this target.
+    AddAlias(String, String),
+}
+
+impl RecordChange {
+    /// Returns the name whose records change.
+    pub fn name(&self) -> &str {
+        let (Self::SetAddresses(name, _)
+        | Self::AddText(name, _)
+        | Self::RemoveText(name, _)
+        | Self::AddAlias(name, _)) = self;
+        name
+    }
 }
 
 /// The TXT value that says which cluster manages a name.
@@ -99,6 +116,10 @@ pub struct Intent {
     pub is_adopting: bool,
     /// Whether the name was ours when it was last read.
     pub was_ours: bool,
+    /// Whether a route has the host.
+    pub is_routed: bool,
+    /// Whether the cluster manages names below the host. It is only set for a deletion.
+    pub has_descendants: bool,
     /// The reason to store if the name is written.
     pub reason: String,
 }
@@ -110,6 +131,8 @@ pub enum Verdict {
     Reached,
     /// Nothing, because the name belongs to somebody else. The text tells the operator.
     Foreign(String),
+    /// Nothing, because the name lost its route before the cluster wrote it.
+    Unused,
     /// These changes, in this order, stopping at the first failure.
     Write(Vec<RecordChange>),
 }
@@ -133,6 +156,9 @@ impl Intent {
             }
         };
 
+        if !self.is_routed && !self.was_ours && (conflict.is_some() || marks.is_empty()) {
+            return Verdict::Unused;
+        }
         if at_mark.alias.is_some() {
             let name = mark_name(&self.host);
             return Verdict::Foreign(format!("{name} has a CNAME record; delete it"));
@@ -168,7 +194,11 @@ impl Intent {
             };
             return Some(format!("{owner} manages the name"));
         }
-        // The cluster writes no CNAME, so one is foreign even beside the cluster's mark.
+        if at_host.is_wildcard_alias() {
+            return None;
+        }
+
+        // The cluster writes no other CNAME, so one is foreign even beside the cluster's mark.
         let is_foreign = at_host.alias.is_some() || marks.is_empty();
         let first = at_host.describe().into_iter().next();
         let first = first.filter(|_| is_foreign)?;

@@ -221,7 +221,7 @@ impl Round<'_> {
                 Goal::Delete => true,
                 // A foreign name, or one that the provider has never taken, waits for an audit.
                 Goal::Publish(_) if !intent.was_ours && !name.problem.is_empty() => {
-                    name.is_adopting
+                    name.is_adopting || !intent.is_routed
                 }
                 Goal::Publish(wanted) => name.is_adopting || *wanted != name.addresses,
             };
@@ -235,8 +235,9 @@ impl Round<'_> {
             }
         }
 
-        // Names that visitors already use come first.
-        changes.sort_by_key(|intent: &Intent| !intent.was_ours);
+        // Names that visitors already use come first. A new name follows the wildcards above it, so
+        // that it finds them.
+        changes.sort_by_key(|intent: &Intent| (!intent.was_ours, intent.host.matches('.').count()));
         if changes.len() > CHANGES_MAX {
             changes.truncate(CHANGES_MAX);
             audits.clear();
@@ -261,8 +262,10 @@ impl Round<'_> {
     /// Returns `None` if no node works, so that the records stay as they are.
     fn intent(&mut self, zone: &Zone, host: &str, name: &ManagedName) -> Option<Intent> {
         let was_ours = !name.addresses.is_empty();
-        let is_unused = name.unrouted_at.is_set()
-            && (!was_ours || self.has_passed(name.unrouted_at, UNROUTED_GRACE));
+        let is_routed = !name.unrouted_at.is_set();
+        // A name without stored addresses gets its grace period too. A write may have landed without
+        // its report, and the deletion could then land after the route has returned.
+        let is_unused = !is_routed && self.has_passed(name.unrouted_at, UNROUTED_GRACE);
 
         let (goal, reason) = if is_unused {
             (Goal::Delete, String::new())
@@ -282,12 +285,15 @@ impl Round<'_> {
             (Goal::Publish(wanted), reason)
         };
 
+        let suffix = format!(".{host}");
         Some(Intent {
             host: host.to_owned(),
             goal,
             mark: Mark { cluster: self.state.cluster()?.id.to_string(), epoch: zone.epoch },
             is_adopting: name.is_adopting,
             was_ours,
+            is_routed,
+            has_descendants: is_unused && zone.names.keys().any(|other| other.ends_with(&suffix)),
             reason,
         })
     }

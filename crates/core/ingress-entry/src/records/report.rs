@@ -17,6 +17,8 @@ pub enum Outcome {
     Written,
     /// The name belongs to somebody else.
     Foreign(String),
+    /// The name has no route, and no records of the cluster.
+    Unused,
     /// The provider refused something about this name.
     Failed(String),
 }
@@ -75,7 +77,7 @@ fn store(zone: &mut Zone, intent: &Intent, outcome: &Outcome, now: Timestamp) {
             name.problem.clone_from(why);
         }
         // If the route has returned meanwhile, the name is added again as a new one.
-        (_, Goal::Delete) => {
+        (Outcome::Unused, _) | (_, Goal::Delete) => {
             zone.names.remove(&intent.host);
             return;
         }

@@ -60,6 +60,7 @@ impl World {
             local_ca: String::new(),
             local_ca_key: <_>::default(),
             console: None,
+            maintenance: [].into(),
             dns_zones: vec![Zone {
                 name: "example.org".to_owned(),
                 manages_records: true,
@@ -170,6 +171,7 @@ impl World {
             let at_mark = self.at(&mark_name(&intent.host)).clone();
             let outcome = match intent.verdict(self.at(&intent.host), &at_mark) {
                 Verdict::Reached => Outcome::Confirmed,
+                Verdict::Unused => Outcome::Unused,
                 Verdict::Foreign(why) => Outcome::Foreign(why),
                 Verdict::Write(changes) => {
                     changes.into_iter().for_each(|change| self.apply(change));
@@ -192,6 +194,7 @@ impl World {
                 (records.addresses, records.alias) = (addresses, None);
             }
             RecordChange::AddText(name, text) => _ = self.at(&name).texts.insert(text),
+            RecordChange::AddAlias(name, target) => self.at(&name).alias = Some(target),
             RecordChange::RemoveText(name, text) => _ = self.at(&name).texts.remove(&text),
         }
     }
@@ -336,6 +339,41 @@ fn a_name_follows_the_nodes_for_a_day_after_its_route_and_is_then_deleted() {
     world.wait(1);
     assert!(world.zone.values().all(|r| *r == NameRecords::default()));
     assert!(world.stored_zone().names.is_empty());
+}
+
+#[test]
+fn a_write_whose_report_was_lost_is_kept_for_a_day_too() {
+    let mut world = World::serving();
+    world.edit(|ingress| ingress.dns_zones[0].names.get_mut(HOST).unwrap().addresses.clear());
+    world.keeper = Keeper::new(id(2));
+
+    // A deletion now could land after the route has returned.
+    world.route(false);
+    world.wait(86_399);
+    assert_eq!((world.writes.len(), world.published()), (1, ips(&[1, 2, 3])));
+
+    world.wait(1);
+    assert_eq!(world.published(), ips(&[]));
+}
+
+#[test]
+fn a_name_that_loses_its_route_before_its_first_write_is_forgotten() {
+    let mut world = World::new();
+    world.failure = Some(ZoneFailure { message: "down".to_owned(), retry_after: None });
+    world.wait(1);
+
+    world.route(false);
+    world.failure = None;
+    world.wait(10);
+    assert!(world.writes.is_empty() && world.stored_zone().names.is_empty());
+}
+
+#[test]
+fn a_routed_host_replaces_its_wildcard_alias() {
+    let mut world = World::new();
+    world.at(HOST).alias = Some("swarmd-wildcard.example.org".to_owned());
+    world.wait(1);
+    assert_eq!(world.published(), ips(&[1, 2, 3]));
 }
 
 #[test]

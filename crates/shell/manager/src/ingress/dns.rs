@@ -14,6 +14,7 @@ use futures_util::future::join_all;
 use ingress_dns::{Client, Error, run_pass};
 use ingress_entry::records::{self, Goal, Keeper, Outcome, Pass, Report};
 use replicated_store::{ReplicatedStore, clock};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -43,7 +44,7 @@ pub(super) fn client(state: &State, zone: &str, access: &ZoneAccess) -> Result<C
         Provider::Cloudflare | Provider::Hetzner => credentials::token(content.expose())
             .map_err(|why| Error::of_zone(format!("secret {name:?} {why}")))?,
     };
-    Client::new(zone, access, &text)
+    Ok(Client::new(zone, access, &text)?.with_hosts(records::routed_hosts(state)))
 }
 
 /// Waits for a call to a provider on behalf of a command.
@@ -141,10 +142,16 @@ fn affects_records(change: &Change) -> bool {
     matches!(change, Change::Ingress(_) | Change::Proxy(_) | Change::Node(_) | Change::Service(_))
 }
 
-/// Returns the IP address, and whether it accepted a TCP connection in time.
+/// Returns the IP address, and whether a program there handled a TCP connection in time.
 async fn probe(address: SocketAddr) -> (IpAddr, bool) {
-    let connected = timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await;
-    (address.ip(), matches!(connected, Ok(Ok(_))))
+    // The kernel also accepts connections for a proxy that hangs, but only the proxy closes one.
+    let exchange = async {
+        let mut stream = TcpStream::connect(address).await?;
+        stream.shutdown().await?;
+        let _closed_or_reset = stream.read_u8().await;
+        std::io::Result::Ok(())
+    };
+    (address.ip(), matches!(timeout(PROBE_TIMEOUT, exchange).await, Ok(Ok(()))))
 }
 
 async fn perform_pass(store: Arc<ReplicatedStore>, pass: Pass) -> FinishedJob {
@@ -184,7 +191,7 @@ fn log_report(report: &Report) {
             }
             (Outcome::Written, Goal::Delete) => tracing::info!(host, "deleted DNS records"),
             (Outcome::Failed(error), _) => tracing::warn!(host, error, "cannot write DNS records"),
-            (Outcome::Confirmed | Outcome::Foreign(_), _) => {}
+            (Outcome::Confirmed | Outcome::Unused | Outcome::Foreign(_), _) => {}
         }
     }
 

@@ -98,6 +98,9 @@ impl DnsProvider {
             RecordChange::AddText(name, text) => {
                 self.names.entry(name).or_default().texts.insert(text);
             }
+            RecordChange::AddAlias(name, target) => {
+                self.names.entry(name).or_default().alias = Some(target);
+            }
             RecordChange::RemoveText(name, text) => {
                 self.names.entry(name).or_default().texts.remove(&text);
             }
@@ -275,6 +278,7 @@ impl World {
         let at_mark = self.dns.read(&mark_name(&intent.host));
         match intent.verdict(&self.dns.read(&intent.host), &at_mark) {
             records::Verdict::Reached => Some(Outcome::Confirmed),
+            records::Verdict::Unused => Some(Outcome::Unused),
             records::Verdict::Foreign(why) => Some(Outcome::Foreign(why)),
             records::Verdict::Write(changes) => {
                 if self.bug == Some(Bug::DeleteRecordsFirst) {
