@@ -1,4 +1,5 @@
-//! A host that the CA has paused, as Let's Encrypt does after weeks of failed validations.
+//! Let's Encrypt's own behavior: it pauses a host after weeks of failed validations, and keeps a
+//! challenge pending while it validates.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -12,6 +13,8 @@ use crate::alerts::{ChildGuard, GENERATE_KEYS};
 use crate::commands::{assert_has, ctl};
 
 /// Prints its port, creates accounts, and refuses each order with its second argument as the link.
+/// Without a link, an order stays pending, and its challenge is already being validated. The paths
+/// of all requests go to a file.
 const CA: &str = r#"
 import http.server, json, ssl, sys
 class Ca(http.server.BaseHTTPRequestHandler):
@@ -23,6 +26,18 @@ class Ca(http.server.BaseHTTPRequestHandler):
             "/newOrder": (429, {"type": "urn:ietf:params:acme:error:rateLimited",
                                 "detail": "This account may not order for now: " + sys.argv[2]}),
         }.get(self.path, (200, {key: url + key for key in ["newNonce", "newAccount", "newOrder"]}))
+        if not sys.argv[2]:
+            order = {"status": "pending", "authorizations": [url + "authz"], "finalize": url}
+            challenge = {"type": "http-01", "url": url + "challenge", "token": "t", "status": "pending"}
+            status, body = {
+                "/newOrder": (201, order),
+                "/1": (200, order),
+                "/authz": (200, {"status": "pending", "challenges": [challenge],
+                                 "identifier": {"type": "dns", "value": "shop.example.com"}}),
+                "/challenge": (409, {"type": "urn:ietf:params:acme:error:conflict"}),
+            }.get(self.path, (status, body))
+        with open(sys.argv[1] + ".requests", "a") as requests:
+            print(self.path, file=requests)
         body = json.dumps(body).encode()
         self.send_response_only(status)
         for header in ("Replay-Nonce", "a"), ("Location", url + "1"), ("Content-Length", len(body)):
@@ -38,17 +53,17 @@ print(server.server_port, flush=True)
 server.serve_forever()
 "#;
 
-#[test]
-fn the_link_that_lifts_a_pause_is_shown_whole() -> Result<()> {
+/// Starts the CA, and a cluster that orders a certificate from it.
+fn order_from_ca(link: &str) -> Result<(Cluster, ChildGuard)> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 0)?;
     let keys = cluster.dir().join("acme").display().to_string();
     let mut sh = Command::new("sh");
     let created = sh.args(["-ec", GENERATE_KEYS, "sh", &keys]).output()?;
     ensure!(created.status.success(), "{created:?}");
-    let link = format!("https://ca.example/unpause?jwt={}end", "x".repeat(500));
+
     let mut python = Command::new("python3");
-    python.args(["-c", CA, &keys, &link]).stdout(Stdio::piped());
+    python.args(["-c", CA, &keys, link]).stdout(Stdio::piped());
     let (mut ca, mut port) = (ChildGuard(python.spawn()?), String::new());
     BufReader::new(ca.0.stdout.take().context("no output")?).read_line(&mut port)?;
     let enable = format!(
@@ -59,6 +74,13 @@ fn the_link_that_lifts_a_pause_is_shown_whole() -> Result<()> {
     ctl(&cluster, &enable)?.ok()?;
     let create = "service create -d --name web --route shop.example.com:8000 none sleep 600";
     ctl(&cluster, create)?.ok()?;
+    Ok((cluster, ca))
+}
+
+#[test]
+fn the_link_that_lifts_a_pause_is_shown_whole() -> Result<()> {
+    let link = format!("https://ca.example/unpause?jwt={}end", "x".repeat(500));
+    let (cluster, _ca) = order_from_ca(&link)?;
     cluster.wait("the pause", Duration::from_secs(90), |cluster| {
         let routes = ctl(cluster, "route ls --no-trunc")?.ok()?;
         ensure!(routes.contains(&link), "{routes}");
@@ -67,5 +89,29 @@ fn the_link_that_lifts_a_pause_is_shown_whole() -> Result<()> {
     let problems = ctl(&cluster, "alert ls")?.ok()?;
     assert_has(&problems, "the CA has paused this host");
     assert_has(&problems, &link);
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: waits for several polls of two leaders"]
+fn a_validation_is_requested_once_although_the_leader_changes() -> Result<()> {
+    let (mut cluster, _ca) = order_from_ca("")?;
+    let file = cluster.dir().join("acme.requests");
+    let count =
+        |path: &str| std::fs::read_to_string(&file).unwrap_or_default().matches(path).count();
+    let wait_for_polls =
+        |cluster: &Cluster| {
+            let goal = count("/1\n") + 3;
+            cluster.wait("polls", Duration::from_secs(90), |_| {
+                Ok((count("/1\n") >= goal).then_some(()))
+            })
+        };
+
+    wait_for_polls(&cluster)?;
+    cluster.kill(0)?;
+    cluster.resume(0)?;
+    wait_for_polls(&cluster)?;
+
+    assert_eq!([count("/newOrder"), count("/challenge")], [1, 1]);
     Ok(())
 }

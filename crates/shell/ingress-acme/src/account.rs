@@ -9,6 +9,7 @@ use instant_acme::{
     NewAccount, NewOrder, OrderStatus,
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
+use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::error::Error;
@@ -16,6 +17,18 @@ use crate::renewal::certificate_id;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const POLLS_MAX: usize = 60;
+
+/// The problem type with which Let's Encrypt refuses a challenge that it is already validating.
+const CONFLICT: &str = "urn:ietf:params:acme:error:conflict";
+
+/// How the CA is asked to validate an order.
+#[derive(Debug, Clone, Copy)]
+pub struct Validation {
+    /// Whether it uses DNS-01, for which the caller has published the [`DnsProof`].
+    pub uses_dns: bool,
+    /// How long to wait for the result of an earlier request, before sending another.
+    pub delay: Duration,
+}
 
 /// A new account, to be stored.
 pub struct Registration {
@@ -144,8 +157,7 @@ impl Account {
         found.map_err(|error| self.client.with_retry_after(error))
     }
 
-    /// Continues an order from whichever step it has reached. Returns the chain and its key. With
-    /// `uses_dns`, the caller has published the [`DnsProof`].
+    /// Continues an order from whichever step it has reached. Returns the chain and its key.
     ///
     /// # Errors
     /// If the CA cannot be reached, refuses, or cannot validate the host.
@@ -153,19 +165,32 @@ impl Account {
         &self,
         host: &str,
         order: &Order,
-        uses_dns: bool,
+        validation: Validation,
     ) -> Result<String, Error> {
-        let chain = Box::pin(self.advance(host, order, uses_dns)).await;
+        let chain = Box::pin(self.advance(host, order, validation)).await;
         let chain = chain.map_err(|error| self.client.with_retry_after(error))?;
         Ok(format!("{}\n{}", chain.trim_end(), order.key))
     }
 
-    async fn advance(&self, host: &str, stored: &Order, uses_dns: bool) -> Result<String, Error> {
+    async fn advance(
+        &self,
+        host: &str,
+        stored: &Order,
+        validation: Validation,
+    ) -> Result<String, Error> {
+        // Let's Encrypt keeps a challenge pending while it validates, and counts each request as
+        // another validation. So only one is sent.
+        let mut request_at = Some(Instant::now() + validation.delay);
+
         for _ in 0..POLLS_MAX {
             let mut order = self.inner.order(stored.url.clone()).await?;
             let status = order.state().status;
             match status {
-                OrderStatus::Pending => answer_challenges(&mut order, uses_dns).await?,
+                OrderStatus::Pending => {
+                    if request_at.take_if(|time| *time <= Instant::now()).is_some() {
+                        answer_challenges(&mut order, validation.uses_dns).await?;
+                    }
+                }
                 OrderStatus::Ready => order.finalize_csr(&request(host, &stored.key)?).await?,
                 OrderStatus::Processing => {}
                 OrderStatus::Valid => {
@@ -201,7 +226,11 @@ async fn answer_challenges(order: &mut instant_acme::Order, uses_dns: bool) -> R
             .challenge(kind.clone())
             .ok_or_else(|| Error::fatal(format!("the CA offers no {name} challenge")))?;
         if challenge.status == ChallengeStatus::Pending {
-            challenge.set_ready().await?;
+            match challenge.set_ready().await {
+                Err(instant_acme::Error::Api(problem))
+                    if problem.r#type.as_deref() == Some(CONFLICT) => {}
+                result => result?,
+            }
         }
     }
     Ok(())

@@ -10,7 +10,7 @@ mod error;
 pub mod local;
 mod renewal;
 
-pub use account::{Account, DnsProof, ExternalAccount, Order, Registration};
+pub use account::{Account, DnsProof, ExternalAccount, Order, Registration, Validation};
 pub use client::check_roots;
 pub use error::Error;
 pub use renewal::{RenewalWindow, renewal_window};

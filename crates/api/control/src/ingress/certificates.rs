@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_state::{Action, Draft, Key, State};
+use ingress_entry::eligibility::is_entry;
 use ingress_entry::records;
 use ingress_routes::certificate::is_private;
 use types::ingress::{Attempts, HostCertificate, Ingress, IssuedCertificate};
@@ -22,7 +23,6 @@ use types::level::DNS_ZONES;
 use types::route::Challenge;
 use types::{Annotations, CertificateId, Entropy, Meta, SecretBytes, Timestamp};
 
-use super::table::is_entry;
 use super::{CLOCK_SKEW_MAX, Result, all_routes, console, hosts, names_local_ca};
 use crate::crud;
 use crate::error::ControlError;
@@ -299,6 +299,15 @@ pub fn obsolete(state: &State, now: Timestamp) -> Vec<Key> {
 pub fn placed(row: &mut HostCertificate, url: String, key: SecretBytes) {
     row.attempts.order_url = url;
     row.attempts.order_key = key;
+    row.attempts.validation_requested_at = Timestamp::ZERO;
+}
+
+/// Returns how long a validation that some leader has requested may still be under way.
+pub fn validation_delay(attempts: &Attempts, now: Timestamp) -> Duration {
+    /// Let's Encrypt gives up a validation well within this time.
+    const VALIDATION_TIME: Duration = Duration::from_secs(45);
+
+    VALIDATION_TIME.saturating_sub(now.since(attempts.validation_requested_at))
 }
 
 /// Stores a new certificate, and clears the host's order and failure count.

@@ -22,7 +22,7 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use ingress_acme::local::Root;
-use ingress_acme::{Account, Error, ExternalAccount, Order, renewal_window};
+use ingress_acme::{Account, Error, ExternalAccount, Order, Validation, renewal_window};
 use ingress_dns::challenge::Target;
 use ingress_routes::certificate::{PRIVATE_DOMAINS, inspect};
 use replicated_store::ReplicatedStore;
@@ -31,6 +31,7 @@ use replicated_store::entropy::SystemEntropy;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 use types::ingress::{HostCertificate, Ingress, IngressSettings, IssuedCertificate, RenewalAdvice};
+use types::level::VALIDATION_TIMES;
 use types::route::Challenge;
 use types::{SecretBytes, Timestamp};
 
@@ -357,29 +358,63 @@ impl Job {
         let pem = match challenge {
             Challenge::Http => {
                 sleep(PROPAGATION_TIME).await;
-                let uses_dns = false;
-                account.complete(&self.host, order, uses_dns).await?
+                Box::pin(self.validate(&account, order, challenge)).await?
             }
             Challenge::Dns => Box::pin(self.complete_by_dns(&account, order)).await?,
         };
         self.save_certificate(pem, &self.ingress.settings.acme_directory).await
     }
 
+    /// Has the CA validate an order, and returns the certificate. The time of the request is stored
+    /// first, so that a new leader waits for its result instead of repeating it.
+    async fn validate(
+        &self,
+        account: &Account,
+        order: &Order,
+        challenge: Challenge,
+    ) -> Result<String, Error> {
+        let now = clock::now();
+        let delay = rules::row(&self.store.state(), &self.host)
+            .map_or(Duration::ZERO, |row| rules::validation_delay(&row.attempts, now));
+        if delay.is_zero() && self.store.state().feature_level() >= VALIDATION_TIMES {
+            self.edit_host(|row| row.attempts.validation_requested_at = now).await?;
+        }
+
+        let validation = Validation { uses_dns: challenge == Challenge::Dns, delay };
+        account.complete(&self.host, order, validation).await
+    }
+
+    /// Keeps a wildcard record in effect for the host. If the key may write only challenges, the
+    /// order continues, because an expired certificate would do more harm.
+    async fn preserve_wildcard(&self, target: &Target) -> Result<(), Error> {
+        match Box::pin(target.preserve_wildcard()).await {
+            Err(error) if error.is_denied => {
+                tracing::warn!(
+                    host = self.host,
+                    "a challenge may hide a wildcard record; give the host its own record, or \
+                     allow the key to write CNAME records"
+                );
+                Ok(())
+            }
+            result => result.map_err(provider_error),
+        }
+    }
+
     /// Answers a DNS challenge with a TXT record. Its value follows from the stored order, so a new
     /// leader adds and removes the same one.
     async fn complete_by_dns(&self, account: &Account, order: &Order) -> Result<String, Error> {
-        let uses_dns = true;
         let Some(proof) = account.dns_proof(order).await? else {
-            return account.complete(&self.host, order, uses_dns).await;
+            return Box::pin(self.validate(account, order, Challenge::Dns)).await;
         };
 
         let target = self.dns_target().await?;
         let validate = async {
             if proof.is_needed {
+                self.preserve_wildcard(&target).await?;
                 let published = Box::pin(target.publish(&proof.value)).await;
                 published.map_err(provider_error)?;
             }
-            account.complete(&self.host, order, uses_dns).await
+            Box::pin(self.validate(account, order, Challenge::Dns)).await
         };
         let result = validate.await;
 
