@@ -21,7 +21,11 @@ use serde::{Deserialize, Serialize};
 use crate::local::Reachable;
 use crate::metrics::ProxyMetrics;
 
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// It leaves the leader time to move the addresses of a hung proxy within ten seconds.
+pub(crate) const PING_TIMEOUT: Duration = Duration::from_secs(5);
+
 const MESSAGE_BYTES_MAX: u64 = 256 << 20;
 
 /// Buffer size for the file descriptors of all listening sockets.
@@ -37,7 +41,7 @@ pub(crate) enum Port {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Call {
-    /// Asks whether the proxy is alive.
+    /// Asks whether all threads of the proxy run.
     Ping,
     /// Asks for the proxy's identity and its listening sockets.
     Share,
@@ -78,8 +82,11 @@ pub(crate) fn send(
     stream.shutdown(Shutdown::Write)
 }
 
-pub(crate) fn receive<T: DeserializeOwned>(stream: &UnixStream) -> io::Result<(T, Vec<OwnedFd>)> {
-    stream.set_read_timeout(Some(CALL_TIMEOUT))?;
+pub(crate) fn receive<T: DeserializeOwned>(
+    stream: &UnixStream,
+    timeout: Duration,
+) -> io::Result<(T, Vec<OwnedFd>)> {
+    stream.set_read_timeout(Some(timeout))?;
     let (mut space, mut first) = ([MaybeUninit::uninit(); ANCILLARY_BYTES], [0]);
     let mut ancillary = RecvAncillaryBuffer::new(&mut space);
     let mut buffers = [IoSliceMut::new(&mut first)];

@@ -4,12 +4,13 @@
 //! retires when that file is deleted. It opens no file and binds no port by itself.
 
 use std::collections::BTreeMap;
+use std::ffi::CStr;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::{UnixListener, UnixStream};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Weak, mpsc};
 use std::time::Duration;
 
 use nix::sys::prctl;
@@ -18,7 +19,7 @@ use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::control::{self, Call, Port, Reply};
+use crate::control::{self, CALL_TIMEOUT, Call, PING_TIMEOUT, Port, Reply};
 use crate::limits::RETIREMENT_TIMEOUT;
 use crate::server;
 use crate::state::Proxy;
@@ -26,6 +27,9 @@ use crate::workers::Workers;
 
 /// The user and the group `nobody`.
 const NOBODY: u32 = 65_534;
+
+/// The name of the process.
+pub(crate) const NAME: &CStr = c"swarmd-proxy";
 
 const UPKEEP_PERIOD: Duration = Duration::from_millis(250);
 
@@ -42,7 +46,7 @@ pub fn main() -> io::Result<()> {
 
     // Signals for the daemon's terminal or process group are not meant for the proxy.
     setsid()?;
-    prctl::set_name(c"swarmd-proxy")?;
+    prctl::set_name(NAME)?;
     drop_privileges()?;
 
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
@@ -124,12 +128,12 @@ impl Controller {
     }
 
     fn answer(&mut self, stream: &UnixStream) -> io::Result<()> {
-        let (call, sockets) = control::receive(stream)?;
+        let (call, sockets) = control::receive(stream, CALL_TIMEOUT)?;
 
         let mut reply = Reply::default();
         let mut shared: Vec<Arc<OwnedFd>> = Vec::new();
         match call {
-            Call::Ping => {}
+            Call::Ping => self.check_threads()?,
             Call::Share => {
                 reply.identity = self.proxy.view().map(|view| view.identity.clone());
                 (reply.ports, shared) = self
@@ -155,6 +159,24 @@ impl Controller {
 
         let shared: Vec<_> = shared.iter().map(|fd| fd.as_fd()).collect();
         control::send(stream, &reply, &shared)
+    }
+
+    /// Fails if a thread that accepts or serves connections is stuck.
+    fn check_threads(&self) -> io::Result<()> {
+        let workers = self.workers.upgrade().ok_or(io::ErrorKind::NotConnected)?;
+
+        // The channel closes when every thread has dropped its sender.
+        let (sender, receiver) = mpsc::channel::<()>();
+        for runtime in workers.runtimes().iter().chain([&self.runtime]) {
+            let sender = sender.clone();
+            runtime.spawn(async move { drop(sender) });
+        }
+        drop(sender);
+
+        if receiver.recv_timeout(PING_TIMEOUT) == Err(mpsc::RecvTimeoutError::Timeout) {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        Ok(())
     }
 
     fn listen(&mut self, port: Port, socket: OwnedFd) -> io::Result<()> {

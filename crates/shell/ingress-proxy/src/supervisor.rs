@@ -18,9 +18,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use ingress_routes::{KeyedChain, Table};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use socket2::{Domain, Socket, Type};
 
-use crate::control::{self, Call, Port, Reply};
+use crate::control::{self, CALL_TIMEOUT, Call, PING_TIMEOUT, Port, Reply};
 use crate::launch::{PROGRAM, launch};
 use crate::metrics::ProxyMetrics;
 use crate::unix_socket::with_socket_path;
@@ -33,6 +35,10 @@ const BACKLOG: i32 = 4_096;
 /// away from its node.
 const CRASHES_MIN: usize = 3;
 const CRASH_WINDOW: Duration = Duration::from_secs(60);
+
+/// A proxy is reported after one unanswered call, but killed only after this many in a row, because
+/// that ends its open connections.
+const UNANSWERED_CALLS_MAX: u32 = 2;
 
 /// Where a node's proxy listens.
 #[derive(Debug, Clone, Copy)]
@@ -78,6 +84,8 @@ pub struct Supervisor {
     applied: Option<Applied>,
     /// When a proxy recently ended by itself.
     crashes: Vec<Instant>,
+    /// The number of consecutive calls that a serving proxy has not answered.
+    unanswered_calls: u32,
 }
 
 /// The configuration that the current proxy last received.
@@ -103,7 +111,7 @@ fn call(
 ) -> io::Result<(Reply, Vec<OwnedFd>)> {
     let stream = with_socket_path(dir, name, UnixStream::connect)?;
     control::send(&stream, call, sockets)?;
-    control::receive(&stream)
+    control::receive(&stream, if matches!(call, Call::Ping) { PING_TIMEOUT } else { CALL_TIMEOUT })
 }
 
 fn proxy_names(dir: &Path) -> Vec<String> {
@@ -144,6 +152,18 @@ fn has_ended(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound)
 }
 
+/// Returns whether a call timed out, or was closed without a reply because a thread is stuck.
+fn is_unanswered(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::InvalidData)
+}
+
+/// Returns the process in a proxy's PID file, unless that is some other program.
+fn process_of(dir: &Path, name: &str) -> Option<Pid> {
+    let pid: i32 = fs::read_to_string(pid_file(dir, name)).ok()?.trim().parse().ok()?;
+    let program = fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
+    (program.trim_end().as_bytes() == crate::process::NAME.to_bytes()).then(|| Pid::from_raw(pid))
+}
+
 impl Supervisor {
     /// Creates a supervisor that runs the current executable with the argument `proxy`.
     pub fn new(dir: PathBuf, addresses: Addresses) -> Self {
@@ -159,6 +179,7 @@ impl Supervisor {
             port_owners: BTreeMap::new(),
             applied: None,
             crashes: Vec::new(),
+            unanswered_calls: 0,
         }
     }
 
@@ -170,13 +191,15 @@ impl Supervisor {
     }
 
     /// Adopts the sockets and the identity of a running proxy, and cleans up after proxies that
-    /// have exited. Returns the names of the running ones.
+    /// have exited. Returns the names of the running ones, or fails if the serving one hangs.
     fn discover(&mut self) -> io::Result<Vec<String>> {
         let mut running = proxy_names(&self.dir);
         let mut failure = None;
+        let mut hung = None;
 
         running.retain(|name| {
-            let adopts = self.identity.is_none() && pid_file(&self.dir, name).exists();
+            let is_serving = pid_file(&self.dir, name).exists();
+            let adopts = self.identity.is_none() && is_serving;
             let request = if adopts { Call::Share } else { Call::Ping };
             match call(&self.dir, name, &request, &[]) {
                 Ok((reply, sockets)) if adopts => {
@@ -188,13 +211,31 @@ impl Supervisor {
                     self.clean_up_after(name);
                     return false;
                 }
+                Err(error) if is_serving && is_unanswered(&error) => hung = Some(name.clone()),
                 // The proxy must not be retired before it has handed over its sockets.
                 Err(error) if adopts => failure = Some(error),
                 _ => {}
             }
             true
         });
+
+        if let Some(name) = hung {
+            self.count_unanswered_call(&name);
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        self.unanswered_calls = 0;
         failure.map_or(Ok(running), Err)
+    }
+
+    /// Kills a proxy that keeps hanging. It is then replaced like one that has crashed.
+    fn count_unanswered_call(&mut self, name: &str) {
+        self.unanswered_calls += 1;
+        if self.unanswered_calls >= UNANSWERED_CALLS_MAX
+            && let Some(pid) = process_of(&self.dir, name)
+        {
+            tracing::warn!(%pid, "the ingress proxy does not answer; killing it");
+            let _tried_again = kill(pid, Signal::SIGKILL);
+        }
     }
 
     /// Removes the files of a proxy that has exited. Unless it was retired, that is a crash.

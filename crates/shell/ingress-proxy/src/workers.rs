@@ -53,6 +53,10 @@ impl Workers {
         })
     }
 
+    pub(crate) fn runtimes(&self) -> &[Handle] {
+        &self.runtimes
+    }
+
     /// Runs a task on the next worker in turn.
     pub(crate) fn spawn(&self, task: impl Future<Output: Send> + Send + 'static) {
         let turn = self.next.fetch_add(1, Ordering::Relaxed);
