@@ -5,10 +5,13 @@
 
 Each repository is a directory. A file counts once if it has an HTTP router and
 `swarmctl compose config` reads it. A second file supplies what the repository defines elsewhere:
-networks, secrets and the middlewares in labels. No program reaches an engine or a cluster.
+networks, secrets, the middlewares in labels, and its Traefik service unless the file has one. That
+is the service in the file with the shortest path. Missing `env_file`s are created empty, so use
+copies of the repositories. No program reaches an engine or a cluster.
 """
 
 import json
+import os
 import re
 import subprocess
 import sys
@@ -18,6 +21,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 TIMEOUT_SECONDS = 60
+PROXY = "traefik-of-repository"
 LOGIN = "ann:$apr1$Zx81.q/k$XWiqDdqs7hoDBkYeNEPuV0"
 
 # Values for variables without a default, by the first pattern that matches the name.
@@ -32,6 +36,8 @@ VALUES = [
 ]
 
 UNDEFINED = re.compile(r'(network|secret|volume) "([^"]+)" is not')
+ENV_FILE = re.compile(r"(?m)^\s*env_file:(.*(?:\n\s*[-#].*)*)")
+TRAEFIK = re.compile(r"(^|/)traefik(:(?!v?1\.)|$)")
 MIDDLEWARE = re.compile(r"traefik\.http\.middlewares\.([^.]+)\.", re.IGNORECASE)
 
 Labels = dict[str, str]
@@ -45,6 +51,8 @@ class File:
     rest: dict[str, dict[str, object]] = field(default_factory=dict)
     middlewares: dict[str, Labels] = field(default_factory=dict)
     has_routers: bool = False
+    # Its Traefik service, with absolute paths.
+    traefik: dict[str, object] | None = None
 
 
 def variables_of(text: str) -> dict[str, str]:
@@ -78,6 +86,16 @@ def config(swarmctl: str, file: File, scratch: Path, *flags: str) -> tuple[str, 
     return done.stdout, done.stderr, done.returncode == 0
 
 
+def create_env_files(path: Path, text: str, repository: Path) -> None:
+    """Creates the files of variables that a user is expected to write."""
+    for listed in ENV_FILE.findall(text):
+        for name in re.findall(r"[\w./-]*\w", re.sub(r"#.*|path:", "", listed)):
+            file = (path.parent / name).resolve()
+            if file.is_relative_to(repository.resolve()) and not os.path.lexists(file):
+                file.parent.mkdir(parents=True, exist_ok=True)
+                file.touch()
+
+
 def load(swarmctl: str, file: File, scratch: Path) -> bool:
     """Reads the labels of a file. Returns whether that is possible."""
     while True:
@@ -90,6 +108,12 @@ def load(swarmctl: str, file: File, scratch: Path) -> bool:
             return False
         file.rest[f"{missing[1]}s"][missing[2]] = {"external": True}
     for service in json.loads(output)["services"].values():
+        if TRAEFIK.search(service.get("image", "")):
+            references = ("depends_on", "networks", "secrets", "configs", "container_name")
+            binds = [mount for mount in service.get("volumes", []) if mount["type"] == "bind"]
+            kept = {key: value for key, value in service.items() if key not in references}
+            file.traefik = kept | {"volumes": binds}
+
         labels = service.get("labels", {}) | (service.get("deploy") or {}).get("labels", {})
         for key, value in labels.items():
             file.has_routers |= key.lower().startswith("traefik.http.routers.")
@@ -98,17 +122,25 @@ def load(swarmctl: str, file: File, scratch: Path) -> bool:
     return True
 
 
-def outcome(swarmctl: str, file: File, shared: dict[str, Labels], scratch: Path) -> str:
+def outcome(
+    swarmctl: str, file: File, shared: dict[str, Labels], proxy: File | None, scratch: Path
+) -> str:
     """Translates the labels of a file, and returns the row that it counts in."""
-    others = (labels for name, labels in shared.items() if name not in file.middlewares)
+    proxy = None if file.traefik else proxy
+    defined = file.middlewares | (proxy.middlewares if proxy else {})
+    others = (labels for name, labels in shared.items() if name not in defined)
     labels = {key: value for one in others for key, value in one.items()}
     file.rest["services"] = {"rest-of-repository": {"image": "none", "labels": labels}}
+    if proxy:
+        file.rest["services"][PROXY] = proxy.traefik
+
     output, messages, is_translated = config(swarmctl, file, scratch, "--traefik-labels")
     if not is_translated:
-        row = "refused for @file" if "@file" in messages else "refused for another cause"
+        causes = (cause for cause in ("plugin", "@file") if cause in messages)
+        row = f"refused for {next(causes, 'another cause')}"
     elif "for TCP or UDP" in messages:
         row = "a TCP or UDP router is left out"
-    elif '"x-routes"' not in output:
+    elif not any("x-routes" in s for n, s in json.loads(output)["services"].items() if n != PROXY):
         row = "no route"
     else:
         return "translated, with port 80 assumed" if "name no port" in messages else "translated"
@@ -121,13 +153,17 @@ def measure(swarmctl: str, repository: Path, seen: set[str], scratch: Path) -> C
     files = []
     for path in sorted(one for one in repository.rglob("*.y*ml") if one.is_file()):
         text = path.read_text(errors="replace")
-        has_labels = re.search(r"(?m)^[^#\n]*traefik\.http\.(routers|middlewares)\.", text)
+        has_labels = re.search(r"(?m)^[^#\n]*(traefik\.http\.|image:.*traefik)", text)
         if has_labels and re.search(r"(?m)^services:", text) and text not in seen:
             seen.add(text)
+            create_env_files(path, text, repository)
             files.append(File(path, variables_of(text)))
     files = [file for file in files if load(swarmctl, file, scratch)]
     shared = {name: labels for file in files for name, labels in file.middlewares.items()}
-    return Counter(outcome(swarmctl, f, shared, scratch) for f in files if f.has_routers)
+    proxies = (file for file in files if file.traefik)
+    proxy = min(proxies, key=lambda f: ("test" in f.path.name, len(str(f.path))), default=None)
+    print(f"Traefik of {repository}: {proxy.path if proxy else 'none'}")
+    return Counter(outcome(swarmctl, f, shared, proxy, scratch) for f in files if f.has_routers)
 
 
 def main() -> None:

@@ -3,17 +3,21 @@
 //! A router is translated whole or refused. A refused router becomes a route that denies its
 //! requests, so that they do not reach the tasks through another router.
 
+pub mod dynamic_files;
+mod entry_points;
 mod labels;
 mod logins;
 mod middlewares;
 mod router;
 mod scheme;
+mod servers;
 mod settings;
 #[cfg(test)]
 mod tests;
 
 use std::fmt;
 
+use types::id::StackId;
 use types::route::Route;
 
 pub use labels::{Labels, PORT_LABEL, PROXIES_LABEL, PUBLIC_LABEL, is_sensitive};
@@ -27,6 +31,8 @@ pub struct Service {
     pub name: String,
     /// Its stack.
     pub stack: Option<String>,
+    /// The deployers' stack that owns it; `None` if only admins control it.
+    pub owner: Option<StackId>,
     /// Its Traefik labels.
     pub labels: Labels,
     /// The lowest port that it is known to listen on.
@@ -42,13 +48,14 @@ pub struct Service {
 pub struct Context<'a> {
     /// The other services whose middlewares it may use.
     pub neighbors: &'a [&'a Service],
-    /// The Traefik services whose entry points apply to it.
+    /// The services of its owner and of the admins. They include the Traefik services whose entry
+    /// points apply to it, and those that define the middlewares of these entry points.
     pub proxies: &'a [&'a Service],
 }
 
-/// Why a router is not served.
+/// A router that is not served.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal {
+pub struct RefusedRouter {
     /// The name of the router.
     pub router: String,
     /// The cause, which contains no password hash.
@@ -57,14 +64,14 @@ pub struct Refusal {
     pub is_pending: bool,
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for RefusedRouter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { router, cause, .. } = self;
         write!(f, "Traefik router {router:?} is refused: {cause}")
     }
 }
 
-impl Refusal {
+impl RefusedRouter {
     /// Describes a router in [`Translation::tolerated`].
     pub fn as_warning(&self) -> String {
         let Self { router, cause, .. } = self;
@@ -78,9 +85,9 @@ pub struct Translation {
     /// Its routes, of which no two collide.
     pub routes: Vec<Route>,
     /// The routers that are not served.
-    pub refusals: Vec<Refusal>,
+    pub refusals: Vec<RefusedRouter>,
     /// The routers that are served although their entry points are not known to be public.
-    pub tolerated: Vec<Refusal>,
+    pub tolerated: Vec<RefusedRouter>,
     /// What else differs from Traefik.
     pub warnings: Vec<String>,
 }
@@ -91,9 +98,9 @@ pub fn translate(service: &Service, context: Context<'_>) -> Translation {
 }
 
 /// Returns why the route of a refused router denies all requests, or `None` for any other route.
-pub fn refusal_of(route: &Route) -> Option<Refusal> {
+pub fn refusal_of(route: &Route) -> Option<RefusedRouter> {
     // A router that leads to `noop@internal` denies its requests without a cause.
     let mut keys = route.middlewares.iter();
     let (_, cause) = keys.find(|(key, cause)| key == "deny" && !cause.is_empty())?;
-    Some(Refusal { router: route.router.clone()?, cause: cause.clone(), is_pending: false })
+    Some(RefusedRouter { router: route.router.clone()?, cause: cause.clone(), is_pending: false })
 }

@@ -1,8 +1,11 @@
 //! Tells which services define the forward authentication of a router.
 
+use types::route::Scheme;
+
+use crate::dynamic_files::is_from_file;
 use crate::labels::{Labels, Options, is_sensitive};
 use crate::middlewares::Chain;
-use crate::{Context, Service};
+use crate::{Context, Service, entry_points};
 
 /// The option of a middleware that holds the URL of its login service.
 pub(crate) const URL_OPTION: &str = "forwardauth.address";
@@ -18,9 +21,25 @@ pub struct LoginSource {
 
 /// Returns the forward authentications of a router, or nothing if its middleware is refused.
 pub fn login_sources(service: &Service, context: Context<'_>, router: &str) -> Vec<LoginSource> {
-    let names = service.labels.routers.get(router).and_then(|options| options.get("middlewares"));
-    let chain = names.and_then(|names| Chain::expand(service, context, names).ok());
-    chain.map(|chain| chain.login_sources).unwrap_or_default()
+    let Some(options) = service.labels.routers.get(router) else {
+        return Vec::new();
+    };
+    let proxies = if is_from_file(router) {
+        vec![service]
+    } else {
+        entry_points::readers(service, &entry_points::proxies_of(service, context))
+            .unwrap_or_default()
+    };
+
+    let mut sources = Vec::new();
+    for scheme in [Scheme::Https, Scheme::Http] {
+        let used = entry_points::of_router(&proxies, options, scheme);
+        if let Ok(chain) = Chain::of_router(service, context, &used, options) {
+            sources.extend(chain.login_sources);
+        }
+    }
+    sources.dedup();
+    sources
 }
 
 /// Returns whether a label holds the URL of a login service.
@@ -49,6 +68,10 @@ impl Labels {
     }
 }
 
-fn has_credentials(options: &Options) -> bool {
-    options.keys().any(|path| path != URL_OPTION && is_sensitive(&format!("traefik.{path}")))
+pub(crate) fn has_credentials(options: &Options) -> bool {
+    const HARMLESS: [&str; 2] = [URL_OPTION, "headers.customrequestheaders.x-forwarded-proto"];
+
+    options
+        .keys()
+        .any(|path| !HARMLESS.contains(&path.as_str()) && is_sensitive(&format!("traefik.{path}")))
 }

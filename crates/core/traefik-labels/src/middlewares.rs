@@ -4,8 +4,10 @@
 use ingress_routes::network::{self, Network};
 use types::route::middleware::MiddlewareKey;
 
+use crate::dynamic_files::{self, is_from_file, name_in_labels};
+use crate::entry_points::{self, UsedEntryPoint};
 use crate::labels::{Options, boolean, list};
-use crate::logins::{LoginSource, URL_OPTION};
+use crate::logins::{LoginSource, URL_OPTION, has_credentials};
 use crate::{Context, Service};
 
 /// Bounds the work for chains that repeat other chains.
@@ -78,25 +80,17 @@ pub(crate) struct Chain<'a> {
     /// The chains that are being expanded.
     open: Vec<String>,
     count: usize,
-    keys: Vec<MiddlewareKey>,
+    pub(crate) keys: Vec<MiddlewareKey>,
     pub(crate) login_sources: Vec<LoginSource>,
 }
 
 impl<'a> Chain<'a> {
-    /// Translates a list of middleware names.
-    pub(crate) fn keys(
+    /// Translates the middlewares of some entry points, followed by those of their router.
+    pub(crate) fn of_router(
         service: &'a Service,
         context: Context<'a>,
-        names: &str,
-    ) -> Result<Vec<MiddlewareKey>, Failure> {
-        Ok(Self::expand(service, context, names)?.keys)
-    }
-
-    /// Follows a list of middleware names to their definitions.
-    pub(crate) fn expand(
-        service: &'a Service,
-        context: Context<'a>,
-        names: &str,
+        entry_points: &[UsedEntryPoint<'a>],
+        router: &Options,
     ) -> Result<Self, Failure> {
         let mut chain = Self {
             service,
@@ -106,6 +100,17 @@ impl<'a> Chain<'a> {
             keys: Vec::new(),
             login_sources: Vec::new(),
         };
+
+        for &UsedEntryPoint { proxy, name, settings } in entry_points {
+            for middleware in list(&settings.middlewares) {
+                chain.add(middleware, proxy).map_err(|Failure { cause, is_pending }| Failure {
+                    cause: format!("the Traefik service puts {middleware} on its entry point {name:?}, but {cause}"),
+                    is_pending,
+                })?;
+            }
+        }
+
+        let names = router.get("middlewares").map_or("", String::as_str);
         list(names).try_for_each(|name| chain.add(name, service))?;
         Ok(chain)
     }
@@ -114,11 +119,24 @@ impl<'a> Chain<'a> {
     /// those of its stack, or else all others.
     fn definers(&self, name: &str, referrer: &'a Service) -> Vec<&'a Service> {
         let defines = |service: &Service| service.labels.middlewares.contains_key(name);
-        if defines(referrer) {
+        if defines(referrer) && (!is_from_file(name) || referrer.settings.is_some()) {
             return vec![referrer];
         }
 
-        let candidates = self.context.neighbors.iter().copied().chain([self.service]);
+        let is_own = referrer.owner == self.service.owner;
+        if is_from_file(name) {
+            let mut proxies = entry_points::proxies_of(self.service, self.context);
+            proxies.retain(|proxy| defines(proxy) && (is_own || proxy.owner == referrer.owner));
+            return proxies;
+        }
+
+        // A deployer must not define what an admin's entry point or chain names.
+        let others = if is_own { self.context.neighbors } else { self.context.proxies };
+        let candidates = others
+            .iter()
+            .copied()
+            .chain([self.service])
+            .filter(|other| is_own || other.owner == referrer.owner);
         let (near, far): (Vec<_>, Vec<_>) = candidates
             .filter(|other| defines(other) && other.labels.is_enabled() != Some(false))
             .partition(|other| other.stack == referrer.stack);
@@ -126,11 +144,15 @@ impl<'a> Chain<'a> {
     }
 
     /// Returns the definition on which all definers agree.
-    fn definition(name: &str, definers: &[&'a Service]) -> Result<&'a Options, Failure> {
+    fn definition(&self, name: &str, definers: &[&'a Service]) -> Result<&'a Options, Failure> {
         let mut found = definers.iter().filter_map(|definer| definer.labels.middlewares.get(name));
         let cause = match found.next() {
             Some(first) if found.all(|other| other == first) => return Ok(first),
             Some(_) => format!("several services define the middleware {name:?} differently"),
+            None if is_from_file(name) => {
+                let proxies = entry_points::proxies_of(self.service, self.context);
+                dynamic_files::describe_missing(name, &proxies)
+            }
             None => format!("no service defines the middleware {name:?}"),
         };
         Err(Failure { cause, is_pending: true })
@@ -138,20 +160,25 @@ impl<'a> Chain<'a> {
 
     /// Adds a middleware that a router or a chain of `referrer` names.
     fn add(&mut self, reference: &str, referrer: &'a Service) -> Result<(), Failure> {
-        let lower = reference.to_ascii_lowercase();
-        let (name, provider) = lower.split_once('@').unwrap_or((&lower, "docker"));
-        self.count += 1;
-        if !["docker", "swarm"].contains(&provider) {
+        let Some(name) = &name_in_labels(reference) else {
             let cause = format!("the middleware {reference:?} is not in labels; define it there");
             return Err(cause.into());
-        } else if self.open.iter().any(|open| open == name) {
+        };
+        self.count += 1;
+        if self.open.iter().any(|open| open == name) {
             return Err(format!("the chain {name:?} contains itself").into());
         } else if self.count > MIDDLEWARES_MAX {
             return Err(format!("it has more than {MIDDLEWARES_MAX} middlewares").into());
         }
 
         let definers = self.definers(name, referrer);
-        let options = Self::definition(name, &definers)?;
+        let options = self.definition(name, &definers)?;
+        // The owner of a route can read all of its middleware.
+        if definers[0].owner != self.service.owner && has_credentials(options) {
+            let cause = format!("the middleware {name:?} has an admin's passwords or tokens");
+            return Err(cause.into());
+        }
+
         if let Some(names) = options.get("chain.middlewares").filter(|_| options.len() == 1) {
             self.open.push(name.to_owned());
             list(names).try_for_each(|name| self.add(name, definers[0]))?;
@@ -334,7 +361,11 @@ impl Definition {
 
     fn basic_auth(&mut self) -> Result<(), String> {
         if self.take("usersfile").is_some() {
-            return Err("reads its users from a file; put them into the option users".to_owned());
+            return Err(
+                "reads its users from a file outside the project of the Traefik service; put them \
+                        into the option users"
+                    .to_owned(),
+            );
         }
         let users = self.required("users")?;
         if list(&users).any(|user| user.contains(' ')) {

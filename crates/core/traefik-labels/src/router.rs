@@ -8,13 +8,15 @@ use std::cmp::Reverse;
 
 use ingress_routes::middleware;
 use ingress_routes::rule::{Remainder, Rule};
+use types::route::middleware::MiddlewareKey;
 use types::route::{ANY_HOST, Route, Scheme};
 
+use crate::dynamic_files::{check_tls_options, is_from_file};
 use crate::labels::{NO_PROXIES, Options, PORT_LABEL, PROXIES_LABEL, PUBLIC_LABEL, boolean, list};
 use crate::middlewares::{Chain, Failure};
 use crate::scheme::{Evidence, Listener, Reach};
-use crate::settings::{self, Settings};
-use crate::{Context, Refusal, Service, Translation};
+use crate::{Context, RefusedRouter, Service, Translation};
+use crate::{entry_points, servers};
 
 /// Traefik would ask the image for its lowest port, which a manager cannot do.
 const PORT_DEFAULT: u16 = 80;
@@ -24,7 +26,7 @@ const ROUTER_OPTIONS: [&str; 7] =
     ["entrypoints", "middlewares", "observability.", "priority", "rule", "service", "tls"];
 
 /// The options of a load balancer that do not change where a request goes.
-const IGNORED_SERVICE_OPTIONS: [&str; 7] = [
+pub(crate) const IGNORED_SERVICE_OPTIONS: [&str; 7] = [
     "healthcheck.",
     "passivehealthcheck.",
     "responseforwarding.",
@@ -37,8 +39,8 @@ const IGNORED_SERVICE_OPTIONS: [&str; 7] = [
 struct Translator<'a> {
     service: &'a Service,
     context: Context<'a>,
-    /// The settings of the Traefik services that read this service's labels.
-    proxies: Vec<&'a Settings>,
+    /// The Traefik services that read the current router.
+    proxies: Vec<&'a Service>,
     result: Translation,
 }
 
@@ -46,8 +48,20 @@ pub(crate) fn translate(service: &Service, context: Context<'_>) -> Translation 
     let mut translator =
         Translator { service, context, proxies: Vec::new(), result: Translation::default() };
     let labels = &service.labels;
-    if labels.is_empty() || labels.is_enabled() == Some(false) {
+    if labels.is_empty() {
         return translator.result;
+    }
+
+    // Traefik reads its files even if it ignores its own labels.
+    let mut is_understood = true;
+    if service.settings.is_some() && labels.serves_file_routes() {
+        translator.proxies = vec![service];
+        for (name, options) in labels.routers.iter().filter(|(name, _)| is_from_file(name)) {
+            is_understood &= translator.add_router(name, options, None);
+        }
+    }
+    if labels.is_enabled() == Some(false) {
+        return translator.finish(is_understood);
     }
 
     let obstacle = match translator.find_proxies() {
@@ -55,14 +69,14 @@ pub(crate) fn translate(service: &Service, context: Context<'_>) -> Translation 
             Some(key) => Some(format!("Traefik has no label {key}").into()),
             None => missing_proxy(service, context),
         },
-        Ok(false) => return translator.result,
+        Ok(false) => return translator.finish(is_understood),
         Err(cause) => Some(cause.into()),
     };
 
-    let mut is_understood = true;
-    for (name, options) in &labels.routers {
+    for (name, options) in labels.routers.iter().filter(|(name, _)| !is_from_file(name)) {
         is_understood &= translator.add_router(name, options, obstacle.as_ref());
     }
+    translator.report_other_routers();
     translator.finish(is_understood)
 }
 
@@ -106,7 +120,7 @@ fn has_key(route: &Route, wanted: &str) -> bool {
     route.middlewares.iter().any(|(key, _)| key == wanted)
 }
 
-fn denial(route: Route, refusal: &Refusal) -> Route {
+fn denial(route: Route, refusal: &RefusedRouter) -> Route {
     let cause = refusal.cause.replace(char::is_control, " ");
     Route {
         host: route.host,
@@ -143,35 +157,16 @@ impl<'a> Translator<'a> {
         }
     }
 
-    /// Finds the Traefik services of this stack, or else of any, and those that the labels name.
-    /// Returns whether the service is exposed at all.
+    /// Finds the Traefik services that read the labels. Returns whether the service is exposed.
     fn find_proxies(&mut self) -> Result<bool, String> {
-        let service = self.service;
-        let labels = &service.labels;
-        let proxies = self
-            .context
-            .proxies
-            .iter()
-            .copied()
-            .chain([service])
-            .filter_map(|proxy| Some((proxy, proxy.settings.as_ref()?)));
-        let stack_has_proxy = proxies.clone().any(|(proxy, _)| proxy.stack == service.stack);
-        let named = labels.proxies().unwrap_or_default();
-        let applies = |proxy: &Service| {
-            !stack_has_proxy || proxy.stack == service.stack || named.contains(proxy.name.as_str())
-        };
-
-        let mut has_proxy = false;
-        for (_, settings) in proxies.filter(|(proxy, _)| applies(proxy)) {
-            has_proxy = true;
-            if settings.exposes(labels)? {
-                self.proxies.push(settings);
-            }
-        }
+        let labels = &self.service.labels;
+        let candidates = entry_points::proxies_of(self.service, self.context);
+        let has_proxy = !candidates.is_empty();
+        self.proxies = entry_points::readers(self.service, &candidates)?;
 
         let is_exposed =
             if has_proxy { !self.proxies.is_empty() } else { labels.is_enabled() == Some(true) };
-        if !is_exposed && !labels.routers.is_empty() {
+        if !is_exposed && labels.routers.keys().any(|name| !is_from_file(name)) {
             self.warn(match labels.is_enabled() {
                 None => "its Traefik routers are not served without traefik.enable=true".to_owned(),
                 Some(_) => "its Traefik routers are not served, because it does not satisfy the \
@@ -182,8 +177,8 @@ impl<'a> Translator<'a> {
         Ok(is_exposed)
     }
 
-    fn refuse(&mut self, router: &str, Failure { cause, is_pending }: Failure) -> Refusal {
-        let refusal = Refusal { router: router.to_owned(), cause, is_pending };
+    fn refuse(&mut self, router: &str, Failure { cause, is_pending }: Failure) -> RefusedRouter {
+        let refusal = RefusedRouter { router: router.to_owned(), cause, is_pending };
         self.result.refusals.push(refusal.clone());
         refusal
     }
@@ -210,16 +205,18 @@ impl<'a> Translator<'a> {
             }
         };
 
-        let model =
-            obstacle.map_or_else(|| self.model(name, options, &routes), |why| Err(why.clone()));
-        let routes: Vec<_> = match model {
-            Ok(None) => Vec::new(),
-            Ok(Some(model)) => (routes.into_iter())
-                .map(|route| Route {
-                    host: route.host,
-                    rule: route.rule,
-                    priority: route.priority,
-                    ..model.clone()
+        let models =
+            obstacle.map_or_else(|| self.models(name, options, &routes), |why| Err(why.clone()));
+        let routes: Vec<_> = match models {
+            Ok(models) => models
+                .iter()
+                .flat_map(|model| {
+                    routes.iter().cloned().map(|route| Route {
+                        host: route.host,
+                        rule: route.rule,
+                        priority: route.priority,
+                        ..model.clone()
+                    })
                 })
                 .filter(|route| !is_default_redirect(route) && !is_placeholder(route))
                 .collect(),
@@ -232,31 +229,80 @@ impl<'a> Translator<'a> {
         true
     }
 
-    /// Returns what the `routes` of a router have in common, or `None` if it gets no requests.
-    fn model(
+    /// Returns what the `routes` of a router have in common. There is no model if it gets no
+    /// requests, and one for each scheme if their entry points have different middlewares.
+    fn models(
         &mut self,
         name: &str,
         options: &Options,
         routes: &[Route],
-    ) -> Result<Option<Route>, Failure> {
+    ) -> Result<Vec<Route>, Failure> {
         let is_known = |path: &&String| ROUTER_OPTIONS.iter().any(|known| path.starts_with(known));
         if let Some(path) = options.keys().find(|path| !is_known(path)) {
             return Err(format!("it has the option {path}, which the ingress does not have").into());
         }
-        settings::check_tls_options(value_of(options, "tls.options"))?;
 
-        let mut route = Route {
+        let base = Route {
             router: Some(name.replace(char::is_control, " ")),
-            middlewares: Chain::keys(self.service, self.context, value_of(options, "middlewares"))?,
+            middlewares: Chain::of_router(self.service, self.context, &[], options)?.keys,
             ..Route::default()
         };
-        let Some(scheme) = self.scheme(&route, options, routes)? else {
-            return Ok(None);
+        let Some(scheme) = self.scheme(&base, options, routes)? else {
+            return Ok(Vec::new());
         };
-        route.scheme = scheme;
 
+        let mut models = Vec::new();
+        for scheme in
+            [Scheme::Https, Scheme::Http].into_iter().filter(|single| single.overlaps(scheme))
+        {
+            let middlewares = self.middlewares(options, scheme)?;
+            models.push(Route { scheme, middlewares, ..base.clone() });
+        }
+        if let [secure, plain] = &models[..]
+            && secure.middlewares == plain.middlewares
+        {
+            models = vec![Route { scheme, ..secure.clone() }];
+        }
+        models
+            .into_iter()
+            .filter_map(|model| self.with_target(name, options, model).transpose())
+            .collect()
+    }
+
+    /// Returns all middlewares that the requests of a router pass over one scheme.
+    fn middlewares(
+        &self,
+        options: &Options,
+        scheme: Scheme,
+    ) -> Result<Vec<MiddlewareKey>, Failure> {
+        let used = entry_points::of_router(&self.proxies, options, scheme);
+
+        let mut tls_options: Vec<_> =
+            used.iter().map(|used| used.settings.tls_options.as_str()).collect();
+        tls_options.push(value_of(options, "tls.options"));
+        for name in
+            tls_options.into_iter().filter(|name| scheme != Scheme::Http || !name.is_empty())
+        {
+            // Without a Traefik service, one of another stack may still bring the options.
+            check_tls_options(name, &self.proxies)
+                .map_err(|cause| Failure { cause, is_pending: self.proxies.is_empty() })?;
+        }
+
+        Ok(Chain::of_router(self.service, self.context, &used, options)?.keys)
+    }
+
+    /// Completes a model with its destination. Returns `None` if it leads to Traefik itself.
+    fn with_target(
+        &mut self,
+        name: &str,
+        options: &Options,
+        mut route: Route,
+    ) -> Result<Option<Route>, Failure> {
         let target = value_of(options, "service");
-        if self.reaches_tasks(&route, options, scheme) {
+        let is_in_file = is_from_file(name) || is_from_file(target);
+        if is_in_file && self.reaches_tasks(&route, options, route.scheme) {
+            route.middlewares.extend(servers::keys(target, self.service, &self.proxies)?);
+        } else if self.reaches_tasks(&route, options, route.scheme) {
             self.set_target(target, &mut route)?;
         } else if !has_key(&route, "redirect-scheme") && !has_key(&route, "redirect-url") {
             // Such a router commonly keeps a path of another router from being served.
@@ -278,7 +324,11 @@ impl<'a> Translator<'a> {
     fn reaches_tasks(&self, model: &Route, options: &Options, scheme: Scheme) -> bool {
         let only_redirects = scheme == Scheme::Http && has_key(model, "redirect-scheme");
         let is_noop = value_of(options, "service").starts_with("noop@");
-        self.service.settings.is_none() && !is_noop && !only_redirects
+        let has_destination = self.service.settings.is_none()
+            || model.router.as_deref().is_some_and(is_from_file)
+            || (is_from_file(value_of(options, "service"))
+                && self.service.labels.serves_file_routes());
+        has_destination && !is_noop && !only_redirects
     }
 
     /// Returns the schemes of a router, or `None` if its entry points only redirect.
@@ -300,7 +350,8 @@ impl<'a> Translator<'a> {
             names.push("web");
         }
 
-        let listener = Listener { proxies: &self.proxies, names: &names, has_tls };
+        let proxies = entry_points::settings_of(&self.proxies);
+        let listener = Listener { proxies: &proxies, names: &names, has_tls };
         let cause = match listener.reach(Evidence::Required)? {
             Reach::Public(scheme) => return Ok(Some(scheme)),
             Reach::Redirected => return Ok(None),
@@ -321,7 +372,7 @@ impl<'a> Translator<'a> {
             }
             Reach::Public(scheme) if is_presumed || self.is_served(model, routes, scheme) => {
                 let router = model.router.clone().unwrap_or_default();
-                self.result.tolerated.push(Refusal { router, cause, is_pending: false });
+                self.result.tolerated.push(RefusedRouter { router, cause, is_pending: false });
                 Ok(Some(scheme))
             }
             _ if only_redirects => Ok(None),
@@ -424,7 +475,8 @@ impl<'a> Translator<'a> {
         PORT_DEFAULT
     }
 
-    fn finish(mut self, is_understood: bool) -> Translation {
+    /// Reports the routers for TCP and UDP, and those of Traefik 1.
+    fn report_other_routers(&mut self) {
         let labels = &self.service.labels;
         for name in &labels.stream_routers {
             self.warn(format!(
@@ -435,7 +487,9 @@ impl<'a> Translator<'a> {
             let cause = "the labels of Traefik 1 are not supported".to_owned();
             self.refuse("frontend", cause.into());
         }
+    }
 
+    fn finish(mut self, is_understood: bool) -> Translation {
         // A rule that could not be read may have protected any request of the other routers.
         let mut routes = std::mem::take(&mut self.result.routes);
         if !is_understood && let Some(refusal) = self.result.refusals.first() {

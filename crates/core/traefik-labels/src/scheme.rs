@@ -6,7 +6,7 @@
 use types::route::Scheme;
 
 use crate::labels::PUBLIC_LABEL;
-use crate::settings::{EntryPoint, HTTP, HTTPS, Origin, Settings, check_tls_options, usual_port};
+use crate::settings::{EntryPoint, HTTP, HTTPS, Origin, Settings, usual_port};
 
 /// What a router says about its entry points.
 #[derive(Clone, Copy)]
@@ -66,7 +66,7 @@ impl Listener<'_> {
             ));
         }
 
-        let mut tally = self.tally_defined(evidence)?;
+        let mut tally = self.tally_defined(evidence);
         let is_waived = self.proxies.iter().any(|proxy| evidence.is_waived_for(proxy));
         if let Some(port) = self.guess_port() {
             let is_published = self.proxies.iter().any(|proxy| proxy.public_ports.contains(&port));
@@ -94,7 +94,7 @@ impl Listener<'_> {
     }
 
     /// Counts the router's entry points that a Traefik service defines.
-    fn tally_defined(self, evidence: Evidence) -> Result<Tally, String> {
+    fn tally_defined(self, evidence: Evidence) -> Tally {
         let mut tally = Tally::default();
         for proxy in self.proxies {
             for (name, entry_point) in &proxy.entry_points {
@@ -108,15 +108,14 @@ impl Listener<'_> {
                 } else if !entry_point.is_public && !is_presumed {
                     tally.has_private = true;
                 } else if [HTTP, HTTPS].contains(&entry_point.port) {
-                    check_protections(name, entry_point)?;
                     tally.add_public(entry_point.port);
                 }
             }
         }
-        Ok(tally)
+        tally
     }
 
-    fn uses(self, name: &str, entry_point: &EntryPoint) -> bool {
+    pub(crate) fn uses(self, name: &str, entry_point: &EntryPoint) -> bool {
         if !self.names.is_empty() {
             return self.names.contains(&name);
         }
@@ -171,16 +170,4 @@ impl Tally {
         self.has_http |= port == HTTP;
         self.has_https |= port == HTTPS;
     }
-}
-
-/// Refuses an entry point that protects its routers, because their routes would lack that.
-fn check_protections(name: &str, entry_point: &EntryPoint) -> Result<(), String> {
-    if !entry_point.middlewares.is_empty() {
-        return Err(format!(
-            "the Traefik service puts the middleware {} on its entry point {name:?}; name it in \
-             the routers instead",
-            entry_point.middlewares
-        ));
-    }
-    check_tls_options(&entry_point.tls_options)
 }

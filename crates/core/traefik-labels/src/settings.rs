@@ -43,6 +43,10 @@ pub struct Settings {
     constraint: String,
     /// The path of a configuration file that could not be read.
     pub unread_file: Option<String>,
+    /// The path in its container of the file or directory with the dynamic configuration.
+    pub dynamic_path: Option<String>,
+    /// Whether it accepts any certificate from the servers that it forwards to.
+    pub skips_verification: bool,
 }
 
 /// Who wrote the settings. A *summary* is the result of [`Settings::to_arguments`], which
@@ -162,6 +166,14 @@ impl Settings {
                 }
                 ["providers", "docker" | "swarm", "exposedbydefault"] => {
                     settings.needs_enable |= boolean(value) != Some(true);
+                }
+                ["serverstransport", "insecureskipverify"] => {
+                    settings.skips_verification = boolean(value) == Some(true);
+                }
+                // The directory comes first, and wins as in Traefik.
+                ["providers", "file", "directory" | "filename"] if !value.is_empty() => {
+                    let path = value.trim_start_matches("./").trim_matches('/');
+                    settings.dynamic_path.get_or_insert(format!("/{path}"));
                 }
                 ["providers", "docker" | "swarm", "constraints"] => {
                     value.clone_into(&mut settings.constraint);
@@ -339,15 +351,5 @@ impl EntryPoint {
             }
             _ => {}
         }
-    }
-}
-
-/// Refuses TLS options other than the default, which may ask for client certificates.
-pub(crate) fn check_tls_options(name: &str) -> Result<(), String> {
-    match name {
-        "" | "default" => Ok(()),
-        _ => Err(format!(
-            "the TLS options {name:?} are in a file of Traefik, and may require client certificates"
-        )),
     }
 }

@@ -93,7 +93,7 @@ fn a_refused_router_is_named_and_its_requests_reach_no_other_router() {
     let doubling = (0..20).map(|n| format!("m.x{n}.chain.middlewares=x{0},x{0}\n", n + 1));
     let doubling = doubling.collect::<String>() + "m.x20.compress=true\nm.x.chain.middlewares=x0";
     for (labels, cause) in [
-        ("r.admin.middlewares=sso@file", "\"sso@file\" is not in labels"),
+        ("r.admin.middlewares=sso@consul", "\"sso@consul\" is not in labels"),
         ("m.x.plugin.geoblock.countries=x", "of the type plugin"),
         ("m.x.digestauth.users=a:b:hunter2", "of the type digestauth"),
         ("m.x.basicauth.usersfile=/users", "from a file"),
@@ -122,7 +122,8 @@ fn a_refused_router_is_named_and_its_requests_reach_no_other_router() {
         let [refusal] = &result.refusals[..] else { panic!("{labels}: {result:?}") };
         let text = refusal.to_string();
         assert!(text.contains("\"admin\"") && text.contains(cause), "{text}");
-        assert!(!text.contains("hunter2") && !refusal.is_pending, "{text}");
+        assert!(!text.contains("hunter2"), "{text}");
+        assert_eq!(refusal.is_pending, labels.contains("@file"), "{text}");
         let first = result.routes.iter().max_by_key(|route| route.priority);
         assert!(first.is_some_and(|r| refusal_of(r).is_some() && !r.has_tasks()), "{labels}");
     }
@@ -289,5 +290,49 @@ proptest! {
             prop_assert_eq!(route.to_string().parse(), Ok(route.clone()));
             prop_assert!(!routes[..at].iter().any(|other| other.collides_with(route)));
         }
+    }
+}
+
+const BOTH_PORTS: &str = "--entrypoints.web.address=:80 --entrypoints.tls.address=:443";
+
+fn traefik_with(flags: &str, labels: &str) -> Service {
+    Service {
+        labels: service(labels).labels,
+        ..traefik(&format!("{BOTH_PORTS} {flags}"), PUBLISHED)
+    }
+}
+
+#[test]
+fn the_middleware_of_an_entry_point_comes_first_and_only_for_its_scheme() {
+    let proxy = traefik_with(
+        "--entrypoints.tls.http.middlewares=lan",
+        "m.lan.ipallowlist.sourcerange=10.0.0.0/8",
+    );
+    let app = service("r.a.rule=Host(`a.test`)\nr.a.middlewares=lan\nm.lan.compress=true");
+
+    assert_eq!(
+        texts(&beside(&app, &[&proxy])),
+        [
+            "host=a.test,port=8000,allow=10.0.0.0/8,compress",
+            "host=a.test,port=8000,scheme=http,compress"
+        ]
+    );
+}
+
+#[test]
+fn a_deployer_neither_defines_nor_reads_the_middleware_of_an_admins_entry_point() {
+    let labels = "r.a.rule=Host(`a.test`)\nm.sso.compress=true\nm.sso@file.compress=true";
+    let app = Service { owner: Some(StackId::MIN), ..service(labels) };
+
+    for (name, definition, cause) in [
+        ("sso", String::new(), "no service defines"),
+        ("sso@file", String::new(), "no file of a Traefik service defines"),
+        ("sso@file", format!("m.sso@file.basicauth.users={USER}"), "an admin's passwords"),
+    ] {
+        let proxy =
+            traefik_with(&format!("--entrypoints.tls.http.middlewares={name}"), &definition);
+        let result = translate(&app, Context { neighbors: &[], proxies: &[&proxy] });
+        assert!(result.refusals[0].cause.contains(cause), "{result:?}");
+        assert!(result.routes.iter().all(|route| !route.has_tasks()));
     }
 }

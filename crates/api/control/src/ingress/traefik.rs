@@ -3,152 +3,34 @@
 //! Such a route is stored like any other, so readiness, draining, certificates and grants apply to
 //! it. Its key `router` marks it as the leader's: what a client sends there is discarded.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use cluster_state::{Action, Draft, State};
-use traefik_labels::{
-    Context, Labels, LoginSource, PROXIES_LABEL, Published, Refusal, Settings, Translation,
-};
+use traefik_labels::{Labels, PROXIES_LABEL, RefusedRouter, Translation};
 use types::access::Stack;
-use types::container::ConfigTarget;
 use types::id::StackId;
-use types::naming::STACK_LABEL;
 use types::route::{Route, Scheme};
-use types::{ContainerSpec, Service, ServiceId, ServiceSpec};
+use types::{Service, ServiceId, ServiceSpec};
 
-use super::auth_service::Scope;
 use super::routes::{ROUTES_MAX, check_route};
-use super::{Result, has_traefik_labels, invalid};
+use super::traefik_catalog::Catalog;
+use super::traefik_specs::{describe, has_traefik_labels, labels_of};
+use super::{Result, invalid};
 use crate::access::{self, owning_stack};
 use crate::crud;
 
-/// The services that have labels of Traefik or are Traefik, each with the stack that owns it.
-pub(super) struct Catalog {
-    services: Vec<(ServiceId, Option<StackId>, traefik_labels::Service)>,
+/// Derives routes within one transaction.
+struct Deriver {
+    catalog: Catalog,
     /// A service of this transaction, which the record of its stack does not list yet.
     newcomer: Option<(StackId, ServiceId)>,
     /// A Traefik service that this transaction has removed.
     removed_proxy: Option<traefik_labels::Service>,
 }
 
-/// Reads the static configuration of a service that is Traefik.
-fn settings(spec: &ServiceSpec, container: &ContainerSpec, labels: &Labels) -> Option<Settings> {
-    let arguments = [&container.command[..], &container.args[..]].concat();
-    if !traefik_labels::is_traefik(&container.image, &arguments) {
-        return None;
-    }
-    let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-    let ports = ports.map(|one| Published {
-        target: one.target_port as u16,
-        port: if one.is_scoped() || one.is_on_localhost() { 0 } else { one.published_port as u16 },
-    });
-    let exposure = traefik_labels::Exposure {
-        ports: &ports.collect::<Vec<_>>(),
-        uses_host_network: spec.attachments().iter().any(|network| network.target == "host"),
-        is_idle: spec.mode == types::ServiceMode::Replicated { replicas: 0 },
-        labels,
-    };
-    let mut settings = Settings::new(&arguments, &container.env, &[], exposure);
-
-    let mounts = container.mounts.iter().map(|mount| mount.target.as_str());
-    let configs = container.configs.iter().filter_map(|one| match &one.target {
-        ConfigTarget::File(file) => Some(file),
-        ConfigTarget::Runtime => None,
-    });
-    let mut targets = mounts.chain(configs.map(|file| file.name.as_str()));
-    let names = traefik_labels::static_file_names(&arguments);
-    let unread = targets.find(|target| {
-        let mut below = names.iter().filter_map(|n| traefik_labels::below_mount(target, n));
-        below.any(|rest| rest.is_empty() || !settings.has_entry_points())
-    });
-    settings.unread_file = unread.map(str::to_owned);
-    Some(settings)
-}
-
-/// Returns the Traefik labels of a service and of its containers.
-pub(crate) fn labels_of(spec: &ServiceSpec) -> Labels {
-    let container_labels =
-        spec.task.container().into_iter().flat_map(|container| &container.labels);
-    let labels = container_labels.chain(&spec.annotations.labels);
-    Labels::new(labels.map(|(key, value)| (key.as_str(), value.as_str())))
-}
-
-/// Returns whether a service is Traefik itself.
-pub(super) fn is_proxy(spec: &ServiceSpec) -> bool {
-    describe(spec).is_some_and(|service| service.settings.is_some())
-}
-
-/// Returns `None` for a service that has nothing to do with Traefik.
-fn describe(spec: &ServiceSpec) -> Option<traefik_labels::Service> {
-    // A one-off command has the labels of its service, but must not get its requests.
-    if types::one_off::OneOff::of(spec).is_some() {
-        return None;
-    }
-    let container = spec.task.container();
-    let labels = labels_of(spec);
-    let settings = container.and_then(|container| settings(spec, container, &labels));
-    let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-    let ports = ports.filter(|port| port.protocol == types::service::Protocol::Tcp);
-    (!labels.is_empty() || settings.is_some()).then(|| traefik_labels::Service {
-        name: spec.annotations.name.clone(),
-        stack: spec.annotations.labels.get(STACK_LABEL).cloned(),
-        port: ports.map(|port| port.target_port as u16).min(),
-        labels,
-        settings,
-        stored_routes: Vec::new(),
-    })
-}
-
-impl Catalog {
-    pub(super) fn of(state: &State) -> Self {
-        let services = state.services().iter().filter_map(|service| {
-            let described = describe(&service.spec)?;
-            let owner = owning_stack(state, Some(service.id), &service.spec);
-            Some((service.id, owner.map(|stack| stack.id), described))
-        });
-        Self { services: services.collect(), newcomer: None, removed_proxy: None }
-    }
-
-    /// Returns the other services whose middlewares a service of `stack` may use.
-    ///
-    /// They are those of the same owner, and the stack's granted login services: a deployer must
-    /// neither read an admin's password hashes, nor define what protects another's site.
-    fn neighbors(
-        &self,
-        id: Option<ServiceId>,
-        stack: Option<&Stack>,
-    ) -> Vec<Cow<'_, traefik_labels::Service>> {
-        let mut neighbors = Vec::new();
-        for (_, owner, other) in self.services.iter().filter(|(other, ..)| Some(*other) != id) {
-            if *owner == stack.map(|stack| stack.id) {
-                neighbors.push(Cow::Borrowed(other));
-            } else if owner.is_none()
-                && stack.is_some_and(|stack| stack.logins.contains(&other.name))
-            {
-                let labels = other.labels.shareable();
-                neighbors.push(Cow::Owned(traefik_labels::Service { labels, ..other.clone() }));
-            }
-        }
-        neighbors
-    }
-
-    /// Returns the forward authentications of a router, with the services that define them.
-    pub(super) fn login_sources(
-        &self,
-        state: &State,
-        user: Scope<'_>,
-        router: &str,
-    ) -> Vec<LoginSource> {
-        let Some(service) = describe(user.spec) else {
-            return Vec::new();
-        };
-
-        let stack = owning_stack(state, user.id, user.spec);
-        let visible = self.neighbors(user.id, stack.map(AsRef::as_ref));
-        let neighbors: Vec<_> = visible.iter().map(AsRef::as_ref).collect();
-        let context = Context { neighbors: &neighbors, ..Context::default() };
-        traefik_labels::login_sources(&service, context, router)
+impl Deriver {
+    fn of(state: &State) -> Self {
+        Self { catalog: Catalog::of(state), newcomer: None, removed_proxy: None }
     }
 
     /// Translates the labels of a spec, and drops the routes that it may not have.
@@ -161,19 +43,16 @@ impl Catalog {
         }
 
         let mut stack = owning_stack(state, id, spec).map(|stack| Stack::clone(stack));
-        let owner = stack.as_ref().map(|stack| stack.id);
+        service.owner = stack.as_ref().map(|stack| stack.id);
         if let Some((stack, (its, newcomer))) = stack.as_mut().zip(self.newcomer)
             && stack.id == its
         {
             stack.owned.services.insert(newcomer);
         }
-        let others = self.services.iter().filter(|(other, ..)| Some(*other) != id);
-        let visible = self.neighbors(id, stack.as_ref());
-        let proxies = others.filter(|(_, its, _)| *its == owner || its.is_none());
-        let neighbors: Vec<_> = visible.iter().map(AsRef::as_ref).collect();
-        let proxies: Vec<_> = proxies.map(|(.., other)| other).collect();
-        let context = Context { neighbors: &neighbors, proxies: &proxies };
-        let mut result = traefik_labels::translate(&service, context);
+
+        let mut result = self.catalog.with_context(id, stack.as_ref(), |context| {
+            traefik_labels::translate(&service, context)
+        });
         if spec.options.routes.values().any(|r| r.router.is_none()) {
             let has_routers = !result.routes.is_empty() || !result.refusals.is_empty();
             let warning = "it has routes of its own, so its Traefik routers are ignored";
@@ -187,7 +66,12 @@ impl Catalog {
     }
 
     /// Replaces the routes that came from labels, and returns the refusals.
-    fn derive(&self, state: &State, id: Option<ServiceId>, spec: &mut ServiceSpec) -> Vec<Refusal> {
+    fn derive(
+        &self,
+        state: &State,
+        id: Option<ServiceId>,
+        spec: &mut ServiceSpec,
+    ) -> Vec<RefusedRouter> {
         let result = self.translate(state, id, spec);
         let routes = &mut spec.options.routes;
         routes.retain(|_, route| route.router.is_none());
@@ -272,7 +156,7 @@ fn drop_forbidden(
             continue;
         };
         lost.push(route.host.clone());
-        result.refusals.push(Refusal {
+        result.refusals.push(RefusedRouter {
             router: route.router.clone().unwrap_or_default(),
             cause,
             is_pending: false,
@@ -300,10 +184,10 @@ pub(crate) fn derive(state: &State, old: Option<&Service>, spec: &mut ServiceSpe
     if !is_involved(state, spec) {
         return Ok(());
     }
-    let (catalog, id) = (Catalog::of(state), old.map(|old| old.id));
-    let known = old.map(|old| catalog.translate(state, id, &old.spec).refusals);
+    let (deriver, id) = (Deriver::of(state), old.map(|old| old.id));
+    let known = old.map(|old| deriver.translate(state, id, &old.spec).refusals);
     let known = known.unwrap_or_default();
-    let mut refusals = catalog.derive(state, id, spec).into_iter();
+    let mut refusals = deriver.derive(state, id, spec).into_iter();
     match refusals.find(|one| !one.is_pending && !known.contains(one)) {
         Some(refusal) => invalid(refusal.to_string()),
         None => Ok(()),
@@ -313,7 +197,7 @@ pub(crate) fn derive(state: &State, old: Option<&Service>, spec: &mut ServiceSpe
 /// Derives the routes of a service's rollback target too, before the service is stored.
 pub(crate) fn refresh(state: &State, service: &mut Service) {
     if is_or_was_involved(state, service) {
-        Catalog::of(state).refresh(state, service);
+        Deriver::of(state).refresh(state, service);
     }
 }
 
@@ -331,24 +215,29 @@ pub(crate) fn follow(draft: &mut Draft, before: &State, changed: ServiceId) -> R
     };
     // A new service is not in the record of its stack yet.
     let owner = owning_stack(before, old.map(|old| old.id), &service.spec).map(|stack| stack.id);
-    let mut catalog = Catalog::of(after);
-    catalog.newcomer = owner.map(|stack| (stack, changed));
+    let mut deriver = Deriver::of(after);
+    deriver.newcomer = owner.map(|stack| (stack, changed));
     let as_proxy = |service: Option<&std::sync::Arc<Service>>| {
         describe(&service?.spec).filter(|described| described.settings.is_some())
     };
-    catalog.removed_proxy = as_proxy(old).filter(|_| as_proxy(new).is_none());
+    deriver.removed_proxy = as_proxy(old).filter(|_| as_proxy(new).is_none());
     let old_settings = as_proxy(old).and_then(|proxy| proxy.settings);
-    for (_, its, described) in catalog.services.iter_mut().filter(|(id, ..)| *id == changed) {
-        *its = owner;
+    if let Some(described) = deriver.catalog.services.get_mut(&changed) {
+        described.owner = owner;
         if described.settings != old_settings
             && let Some(settings) = &mut described.settings
         {
             settings.mark_as_changed();
         }
     }
-    let affected = catalog.services.iter().filter(|(id, ..)| *id != changed);
-    let affected = affected.filter(|(_, its, _)| owner.is_none() || *its == owner);
-    update(draft, &catalog, affected.map(|(id, ..)| *id).collect())
+
+    let affected = deriver
+        .catalog
+        .services
+        .iter()
+        .filter(|(id, other)| **id != changed && (owner.is_none() || other.owner == owner))
+        .map(|(id, _)| *id);
+    update(draft, &deriver, affected.collect())
 }
 
 /// Derives the routes of all services, after the setting or a grant has changed.
@@ -356,16 +245,16 @@ pub(crate) fn follow_all(draft: &mut Draft) -> Result<()> {
     let state = draft.state();
     let services = state.services().iter();
     let involved = services.filter(|service| is_or_was_involved(state, service));
-    let (ids, catalog) = (involved.map(|s| s.id).collect(), Catalog::of(state));
-    update(draft, &catalog, ids)
+    let (ids, deriver) = (involved.map(|s| s.id).collect(), Deriver::of(state));
+    update(draft, &deriver, ids)
 }
 
-fn update(draft: &mut Draft, catalog: &Catalog, ids: Vec<ServiceId>) -> Result<()> {
+fn update(draft: &mut Draft, deriver: &Deriver, ids: Vec<ServiceId>) -> Result<()> {
     for id in ids {
         let Some(mut service) = draft.state().services().get(id).map(|s| Service::clone(s)) else {
             continue;
         };
-        if catalog.refresh(draft.state(), &mut service) {
+        if deriver.refresh(draft.state(), &mut service) {
             super::task_routes::remember(draft.state(), &mut service);
             crud::run(draft, Action::Update(service.into()))?;
         }
@@ -375,7 +264,7 @@ fn update(draft: &mut Draft, catalog: &Catalog, ids: Vec<ServiceId>) -> Result<(
 
 fn translation(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Translation {
     if is_involved(state, spec) {
-        Catalog::of(state).translate(state, id, spec)
+        Deriver::of(state).translate(state, id, spec)
     } else {
         Translation::default()
     }
@@ -384,13 +273,36 @@ fn translation(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Tran
 /// Returns where a service's routes differ from what Traefik would do with its labels.
 pub(super) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<String> {
     let Translation { mut warnings, tolerated, .. } = translation(state, id, spec);
-    warnings.extend(tolerated.iter().map(Refusal::as_warning));
+    warnings.extend(tolerated.iter().map(RefusedRouter::as_warning));
     warnings
 }
 
 /// Returns the refused routers of all services.
-pub(crate) fn refusals(state: &State) -> BTreeMap<ServiceId, Vec<Refusal>> {
+pub(crate) fn refusals(state: &State) -> BTreeMap<ServiceId, Vec<RefusedRouter>> {
     translations(state).into_iter().map(|(id, translation)| (id, translation.refusals)).collect()
+}
+
+/// Returns the routers of other services that a deploy closes, if it replaces the middlewares from
+/// Traefik's files. A mistake in one of those files must not take other stacks' sites down.
+pub(crate) fn closed_by_files(
+    before: &State,
+    after: &State,
+    deployed: &[ServiceId],
+) -> Vec<(ServiceId, RefusedRouter)> {
+    let mut replaced = deployed.iter().filter_map(|id| before.services().get(*id));
+    if !replaced.any(|service| labels_of(&service.spec).has_file_middlewares()) {
+        return Vec::new();
+    }
+
+    let known = refusals(before);
+    let mut closed = Vec::new();
+    for (id, routers) in refusals(after).into_iter().filter(|(id, _)| !deployed.contains(id)) {
+        let was_served = |new: &RefusedRouter| {
+            known.get(&id).into_iter().flatten().all(|old| old.router != new.router)
+        };
+        closed.extend(routers.into_iter().filter(was_served).map(|router| (id, router)));
+    }
+    closed
 }
 
 /// Translates the labels of all services.
@@ -398,7 +310,7 @@ pub(super) fn translations(state: &State) -> BTreeMap<ServiceId, Translation> {
     if !has_traefik_labels(state) {
         return BTreeMap::new();
     }
-    let catalog = Catalog::of(state);
-    let services = catalog.services.iter().flat_map(|(id, ..)| state.services().get(*id));
-    services.map(|s| (s.id, catalog.translate(state, Some(s.id), &s.spec))).collect()
+    let deriver = Deriver::of(state);
+    let services = deriver.catalog.services.keys().flat_map(|id| state.services().get(*id));
+    services.map(|s| (s.id, deriver.translate(state, Some(s.id), &s.spec))).collect()
 }

@@ -1,12 +1,18 @@
 //! Files that were written for Traefik. The leader translates their labels; this module makes room
 //! for the ingress, refuses early what the leader would refuse, and prints the translation.
 
+mod dynamic;
+mod files;
 mod settings;
 
+use std::collections::BTreeMap;
+
 use serde_json::{Map, Value, json};
-use traefik_labels::{Context, Labels, PORT_LABEL, PROXIES_LABEL, Refusal, Translation};
+use traefik_labels::{Context, Labels, PORT_LABEL, PROXIES_LABEL, RefusedRouter, Translation};
 use types::route::{ANY_HOST, Route};
 
+use self::dynamic::DynamicFiles;
+use self::files::Container;
 use super::{Dialect, Project, canonical};
 use crate::error::{ComposeError, Problem, Result};
 use crate::field::Field;
@@ -20,6 +26,8 @@ struct Member {
     /// The service in canonical form.
     model: Value,
     service: traefik_labels::Service,
+    /// The dynamic files that could not be used, if it is Traefik.
+    skipped_files: Vec<String>,
 }
 
 fn is_traefik_label(key: &str) -> bool {
@@ -75,7 +83,7 @@ impl Project {
         text.contains("traefik") || text.contains("-entrypoints.")
     }
 
-    fn members(&self, host: &Host) -> Result<Vec<Member>> {
+    fn members(&mut self, host: &Host) -> Result<Vec<Member>> {
         let mut members = Vec::new();
         for name in &self.selection.enabled {
             let mut document = json!({"services": {name: self.model["services"][name]}});
@@ -86,14 +94,41 @@ impl Project {
             let service = traefik_labels::Service {
                 name: self.service_name(name),
                 stack: None,
+                owner: None,
                 labels: Labels::new(labels(&model)),
                 port: ports.chain(lowest_exposed(&model)).min(),
                 settings: settings::read(self, host, name, &model),
                 stored_routes: Vec::new(),
             };
-            members.push(Member { name: name.clone(), model, service });
+            members.push(Member { name: name.clone(), model, service, skipped_files: Vec::new() });
+        }
+
+        for index in 0..members.len() {
+            let warnings = self.add_files_of(index, &mut members, host);
+            let name = &members[index].name;
+            self.warnings.extend(warnings.iter().map(|text| format!("service {name}: {text}")));
         }
         Ok(members)
+    }
+
+    /// If a member is Traefik, puts the content of its files into labels. Returns the warnings.
+    fn add_files_of(&self, index: usize, members: &mut [Member], host: &Host) -> Vec<String> {
+        let traefik = &mut members[index];
+        let Some(settings) = &traefik.service.settings else {
+            return Vec::new();
+        };
+        let container = Container { project: self, host, service: &traefik.model.clone() };
+
+        let DynamicFiles { labels, skipped, mut warnings } =
+            DynamicFiles::read(container, settings);
+        warnings.extend(skipped.iter().map(|defect| format!("{defect}, and is skipped")));
+        traefik.skipped_files = skipped;
+        traefik.add_labels(labels);
+
+        for member in members {
+            member.add_labels(dynamic::users_from_files(container, &member.model, &mut warnings));
+        }
+        warnings
     }
 
     /// Translates the labels of the selected services that have no routes of their own.
@@ -138,6 +173,16 @@ impl Project {
                 hint: Some("put that file into the project, or remove the service"),
                 ..Problem::default()
             }));
+
+            // A skipped file could have a router that is served now, or one that protects another.
+            if member.service.labels.serves_file_routes() {
+                problems.extend(member.skipped_files.iter().map(|defect| Problem {
+                    path: format!("services.{}", member.name),
+                    why: defect.clone(),
+                    hint: Some("correct the file, and write out its templates"),
+                    ..Problem::default()
+                }));
+            }
         }
         if !problems.is_empty() {
             return Err(self.located(ComposeError::Unsupported(problems)));
@@ -150,8 +195,13 @@ impl Project {
                 self.warnings.push(format!(
                     "service {name} is not started, because the ingress serves its labels in its \
                      place; remove it from the file once no router needs its middlewares. Its \
-                     dashboard and the routers in its own files are not served"
+                     dashboard is not served"
                 ));
+            } else if member.service.labels.has_middlewares()
+                && model["deploy"]["labels"].is_object()
+            {
+                self.model["services"][name]["deploy"]["labels"] =
+                    model["deploy"]["labels"].clone();
             }
         }
         self.describe_routers(&members);
@@ -162,7 +212,7 @@ impl Project {
     fn describe_routers(&mut self, members: &[Member]) {
         let proxies = members.iter().filter(|one| one.service.settings.is_some());
         for member in members.iter().filter(|one| one.service.labels.has_routers()) {
-            let Member { name, model, service } = member;
+            let Member { name, model, service, .. } = member;
             let deploy = &mut self.model["services"][name]["deploy"];
             if service.settings.is_none() {
                 deploy["labels"] = model["deploy"]["labels"].clone();
@@ -220,7 +270,7 @@ impl Project {
         for (member, translation) in &all {
             let name = &member.name;
             problems.extend(translation.refusals.iter().map(|one| problem(member, one)));
-            let tolerated = translation.tolerated.iter().map(Refusal::as_warning);
+            let tolerated = translation.tolerated.iter().map(RefusedRouter::as_warning);
             let warnings = translation.warnings.iter().cloned().chain(tolerated);
             self.warnings.extend(warnings.map(|text| format!("service {name}: {text}")));
             let own = translation.routes.iter().map(|route| Route {
@@ -255,12 +305,20 @@ impl Project {
 }
 
 impl Member {
+    /// Adds service labels, which take precedence over those of the containers.
+    fn add_labels(&mut self, added: BTreeMap<String, String>) {
+        for (key, value) in added {
+            self.model["deploy"]["labels"][key] = value.into();
+        }
+        self.service.labels = Labels::new(labels(&self.model));
+    }
+
     fn names_port(&self) -> bool {
         labels(&self.model).any(|(key, _)| key.to_ascii_lowercase().ends_with(".server.port"))
     }
 }
 
-fn problem(member: &Member, refusal: &Refusal) -> Problem {
+fn problem(member: &Member, refusal: &RefusedRouter) -> Problem {
     Problem {
         path: format!("services.{}", member.name),
         why: refusal.to_string(),

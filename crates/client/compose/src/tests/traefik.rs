@@ -32,6 +32,10 @@ fn with_proxy(name: &str, config: &str) -> Dir {
     Dir::with(&[("compose.yaml", &file), (name, config)])
 }
 
+fn first_refusal(dir: &Dir, options: &Options) -> String {
+    dir.load(options).unwrap().translate_traefik(&dir.host()).unwrap().remove(0).why
+}
+
 #[test]
 fn a_mapping_keeps_the_order_of_its_middleware_and_takes_lists() {
     let file = "services:\n  web:\n    image: web\n    x-routes:
@@ -70,9 +74,10 @@ fn the_printed_translation_can_be_deployed() {
 }
 
 #[test]
-fn a_middleware_on_an_entry_point_refuses_its_routers_in_both_dialects() {
+fn an_undefined_middleware_on_an_entry_point_refuses_its_routers_in_both_dialects() {
     let yaml = "entryPoints: {tls: {address: ':8443', http: {middlewares: [sso@file]}}}";
-    let toml = "[entryPoints.tls]\naddress = \":8443\"\n[entryPoints.tls.http]\nmiddlewares = [\n";
+    let toml =
+        "[entryPoints.tls]\naddress = \":8443\"\n[entryPoints.tls.http]\nmiddlewares = [\n'a']";
     for (name, config, cause) in [
         ("traefik.yml", yaml, "sso@file on its entry point"),
         ("traefik.toml", toml, "on its entry point \"tls\""),
@@ -80,7 +85,7 @@ fn a_middleware_on_an_entry_point_refuses_its_routers_in_both_dialects() {
         (
             "traefik.toml",
             "[entryPoints]\ntls = { address = ':8443', http.middlewares = ['sso'] }",
-            "cannot be read",
+            "sso on its entry point",
         ),
     ] {
         for dialect in [crate::Dialect::Compose, crate::Dialect::Stack] {
@@ -91,8 +96,7 @@ fn a_middleware_on_an_entry_point_refuses_its_routers_in_both_dialects() {
                 name: Some("shop".to_owned()),
                 ..Options::default()
             };
-            let refused = dir.load(&options).unwrap().replace_traefik(&dir.host());
-            let why = refused.unwrap_err().to_string();
+            let why = first_refusal(&dir, &options);
             assert!(why.contains("router \"web\"") && why.contains(cause), "{why}");
         }
     }
@@ -113,8 +117,7 @@ fn a_middleware_in_the_env_file_of_traefik_refuses_its_routers() {
         name: Some("shop".to_owned()),
         ..Options::default()
     };
-    let refused = dir.load(&options).unwrap().replace_traefik(&dir.host());
-    let why = refused.unwrap_err().to_string();
+    let why = first_refusal(&dir, &options);
     assert!(why.contains("sso on its entry point"), "{why}");
 }
 
@@ -167,4 +170,97 @@ fn only_a_traefik_that_everyone_reaches_has_its_routers_served() {
             }
         }
     }
+}
+
+/// Returns a project whose Traefik puts `guard@file` on its entry point, and has one more file.
+fn with_dynamic_file(name: &str, content: &str, labels: &str) -> Dir {
+    let file = format!(
+        "services:
+  proxy:
+    image: traefik:v3
+    ports: ['443:443']
+    volumes: ['./conf:/conf']
+    labels: [{labels}]
+    command:
+      - --providers.file.directory=/conf/
+      - --serversTransport.insecureSkipVerify=true
+      - --entrypoints.tls.address=:443
+      - --entrypoints.tls.http.middlewares=guard@file{APP}"
+    );
+    Dir::with(&[
+        ("compose.yaml", &file),
+        (
+            "conf/a.yml",
+            "# {{ a comment\nhttp: {middlewares: {guard: {chain: {middlewares: [In.ner]}}}}",
+        ),
+        ("conf/empty.yml", "# nothing\n"),
+        ("conf/users", "ann:{SHA}GpHWL3ymc5liWkNopqtdSjuqYHM=\r\n"),
+        (&format!("conf/more/{name}"), content),
+    ])
+}
+
+/// Returns the routes of a service as JSON, followed by the warnings.
+fn translated(dir: &Dir, service: &str) -> String {
+    let mut project = dir.load(&Options::default()).unwrap();
+    let problems = project.translate_traefik(&dir.host()).unwrap();
+    assert!(problems.is_empty(), "{problems:?}");
+    format!("{} {:?}", project.model["services"][service]["x-routes"], project.warnings)
+}
+
+#[test]
+fn middlewares_come_from_dynamic_files_as_people_save_them() {
+    for (name, content, expected) in [
+        ("b.toml", "[http.middlewares.'in.ner'.compress]", r#""compress":true"#),
+        (
+            "b.TOML",
+            "\u{feff}[http.middlewares.'in.ner'.ipAllowList]\r\nsourceRange = [\r\n'::1',\r\n]",
+            r#""allow":"::1""#,
+        ),
+        (
+            "b.yaml",
+            "HTTP: {Middlewares: {in.ner: {basicAuth: {usersFile: /conf/users}}}}",
+            r#""basic-auth":"ann:"#,
+        ),
+    ] {
+        let routes = translated(&with_dynamic_file(name, content, ""), "web");
+        assert!(routes.contains(expected) && !routes.contains("skipped"), "{routes}");
+    }
+}
+
+#[test]
+fn a_dynamic_file_that_cannot_be_used_is_named() {
+    for (name, content, cause) in [
+        ("b.yml", "http: [", "/conf/more/b.yml is not valid YAML"),
+        ("b.toml", "[http", "/conf/more/b.toml is not valid TOML"),
+        ("b.yml", "http: '{{ env \"A\" }}'", "/conf/more/b.yml contains a template"),
+        ("b.yml", &"#".repeat(300_000), "larger than 256 KiB"),
+        ("b.yml", "http: {middlewares: {in.ner: {plugin: {a: {}}}}}", "of the type plugin"),
+        ("b.toml", "[tls.options.default.clientAuth]", "require client certificates"),
+        ("b.toml", "[tls.options.default.clientAuth", "require client certificates"),
+    ] {
+        let why = first_refusal(&with_dynamic_file(name, content, ""), &Options::default());
+        assert!(why.contains(cause), "{why}");
+    }
+}
+
+#[test]
+fn the_routers_in_a_dynamic_file_need_consent() {
+    const CONSENT: &str = "traefik.swarmd.file-routes=true, traefik.enable=false";
+    let content = "http:
+  middlewares: {in.ner: {compress: {}}}
+  routers: {nas: {rule: 'Host(`nas.test`)', service: nas, tls: {}}}
+  services: {nas: {loadBalancer: {servers: [{url: 'https://198.18.0.5:5001/'}]}}}";
+
+    let without = translated(&with_dynamic_file("b.yml", content, ""), "proxy");
+    assert!(without.starts_with("null") && without.contains("(nas) are not served"), "{without}");
+
+    let with = translated(&with_dynamic_file("b.yml", content, CONSENT), "proxy");
+    assert!(
+        with.contains(r#""compress":true,"url":"https://198.18.0.5:5001","url.insecure":true"#),
+        "{with}"
+    );
+
+    let broken = with_dynamic_file("b.yml", "http: [", CONSENT);
+    let refused = broken.load(&Options::default()).unwrap().replace_traefik(&broken.host());
+    assert!(refused.unwrap_err().to_string().contains("b.yml is not valid YAML"));
 }
