@@ -2,6 +2,7 @@
 
 pub(crate) mod address;
 mod dns;
+pub(crate) mod maintenance;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -279,6 +280,7 @@ fn show(status: &IngressStatus, list: &ListArgs) -> Result<()> {
     }
 
     dns::summarize(status);
+    maintenance::summarize(status);
     address::summaries(status).for_each(|line| out::note(&line));
     address::warn(address::risks(status));
     Ok(())
@@ -286,7 +288,8 @@ fn show(status: &IngressStatus, list: &ListArgs) -> Result<()> {
 
 /// Describes where a route leads, with its weight and its middleware.
 fn describe_target(route: &RouteStatus) -> String {
-    let mut target = if counts_tasks(route) || route.target.is_empty() {
+    let is_url = route.target.contains("://");
+    let mut target = if counts_tasks(route) || is_url || route.target.is_empty() {
         route.target.clone()
     } else {
         format!("redirect to {}", route.target)
@@ -377,6 +380,7 @@ pub(crate) async fn warn_if_disabled(client: &Client, spec: &wire::api::ServiceS
 pub(crate) async fn warn(client: &Client) {
     let problems = async {
         let status = status(client).await.ok().filter(|status| status.enabled)?;
+        maintenance::summarize(&status);
         address::summaries(&status).for_each(|line| out::note(&line));
         address::warn(address::risks(&status));
         let routes = routes(client).await.ok()?.into_iter().filter(|r| !r.problem.is_empty());

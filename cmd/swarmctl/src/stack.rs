@@ -12,6 +12,7 @@ use compose::STACK_LABEL;
 
 use crate::client::Client;
 use crate::error::{CliError, Result};
+use crate::ingress::maintenance;
 use crate::out;
 use crate::out::inspect::combine_errors;
 use crate::out::listing::{ListArgs, Listing, Row};
@@ -32,6 +33,8 @@ pub(crate) enum Command {
     /// List stacks
     #[command(alias = "list")]
     Ls(LsArgs),
+    /// Show visitors a maintenance notice in place of a stack's sites; its tasks keep running
+    Maintenance(maintenance::MaintenanceArgs),
     /// List the services of a stack
     Services {
         /// Name
@@ -81,6 +84,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Deploy(args) => deploy::run(client, &args).await,
         Command::Grant(args) => crate::user::grant(client, args).await,
+        Command::Maintenance(args) => maintenance::run(client, args).await,
         Command::Ls(args) => stacks(client, &args.list).await,
         Command::Services { stack, mut list } => {
             stack_service_names(client, &stack).await?;

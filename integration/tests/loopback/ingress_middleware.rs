@@ -9,9 +9,9 @@ use crate::ingress::{PAGE, create_web, curl, enable, wait_output, wait_printed};
 use crate::support::reserve_port;
 
 /// The user `ann` with the password `secret`.
-const USER: &str = "ann:$apr1$Zx81.q/k$XWiqDdqs7hoDBkYeNEPuV0";
+pub(crate) const USER: &str = "ann:$apr1$Zx81.q/k$XWiqDdqs7hoDBkYeNEPuV0";
 
-fn cluster(workers: usize, flags: &str) -> Result<Option<Cluster>> {
+pub(crate) fn cluster(workers: usize, flags: &str) -> Result<Option<Cluster>> {
     if program_or_skip("busybox")?.is_none() {
         return Ok(None);
     }
@@ -140,7 +140,9 @@ fn a_file_for_traefik_is_served_with_its_protection_or_refused() -> Result<()> {
     let request = |words: &str, path: &str| {
         curl(&cluster, 0, &format!("{words} https://web.localhost:18443{path}"))
     };
-    for (middleware, cause) in [("sso@file", "not in labels"), ("typo", "no service defines")] {
+    for (middleware, cause) in
+        [("sso@file", "no file of a Traefik"), ("typo", "no service defines")]
+    {
         let said = up(USER, middleware)?.err;
         assert_has(&said, "router \"admin\" is refused");
         assert_has(&said, cause);

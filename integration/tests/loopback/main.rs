@@ -38,6 +38,7 @@ mod idle;
 mod images;
 mod ingress;
 mod ingress_middleware;
+mod ingress_sites;
 mod ingress_updates;
 mod install;
 mod kept_data;

@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 use types::Timestamp;
+use types::ingress::address::Health;
 use types::ingress::address::parse;
 use wire::swarm::v1::{
     AddAddressRequest, AddressProvider, AddressStatus, IngressStatus, RemoveAddressRequest,
@@ -119,18 +120,18 @@ async fn add(client: &Client, args: AddArgs) -> Result<()> {
         why += &format!("\nhint: {}", status.hint);
     }
 
-    match status.state.as_str() {
-        "active" => {
+    match Health::from_name(&status.state) {
+        Some(Health::Active) => {
             if !status.problem.is_empty() {
                 out::note_with_hints(&format!("warning: {why}"));
             }
             out::print(&format!("{address} is on node {}", status.holder))
         }
-        "paused" => Err(CliError::Failed(format!(
+        Some(Health::Paused) => Err(CliError::Failed(format!(
             "cannot resume {address}: {}\nhint: {}",
             status.reason, status.hint
         ))),
-        "refused" => {
+        Some(Health::Refused) => {
             if is_new {
                 remove(client, address).await?;
             }
@@ -148,8 +149,10 @@ async fn wait(client: &Client, address: IpAddr) -> Result<AddressStatus> {
             return Err(CliError::Failed(format!("{address} was removed meanwhile")));
         };
         // After a resume, "unavailable" lasts until the leader has chosen a holder.
-        if matches!(&*found.state, "active" | "refused" | "paused" | "disabled")
-            || Instant::now() >= deadline
+        if matches!(
+            Health::from_name(&found.state),
+            Some(Health::Active | Health::Refused | Health::Paused | Health::Disabled)
+        ) || Instant::now() >= deadline
         {
             return Ok(found);
         }
@@ -194,7 +197,9 @@ pub(crate) fn summaries(status: &IngressStatus) -> impl Iterator<Item = String> 
     status.addresses.iter().map(|address| {
         let place = match (address.state.as_str(), address.holder.as_str()) {
             (state, "") => state.to_owned(),
-            ("active", holder) => format!("on {holder}"),
+            (state, holder) if Health::from_name(state) == Some(Health::Active) => {
+                format!("on {holder}")
+            }
             (state, holder) => format!("{state}, holder {holder}"),
         };
         let change = last_change(address);

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use cluster_state::{Draft, Key, Record, State};
+use types::route::middleware::ERROR_PAGE;
 use types::{Config, ConfigId, ConfigSpec, Entropy, Meta};
 use wire::api;
 
 use crate::crud;
 use crate::error::ControlError;
 use crate::filter::CommonFilters;
+use crate::ingress::route_files::services_naming;
 
 type Result<T> = std::result::Result<T, ControlError>;
 
@@ -50,6 +52,8 @@ pub fn update(draft: &mut Draft, id: &str, version: u64, spec: ConfigSpec) -> Re
 pub fn remove(draft: &mut Draft, id: &str) -> Result<()> {
     let config = crud::find(draft.state().configs(), id)?.clone();
     let users = crud::names(draft.state().services_using_config(config.id));
+    crud::check_unused("config", config.name(), &users)?;
+    let users = crud::names(services_naming(draft.state(), ERROR_PAGE, config.name()));
     crud::check_unused("config", config.name(), &users)?;
     crud::remove(draft, Key::Config(config.id))
 }

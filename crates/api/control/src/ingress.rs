@@ -12,10 +12,13 @@ pub mod console;
 pub mod credentials;
 pub(crate) mod delivery;
 pub mod dns;
+pub mod maintenance;
 mod protection;
+pub(crate) mod route_files;
 mod routes;
 pub(crate) mod rule_keys;
 mod served;
+mod server_urls;
 mod settings;
 pub mod status;
 pub mod table;
@@ -23,6 +26,8 @@ pub(crate) mod task_routes;
 #[cfg(test)]
 mod tests;
 pub(crate) mod traefik;
+mod traefik_catalog;
+pub(crate) mod traefik_specs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,13 +39,15 @@ use types::route::{ANY_HOST, Route, Scheme};
 use types::{NodeId, Service};
 use wire::swarm::v1 as pb;
 
+pub use self::auth_service::check::check_new_service;
 use self::certificate_secrets::{
     Untimely, check_certificate, check_replacement, examine_secret, secret_name,
 };
 pub(crate) use self::certificate_secrets::{check_new_secret, names_local_ca, users};
 pub(crate) use self::routes::{check, missing, warnings};
 pub(crate) use self::settings::stop_orders;
-pub use self::settings::{disable, enable, has_traefik_labels, keep_external_account};
+pub use self::settings::{disable, enable, keep_external_account};
+pub use self::traefik_specs::has_traefik_labels;
 use crate::crud;
 use crate::error::ControlError;
 

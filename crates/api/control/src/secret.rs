@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use cluster_state::{Draft, Key, Record, State};
+use types::route::middleware::USERS_SECRET;
 use types::{Entropy, Meta, Secret, SecretId, SecretSpec};
 
 use crate::crud;
 use crate::error::ControlError;
+use crate::ingress::route_files::services_naming;
 
 type Result<T> = std::result::Result<T, ControlError>;
 
@@ -54,6 +56,8 @@ pub fn remove(draft: &mut Draft, id: &str) -> Result<()> {
     let users = crud::names(draft.state().services_using_secret(secret.id));
     crud::check_unused("secret", secret.name(), &users)?;
     let users = crud::names(crate::ingress::users(draft.state(), secret.name()));
+    crud::check_unused("secret", secret.name(), &users)?;
+    let users = crud::names(services_naming(draft.state(), USERS_SECRET, secret.name()));
     crud::check_unused("secret", secret.name(), &users)?;
     crate::ingress::console::check_removal(draft.state(), secret.name())?;
     crate::ingress::credentials::check_removal(draft.state(), secret.name())?;

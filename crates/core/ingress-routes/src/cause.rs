@@ -31,10 +31,18 @@ pub enum Cause {
     AuthUnavailable,
     /// The route has a key of a later release.
     UnknownKey,
+    /// The server of a route's URL gave no response.
+    ServerUnreachable,
+    /// That server did not complete the TLS handshake with a valid certificate.
+    ServerUntrusted,
+    /// A route's URL leads to the cluster itself, or to a link-local address.
+    ServerForbidden,
+    /// The route's stack is in maintenance.
+    Maintenance,
 }
 
 impl Cause {
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 17] = [
         Self::NoTask,
         Self::NotAccepting,
         Self::TaskUnreachable,
@@ -48,6 +56,10 @@ impl Cause {
         Self::RequestBody,
         Self::AuthUnavailable,
         Self::UnknownKey,
+        Self::ServerUnreachable,
+        Self::ServerUntrusted,
+        Self::ServerForbidden,
+        Self::Maintenance,
     ];
 
     /// Returns the cause with this code, or `None` if it is of a later release.
@@ -71,6 +83,10 @@ impl Cause {
             Self::RequestBody => "request-body",
             Self::AuthUnavailable => "auth-unavailable",
             Self::UnknownKey => "unknown-key",
+            Self::ServerUnreachable => "server-unreachable",
+            Self::ServerUntrusted => "server-untrusted",
+            Self::ServerForbidden => "server-forbidden",
+            Self::Maintenance => "maintenance",
         }
     }
 
@@ -92,6 +108,14 @@ impl Cause {
             Self::RequestBody => "the client did not finish the request's body",
             Self::AuthUnavailable => "the authentication service did not answer",
             Self::UnknownKey => "an entry node does not know a key of the route; upgrade it",
+            Self::ServerUnreachable => "the server of the route's URL did not answer",
+            Self::ServerUntrusted => {
+                "TLS to the route's URL failed; a self-signed certificate needs url.insecure"
+            }
+            Self::ServerForbidden => {
+                "the route's URL leads to a port of the cluster or to a link-local address"
+            }
+            Self::Maintenance => "the stack is in maintenance",
         }
     }
 
@@ -104,10 +128,14 @@ impl Cause {
             | Self::NodeUnreachable
             | Self::AuthUnavailable
             | Self::UnknownKey
+            | Self::ServerUntrusted
+            | Self::ServerForbidden
+            | Self::Maintenance
             | Self::NotTls
             | Self::NotHttp2 => Failure::Unsent,
             Self::ConnectionClosed
             | Self::NodeLost
+            | Self::ServerUnreachable
             | Self::InvalidResponse
             | Self::UnexpectedUpgrade
             | Self::RequestBody => Failure::Broken,
@@ -117,7 +145,7 @@ impl Cause {
     /// Whether the cause says something about the route that its number of ready tasks does not.
     /// Any client can cause [`Self::RequestBody`].
     pub fn is_route_problem(self) -> bool {
-        !matches!(self, Self::NoTask | Self::RequestBody)
+        !matches!(self, Self::NoTask | Self::RequestBody | Self::Maintenance)
     }
 }
 

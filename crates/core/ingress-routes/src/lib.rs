@@ -19,6 +19,7 @@ mod request;
 pub mod retry;
 mod route_options;
 pub mod rule;
+pub mod server_url;
 mod table;
 
 pub use cause::Cause;

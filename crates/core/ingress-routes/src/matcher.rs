@@ -112,6 +112,14 @@ impl<T> Matcher<T> {
     /// If it must not be forwarded.
     pub fn lookup(&self, request: &Request<'_>) -> Result<&[(Route, T)], Miss<'_>> {
         let hosts = self.candidates(request.host);
+
+        // Most hosts have one open route, which needs neither a search nor a check.
+        if let [Some(host), None, None] = hosts
+            && host.takes_every_request(request)
+        {
+            return Ok(&host.routes);
+        }
+
         let hits = precedence::search(hosts, request.is_secure, |group| {
             group.matches(request).map(Fit::from)
         })?;

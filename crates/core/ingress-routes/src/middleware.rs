@@ -7,19 +7,21 @@ mod headers;
 mod input;
 mod options;
 mod rewrite;
+mod site;
 #[cfg(test)]
 mod tests;
 
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use types::route::middleware::MiddlewareKey;
+use types::route::middleware::{ERROR_PAGE, MiddlewareKey, URL};
 
-pub use self::auth::{BasicAuth, ForwardAuth, HashKind};
+pub use self::auth::{BasicAuth, ForwardAuth, HashKind, read_users};
 pub use self::headers::{Cors, Header};
 pub use self::input::{has_false_denial, read_route};
 use self::options::{Options, list};
 pub use self::rewrite::{Redirect, Rewrite, Rewritten};
+pub use self::site::{ExternalServer, MAINTENANCE, Maintenance};
 use crate::network::{self, Network};
 use crate::rule::Rule;
 
@@ -60,6 +62,12 @@ pub enum Middleware {
     Rewrite(Rewrite),
     /// Compresses responses.
     Compress(Compress),
+    /// Sends the request to this server, after all other steps.
+    Url(ExternalServer),
+    /// Answers with a notice.
+    Maintenance(Maintenance),
+    /// Names an error page. The leader replaces this key with the page.
+    ErrorPage,
 }
 
 /// A token bucket.
@@ -111,6 +119,8 @@ pub fn check(route: &types::route::Route) -> Result<()> {
     if let Some(rule) = &route.rule {
         rule.parse::<Rule>().map_err(|why| format!("match: {why}"))?;
     }
+    site::check_combination(route)?;
+
     let all = parse(&route.middlewares)?;
     if route.strip && all.iter().any(|one| matches!(one, Middleware::Rewrite(_))) {
         Err("together with a rewrite, use strip-prefix in place of strip".to_owned())
@@ -140,6 +150,10 @@ fn build(options: &mut Options<'_>) -> Result<Middleware> {
     let value = options.value.clone();
     Ok(match options.kind {
         "allow" => Middleware::Allow(networks(&value)?),
+        URL => Middleware::Url(ExternalServer::new(&value, options)?),
+        MAINTENANCE => Middleware::Maintenance(Maintenance::new(value, options)?),
+        ERROR_PAGE if value.is_empty() => return Err("name a config with the page".to_owned()),
+        ERROR_PAGE => Middleware::ErrorPage,
         "deny" => Middleware::Deny,
         "basic-auth" => Middleware::BasicAuth(BasicAuth::new(&value, options)?),
         "forward-auth" => Middleware::ForwardAuth(ForwardAuth::new(&value, options)?),

@@ -7,9 +7,11 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
+use types::route::middleware::{URL, value_of};
 
 use crate::network;
 use crate::route_options::{RouteOptions, guarded};
+use crate::server_url::{ClusterPorts, Url};
 
 /// Everything that the proxy of one node needs to know.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,6 +73,12 @@ pub struct Entry {
     /// Whether the connections of trusted proxies begin with a PROXY protocol header.
     #[serde(default)]
     pub has_proxy_protocol: bool,
+    /// The HTML of the routes' error pages, by config ID.
+    #[serde(default)]
+    pub error_pages: BTreeMap<String, String>,
+    /// What no route to a URL may reach. It is empty unless there is such a route.
+    #[serde(default)]
+    pub cluster_ports: ClusterPorts,
 }
 
 impl Entry {
@@ -131,6 +139,11 @@ pub struct Owner {
     pub may_sleep: bool,
     /// Whether an update or a rollback is replacing its tasks, so that one will soon be ready.
     pub is_updating: bool,
+    /// Whether it is meant to have no task, so that a request need not wait for one.
+    pub is_stopped: bool,
+    /// The key of the route's page in [`Entry::error_pages`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error_page: Option<String>,
 }
 
 impl Owner {
@@ -162,8 +175,18 @@ impl Route {
         }
     }
 
-    /// Returns whether two routes lead to the same port of the same service.
+    /// Returns the server outside the cluster that gets its requests, if there is one.
+    pub(crate) fn url(&self) -> Option<Url> {
+        value_of(&self.options.middlewares, URL).and_then(Url::parse)
+    }
+
+    /// Returns whether two routes lead to the same port of the same service or outside server.
     pub(crate) fn has_same_tasks(&self, other: &Self) -> bool {
+        if let Some(url) = self.url() {
+            return other
+                .url()
+                .is_some_and(|other| other.host == url.host && other.port == url.port);
+        }
         self.port().is_some() && self.port() == other.port() && self.owner.id == other.owner.id
     }
 

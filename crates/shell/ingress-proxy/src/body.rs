@@ -15,6 +15,7 @@ use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
 use tokio::time::{Sleep, sleep, timeout};
 
 use crate::activity::ActiveRequest;
+use crate::error_page::OwnError;
 use crate::limits::{REPLAY_BYTES_MAX, STALL_TIMEOUT};
 use crate::lock;
 
@@ -28,8 +29,13 @@ pub(crate) fn whole(bytes: impl Into<Bytes>) -> Body {
 
 /// Builds a plain-text response.
 pub(crate) fn plain(status: StatusCode, text: impl Into<Bytes>) -> Response<Body> {
-    let mut response = Response::new(whole(text));
+    let text: Bytes = text.into();
+    let mut response = Response::new(whole(text.clone()));
     *response.status_mut() = status;
+    if status.is_client_error() || status.is_server_error() {
+        response.extensions_mut().insert(OwnError(text));
+    }
+
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));

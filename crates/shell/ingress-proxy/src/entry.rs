@@ -25,7 +25,7 @@ use crate::load_balancer::ServiceRoute;
 use crate::middleware::{self, Passage};
 use crate::request_record::RequestRecord;
 use crate::state::{Proxy, View};
-use crate::{headers, redirect};
+use crate::{error_page, external, headers, redirect};
 
 /// The sender of a request.
 #[derive(Clone, Copy)]
@@ -40,7 +40,7 @@ struct Arrival {
     has_tls: bool,
     head: Parts,
     /// The path and query before any middleware, if the route has some.
-    original_uri: Option<Uri>,
+    original_uri: Option<Box<Uri>>,
     body: Incoming,
     upgrade: Option<OnUpgrade>,
 }
@@ -61,10 +61,15 @@ pub(crate) async fn serve(
     }
 
     let mut record = RequestRecord::begin(proxy, entry, client.address, &request);
-    let response = match receive(entry, client, request) {
+    let wants_page = error_page::is_wanted(request.headers());
+    let mut response = match receive(entry, client, request) {
         Ok(arrival) => route_request(proxy, view, entry, arrival, &mut record).await,
         Err((status, why)) => plain(status, why),
     };
+
+    if wants_page {
+        error_page::apply(&mut response, entry, &record);
+    }
     record.status = response.status().as_u16();
     response
 }
@@ -209,7 +214,7 @@ async fn pass_middleware(
     mut arrival: Arrival,
     record: &mut RequestRecord<'_>,
 ) -> Response<Body> {
-    arrival.original_uri = Some(arrival.head.uri.clone());
+    arrival.original_uri = Some(Box::new(arrival.head.uri.clone()));
     let port = https_port(view, &arrival.visitor.host, &arrival);
     let mut passage = Passage::new(proxy, &services[0].0, &arrival.visitor, port);
 
@@ -243,13 +248,16 @@ async fn deliver(
     limit: Option<Arc<BodyLimit>>,
     record: &mut RequestRecord<'_>,
 ) -> Response<Body> {
-    let route = &services[0].0;
+    let (route, pool) = &services[0];
+    let server = pool.chain.as_ref().and_then(|chain| chain.server.as_ref());
     match &route.target {
         Target::Redirect(other) => {
             return to_https(view, other, stripped_path(route, &arrival.head), &arrival);
         }
         // The web console has no port either, but it has no middleware.
-        Target::Tasks { port: 0, .. } if !route.options.middlewares.is_empty() => {
+        Target::Tasks { port: 0, .. }
+            if server.is_none() && !route.options.middlewares.is_empty() =>
+        {
             return not_found();
         }
         Target::Tasks { .. } => {}
@@ -269,5 +277,11 @@ async fn deliver(
         payload,
         upgrade: arrival.upgrade,
     };
+    if let Some(server) = server
+        && let Some(Entry { cluster_ports, .. }) = view.entry()
+    {
+        let sent = external::forward(server, cluster_ports, &services[0], &mut exchange, record);
+        return Box::pin(sent).await;
+    }
     forward(proxy, view, services, &mut exchange, record).await
 }

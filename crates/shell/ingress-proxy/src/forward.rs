@@ -12,6 +12,7 @@ use http::request::Parts;
 use http::{HeaderMap, Response, StatusCode, Uri};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
+use ingress_routes::middleware::MAINTENANCE;
 use ingress_routes::retry::{Attempts, Failure};
 use ingress_routes::{Cause, Miss, Owner, Route, header_name, path};
 use tokio::time::{Instant, timeout};
@@ -44,7 +45,7 @@ pub(crate) struct Exchange {
     pub(crate) visitor: Visitor,
     pub(crate) head: Parts,
     /// The path and query that the client sent, if the request has passed middleware.
-    pub(crate) original_uri: Option<Uri>,
+    pub(crate) original_uri: Option<Box<Uri>>,
     pub(crate) payload: Payload,
     pub(crate) upgrade: Option<OnUpgrade>,
 }
@@ -122,9 +123,21 @@ pub(crate) fn stripped_path(route: &Route, head: &Parts) -> Option<String> {
     })
 }
 
+/// Returns the head of a request as the destination of its route gets it.
+pub(crate) fn head_for(route: &Route, original: &Parts) -> Parts {
+    let mut head = original.clone();
+    if let Some(uri) = stripped_path(route, &head).and_then(|target| target.parse().ok()) {
+        head.uri = uri;
+        headers::set(&mut head.headers, "x-forwarded-prefix", &route.path);
+    }
+    head
+}
+
 /// Returns how long a request waits for a task of this service.
 fn wait_timeout(service: &Owner) -> Duration {
-    if service.is_updating {
+    if service.is_stopped {
+        Duration::ZERO
+    } else if service.is_updating {
         UPDATE_WAIT_TIMEOUT
     } else if service.may_sleep {
         WAKE_TIMEOUT
@@ -159,7 +172,13 @@ pub(crate) async fn forward(
         let current = &services[0].0.options;
         let has_new_protection =
             current.is_protected() && current.middlewares != passed.options.middlewares;
-        if has_new_protection || is_protected_by_new_route(exchange, first_view, &view) {
+        let is_in_maintenance =
+            current.middlewares.first().is_some_and(|(key, _)| key == MAINTENANCE)
+                && current.middlewares != passed.options.middlewares;
+        if has_new_protection
+            || is_in_maintenance
+            || is_protected_by_new_route(exchange, first_view, &view)
+        {
             record.cause.get_or_insert(Cause::NoTask);
             return plain(StatusCode::SERVICE_UNAVAILABLE, "the route has changed\n");
         }
@@ -176,7 +195,7 @@ fn is_protected_by_new_route(exchange: &Exchange, first_view: &View, view: &View
         return false;
     };
     let mut head = exchange.head.clone();
-    head.uri = uri.clone();
+    head.uri = Uri::clone(uri);
 
     // Middleware may have changed the headers, so only a difference between the views counts.
     let options_in = |view| exchange.visitor.lookup(view, &head).map(|found| &found[0].0.options);
@@ -270,12 +289,7 @@ async fn attempt(
     open: MeterGuard,
     exchange: &mut Exchange,
 ) -> Result<Response<Body>, Cause> {
-    let mut head = exchange.head.clone();
-    if let Some(uri) = stripped_path(route, &head).and_then(|target| target.parse().ok()) {
-        head.uri = uri;
-        headers::set(&mut head.headers, "x-forwarded-prefix", &route.path);
-    }
-
+    let head = head_for(route, &exchange.head);
     let counted = endpoint.load.count();
     let (response, held) = send(proxy, endpoint, head, &exchange.payload).await?;
 

@@ -20,6 +20,8 @@ mod certificates;
 pub mod console;
 mod control;
 mod entry;
+mod error_page;
+mod external;
 mod forward;
 mod h2_pool;
 mod headers;

@@ -16,7 +16,9 @@ use http::header::{
 };
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Uri};
-use ingress_routes::middleware::{self, Compress, Cors, Header, Middleware, Redirect, Rewrite};
+use ingress_routes::middleware::{
+    self, Compress, Cors, ExternalServer, Header, Maintenance, Middleware, Redirect, Rewrite,
+};
 use ingress_routes::network::{self, Network};
 use ingress_routes::{Cause, Route, TooLong, header_name, path};
 
@@ -31,7 +33,11 @@ use crate::headers;
 use crate::state::Proxy;
 
 /// The middleware of a route. It outlives tables, and with it its counters and caches.
-pub(crate) struct Chain(Vec<Step>);
+pub(crate) struct Chain {
+    steps: Vec<Step>,
+    /// The server that gets the requests in place of tasks.
+    pub(crate) server: Option<ExternalServer>,
+}
 
 enum Step {
     Allow(Vec<Network>),
@@ -46,6 +52,7 @@ enum Step {
     Redirect(Redirect),
     Rewrite(Rewrite),
     Compress(Compress),
+    Maintenance(Maintenance),
     /// Stands for a chain that this release cannot read, and refuses every request.
     Unknown,
 }
@@ -128,6 +135,10 @@ impl Step {
         Some(match middleware {
             Middleware::Allow(networks) => Self::Allow(networks),
             Middleware::Deny => Self::Allow(Vec::new()),
+            Middleware::Maintenance(settings) => Self::Maintenance(settings),
+            // The chain takes out a URL, and the leader resolves pages and secrets.
+            Middleware::Url(_) | Middleware::ErrorPage => return None,
+            Middleware::BasicAuth(settings) if settings.users.is_empty() => return None,
             Middleware::BasicAuth(settings) => Self::BasicAuth(BasicAuth::new(settings)?),
             Middleware::ForwardAuth(settings) => Self::ForwardAuth(ForwardAuth::new(settings)?),
             Middleware::RateLimit(settings) => Self::RateLimit(RateLimit::new(settings)?),
@@ -153,6 +164,7 @@ impl Step {
                 let is_allowed = networks.iter().any(|n| network::contains(*n, passage.client));
                 return (!is_allowed).then(|| plain(StatusCode::FORBIDDEN, "access is denied\n"));
             }
+            Self::Maintenance(settings) => return maintenance_notice(settings, passage),
             Self::BasicAuth(auth) => return auth.check(passage.proxy, head).await,
             Self::ForwardAuth(auth) => return Box::pin(auth.check(passage, head)).await,
             Self::RateLimit(limit) => return limit.check(&passage.proxy.buckets, passage.client),
@@ -206,9 +218,19 @@ impl Chain {
             return None;
         }
 
-        let parsed = middleware::parse(keys).ok();
-        let steps: Option<Vec<_>> = parsed.and_then(|all| all.into_iter().map(Step::new).collect());
-        Some(Arc::new(Self(steps.unwrap_or_else(|| vec![Step::Unknown]))))
+        let unknown = || Self { steps: vec![Step::Unknown], server: None };
+        Some(Arc::new(middleware::parse(keys).ok().and_then(Self::new).unwrap_or_else(unknown)))
+    }
+
+    fn new(middlewares: Vec<Middleware>) -> Option<Self> {
+        let mut chain = Self { steps: Vec::new(), server: None };
+        for middleware in middlewares {
+            match middleware {
+                Middleware::Url(server) => chain.server = Some(server),
+                other => chain.steps.push(Step::new(other)?),
+            }
+        }
+        Some(chain)
     }
 
     /// Prepares a request for its task, or returns the response that it gets instead.
@@ -217,7 +239,7 @@ impl Chain {
         passage: &mut Passage<'_>,
         head: &mut Parts,
     ) -> Option<Response<Body>> {
-        for step in &self.0 {
+        for step in &self.steps {
             if let Some(response) = step.enter(passage, head).await {
                 return Some(response);
             }
@@ -230,10 +252,27 @@ impl Chain {
         for cookie in &passage.cookies {
             response.headers_mut().append(SET_COOKIE, cookie.clone());
         }
-        for step in self.0[..passage.passed].iter().rev() {
+        for step in self.steps[..passage.passed].iter().rev() {
             step.leave(passage, response);
         }
     }
+}
+
+/// Returns the notice, or `None` for a client that may pass.
+fn maintenance_notice(settings: &Maintenance, passage: &mut Passage<'_>) -> Option<Response<Body>> {
+    if settings.allowed.iter().any(|allowed| network::contains(*allowed, passage.client)) {
+        return None;
+    }
+    passage.cause = Some(Cause::Maintenance);
+
+    let message = match settings.message.as_str() {
+        "" => "The site is down for maintenance. Please try again later.",
+        message => message,
+    };
+    let mut response = plain(StatusCode::SERVICE_UNAVAILABLE, format!("{message}\n"));
+    headers::set(response.headers_mut(), "content-type", "text/plain; charset=utf-8");
+    headers::set(response.headers_mut(), "retry-after", "60");
+    Some(response)
 }
 
 fn add_cors_headers(cors: &Cors, origin: Option<&HeaderValue>, headers: &mut HeaderMap) {

@@ -15,19 +15,21 @@ use tokio_rustls::client::TlsStream;
 use crate::limits::CONNECT_TIMEOUT;
 use crate::tls::provider;
 
+/// The settings that accept any certificate.
+pub(crate) static UNVERIFIED: LazyLock<Result<Arc<ClientConfig>, Error>> = LazyLock::new(|| {
+    let builder = ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(AnyCertificate(provider())));
+    Ok(Arc::new(builder.with_no_client_auth()))
+});
+
 /// Starts TLS on a connection to a task of this node.
 ///
 /// # Errors
 /// If the task does not complete a handshake in time.
 pub async fn connect_to_task(stream: TcpStream) -> io::Result<Box<TlsStream<TcpStream>>> {
-    static CONFIG: LazyLock<Result<Arc<ClientConfig>, Error>> = LazyLock::new(|| {
-        let builder = ClientConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(AnyCertificate(provider())));
-        Ok(Arc::new(builder.with_no_client_auth()))
-    });
-    let connector = TlsConnector::from(CONFIG.clone().map_err(io::Error::other)?);
+    let connector = TlsConnector::from(UNVERIFIED.clone().map_err(io::Error::other)?);
     let name = ServerName::from(stream.peer_addr()?.ip());
     let stream = timeout(CONNECT_TIMEOUT, connector.connect(name, stream)).await??;
     Ok(Box::new(stream))

@@ -112,6 +112,9 @@ impl<'a> Authorizer<'a> {
             Change::Release(diff) if !diff.latest().is_active() || diff.latest().is_confined => {
                 principal.require_stack(before, diff.latest().stack())
             }
+            Change::Ingress(diff) => {
+                crate::ingress::maintenance::authorize(before, principal, diff)
+            }
             Change::Operation(diff) => self.authorize_operation(diff),
             // This follows from the change of a service, which is authorized by itself.
             Change::Claim(Diff { old: Some(old), new: Some(new) })

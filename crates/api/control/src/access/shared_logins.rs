@@ -16,7 +16,7 @@ use super::verdict::{Verdict, admin_only};
 use super::{Result, owner};
 use crate::crud;
 use crate::error::ControlError;
-use crate::ingress::{auth_service, traefik};
+use crate::ingress::{auth_service, traefik_specs};
 
 fn owner_of<'a>(state: &'a State, service: &Service) -> Option<&'a Arc<Stack>> {
     owner(state, |owned| owned.services.contains(&service.id))
@@ -61,9 +61,9 @@ pub(super) fn check_route(state: &State, stack: &Stack, route: &Route) -> Verdic
 /// Returns whether an admin has written this URL into the labels of a granted service.
 fn is_granted_url(state: &State, stack: &Stack, url: &str) -> bool {
     let services = stack.logins.iter().flat_map(|name| state.services().by_name(name));
-    services
-        .filter(|service| is_granted(state, stack, service))
-        .any(|service| traefik::labels_of(&service.spec).login_urls().any(|known| known == url))
+    services.filter(|service| is_granted(state, stack, service)).any(|service| {
+        traefik_specs::labels_of(&service.spec).login_urls().any(|known| known == url)
+    })
 }
 
 /// Checks that forward authentication goes to a service that the stack owns or was granted. A name

@@ -5,6 +5,8 @@
 
 use cluster_state::{State, Table};
 use run_options::RunOptions;
+use traefik_labels::PUBLIC_LABEL;
+use traefik_labels::dynamic_files::ROUTES_LABEL;
 use types::access::Stack;
 use types::backup::label as backup;
 use types::container::{
@@ -15,6 +17,7 @@ use types::naming::STACK_LABEL;
 use types::network::NetworkAttachmentConfig;
 use types::resources::ResourceRequirements;
 use types::route::Route;
+use types::route::middleware::{ERROR_PAGE, USERS_SECRET};
 use types::service::{EndpointSpec, PortConfig};
 use types::settings::{self, Carrier, escaped};
 use types::{ContainerSpec, Driver, Labels, Runtime, ServiceSpec, TaskSpec};
@@ -22,6 +25,7 @@ use types::{ContainerSpec, Driver, Labels, Runtime, ServiceSpec, TaskSpec};
 use super::files::{self, File};
 use super::verdict::{Verdict, admin_only};
 use super::{images, shared_logins};
+use crate::ingress::route_files;
 
 /// Label prefixes that managers, nodes or engines interpret.
 const RESERVED: [&str; 5] =
@@ -64,7 +68,7 @@ pub(super) fn labels(given: &Labels, stack: &Stack, known: impl Fn(&str) -> bool
     for (key, value) in given {
         let lower = key.to_lowercase();
         let is_reserved = RESERVED.iter().any(|prefix| lower.starts_with(prefix))
-            || lower.trim() == traefik_labels::PUBLIC_LABEL;
+            || [PUBLIC_LABEL, ROUTES_LABEL].contains(&lower.trim());
         let is_foreign = key == STACK_LABEL && *value != stack.annotations.name;
         let is_refused = (is_reserved && !known(key)) || is_foreign || key.contains("{{");
         admin_only(is_refused, &format!("the label {key:?}"))?;
@@ -199,7 +203,7 @@ pub(super) fn route(state: &State, stack: &Stack, route: &Route) -> Verdict {
         rule: _,
         priority: _,
         router: _,
-        // Only forward authentication reaches beyond the route's own requests.
+        // Forward authentication, a URL, a secret and a page reach beyond the route's requests.
         middlewares: _,
     } = route;
 
@@ -217,9 +221,17 @@ pub(super) fn route(state: &State, stack: &Stack, route: &Route) -> Verdict {
     require_owned(!is_taken, "host", host, stack)?;
 
     shared_logins::check_route(state, stack, route)?;
+    admin_only(route.url().is_some(), "a route to a URL")?;
 
-    let is_secret = |name: &&String| !crate::ingress::names_local_ca(state, name);
-    certificate.iter().filter(is_secret).try_for_each(|name| {
+    if let Some(name) = route_files::name_in(route, ERROR_PAGE) {
+        let config = state.configs().by_name(name).next();
+        let is_owned = config.is_some_and(|config| files::belongs_to(state, stack, &**config));
+        require_owned(is_owned, "config", name, stack)?;
+    }
+
+    let is_secret = |name: &&str| !crate::ingress::names_local_ca(state, name);
+    let users = route_files::name_in(route, USERS_SECRET);
+    certificate.as_deref().filter(is_secret).into_iter().chain(users).try_for_each(|name| {
         let secret = state.secrets().by_name(name).next();
         let is_owned = secret.is_some_and(|secret| files::belongs_to(state, stack, &**secret));
         require_owned(is_owned, "secret", name, stack)

@@ -8,20 +8,21 @@ use std::path::Path;
 
 use cluster_state::State;
 use types::ServiceSpec;
-use types::route::middleware::{self, MiddlewareKey};
+use types::route::middleware::{self, MiddlewareKey, USERS_SECRET};
 use types::route::{ANY_HOST, Route};
 
 use super::{Effect, ServiceChange};
+use crate::ingress::route_files::mounted_secret;
 
 /// Returns the logins and address lists that the change removes or alters.
 pub(super) fn weakened(before: &State, after: &State, change: &ServiceChange<'_>) -> Vec<Effect> {
     let old_routes = routes_of(change.old);
     let new_routes = routes_of(change.new);
+    let mut effects = replaced_users(change);
     if old_routes == new_routes {
-        return Vec::new();
+        return effects;
     }
 
-    let mut effects = Vec::new();
     for (name, new) in &new_routes {
         // A route that moves to a new address is compared with its former self.
         let moved = old_routes.get(name).copied().filter(|old| serving(after, old).is_none());
@@ -37,6 +38,28 @@ pub(super) fn weakened(before: &State, after: &State, change: &ServiceChange<'_>
     }
 
     effects
+}
+
+/// Returns the logins whose route stays, while the secret that it takes its users from is replaced.
+fn replaced_users(change: &ServiceChange<'_>) -> Vec<Effect> {
+    let Some((old, new)) = change.old.zip(change.new) else {
+        return Vec::new();
+    };
+
+    let is_replaced = |path| {
+        mounted_secret(old, path).is_some_and(|secret| Some(secret) != mounted_secret(new, path))
+    };
+    new.options
+        .routes
+        .values()
+        .filter(|route| {
+            middleware::value_of(&route.middlewares, USERS_SECRET).is_some_and(is_replaced)
+        })
+        .map(|route| Effect::LoginChanged {
+            address: format!("{}{}", route.host, route.path),
+            middleware: "basic-auth".to_owned(),
+        })
+        .collect()
 }
 
 fn routes_of(spec: Option<&ServiceSpec>) -> BTreeMap<&String, &Route> {
@@ -71,7 +94,7 @@ fn serving<'a>(state: &'a State, requests: &Route) -> Option<&'a Route> {
 
 /// Compares the routes that take the requests for the address of `requests` before and after.
 fn compare(old: &Route, new: &Route, requests: &Route) -> Vec<Effect> {
-    if !new.has_tasks() {
+    if !new.has_tasks() && new.url().is_none() {
         return Vec::new();
     }
 

@@ -23,7 +23,8 @@ use types::route::Route;
 use types::{Service, ServiceId, ServiceSpec};
 
 use self::lookup::Lookup;
-use super::traefik::{self, Catalog};
+use super::traefik_catalog::Catalog;
+use super::traefik_specs;
 
 const KEY: &str = "forward-auth";
 const USE_FULL_NAME: &str = "write the full name of the right service in the URL";
@@ -48,7 +49,7 @@ pub(crate) fn settings(route: &Route) -> Vec<ForwardAuth> {
 
 /// Returns the hosts of the forward authentications that a spec defines.
 fn defined_hosts(spec: &ServiceSpec) -> BTreeSet<String> {
-    let labels = traefik::labels_of(spec);
+    let labels = traefik_specs::labels_of(spec);
     let native_routes = spec.options.routes.values().filter(|route| route.router.is_none());
     let defined_urls = native_routes.flat_map(urls).chain(labels.login_urls());
     defined_urls.filter_map(|url| Some(parse(url)?.host)).collect()
@@ -233,7 +234,7 @@ impl<'a> Resolver<'a> {
             self.state.services().by_name(name).next().map(|service| Scope::of(service))
         };
         catalog
-            .login_sources(self.state, user, router)
+            .login_sources(self.state, user.id, user.spec, router)
             .into_iter()
             .filter(|source| parse(&source.url).is_some_and(|login| login.host == host))
             .filter_map(|source| scope_of(&source.definer))

@@ -5,11 +5,11 @@
 use std::collections::BTreeSet;
 
 use cluster_state::State;
+use ingress_entry::eligibility::is_entry;
 use types::{Node, NodeId, NodeState, ServiceSpec};
 
-use super::table::is_entry;
 use super::task_routes::has_protection;
-use super::traefik;
+use super::traefik_specs;
 
 /// Warns of the entry nodes that may serve a service's routes, or those that use its middleware,
 /// with an earlier protection. `disconnected` has the nodes that do not watch their routing table.
@@ -21,7 +21,7 @@ pub(crate) fn warnings(
     let Some(ingress) = state.enabled_ingress() else {
         return Vec::new();
     };
-    if !has_protection(spec) && !traefik::labels_of(spec).has_middlewares() {
+    if !has_protection(spec) && !traefik_specs::labels_of(spec).has_middlewares() {
         return Vec::new();
     }
 

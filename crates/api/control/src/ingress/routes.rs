@@ -1,6 +1,7 @@
 //! Checks the routes and the ports of a service, and warns of those that are probably mistakes.
 
 use cluster_state::State;
+use ingress_entry::eligibility::is_entry;
 use ingress_routes::{Overlap, middleware};
 use types::ingress::{IngressSettings, middleware_plugin};
 use types::route::Route;
@@ -8,8 +9,10 @@ use types::service::{PortConfig, Protocol, PublishMode};
 use types::{NodeState, ServiceId, ServiceSpec};
 
 use super::auth_service::{Resolver, Scope};
-use super::table::is_entry;
-use super::{Result, all_routes, auth_service, check_certificate, console, invalid, traefik};
+use super::{
+    Result, all_routes, auth_service, check_certificate, console, invalid, route_files,
+    server_urls, traefik,
+};
 use crate::error::ControlError;
 
 /// Maximum number of routes of one service.
@@ -36,6 +39,7 @@ pub(crate) fn check(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) ->
         }
         let checked = middleware::check(route);
         checked
+            .and_then(|()| route_files::check(state, spec, route))
             .and_then(|()| check_certificate(state, id, spec, route))
             .or_else(|why| invalid(format!("route {address}: {why}")))?;
     }
@@ -58,6 +62,8 @@ pub(super) fn check_route(
         return invalid("a service with routes needs a network that is not internal".to_owned());
     }
     console::check_route(state, route)?;
+    server_urls::check(state, route)?;
+
     let is_shared = |other: &Route| route.weight.is_some() && other.weight.is_some();
     // Every router has a priority, by which it would silently take all requests of a plain route.
     let is_shadowed = |other: &Route| {

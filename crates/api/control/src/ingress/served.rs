@@ -25,6 +25,8 @@ pub(super) struct Served<'a> {
     pub(super) service: &'a Service,
     pub(super) route: Route,
     pub(super) logins: Logins,
+    /// The service that supplies the middleware. It is another one only for a shared route.
+    pub(super) middleware_owner: &'a Service,
     withheld: Withheld,
 }
 
@@ -91,7 +93,7 @@ fn of_service<'a>(state: &State, resolver: &Resolver<'_>, service: &'a Service) 
     };
     let served = routes.iter().cloned().map(|ResolvedRoute { route, logins }| {
         let withheld = Withheld::SpecVersions(unsafe_versions(&route));
-        Served { service, route, logins, withheld }
+        Served { service, route, logins, middleware_owner: service, withheld }
     });
     served.collect()
 }
@@ -158,5 +160,6 @@ fn unify_shared_routes(routes: &mut [Served<'_>]) {
         }
         served.route.middlewares.clone_from(&lead.route.middlewares);
         served.logins.clone_from(&lead.logins);
+        served.middleware_owner = lead.service;
     }
 }

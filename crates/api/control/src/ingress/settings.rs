@@ -7,6 +7,7 @@ use types::level::{DNS_ZONES, INGRESS, MIDDLEWARE};
 use types::service::Protocol;
 use types::{Entropy, IngressId, Meta, SecretBytes, ServiceSpec};
 
+use super::traefik_specs::has_traefik_labels;
 use super::{Result, certificates, credentials, invalid, routes, traefik};
 use crate::crud;
 use crate::error::ControlError;
@@ -100,12 +101,6 @@ pub fn enable(
     traefik::follow_all(draft)
 }
 
-/// Returns whether Traefik's labels become routes.
-pub fn has_traefik_labels(state: &State) -> bool {
-    let ingress = state.ingress();
-    ingress.is_some_and(|ingress| ingress.settings.has_traefik_labels)
-}
-
 fn store(draft: &mut Draft, settings: IngressSettings, entropy: &mut dyn Entropy) -> Result<()> {
     let state = draft.state().clone();
     crud::require_level(&state, INGRESS, "the ingress")?;
@@ -127,6 +122,7 @@ fn store(draft: &mut Draft, settings: IngressSettings, entropy: &mut dyn Entropy
             local_ca: String::new(),
             local_ca_key: SecretBytes::default(),
             console: None,
+            maintenance: [].into(),
             dns_zones: Vec::new(),
         };
         return crud::run(draft, Action::Create(ingress.into()));

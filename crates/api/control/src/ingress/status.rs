@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use autoscale::{ResponseCounts, RouteResponses};
 use cluster_state::State;
+use ingress_entry::eligibility::is_entry;
 use ingress_routes::Cause;
 use types::ingress::{Attempts, IngressSettings, IssuedCertificate, PLUGIN_KIND};
+use types::route::middleware::URL;
 use types::route::{ANY_HOST, Route};
 use types::{Node, NodeState, Service, ServiceId, Timestamp};
 use wire::swarm::v1 as pb;
@@ -14,9 +16,9 @@ use wire::swarm::v1 as pb;
 use super::auth_service::{Resolver, Scope};
 use super::certificates::{Wish, row, source, wishes};
 use super::routes::{self, older_entry_node};
-use super::table::{is_entry, serving};
+use super::table::serving;
 use super::traefik;
-use super::{Untimely, all_routes, console, dns, examine_secret, hosts};
+use super::{Untimely, all_routes, console, dns, examine_secret, hosts, maintenance, route_files};
 
 /// A certificate from a secret is reported when it expires this soon.
 const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 24 * 60 * 60);
@@ -65,6 +67,11 @@ pub fn ingress(state: &State) -> pb::IngressStatus {
         local_ca: stored.map(|ingress| ingress.local_ca.clone()).unwrap_or_default(),
         nodes: nodes.collect(),
         dns_zones: dns::status(state),
+        stacks_in_maintenance: stored
+            .iter()
+            .flat_map(|ingress| ingress.maintenance.keys())
+            .cloned()
+            .collect(),
     }
 }
 
@@ -221,14 +228,21 @@ fn of_route(
     let ResponseCounts { responses, errors } = recent.counts;
     let port = route.has_tasks().then(|| format!(":{}", route.port));
 
-    let keys = route.middlewares.iter().map(|(key, _)| key);
+    let notice = maintenance::keys(state, service);
+    let keys =
+        notice.iter().chain(&route.middlewares).map(|(key, _)| key).filter(|key| *key != URL);
     let mut middlewares: Vec<_> = keys.filter(|key| !key.contains('.')).cloned().collect();
     middlewares.dedup();
 
     pb::RouteStatus {
         route: route.address(),
         service: service.spec.annotations.name.clone(),
-        target: route.redirect.clone().or(port).unwrap_or_default(),
+        target: route
+            .redirect
+            .clone()
+            .or(port)
+            .or(route.url().map(str::to_owned))
+            .unwrap_or_default(),
         ready_tasks: serving(state, service.id)
             .filter(|(_, node)| !state.is_node_lost(*node))
             .count() as u32,
@@ -279,6 +293,9 @@ pub fn routes(
     let all = all_routes(state).map(|(service, route)| {
         let mut status = of_host(&route.host);
         if let Some(text) = routes::bypass_problem(&service.spec, route) {
+            status.problem = text;
+        }
+        if let Err(text) = route_files::check(state, &service.spec, route) {
             status.problem = text;
         }
         let outdated = older.as_ref().filter(|_| route.is_extended());

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use cluster_state::{Change, Diff, State};
-pub(crate) use ingress_entry::eligibility::is_entry;
+use ingress_entry::eligibility::is_entry;
+use ingress_routes::server_url::ClusterPorts;
 use ingress_routes::{
     AuthService, Backend, Entry, KeyedChain, Owner, Peer, RouteOptions, Table, Target, Upstream,
     network,
@@ -16,10 +17,12 @@ use ingress_routes::{
 use types::ingress::Ingress;
 use types::route::Route;
 use types::service::{UpdateOrder, UpdateState};
-use types::{NodeId, SecretBytes, Service, ServiceId, ServiceSpec, Task};
+use types::{NodeId, SecretBytes, Service, ServiceId, ServiceMode, ServiceSpec, Task};
 
 use super::served::{self, Served};
-use super::{all_routes, auth_service, console, hosts, traefik};
+use super::{
+    all_routes, auth_service, console, hosts, maintenance, route_files, server_urls, traefik_specs,
+};
 
 /// Whether a change may alter a routing table. `routed` lists the services that had routes before
 /// the change.
@@ -36,6 +39,10 @@ pub fn is_affected_by(change: &Change, routed: &[ServiceId]) -> bool {
         }
         // Owners, grants and the names of networks decide which login service a route finds.
         Change::Stack(_) | Change::Network(_) => !routed.is_empty(),
+        // Requests wait for a stopped service only during a release.
+        Change::Release(_) => !routed.is_empty(),
+        // A rollback can restore a route whose secret or page is created again later.
+        Change::Secret(_) | Change::Config(_) => !routed.is_empty(),
         Change::Task(diff) => diff.latest().service_id.is_some_and(|id| routed.contains(&id)),
         _ => false,
     }
@@ -48,7 +55,7 @@ fn may_change_logins(diff: &Diff<Service>) -> bool {
     };
     old.spec.attachments() != new.spec.attachments()
         || old.guards.bindings != new.guards.bindings
-        || traefik::labels_of(&old.spec) != traefik::labels_of(&new.spec)
+        || traefik_specs::labels_of(&old.spec) != traefik_specs::labels_of(&new.spec)
 }
 
 /// The services that have routes, or authenticate the requests of routes.
@@ -137,6 +144,30 @@ fn is_updating(service: &Service) -> bool {
     matches!(state, Some(UpdateState::Updating | UpdateState::RollbackStarted))
 }
 
+/// Returns whether no task is to be expected. A release may stop a service for only a moment.
+fn is_stopped(state: &State, service: &Service) -> bool {
+    let ServiceSpec { mode, options, .. } = &*service.spec;
+    let has_no_replicas =
+        *mode == ServiceMode::Replicated { replicas: 0 } && options.autoscale.is_none();
+    if options.stopped.is_none() && !has_no_replicas {
+        return false;
+    }
+
+    let stack = maintenance::stack_of(service);
+    !state.releases().iter().any(|release| release.is_active() && Some(release.stack()) == stack)
+}
+
+fn error_page<'a>(state: &'a State, served: &Served<'_>) -> Option<route_files::Page<'a>> {
+    route_files::page(state, &served.middleware_owner.spec, &served.route).ok()?
+}
+
+/// Returns whether a route is in maintenance, and shares its requests with one that is not.
+fn yields_its_share(state: &State, served: &Served<'_>, all_served: &[Served<'_>]) -> bool {
+    let is_open = |served: &Served<'_>| maintenance::of_service(state, served.service).is_none();
+    !is_open(served)
+        && all_served.iter().any(|other| is_open(other) && other.route.collides_with(&served.route))
+}
+
 /// Whether an idle stream would only delay the start of a task's successor.
 fn ends_idle_streams(spec: &ServiceSpec) -> bool {
     let order = spec.update.as_ref().map(|update| update.order);
@@ -207,6 +238,8 @@ fn entry_route(state: &State, served: &Served<'_>) -> ingress_routes::Route {
     });
 
     let mut options = RouteOptions { auth_services: asked.collect(), ..RouteOptions::of(route) };
+    options.middlewares = maintenance::keys(state, service);
+    options.middlewares.extend(route_files::keys_for_proxy(state, served.middleware_owner, route));
     auth_service::rename_for_proxy(&mut options.middlewares, &served.logins);
 
     let stack = crate::access::owning_stack(state, Some(service.id), &service.spec);
@@ -225,18 +258,25 @@ fn entry_route(state: &State, served: &Served<'_>) -> ingress_routes::Route {
             is_sticky: route.sticky,
             may_sleep: (service.spec.options.autoscale).is_some_and(|policy| policy.min == 0),
             is_updating: is_updating(service),
+            is_stopped: is_stopped(state, service),
+            error_page: error_page(state, served).map(|page| page.config.to_string()),
         },
         options,
     }
 }
 
 fn entry(state: &State, ingress: &Ingress, all_served: &[Served<'_>]) -> Entry {
-    let routes = all_served.iter().map(|served| entry_route(state, served));
+    let routes = all_served
+        .iter()
+        .filter(|served| !yields_its_share(state, served, all_served))
+        .map(|served| entry_route(state, served));
     let certificates = hosts(state).into_iter().filter_map(|(host, secret)| {
         let pem = String::from_utf8_lossy(certificate(state, host, secret)?.expose());
         Some((host.to_owned(), KeyedChain(pem.into_owned())))
     });
 
+    let pages = all_served.iter().filter_map(|served| error_page(state, served));
+    let has_urls = all_served.iter().any(|served| served.route.url().is_some());
     let trusted = ingress.settings.trusted_proxies.iter();
     Entry {
         http_port: ingress.settings.http_port,
@@ -247,6 +287,12 @@ fn entry(state: &State, ingress: &Ingress, all_served: &[Served<'_>]) -> Entry {
         certificates: certificates.collect(),
         has_access_log: ingress.settings.has_access_log,
         has_proxy_protocol: ingress.settings.has_proxy_protocol,
+        error_pages: pages.map(|page| (page.config.to_string(), page.html.to_owned())).collect(),
+        cluster_ports: if has_urls {
+            server_urls::cluster_ports(state)
+        } else {
+            ClusterPorts::default()
+        },
     }
 }
 

@@ -313,12 +313,14 @@ fn of_data(state: &State, now: Timestamp) -> Vec<Problem> {
 }
 
 fn of_addresses(state: &State) -> impl Iterator<Item = Problem> {
-    use crate::ingress::address::status::{UNAVAILABLE, list};
+    use types::ingress::address::Health;
+
+    use crate::ingress::address::status::list;
     let troubled = list(state).into_iter().filter(|a| !a.problem.is_empty());
     troubled.map(|found| {
         let (address, why, hint) = (&found.address, &found.problem, &found.hint);
         let text = format!("floating address {address}: {why}\nhint: {hint}");
-        let is_outage = found.state == UNAVAILABLE;
+        let is_outage = Health::from_name(&found.state) == Some(Health::Unavailable);
         problem("floating-address", is_outage, ("address", address), &text)
     })
 }

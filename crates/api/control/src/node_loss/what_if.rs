@@ -261,7 +261,7 @@ fn entry_nodes(state: &State) -> Vec<NodeId> {
         return Vec::new();
     };
     let up = state.nodes().iter().filter(|n| !state.is_node_lost(n.id));
-    let entries = up.filter(|node| crate::ingress::table::is_entry(ingress, node));
+    let entries = up.filter(|node| ingress_entry::eligibility::is_entry(ingress, node));
     entries.map(|node| node.id).collect()
 }
 

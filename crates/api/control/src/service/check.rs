@@ -209,6 +209,17 @@ impl Checker {
     /// Reports what the routes and sets of the services still lack, now that all of them exist.
     fn check_routes(&mut self) {
         let state = self.draft.state();
+        for (id, router) in
+            crate::ingress::traefik::closed_by_files(&self.initial, state, &self.services)
+        {
+            let name = state.services().get(id).map_or("", |service| service.name());
+            push_message(
+                &mut self.answer.refusals,
+                &format!("service {name}"),
+                &router.to_string(),
+            );
+        }
+
         let mut refused = crate::ingress::traefik::refusals(state);
         let deploy = crate::ingress::auth_service::check::Deploy::new(&self.initial, state);
         for service in self.services.iter().flat_map(|id| state.services().get(*id)) {

@@ -35,7 +35,7 @@ impl FileKind {
     }
 
     /// Its key in a compose file.
-    fn key(self) -> String {
+    pub(super) fn key(self) -> String {
         format!("{}s", self.name())
     }
 }

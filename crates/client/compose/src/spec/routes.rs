@@ -1,16 +1,18 @@
 //! `x-routes` and `x-scale` of a service.
 
 use docker_cli::flags::lists::List;
+use docker_cli::parse::reference;
 use ingress_routes::middleware::read_route;
 use types::autoscale::Autoscale;
-use types::route::middleware::{MIDDLEWARES, kind};
+use types::route::middleware::{ERROR_PAGE, MIDDLEWARES, USERS_SECRET, kind};
 use types::route::quote;
+use wire::api::{config_reference, secret_reference};
 
 use super::context::is_external;
-use super::files::{FileKind, name_in_cluster};
+use super::files::{FileKind, name_in_cluster, refer};
 use super::service::Builder;
 use crate::error::Result;
-use crate::field::Field;
+use crate::field::{Field, keyed};
 
 /// Reads a list of routes, each a string or a mapping.
 pub(super) fn convert(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
@@ -18,6 +20,13 @@ pub(super) fn convert(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
         let mut route = read_route(&text(&item)?).or_else(|why| item.fail(why))?;
         if let Some(name) = &route.certificate {
             route.certificate = Some(secret(b, name, &item)?);
+        }
+        for (key, value) in &mut route.middlewares {
+            match key.as_str() {
+                USERS_SECRET => *value = file_reference(b, FileKind::Secret, value, &item)?,
+                ERROR_PAGE => *value = file_reference(b, FileKind::Config, value, &item)?,
+                _ => {}
+            }
         }
         b.add(List::Route, [route.to_string()]);
     }
@@ -90,4 +99,36 @@ fn secret(b: &Builder<'_>, name: &str, item: &Field<'_>) -> Result<String> {
             "the certificate \"{name}\" must be an external secret; create it before you deploy"
         )),
     }
+}
+
+/// Returns how the cluster finds a secret or config that a route names. One of the project is
+/// mounted and found by its path, because its name changes with its content.
+fn file_reference(
+    builder: &mut Builder<'_>,
+    kind: FileKind,
+    name: &str,
+    item: &Field<'_>,
+) -> Result<String> {
+    let Some(declared) = builder.context.declared(&kind.key(), name)? else {
+        return Ok(name.to_owned());
+    };
+    let source = name_in_cluster(builder.context, kind, name, item)?;
+    if is_external(&declared)? {
+        return Ok(source);
+    }
+
+    let path = format!("/run/{}/route.{name}", kind.key());
+    let text = keyed(&[("source", source), ("target", path.clone()), ("mode", "0400".to_owned())]);
+    let mount = reference::file(&text).or_else(|why| item.fail(why))?;
+
+    // Several routes of a service may name the same file.
+    let as_secret = Some(secret_reference::Target::File(mount.file.clone()));
+    let as_config = Some(config_reference::Target::File(mount.file.clone()));
+    let is_mounted = builder.container.secrets.iter().any(|secret| secret.target == as_secret)
+        || builder.container.configs.iter().any(|config| config.target == as_config);
+    if !is_mounted {
+        builder.flag(kind.name(), &text);
+        refer(builder, kind, mount.source, mount.file);
+    }
+    Ok(path)
 }

@@ -1,5 +1,6 @@
 //! How a site's name reaches a node that works: floating addresses and managed DNS records.
 
+use types::ingress::address::Health;
 use wire::swarm::v1 as pb;
 
 use super::Snapshot;
@@ -36,11 +37,11 @@ fn unprotected(ingress: &pb::IngressStatus) -> Option<Part> {
 }
 
 fn address_row(snapshot: &Snapshot, address: &pb::AddressStatus) -> Vec<Cell> {
-    let tone = match address.state.as_str() {
-        "active" if address.problem.is_empty() => tone::GOOD,
-        "moving" | "probing" | "verifying" => tone::BUSY,
-        "unavailable" | "refused" => tone::BAD,
-        "disabled" => tone::IDLE,
+    let tone = match Health::from_name(&address.state) {
+        Some(Health::Active) if address.problem.is_empty() => tone::GOOD,
+        Some(Health::Moving | Health::Probing | Health::Verifying) => tone::BUSY,
+        Some(Health::Unavailable | Health::Refused) => tone::BAD,
+        Some(Health::Disabled) => tone::IDLE,
         _ => tone::WARN,
     };
     let note = format!("{}\n{}", address.problem, address.hint);

@@ -195,10 +195,11 @@ impl<'a, T> Routed<'a, T> {
             return Ok(false);
         }
 
+        let answers_itself = |route: &Route| route.port().is_none() && route.url().is_none();
         let hits = self.possible_routes(public_path)?;
         Ok(hits
             .iter()
-            .filter(|hit| hit.is_in(group) || hit.route().port().is_none())
+            .filter(|hit| hit.is_in(group) || answers_itself(hit.route()))
             .any(|hit| self.skips_protection_of(&hit)))
     }
 }

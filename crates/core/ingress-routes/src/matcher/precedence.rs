@@ -119,6 +119,21 @@ impl<T> Host<T> {
         }
     }
 
+    /// Returns whether the host has a single route, which is open and covers all paths over the
+    /// scheme of a request.
+    pub(super) fn takes_every_request(&self, request: &Request<'_>) -> bool {
+        let [(route, _)] = &self.routes[..] else {
+            return false;
+        };
+
+        let scheme = if request.is_secure { Scheme::Https } else { Scheme::Http };
+        !self.has_protection
+            && !self.has_rules
+            && route.path.is_empty()
+            && route.options.scheme.overlaps(scheme)
+            && request.path.starts_with('/')
+    }
+
     fn search(
         &self,
         is_secure: bool,

@@ -7,6 +7,7 @@ use super::headers::{name, names};
 use super::options::Options;
 use crate::header_name;
 use crate::pattern::Pattern;
+use crate::server_url::Url;
 
 /// Each step doubles the time of a check. At 14, one takes about a second.
 const BCRYPT_COST_MAX: u32 = 14;
@@ -50,7 +51,8 @@ impl HashKind {
 /// HTTP basic authentication.
 #[derive(Clone)]
 pub struct BasicAuth {
-    /// The names and password hashes of the users. There is at least one.
+    /// The names and password hashes of the users. It is empty only until the leader has added
+    /// those of the route's secret.
     pub users: Vec<(String, String)>,
     /// The value of `WWW-Authenticate`.
     pub challenge: String,
@@ -80,12 +82,38 @@ fn user(text: &str) -> Result<(String, String)> {
     }
 }
 
+/// Reads an `htpasswd` file, and returns its users as `NAME:HASH`.
+///
+/// # Errors
+/// Completes a sentence that begins with the file's name. It quotes nothing, because the file may
+/// be an unrelated secret.
+pub fn read_users(content: &[u8]) -> Result<Vec<&str>> {
+    let text = std::str::from_utf8(content).map_err(|_| "is not text in UTF-8")?;
+
+    let mut users = Vec::new();
+    for (index, line) in text.trim_start_matches('\u{feff}').lines().map(str::trim).enumerate() {
+        if line.is_empty() || line.starts_with('#') {
+            continue;
+        }
+        if line.contains([' ', ',']) || line.contains(char::is_control) || user(line).is_err() {
+            return Err(format!("has an invalid user in line {}; {NO_USER}", index + 1));
+        }
+        users.push(line);
+    }
+
+    if users.is_empty() { Err(format!("has no user; {NO_USER}")) } else { Ok(users) }
+}
+
 const NO_USER: &str = "write each user as NAME:HASH, as `htpasswd -nB NAME` prints it";
 
 impl BasicAuth {
     pub(super) fn new(value: &str, options: &mut Options<'_>) -> Result<Self> {
         let users = super::list(value).map(user).collect::<Result<Vec<_>>>()?;
-        if users.is_empty() {
+        let secret = options.take("secret");
+        if secret == Some("") {
+            return Err("the option secret needs the name of a secret".to_owned());
+        }
+        if users.is_empty() && secret.is_none() {
             return Err(NO_USER.to_owned());
         }
 
@@ -124,43 +152,20 @@ pub struct ForwardAuth {
     response_pattern: Option<Pattern>,
 }
 
-/// Returns whether the host of a URL is a name, an IPv4 address, or an IPv6 address in brackets.
-fn is_valid_host(host: &str) -> bool {
-    if let Some(address) = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
-        return address.parse::<std::net::Ipv6Addr>().is_ok();
-    }
-    !host.is_empty()
-        && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
-}
-
 impl ForwardAuth {
     pub(super) fn new(url: &str, options: &mut Options<'_>) -> Result<Self> {
         let invalid = || "write a URL such as http://auth:9091/verify, without a login".to_owned();
-        let (scheme, rest) = url.split_once("://").ok_or_else(invalid)?;
-        let (authority, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-        let is_https = scheme == "https";
-        let (host, port) = match authority.rsplit_once(':') {
-            Some((host, port)) if !port.ends_with(']') => (host, port.parse().unwrap_or(0)),
-            _ => (authority, if is_https { 443 } else { 80 }),
-        };
-
-        let in_target = |b: u8| b.is_ascii_graphic() && !b"\"#<>`".contains(&b);
-        if !(is_https || scheme == "http")
-            || !is_valid_host(host)
-            || port == 0
-            || !target.bytes().all(in_target)
-        {
-            return Err(invalid());
-        }
+        let Url { is_https, authority, host, port, target } =
+            Url::parse(url).ok_or_else(invalid)?;
 
         let pattern =
             options.take("response-headers-regex").map(|text| Pattern::new(&format!("(?i){text}")));
         Ok(Self {
             is_https,
-            authority: authority.to_owned(),
-            host: host.to_ascii_lowercase(),
+            authority,
+            host,
             port,
-            target: format!("/{}", target.strip_prefix('/').unwrap_or(target)),
+            target,
             request_headers: options.list("request-headers"),
             cookies: options.list("cookies"),
             response_headers: names(options.list("response-headers"))?,

@@ -2,7 +2,7 @@
 //! older managers and proxies agree on its meaning.
 
 use types::route::Route;
-use types::route::middleware::kind;
+use types::route::middleware::{USERS_SECRET, kind, value_of};
 
 use super::{Result, check};
 
@@ -10,7 +10,15 @@ use super::{Result, check};
 const SWITCHES: [&str; 3] = ["compress", "deny", "hsts"];
 
 /// The options whose value is a Boolean.
-const FLAGS: [&str; 5] = ["credentials", "permanent", "preload", "remove-header", "subdomains"];
+const FLAGS: [&str; 7] = [
+    "credentials",
+    "insecure",
+    "permanent",
+    "preload",
+    "remove-header",
+    "rewrite-host",
+    "subdomains",
+];
 
 /// Parses and checks a route from a flag or a compose file.
 ///
@@ -35,6 +43,13 @@ pub fn read_route(text: &str) -> Result<Route> {
         if keys.len() < count && keys.iter().all(|(key, _)| key != switch) {
             keys.retain(|(key, _)| kind(key) != switch);
         }
+    }
+
+    // A secret can supply all users, so the key that it is an option of may be omitted.
+    if value_of(&route.middlewares, "basic-auth").is_none()
+        && let Some(index) = route.middlewares.iter().position(|(key, _)| key == USERS_SECRET)
+    {
+        route.middlewares.insert(index, ("basic-auth".to_owned(), String::new()));
     }
 
     check(&route)?;
@@ -102,6 +117,36 @@ mod tests {
 
         assert!(read_route("a,deny=false").unwrap_err().contains("a port is required"));
         assert!(read_route("a:80,basic-auth=False").unwrap_err().contains("NAME:HASH"));
+    }
+
+    #[test]
+    fn a_secret_supplies_users_as_editors_save_them() {
+        use crate::middleware::read_users;
+
+        assert_eq!(stored("basic-auth.secret=staff"), ",basic-auth,basic-auth.secret=staff");
+        assert!(read_route("a:80,basic-auth.secret=").is_err());
+
+        let file = format!("\u{feff}# staff\r\nann:{HASH}\r\n\r\n");
+        assert_eq!(read_users(file.as_bytes()).unwrap(), [format!("ann:{HASH}")]);
+        let error = read_users(format!("{file}hunter2:plain").as_bytes()).unwrap_err();
+        assert!(error.contains("line 4") && !error.contains("hunter2"), "{error}");
+        assert!(read_users(b"# nobody").is_err());
+    }
+
+    #[test]
+    fn a_url_is_the_only_destination_of_its_route() {
+        assert!(read_route("a,url=https://nas.test:5001/,url.insecure=yes").is_ok());
+        for (route, cause) in [
+            ("a:80,url=http://nas.test", "has no port"),
+            ("a,url=http://nas.test,url=http://b.test", "twice"),
+            ("a,url=nas.test", "write a URL"),
+            ("a,url=http://ann:secret@nas.test", "without a login"),
+            ("a,url=http://nas.test/ui", "add-prefix"),
+            ("a,url=http://web:80", "does not resolve"),
+            ("a:80,maintenance", "unknown key"),
+        ] {
+            assert!(read_route(route).unwrap_err().contains(cause), "{route}");
+        }
     }
 
     #[test]

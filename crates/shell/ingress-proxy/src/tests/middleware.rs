@@ -295,3 +295,62 @@ async fn a_key_of_a_later_release_refuses_the_route() {
     pair.edit(|entry| entry.routes[0].options.middlewares = vec![("oidc".into(), String::new())]);
     assert_contains(&pair.ask("GET /", "").await, "cannot serve the route");
 }
+
+const BROWSER: &str = "Accept: text/html,*/*;q=0.8\r\n";
+
+impl Pair {
+    async fn visit(&self, line: &str, headers: &str) -> String {
+        finish(self.begin(line, headers).await, b"").await
+    }
+}
+
+#[tokio::test]
+async fn only_browsers_get_a_page_and_only_an_outage_gets_that_of_the_route() {
+    let mut pair = Pair::with(&format!("compress,compress.min-size=0,basic-auth={USER}")).await;
+    pair.edit(|entry| {
+        entry.error_pages.insert("id".to_owned(), "<b>Back soon: {status}</b>".to_owned());
+        let route = &mut entry.routes[0];
+        route.target = Target::Tasks { port: 1, h2c: false, backends: Vec::new() };
+        route.owner.error_page = Some("id".to_owned());
+        route.owner.is_stopped = true;
+    });
+
+    let refused = pair.visit("GET /", &format!("{BROWSER}Accept-Encoding: gzip\r\n")).await;
+    assert!(refused.contains("<h1>Login required") && refused.contains("www-authenticate"));
+    assert!(!refused.contains("content-encoding"), "{refused}");
+
+    assert!(pair.visit("GET /", &format!("{BROWSER}{LOGIN}")).await.ends_with("soon: 503</b>"));
+    assert!(pair.visit("GET /", LOGIN).await.ends_with("no task is available\n"));
+}
+
+#[tokio::test]
+async fn a_url_is_reached_behind_its_middleware_unless_it_is_the_cluster() {
+    let port = super::task(false).await;
+    let mut pair = Pair::with(&format!("url=http://localhost:{port},basic-auth={USER}")).await;
+    pair.edit(|entry| {
+        entry.routes[0].target = Target::Tasks { port: 0, h2c: false, backends: Vec::new() }
+    });
+    assert!(pair.visit("GET /", "").await.starts_with("HTTP/1.1 401"));
+    assert!(pair.visit("GET /", LOGIN).await.starts_with("HTTP/1.1 200"));
+
+    pair.edit(|entry| entry.cluster_ports.ports = [port].into());
+    assert!(pair.visit("GET /", LOGIN).await.starts_with("HTTP/1.1 502"));
+}
+
+#[tokio::test]
+async fn a_url_needs_a_trusted_certificate_and_a_loop_ends() {
+    let mut pair = Pair::new().await;
+    let own = pair.entry.addresses.public;
+    let last_cause = |pair: &Pair| {
+        let metrics = crate::take_metrics(pair.entry.dir.path()).into_iter();
+        metrics.flat_map(|metrics| metrics.routes).map(|route| route.cause).collect::<String>()
+    };
+    let certificate = pair.certificate.clone();
+    pair.edit(|entry| drop(entry.certificates.insert(own.to_string(), certificate)));
+
+    for (option, cause) in [("", "server-untrusted"), (",url.insecure", "server-forbidden")] {
+        pair.set(&format!("url=https://{own}:{}{option}", super::HTTPS));
+        assert!(pair.visit("GET /", "").await.starts_with("HTTP/1.1 502"));
+        assert_eq!(last_cause(&pair), cause);
+    }
+}

@@ -205,6 +205,19 @@ impl rpc::v1::ingress_server::Ingress for IngressApi {
         Ok(Response::new(pb::RemoveAddressResponse {}))
     }
 
+    async fn set_maintenance(
+        &self,
+        request: Request<pb::SetMaintenanceRequest>,
+    ) -> Reply<pb::SetMaintenanceResponse> {
+        let request = request.into_inner();
+        let state = self.control.read_unmasked().await?;
+        access::principal(&state)?.require_stack(&state, &request.stack).map_err(error_status)?;
+
+        let disconnected = self.control.table_watchers.disconnected(&state);
+        let set = |draft: &mut _| ingress::maintenance::set(draft, &request, &disconnected);
+        self.control.edit(set).await
+    }
+
     async fn get(&self, _: Request<pb::GetIngressRequest>) -> Reply<pb::IngressStatus> {
         let state = self.control.read().await?;
         Ok(Response::new(status::ingress(&state)))

@@ -101,6 +101,7 @@ impl FirstMessage {
             | "Ingress/SetDnsZone"
             | "Ingress/RemoveDnsZone"
             | "Ingress/AdoptDnsName"
+            | "Ingress/SetMaintenance"
             | "Ingress/AddAddress"
             | "Ingress/RemoveAddress"
             | "MemberSets/SetOverride"

@@ -4,6 +4,7 @@ mod grants;
 mod histories;
 mod outdated_tasks;
 mod resolution;
+mod sites;
 
 use ingress_routes::{Matcher, Request, Target};
 use types::{Node, NodeId, TaskState};

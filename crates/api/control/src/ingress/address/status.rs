@@ -7,26 +7,19 @@ use cluster_state::State;
 use ingress_entry::eligibility::{self, public_addresses};
 use ingress_entry::floating::{self, Unfit};
 use ingress_entry::records;
-use types::ingress::address::{FloatingAddress, Phase};
+use types::ingress::address::{FloatingAddress, Health, Phase};
 use types::{Node, NodeId, Refusal};
 use wire::swarm::v1 as pb;
 
 /// The number of standby nodes that a status names.
 const STANDBY_MAX: usize = 50;
 
-/// The state of an address whose holder cannot serve it, and that no other node can take.
-pub(crate) const UNAVAILABLE: &str = "unavailable";
-
 const ADD_NODE: &str = "bring up another entry node that can hold it";
-
-const PAUSED: &str = "it does not move, because the cluster was restored and the original may \
-                      still use it\nhint: once the original cluster is gone, add the address again";
 
 /// How an address is doing.
 struct Condition {
-    state: &'static str,
-    /// The problem followed by its hint, or nothing.
-    problem: String,
+    health: Health,
+    problem: Option<Refusal>,
 }
 
 /// The status of each floating address.
@@ -42,14 +35,15 @@ fn describe(state: &State, address: &FloatingAddress) -> pb::AddressStatus {
     standby.truncate(STANDBY_MAX);
 
     let condition = condition_of(state, address, standby.is_empty());
-    let Refusal { cause: problem, hint } = Refusal::from_message(&condition.problem);
+    let Refusal { cause: problem, hint } =
+        condition.problem.unwrap_or_else(|| Refusal::new("", ""));
 
     let provider = address.provider.as_ref();
     let holder = address.holder.filter(|id| state.nodes().contains(*id));
     pb::AddressStatus {
         address: address.address.to_string(),
         provider: provider.map_or("", |provider| provider.kind.name()).to_owned(),
-        state: condition.state.to_owned(),
+        state: condition.health.name().to_owned(),
         holder: holder.map(|id| state.node_name(id)).unwrap_or_default(),
         standby,
         changed_at_ns: address.changed_at.0,
@@ -62,23 +56,33 @@ fn describe(state: &State, address: &FloatingAddress) -> pb::AddressStatus {
 /// `is_alone` tells whether no other node could take the address.
 fn condition_of(state: &State, address: &FloatingAddress, is_alone: bool) -> Condition {
     if state.enabled_ingress().is_none() {
-        return Condition { state: "disabled", problem: String::new() };
+        return Condition { health: Health::Disabled, problem: None };
     }
 
-    let problem = match address.phase {
-        Phase::Active => return condition_in_service(state, address, is_alone),
-        Phase::Paused => PAUSED.to_owned(),
-        Phase::Refused => address.reason.clone(),
-        Phase::Probing | Phase::Verifying => String::new(),
-    };
-    Condition { state: address.phase.name(), problem }
+    match address.phase {
+        Phase::Active => condition_in_service(state, address, is_alone),
+        Phase::Probing => Condition { health: Health::Probing, problem: None },
+        Phase::Verifying => Condition { health: Health::Verifying, problem: None },
+        Phase::Refused => Condition {
+            health: Health::Refused,
+            problem: Some(Refusal::from_message(&address.reason)),
+        },
+        Phase::Paused => Condition {
+            health: Health::Paused,
+            problem: Some(Refusal::new(
+                "it does not move, because the cluster was restored and the original may still \
+                 use it",
+                "once the original cluster is gone, add the address again",
+            )),
+        },
+    }
 }
 
 fn condition_in_service(state: &State, address: &FloatingAddress, is_alone: bool) -> Condition {
     let Some(holder) = address.holder.and_then(|id| state.nodes().get(id)) else {
         return Condition {
-            state: UNAVAILABLE,
-            problem: format!("its holder was removed\nhint: {ADD_NODE}"),
+            health: Health::Unavailable,
+            problem: Some(Refusal::new("its holder was removed", ADD_NODE)),
         };
     };
 
@@ -88,31 +92,31 @@ fn condition_in_service(state: &State, address: &FloatingAddress, is_alone: bool
     let fitness = floating::check(state, address, holder);
 
     let problem = if is_alone && let Err(why) = fitness {
-        format!("its holder {name} {why}, and no other node can take over\nhint: {ADD_NODE}")
+        let cause = format!("its holder {name} {why}, and no other node can take over");
+        Some(Refusal::new(cause, ADD_NODE))
     } else if !error.is_empty() {
-        format!(
-            "{error}\nhint: the leader keeps trying; to change the credentials, add the address \
-             again"
-        )
+        let hint = "the leader keeps trying; to change the credentials, add the address again";
+        Some(Refusal::new(error, hint))
     } else if !rival.is_empty() {
-        format!(
-            "another machine ({rival}) also answers for it\nhint: if that is a node whose swarmd \
-             is stopped, start swarmd there; otherwise, give that machine a different address"
-        )
+        Some(Refusal::new(
+            format!("another machine ({rival}) also answers for it"),
+            "if that is a node whose swarmd is stopped, start swarmd there; otherwise, give that \
+             machine a different address",
+        ))
     } else if is_alone && state.nodes().len() > 1 {
-        format!("only node {name} can hold it\nhint: {ADD_NODE}")
+        Some(Refusal::new(format!("only node {name} can hold it"), ADD_NODE))
     } else {
-        String::new()
+        None
     };
 
     if floating::is_served(state, address) {
-        return Condition { state: "active", problem };
+        return Condition { health: Health::Active, problem };
     }
     let is_stuck = match fitness {
         Err(why) => is_alone || matches!(why, Unfit::UnknownToProvider),
         Ok(()) => !error.is_empty(),
     };
-    Condition { state: if is_stuck { UNAVAILABLE } else { "moving" }, problem }
+    Condition { health: if is_stuck { Health::Unavailable } else { Health::Moving }, problem }
 }
 
 /// Returns the public addresses of each node that managed DNS records can list. Nodes behind one

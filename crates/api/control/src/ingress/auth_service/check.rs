@@ -3,12 +3,14 @@
 //! A binding ends with its definer, and none is stored below its feature level. A file must
 //! therefore mean the same login service without it, or removing and deploying the stack again
 //! would open a site. This can be decided only once all services of the file are known.
+//! Docker's clients send them one by one, so [`check_new_service`] refuses what is certain by then.
 
 use cluster_state::{Record, State};
-use types::Service;
+use types::{Service, TaskState};
 
 use super::lookup::Lookup;
 use super::{Resolver, Scope, USE_FULL_NAME, defined_hosts};
+use crate::error::ControlError;
 
 /// The cluster before and after all changes of a deploy.
 pub(crate) struct Deploy<'a> {
@@ -59,6 +61,28 @@ impl<'a> Deploy<'a> {
             )
         })
     }
+}
+
+/// Refuses a new service that is named like the login service of a running service of its stack.
+/// While a service has not started, it may be from the same deploy and mean the new one.
+pub fn check_new_service(before: &State, after: &State, new: &Service) -> Result<(), ControlError> {
+    let stack = Scope::of(new).stack();
+    if stack.is_none() || before.enabled_ingress().is_none() {
+        return Ok(());
+    }
+
+    let deploy = Deploy::new(before, after);
+    for definer in before.services().iter().filter(|other| Scope::of(other).stack() == stack) {
+        let mut tasks = before.tasks().of_service(definer.id);
+        if tasks.any(|task| task.status.state == TaskState::Running)
+            && let Some(cause) = defined_hosts(&definer.spec)
+                .iter()
+                .find_map(|host| deploy.check_host(definer, host))
+        {
+            return Err(ControlError::Precondition(format!("service {}: {cause}", definer.name())));
+        }
+    }
+    Ok(())
 }
 
 fn first_doubt(resolver: &Resolver<'_>, service: &Service) -> Option<String> {

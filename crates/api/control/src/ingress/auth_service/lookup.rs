@@ -11,7 +11,7 @@ use types::{NetworkId, Service, ServiceId, ServiceSpec};
 
 use super::{Scope, parse};
 use crate::access::owning_stack;
-use crate::ingress::traefik;
+use crate::ingress::traefik_specs;
 
 /// The services as one definer sees them.
 pub(super) struct Lookup<'a> {
@@ -67,7 +67,7 @@ impl<'a> Lookup<'a> {
         let Some(sibling) = self.find_in_stack(host) else {
             return false;
         };
-        let labels = traefik::labels_of(self.definer.spec);
+        let labels = traefik_specs::labels_of(self.definer.spec);
         let is_in_labels =
             labels.login_urls().filter_map(|url| parse(url)).any(|login| login.host == host);
         if !is_in_labels || Some(sibling.id) == self.definer.id {
@@ -141,13 +141,13 @@ impl<'a> Lookup<'a> {
 
     /// Returns the networks on which Traefik would have resolved the definer's labels.
     fn traefik_networks(&self) -> BTreeSet<NetworkId> {
-        if traefik::labels_of(self.definer.spec).is_empty() {
+        if traefik_specs::labels_of(self.definer.spec).is_empty() {
             return BTreeSet::new();
         }
 
         let services = self.state.services().iter();
         services
-            .filter(|service| traefik::is_proxy(&service.spec))
+            .filter(|service| traefik_specs::is_proxy(&service.spec))
             .flat_map(|proxy| self.networks_of(&proxy.spec))
             .collect()
     }

@@ -61,6 +61,7 @@ impl World {
             account: <_>::default(),
             thumbprint: String::new(),
             local_ca: String::new(),
+            maintenance: [].into(),
             dns_zones: Vec::new(),
             local_ca_key: <_>::default(),
             console: None,

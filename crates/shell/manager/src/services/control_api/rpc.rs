@@ -171,7 +171,9 @@ impl Control for ControlApi {
         let spec = service::spec(request.into_inner().spec).or_status()?;
         self.edit(|draft| {
             let now = draft.state().time();
+            let before = draft.state().clone();
             let created = service::create(draft, spec, now, &mut SystemEntropy)?;
+            control::ingress::check_new_service(&before, draft.state(), &created)?;
             Ok(api::CreateServiceResponse { service: Some(service::to_api(&created)) })
         })
         .await
