@@ -22,7 +22,9 @@ use types::route::Route;
 
 pub use labels::{Labels, PORT_LABEL, PROXIES_LABEL, PUBLIC_LABEL, is_sensitive};
 pub use logins::{LoginSource, is_login_url, login_sources};
-pub use settings::{Exposure, Published, Settings, below_mount, is_traefik, static_file_names};
+pub use settings::{
+    Exposure, Published, Settings, below_mount, is_summary, is_traefik, static_file_names,
+};
 
 /// A service with its labels.
 #[derive(Debug, Clone, Default)]

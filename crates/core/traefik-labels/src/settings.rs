@@ -85,6 +85,11 @@ pub fn is_traefik(image: &str, arguments: &[String]) -> bool {
         || (flags(arguments).keys()).any(|path| path.starts_with("entrypoints."))
 }
 
+/// Returns whether arguments come from [`Settings::to_arguments`], and so hold no credentials.
+pub fn is_summary(arguments: &[String]) -> bool {
+    arguments.last().is_some_and(|last| last.starts_with(&format!("--{PUBLIC_PORTS_FLAG}=")))
+}
+
 /// Splits an argument that is a script for a shell. A flag with spaces in its value stays whole.
 fn words(argument: &str) -> Vec<&str> {
     match argument.trim() {

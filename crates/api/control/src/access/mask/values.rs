@@ -90,7 +90,11 @@ fn hide_in_container(container: &mut ContainerSpec) {
         }
     }
 
-    container.command.iter_mut().chain(&mut container.args).for_each(hide);
+    container.command.iter_mut().for_each(hide);
+    // A deployer's routers are checked against the entry points in the masked state.
+    if !traefik_labels::is_summary(&container.args) {
+        container.args.iter_mut().for_each(hide);
+    }
     if let Some(check) = &mut container.healthcheck {
         // The first word is only the kind of check, such as `CMD`.
         check.test.iter_mut().skip(1).for_each(hide);
