@@ -26,7 +26,12 @@ pub fn user_port(state: &State, manager: NodeId, address: SocketAddr, why: &str)
 /// Describes a route that keeps failing, unless the route or the ingress is gone.
 pub fn route(state: &State, failing: &FailingRoute) -> Option<Problem> {
     let FailingRoute { route, cause, .. } = failing;
-    let spec = &state.services().get(failing.service)?.spec;
+    let owner = state.services().get(failing.service)?;
+    if crate::ingress::maintenance::of_service(state, owner).is_some() {
+        return None;
+    }
+
+    let spec = &owner.spec;
     let mut routes = spec.options.routes.values();
     if state.enabled_ingress().is_none() || !routes.any(|own| own.address() == *route) {
         return None;
