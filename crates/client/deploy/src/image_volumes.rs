@@ -178,12 +178,14 @@ impl Plan {
 
     /// Says which services would lose the data in their image's volumes with a node.
     pub(crate) async fn warn_of_image_volumes(&self, client: &Client) {
-        if !self.keeps_image_volumes() {
+        if self.options.dialect != Dialect::Compose || self.level < IMAGE_VOLUMES {
             return;
         }
 
         let volumes = Volumes::list(client).await.unwrap_or_default();
-        for service in self.stack.services.iter().filter(|s| wants_label(&s.spec)) {
+        for service in
+            self.stack.services.iter().filter(|s| wants_label(&s.spec) && !is_member(&s.spec))
+        {
             for warning in data_loss_warnings(service, &volumes) {
                 out::note_with_hints(&warning);
             }
