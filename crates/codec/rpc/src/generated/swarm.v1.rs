@@ -7172,6 +7172,31 @@ pub mod ingress_client {
                 .insert(GrpcMethod::new("swarm.v1.Ingress", "RemoveAddress"));
             self.inner.unary(req, path, codec).await
         }
+        /// Begins or ends the maintenance of a stack.
+        pub async fn set_maintenance(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetMaintenanceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetMaintenanceResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.v1.Ingress/SetMaintenance",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.v1.Ingress", "SetMaintenance"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn get(
             &mut self,
             request: impl tonic::IntoRequest<super::GetIngressRequest>,
@@ -7336,6 +7361,14 @@ pub mod ingress_server {
             request: tonic::Request<super::RemoveAddressRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RemoveAddressResponse>,
+            tonic::Status,
+        >;
+        /// Begins or ends the maintenance of a stack.
+        async fn set_maintenance(
+            &self,
+            request: tonic::Request<super::SetMaintenanceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetMaintenanceResponse>,
             tonic::Status,
         >;
         async fn get(
@@ -7793,6 +7826,51 @@ pub mod ingress_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RemoveAddressSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Ingress/SetMaintenance" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetMaintenanceSvc<T: Ingress>(pub Arc<T>);
+                    impl<
+                        T: Ingress,
+                    > tonic::server::UnaryService<super::SetMaintenanceRequest>
+                    for SetMaintenanceSvc<T> {
+                        type Response = super::SetMaintenanceResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetMaintenanceRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Ingress>::set_maintenance(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetMaintenanceSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -14486,6 +14564,31 @@ pub mod volumes_client {
             req.extensions_mut().insert(GrpcMethod::new("swarm.v1.Volumes", "Release"));
             self.inner.unary(req, path, codec).await
         }
+        /// Says that a user has deleted a volume by name through the Engine API of the calling node.
+        pub async fn report_deletion(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReportVolumeDeletionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportVolumeDeletionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.v1.Volumes/ReportDeletion",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.v1.Volumes", "ReportDeletion"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Turns pinning on or off for the cluster.
         pub async fn set_policy(
             &mut self,
@@ -14598,6 +14701,14 @@ pub mod volumes_server {
             request: tonic::Request<super::ReleaseVolumeRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ReleaseVolumeResponse>,
+            tonic::Status,
+        >;
+        /// Says that a user has deleted a volume by name through the Engine API of the calling node.
+        async fn report_deletion(
+            &self,
+            request: tonic::Request<super::ReportVolumeDeletionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportVolumeDeletionResponse>,
             tonic::Status,
         >;
         /// Turns pinning on or off for the cluster.
@@ -14821,6 +14932,51 @@ pub mod volumes_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReleaseSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Volumes/ReportDeletion" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReportDeletionSvc<T: Volumes>(pub Arc<T>);
+                    impl<
+                        T: Volumes,
+                    > tonic::server::UnaryService<super::ReportVolumeDeletionRequest>
+                    for ReportDeletionSvc<T> {
+                        type Response = super::ReportVolumeDeletionResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReportVolumeDeletionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Volumes>::report_deletion(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReportDeletionSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

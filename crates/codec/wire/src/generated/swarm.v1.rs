@@ -1380,6 +1380,20 @@ pub struct IngressRecord {
     pub console: ::core::option::Option<PublishedConsole>,
     #[prost(message, repeated, tag = "420")]
     pub dns_zones: ::prost::alloc::vec::Vec<DnsZone>,
+    #[prost(message, repeated, tag = "970")]
+    pub maintenance: ::prost::alloc::vec::Vec<StackMaintenance>,
+}
+/// A stack whose routes answer with a notice.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StackMaintenance {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+    /// The text for visitors; empty for the default one.
+    #[prost(string, tag = "2")]
+    pub message: ::prost::alloc::string::String,
+    /// The addresses and networks whose requests are still forwarded.
+    #[prost(string, repeated, tag = "3")]
+    pub allowed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A DNS zone in which the cluster may write records.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1577,6 +1591,8 @@ pub struct HostCertificateRecord {
     pub error: ::prost::alloc::string::String,
     #[prost(fixed64, tag = "9")]
     pub next_attempt_ns: u64,
+    #[prost(fixed64, tag = "970")]
+    pub validation_requested_at_ns: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IssuedCertificate {
@@ -3948,6 +3964,9 @@ pub struct Examination {
     /// "ufw" or "firewalld" if one is active.
     #[prost(string, tag = "14")]
     pub firewall: ::prost::alloc::string::String,
+    /// The newest installed kernel, if it lacks the DRBD module that the running one has loaded.
+    #[prost(string, tag = "970")]
+    pub kernel_without_drbd: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "15")]
     pub managers: ::prost::alloc::vec::Vec<ManagerProbe>,
     #[prost(message, repeated, tag = "16")]
@@ -4546,6 +4565,24 @@ pub struct AddressStatus {
     #[prost(string, tag = "9")]
     pub hint: ::prost::alloc::string::String,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetMaintenanceRequest {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub enabled: bool,
+    /// The text for visitors; empty for the default one.
+    #[prost(string, tag = "3")]
+    pub message: ::prost::alloc::string::String,
+    /// The addresses and networks whose requests are still forwarded.
+    #[prost(string, repeated, tag = "4")]
+    pub allowed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetMaintenanceResponse {
+    #[prost(string, repeated, tag = "1")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetIngressRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4570,6 +4607,8 @@ pub struct IngressStatus {
     /// The number of all such hosts.
     #[prost(uint32, tag = "402")]
     pub unprotected_count: u32,
+    #[prost(string, repeated, tag = "970")]
+    pub stacks_in_maintenance: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProxyStatus {
@@ -4592,7 +4631,7 @@ pub struct RouteStatus {
     pub route: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub service: ::prost::alloc::string::String,
-    /// A port, the host of a redirect, or "console".
+    /// A port, a URL, the host of a redirect, or "console".
     #[prost(string, tag = "3")]
     pub target: ::prost::alloc::string::String,
     #[prost(uint32, tag = "4")]
@@ -5181,7 +5220,7 @@ pub mod names_reserved {
     }
 }
 /// A task on a network.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NetworkEntry {
     #[prost(string, tag = "1")]
     pub addr: ::prost::alloc::string::String,
@@ -5231,6 +5270,9 @@ pub struct NetworkEntry {
     /// The name of the task as a member of a set; empty for other tasks.
     #[prost(string, tag = "920")]
     pub member: ::prost::alloc::string::String,
+    /// The ports that it listens on, for SRV records. Only names, protocols and target ports are set.
+    #[prost(message, repeated, tag = "980")]
+    pub ports: ::prost::alloc::vec::Vec<super::super::docker::swarmkit::v1::PortConfig>,
 }
 /// The ports that every node opens, and the tasks behind them.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -7094,6 +7136,16 @@ pub struct ReleaseVolumeRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReleaseVolumeResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportVolumeDeletionRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The node that had the volume. Only a manager may name another node.
+    #[prost(string, tag = "2")]
+    pub node_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportVolumeDeletionResponse {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetVolumePolicyRequest {
     #[prost(enumeration = "VolumePolicy", tag = "1")]
