@@ -18,6 +18,7 @@ mod restart;
 mod rm;
 mod rollback;
 mod run;
+mod snapshots;
 mod start;
 mod stop;
 mod streams;
@@ -91,6 +92,8 @@ enum Command {
     History(history::HistoryArgs),
     /// Return the project to an earlier release
     Rollback(rollback::RollbackArgs),
+    /// List or remove the snapshots that were taken before upgrades
+    Snapshots(snapshots::SnapshotsArgs),
     /// List the tasks of the project
     Ps(ps::PsArgs),
     /// Show the output of the services
@@ -193,6 +196,9 @@ pub(crate) async fn run(
         Command::History(args) => Box::pin(history::run(&connect().await?, &project, &args)).await,
         Command::Rollback(args) => {
             Box::pin(rollback::run(&connect().await?, &project, &args, dry_run)).await
+        }
+        Command::Snapshots(args) => {
+            Box::pin(snapshots::run(&connect().await?, &project, &args, dry_run)).await
         }
         Command::Ps(args) => Box::pin(ps::run(&connect().await?, &project, &args)).await,
         Command::Logs { args, services } => {

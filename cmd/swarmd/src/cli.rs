@@ -152,6 +152,9 @@ pub(crate) struct NodeArgs {
     /// Let host processes have networks and ports; given by `swarmd dev`
     #[arg(long, hide = true)]
     pub dev_node: bool,
+    /// Give simulated tasks real volumes in the state directory; for tests
+    #[arg(long, hide = true)]
+    pub sim_volumes: bool,
     /// Address of the Docker Engine: unix:///PATH or tcp://HOST:PORT
     #[arg(long, env = "DOCKER_HOST", value_name = "ADDRESS")]
     pub docker_host: Option<String>,

@@ -216,5 +216,11 @@ fn sim(args: &NodeArgs) -> SimExecutor {
     if let Some(hostname) = &args.hostname {
         config.hostname.clone_from(hostname);
     }
-    SimExecutor::new(config)
+
+    let executor = SimExecutor::new(config);
+    if args.sim_volumes {
+        executor.with_volumes(args.state_dir.join("sim-volumes"))
+    } else {
+        executor
+    }
 }

@@ -5,18 +5,27 @@ use std::time::Duration;
 use clap::Args;
 use compose::Host;
 use deploy::{Report, Subject, release};
-use wire::swarm::v1::{Release, ReleaseAction, ReleaseServiceState, RollbackReleaseRequest};
+use types::Timestamp;
+use wire::swarm::v1::{
+    Release, ReleaseAction, ReleaseServiceState, RollbackReleaseRequest, RollbackReleaseResponse,
+};
 
 use super::ProjectArgs;
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 use crate::member_sets::{MemberArgs, Scope};
-use crate::out;
+use crate::out::{self, human};
 use crate::wait::WaitArgs;
 
 /// Flags of `compose rollback`.
 #[derive(Debug, Args)]
 pub(super) struct RollbackArgs {
+    /// Also return the volumes to their snapshots from before the upgrade
+    #[arg(long)]
+    with_data: bool,
+    /// Do not ask before the data is replaced
+    #[arg(short, long, requires = "with_data")]
+    yes: bool,
     /// Stop waiting after these seconds, or a duration such as 5m, with exit code 3
     #[arg(long, value_name = "SECONDS", value_parser = super::up::seconds)]
     wait_timeout: Option<Duration>,
@@ -61,18 +70,33 @@ pub(super) async fn run(
     args: &RollbackArgs,
     dry_run: bool,
 ) -> Result<()> {
-    let report = Report::begin(args.quiet || dry_run);
+    if args.with_data {
+        require_snapshots(client).await?;
+    }
+
+    let mut report = Report::begin(args.quiet || dry_run);
+    let must_ask = args.with_data && !args.yes && !dry_run;
     let request = RollbackReleaseRequest {
         stack: stack(client, project).await?,
         number: args.release.unwrap_or_default(),
-        dry_run,
+        dry_run: dry_run || must_ask,
         local_user: release::local_user(),
+        with_data: args.with_data,
+        previewed: 0,
     };
-    let answer = call("roll back", client.releases().rollback(request)).await?;
+    let mut answer = call("roll back", client.releases().rollback(request.clone())).await?;
+    print_warnings(&answer);
 
-    let notes = answer.release.iter().flat_map(|release| &release.notes);
-    for warning in answer.warnings.iter().chain(notes) {
-        out::note(&format!("warning: {warning}"));
+    if must_ask && let Some(preview) = &answer.release {
+        confirm(preview)?;
+        report = Report::begin(args.quiet);
+        let confirmed = RollbackReleaseRequest {
+            number: preview.rollback_to,
+            previewed: preview.number,
+            dry_run: false,
+            ..request
+        };
+        answer = call("roll back", client.releases().rollback(confirmed)).await?;
     }
     let Some(release) = answer.release else {
         return Ok(());
@@ -100,6 +124,48 @@ pub(super) async fn run(
     };
     let result = Box::pin(report.follow(client, subject, &wait, change)).await;
     given.end(client, wait.detach, result).await
+}
+
+/// Refuses a cluster whose leader might ignore `--with-data`, and return only the images.
+async fn require_snapshots(client: &Client) -> Result<()> {
+    let needed = types::level::LOCAL_SNAPSHOTS;
+    if deploy::feature_level(client).await? < needed {
+        return Err(CliError::Failed(format!(
+            "--with-data needs feature level {needed}, which a cluster has once all its managers \
+             run swarmd 0.5.0 and the level is not held"
+        )));
+    }
+    Ok(())
+}
+
+fn print_warnings(answer: &RollbackReleaseResponse) {
+    for restored in answer.release.iter().flat_map(|release| &release.restored_volumes) {
+        out::note(&format!(
+            "warning: volume {} on node {} loses all writes since {} ({})",
+            restored.volume,
+            restored.hostname,
+            crate::listing::time(restored.captured_at_ns),
+            human::ago(Timestamp(restored.captured_at_ns), human::now())
+        ));
+    }
+
+    let notes = answer.release.iter().flat_map(|release| &release.notes);
+    for warning in answer.warnings.iter().chain(notes) {
+        out::note(&format!("warning: {warning}"));
+    }
+}
+
+fn confirm(preview: &Release) -> Result<()> {
+    let question = format!(
+        "The newer data is kept in separate volumes. Stop the services, and return to release {} \
+         with its data?",
+        preview.rollback_to
+    );
+    if crate::confirm::ask(&question) {
+        Ok(())
+    } else {
+        Err(CliError::Failed("nothing was changed; --yes does not ask".to_owned()))
+    }
 }
 
 /// Returns the name of each service that the rollback changes, with the line to print for it.

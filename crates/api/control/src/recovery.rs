@@ -82,7 +82,13 @@ pub fn restored(
 
     // Drop the volume operations that were active at the time of the backup. If a volume restore
     // resumed now, it would replace newer data.
-    for operation in backup.operations().iter().filter(|o| o.is_active()) {
+    // A local snapshot goes with all its parts, because the rest would look complete.
+    let active = backup.operations().iter().filter(|operation| operation.is_active());
+    let unfinished: Vec<_> = active.filter_map(|operation| operation.release()).collect();
+    let dropped = backup.operations().iter().filter(|operation| {
+        operation.is_active() || operation.release().is_some_and(|id| unfinished.contains(&id))
+    });
+    for operation in dropped {
         crud::run(&mut draft, Action::Remove(Key::Operation(operation.id)))?;
     }
     // The same goes for a release, whose next step may be a migration.

@@ -1,5 +1,6 @@
 //! Deploys a plan as a release, which the cluster carries out. See `design/releases.md`.
 
+mod data_notes;
 mod follow;
 mod lease;
 mod lines;

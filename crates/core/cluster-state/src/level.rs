@@ -154,6 +154,9 @@ fn fields_level(object: &Object) -> Option<u32> {
             Some(types::level::ADMISSION)
         }
         _ if has_reboots(object) => Some(types::level::REBOOTS),
+        Object::Operation(operation) if operation.release().is_some() => {
+            Some(types::level::LOCAL_SNAPSHOTS)
+        }
         _ if has_generations(object) => Some(types::level::COPY_GENERATIONS),
         Object::ReplicationGroup(_) => Some(types::level::REPLICATED_VOLUMES),
         Object::Inventory(inventory) if inventory.replication != <_>::default() => {

@@ -158,6 +158,9 @@ pub const STATIC_ADDRESSES: u32 = 5;
 /// A service may set the deadline for the first start of another image on its data.
 pub const FIRST_START_DEADLINES: u32 = 5;
 
+/// A release takes local snapshots before an upgrade, and a rollback can restore them.
+pub const LOCAL_SNAPSHOTS: u32 = 5;
+
 /// The replicas of services may be members of a set.
 pub const MEMBERS: u32 = 5;
 

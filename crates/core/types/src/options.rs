@@ -50,6 +50,9 @@ pub struct ServiceOptions {
     /// How long another image may fail its checks when it first starts on the service's data;
     /// `None` for the default, zero for no protection.
     pub first_start_deadline: Option<Duration>,
+    /// Whether a release takes a local snapshot before it changes the image; `None` to take one
+    /// only if an image from a registry starts on the service's own data.
+    pub snapshot: Option<bool>,
     /// How long a run of the job may take, including retries; `None` for no limit.
     pub job_deadline: Option<Duration>,
     /// Routes, by the names that their labels give them.

@@ -6,6 +6,7 @@ pub mod claim;
 pub mod generation;
 pub mod host_path;
 pub mod image_volume;
+pub mod local_snapshot;
 pub mod operation;
 pub mod replication;
 pub mod seed;

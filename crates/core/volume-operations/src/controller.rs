@@ -19,7 +19,7 @@ use types::{Entropy, NodeId, Operation, Task, TaskState, Timestamp};
 use crate::history::History;
 use crate::progress::fail;
 use crate::schedule::has_settings;
-use crate::{checks, due, restore_group};
+use crate::{checks, due, restore_group, snapshots};
 
 /// How long a node may take to accept an operation.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -49,12 +49,20 @@ pub struct BackupController {
     is_busy: bool,
     /// Whether an operation waits for tasks to stop, or a first backup for them to start.
     awaits_tasks: bool,
+    /// Whether a rollback with data waits for tasks to stop, which may have no volumes.
+    awaits_rollback: bool,
 }
 
 impl BackupController {
     /// Creates the stage, which reconciles everything in its first plan.
     pub fn new(_view: &State, _now: Timestamp) -> Self {
-        Self { is_stale: true, wake_at: None, is_busy: false, awaits_tasks: false }
+        Self {
+            is_stale: true,
+            wake_at: None,
+            is_busy: false,
+            awaits_tasks: false,
+            awaits_rollback: false,
+        }
     }
 
     /// Marks the stage as stale if a change affects it.
@@ -64,8 +72,10 @@ impl BackupController {
             Change::Inventory(_) | Change::ReplicationGroup(_) => true,
             Change::Service(_) if self.is_busy => true,
             Change::Service(diff) => diff.old.iter().chain(&diff.new).any(|s| has_settings(s)),
-            Change::Node(_) => self.is_busy || self.awaits_tasks,
+            Change::Node(diff) => self.is_busy || self.awaits_tasks || diff.new.is_none(),
             Change::Cluster(_) => true,
+            Change::Release(diff) => self.is_busy || diff.new.is_none(),
+            Change::Task(_) if self.awaits_rollback => true,
             Change::Task(diff) => self.awaits_tasks && volume_claims::needs_review(diff.latest()),
             _ => false,
         };
@@ -84,6 +94,7 @@ impl BackupController {
         if !view.targets().is_empty() || !view.operations().is_empty() {
             let history = History::of(view);
             review_operations(view, &history, now, &mut plan);
+            snapshots::review(view, now, &mut plan);
             awaits_start = due::start_backups(view, &history, now, entropy, &mut plan);
 
             // Only a plan without other steps is sure that no backup of the subject starts.
@@ -97,6 +108,9 @@ impl BackupController {
         self.is_busy = operations().any(|operation| operation.is_active());
         self.awaits_tasks =
             awaits_start || operations().any(|operation| operation.phase == Phase::Stopping);
+        self.awaits_rollback = operations().any(|operation| {
+            operation.phase == Phase::Stopping && operation.as_snapshot_restore().is_some()
+        });
 
         // A step may be dropped, so reconcile again until the plan is empty.
         self.is_stale = !plan.steps.is_empty();
@@ -118,12 +132,18 @@ fn review_operations(view: &State, history: &History<'_>, now: Timestamp, plan: 
     let needed = history.needed();
     let displaced = history.displaced();
 
-    for operation in view.operations().iter() {
+    for operation in view.operations().iter().filter(|operation| operation.as_snapshot().is_none())
+    {
         if displaced.contains(&operation.id) {
             // This leaves no failure behind, so the work starts again when it can.
             remove(operation, plan);
         } else if operation.is_active() {
             advance(view, operation, now, plan);
+        } else if let Some(release) = operation.release() {
+            // The history of a stack shows what its rollbacks have restored.
+            if !view.releases().contains(release) {
+                remove(operation, plan);
+            }
         } else if !needed.contains(&operation.id) {
             expire(operation, now, plan);
         }
@@ -145,6 +165,7 @@ fn remove(operation: &Operation, plan: &mut Plan) {
 fn advance(view: &State, operation: &Operation, now: Timestamp, plan: &mut Plan) {
     match failure_reason(view, operation, now, plan) {
         Some(why) => plan.push(Step::unguarded(fail(operation, why))),
+        None if snapshots::restore::awaits_services(view, operation) => {}
         None if operation.phase == Phase::Stopping => stop_tasks(view, operation, now, plan),
         None => {}
     }
@@ -170,6 +191,9 @@ fn failure_reason(
     // replaced, so tasks must stay off the volume until that node reports.
     if operation.phase == Phase::Swapping && moved.is_none() {
         return None;
+    }
+    if let Some(why) = snapshots::restore::failure_reason(view, operation) {
+        return Some(why);
     }
     if let Some(why) = restore_group::failure_reason(view, operation) {
         return Some(why);

@@ -93,7 +93,10 @@ impl<'a> History<'a> {
     }
 
     fn add_active(&mut self, operation: &'a Operation) {
-        if matches!(operation.work, OperationKind::Check | OperationKind::List) {
+        if matches!(
+            operation.work,
+            OperationKind::Check | OperationKind::List | OperationKind::LocalSnapshot(_)
+        ) {
             return;
         }
 

@@ -9,6 +9,7 @@
 //! - [`BackupController`]: the pipeline stage that starts scheduled backups and checks, stops the
 //!   tasks of a volume that is restored, fails what cannot finish, and deletes old records.
 //! - [`captured_together`]: which backups share one pause.
+//! - [`snapshots`]: the local snapshots that a release takes before an upgrade.
 //! - [`health`]: which backups have failed, are overdue or are damaged.
 //! - [`Copies`] and [`Recovery`]: what a node holds, and how that is recovered after its loss.
 //!
@@ -34,6 +35,7 @@ mod request;
 mod restore_group;
 mod schedule;
 mod settings;
+pub mod snapshots;
 #[cfg(test)]
 mod tests;
 

@@ -5,6 +5,7 @@ use types::operation::{Integrity, OperationOutcome, Phase};
 use types::{Claim, ClaimId, Entropy, NodeId, Operation, Refusal};
 
 use crate::generations::after_restore;
+use crate::snapshots::{self, Part};
 
 /// The action that ends an operation with a failure.
 pub(crate) fn fail(operation: &Operation, message: String) -> Action {
@@ -25,6 +26,9 @@ pub fn report(
     // Older managers cannot store the integrity. The message still describes any damage.
     if view.feature_level() < types::level::BACKUP_CHECKS {
         outcome.integrity = Integrity::Unknown;
+    }
+    if let Some(work) = operation.as_snapshot() {
+        return Vec::from_iter(snapshots::report(view, Part { operation, work }, phase, outcome));
     }
     if let Some(moved) = operation.as_move() {
         return crate::moves::report(view, operation, moved, node, phase, outcome);
@@ -77,17 +81,27 @@ fn claim_restored(view: &State, operation: &Operation, entropy: &mut dyn Entropy
     }
 }
 
-/// The action that cancels an operation.
+/// The action that cancels an operation, or removes a finished local snapshot.
 ///
 /// # Errors
 /// If it has ended, or its node may be exchanging the data at this moment.
 pub fn cancel(view: &State, operation: &Operation) -> Result<Action, Refusal> {
     match operation.phase {
+        Phase::Done if snapshots::restore::reads(view, operation) => {
+            Err(Refusal::new("the snapshot is being restored", "wait for the rollback to end"))
+        }
+        Phase::Done if operation.as_snapshot().is_some() => {
+            Ok(fail(operation, "it was removed".to_owned()))
+        }
         Phase::Done | Phase::Failed => {
             Err(Refusal::new("the operation has already ended", "there is nothing to cancel"))
         }
         // The source of a move keeps its data, so a move can fail until its commit.
-        Phase::Swapping if operation.as_move().is_none() && !view.is_node_lost(operation.node) => {
+        Phase::Swapping
+            if operation.work.replaces_data()
+                && operation.as_move().is_none()
+                && !view.is_node_lost(operation.node) =>
+        {
             Err(Refusal::new(
                 "the restore is already replacing the data",
                 "wait for it to end; it keeps the previous data",

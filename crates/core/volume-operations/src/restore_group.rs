@@ -16,6 +16,10 @@ use crate::schedule::Subject;
 
 /// The operations that advance together with this one, including itself, by ID.
 pub(crate) fn batch<'a>(view: &'a State, operation: &'a Operation) -> Vec<&'a Operation> {
+    if let Some(restore) = operation.as_snapshot_restore() {
+        return view.snapshot_restores(restore.release).collect();
+    }
+
     let is_restore = |other: &Operation| matches!(other.work, OperationKind::Restore(_));
     if !is_restore(operation) {
         return vec![operation];

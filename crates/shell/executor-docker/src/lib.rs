@@ -194,6 +194,7 @@ impl Executor for DockerExecutor {
             if self.is_local() && !is_rootless {
                 description.engine.plugins.push(types::seed::plugin());
                 description.engine.plugins.push(types::seed::stored_plugin());
+                description.engine.plugins.push(types::local_snapshot::plugin());
             }
             description.engine.plugins.push(types::image::plugin());
             description.engine.plugins.push(types::host_path::plugin());

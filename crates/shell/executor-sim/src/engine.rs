@@ -151,6 +151,12 @@ impl SimEngine {
         tasks.by_id.iter().filter(runs).count()
     }
 
+    /// Whether a task exists, and has not ended.
+    pub(crate) fn is_alive(&self, id: TaskId) -> bool {
+        let phase = self.lock().by_id.get(&id).map(|record| record.phase(id, Instant::now()));
+        !matches!(phase, None | Some(Phase::Ended(_)))
+    }
+
     /// Ends every task at once, as a power cut of the node does.
     pub fn power_cut(&self) {
         let now = Instant::now();

@@ -5,11 +5,14 @@
 //! define its behaviour (see [`Script`]). Random failures are derived from a seed and the task ID.
 //!
 //! The records live in a [`SimEngine`], which outlives its executors as a real engine outlives an
-//! agent. Nothing is ever executed, opened or written.
+//! agent. Nothing is ever executed, and nothing is written unless the executor is given a directory
+//! for volumes.
 
 mod engine;
 mod script;
+mod volumes;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use executor::{
@@ -22,6 +25,7 @@ use types::{Labels, NodeId, Resources, TaskId};
 
 pub use engine::SimEngine;
 pub use script::Script;
+use volumes::SimVolumes;
 
 /// The default CPUs of a simulated node, in billionths.
 const NANO_CPUS_DEFAULT: i64 = 8_000_000_000;
@@ -70,6 +74,7 @@ impl Default for SimConfig {
 #[derive(Debug, Clone)]
 pub struct SimExecutor {
     engine: Arc<SimEngine>,
+    volumes: Option<Arc<SimVolumes>>,
 }
 
 impl SimExecutor {
@@ -80,7 +85,13 @@ impl SimExecutor {
 
     /// An executor over an engine that may already hold tasks.
     pub fn attach(engine: Arc<SimEngine>) -> Self {
-        Self { engine }
+        Self { engine, volumes: None }
+    }
+
+    /// Gives the tasks real volumes in a directory.
+    #[must_use]
+    pub fn with_volumes(self, root: PathBuf) -> Self {
+        Self { volumes: Some(Arc::new(SimVolumes::new(root, self.engine.clone()))), ..self }
     }
 
     /// The engine.
@@ -90,7 +101,11 @@ impl SimExecutor {
 }
 
 impl Executor for SimExecutor {
-    executor::without_engine!();
+    executor::without_engine!(except volumes);
+
+    fn volumes(&self) -> Option<&dyn executor::Volumes> {
+        Some(self.volumes.as_deref()?)
+    }
 
     fn name(&self) -> &'static str {
         "sim"
@@ -118,6 +133,9 @@ impl Executor for SimExecutor {
             ..NodeDescription::default()
         };
 
+        if self.volumes.is_some() {
+            description.engine.plugins.push(types::local_snapshot::plugin());
+        }
         if let Some(offer) = &config.offer {
             let engine =
                 EngineFacts { runtimes: vec!["runc".to_owned()], cdi_devices: Some(Vec::new()) };
@@ -135,7 +153,12 @@ impl Executor for SimExecutor {
     }
 
     fn start<'a>(&'a self, run: &'a TaskRun) -> BoxFuture<'a, Result<Started, ExecError>> {
-        Box::pin(self.engine.start(run.id()))
+        Box::pin(async move {
+            if let Some(volumes) = &self.volumes {
+                volumes.mount(run)?;
+            }
+            self.engine.start(run.id()).await
+        })
     }
 
     fn wait(&self, task: TaskId) -> BoxFuture<'_, Result<Exit, ExecError>> {

@@ -9,6 +9,13 @@ pub use types::{ContainerSpec, TaskId};
 #[macro_export]
 macro_rules! without_engine {
     () => {
+        $crate::without_engine!(except volumes);
+
+        fn volumes(&self) -> Option<&dyn $crate::Volumes> {
+            None
+        }
+    };
+    (except volumes) => {
         fn resolve<'a>(
             &'a self,
             _: &'a str,
@@ -53,10 +60,6 @@ macro_rules! without_engine {
 
         fn is_disk_full(&self) -> bool {
             false
-        }
-
-        fn volumes(&self) -> Option<&dyn $crate::Volumes> {
-            None
         }
 
         fn engine(&self) -> Option<&dyn $crate::EngineAccess> {

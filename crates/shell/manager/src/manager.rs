@@ -463,7 +463,8 @@ impl Manager {
 
         let services = self.services.clone();
         let users = UsersApi { control: services.control.clone() };
-        let volumes_api = VolumesApi { control: services.control.clone() };
+        let volumes_api =
+            VolumesApi { control: services.control.clone(), store: self.store.clone() };
         let replication =
             ReplicationApi { control: services.control.clone(), store: self.store.clone() };
         let backups = BackupsApi::new(services.control.clone(), self.store.clone());

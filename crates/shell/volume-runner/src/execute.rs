@@ -6,7 +6,8 @@ use types::operation::{OperationKind, OperationOutcome, Phase};
 use crate::error::Result;
 use crate::job::Job;
 use crate::journal::Journal;
-use crate::{backup, moves, restore, verify};
+use crate::restore::Source;
+use crate::{backup, local_snapshot, moves, restore, verify};
 
 /// Runs a job, and reports its result unless it was canceled.
 pub(crate) async fn execute(job: Job) {
@@ -81,7 +82,13 @@ async fn run(job: &Job, journal: &mut Journal) -> Result<OperationOutcome> {
             outcome = Box::pin(backup::run(job, journal, method, *retention)).await?;
         }
         OperationKind::Restore(restore) => {
-            outcome = Box::pin(restore::run(job, journal, restore)).await?
+            outcome = Box::pin(restore::run(job, journal, Source::Backup(restore))).await?
+        }
+        OperationKind::SnapshotRestore(restore) => {
+            outcome = Box::pin(restore::run(job, journal, Source::Local(restore.snapshot))).await?;
+        }
+        OperationKind::LocalSnapshot(work) => {
+            outcome = Box::pin(local_snapshot::take(job, journal, work)).await?;
         }
         OperationKind::Verify(test) => outcome = Box::pin(verify::run(job, journal, test)).await?,
         OperationKind::Move(moved) => {

@@ -73,6 +73,13 @@ impl Job {
         }
     }
 
+    /// Waits until the leader allows the job to replace or to capture the data.
+    pub(crate) async fn await_swapping(&self) -> Result<()> {
+        let mut phase = self.phase.clone();
+        let allowed = async { phase.wait_for(|now| *now == Phase::Swapping).await.is_ok() };
+        if self.unless_canceled(allowed).await? { Ok(()) } else { Err(CANCELED.to_owned()) }
+    }
+
     /// The job's place in its group. A leader of 0.3.0 assigns none, so the job is then alone.
     pub(crate) async fn take_seat(&self) -> Seat {
         let seat = self.seat.lock().await.take();

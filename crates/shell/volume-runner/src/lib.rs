@@ -17,6 +17,7 @@ mod execute;
 mod host_path;
 mod job;
 mod journal;
+mod local_snapshot;
 mod moment;
 mod moves;
 mod node;

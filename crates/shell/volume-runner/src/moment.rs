@@ -137,7 +137,8 @@ async fn capture_all(
     Ok(copied?.into_iter().map(|result| result.map(|()| moment)).collect())
 }
 
-async fn writers(volumes: LocalVolumes<'_>, volume: &str) -> Result<Vec<String>> {
+/// Returns the running containers that can write to a volume.
+pub(crate) async fn writers(volumes: LocalVolumes<'_>, volume: &str) -> Result<Vec<String>> {
     let users = volumes.users(volume).await?.into_iter();
     let writers = users.filter(|user| user.is_running && user.can_write);
     Ok(writers.map(|user| user.id).collect())

@@ -8,6 +8,7 @@ use executor::{BoxFuture, Executor};
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
+use crate::local_snapshot::store::Store;
 use crate::queue::Queue;
 use crate::volumes::LocalVolumes;
 
@@ -30,6 +31,7 @@ pub(crate) struct Node {
     pub(crate) dir: PathBuf,
     /// The order of the backups.
     pub(crate) queue: Queue,
+    pub(crate) snapshots: Store,
     pub(crate) dial: Dial,
     pub(crate) session: watch::Receiver<Option<Channel>>,
 }

@@ -1,19 +1,21 @@
-//! Restores a backup: fills a spare volume, and exchanges its directory with the volume's.
+//! Restores a backup or a local snapshot: fills a spare volume, and exchanges its directory with
+//! the volume's.
 //!
 //! The exchange is one system call, so the volume has either its previous data or all of the
 //! restored data, and the spare volume has the other.
 
 mod replication;
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use replicated_volume::Programs;
 use tokio::time::{Instant, sleep};
-use types::Operation;
 use types::operation::{OperationOutcome, Phase, Restore};
+use types::{Operation, OperationId};
 
 use crate::disk::{self, DATA};
-use crate::error::{CANCELED, Context, Result};
+use crate::error::{Context, Result};
 use crate::job::Job;
 use crate::journal::Journal;
 use crate::snapshot_choice::choose;
@@ -25,6 +27,14 @@ const RELEASE_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The directory of temporary files, beside a volume's directory.
 const STAGING: &str = "swarmd-restore";
 
+/// Where the restored data comes from.
+#[derive(Clone, Copy)]
+pub(crate) enum Source<'a> {
+    Backup(&'a Restore),
+    /// The local snapshot that this operation took.
+    Local(OperationId),
+}
+
 fn spare_name(operation: &Operation) -> String {
     operation.spare_volume()
 }
@@ -33,24 +43,24 @@ fn spare_name(operation: &Operation) -> String {
 pub(crate) async fn run(
     job: &Job,
     journal: &mut Journal,
-    restore: &Restore,
+    source: Source<'_>,
 ) -> Result<OperationOutcome> {
     let mut outcome = job.operation.outcome.clone();
     if job.operation.phase <= Phase::Running {
-        outcome = fill(job, journal, restore).await?;
+        match source {
+            Source::Backup(restore) => outcome = Box::pin(download(job, journal, restore)).await?,
+            Source::Local(snapshot) => Box::pin(copy(job, journal, snapshot)).await?,
+        }
         job.report(Phase::Stopping, &outcome).await;
     }
-    let mut phase = job.phase.clone();
-    let allowed = async { phase.wait_for(|now| *now == Phase::Swapping).await.is_ok() };
-    if !job.unless_canceled(allowed).await? {
-        return Err(CANCELED.to_owned());
-    }
+
+    job.await_swapping().await?;
     outcome.previous = swap(job, journal).await?;
     Ok(outcome)
 }
 
 /// Downloads the snapshot into the spare volume. Tasks keep running meanwhile.
-async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<OperationOutcome> {
+async fn download(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<OperationOutcome> {
     let volumes = job.node.volumes();
     let restic = job.restic(journal)?;
 
@@ -69,9 +79,33 @@ async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Ope
         ));
     }
 
+    let data = create_spare(job, journal).await?;
+    let staging = journal.stage(data.with_file_name(STAGING)).await?;
+    crate::download::run(job, journal, &snapshot, &staging).await??;
+    let restored = staging.join(DATA);
+    if !restored.symlink_metadata().is_ok_and(|found| found.is_dir()) {
+        return Err(format!("snapshot {:.8} was not taken by swarmd", snapshot.id));
+    }
+
+    fill_spare(job, journal, &restored, &data).await?;
+    Ok(OperationOutcome { snapshots: vec![snapshot], ..OperationOutcome::default() })
+}
+
+/// Copies a local snapshot into the spare volume. Tasks keep running meanwhile.
+async fn copy(job: &Job, journal: &mut Journal, snapshot: OperationId) -> Result<()> {
+    job.host_paths().check_restore(&job.operation.volume).await?;
+
+    let data = create_spare(job, journal).await?;
+    let staging = journal.stage(data.with_file_name(STAGING)).await?;
+    crate::local_snapshot::copy_back(job, snapshot, &staging).await?;
+    fill_spare(job, journal, &staging.join(DATA), &data).await
+}
+
+/// Creates the empty spare volume, and returns its directory.
+async fn create_spare(job: &Job, journal: &mut Journal) -> Result<PathBuf> {
     // Discard any attempt from before a restart. It cannot have swapped the data in, because the
     // leader has not allowed the swap yet.
-    journal.clean_up(volumes).await?;
+    journal.clean_up(job.node.volumes()).await?;
     let spare = spare_name(&job.operation);
     journal
         .update(|record| {
@@ -80,27 +114,24 @@ async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Ope
         })
         .await?;
 
-    let data = host_paths.create_spare(&job.operation.volume, &spare).await?;
-    let staging = journal.stage(data.with_file_name(STAGING)).await?;
-    crate::download::run(job, journal, &snapshot, &staging).await??;
-    let restored = staging.join(DATA);
-    if !restored.symlink_metadata().is_ok_and(|found| found.is_dir()) {
-        return Err(format!("snapshot {:.8} was not taken by swarmd", snapshot.id));
-    }
+    job.host_paths().create_spare(&job.operation.volume, &spare).await
+}
 
+/// Makes the `restored` directory the `data` of the spare volume, durably.
+async fn fill_spare(job: &Job, journal: &mut Journal, restored: &Path, data: &Path) -> Result<()> {
     // The journal recognizes the restored data by its inode, which changes if it is a single file.
-    journal.update(|record| record.restored = disk::inode(&restored)).await?;
-    std::fs::rename(&restored, &data).cannot_at("replace", &data)?;
-    host_paths.unwrap_file(&job.operation.volume, &data).await?;
-    journal.update(|record| record.restored = disk::inode(&data)).await?;
-    disk::sync(&data).await?;
+    journal.update(|record| record.restored = disk::inode(restored)).await?;
+    std::fs::rename(restored, data).cannot_at("replace", data)?;
+    job.host_paths().unwrap_file(&job.operation.volume, data).await?;
+    journal.update(|record| record.restored = disk::inode(data)).await?;
+    disk::sync(data).await?;
 
-    if volumes.replicated(&job.operation.volume).await?.is_some() {
+    if job.node.volumes().replicated(&job.operation.volume).await?.is_some() {
         let volume = replication::await_bound(job).await?;
-        Box::pin(replication::stage(job, journal, &volume, &data)).await?;
+        Box::pin(replication::stage(job, journal, &volume, data)).await?;
     }
 
-    Ok(OperationOutcome { snapshots: vec![snapshot], ..OperationOutcome::default() })
+    Ok(())
 }
 
 /// Swaps the restored data into the volume, unless an attempt before a restart already did. Returns

@@ -23,6 +23,7 @@ use crate::error::Result;
 use crate::execute::execute;
 use crate::job::Job;
 use crate::journal::Journal;
+use crate::local_snapshot::store::{self, Store};
 use crate::moment::Seat;
 use crate::node::{Dial, Node, RETRY_DELAY};
 use crate::queue::Queue;
@@ -72,6 +73,7 @@ pub async fn run(config: Config, stop: CancellationToken) {
         node: Arc::new(Node {
             executor: config.executor,
             docker_host: config.docker_host,
+            snapshots: Store::new(&config.dir),
             dir: config.dir,
             queue: Queue::new(),
             dial: config.dial,
@@ -81,7 +83,14 @@ pub async fn run(config: Config, stop: CancellationToken) {
         tasks: TaskTracker::new(),
         stop: stop.clone(),
     };
-    stop.run_until_cancelled(Box::pin(runner.watch_sessions())).await;
+
+    let node = runner.node.clone();
+    tokio::select! {
+        () = stop.cancelled() => {}
+        never = Box::pin(runner.watch_sessions()) => match never {},
+        never = Box::pin(store::maintain(&node)) => match never {},
+    }
+
     runner.tasks.close();
     let _the_journals_remain = timeout(STOP_TIMEOUT, runner.tasks.wait()).await;
 }
@@ -131,6 +140,7 @@ impl Runner {
         let mut client = BackupsClient::new(channel);
         let mut stream = client.watch(WatchOperationsRequest {}).await?.into_inner();
         while let Some(message) = stream.message().await? {
+            self.node.snapshots.follow(&message);
             self.apply_orders(message.orders);
         }
         Ok(())

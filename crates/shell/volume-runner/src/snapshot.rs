@@ -12,6 +12,7 @@
 //! time, which tasks control.
 
 mod manifest;
+pub(crate) mod precopy;
 
 use std::ffi::OsStr;
 use std::fs::{self, File, Metadata, Permissions};
@@ -367,7 +368,7 @@ mod tests {
 
     use super::*;
 
-    fn sh(dir: &Path, script: &str) -> String {
+    pub(super) fn sh(dir: &Path, script: &str) -> String {
         let mut command = Command::new("sh");
         let done = command.args(["-ec", script]).current_dir(dir).output();
         let done = done.unwrap();
@@ -376,7 +377,7 @@ mod tests {
     }
 
     /// Names, types, modes, owners, times, link targets and contents.
-    fn listing(dir: &Path) -> String {
+    pub(super) fn listing(dir: &Path) -> String {
         let script = "find . -printf '%p %y %m %U:%G %T@ %l\\n' | sort; \
                       find . -type f -exec cksum {} + | sort";
         sh(dir, script)

@@ -372,6 +372,18 @@ impl<'a> Authorizer<'a> {
         let operation = diff.latest();
         let volume = &operation.volume;
 
+        // A snapshot changes no data, and only a release of the stack can start one.
+        if let Some(snapshot) = operation.as_snapshot() {
+            if diff.old.is_none() {
+                return Ok(());
+            }
+            return snapshot.volumes.keys().try_for_each(|name| self.require_plain_volume(name));
+        }
+        if operation.as_snapshot_restore().is_some() {
+            self.require_plain_volume(volume)?;
+            return self.record_spare(operation);
+        }
+
         // Other work may involve more volumes than the one that it names.
         let work = &operation.work;
         if !matches!(

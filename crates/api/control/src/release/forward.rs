@@ -13,6 +13,7 @@ use types::{Service, UpdateOrigin};
 use super::editor::{Edit, Editor, MemberEdit};
 use super::monitor::Verdict;
 use super::order::{self, Transition};
+use super::snapshots::{self, restore};
 use super::watch::Verdicts;
 use super::{close, data, handover, has_member, jobs, routes, service_named, tags};
 use crate::admission::writers::Conflict;
@@ -49,12 +50,19 @@ pub(super) fn advance(editor: &mut Editor<'_>, release: &mut Release, verdicts: 
         awaits_job = jobs::cancel_unfinished(editor, release) && !verdicts.is_overdue;
     }
 
+    match restore::advance(editor, release) {
+        restore::Progress::InPlace => {}
+        restore::Progress::Restoring => return,
+        restore::Progress::Failed => return finish(editor, release, ReleaseState::Failed),
+    }
+
     record_verdicts(&state, release, verdicts);
     if state_after_failures(release) == ReleaseState::Deploying {
         make_due_changes(editor, release, verdicts);
     }
 
     let is_under_way = awaits_job
+        || snapshots::are_under_way(&state, release)
         || verdicts.is_any_converging()
         || has_member(release, MemberState::Deploying)
         || has_member(release, MemberState::Waiting);
@@ -81,7 +89,7 @@ fn interference(state: &State, release: &Release) -> Option<String> {
         let what = match service_named(state, &member.name) {
             None if should_exist(member) => "removed",
             Some(service) if was_changed(release, member, service) => "changed",
-            Some(service) if was_stopped(release, member, service) => "stopped",
+            Some(service) if was_stopped(state, release, member, service) => "stopped",
             _ => return None,
         };
         Some(format!("service {} was {what} meanwhile", member.name))
@@ -104,7 +112,7 @@ fn was_changed(release: &Release, member: &Member, service: &Service) -> bool {
 }
 
 /// Returns whether somebody has stopped a service that the release or its rollback would start.
-fn was_stopped(release: &Release, member: &Member, service: &Service) -> bool {
+fn was_stopped(state: &State, release: &Release, member: &Member, service: &Service) -> bool {
     if member.action == MemberAction::Keep || service.spec.options.stopped.is_none() {
         return false;
     }
@@ -112,6 +120,7 @@ fn was_stopped(release: &Release, member: &Member, service: &Service) -> bool {
     let expected = match member.state {
         // The release itself may have stopped it.
         MemberState::Waiting if handover::gives_up_data(release, member) => return false,
+        MemberState::Waiting if restore::is_with_data(state, release) => return false,
         MemberState::Waiting => &member.before,
         _ => &member.spec,
     };
@@ -184,7 +193,9 @@ fn state_after_failures(release: &mut Release) -> ReleaseState {
 
 /// Makes the changes that wait for nothing.
 fn make_due_changes(editor: &mut Editor<'_>, release: &mut Release, verdicts: &Verdicts) {
-    if !has_member(release, MemberState::Waiting) {
+    if !has_member(release, MemberState::Waiting)
+        && !snapshots::are_under_way(editor.draft.state(), release)
+    {
         return;
     }
 
@@ -194,6 +205,11 @@ fn make_due_changes(editor: &mut Editor<'_>, release: &mut Release, verdicts: &V
         members.map(|member| handover::conflicts_of(&state, release, member)).collect();
     let mut held = order::held(&transitions(&state, release, verdicts, &conflicts));
     held.retain(|index| release.members[*index].state == MemberState::Waiting);
+
+    if let Some(first_members) = snapshots::advance(&mut editor.draft, release, &held) {
+        let edits = first_members.into_iter().filter_map(|index| edit(release, index)).collect();
+        return apply(editor, release, edits, verdicts);
+    }
 
     let due = (0..release.members.len()).filter(|index| !held.contains(index));
     let edits = due.filter_map(|index| edit(release, index)).collect();

@@ -1,5 +1,6 @@
 //! A rollback that a user asks for. It is a new release with the specs of an earlier one.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster_state::{Draft, State};
@@ -8,6 +9,7 @@ use types::{Entropy, ServiceSpec};
 use wire::swarm::v1 as pb;
 
 use super::consequences::admit_restored;
+use super::snapshots::restore;
 use super::stack::{current_members, new_member};
 use super::start::{self, Caller, Recorded};
 use super::{Result, data, find, image_of, is_same, last_good, service_named};
@@ -28,9 +30,15 @@ pub fn roll_back(
     let state = draft.state().clone();
     let stack = request.stack.as_str();
     let mut release = start::new_release(&state, stack, caller, entropy)?;
+    if request.previewed != 0 && request.previewed != release.number {
+        let text = format!("stack {stack} has had another release in the meantime");
+        return Err(ControlError::Outdated(text));
+    }
+
     let nothing = |why: String| pb::RollbackReleaseResponse { release: None, warnings: vec![why] };
     let newest = find(&state, stack, release.number - 1)?;
     let target = match request.number {
+        0 if request.with_data => default_target(&state, newest)?,
         // A script may answer a failed deploy with a rollback, which must not go further back.
         0 if matches!(newest.state, ReleaseState::RolledBack) => {
             return Ok(nothing(format!(
@@ -57,8 +65,19 @@ pub fn roll_back(
     if target.id == newest.id && !release.members.iter().any(is_waiting) {
         return Ok(nothing(format!("the stack already runs release {number}")));
     }
-    let changed = release.members.iter().filter(|member| is_waiting(member));
+
+    let mut restored = BTreeSet::new();
+    if request.with_data {
+        restored = restore::start(draft, &mut release, target, entropy)?;
+    }
+    let changed = release
+        .members
+        .iter()
+        .filter(|member| is_waiting(member) && !restore::writes_to(&state, member, &restored));
     let mut warnings: Vec<_> = changed.filter_map(|member| data_warning(&state, member)).collect();
+    if request.with_data {
+        warnings.extend(restore::remaining_data(&state, &release, &restored));
+    }
 
     // Clients print both the warnings and the notes.
     let Recorded { release, consequences } = start::record(draft, release, target, entropy)?;
@@ -150,7 +169,7 @@ fn members(state: &State, target: &Release, is_confined: bool) -> Result<Vec<Mem
     for wanted in &target.members {
         let Some(spec) = &wanted.spec else { continue };
         let admitted = admit_restored(state, target, spec);
-        let member = restored(state, wanted, admitted, current.remove(&wanted.name));
+        let member = restored(state, target, wanted, admitted, current.remove(&wanted.name));
         // The spec would show the deployer what an admin has kept from them.
         if is_confined && !wanted.is_owned && member.state != MemberState::Unchanged {
             return Err(ControlError::Forbidden(format!(
@@ -187,14 +206,17 @@ fn members(state: &State, target: &Release, is_confined: bool) -> Result<Vec<Mem
 /// Returns the member that gives a service the spec that it had in an earlier release.
 fn restored(
     state: &State,
+    target: &Release,
     wanted: &Member,
     mut spec: ServiceSpec,
     current: Option<Member>,
 ) -> Member {
     let service = service_named(state, &wanted.name);
     keep_replicas(service.map(|service| &*service.spec), &mut spec);
-    // A rollback neither stops nor starts a service.
-    if let Some(service) = service {
+    // A rollback neither stops nor starts a service, unless an earlier attempt has stopped it.
+    if let Some(service) = service
+        && !restore::has_left_stopped(state, target.stack(), &wanted.name)
+    {
         spec.options.stopped = service.spec.options.stopped;
     }
 

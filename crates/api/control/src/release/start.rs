@@ -17,7 +17,7 @@ use super::editor::Editor;
 use super::stack::{current_members, is_owned, new_member, services_of};
 use super::{
     Result, active, close, consequences, data, encoded_bytes, forward, interrupt, last_good,
-    service_named, summary,
+    service_named, snapshots, summary,
 };
 use crate::access::Principal;
 use crate::admission::{self, Review};
@@ -89,6 +89,7 @@ pub(super) fn new_release(
         return Err(ControlError::Argument(text));
     }
     caller.principal.require_stack(state, stack)?;
+    snapshots::restore::check_not_replacing(state, stack)?;
 
     Ok(Release {
         id: ReleaseId::random(entropy),
@@ -321,6 +322,8 @@ pub(super) fn record(
     let why = format!("release {} superseded it", release.number);
     interrupt(draft, &stack, &why)?;
     let release = crud::create(draft, release, State::releases)?;
+    snapshots::start(draft, &release, entropy)?;
+
     let state = draft.state().clone();
     let good = last_good(&state, &stack).map(|good| good.id);
     for old in state.releases_of(&stack).into_iter().skip(RELEASES_KEPT) {

@@ -6,6 +6,7 @@ use cluster_state::State;
 use types::release::{Member, MemberAction, MemberState, Origin, Release, ReleaseState};
 use wire::swarm::v1 as pb;
 
+use super::snapshots::summary as data;
 use super::{Result, find, image_of, last_good, rollback, service_named};
 
 /// Lists the releases of a stack, newest first.
@@ -53,12 +54,19 @@ pub(super) fn of(state: &State, release: &Release) -> pb::Release {
         },
         state: pb::ReleaseState::from(release.state).into(),
         outcome: outcome(release).to_owned(),
-        failure: failure(release),
-        notes: [notes(release), release.consequences.clone()].concat(),
+        failure: failure(state, release),
+        notes: [
+            notes(state, release),
+            Vec::from_iter(data::advice(state, release)),
+            release.consequences.clone(),
+        ]
+        .concat(),
         services: release.members.iter().map(summarize_member).collect(),
         is_current: last_good(state, release.stack()).is_some_and(|good| good.id == release.id),
         obstacle: rollback::obstacle(state, release).unwrap_or_default(),
         secrets: secrets.into_iter().collect(),
+        snapshots: data::snapshots(state, release),
+        restored_volumes: data::restored_volumes(state, release),
     }
 }
 
@@ -73,18 +81,22 @@ fn outcome(release: &Release) -> &'static str {
     }
 }
 
-fn failure(release: &Release) -> String {
+fn failure(state: &State, release: &Release) -> String {
     let failed = release.members.iter().filter(|m| !m.error.is_empty());
     let errors = failed.map(|member| format!("service {}: {}", member.name, member.error));
     let is_interrupted = release.state == ReleaseState::Interrupted;
-    let cause = is_interrupted.then(|| release.message.clone());
+    let cause =
+        is_interrupted.then(|| release.message.clone()).or_else(|| data::failure(state, release));
     let all: Vec<_> = cause.into_iter().chain(errors).collect();
     all.join("; ")
 }
 
 /// Says which services are not where the outcome suggests, and why.
-fn notes(release: &Release) -> Vec<String> {
-    let note = |member| super::notes::of_member(release, member);
+fn notes(state: &State, release: &Release) -> Vec<String> {
+    let note = |member| {
+        data::note_on_job(state, release, member)
+            .or_else(|| super::notes::of_member(release, member))
+    };
     let mut notes: Vec<_> = release.members.iter().filter_map(note).collect();
     if release.is_active() {
         return notes;

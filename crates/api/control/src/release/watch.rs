@@ -71,6 +71,11 @@ impl Watch {
     pub(super) fn observe(&mut self, change: &Change) {
         let mut is_relevant = match change {
             Change::Service(_) | Change::Node(_) => true,
+            // Copying data takes as long as its size requires, and has its own deadlines.
+            Change::Operation(diff) if diff.latest().release().is_some() => {
+                self.idle_since = None;
+                true
+            }
             // A change may wait for a former writer or for a job, which have no monitors.
             Change::Task(diff) => {
                 let spec = &diff.latest().service_spec;

@@ -358,7 +358,9 @@ pub fn operations(state: &State, id: &str) -> Result<Vec<pb::OperationStatus>> {
     let shown = state
         .operations()
         .iter()
-        .filter(|operation| !matches!(operation.work, OperationKind::Check | OperationKind::List));
+        .filter(|operation| !matches!(operation.work, OperationKind::Check | OperationKind::List))
+        // The history of a stack shows the operations of its releases.
+        .filter(|operation| operation.is_active() || operation.release().is_none());
     Ok(shown.map(|operation| describe_operation(state, operation)).collect())
 }
 

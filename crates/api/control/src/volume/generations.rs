@@ -107,6 +107,12 @@ pub fn record_updates(state: &State, node: NodeId) -> pb::ReportVolumesResponse 
     pb::ReportVolumesResponse { copies: encode_records(state, &updates) }
 }
 
+/// Returns whether the task with this ID waits for a snapshot of its volumes.
+pub fn awaits_snapshot(state: &State, task_id: &str) -> bool {
+    let task = task_id.parse::<TaskId>().ok().and_then(|id| state.tasks().get(id));
+    task.is_some_and(|task| volume_operations::snapshots::holds_start(state, task))
+}
+
 /// Tells a node whether one of its tasks may start on the node's copies.
 pub fn check_start(
     state: &State,
@@ -122,6 +128,10 @@ pub fn check_start(
     let Some(task) = task.filter(|task| task.node_id == Some(node) && task.is_runnable()) else {
         return Ok(wait("the task is no longer wanted on this node".to_owned()));
     };
+
+    if volume_operations::snapshots::holds_start(state, task) {
+        return Ok(wait("waiting for the snapshot of its volumes".to_owned()));
+    }
 
     let stored = decode_records(state, request.copies);
     let uses = volume_claims::uses(state, task);

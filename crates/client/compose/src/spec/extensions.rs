@@ -35,6 +35,7 @@ const KEYS: [(&str, &[&str], &str); 15] = [
     ("x-rollback-on-errors", &[UPDATE], "in deploy.update_config"),
     ("x-routes", &[SERVICE], "on a service"),
     ("x-scale", &[SERVICE], "on a service"),
+    ("x-snapshot", &[UPDATE], "in deploy.update_config"),
     ("x-schedule", &[DEPLOY], "in deploy"),
 ];
 

@@ -84,6 +84,7 @@ const LABELS: &[(&str, &str)] = &[
     ("swarm.update.canary", "deploy.update_config.x-canary"),
     ("swarm.update.first-start-deadline", "deploy.update_config.x-first-start-deadline"),
     ("swarm.update.rollback-on-errors", "deploy.update_config.x-rollback-on-errors"),
+    ("swarm.update.snapshot", "deploy.update_config.x-snapshot"),
     ("swarm.strategy.autoscale", "x-scale"),
     (types::members::LABEL, "x-members"),
     ("swarm.volume.external", "external"),

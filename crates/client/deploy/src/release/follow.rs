@@ -1,5 +1,6 @@
 //! Waits for a release, and turns its outcome into the result of the command.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use manager_client::client::{Client, call, map_transport_error};
@@ -30,8 +31,14 @@ pub async fn follow(
     lines: Vec<Line>,
     wait: &WaitArgs,
 ) -> Result<()> {
-    let mut follower =
-        Follower { release, lines, is_detached: wait.detach, last_contact: Instant::now() };
+    let mut follower = Follower {
+        release,
+        lines,
+        is_detached: wait.detach,
+        last_contact: Instant::now(),
+        printed_notes: BTreeSet::new(),
+        is_quiet: wait.quiet,
+    };
 
     let timeout = wait.timeout.unwrap_or_default();
     // Ctrl+C only ends the wait. The state of the release then decides the result.
@@ -73,6 +80,8 @@ struct Follower {
     lines: Vec<Line>,
     is_detached: bool,
     last_contact: Instant,
+    printed_notes: BTreeSet<String>,
+    is_quiet: bool,
 }
 
 impl Follower {
@@ -134,6 +143,12 @@ impl Follower {
 
     /// Prints the lines of the services that the release has reached.
     fn print_due_lines(&mut self) -> Result<()> {
+        for note in super::data_notes::of_release(&self.release, self.is_quiet) {
+            if self.printed_notes.insert(note.clone()) {
+                out::note(&note);
+            }
+        }
+
         let due = take_due(&mut self.lines, &self.release);
         due.iter().try_for_each(|line| out::print(&line.text))
     }
@@ -186,7 +201,7 @@ async fn describe_failure(client: &Client, release: &Release) -> String {
 
     let number = release.number;
     let state = release.state();
-    if state == ReleaseState::Interrupted {
+    if state == ReleaseState::Interrupted || causes.is_empty() {
         causes = vec![release.failure.clone()];
     }
 
@@ -199,6 +214,7 @@ async fn describe_failure(client: &Client, release: &Release) -> String {
     let mut text = format!("{}\nnote: release {number} {outcome}", causes.join("; "));
     text.extend(release.notes.iter().map(|note| format!("\nnote: {note}")));
     if state == ReleaseState::Failed
+        && release.restored_volumes.is_empty()
         && !services_in_state(release, ReleaseServiceState::Waiting).is_empty()
     {
         text += "\nhint: deploy again to continue";

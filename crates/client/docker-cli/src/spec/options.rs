@@ -72,6 +72,10 @@ pub struct OptionArgs {
     #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
     #[arg(help_heading = "Update and rollback")]
     pub first_start_deadline: Option<Duration>,
+    /// Take a local snapshot before a deploy of the stack changes the image
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(help_heading = "Update and rollback")]
+    pub update_snapshot: Option<bool>,
     /// Replace this many tasks in an update, then wait for `service promote` (0 for no canary)
     #[arg(long, value_name = "N", help_heading = "Update and rollback")]
     pub canary: Option<u32>,
@@ -121,6 +125,7 @@ pub fn apply(spec: &mut ServiceSpec, args: &OptionArgs, edits: &Edits) -> Result
         options.job_deadline = job_deadline(deadline, is_job)?;
     }
 
+    options.snapshot = args.update_snapshot.or(options.snapshot);
     options.canary = args.canary.unwrap_or(options.canary);
     options.error_margin = args.rollback_on_errors.unwrap_or(options.error_margin);
     match args.autoscale.as_deref() {

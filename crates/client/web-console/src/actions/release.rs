@@ -21,6 +21,7 @@ async fn roll_back(
         dry_run,
         // The manager records this only for a local console that has no user of the cluster.
         local_user: std::env::var("USER").unwrap_or_default(),
+        ..pb::RollbackReleaseRequest::default()
     };
     call("roll back", client.releases().rollback(request)).await
 }

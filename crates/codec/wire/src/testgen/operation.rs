@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use types::backup::{Method, Retention, Snapshot};
+use types::id::ReleaseId;
+use types::local_snapshot::{LocalSnapshot, SnapshotRestore};
 use types::operation::{Integrity, Move, OperationKind, OperationOutcome, Phase, Restore, Verify};
 use types::{Annotations, NodeId, Operation, OperationId, Target, TargetId};
 
@@ -91,12 +93,25 @@ impl Gen {
             from: NodeId::random(self.entropy()),
             claims: claims.into_iter().collect(),
         });
+
+        let release = ReleaseId::random(self.entropy());
+        let local_snapshot = OperationKind::LocalSnapshot(LocalSnapshot {
+            release,
+            images: self.list(|g| (g.text(), g.text())).into_iter().collect(),
+            volumes: self.list(|g| (g.text(), g.number())).into_iter().collect(),
+            captured_at: self.maybe(|g| types::Timestamp(g.number())),
+        });
+        let snapshot_restore =
+            SnapshotRestore { release, snapshot: OperationId::random(self.entropy()) };
+
         self.pick(&[
             OperationKind::Check,
             OperationKind::List,
             backup,
             restore,
             moved,
+            local_snapshot,
+            OperationKind::SnapshotRestore(snapshot_restore),
             OperationKind::Verify(Verify::Repository { part }),
             OperationKind::Verify(Verify::Snapshot { prefix }),
         ])

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use types::id::ReleaseId;
 use types::operation::OperationKind;
 use types::{Operation, Target};
 
@@ -28,6 +29,13 @@ impl State {
     pub fn operation_holding(&self, volume: &str) -> Option<&Arc<Operation>> {
         let mut all = self.operations.iter();
         all.find(|operation| operation.holds_volume() && operation.concerns(volume))
+    }
+
+    /// Returns the restores of a rollback with data. They are kept as long as their release.
+    pub fn snapshot_restores(&self, release: ReleaseId) -> impl Iterator<Item = &Operation> {
+        self.operations.iter().map(|operation| &**operation).filter(move |operation| {
+            operation.as_snapshot_restore().is_some_and(|restore| restore.release == release)
+        })
     }
 
     /// Whether a restore is replacing this copy of a volume after the loss of its node.

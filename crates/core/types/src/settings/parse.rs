@@ -33,6 +33,10 @@ pub(super) fn count(text: &str) -> Result<u32, String> {
     text.parse().map_err(|_| format!("{text:?} is not a whole number"))
 }
 
+pub(super) fn true_or_false(text: &str) -> Result<bool, String> {
+    text.parse().map_err(|_| format!("{text:?} is not one of true, false"))
+}
+
 pub(super) fn switch(text: &str) -> Result<bool, String> {
     match text {
         "on" => Ok(true),

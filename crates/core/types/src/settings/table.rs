@@ -179,6 +179,17 @@ pub static SETTINGS: &[Setting] = &[
             inspect: |o| ("FirstStartDeadline", Duration(o.first_start_deadline)),
         }),
     },
+    Setting {
+        key: "swarm.update.snapshot",
+        carrier: Carrier::ServiceLabel,
+        level: Level::UnreadableBelow(level::LOCAL_SNAPSHOTS, "a snapshot before an upgrade"),
+        role: Access::Deployer,
+        codec: Codec::Service(Field {
+            parse: |o, text| parse::true_or_false(text).map(|v| o.snapshot = Some(v)),
+            format: |o| optional(o.snapshot),
+            inspect: |o| ("Snapshot", Text(optional(o.snapshot))),
+        }),
+    },
     // Also applies to jobs without a schedule.
     Setting {
         key: "swarm.schedule.deadline",

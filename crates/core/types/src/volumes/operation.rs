@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::backup::{Method, Retention, Snapshot};
-use crate::id::{NodeId, OperationId};
+use crate::id::{NodeId, OperationId, ReleaseId};
+use crate::local_snapshot::{LocalSnapshot, SnapshotRestore};
 use crate::meta::Meta;
 
 /// Work on one copy of a volume, or on the cluster state.
@@ -19,7 +20,7 @@ pub struct Operation {
     pub slot: u64,
     /// The node that does the work. For a move, the destination.
     pub node: NodeId,
-    /// Name of the backup target; empty for a move.
+    /// Name of the backup target; empty for a move and for a local snapshot.
     pub target: String,
     /// The kind of operation and its parameters.
     pub work: OperationKind,
@@ -49,6 +50,10 @@ pub enum OperationKind {
     Move(Move),
     /// Tests whether backups can be restored.
     Verify(Verify),
+    /// Copies volumes within their node before an upgrade.
+    LocalSnapshot(LocalSnapshot),
+    /// Replaces the data of the volume with a local snapshot.
+    SnapshotRestore(SnapshotRestore),
 }
 
 /// The ways to test backups.
@@ -111,7 +116,8 @@ pub struct Restore {
 }
 
 /// The progress of an operation, which only advances. Only operations that replace a volume's data
-/// pass through `Stopping` and `Swapping`.
+/// pass through `Stopping` and `Swapping`, and so do local snapshots, which are captured in
+/// `Swapping`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
     /// The node has not answered yet.
@@ -155,7 +161,7 @@ impl Operation {
 
     /// Whether no task may be given the volume now.
     pub fn holds_volume(&self) -> bool {
-        matches!(self.phase, Phase::Stopping | Phase::Swapping)
+        self.work.replaces_data() && matches!(self.phase, Phase::Stopping | Phase::Swapping)
     }
 
     /// Returns the parameters of the move, or `None` for another kind of operation.
@@ -166,10 +172,37 @@ impl Operation {
         }
     }
 
+    /// Returns the parameters of the local snapshot, or `None` for another kind of operation.
+    pub fn as_snapshot(&self) -> Option<&LocalSnapshot> {
+        match &self.work {
+            OperationKind::LocalSnapshot(snapshot) => Some(snapshot),
+            _ => None,
+        }
+    }
+
+    /// Returns the parameters of the restore, if it is one from a local snapshot.
+    pub fn as_snapshot_restore(&self) -> Option<SnapshotRestore> {
+        match self.work {
+            OperationKind::SnapshotRestore(restore) => Some(restore),
+            _ => None,
+        }
+    }
+
+    /// Returns the release that has started it, if any.
+    pub fn release(&self) -> Option<ReleaseId> {
+        match &self.work {
+            OperationKind::LocalSnapshot(snapshot) => Some(snapshot.release),
+            OperationKind::SnapshotRestore(restore) => Some(restore.release),
+            _ => None,
+        }
+    }
+
     /// Whether it works on a volume of this name.
     pub fn concerns(&self, volume: &str) -> bool {
         let mut moved = self.as_move().into_iter().flat_map(|moved| &moved.claims);
-        self.volume == volume || moved.any(|(name, _)| name == volume)
+        self.volume == volume
+            || moved.any(|(name, _)| name == volume)
+            || self.as_snapshot().is_some_and(|snapshot| snapshot.volumes.contains_key(volume))
     }
 
     /// Whether it works on this copy of a volume.
@@ -198,13 +231,14 @@ impl OperationKind {
             Self::Verify(Verify::Snapshot { .. }) => "verification",
             Self::List => "list",
             Self::Backup { .. } => "backup",
-            Self::Restore(_) => "restore",
+            Self::Restore(_) | Self::SnapshotRestore(_) => "restore",
+            Self::LocalSnapshot(_) => "snapshot",
             Self::Move(_) => "move",
         }
     }
 
     /// Returns whether the operation replaces the volume's data, which requires its tasks to stop.
     pub fn replaces_data(&self) -> bool {
-        matches!(self, Self::Restore(_) | Self::Move(_))
+        matches!(self, Self::Restore(_) | Self::SnapshotRestore(_) | Self::Move(_))
     }
 }

@@ -567,7 +567,18 @@ async fn drivers_of_enabled_plugins_are_offered() {
     let (image, host_path) = (types::image::plugin(), types::host_path::plugin());
     assert_eq!(
         offered,
-        [loki, options, shared, standalone, seed, stored, image, host_path, one_off]
+        [
+            loki,
+            options,
+            shared,
+            standalone,
+            seed,
+            stored,
+            types::local_snapshot::plugin(),
+            image,
+            host_path,
+            one_off
+        ]
     );
 }
 

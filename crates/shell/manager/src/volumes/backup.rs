@@ -49,8 +49,13 @@ async fn stream_orders(
     mut cursor: Cursor,
     out: mpsc::Sender<Result<pb::OperationOrders, Status>>,
 ) {
-    let involves_node =
-        |change: &Change| matches!(change, Change::Operation(diff) if diff.latest().involves(node));
+    // The nodes of a local snapshot wait for each other.
+    let involves_node = |change: &Change| match change {
+        Change::Operation(diff) => {
+            diff.latest().involves(node) || diff.latest().as_snapshot().is_some()
+        }
+        _ => false,
+    };
 
     loop {
         let orders = backup::orders(&state, node);

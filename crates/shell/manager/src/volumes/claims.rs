@@ -2,7 +2,12 @@
 //!
 //! A *claim* records which node holds the data of a local volume.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_state::Change;
 use control::volume::{self, generations};
+use replicated_store::ReplicatedStore;
 use replicated_store::entropy::SystemEntropy;
 use replicated_store::offload::blocking_if_large;
 use tonic::codegen::BoxStream;
@@ -15,10 +20,26 @@ use crate::services::control_api::status::OrStatus;
 
 type Reply<T> = Result<Response<T>, Status>;
 
+/// How long the answer about a start may wait for a snapshot. It is below the agent's timeout.
+const SNAPSHOT_WAIT: Duration = Duration::from_secs(3);
+
 /// Serves `swarm.v1.Volumes`.
 #[derive(Clone)]
 pub(crate) struct VolumesApi {
     pub(crate) control: ControlApi,
+    pub(crate) store: Arc<ReplicatedStore>,
+}
+
+impl VolumesApi {
+    /// Waits until no snapshot holds a task back. The agent's retries would add to the downtime.
+    async fn await_snapshot(&self, task_id: &str) {
+        let (first, mut cursor) = self.store.subscribe();
+        let mut state = Some(first);
+        while state.take().is_some_and(|state| generations::awaits_snapshot(&state, task_id)) {
+            state =
+                cursor.next_where(|change: &Change| matches!(change, Change::Operation(_))).await;
+        }
+    }
 }
 
 #[tonic::async_trait]
@@ -89,6 +110,9 @@ impl rpc::v1::volumes_server::Volumes for VolumesApi {
     ) -> Reply<pb::CheckStartResponse> {
         let node = Caller::of(&request)?.node_id()?;
         let request = request.into_inner();
+        let captured = Box::pin(self.await_snapshot(&request.task_id));
+        let _the_agent_asks_again = tokio::time::timeout(SNAPSHOT_WAIT, captured).await;
+
         let state = self.control.read().await?;
         let answer = generations::check_start(&state, node, request).or_status()?;
         Ok(Response::new(answer))

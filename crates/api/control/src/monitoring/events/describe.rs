@@ -271,10 +271,13 @@ fn operation_event(state: &State, old: &Operation, new: &Operation) -> Option<Ev
     }
 
     let work = new.work.name();
-    let is_move = matches!(new.work, OperationKind::Move(_));
+    let is_on_nodes = new.as_move().is_some() || new.release().is_some();
     let event = match new.phase {
-        Phase::Done if is_move => info("completed", work),
+        Phase::Done if is_on_nodes => info("completed", work),
         Phase::Done => info("completed", format!("{work} with target {}", new.target)),
+        Phase::Failed if old.phase == Phase::Done => {
+            info("pruned", format!("{work}: {}", new.outcome.message))
+        }
         Phase::Failed => warning("failed", format!("{work}: {}", new.outcome.message)),
         _ => return None,
     };
@@ -285,7 +288,7 @@ fn operation_event(state: &State, old: &Operation, new: &Operation) -> Option<Ev
     };
     Some(Event {
         node: state.node_name(new.node),
-        ..about(if is_move { "volume" } else { "backup" }, &new.id, name, event)
+        ..about(if is_on_nodes { "volume" } else { "backup" }, &new.id, name, event)
     })
 }
 

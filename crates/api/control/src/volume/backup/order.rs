@@ -1,8 +1,9 @@
 //! Builds the work orders that tell a node how to carry out its backups, restores and moves.
 
 use cluster_state::State;
-use types::operation::OperationKind;
+use types::operation::{OperationKind, Phase};
 use types::{ContainerSpec, NodeId, Operation};
+use volume_operations::snapshots::Snapshot;
 use wire::swarm::v1 as pb;
 
 use super::target::repository_of;
@@ -16,7 +17,19 @@ pub fn orders(state: &State, node: NodeId) -> pb::OperationOrders {
         .filter(|operation| operation.involves(node) && operation.is_active())
         .filter_map(|operation| order_for(state, operation, node))
         .collect();
-    pb::OperationOrders { orders }
+    let mut message = pb::OperationOrders { orders, ..pb::OperationOrders::default() };
+
+    for snapshot in Snapshot::all(state) {
+        for part in snapshot.parts.iter().filter(|part| part.operation.node == node) {
+            let id = part.operation.id.to_string();
+            if part.operation.phase == Phase::Done {
+                message.kept_snapshots.push(id);
+            } else if part.operation.is_active() && snapshot.is_captured_except_on(node) {
+                message.captured_elsewhere.push(id);
+            }
+        }
+    }
+    message
 }
 
 /// The containers that a node will run once the active moves to it are done.
@@ -32,6 +45,12 @@ pub fn arriving(state: &State, node: NodeId) -> Vec<&ContainerSpec> {
 fn order_for(state: &State, operation: &Operation, node: NodeId) -> Option<pb::OperationOrder> {
     let mut order = if operation.as_move().is_some() {
         move_order(state, operation, node)
+    } else if operation.release().is_some() {
+        pb::OperationOrder {
+            operation: Some(operation.into()),
+            hostname: state.node_name(node),
+            ..pb::OperationOrder::default()
+        }
     } else {
         repository_order(state, operation)?
     };
@@ -88,9 +107,12 @@ fn repository_order(state: &State, operation: &Operation) -> Option<pb::Operatio
 
 /// Returns the driver options of those volumes of an operation that stand for host paths.
 fn host_path_definitions(state: &State, operation: &Operation) -> Vec<pb::VolumeDefinition> {
-    let volumes = match operation.as_move() {
-        Some(moved) => moved.volumes(),
-        None => [operation.volume.as_str()].into(),
+    let volumes = match &operation.work {
+        OperationKind::Move(moved) => moved.volumes(),
+        OperationKind::LocalSnapshot(snapshot) => {
+            snapshot.volumes.keys().map(String::as_str).collect()
+        }
+        _ => [operation.volume.as_str()].into(),
     };
 
     volumes

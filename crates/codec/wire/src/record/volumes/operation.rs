@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use types::backup::{Method, Retention, Snapshot};
+use types::id::ReleaseId;
+use types::local_snapshot::{LocalSnapshot, SnapshotRestore};
 use types::operation::{Integrity, Move, OperationKind, OperationOutcome, Phase, Restore, Verify};
 use types::{Annotations, NodeId, Operation, OperationId, SecretBytes, Target, TargetId};
 
@@ -149,6 +151,11 @@ fn work(work: &OperationKind) -> Kind {
             snapshot: restore.snapshot.clone(),
             abandoned_node_id: optional_id_bytes(restore.abandoned.map(NodeId::to_bytes)),
         }),
+        OperationKind::LocalSnapshot(snapshot) => Kind::LocalSnapshot(local_snapshot(snapshot)),
+        OperationKind::SnapshotRestore(restore) => Kind::SnapshotRestore(v1::SnapshotRestoreWork {
+            release_id: id_bytes(restore.release.to_bytes()),
+            snapshot_id: id_bytes(restore.snapshot.to_bytes()),
+        }),
         OperationKind::Move(moved) => {
             let claims = moved.claims.iter().cloned();
             let claims = claims.map(|(volume, slot)| v1::MovedClaim { volume, slot });
@@ -190,10 +197,40 @@ fn read_work(kind: Kind) -> Result<OperationKind> {
                 snapshot: restore.snapshot,
             })
         }
+        Kind::LocalSnapshot(record) => OperationKind::LocalSnapshot(read_local_snapshot(record)?),
+        Kind::SnapshotRestore(record) => OperationKind::SnapshotRestore(SnapshotRestore {
+            release: id("release_id", &record.release_id, ReleaseId::from_bytes)?,
+            snapshot: id("snapshot_id", &record.snapshot_id, OperationId::from_bytes)?,
+        }),
         Kind::Relocate(moved) => OperationKind::Move(Move {
             from: id("source_node_id", &moved.source_node_id, NodeId::from_bytes)?,
             claims: (moved.claims.into_iter().map(|c| (c.volume, c.slot))).collect(),
         }),
+    })
+}
+
+fn local_snapshot(snapshot: &LocalSnapshot) -> v1::LocalSnapshotWork {
+    let LocalSnapshot { release, images, volumes, captured_at } = snapshot.clone();
+    v1::LocalSnapshotWork {
+        release_id: id_bytes(release.to_bytes()),
+        images: images
+            .into_iter()
+            .map(|(service, image)| v1::SnapshotImage { service, image })
+            .collect(),
+        volumes: volumes
+            .into_iter()
+            .map(|(volume, slot)| v1::MovedClaim { volume, slot })
+            .collect(),
+        captured_at_ns: captured_at.map(|time| time.0),
+    }
+}
+
+fn read_local_snapshot(record: v1::LocalSnapshotWork) -> Result<LocalSnapshot> {
+    Ok(LocalSnapshot {
+        release: id("release_id", &record.release_id, ReleaseId::from_bytes)?,
+        images: record.images.into_iter().map(|entry| (entry.service, entry.image)).collect(),
+        volumes: record.volumes.into_iter().map(|claim| (claim.volume, claim.slot)).collect(),
+        captured_at: record.captured_at_ns.map(types::Timestamp),
     })
 }
 

@@ -1,0 +1,122 @@
+//! `compose snapshots`.
+
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+use wire::swarm::v1::{CancelOperationRequest, Release, ReleaseSnapshot, RestoredVolume};
+
+use super::ProjectArgs;
+use crate::client::{Client, call};
+use crate::error::{CliError, Result};
+use crate::listing::{table, time};
+use crate::out::listing::ListArgs;
+use crate::out::{self, human};
+
+/// Flags of `compose snapshots`.
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(super) struct SnapshotsArgs {
+    /// "table", "json", "table TEMPLATE" or a Go template such as '{{.Volumes}} {{.Status}}'
+    #[arg(long, value_name = "FORMAT")]
+    format: Option<String>,
+    #[command(subcommand)]
+    command: Option<Command>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Delete the snapshots of a release. A release that is still taking them continues without
+    #[command(alias = "remove")]
+    Rm {
+        /// Number of the release that took them
+        #[arg(value_parser = super::rollback::number)]
+        release: u64,
+    },
+}
+
+pub(super) async fn run(
+    client: &Client,
+    project: &ProjectArgs,
+    args: &SnapshotsArgs,
+    dry_run: bool,
+) -> Result<()> {
+    let stack = super::rollback::stack(client, project).await?;
+    if let Some(Command::Rm { release }) = args.command {
+        return Box::pin(remove(client, &stack, release, dry_run)).await;
+    }
+
+    let mut rows = Vec::new();
+    for release in deploy::release::list(client, &stack).await?.iter().rev() {
+        rows.extend(release.snapshots.iter().map(|snapshot| snapshot_row(release, snapshot)));
+        let kept = release.restored_volumes.iter().filter(|restored| restored.is_kept);
+        rows.extend(kept.map(|restored| newer_data_row(release, restored)));
+    }
+
+    let columns = &[
+        ("ID", "RELEASE"),
+        ("Volumes", "VOLUMES"),
+        ("Node", "NODE"),
+        ("Time", "TIME"),
+        ("Size", "SIZE"),
+        ("Status", "STATUS"),
+    ];
+    let list = ListArgs { format: args.format.clone(), no_trunc: true, ..ListArgs::default() };
+    table(columns, rows.into_iter(), &list)
+}
+
+fn snapshot_row(release: &Release, snapshot: &ReleaseSnapshot) -> Value {
+    let status = if snapshot.is_ready {
+        format!("ready until {}", time(snapshot.expires_at_ns))
+    } else if snapshot.error.is_empty() {
+        "being taken".to_owned()
+    } else {
+        format!("missing: {}", snapshot.error)
+    };
+
+    json!({
+        "ID": release.number.to_string(),
+        "Volumes": snapshot.volumes.join(", "),
+        "Node": snapshot.hostname,
+        "Time": if snapshot.is_ready { time(snapshot.captured_at_ns) } else { String::new() },
+        "Size": if snapshot.is_ready { human::bytes(snapshot.bytes) } else { String::new() },
+        "Status": status,
+    })
+}
+
+fn newer_data_row(release: &Release, restored: &RestoredVolume) -> Value {
+    json!({
+        "ID": release.number.to_string(),
+        "Volumes": restored.kept_volume,
+        "Node": restored.hostname,
+        "Time": time(release.started_at_ns),
+        "Size": "",
+        "Status": "newer data, kept until you remove the volume",
+    })
+}
+
+/// Returns the snapshots of a release that exist, or are being taken.
+async fn existing(client: &Client, stack: &str, number: u64) -> Result<Vec<ReleaseSnapshot>> {
+    let releases = deploy::release::list(client, stack).await?;
+    let Some(release) = releases.into_iter().find(|release| release.number == number) else {
+        return Err(CliError::NoSuch { kind: "release", wanted: number.to_string() });
+    };
+    Ok(release.snapshots.into_iter().filter(|snapshot| snapshot.error.is_empty()).collect())
+}
+
+async fn remove(client: &Client, stack: &str, number: u64, dry_run: bool) -> Result<()> {
+    let snapshots = existing(client, stack, number).await?;
+    if snapshots.is_empty() {
+        return Err(CliError::Failed(format!("release {number} has no snapshots")));
+    }
+
+    for ReleaseSnapshot { id, volumes, hostname, .. } in snapshots {
+        // The leader removes a snapshot from all its nodes at once, so this part may be gone.
+        if !dry_run && existing(client, stack, number).await?.iter().any(|left| left.id == id) {
+            call("remove the snapshot", client.backups().cancel(CancelOperationRequest { id }))
+                .await?;
+        }
+
+        let verb = if dry_run { "would remove" } else { "removed" };
+        out::print(&format!("{verb} the snapshot of {} on node {hostname}", volumes.join(", ")))?;
+    }
+    Ok(())
+}

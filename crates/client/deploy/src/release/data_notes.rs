@@ -1,0 +1,28 @@
+//! Tells the user about the snapshots that a release takes or restores.
+
+use wire::swarm::v1::{Release, ReleaseSnapshot, RestoredVolume};
+
+/// Returns the notes that apply now. With `is_quiet`, it leaves out mere progress.
+pub(super) fn of_release(release: &Release, is_quiet: bool) -> Vec<String> {
+    let mut notes = Vec::new();
+    for ReleaseSnapshot { volumes, hostname, error, .. } in &release.snapshots {
+        let volumes = volumes.join(", ");
+        if !error.is_empty() {
+            notes.push(format!(
+                "warning: the release continues without a snapshot of {volumes}: {error}"
+            ));
+        } else if !is_quiet {
+            notes.push(format!("taking a snapshot of {volumes} on node {hostname}"));
+        }
+    }
+
+    for RestoredVolume { volume, kept_volume, .. } in &release.restored_volumes {
+        if !kept_volume.is_empty() {
+            notes.push(format!(
+                "restored volume {volume}; its newer data is kept until you run `swarmctl volume \
+                 rm {kept_volume}`"
+            ));
+        }
+    }
+    notes
+}

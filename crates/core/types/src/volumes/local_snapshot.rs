@@ -1,0 +1,47 @@
+//! Local snapshots, which a release takes before another image starts on a service's data.
+//!
+//! Unlike a backup, such a snapshot stays on the node of its volumes. See `design/snapshots.md`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::host_path::PLUGIN_KIND;
+use crate::id::{OperationId, ReleaseId};
+use crate::node::{Node, PluginDescription};
+use crate::time::Timestamp;
+
+/// How long a snapshot is kept.
+pub const LIFETIME: Duration = Duration::from_secs(7 * 24 * 3_600);
+
+/// The part of a snapshot that one node holds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LocalSnapshot {
+    /// The release before whose changes it is taken.
+    pub release: ReleaseId,
+    /// The image that belongs to this data, by service. The parts of one snapshot have the same
+    /// release and the same images.
+    pub images: BTreeMap<String, String>,
+    /// The slot of each volume's claim, by volume name.
+    pub volumes: BTreeMap<String, u64>,
+    /// When the node reported that it had captured the data.
+    pub captured_at: Option<Timestamp>,
+}
+
+/// The parameters of a restore from a local snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SnapshotRestore {
+    /// The rollback that it belongs to.
+    pub release: ReleaseId,
+    /// The operation that took the snapshot.
+    pub snapshot: OperationId,
+}
+
+/// The feature that a node reports if it can take local snapshots.
+pub fn plugin() -> PluginDescription {
+    PluginDescription { kind: PLUGIN_KIND.to_owned(), name: "local-snapshots".to_owned() }
+}
+
+/// Whether a node can take local snapshots.
+pub fn is_supported(node: &Node) -> bool {
+    node.description.iter().any(|description| description.engine.plugins.contains(&plugin()))
+}

@@ -1,0 +1,282 @@
+//! Takes this node's part of a local snapshot, and copies it back for a restore.
+//!
+//! The job copies the volumes while their tasks run, and reports that it is prepared. On the
+//! leader's order it pauses the remaining writers, and captures what has changed. It builds the
+//! finished directories only after they continue. See `design/snapshots.md`.
+
+pub(crate) mod store;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use tokio::time::timeout_at;
+use types::OperationId;
+use types::local_snapshot::LocalSnapshot;
+use types::operation::{OperationOutcome, Phase};
+
+use self::store::Record;
+use crate::disk::{self, DATA};
+use crate::error::{Context, Result};
+use crate::job::Job;
+use crate::journal::Journal;
+use crate::pause_guard::PauseGuard;
+use crate::queue::Resource;
+use crate::snapshot::Copier;
+use crate::snapshot::precopy::Precopy;
+
+/// How long a deploy waits for the copy that is made while the tasks run.
+const COPY_LIMIT: Duration = Duration::from_secs(3 * 60);
+
+/// The size above which a copy without reflinks is not even tried.
+const COPY_BYTES_MAX: u64 = 50 << 30;
+
+/// How long the capture may take. The application is down meanwhile.
+const CAPTURE_LIMIT: Duration = Duration::from_secs(30);
+
+/// The directory of the copier's pool, beside the finished copy.
+const POOL: &str = "pool";
+
+/// The queue's group of all local snapshots. If they took turns at pausing, two nodes could each
+/// wait for the other.
+const PAUSE_GROUP: OperationId = OperationId::MAX;
+
+/// Takes the snapshot. The store deletes what a failure leaves behind.
+pub(crate) async fn take(
+    job: &Job,
+    journal: &mut Journal,
+    work: &LocalSnapshot,
+) -> Result<OperationOutcome> {
+    let id = job.operation.id;
+    let store = &job.node.snapshots;
+
+    // After a restart in this phase, the new image may already have changed the data.
+    if job.operation.phase == Phase::Swapping {
+        if store.read(id).is_ok_and(|record| record.is_complete) {
+            return Ok(job.operation.outcome.clone());
+        }
+        return Err("it was interrupted by a restart of swarmd".to_owned());
+    }
+
+    let copies = Box::pin(prepare(job, work)).await?;
+    let total_bytes = copies.iter().map(|copy| copy.bytes).sum();
+    let outcome = OperationOutcome { total_bytes, ..OperationOutcome::default() };
+    job.report(Phase::Stopping, &outcome).await;
+
+    job.await_swapping().await?;
+    let copies = Box::pin(capture(job, journal, work, copies, &outcome)).await?;
+    job.report(Phase::Swapping, &outcome).await;
+
+    for_each_copy(copies, None, |copy| assemble(&copy.copier)).await.cannot("finish the copy")?;
+    store.write(id, &Record { is_complete: true, ..store.read(id)? }).await?;
+    Ok(outcome)
+}
+
+/// Copies the volumes while their tasks run.
+async fn prepare(job: &Job, work: &LocalSnapshot) -> Result<Vec<Precopy>> {
+    let id = job.operation.id;
+    let store = &job.node.snapshots;
+    let deadline = Some(Instant::now() + COPY_LIMIT);
+    let explain = |error| describe(&error, "copying the data beforehand", COPY_LIMIT);
+
+    // A power cut may have damaged the files of an earlier attempt.
+    store.remove(id).await?;
+
+    let mut record = Record::default();
+    let mut copies = Vec::new();
+    for (index, volume) in work.volumes.keys().enumerate() {
+        let Location { source, home } = locate(job, volume).await?;
+        let directory = home.join(format!("swarmd-snapshot-{id}-{index}"));
+        let pool = directory.join(POOL);
+        record.directories.insert(volume.clone(), directory);
+        store.write(id, &record).await?;
+        disk::create_private(&pool)?;
+
+        let copier = Copier { source, pool, cancel: job.cancel.clone(), deadline };
+        copies.push(blocking(|| Precopy::measure(copier)).await.map_err(explain)?);
+    }
+
+    check_size(&copies)?;
+    for_each_copy(copies, deadline, Precopy::copy).await.map_err(explain)
+}
+
+/// Where a volume's files are, and where its snapshots go.
+struct Location {
+    source: PathBuf,
+    home: PathBuf,
+}
+
+async fn locate(job: &Job, volume: &str) -> Result<Location> {
+    let host_paths = job.host_paths();
+    host_paths.adopt(volume).await?;
+    let Some(source) = job.node.volumes().directory(volume).await? else {
+        return Err(format!("volume {volume:?} does not exist"));
+    };
+
+    // A snapshot that cannot be restored would only give false confidence.
+    host_paths.check_restore(volume).await?;
+    let home = host_paths.staging_home(volume).await?.unwrap_or_else(|| source.with_file_name(""));
+    Ok(Location { source, home })
+}
+
+/// Refuses copies that would take too long, or would not fit on their disks.
+fn check_size(copies: &[Precopy]) -> Result<()> {
+    let mut bytes_by_disk = BTreeMap::<u64, u64>::new();
+    for copy in copies {
+        let pool = &copy.copier.pool;
+        let bytes =
+            bytes_by_disk.entry(pool.metadata().cannot_at("read", pool)?.dev()).or_default();
+        if !copy.has_reflinks {
+            *bytes += copy.bytes;
+        }
+
+        if *bytes > COPY_BYTES_MAX {
+            return Err(format!(
+                "copying {} GiB would take too long on a file system without reflinks",
+                *bytes >> 30
+            ));
+        }
+        store::Space::of(pool)?.check(*bytes)?;
+    }
+    Ok(())
+}
+
+/// Captures the volumes, and keeps their writers paused until the other nodes have done the same.
+async fn capture(
+    job: &Job,
+    journal: &mut Journal,
+    work: &LocalSnapshot,
+    copies: Vec<Precopy>,
+    outcome: &OperationOutcome,
+) -> Result<Vec<Precopy>> {
+    let turn = job.join(Resource::Pause, PAUSE_GROUP);
+    job.unless_canceled(turn.admitted()).await?;
+    let deadline = Instant::now() + CAPTURE_LIMIT;
+
+    // The journal and the guard resume the containers if this process dies during the pause.
+    let containers = Vec::from_iter(writers(job, work).await?);
+    let mut guard = None;
+    if !containers.is_empty() {
+        journal.update(|record| record.paused.clone_from(&containers)).await?;
+        if job.node.executor.engine().is_some() {
+            guard = Some(PauseGuard::start(
+                job.node.docker_host.as_deref(),
+                &containers,
+                CAPTURE_LIMIT,
+            )?);
+        }
+    }
+
+    let while_paused = async {
+        pause(job, work, &containers).await?;
+        let captured = for_each_copy(copies, Some(deadline), Precopy::capture).await;
+        let copies = captured
+            .map_err(|error| describe(&error, "copying the latest changes", CAPTURE_LIMIT))?;
+
+        if !writers(job, work).await?.is_empty() {
+            return Err("a container started during the snapshot".to_owned());
+        }
+        await_other_nodes(job, outcome, deadline).await.map(|()| copies)
+    };
+    let result = Box::pin(while_paused).await;
+
+    journal.resume(job.node.volumes()).await?;
+    drop(guard);
+    result
+}
+
+/// Returns the running containers that can write to the volumes.
+async fn writers(job: &Job, work: &LocalSnapshot) -> Result<BTreeSet<String>> {
+    let mut containers = BTreeSet::new();
+    for volume in work.volumes.keys() {
+        containers.extend(crate::moment::writers(job.node.volumes(), volume).await?);
+    }
+    Ok(containers)
+}
+
+async fn pause(job: &Job, work: &LocalSnapshot, containers: &[String]) -> Result<()> {
+    for container in containers {
+        // A container that has just ended cannot be paused, and need not be.
+        let paused = job.node.volumes().pause(container).await;
+        if paused.is_err() && writers(job, work).await?.contains(container) {
+            return paused.cannot("pause a container");
+        }
+    }
+    Ok(())
+}
+
+async fn await_other_nodes(job: &Job, outcome: &OperationOutcome, deadline: Instant) -> Result<()> {
+    let id = job.operation.id;
+    let mut orders = job.node.snapshots.orders();
+
+    // A snapshot on one node needs no leader to end its pause.
+    let is_last = orders.borrow().captured_elsewhere.contains(&id);
+    if is_last {
+        return Ok(());
+    }
+
+    let all_captured = Box::pin(async {
+        job.report(Phase::Swapping, outcome).await;
+        orders.wait_for(|orders| orders.captured_elsewhere.contains(&id)).await.is_ok()
+    });
+    match job.unless_canceled(timeout_at(deadline.into(), all_captured)).await? {
+        Ok(true) => Ok(()),
+        _ => Err("the other nodes did not capture their volumes in time".to_owned()),
+    }
+}
+
+/// Replaces a complete pool with a durable copy of the volume.
+fn assemble(copier: &Copier) -> io::Result<()> {
+    let data = copier.pool.with_file_name(DATA);
+    copier.assemble(&data)?;
+    std::fs::remove_dir_all(&copier.pool)?;
+    Ok(rustix::fs::syncfs(std::fs::File::open(data)?)?)
+}
+
+/// Copies the job's volume from a snapshot to `_data` in `staging`. The snapshot stays, so that a
+/// failed rollback can be repeated.
+pub(crate) async fn copy_back(job: &Job, snapshot: OperationId, staging: &Path) -> Result<()> {
+    let record = job.node.snapshots.read(snapshot).ok().filter(|record| record.is_complete);
+    let source =
+        record.and_then(|record| Some(record.directories.get(&job.operation.volume)?.join(DATA)));
+    let source = source.filter(|source| source.is_dir()).ok_or(store::MISSING)?;
+
+    let copier =
+        Copier { source, pool: staging.join(POOL), cancel: job.cancel.clone(), deadline: None };
+    disk::create_private(&copier.pool)?;
+    blocking(move || copier.capture().and_then(|()| assemble(&copier)))
+        .await
+        .cannot("copy the snapshot")
+}
+
+/// Runs a step for each volume, on a thread that may block.
+async fn for_each_copy(
+    mut copies: Vec<Precopy>,
+    deadline: Option<Instant>,
+    step: fn(&mut Precopy) -> io::Result<()>,
+) -> io::Result<Vec<Precopy>> {
+    blocking(move || {
+        for copy in &mut copies {
+            copy.copier.deadline = deadline;
+            step(copy)?;
+        }
+        Ok(copies)
+    })
+    .await
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    tokio::task::spawn_blocking(work).await?
+}
+
+fn describe(error: &io::Error, step: &str, limit: Duration) -> String {
+    if error.kind() == ErrorKind::TimedOut {
+        format!("{step} took more than {} seconds", limit.as_secs())
+    } else {
+        format!("{step} failed: {error}")
+    }
+}
