@@ -165,6 +165,19 @@ fn each_release_ends_whole_and_half_a_rollback_is_noticed() {
 }
 
 #[test]
+fn snapshots_precede_the_new_image_and_return_only_to_stopped_services() {
+    let text = scenario!(upgrades_are_undone_with_their_data);
+    let marks = run(text, text);
+    assert!(marks.contains_key("snapshot restored"), "{marks:?}");
+
+    for (bug, rule) in [(Bug::StartBeforeSnapshot, "U1"), (Bug::RestoreWhileRunning, "U2")] {
+        let options = Options { bug: Some(bug), ..Options::default() };
+        let failure = run_scenario(&text.parse().unwrap(), &options, None).err();
+        assert_eq!(failure.map(|f| f.rule().to_owned()).as_deref(), Some(rule));
+    }
+}
+
+#[test]
 fn volume_operations_complete_despite_faults() {
     let text = scenario!(volumes_are_moved_and_restored_under_faults);
     let marks = run(text, text);

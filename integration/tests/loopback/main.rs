@@ -80,6 +80,7 @@ mod stored_state;
 mod support;
 mod unlock_keys;
 mod unsupported;
+mod upgrade_snapshots;
 mod upgrades;
 mod users;
 mod users_console;

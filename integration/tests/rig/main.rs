@@ -13,6 +13,7 @@ mod console;
 mod containers;
 mod daily;
 mod data_differential;
+mod database_upgrades;
 mod doctor;
 mod encryption;
 mod ends;

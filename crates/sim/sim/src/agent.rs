@@ -4,6 +4,7 @@ pub(crate) mod assignments;
 pub(crate) mod copies;
 pub(crate) mod engine;
 pub(crate) mod replication;
+pub(crate) mod snapshots;
 pub(crate) mod volume_work;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -620,6 +621,7 @@ fn own_engine(can_encrypt: bool) -> EngineDescription {
         PluginDescription::overlay_networks(),
         types::ingress::plugin(),
         types::ingress::middleware_plugin(),
+        types::local_snapshot::plugin(),
     ]);
     engine.plugins.extend(can_encrypt.then(types::data_path::plugin));
     engine

@@ -195,6 +195,10 @@ bugs! {
     ForgetGenerations,
     /// The rollback of a release forgets one of its services.
     HalfRollback,
+    /// A new image starts without waiting for the snapshot of its data.
+    StartBeforeSnapshot,
+    /// A rollback replaces data without stopping the services.
+    RestoreWhileRunning,
     /// A floating address returns to a former holder.
     FailBack,
     /// A floating address stays on a holder that is no longer eligible.

@@ -120,7 +120,7 @@ impl World {
             }
             Act::AddZone => self.add_zone(at, step),
             Act::AddAddress => self.add_address(at, step),
-            Act::Deploy | Act::RollBackRelease => self.release(at, step),
+            Act::Deploy | Act::RollBackRelease | Act::RollBackData => self.release(at, step),
             Act::RebootAll => self.reboot_all(at),
             Act::RotateTrafficKeys => self.rotate_traffic_keys(at),
             Act::RemoveDownNodes | Act::ShortenCertificates => self.set_limit(at, step),

@@ -107,8 +107,9 @@ fn deploy(draft: &mut Draft, step: &Step, rng: &mut Rng) -> Edited {
     release::start(draft, &request, &caller(), rng).map(drop)
 }
 
-fn roll_back(draft: &mut Draft, rng: &mut Rng) -> Edited {
-    let request = pb::RollbackReleaseRequest { stack: STACK.to_owned(), ..<_>::default() };
+fn roll_back(draft: &mut Draft, with_data: bool, rng: &mut Rng) -> Edited {
+    let request =
+        pb::RollbackReleaseRequest { stack: STACK.to_owned(), with_data, ..<_>::default() };
     release::roll_back(draft, &request, &caller(), rng).map(drop)
 }
 
@@ -125,7 +126,14 @@ fn must_end(state: &State) -> bool {
             policy.is_some_and(|policy| policy.failure_action == FailureAction::Continue)
         })
     };
-    let mut active = state.releases().iter().filter(|r| r.is_active());
+
+    // Only the node knows whether it has replaced the data, so the rollback waits for its return.
+    let awaits_lost_node = |release: &Release| {
+        state
+            .snapshot_restores(release.id)
+            .any(|restore| restore.holds_volume() && state.is_node_lost(restore.node))
+    };
+    let mut active = state.releases().iter().filter(|r| r.is_active() && !awaits_lost_node(r));
     active.any(|release| !release.members.iter().any(|m| has_no_deadline(&m.name)))
 }
 
@@ -135,7 +143,7 @@ impl World {
         let mut rng = Rng::new(step.at);
         self.edit(at, |draft| match step.act {
             Act::Deploy => deploy(draft, step, &mut rng),
-            _ => roll_back(draft, &mut rng),
+            act => roll_back(draft, act == Act::RollBackData, &mut rng),
         });
     }
 

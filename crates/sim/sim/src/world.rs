@@ -237,7 +237,8 @@ impl World {
         let is_signed = scenario.steps.iter().any(signs);
         let encrypts = |step: &Step| step.act == Act::RotateTrafficKeys;
         self.traffic_keys.is_enabled = scenario.steps.iter().any(encrypts);
-        let operations = [Act::MoveVolume, Act::BackUpVolume, Act::RestoreVolume];
+        let operations =
+            [Act::MoveVolume, Act::BackUpVolume, Act::RestoreVolume, Act::RollBackData];
         self.copies.is_enabled = (scenario.steps.iter()).any(|s| operations.contains(&s.act));
         if self.replication.is_enabled {
             self.copies.is_enabled = true;

@@ -8,6 +8,7 @@ mod history;
 mod peers;
 mod problems;
 mod retention;
+mod snapshots;
 mod working;
 mod writers;
 

@@ -66,16 +66,16 @@ fn check_location(view: &State, (volume, slot): &Subject, node: NodeId) -> Resul
     if claim.node != node {
         let current = view.node_name(claim.node);
         let node = view.node_name(node);
-        let command = if view.replication_group_of(volume).is_some() {
-            format!("`swarmctl volume promote {volume} {node}`")
+        let hint = if view.replication_group_of(volume).is_some() {
+            format!("promote node {node} to its primary first")
         } else {
-            format!("`swarmctl volume move {volume} {node}`")
+            format!("move it back with `swarmctl volume move {volume} {node}`")
         };
         return Err(Refusal::new(
             format!(
                 "volume {volume:?} is on node {current} now, but its snapshot is on node {node}"
             ),
-            format!("run {command} first"),
+            hint,
         ));
     }
 

@@ -167,7 +167,9 @@ impl World {
             copies: self.copies.read(&state, node),
         };
         let answer = generations::check_start(&state, node, request).map_err(|e| e.to_string())?;
-        if !answer.wait_reason.is_empty() {
+        let skips_wait = self.bug == Some(Bug::StartBeforeSnapshot)
+            && generations::awaits_snapshot(&state, &task.id.to_string());
+        if !answer.wait_reason.is_empty() && !skips_wait {
             self.mark_if(state.recoveries() > 0, "a task waits for the current copy");
             return Err(answer.wait_reason);
         }

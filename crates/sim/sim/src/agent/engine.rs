@@ -148,6 +148,7 @@ impl World {
                 {
                     return Some(CommandOutcome::Failed(Failure::Retry(why)));
                 }
+                self.note_start_on_data(&run.task);
                 self.start(at, id);
                 started(id)
             }

@@ -36,6 +36,7 @@ pub(crate) struct Operations {
     /// The moves whose final copy pass is done. Each has the tasks that use its volumes and had
     /// started on the source node by then.
     copied: BTreeMap<OperationId, Vec<TaskId>>,
+    pub(crate) snapshots: super::snapshots::Snapshots,
 }
 
 /// Adds the backup target that operations require.
@@ -127,6 +128,11 @@ impl World {
         };
         let head = self.head(at);
         for ended in head.operations().iter().filter(|one| !one.is_active()) {
+            let release = ended.release().and_then(|id| head.releases().get(id));
+            if release.is_some_and(|release| release.is_active()) {
+                continue;
+            }
+
             let remove = Action::Remove(Key::Operation(ended.id));
             self.edit(at, |draft| control::crud::run(draft, remove));
         }
@@ -137,7 +143,12 @@ impl World {
     pub(crate) fn operations_ended(&self) -> Verdict {
         let state = self.oracle.state();
         let may_wait = |one: &Operation| {
-            one.phase == Phase::Swapping && one.as_move().is_none() && state.is_node_lost(one.node)
+            // D4 checks that releases end.
+            let release = one.release().and_then(|id| state.releases().get(id));
+            release.is_some_and(|release| release.is_active())
+                || (one.phase == Phase::Swapping
+                    && one.as_move().is_none()
+                    && state.is_node_lost(one.node))
         };
         match state.operations().iter().find(|one| !may_wait(one)) {
             Some(one) => Err(Violation::new("L1", format!("{one:?} remains"))),
@@ -160,6 +171,10 @@ impl World {
             _ if self.rng.chance(5_000) => None,
             (Phase::Running, Some(_)) => is_source.then_some(Phase::Stopping),
             (Phase::Running, None) if operation.work.replaces_data() => Some(Phase::Stopping),
+            (Phase::Running, None) if operation.as_snapshot().is_some() => Some(Phase::Stopping),
+            (Phase::Swapping, None) if operation.release().is_some() => {
+                Some(self.carry_out_snapshot_work(at, operation))
+            }
             (Phase::Swapping, Some(moved)) if is_source => {
                 let writers = self.writers(moved, |lifecycle| lifecycle == ContainerState::Running);
                 if !writers.is_empty() {
@@ -222,6 +237,8 @@ impl World {
         };
         self.mark(match (operation.work.name(), operation.phase, was) {
             ("move", Phase::Done, _) => "volume moved",
+            ("snapshot", Phase::Done, _) => "snapshot taken",
+            (_, Phase::Done, _) if operation.release().is_some() => "snapshot restored",
             ("restore", Phase::Done, _) => "volume restored",
             (_, Phase::Done, _) => "volume backed up",
             (_, Phase::Failed, Some(Phase::Stopping)) => "operation fails while tasks stop",

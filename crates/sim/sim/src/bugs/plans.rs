@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use cluster_state::{Action, Key, NewTask, Object, Plan, State, Step};
 use leadership::stages::StageKind;
+use types::operation::{Operation, Phase};
 use types::service::{PortConfig, PublishMode, UpdateState};
 use types::task::RestartCondition;
 use types::{Entropy, NetworkId, NodeId, Service, ServiceMode, Task, TaskId, TaskState};
@@ -27,7 +28,23 @@ pub(crate) fn corrupt_plan(
         StageKind::Scheduler if bug == Bug::LeaveVolume => pinning::leave(plan, head),
         StageKind::Reaper => reaper(plan, head, bug),
         StageKind::ReleaseKeeper if bug == Bug::HalfRollback => forget_a_rollback(plan),
+        StageKind::ReleaseKeeper if bug == Bug::RestoreWhileRunning => restore_at_once(plan, head),
         _ => {}
+    }
+}
+
+/// Replaces the steps of a rollback with data by the order to exchange that data.
+fn restore_at_once(plan: &mut Plan, head: &State) {
+    for restore in
+        head.operations().iter().filter(|operation| operation.as_snapshot_restore().is_some())
+    {
+        if restore.holds_volume() {
+            plan.steps.clear();
+        }
+        if restore.phase == Phase::Stopping {
+            let swapping = Operation { phase: Phase::Swapping, ..Operation::clone(restore) };
+            plan.push(Step::unguarded(Action::Update(swapping.into())));
+        }
     }
 }
 

@@ -100,6 +100,16 @@ const REBOOTS: &[Part] = &[
     (Act::CrashManager, 4_000, 20_000, 5_000),
 ];
 
+/// Deploys, of which some upgrade the database, and rollbacks with data. Each phase of a snapshot
+/// and of its restore may add a fault.
+const UNDONE_UPGRADES: &[Part] = &[
+    (Act::Heal, 10_000, 0, 0),
+    (Act::Deploy, 10_000, 5_000, 0),
+    (Act::Deploy, 10_000, 80_000, 0),
+    (Act::RollBackData, 10_000, 80_000, 0),
+    (Act::RollBackData, 7_000, 30_000, 0),
+];
+
 const ZONES: &[Part] = &[
     (Act::AddZone, 10_000, 0, 0),
     (Act::CrashManager, 6_000, 8_000, 5_000),
@@ -136,7 +146,7 @@ pub(crate) fn from_seed(rng: &mut Rng, params: &Params) -> Vec<Step> {
     // A manager without an agent reports nothing, and would block a rotation forever.
     let rotation = if params.combined > 0 { ROTATION } else { &[] };
     let all = [LOCK, BACKUP, VOLUMES, TRAFFIC_KEYS, LOST_MOVES, ADDRESSES];
-    for parts in [rotation].into_iter().chain(all).chain([RELEASES, ZONES, MIRRORS, REBOOTS]) {
+    for parts in [rotation].into_iter().chain(all).chain([RELEASES, ZONES, MIRRORS, REBOOTS, UNDONE_UPGRADES]) {
         let (is_enabled, mut at) = (rng.chance(SHARE), 0);
         while is_enabled && at < params.chaos {
             at += rng.between(SEC, PAUSE_MAX.min(params.chaos / 2).max(SEC));

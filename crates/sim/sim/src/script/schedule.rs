@@ -213,6 +213,8 @@ acts! {
     Deploy = "deploy",
     /// That stack returns to its last good release.
     RollBackRelease = "roll-back-release",
+    /// Rolls the stack back together with its data.
+    RollBackData = "roll-back-data",
     /// A service with a replicated volume is deployed. `how` selects the size.
     Replicate = "replicate",
     /// The standby of that volume is promoted.

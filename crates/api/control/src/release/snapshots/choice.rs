@@ -104,11 +104,10 @@ fn is_undone(state: &State, rollback: &Release, candidate: &Candidate<'_>) -> bo
     let is_upgraded = snapshot.images.keys().any(|name| {
         service_named(state, name).is_none_or(|service| snapshot.predates(&service.spec))
     });
-    let has_later_deploy = state.releases_of(rollback.stack()).iter().any(|later| {
-        later.number > release.number
-            && later.origin == Origin::Deploy
-            && later.state == ReleaseState::Deployed
-    });
+    let has_later_deploy = state
+        .releases_of(rollback.stack())
+        .iter()
+        .any(|later| later.number > release.number && later.origin == Origin::Deploy);
     is_upgraded || !has_later_deploy
 }
 

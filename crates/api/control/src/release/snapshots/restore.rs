@@ -118,7 +118,7 @@ pub(in crate::release) fn check_not_replacing(state: &State, stack: &str) -> Res
     match state.snapshot_restores(release.id).find(|restore| restore.holds_volume()) {
         Some(restore) => Err(refused(Refusal::new(
             format!("release {} is restoring volume {:?}", release.number, restore.volume),
-            format!("wait for it, or run `swarmctl backup cancel {}`", restore.id),
+            format!("wait for it; if its node is lost, cancel backup operation {}", restore.id),
         ))),
         None => Ok(()),
     }
