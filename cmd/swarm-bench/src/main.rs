@@ -80,6 +80,8 @@ enum Benchmark {
     Move(volumes::moves::Args),
     /// Backs up a growing volume: how long its task is paused. Needs root and restic.
     Snapshot(volumes::backup::Args),
+    /// Changes the image of a service with and without a snapshot: the added downtime. Needs root.
+    UpgradeSnapshot(volumes::upgrade::Args),
     /// Writes to a replicated volume of your own cluster, in turns with a local volume.
     Replication(volumes::replication::Args),
     /// Pushes images to the cluster, beside `docker save | docker load`. Needs root.
@@ -110,6 +112,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Ingress(args) => ingress::run(&args, cli.format),
         Benchmark::Move(args) => volumes::moves::run(&args, cli.format),
         Benchmark::Snapshot(args) => volumes::backup::run(&args, cli.format),
+        Benchmark::UpgradeSnapshot(args) => volumes::upgrade::run(&args, cli.format),
         Benchmark::Replication(args) => volumes::replication::run(&args, cli.format),
         Benchmark::Push(args) => image_push::run(&args, cli.format),
         Benchmark::Encryption(args) => network_encryption::run(&args, cli.format),

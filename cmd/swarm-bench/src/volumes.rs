@@ -4,6 +4,7 @@
 pub(crate) mod backup;
 pub(crate) mod moves;
 pub(crate) mod replication;
+pub(crate) mod upgrade;
 
 use std::time::Duration;
 

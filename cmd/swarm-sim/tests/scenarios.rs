@@ -170,7 +170,7 @@ fn snapshots_precede_the_new_image_and_return_only_to_stopped_services() {
     let marks = run(text, text);
     assert!(marks.contains_key("snapshot restored"), "{marks:?}");
 
-    for (bug, rule) in [(Bug::StartBeforeSnapshot, "U1"), (Bug::RestoreWhileRunning, "U2")] {
+    for (bug, rule) in [(Bug::StartBeforeSnapshot, "D5"), (Bug::RestoreWhileRunning, "D6")] {
         let options = Options { bug: Some(bug), ..Options::default() };
         let failure = run_scenario(&text.parse().unwrap(), &options, None).err();
         assert_eq!(failure.map(|f| f.rule().to_owned()).as_deref(), Some(rule));

@@ -145,6 +145,20 @@ pub(super) const BENCHMARKS: &[Benchmark] = &[
         }],
     },
     Benchmark {
+        name: "upgrade-snapshot",
+        commands: &["swarm-bench upgrade-snapshot --mib 1024|8 --rounds ROUNDS"],
+        tables: &[Table {
+            rows: &[""],
+            columns: &[
+                ("Volume (MiB)", "/mib", 0),
+                ("Data", "/data", 0),
+                ("Downtime without (s)", "/plain_secs", 2),
+                ("With a snapshot (s)", "/snapshot_secs", 2),
+                ("Added (s)", "/added_secs", 2),
+            ],
+        }],
+    },
+    Benchmark {
         name: "snapshot",
         commands: &["swarm-bench snapshot --files 4,64|1 --small-files 100000|100"],
         tables: &[Table {

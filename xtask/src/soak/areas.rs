@@ -236,6 +236,13 @@ pub(super) const AREAS: &[Area] = &[
         steps: CLUSTER_TESTS,
     },
     Area {
+        name: "rig-undo",
+        about: "upgrades of PostgreSQL and MariaDB, their snapshots and their undo, on hosts",
+        covers: "volume-operations volume-runner crates/api/control/src/release",
+        runs: CLUSTERS,
+        steps: CLUSTER_TESTS,
+    },
+    Area {
         name: "rig-backups",
         about: "backups, restores and the recovery of nodes, on hosts",
         covers: "volume-claims volume-operations volume-runner sandbox web-console \
@@ -403,6 +410,7 @@ pub(super) fn of_test(suite: &Suite, test: &Test) -> Option<&'static str> {
         ("integration", "rig") if DOCKER_MODULES.contains(&module) => "rig-docker",
         ("integration", "rig") if COMPOSE_MODULES.contains(&module) => "rig-compose",
         ("integration", "rig") if DATA_MODULES.contains(&module) => "rig-data",
+        ("integration", "rig") if module == "database_upgrades" => "rig-undo",
         ("integration", "rig") if BACKUP_MODULES.contains(&module) => "rig-backups",
         ("integration", "rig") if ["provision", "tutorial"].contains(&module) => "rig-machines",
         ("integration", "rig") => "rig",

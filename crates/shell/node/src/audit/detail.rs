@@ -163,6 +163,7 @@ pub(super) fn describe_request(call: &str, bytes: &[u8]) -> Option<String> {
         "Releases/Start" => words.release(&Message::decode(bytes).ok()?),
         "Releases/Rollback" => {
             let request = pb::RollbackReleaseRequest::decode(bytes).ok()?;
+            words.flag("with-data", request.with_data);
             words.each("release", (request.number > 0).then_some(request.number));
             words.flag("dry-run", request.dry_run)
         }

@@ -1,7 +1,7 @@
 //! The nodes' side of local snapshots and their restores, and what must hold for them.
 //!
-//! - U1: no other image has started on the data of a finished snapshot before its capture.
-//! - U2: no container runs on a volume while its node replaces the data with a snapshot.
+//! - D5: no other image has started on the data of a finished snapshot before its capture.
+//! - D6: no container runs on a volume while its node replaces the data with a snapshot.
 //!
 //! Both follow the containers, not the leader's records of them.
 
@@ -67,7 +67,7 @@ impl World {
                 return Phase::Swapping;
             }
             if snapshots.spoiled.contains(&id) {
-                self.violate("U1", format!("snapshot {id} has data of the new image"));
+                self.violate("D5", format!("snapshot {id} has data of the new image"));
             }
             return Phase::Done;
         }
@@ -80,7 +80,7 @@ impl World {
                     .is_some_and(|volumes| volumes.contains(&operation.volume))
         });
         if is_first_time && is_in_use {
-            self.violate("U2", format!("restore {id} replaces the data of a running container"));
+            self.violate("D6", format!("restore {id} replaces the data of a running container"));
         }
         Phase::Done
     }
