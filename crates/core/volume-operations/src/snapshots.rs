@@ -7,9 +7,9 @@
 //! |---|---|---|
 //! | `Running` | The node copies files while the tasks run | the node |
 //! | `Stopping` | It is prepared, so the release may stop the old task | the node |
-//! | `Swapping` | The node pauses the remaining writers, and captures what has changed | the leader |
+//! | `Swapping` | The node pauses the writers, and captures the changes | the leader |
 //! | `Done` | The copy is complete and durable | the node |
-//! | `Failed` | It was not taken, or is gone. The record says why, as long as its release is kept | any |
+//! | `Failed` | It was not taken, or is gone. The record says why | any |
 //!
 //! Until all parts are captured, [`holds_start`] keeps the new image off the data. See
 //! `design/snapshots.md`.

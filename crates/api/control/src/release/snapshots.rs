@@ -58,7 +58,8 @@ pub(super) fn start(draft: &mut Draft, release: &Release, entropy: &mut dyn Entr
             if !state.nodes().get(node).is_some_and(|node| local_snapshot::is_supported(node)) {
                 operation.phase = Phase::Failed;
                 operation.outcome.message = format!(
-                    "node {} needs swarmd 0.5.0 or later, and a local Docker Engine that runs as root",
+                    "node {} needs swarmd 0.5.0 or later, and a local Docker Engine that runs \
+                     as root",
                     state.node_name(node)
                 );
             }

@@ -111,8 +111,8 @@ impl Precopy {
             }
         }
 
-        if let Some(wait) = self.copier.prefetch()? {
-            std::thread::sleep(wait);
+        // After a long first pass, a second one copies what has changed meanwhile.
+        if self.copier.prefetch()?.is_some() {
             self.copier.prefetch()?;
         }
 

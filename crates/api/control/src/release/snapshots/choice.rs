@@ -65,10 +65,9 @@ fn candidates<'a>(state: &'a State, target: &Release) -> Vec<Candidate<'a>> {
         has_failed_downgrade = release.state != ReleaseState::Deployed
             && (has_failed_downgrade
                 || matches!(release.origin, Origin::Rollback(_))
-                || release
-                    .members
-                    .iter()
-                    .any(|member| member.state == MemberState::RollbackFailed));
+                || release.members.iter().any(|member| {
+                    matches!(member.state, MemberState::RollingBack | MemberState::RollbackFailed)
+                }));
     }
     chosen
 }
@@ -98,16 +97,17 @@ fn was_restored(state: &State, snapshot: &Snapshot<'_>) -> bool {
 }
 
 /// Whether a rollback undoes the upgrade for which a snapshot was taken. If the images have already
-/// returned, it does so only until the next deploy.
+/// returned, it does so only until another deploy has ended on a working application.
 fn is_undone(state: &State, rollback: &Release, candidate: &Candidate<'_>) -> bool {
     let Candidate { release, snapshot } = candidate;
     let is_upgraded = snapshot.images.keys().any(|name| {
         service_named(state, name).is_none_or(|service| snapshot.predates(&service.spec))
     });
-    let has_later_deploy = state
-        .releases_of(rollback.stack())
-        .iter()
-        .any(|later| later.number > release.number && later.origin == Origin::Deploy);
+    let has_later_deploy = state.releases_of(rollback.stack()).iter().any(|later| {
+        later.number > release.number
+            && later.origin == Origin::Deploy
+            && matches!(later.state, ReleaseState::Deployed | ReleaseState::RolledBack)
+    });
     is_upgraded || !has_later_deploy
 }
 

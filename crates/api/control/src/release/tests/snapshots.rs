@@ -242,6 +242,20 @@ fn the_snapshot_of_a_failed_upgrade_does_not_return_with_a_later_release() {
 }
 
 #[test]
+fn a_second_attempt_on_damaged_data_does_not_hide_the_good_snapshot() {
+    let mut shop = Shop::with_data(&[db(1)]);
+    let broken = [with_volume(spec("db", "broken"), "data")];
+    shop.start(&broken);
+    shop.work_until_swapping();
+    shop.0.agents.set_behaviour("db:1", Behaviour::Crashes);
+    let first = shop.finish_work(|_| false);
+    assert_eq!([first.outcome, shop.upgrade_to(&broken).outcome], ["failed", "failed"]);
+
+    let rollback = shop.undo_as(&ADMIN, 0).unwrap().release.unwrap();
+    assert_eq!(rollback.restored_volumes[0].captured_at_ns, first.snapshots[0].captured_at_ns);
+}
+
+#[test]
 fn a_failed_undo_starts_no_version_on_mixed_data_and_can_be_repeated() {
     let mut shop = Shop::with_data(&[db(1), app("app:1")]);
     shop.upgrade_to(&[db(2), app("app:2")]);
