@@ -15,7 +15,8 @@ pub const CAUGHT_MIN_PERCENT: usize = 95;
 pub const EXPECTED_RULES: &[&str] = &[
     "R1", "R2", "R3", "R4", "R5", "R6", "R7", "R8", "R10", "R11", "O1", "O2", "O3", "O4", "O5",
     "O6", "O7", "O8", "O9", "O10", "O11", "O12", "L1", "L2", "L3", "U1", "W2", "W4", "X1", "X4",
-    "X5", "X6", "B1", "B2", "V1", "V2", "V4", "S1", "A1", "A2", "A3", "D1", "D5", "D6", "N1", "N2", "M1",
+    "X5", "X6", "B1", "B2", "V1", "V2", "V4", "S1", "A1", "A2", "A3", "D1", "D5", "D6", "N1", "N2",
+    "M1",
 ];
 
 /// How a bug was caught.

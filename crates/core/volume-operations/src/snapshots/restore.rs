@@ -123,6 +123,7 @@ pub(crate) fn awaits_services(view: &State, operation: &Operation) -> bool {
     };
     release.members.iter().any(|member| {
         view.services().by_name(&member.name).any(|service| match member.state {
+            _ if types::members::is_member(&service.spec) => false,
             MemberState::Waiting => {
                 service.spec.options.stopped.is_none() || has_live_task(service.id)
             }

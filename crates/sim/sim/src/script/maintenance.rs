@@ -146,7 +146,13 @@ pub(crate) fn from_seed(rng: &mut Rng, params: &Params) -> Vec<Step> {
     // A manager without an agent reports nothing, and would block a rotation forever.
     let rotation = if params.combined > 0 { ROTATION } else { &[] };
     let all = [LOCK, BACKUP, VOLUMES, TRAFFIC_KEYS, LOST_MOVES, ADDRESSES];
-    for parts in [rotation].into_iter().chain(all).chain([RELEASES, ZONES, MIRRORS, REBOOTS, UNDONE_UPGRADES]) {
+    for parts in [rotation].into_iter().chain(all).chain([
+        RELEASES,
+        ZONES,
+        MIRRORS,
+        REBOOTS,
+        UNDONE_UPGRADES,
+    ]) {
         let (is_enabled, mut at) = (rng.chance(SHARE), 0);
         while is_enabled && at < params.chaos {
             at += rng.between(SEC, PAUSE_MAX.min(params.chaos / 2).max(SEC));

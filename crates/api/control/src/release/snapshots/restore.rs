@@ -152,7 +152,8 @@ pub(in crate::release) fn advance(editor: &mut Editor<'_>, release: &mut Release
     Progress::Restoring
 }
 
-/// Returns the index and the current spec of each member that has yet to change.
+/// Returns the index and the current spec of each member that has yet to change. The members of a
+/// set are left out, because they must stop one at a time, and none of their data returns.
 fn changed_services<'a>(
     state: &'a State,
     release: &'a Release,
@@ -162,7 +163,9 @@ fn changed_services<'a>(
         .iter()
         .enumerate()
         .filter(|(_, member)| member.state == MemberState::Waiting);
-    waiting.filter_map(|(index, member)| Some((index, &*service_named(state, &member.name)?.spec)))
+    waiting
+        .filter_map(|(index, member)| Some((index, &*service_named(state, &member.name)?.spec)))
+        .filter(|(_, spec)| !types::members::is_member(spec))
 }
 
 /// Starts the services again if all data is as it was, and records whether they run.

@@ -310,6 +310,21 @@ fn a_database_that_replicates_itself_is_neither_paused_nor_restored() {
 }
 
 #[test]
+fn an_undo_does_not_stop_a_set_whose_data_stays() {
+    let queue = |image| {
+        let mut spec = spec("queue", image);
+        spec.options.members = Some(types::members::Members::Replicas);
+        spec
+    };
+    let mut shop = Shop::with_data(&[db(1), queue("queue:1")]);
+    shop.upgrade_to(&[db(2), queue("queue:2")]);
+
+    shop.undo_as(&ADMIN, 0).unwrap();
+    shop.work_until_swapping();
+    assert_eq!(shop.active_images(), ["queue:2"]);
+}
+
+#[test]
 fn a_deployer_undoes_an_upgrade_and_owns_the_newer_data() {
     let deployer = Principal::Confined(["shop".to_owned()].into());
     let mut shop = Shop::new();
