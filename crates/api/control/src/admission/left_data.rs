@@ -59,7 +59,7 @@ fn changed_claims(state: &State, change: &ServiceChange<'_>) -> Vec<Claim> {
 }
 
 /// Returns the names of the volumes that the tasks of a spec write to.
-pub(super) fn written_volumes(state: &State, spec: Option<&ServiceSpec>) -> BTreeSet<String> {
+pub(crate) fn written_volumes(state: &State, spec: Option<&ServiceSpec>) -> BTreeSet<String> {
     data_mounts(spec)
         .filter(|mount| !mount.readonly)
         .flat_map(|mount| volume_names(state, mount))

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cluster_state::State;
 use types::naming::STACK_LABEL;
+use types::operation::Phase;
 use types::service::UpdateState;
 use types::{Service, ServiceSpec, TaskState, Timestamp};
 use volume_claims::upgrades::{changes_image_on_data, compare_versions, image_of};
@@ -11,6 +12,7 @@ use wire::swarm::v1::Problem;
 
 use super::problems::problem;
 use crate::admission::former_writers;
+use crate::admission::left_data::written_volumes;
 use crate::hint;
 
 /// For how long a downgrade is reported, unless the service is updated earlier.
@@ -34,7 +36,10 @@ fn is_downgraded(state: &State, service: &Service, now: Timestamp) -> bool {
     let spec = &service.spec;
     let update = service.update_status.as_ref();
     let changed_at = update.map_or(service.meta.created_at, |update| update.started_at);
-    if spec.mode.is_job() || now.since(changed_at) > REPORT_TIME {
+    if spec.mode.is_job()
+        || now.since(changed_at) > REPORT_TIME
+        || has_returned_with_data(state, spec, changed_at)
+    {
         return false;
     }
     let Some(update) = update else {
@@ -56,6 +61,23 @@ fn is_downgraded(state: &State, service: &Service, now: Timestamp) -> bool {
         Some(order) => order.is_lt(),
         None => is_rollback || was_released_before(state, spec, replaced),
     }
+}
+
+/// Returns whether the service was changed by a rollback that has restored all of its volumes.
+fn has_returned_with_data(state: &State, spec: &ServiceSpec, changed_at: Timestamp) -> bool {
+    let stack = spec.annotations.labels.get(STACK_LABEL);
+    let mut releases = stack.into_iter().flat_map(|stack| state.releases_of(stack));
+    let Some(release) = releases.find(|release| release.meta.created_at <= changed_at) else {
+        return false;
+    };
+
+    let is_restored = |volume: &String| {
+        state
+            .snapshot_restores(release.id)
+            .any(|restore| restore.volume == *volume && restore.phase != Phase::Failed)
+    };
+    (release.is_active() || changed_at <= release.finished_at)
+        && written_volumes(state, Some(spec)).iter().all(is_restored)
 }
 
 /// Returns the spec of the last task that ran before `time`.
