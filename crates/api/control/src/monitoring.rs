@@ -9,6 +9,7 @@ mod credentials;
 mod deploys;
 mod downgrades;
 pub mod events;
+pub mod history;
 mod jobs;
 pub mod notifier;
 mod member_sets;

@@ -13,6 +13,7 @@ pub mod log;
 mod log_cursor;
 pub mod reason;
 mod record;
+mod route_interval;
 pub mod snapshot;
 pub mod state_backup;
 #[cfg(any(test, feature = "testgen"))]

@@ -32,6 +32,8 @@ pub const CONSOLE_TABLE: &[(&str, &str)] = &[
     ("/routes", "/swarm.v1.Ingress/ListRoutes"),
     ("/events", EVENTS),
     ("/changes", EVENTS),
+    ("/history", "/swarm.v1.History/GetTraffic"),
+    ("/logs", "/swarm.v1.History/SearchLogs"),
     ("/logs/stack", LOGS),
     ("/logs/service", LOGS),
     ("/logs/task", LOGS),

@@ -157,6 +157,15 @@ pub const TABLE: &[Row] = rows! {
         ANYONE Leader: ComeBack;
         OPERATORS Leader: Admit;
     }
+    "swarm.v1.History" {
+        OPERATORS Leader: SetRetention;
+        DEPLOYERS Leader: ReadLogs;
+        DEPLOYERS Local: GetRetention SearchLogs ListProblems ListEvents GetTraffic;
+    }
+    "swarm.v1.LogKeeper" {
+        MEMBERS Local: ListKeepers GetStatus GetCursor Append;
+        MANAGERS Local: ReadPage;
+    }
     "swarm.v1.Events" {
         // Every manager has the same events, so a leader change does not end the stream.
         VIEWERS Local: Watch;

@@ -99,6 +99,8 @@ pub struct Cluster {
     pub unlock_keys: Vec<EncryptionKey>,
     /// Whether the cluster requires FIPS-approved algorithms.
     pub fips: bool,
+    /// For how long logs are kept, and on which managers.
+    pub kept_logs: crate::kept_logs::KeptLogs,
     /// The address pools from which subnets are allocated.
     pub default_address_pool: Vec<String>,
     /// The prefix length of those subnets.
@@ -136,6 +138,7 @@ impl Cluster {
             blacklisted_certificates: BTreeMap::new(),
             unlock_keys: Vec::new(),
             fips: false,
+            kept_logs: crate::kept_logs::KeptLogs::default(),
             default_address_pool: Vec::new(),
             subnet_size: 0,
             vxlan_udp_port: 0,

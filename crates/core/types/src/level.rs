@@ -167,6 +167,9 @@ pub const MEMBERS: u32 = 5;
 /// The cluster stores which nodes require a reboot, and reboots them one at a time.
 pub const REBOOTS: u32 = 5;
 
+/// The cluster stores for how long logs are kept, and on which managers.
+pub const KEPT_LOGS: u32 = 5;
+
 /// A service remembers its login services and the routes of its outdated tasks, and a stack may be
 /// granted a login service.
 pub const LOGINS: u32 = 5;

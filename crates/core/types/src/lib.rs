@@ -22,6 +22,7 @@ pub mod hash;
 pub mod id;
 pub mod image;
 pub mod ingress;
+pub mod kept_logs;
 pub mod level;
 pub mod local_network;
 pub mod members;

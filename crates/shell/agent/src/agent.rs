@@ -22,6 +22,7 @@ use crate::departure::Departure;
 use crate::event_loop::{EventLoop, Message};
 use crate::exec::Examiner;
 use crate::ingress::Traffic;
+use crate::kept_logs::LogShipper;
 use crate::limits::{EVENT_QUEUE_MAX, TEAR_DOWN_TIMEOUT};
 use crate::networks::NetworkSink;
 use crate::peers::{Peer, Peers};
@@ -110,7 +111,7 @@ impl Agent {
         config: Config,
         traffic: Option<Arc<dyn Traffic>>,
     ) -> Result<Self, StartError> {
-        let (worker, writer) = restore_worker(config.database)?;
+        let (worker, writer) = restore_worker(config.database.clone())?;
         let mut seed = [0; 8];
         getrandom::fill(&mut seed).map_err(StartError::Entropy)?;
 
@@ -123,6 +124,7 @@ impl Agent {
         let (tasks_changed_sender, tasks_changed) = watch::channel(());
         let stop = CancellationToken::new();
         let reconnect = Arc::new(Notify::new());
+        let logs = LogShipper::start(&config, &worker, channel.clone(), traffic.as_deref(), &stop);
 
         let event_loop = EventLoop {
             worker,
@@ -132,6 +134,7 @@ impl Agent {
                 facts: known_facts,
                 keeps_data: true,
                 traffic,
+                logs,
                 networks: config.networks.clone(),
                 session: channel.clone(),
             },

@@ -14,6 +14,7 @@ use types::{Config, ConfigId, Secret, SecretId, Task, TaskId, TaskReason};
 
 use crate::drain;
 use crate::ingress::{self, Traffic};
+use crate::kept_logs::LogShipper;
 use crate::networks::NetworkSink;
 use crate::start_check;
 
@@ -71,6 +72,8 @@ pub(crate) struct CommandRunner {
     pub(crate) keeps_data: bool,
     /// `None` on a node whose tasks have no routes.
     pub(crate) traffic: Option<Arc<dyn Traffic>>,
+    /// `None` for simulated nodes.
+    pub(crate) logs: Option<Arc<LogShipper>>,
     /// The data plane; `None` for simulated nodes.
     pub(crate) networks: Option<Arc<dyn NetworkSink>>,
     /// The connection of the session, while there is one.
@@ -85,15 +88,24 @@ impl CommandRunner {
         command: Command,
         settings: CommandSettings,
     ) -> CommandOutcome {
+        if let Some(logs) = &self.logs {
+            logs.before(task, &command).await;
+        }
+
         let work = if settings.is_member && matches!(command, Command::Start(_) | Command::Wait) {
             Box::pin(self.call_until_health_changes(task, command, settings)).left_future()
         } else {
             self.call_executor(task, command, settings).right_future()
         };
-        AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(|_| {
+        let outcome = AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(|_| {
             let text = format!("executor {} failed by a bug", self.executor.name());
             CommandOutcome::Failed(Failure::Retry(text))
-        })
+        });
+
+        if let Some(logs) = &self.logs {
+            logs.after(task, &outcome);
+        }
+        outcome
     }
 
     async fn call_until_health_changes(

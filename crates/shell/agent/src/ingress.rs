@@ -26,6 +26,9 @@ pub trait Traffic: Send + Sync + 'static {
 
     /// Sends a task no new requests, and completes when its open ones have ended.
     fn drain(&self, task: TaskId) -> BoxFuture<'_, ()>;
+
+    /// Returns the requests that the agent sends to the log keepers.
+    fn request_log(&self) -> Arc<crate::RequestLog>;
 }
 
 /// Converts the labels that carry a task's routes to its node back into options.

@@ -22,6 +22,7 @@ use crate::authorization::{self, Grant};
 use crate::body::{Request, Response};
 use crate::engine::Engine;
 use crate::interrupted_execs::InterruptedExecs;
+use crate::logged_tasks::LoggedTasks;
 use crate::node_list::NodeList;
 use crate::phase::{LOCKED, Phase};
 use crate::read_barrier::Barrier;
@@ -40,6 +41,7 @@ pub(crate) struct Shared {
     pub(crate) masks: Masks,
     pub(crate) nodes: NodeList,
     pub(crate) interrupted_execs: InterruptedExecs,
+    pub(crate) logged_tasks: LoggedTasks,
     /// Held while placing a container that may be the first to use a volume.
     pub(crate) new_volumes: Mutex<()>,
     pub(crate) membership_requests: OnceLock<mpsc::Sender<MembershipRequest>>,

@@ -51,8 +51,14 @@ async fn dispatch(cx: &mut Context, route: Route, request: Request) -> Result<Re
         Route::Events => events::stream(cx, request).await,
         Route::List(kind) => objects::list(cx, kind).await,
         Route::Inspect(kind, name) => {
-            let found = cx.view().await?.inspect(kind, &name, &cx.query)?;
-            Ok(body::ok(&objects::redactor(cx)(found)))
+            let found = cx.view().await?.inspect(kind, &name, &cx.query);
+            if found.is_err()
+                && kind == docker_api::route::Kind::Task
+                && let Some(task) = cx.shared.logged_tasks.inspect(&name)
+            {
+                return Ok(body::ok(&task));
+            }
+            Ok(body::ok(&objects::redactor(cx)(found?)))
         }
         Route::Logs(kind, name) => logs::stream(cx, kind, &name).await,
         Route::Change(change) => changes::apply(cx, &change, request).await,

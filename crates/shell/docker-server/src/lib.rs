@@ -21,6 +21,7 @@ mod handler;
 mod image_tags;
 mod interrupted_execs;
 mod log_end;
+mod logged_tasks;
 mod logs;
 mod membership;
 mod networks;

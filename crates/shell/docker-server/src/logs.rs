@@ -7,6 +7,7 @@ use docker_api::logs::LogReader;
 use docker_api::route::Kind;
 use node::LocalChannel;
 use rpc::api::logs_client::LogsClient;
+use rpc::v1::history_client::HistoryClient;
 use tokio::time::Instant;
 use tonic::{Code, Status, Streaming};
 use wire::api::SubscribeLogsMessage;
@@ -29,6 +30,11 @@ type Subscription = Streaming<SubscribeLogsMessage>;
 pub(crate) async fn stream(cx: &Context, kind: Kind, name: &str) -> Result<Response> {
     let state = cx.view().await?.state;
     let mut reader = LogReader::new(&state, kind, name, &cx.query, manager::clock::now())?;
+    let keeps_logs = state.cluster().is_some_and(|cluster| cluster.kept_logs.is_enabled());
+    if keeps_logs && !cx.query.flag("follow") {
+        return Box::pin(stream_with_kept(cx, reader)).await;
+    }
+
     let mut client = Client::new(cx.channel()?).max_decoding_message_size(usize::MAX);
     let first = client.subscribe_logs(reader.request()).await?.into_inner();
     let stopped = cx.node()?.manager_stopped();
@@ -37,6 +43,31 @@ pub(crate) async fn stream(cx: &Context, kind: Kind, name: &str) -> Result<Respo
     let lines = body::produced(|out| async move {
         let ended = tokio::select! {
             ended = relay(&cx, client, first, &mut reader, &out) => ended,
+            () = stopped => Err(Status::unavailable("the manager of this node has stopped")),
+        };
+        out.send(reader.finish(ended.as_ref().err().map(Status::message))).await;
+    });
+    Ok(body::typed(content_type, lines))
+}
+
+/// Streams the lines so far, including those that only the managers still have.
+async fn stream_with_kept(cx: &Context, mut reader: LogReader) -> Result<Response> {
+    let mut client = HistoryClient::new(cx.channel()?).max_decoding_message_size(usize::MAX);
+    let mut batches = client.read_logs(reader.request()).await?.into_inner();
+    let stopped = cx.node()?.manager_stopped();
+    let content_type = reader.content_type(cx.version);
+    let shared = cx.shared.clone();
+
+    let lines = body::produced(|out| async move {
+        let relay = async {
+            while let Some(batch) = batches.message().await? {
+                shared.logged_tasks.remember(batch.tasks);
+                out.send(reader.take(batch.messages)).await;
+            }
+            Ok(())
+        };
+        let ended = tokio::select! {
+            ended = relay => ended,
             () = stopped => Err(Status::unavailable("the manager of this node has stopped")),
         };
         out.send(reader.finish(ended.as_ref().err().map(Status::message))).await;

@@ -14,6 +14,7 @@ use transport::{BindError, Closer, Incoming};
 use crate::context::{MembershipRequest, Shared};
 use crate::engine::Engine;
 use crate::interrupted_execs::InterruptedExecs;
+use crate::logged_tasks::LoggedTasks;
 use crate::node_list::NodeList;
 use crate::phase::Phase;
 use crate::read_barrier::Barrier;
@@ -46,6 +47,7 @@ impl Server {
             masks: Masks::default(),
             nodes: NodeList::default(),
             interrupted_execs: InterruptedExecs::default(),
+            logged_tasks: LoggedTasks::default(),
             new_volumes: Mutex::default(),
             membership_requests: OnceLock::new(),
             membership_lock: Semaphore::new(1),

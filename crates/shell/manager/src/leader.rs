@@ -45,6 +45,7 @@ use self::reboots::RebootQueue;
 use self::roles::RoleManager;
 use self::root_rotation::RootRotation;
 use crate::controller::{Controller, drive};
+use crate::history::keepers::LogKeepers;
 use crate::ingress::addresses::AddressHolders;
 use crate::ingress::addresses::providers::AddressProviders;
 use crate::ingress::certificates::RouteCertificates;
@@ -214,6 +215,7 @@ impl Leader {
         self.spawn(components, DnsRecords::new(self.own));
 
         self.spawn(components, self.logs.clone());
+        self.spawn(components, LogKeepers::new(self.quorum.clone()));
         self.one_offs.reset();
         self.spawn(components, self.one_offs.clone());
         self.spawn(components, retention::Retention);

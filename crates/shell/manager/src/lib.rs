@@ -16,6 +16,7 @@ mod controller;
 mod external_url;
 mod feature_level;
 pub mod force_new_cluster;
+mod history;
 mod ingress;
 pub mod leader;
 mod log_retention;
@@ -28,6 +29,7 @@ mod volumes;
 pub mod voter_progress;
 
 pub use config::{Environment, ManagerConfig, Origin, StartError};
+pub use history::storage::{history_dir, reseal_history};
 pub use leader::pipeline;
 pub use manager::{ExitReason, Manager};
 pub use raft_node::{Failure, Handle as RaftHandle, ThreadWork, Threads};

@@ -33,6 +33,8 @@ use wire::api;
 use crate::config::{ManagerConfig, Origin, StartError};
 use crate::feature_level;
 use crate::force_new_cluster;
+use crate::history::History;
+use crate::history::storage::Storage as HistoryStorage;
 use crate::ingress::service::IngressApi;
 use crate::leader::Leader;
 use crate::log_retention::sync_retention;
@@ -88,6 +90,7 @@ pub struct Manager {
     view: Arc<View>,
     leader: watch::Receiver<LeaderAt>,
     services: Services,
+    history: History,
     stop: CancellationToken,
     tasks: Vec<JoinHandle<()>>,
 }
@@ -151,6 +154,30 @@ impl Services {
             usage: UsageTable::default(),
             watch: WatchApi::new(store.clone()),
             scaling,
+        }
+    }
+
+    /// Creates the service of kept logs, which builds on several others.
+    fn history(
+        &self,
+        config: &ManagerConfig,
+        store: &Arc<ReplicatedStore>,
+        quorum: &Arc<dyn Quorum>,
+        raft: &Handle,
+    ) -> History {
+        let storage = Arc::new(HistoryStorage::new(config.key_store.clone()));
+        self.alerts.observations().watch_history(storage.clone());
+        History {
+            store: store.clone(),
+            quorum: quorum.clone(),
+            storage,
+            control: self.control.clone(),
+            alerts: self.alerts.clone(),
+            events: self.events.clone(),
+            broker: self.logs.clone(),
+            dialer: Dialer::member(config.credentials.clone()),
+            raft_status: raft.status(),
+            local_node: config.node_id,
         }
     }
 }
@@ -365,6 +392,8 @@ impl Manager {
         self.spawn(self.alerts().count());
         self.spawn(self.images().run_reconciler());
         self.spawn(health::log_changes(self.status()));
+        self.spawn(self.history.clone().record());
+        self.spawn(self.history.clone().apply_retention());
     }
 
     /// Runs `work` until this manager stops.
@@ -386,6 +415,7 @@ impl Manager {
         let ReplicatedLog { handle, membership, moved } = log;
         let (registry_tx, registry) = watch::channel(Registry::new(&store.state()));
         let services = Services::new(&config, &store, &quorum, registry, raft);
+        let history = services.history(&config, &store, &quorum, &handle);
 
         let (ready, is_ready) = watch::channel(false);
         let leader = Leader {
@@ -432,6 +462,7 @@ impl Manager {
             quorum,
             view: Arc::new(view),
             leader: leader_at,
+            history,
             services,
             stop,
             tasks,
@@ -518,6 +549,8 @@ impl Manager {
             .with(rpc::v1::reboots_server::RebootsServer::new(reboots))
             .with(rpc::v1::releases_server::ReleasesServer::new(releases))
             .with(rpc::v1::events_server::EventsServer::new(events))
+            .with(rpc::v1::history_server::HistoryServer::new(self.history.clone()))
+            .with(rpc::v1::log_keeper_server::LogKeeperServer::new(self.history.clone()))
             .with(rpc::v1::overview_server::OverviewServer::new(overview))
             .with(rpc::v1::usage_server::UsageServer::new(usage))
     }

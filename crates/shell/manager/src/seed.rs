@@ -104,6 +104,7 @@ pub(crate) fn initial_cluster(seed: &Seed) -> Cluster {
         feature_level: types::level::NEWEST,
         volume_policy: types::claim::VolumePolicy::Pin,
         default_address_pool: seed.address_pool.clone(),
+        kept_logs: types::kept_logs::KeptLogs::initial(),
         subnet_size: seed.subnet_size.into(),
         vxlan_udp_port: seed.data_path_port.into(),
         traffic_encryption: if seed.encrypts_traffic {

@@ -105,6 +105,7 @@ impl EncryptionReconciler {
                 std::fs::remove_dir_all(&log)?;
                 tracing::info!(log = %log.display(), "a log that was set aside is removed");
             }
+            manager::reseal_history(&key_store)?;
             key_store.resealed(&key)
         })
         .await?;

@@ -13,6 +13,7 @@
 
 mod access_log;
 pub(crate) mod floating;
+mod history;
 pub(crate) mod metrics;
 mod readiness;
 mod tasks;

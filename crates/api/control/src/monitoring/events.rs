@@ -121,7 +121,8 @@ impl EventLog {
     }
 }
 
-fn matches(filter: &pb::EventFilter, event: &pb::Event) -> bool {
+/// Whether a filter allows an event.
+pub fn matches(filter: &pb::EventFilter, event: &pb::Event) -> bool {
     let allows = |wanted: &[String], value: &String| wanted.is_empty() || wanted.contains(value);
     (event.warning || !filter.warnings_only)
         && allows(&filter.kinds, &event.kind)

@@ -190,7 +190,7 @@ fn service_summary(state: &State, tasks: &ServiceTasks<'_>, now: Timestamp) -> p
         // Try the promotion on a copy, only to learn whether it is possible.
         can_promote: spec.options.canary > 0 && orchestrator::promote(&mut service.clone()),
         canary_waits: service.is_canary_held(),
-        can_roll_back: service.previous_spec.is_some(),
+        can_roll_back: super::history::has_rollback_target(state, service),
         ports: ports.map(Into::into).collect(),
         networks: networks.map(|n| n.spec.annotations.name.clone()).collect(),
     }

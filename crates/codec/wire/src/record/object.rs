@@ -140,6 +140,9 @@ fn read_service(
 fn cluster(cluster: &Cluster) -> v1::ClusterRecord {
     v1::ClusterRecord {
         cluster: Some(cluster.into()),
+        keep_logs_secs: cluster.kept_logs.age.as_secs(),
+        keep_logs_bytes: cluster.kept_logs.bytes,
+        log_keepers: cluster.kept_logs.keepers.iter().map(ToString::to_string).collect(),
         feature_level: cluster.feature_level,
         volume_policy: v1::VolumePolicy::from(cluster.volume_policy).into(),
         recoveries: cluster.recoveries,
@@ -158,7 +161,13 @@ fn read_cluster(record: v1::ClusterRecord) -> Result<Cluster> {
     let policy = policy.map_err(|_| RecordError::Unknown("volume_policy"))?;
     let encryption = v1::TrafficEncryption::try_from(record.traffic_encryption);
     let encryption = encryption.map_err(|_| RecordError::Unknown("traffic_encryption"))?;
+    let keeper = |id: &String| id.parse().map_err(|_| RecordError::Unknown("log_keepers"));
     Ok(Cluster {
+        kept_logs: types::kept_logs::KeptLogs {
+            age: std::time::Duration::from_secs(record.keep_logs_secs),
+            bytes: record.keep_logs_bytes,
+            keepers: record.log_keepers.iter().map(keeper).collect::<Result<_>>()?,
+        },
         traffic_encryption: encryption.into(),
         traffic_key_generation: record.traffic_key_generation,
         feature_level: record.feature_level,

@@ -193,6 +193,7 @@ impl Gen {
             keep_images: false,
             remove_down_nodes_after: None,
             traffic_encryption: types::data_path::TrafficEncryption::Off,
+            kept_logs: types::kept_logs::KeptLogs::default(),
             traffic_key_generation: 0,
         }
     }

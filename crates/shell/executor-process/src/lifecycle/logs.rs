@@ -14,6 +14,9 @@ const BATCH_CHUNKS: usize = 64;
 /// The polling interval when logs are followed.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The interval grows to this while a task is silent, because kept logs follow every task.
+const FOLLOW_INTERVAL_MAX: Duration = Duration::from_secs(1);
+
 /// Streams the logs of a task.
 pub(super) fn open(dir: TaskDir, options: LogOptions) -> LogStream {
     let (sender, stream) = LogStream::channel();
@@ -35,6 +38,7 @@ async fn send_logs(dir: TaskDir, options: LogOptions, sender: &LogSender) -> Res
     .await?;
 
     let mut cursor = Cursor { reader: LogReader::new(dir.logs()), dir, options, skip };
+    let mut interval = FOLLOW_INTERVAL;
     loop {
         let (advanced, batch) = blocking(move || cursor.batch()).await?;
         cursor = advanced;
@@ -51,9 +55,12 @@ async fn send_logs(dir: TaskDir, options: LogOptions, sender: &LogSender) -> Res
 
         if is_empty {
             tokio::select! {
-                () = tokio::time::sleep(FOLLOW_INTERVAL) => {}
+                () = tokio::time::sleep(interval) => {}
                 () = sender.closed() => return Ok(()),
             }
+            interval = FOLLOW_INTERVAL_MAX.min(interval + interval / 8);
+        } else {
+            interval = FOLLOW_INTERVAL;
         }
     }
 }

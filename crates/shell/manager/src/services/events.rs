@@ -32,6 +32,11 @@ impl EventsApi {
         Self { store, log }
     }
 
+    /// Returns the events that follow a position.
+    pub(crate) fn after(&self, after: Option<pb::EventId>) -> pb::EventBatch {
+        self.log.borrow().read(&pb::WatchEventsRequest { after, ..Default::default() })
+    }
+
     /// Adds the events of every commit, beginning with those that were replayed from the log.
     pub(crate) async fn record(self) {
         let (_, mut cursor) = self.store.subscribe();
@@ -115,6 +120,17 @@ async fn relay(
     }
 }
 
+/// Rejects a filter that would be costly to apply.
+pub(crate) fn check_filter(filter: &pb::EventFilter) -> Result<(), Status> {
+    let pb::EventFilter { kinds, actions, objects, services, nodes, stacks, .. } = filter;
+    let lists = [kinds, actions, objects, services, nodes, stacks];
+    if lists.into_iter().map(Vec::len).sum::<usize>() > FILTER_VALUES_MAX {
+        let why = format!("at most {FILTER_VALUES_MAX} filters are allowed");
+        return Err(Status::invalid_argument(why));
+    }
+    Ok(())
+}
+
 #[tonic::async_trait]
 impl rpc::v1::events_server::Events for EventsApi {
     type WatchStream = ReceiverStream<Result<pb::EventBatch, Status>>;
@@ -125,21 +141,7 @@ impl rpc::v1::events_server::Events for EventsApi {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let principal = super::control_api::access::principal(&self.store.state())?;
         let request = request.into_inner();
-
-        let lists = request.filter.iter().flat_map(|filter| {
-            [
-                &filter.kinds,
-                &filter.actions,
-                &filter.objects,
-                &filter.services,
-                &filter.nodes,
-                &filter.stacks,
-            ]
-        });
-        if lists.map(Vec::len).sum::<usize>() > FILTER_VALUES_MAX {
-            let why = format!("at most {FILTER_VALUES_MAX} filters are allowed");
-            return Err(Status::invalid_argument(why));
-        }
+        request.filter.iter().try_for_each(check_filter)?;
 
         let (out, stream) = mpsc::channel(1);
         tokio::spawn(relay(request, self.store.clone(), principal, self.log.subscribe(), out));

@@ -1,7 +1,7 @@
 //! What a manager knows beside the cluster state. The others learn it when they poll its status.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
 use control::monitoring::clock_jumps::ClockJumps;
@@ -10,6 +10,7 @@ use replicated_store::ReplicatedStore;
 use types::NodeId;
 use wire::swarm::v1 as pb;
 
+use crate::history::storage::Storage;
 use crate::services::scaling::Scaling;
 
 /// The most routes that one status response reports.
@@ -28,6 +29,7 @@ pub struct UserPorts {
 pub struct Observations {
     store: Arc<ReplicatedStore>,
     scaling: Arc<Scaling>,
+    history: OnceLock<Arc<Storage>>,
     node_id: NodeId,
     started: Instant,
     clock_jumps: Mutex<ClockJumps>,
@@ -39,6 +41,7 @@ impl Observations {
         Self {
             store,
             scaling,
+            history: OnceLock::new(),
             node_id,
             started: Instant::now(),
             clock_jumps: Mutex::default(),
@@ -62,6 +65,11 @@ impl Observations {
         *self.user_ports() = ports;
     }
 
+    /// Includes the problems of the kept logs from now on.
+    pub(crate) fn watch_history(&self, storage: Arc<Storage>) {
+        self.history.get_or_init(|| storage);
+    }
+
     pub(crate) fn user_addresses(&self) -> Vec<String> {
         let ports = self.user_ports();
         ports.open.iter().map(ToString::to_string).collect()
@@ -77,6 +85,7 @@ impl Observations {
         let is_leader = self.store.leadership().is_some();
         let failing = if is_leader { self.scaling.failing_routes() } else { Vec::new() };
         let routes = failing.iter().filter_map(|route| observed::route(&state, route));
-        port.into_iter().chain(clock).chain(routes.take(ROUTES_MAX)).collect()
+        let history = self.history.get().map(|storage| storage.problems(&state, self.node_id));
+        port.into_iter().chain(clock).chain(history.unwrap_or_default()).chain(routes.take(ROUTES_MAX)).collect()
     }
 }

@@ -23,7 +23,10 @@ pub(super) fn is_change(row: &Row) -> bool {
 
     row.serve == Serve::Leader
         && !row.callers.contains(&CallerKind::Worker)
-        && !matches!(short_name(row.method), "Logs/SubscribeLogs" | "ImageStore/Upload")
+        && !matches!(
+            short_name(row.method),
+            "Logs/SubscribeLogs" | "History/ReadLogs" | "ImageStore/Upload"
+        )
 }
 
 /// Strips the package from a method's path, which leaves `Service/Method`.

@@ -113,8 +113,8 @@ pub(crate) fn has_raft_state(dir: &StateDir) -> bool {
     has_snapshots || dir.raft_log().exists() || dir.raft().join(MEMBER_FILE).exists()
 }
 
-/// Removes a former manager's current and retired raft logs, its stored images, and then its data
-/// keys.
+/// Removes a former manager's current and retired raft logs, its stored images and kept logs, and
+/// then its data keys.
 ///
 /// # Errors
 /// If a file cannot be removed.
@@ -124,10 +124,11 @@ pub(crate) fn remove_logs(dir: &StateDir) -> Result<(), NodeError> {
     }
     remove_retired_logs(dir)?;
 
-    let images = image_dir(dir);
-    if images.exists() {
-        let file = images.display().to_string();
-        fs::remove_dir_all(images).map_err(|source| NodeError::File { file, source })?;
+    for path in [image_dir(dir), manager::history_dir(dir.root())] {
+        if path.exists() {
+            let file = path.display().to_string();
+            fs::remove_dir_all(path).map_err(|source| NodeError::File { file, source })?;
+        }
     }
 
     key_files::release(dir.key_store())?;

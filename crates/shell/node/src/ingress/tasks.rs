@@ -98,6 +98,10 @@ impl Tasks {
 }
 
 impl agent::Traffic for Tasks {
+    fn request_log(&self) -> Arc<agent::RequestLog> {
+        self.traffic.history.log.clone()
+    }
+
     fn probe<'a>(
         &'a self,
         task: &'a Task,

@@ -47,6 +47,7 @@ pub(crate) struct Traffic {
     inner: Mutex<Inner>,
     /// Notified when a request arrives for a service that is scaled to zero.
     wake_requested: Notify,
+    pub(super) history: super::history::TrafficHistory,
 }
 
 /// The totals of one route since the daemon started.
@@ -240,6 +241,8 @@ impl Traffic {
     }
 
     fn record(&self, entry: &Entry, metrics: Vec<ProxyMetrics>) {
+        self.history.record(entry, &metrics, manager::clock::now());
+
         let mut inner = self.inner();
         inner.sync_routes(entry);
         inner.add(metrics);

@@ -216,7 +216,7 @@ fn deliver(events: &mpsc::Sender<Event>, event: Event) {
 }
 
 /// Parses a selector, and ignores invalid IDs.
-fn parse_selector(named: &pb::LogSelector) -> Selector {
+pub(crate) fn parse_selector(named: &pb::LogSelector) -> Selector {
     fn ids<T: std::str::FromStr>(texts: &[String]) -> Vec<T> {
         texts.iter().filter_map(|text| text.parse().ok()).collect()
     }
