@@ -18,6 +18,8 @@ use crate::parse::filter::Filters;
 /// Commands about problems.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    /// List past problems, with their start and duration
+    History(crate::history::problems::HistoryArgs),
     /// List the current problems of the cluster
     #[command(alias = "list")]
     Ls(ListArgs),
@@ -87,6 +89,7 @@ fn is_wanted(filters: &Filters, key: &str, value: &str) -> bool {
 /// Runs an `alert` subcommand.
 pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
+        Command::History(args) => crate::history::problems::run(client, &args).await,
         Command::Ls(args) => list_problems(client, &args).await,
         Command::Email(command) => Box::pin(command.run(client)).await,
         Command::Ntfy(command) => Box::pin(command.run(client)).await,

@@ -28,6 +28,8 @@ pub(crate) enum Command {
     Status(status::StatusArgs),
     /// Show what the loss of each node would mean for services, routes and data
     WhatIf(what_if::WhatIfArgs),
+    /// Show which managers keep logs and history, and how much they have
+    Logs(out::listing::ListArgs),
     /// Spread tasks evenly across the nodes and wait until they are running
     Rebalance(rebalance::RebalanceArgs),
     /// Back up the cluster state, including keys and secrets, for `swarmd restore`
@@ -56,6 +58,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
             inspect::print(vec![Ok(show::cluster::cluster(&cluster))], &args)
         }
         Command::Update(args) => update::run(client, &args).await,
+        Command::Logs(args) => crate::history::retention::show(client, &args).await,
         Command::Rebalance(args) => rebalance::run(client, &args).await,
         Command::Backup(args) => state_backup::run(client, args).await,
         Command::Ca(args) => Box::pin(crate::ca::run(client, &args)).await,

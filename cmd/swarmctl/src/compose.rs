@@ -9,6 +9,7 @@ mod exec;
 mod history;
 mod kill;
 mod lifecycle;
+mod logs;
 mod ls;
 mod ps;
 mod pull;
@@ -202,10 +203,7 @@ pub(crate) async fn run(
         }
         Command::Ps(args) => Box::pin(ps::run(&connect().await?, &project, &args)).await,
         Command::Logs { args, services } => {
-            let client = connect().await?;
-            let deployed = project.deployed(&client, &services).await?;
-            let ids: Vec<_> = deployed.services.into_values().map(|service| service.id).collect();
-            if ids.is_empty() { Ok(()) } else { Box::pin(args.run(&client, ids)).await }
+            Box::pin(logs::run(&connect().await?, &project, &args, &services)).await
         }
     }
 }
@@ -293,6 +291,11 @@ impl ProjectArgs {
     /// Fetches the project's services that `wanted` names, or all its services if `wanted` is
     /// empty.
     async fn deployed(&self, client: &Client, wanted: &[String]) -> Result<Deployed> {
+        self.identify()?.fetch(client, wanted).await
+    }
+
+    /// Reads the name and the files of the project, without asking the cluster for its services.
+    fn identify(&self) -> Result<Deployed> {
         let (name, project) = match &self.project_name {
             Some(name) if self.files.is_empty() => (name.clone(), None),
             _ => {
@@ -300,6 +303,14 @@ impl ProjectArgs {
                 (project.name.clone(), Some(project))
             }
         };
+        Ok(Deployed { name, project, services: BTreeMap::new() })
+    }
+}
+
+impl Deployed {
+    /// Adds the `wanted` services, or all of them.
+    async fn fetch(self, client: &Client, wanted: &[String]) -> Result<Self> {
+        let Self { name, project, .. } = self;
         let names = project.as_ref().map(Project::service_names).unwrap_or_default();
         let mut services = BTreeMap::new();
         for service in deploy::services(client, Some(&name)).await? {

@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use clap::Args;
+use manager_client::history;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 use types::Timestamp;
-use wire::swarm::v1::{Event, EventFilter, EventId, WatchEventsRequest};
+use wire::swarm::v1::{Event, EventFilter, EventId, ListPastEventsRequest, WatchEventsRequest};
 
 use crate::client::{Client, call, map_transport_error};
 use crate::error::{CliError, Result};
+use crate::history::{PeriodArgs, warn_if_truncated};
 use crate::out::template::Template;
 use crate::out::{self, escape};
 use crate::parse::filter::Filters;
@@ -38,6 +40,9 @@ pub(crate) struct EventsArgs {
     /// Show events since a timestamp (2026-01-02T13:23:37Z) or a relative time (42m)
     #[arg(long, value_name = "TIME", value_parser = since)]
     since: Option<Since>,
+    /// Show events until a timestamp or a relative time
+    #[arg(long, value_name = "TIME", value_parser = since, conflicts_with = "follow")]
+    until: Option<Since>,
     /// Resume after the event with this ID, on any manager
     #[arg(long, value_name = "ID", value_parser = event_id)]
     after: Option<EventId>,
@@ -117,7 +122,11 @@ async fn print_events(
         Some(text) => Some(Template::parse(&out::listing::unescape(text))?),
     };
 
-    let mut stream = call(ATTEMPT, client.events().watch(request.clone())).await?;
+    let mut kept = Box::pin(kept_events(client, request, args)).await?;
+    let tail = if args.until.is_some() { None } else { request.tail };
+    let mut stream =
+        call(ATTEMPT, client.events().watch(WatchEventsRequest { tail, ..request.clone() }))
+            .await?;
     let stream_error = |status| CliError::call(ATTEMPT, &map_transport_error(status));
     while let Some(batch) = stream.message().await.map_err(stream_error)? {
         *failing_since = None;
@@ -125,7 +134,19 @@ async fn print_events(
             out::note("warning: some events may be missing, because this manager lacks them");
         }
 
-        for event in &batch.events {
+        let mut events = batch.events;
+        if !kept.is_empty() {
+            // A keeper may be ahead of this manager, which then sends those events later.
+            let version = |id: Option<EventId>| id.unwrap_or_default().version;
+            kept.retain(|event| !args.follow || version(event.id) <= version(batch.position));
+            events.append(&mut kept);
+            events.sort_by_key(|event| (event.at_ns, event.id.map(|id| (id.version, id.index))));
+            events.dedup_by_key(|event| event.id);
+        }
+        events.retain(|event| args.until.is_none_or(|until| event.at_ns <= until.timestamp().0));
+        let surplus = request.tail.map_or(0, |tail| events.len().saturating_sub(tail as usize));
+
+        for event in &events[surplus..] {
             match (&template, format) {
                 (Some(template), _) => out::print_rendered(&template.render(&object(event))?)?,
                 (None, Some(_)) => out::print(&object(event).to_string())?,
@@ -138,6 +159,28 @@ async fn print_events(
         request.tail = None;
     }
     Ok(())
+}
+
+/// Returns what the log keepers have of the requested period. A manager's own events are in memory,
+/// and reach back less far.
+async fn kept_events(
+    client: &Client,
+    request: &WatchEventsRequest,
+    args: &EventsArgs,
+) -> Result<Vec<Event>> {
+    let scope = PeriodArgs { since: args.since, until: args.until }.scope()?;
+    let has_period = args.since.is_some() || args.until.is_some();
+    if !has_period || request.after.is_some() || history::retention(client).await.is_none() {
+        return Ok(Vec::new());
+    }
+
+    let wanted = ListPastEventsRequest { scope: Some(scope), filter: request.filter.clone() };
+    let past = history::read(client.history().list_events(wanted)).await.unwrap_or_else(|error| {
+        out::note(&format!("warning: older events may be missing: {error}"));
+        Default::default()
+    });
+    warn_if_truncated(past.is_truncated && request.tail.is_none());
+    Ok(past.events)
 }
 
 fn line(event: &Event) -> String {

@@ -65,6 +65,10 @@ pub(crate) enum RouteCommand {
     /// List routes with their tasks and certificates
     #[command(alias = "list")]
     Ls(ListArgs),
+    /// Show the requests, errors and latency of each route (default: the last 60 intervals)
+    History(crate::history::routes::TrafficArgs),
+    /// Show the access log of all entry nodes
+    Logs(crate::history::routes::AccessLogArgs),
 }
 
 /// The settings of the ingress.
@@ -314,7 +318,19 @@ fn counts_tasks(route: &RouteStatus) -> bool {
 }
 
 /// Runs a `route` subcommand.
-pub(crate) async fn run_route(client: &Client, RouteCommand::Ls(list): RouteCommand) -> Result<()> {
+pub(crate) async fn run_route(client: &Client, command: RouteCommand) -> Result<()> {
+    match command {
+        RouteCommand::Ls(list) => Box::pin(print_routes(client, list)).await,
+        RouteCommand::History(args) => {
+            Box::pin(crate::history::routes::traffic(client, &args)).await
+        }
+        RouteCommand::Logs(args) => {
+            Box::pin(crate::history::routes::access_log(client, &args)).await
+        }
+    }
+}
+
+async fn print_routes(client: &Client, list: ListArgs) -> Result<()> {
     let row = |route: &RouteStatus| {
         let until = Timestamp(route.not_after_ns).to_string();
         let target = describe_target(route);

@@ -15,6 +15,7 @@ mod events;
 mod exec;
 mod help;
 mod hints;
+mod history;
 mod image;
 mod ingress;
 mod join_token;

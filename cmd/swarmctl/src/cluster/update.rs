@@ -53,6 +53,8 @@ pub(crate) struct UpdateArgs {
     /// Option of the default logging driver
     #[arg(long = "log-opt", value_name = "KEY=VALUE", requires = "log_driver")]
     log_opts: Vec<String>,
+    #[command(flatten)]
+    kept_logs: crate::history::retention::RetentionArgs,
     /// Add or replace a label of the cluster
     #[arg(long, value_name = "KEY=VALUE")]
     label_add: Vec<String>,
@@ -129,6 +131,7 @@ async fn apply(client: &Client, args: &UpdateArgs) -> Result<()> {
         has_new_policy |= Box::pin(super::encryption::set(client, value)).await?;
     }
     has_new_policy |= set_reboot_window(client, args).await?;
+    has_new_policy |= Box::pin(args.kept_logs.apply(client)).await?;
     let update =
         async |key: &KeyChange| retry_on_conflict(async || change(client, args, key).await).await;
     if args.autolock != Some(true) {

@@ -1,26 +1,32 @@
 //! `service logs SERVICE|TASK`.
 
 mod end;
+mod kept;
 mod names;
 mod replaced;
 
 use std::collections::BTreeSet;
 use std::io::{IsTerminal, Write};
+use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use docker_json::lines::{Assembler, Line};
+use regex::bytes::Regex;
 use rpc::Refusal;
+use tokio_stream::{Stream, StreamExt};
 use tonic::{Code, Status};
 use types::Timestamp;
+use wire::swarm::v1::KeptLines;
 use wire::{LogCursor, api};
 
+pub(crate) use self::kept::{Sources, Target};
 use self::names::{Names, Prefix};
 use crate::client::{CALL_TIMEOUT, Client, map_transport_error};
 use crate::error::{CliError, Result};
 use crate::out::{self, escape, human};
 use crate::parse::scalar;
-use crate::resolve::{self, ServiceOrTask};
+use crate::resolve::{self, Named, ServiceOrTask};
 
 /// How long `--follow` retries a broken stream. This is far longer than an election takes.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
@@ -35,17 +41,27 @@ const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const HELD_BYTES_MAX: usize = 64 << 20;
 
 /// Flags that `service logs` and `compose logs` share.
-#[derive(Debug, Clone, Copy, Args)]
+#[derive(Debug, Clone, Args)]
 struct CommonArgs {
     /// Follow the logs until the task or job has ended
     #[arg(short, long)]
     follow: bool,
-    /// Number of lines to show from the end of each task's logs
+    /// Number of lines to show from the end of each task's logs, or of the result of a search
     #[arg(short = 'n', long, value_name = "N", value_parser = tail, default_value = "all")]
     tail: Tail,
-    /// Show logs since a timestamp (2026-01-02T13:23:37Z) or a relative time (42m)
+    /// Show logs since a timestamp (2026-01-02T13:23:37Z) or a relative time (42m, 3d)
     #[arg(long, value_name = "TIME", value_parser = since)]
     since: Option<Since>,
+    /// Show logs until a timestamp or a relative time
+    #[arg(long, value_name = "TIME", value_parser = since, conflicts_with = "follow")]
+    until: Option<Since>,
+    /// Show only the lines that match a regular expression; begin it with (?i) to ignore case
+    #[arg(long, value_name = "PATTERN", value_parser = Regex::new, allow_hyphen_values = true)]
+    grep: Option<Regex>,
+    /// Show only the lines of this release of the stack
+    #[arg(long, value_name = "NUMBER", conflicts_with = "follow")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    release: Option<u64>,
     /// Show timestamps
     #[arg(short, long)]
     timestamps: bool,
@@ -129,7 +145,7 @@ pub(crate) fn since(text: &str) -> std::result::Result<Since, String> {
     if text == "0" {
         return Ok(Since::At(Timestamp::ZERO));
     }
-    if let Ok(length) = scalar::duration(text) {
+    if let Ok(length) = scalar::duration_with_days(text) {
         return Ok(Since::Ago(length));
     }
     if let Ok(seconds) = text.parse::<u64>() {
@@ -152,8 +168,23 @@ const ATTEMPT: &str = "read the logs";
 
 /// Prints the logs of a service or task.
 pub(crate) async fn run(client: &Client, args: &LogsArgs) -> Result<()> {
-    let selector = selector(client, &args.target).await?;
-    show(client, selector, args).await
+    let sources = args.common.sources(client).await?;
+    let as_given = Target { names: vec![args.target.clone()], ..Target::default() };
+    let target = if sources == Sources::Keepers {
+        let why = format!(
+            "no logs are kept of {:?}\nhint: without a quorum, give the full name of a service",
+            args.target
+        );
+        Target { not_found: Some(CliError::Failed(why)), ..as_given }
+    } else {
+        match resolve_target(client, &args.target).await {
+            Err(error @ CliError::NoSuch { .. }) if sources == Sources::Both => {
+                Target { not_found: Some(error), ..as_given }
+            }
+            resolved => resolved?,
+        }
+    };
+    Box::pin(kept::show(client, sources, target, args)).await
 }
 
 /// Flags of `compose logs`.
@@ -177,6 +208,9 @@ impl ProjectLogsArgs {
                 follow: true,
                 tail: Tail::All,
                 since: Some(Since::At(since)),
+                until: None,
+                grep: None,
+                release: None,
                 timestamps: false,
             },
             no_log_prefix: false,
@@ -186,12 +220,41 @@ impl ProjectLogsArgs {
 
     /// Prints the logs of the services with these IDs.
     pub(crate) async fn run(&self, client: &Client, service_ids: Vec<String>) -> Result<()> {
-        let hidden = match self.common.tail {
-            Tail::All => BTreeSet::new(),
-            Tail::Last(_) => Box::pin(replaced::tasks(client, &service_ids)).await?,
+        let selector = Some(api::LogSelector { service_ids, ..api::LogSelector::default() });
+        self.show(client, Sources::Nodes, Target { selector, ..Target::default() }).await
+    }
+
+    /// Finds out whether the managers have kept lines to add.
+    pub(crate) async fn sources(&self, client: &Client) -> Result<Sources> {
+        self.common.sources(client).await
+    }
+
+    /// Prints the logs of some services of a project.
+    pub(crate) async fn show(
+        &self,
+        client: &Client,
+        sources: Sources,
+        target: Target,
+    ) -> Result<()> {
+        // As in Docker Compose, a project that is down has no logs, unless they are asked for.
+        let common = &self.common;
+        let asks_for_past = match sources {
+            Sources::Nodes => common.release.is_some(),
+            Sources::Keepers => true,
+            Sources::Both => {
+                common.has_filter() || common.since.is_some() || target.not_found.is_some()
+            }
         };
+        let hidden = match &target.selector {
+            None if !asks_for_past => return Ok(()),
+            Some(selector) if common.tail != Tail::All && common.matches_max().is_none() => {
+                Box::pin(replaced::tasks(client, &selector.service_ids)).await?
+            }
+            _ => BTreeSet::new(),
+        };
+
         let args = LogsArgs {
-            common: self.common,
+            common: common.clone(),
             hidden,
             merges_streams: !self.is_attached,
             raw: false,
@@ -202,25 +265,24 @@ impl ProjectLogsArgs {
             details: false,
             target: String::new(),
         };
-        let selector = api::LogSelector { service_ids, ..<_>::default() };
-        show(client, selector, &args).await
+        Box::pin(kept::show(client, sources, target, &args)).await
     }
 }
 
-async fn show(client: &Client, selector: api::LogSelector, args: &LogsArgs) -> Result<()> {
+/// Prints the lines that the leader relays.
+async fn show(
+    client: &Client,
+    sources: Sources,
+    selector: api::LogSelector,
+    args: &LogsArgs,
+) -> Result<()> {
     let mut reader = LogReader {
         follows: args.common.follow && !end::is_reached(client, &selector).await,
         client: client.clone(),
         selector,
         args,
-        printer: Printer {
-            names: Names::new(client.clone()),
-            args,
-            held: Vec::new(),
-            held_bytes: 0,
-            escapes: !args.raw && std::io::stdout().is_terminal(),
-            escapes_errors: !args.raw && std::io::stderr().is_terminal(),
-        },
+        sources,
+        printer: Printer::new(client, args),
         assembler: Assembler::default(),
         seen: LogCursor::new(human::now(), args.common.tail == Tail::All),
         is_first: true,
@@ -245,6 +307,8 @@ async fn show(client: &Client, selector: api::LogSelector, args: &LogsArgs) -> R
     }
 }
 
+type LineStream = Pin<Box<dyn Stream<Item = Result<KeptLines, Status>> + Send>>;
+
 /// The reason why a log stream ended early.
 enum StreamError {
     /// The manager or the transport returned an error.
@@ -263,6 +327,7 @@ impl From<CliError> for StreamError {
 struct LogReader<'a> {
     client: Client,
     selector: api::LogSelector,
+    sources: Sources,
     args: &'a LogsArgs,
     printer: Printer<'a>,
     assembler: Assembler,
@@ -315,17 +380,28 @@ impl LogReader<'_> {
         }
     }
 
+    async fn subscribe(&self) -> Result<LineStream, Status> {
+        if self.sources == Sources::Both {
+            return Ok(Box::pin(
+                self.client.history().read_logs(self.request()).await?.into_inner(),
+            ));
+        }
+
+        let batches = self.client.logs().subscribe_logs(self.request()).await?.into_inner();
+        Ok(Box::pin(
+            batches
+                .map(|batch| Ok(KeptLines { messages: batch?.messages, ..KeptLines::default() })),
+        ))
+    }
+
     async fn one_stream(&mut self) -> Result<(), StreamError> {
-        let request = self.request();
-        let mut logs = self.client.logs();
-        let asked = tokio::time::timeout(CALL_TIMEOUT, logs.subscribe_logs(request));
+        let asked = tokio::time::timeout(CALL_TIMEOUT, Box::pin(self.subscribe()));
         let answer = asked.await.unwrap_or_else(|_| Err(Status::unavailable("no answer in time")));
-        let mut stream =
-            answer.map_err(|e| StreamError::Status(map_transport_error(e)))?.into_inner();
+        let mut stream = answer.map_err(|e| StreamError::Status(map_transport_error(e)))?;
         self.is_first = false;
 
         loop {
-            let Ok(batch) = tokio::time::timeout(IDLE_CHECK_INTERVAL, stream.message()).await
+            let Ok(batch) = tokio::time::timeout(IDLE_CHECK_INTERVAL, stream.try_next()).await
             else {
                 if self.follows && end::is_reached(&self.client, &self.selector).await {
                     self.follows = false;
@@ -336,6 +412,7 @@ impl LogReader<'_> {
             let batch = batch.map_err(|e| StreamError::Status(map_transport_error(e)))?;
             let Some(batch) = batch else { return Ok(()) };
 
+            self.printer.names.learn(batch.tasks);
             for message in batch.messages {
                 if !self.seen.is_new(&message) {
                     continue;
@@ -350,7 +427,8 @@ impl LogReader<'_> {
     fn request(&self) -> api::SubscribeLogsRequest {
         let (tail, since) = if self.is_first {
             let since = self.args.common.since.map(Since::timestamp);
-            (self.args.common.tail.number(), since)
+            let counts_matches = self.args.common.matches_max().is_some();
+            (if counts_matches { Tail::All } else { self.args.common.tail }.number(), since)
         } else {
             (Tail::All.number(), Some(self.seen.resume_from()))
         };
@@ -371,14 +449,17 @@ fn is_transient(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::Aborted)
 }
 
-async fn selector(client: &Client, target: &str) -> Result<api::LogSelector> {
+async fn resolve_target(client: &Client, target: &str) -> Result<Target> {
+    let mut names = Vec::new();
     let mut selector = api::LogSelector::default();
     let spec = match resolve::service_or_task(client, target).await? {
         ServiceOrTask::Service(service) => {
+            names.push(service.name().to_owned());
             selector.service_ids.push(service.id);
             service.spec.and_then(|spec| spec.task)
         }
         ServiceOrTask::Task(task) => {
+            names.push(task.id.clone());
             selector.task_ids.push(task.id);
             task.spec
         }
@@ -387,7 +468,7 @@ async fn selector(client: &Client, target: &str) -> Result<api::LogSelector> {
     if driver.is_some_and(|driver| driver.name == "none") {
         out::note(&format!("warning: {target} has the logging driver none, which keeps no output"));
     }
-    Ok(selector)
+    Ok(Target { names, selector: Some(selector), ..Target::default() })
 }
 
 struct Printer<'a> {
@@ -402,22 +483,43 @@ struct Printer<'a> {
     escapes_errors: bool,
 }
 
-impl Printer<'_> {
+impl<'a> Printer<'a> {
+    fn new(client: &Client, args: &'a LogsArgs) -> Self {
+        Self {
+            names: Names::new(client.clone()),
+            args,
+            held: Vec::new(),
+            held_bytes: 0,
+            escapes: !args.raw && std::io::stdout().is_terminal(),
+            escapes_errors: !args.raw && std::io::stderr().is_terminal(),
+        }
+    }
+
     async fn take(&mut self, line: Line) -> Result<()> {
-        if self.args.hidden.contains(&line.context.task_id) {
+        if self.args.hidden.contains(&line.context.task_id) || !self.args.common.selects(&line) {
             return Ok(());
         }
         self.held_bytes += size_of::<Line>() + line.data.len() + line.attrs.len();
         self.held.push(line);
         if self.args.common.follow || self.held_bytes > HELD_BYTES_MAX {
-            self.flush().await?;
+            match self.args.common.matches_max() {
+                Some(_) => self.sort_and_trim(),
+                None => self.flush().await?,
+            }
         }
         Ok(())
     }
 
-    async fn flush(&mut self) -> Result<()> {
+    fn sort_and_trim(&mut self) {
         self.held.sort_by_key(|line| line.at);
         self.held_bytes = 0;
+        if let Some(count) = self.args.common.matches_max() {
+            self.held.drain(..self.held.len().saturating_sub(count));
+        }
+    }
+
+    async fn flush(&mut self) -> Result<()> {
+        self.sort_and_trim();
         for line in std::mem::take(&mut self.held) {
             self.print(&line).await?;
         }
@@ -477,6 +579,9 @@ mod tests {
         assert_eq!(since("1000"), Ok(Since::At(Timestamp::from_secs(1000))));
         let moment = Timestamp::from_secs(1_767_360_217);
         assert_eq!(since("2026-01-02T13:23:37Z"), Ok(Since::At(moment)));
+        assert_eq!(since("1d12h"), since("36h"));
+        assert_eq!(since("0.5d"), since("12h"));
+        assert!(["d", "-1d", "1h2d", "1dd", "1e9d"].iter().all(|text| since(text).is_err()));
         assert!(since("yesterday").is_err());
     }
 

@@ -17,6 +17,7 @@ use rpc::v1::cluster_client::ClusterClient;
 use rpc::v1::doctor_client::DoctorClient;
 use rpc::v1::events_client::EventsClient;
 use rpc::v1::exec_client::ExecClient;
+use rpc::v1::history_client::HistoryClient;
 use rpc::v1::image_store_client::ImageStoreClient;
 use rpc::v1::images_client::ImagesClient;
 use rpc::v1::ingress_client::IngressClient;
@@ -174,6 +175,11 @@ impl Client {
     /// Cluster events.
     pub fn events(&self) -> EventsClient<Channel> {
         EventsClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// Returns a client for kept logs and history.
+    pub fn history(&self) -> HistoryClient<Channel> {
+        HistoryClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// Summaries of nodes, services and tasks.

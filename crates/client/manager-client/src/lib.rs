@@ -18,6 +18,7 @@ pub mod debug;
 pub mod endpoint;
 pub mod error;
 pub mod field_source;
+pub mod history;
 pub mod https;
 pub mod input;
 pub mod leave;

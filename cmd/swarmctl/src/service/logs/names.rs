@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use wire::api::{self, LogContext};
+use wire::swarm::v1::LoggedTask;
 
 use crate::client::{Client, call};
 use crate::error::Result;
@@ -30,6 +31,10 @@ pub(super) struct Names {
     services: BTreeMap<String, Option<ListedService>>,
     nodes: BTreeMap<String, String>,
     slots: BTreeMap<String, u64>,
+    /// The names of the services of kept lines, by ID.
+    logged_services: BTreeMap<String, String>,
+    /// Whether a leader can be asked.
+    pub(super) has_quorum: bool,
     width: usize,
 }
 
@@ -40,7 +45,18 @@ impl Names {
             services: BTreeMap::new(),
             nodes: BTreeMap::new(),
             slots: BTreeMap::new(),
+            logged_services: BTreeMap::new(),
+            has_quorum: true,
             width: 0,
+        }
+    }
+
+    /// Remembers the names that came with kept lines, whose objects may be gone.
+    pub(super) fn learn(&mut self, tasks: Vec<LoggedTask>) {
+        for task in tasks {
+            self.slots.insert(task.id, task.slot);
+            self.nodes.insert(task.node_id, task.node);
+            self.logged_services.insert(task.service_id, task.service);
         }
     }
 
@@ -54,13 +70,18 @@ impl Names {
             (id(&context.task_id), id(&context.node_id))
         } else {
             let slot = self.slot(&context.task_id).await;
-            let service = self.service(&context.service_id).await;
+            let service =
+                if self.has_quorum { self.service(&context.service_id).await } else { None };
             let node = self.node(&context.node_id).await;
 
             // If the service is unknown, assume that slot 0 means a global service.
             let by_node = service.as_ref().map_or(slot == 0, |s| s.by_node);
             let place = if by_node { id(&context.node_id) } else { slot.to_string() };
-            let service = service.map_or_else(|| short(&context.service_id), |s| s.name);
+            let logged = || self.logged_services.get(&context.service_id).cloned();
+            let service = service
+                .map(|s| s.name)
+                .or_else(logged)
+                .unwrap_or_else(|| short(&context.service_id));
             let task = if style.task_ids {
                 format!("{service}.{place}.{}", id(&context.task_id))
             } else {

@@ -20,7 +20,7 @@ const ON_VOLUME_OR_MOUNT: &str = "on a volume or a mount";
 const ON_VOLUME_MOUNT_OR_TOP: &str = "on a volume or a mount, or at the top level";
 
 /// Each key, the mappings in which it is read, and how to tell the user.
-const KEYS: [(&str, &[&str], &str); 15] = [
+const KEYS: [(&str, &[&str], &str); 17] = [
     ("x-backup", &[TOP, MOUNT, VOLUME], ON_VOLUME_MOUNT_OR_TOP),
     ("x-canary", &[UPDATE], "in deploy.update_config"),
     ("x-constraints", &[PORT], "on a port"),
@@ -28,6 +28,7 @@ const KEYS: [(&str, &[&str], &str); 15] = [
     ("x-exclusive", &[MOUNT, VOLUME], ON_VOLUME_OR_MOUNT),
     ("x-first-start-deadline", &[UPDATE], "in deploy.update_config"),
     ("x-interface", &[PORT], "on a port"),
+    ("x-keep-logs", &[SERVICE], "on a service"),
     ("x-job-deadline", &[DEPLOY], "in deploy"),
     ("x-members", &[SERVICE], "on a service"),
     ("x-pin", &[MOUNT, VOLUME], ON_VOLUME_OR_MOUNT),

@@ -181,6 +181,10 @@ const KEYS: &[Key] = &[
 pub(super) fn apply(builder: &mut Builder<'_>, name: &str, value: &Field<'_>) -> Result<()> {
     let context = builder.context;
     match name {
+        "x-keep-logs" if !value.is_null() && !value.boolean()? => {
+            builder.add(List::ContainerLabel, [format!("{}=false", types::kept_logs::LABEL)]);
+            return Ok(());
+        }
         "x-members" if !value.is_empty() => {
             builder.args.options.members = builder.value("members", value)?;
             return Ok(());

@@ -42,6 +42,22 @@ pub fn duration(text: &str) -> Result<Duration> {
     Ok(Duration::from_nanos(nanos.round() as u64))
 }
 
+/// As [`duration`], which may begin with a number of days: `14d`, `1d12h`.
+///
+/// # Errors
+/// If it is malformed.
+pub fn duration_with_days(text: &str) -> Result<Duration> {
+    let parsed = match text.split_once('d') {
+        Some((days, rest)) if days.parse::<f64>().is_ok() => {
+            let days = duration(&format!("{days}h")).map(|hours| hours * 24);
+            let rest = duration(if rest.is_empty() { "0" } else { rest });
+            days.and_then(|days| Ok(days + rest?))
+        }
+        _ => duration(text),
+    };
+    parsed.map_err(|_| "expected a duration such as 90m, 12h or 14d".into())
+}
+
 /// A number of bytes with an optional binary unit: `512m`, `1.5GiB`, `1024`.
 ///
 /// # Errors
