@@ -23,6 +23,7 @@ mod shell;
 mod streams;
 #[cfg(test)]
 mod tests;
+mod timeline;
 mod view;
 mod visitor;
 mod websocket;

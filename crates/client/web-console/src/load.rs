@@ -1,5 +1,8 @@
 //! Fetches the data of each page.
 
+mod history;
+
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use manager_client::client::{CALL_TIMEOUT, Client, call, map_transport_error};
@@ -14,8 +17,8 @@ use crate::app::no_such;
 use crate::pages::routes::Ingress;
 use crate::pages::volumes::Storage;
 use crate::pages::{
-    Snapshot, cluster, networks, operations, problems, releases, routes, services, stacks, tasks,
-    volumes,
+    Snapshot, cluster, networks, operations, problems, releases, routes, services, stacks,
+    suspects, tasks, volumes,
 };
 use crate::reply::Fields;
 use crate::shell;
@@ -26,6 +29,9 @@ pub(crate) const TASKS_MAX: u32 = 2_000;
 
 /// The timeout for optional parts of a page.
 const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The most stacks whose releases one page fetches to explain failures.
+const FAILING_STACKS_MAX: usize = 20;
 
 pub(crate) const READ: &str = "read the cluster state";
 
@@ -142,6 +148,24 @@ async fn add_usage_and_events(
     Ok(())
 }
 
+/// Adds the routes, on which the health of services depends, and the releases of failing stacks.
+async fn add_health(client: &Client, snapshot: &mut Snapshot) {
+    snapshot.ingress = optional(snapshot, ingress(client)).await.unwrap_or_default();
+
+    let services = snapshot.overview.services.iter();
+    let failing =
+        services.filter(|service| !service.stack.is_empty() && snapshot.is_failing(service));
+    let stacks: BTreeSet<_> = failing.map(|service| service.stack.clone()).collect();
+
+    let mut reads = Vec::new();
+    for stack in stacks.iter().take(FAILING_STACKS_MAX) {
+        reads.push(optional(snapshot, list_releases(client, stack)));
+    }
+    let releases = futures_util::future::join_all(reads).await;
+    snapshot.releases_of_failing =
+        stacks.into_iter().zip(releases.into_iter().map(Option::unwrap_or_default)).collect();
+}
+
 /// Fetches the rest of a page's data, and builds the page.
 pub(crate) async fn page(
     client: &Client,
@@ -151,6 +175,9 @@ pub(crate) async fn page(
 ) -> Result<Page> {
     let id = query.get("id");
     Box::pin(add_usage_and_events(client, snapshot, path, id)).await?;
+    if matches!(path, "/" | "/overview" | "/stacks" | "/stack" | "/services" | "/service") {
+        Box::pin(add_health(client, snapshot)).await;
+    }
     let snapshot = &*snapshot;
 
     Ok(match path {
@@ -158,10 +185,9 @@ pub(crate) async fn page(
         "/nodes" => cluster::nodes(snapshot),
         "/node" => Box::pin(node(client, snapshot, id)).await?,
         "/events" => cluster::events(snapshot, id),
-        "/stacks" => {
-            let ingress = optional(snapshot, ingress(client)).await;
-            stacks::list(snapshot, &ingress.unwrap_or_default())
-        }
+        "/history" => Box::pin(history::charts(client, snapshot, query)).await?,
+        "/logs" => Box::pin(history::logs(client, query)).await,
+        "/stacks" => stacks::list(snapshot, &snapshot.ingress),
         "/stack" if !id.is_empty() => Box::pin(stack(client, snapshot, id)).await?,
         "/services" => services::list(snapshot),
         "/service" => Box::pin(service(client, snapshot, id)).await?,
@@ -203,7 +229,8 @@ async fn page_of_leader(
                 .ok_or_else(|| no_such("release", query.get("number")))?;
             let is_applied =
                 releases::applied(&kept).is_some_and(|applied| applied.number == number);
-            releases::one(snapshot, release, is_applied, &compare(client, id, 0, number).await?)
+            let is_ruled_out = is_applied || suspects::was_undone(&kept, release);
+            releases::one(snapshot, release, is_ruled_out, &compare(client, id, 0, number).await?)
         }
         _ => return Err(no_such("page", path)),
     })
@@ -292,8 +319,7 @@ async fn overview(client: &Client, snapshot: &Snapshot) -> Result<Page> {
 }
 
 async fn stack(client: &Client, snapshot: &Snapshot, name: &str) -> Result<Page> {
-    let (ingress, releases, storage) = tokio::join!(
-        optional(snapshot, ingress(client)),
+    let (releases, storage) = tokio::join!(
         optional(snapshot, list_releases(client, name)),
         optional(snapshot, storage(client, "")),
     );
@@ -301,9 +327,8 @@ async fn stack(client: &Client, snapshot: &Snapshot, name: &str) -> Result<Page>
     if snapshot.services_of(name).next().is_none() && releases.is_empty() {
         return Err(no_such("stack", name));
     }
-    let ingress = ingress.unwrap_or_default();
     let storage = storage.unwrap_or_default();
-    Ok(stacks::one(snapshot, name, &ingress, &releases, &storage))
+    Ok(stacks::one(snapshot, name, &snapshot.ingress, &releases, &storage))
 }
 
 async fn service(client: &Client, snapshot: &Snapshot, id: &str) -> Result<Page> {
@@ -322,15 +347,11 @@ async fn service(client: &Client, snapshot: &Snapshot, id: &str) -> Result<Page>
         stream.message().await.map_err(|e| CliError::call(READ, &e))
     };
 
-    let (progress, ingress, specs) = tokio::join!(
-        optional(snapshot, progress),
-        optional(snapshot, ingress(client)),
-        optional(snapshot, specs(client, &service.id)),
-    );
+    let (progress, specs) =
+        tokio::join!(optional(snapshot, progress), optional(snapshot, specs(client, &service.id)),);
 
-    let ingress = ingress.unwrap_or_default();
     let spec = specs.and_then(|specs| specs.spec);
-    Ok(services::one(snapshot, service, progress.flatten(), &ingress, spec.as_ref()))
+    Ok(services::one(snapshot, service, progress.flatten(), &snapshot.ingress, spec.as_ref()))
 }
 
 async fn task(client: &Client, snapshot: &Snapshot, id: &str) -> Result<Page> {

@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster;
 mod entry;
+pub(crate) mod history;
 pub(crate) mod networks;
 pub(crate) mod newer_images;
 pub(crate) mod operations;
@@ -11,6 +12,7 @@ pub(crate) mod routes;
 pub(crate) mod services;
 pub(crate) mod settings;
 pub(crate) mod stacks;
+pub(crate) mod suspects;
 pub(crate) mod tasks;
 pub(crate) mod volumes;
 
@@ -36,6 +38,10 @@ pub(crate) struct Snapshot {
     pub(crate) disks: Vec<pb::DiskUsage>,
     /// Oldest first.
     pub(crate) events: Vec<pb::Event>,
+    /// Empty on pages that show no services.
+    pub(crate) ingress: routes::Ingress,
+    /// The releases of the stacks that have a failing service, newest first.
+    pub(crate) releases_of_failing: BTreeMap<String, Vec<pb::Release>>,
 }
 
 impl Snapshot {
@@ -59,6 +65,28 @@ impl Snapshot {
     ) -> impl Iterator<Item = &'a pb::ServiceSummary> + Clone {
         let all = self.overview.services.iter();
         all.filter(move |service| service.stack == stack)
+    }
+
+    /// Returns the tone and the label of a service's state, which includes that of its routes.
+    fn service_state<'a>(&self, service: &'a pb::ServiceSummary) -> (&'static str, &'a str) {
+        let (of_tasks, label) = state_of_tasks(service);
+        let routes = self.ingress.of(&[service]);
+        let has_route =
+            |tone| routes.iter().any(|route| self.ingress.state(self, route).class.ends_with(tone));
+        let is_down = !is_job(service) && service.running == 0 && service.desired > 0;
+
+        match of_tasks {
+            tone::GOOD if has_route(tone::BAD) => (tone::BAD, "route failing"),
+            tone::GOOD if has_route(tone::WARN) => (tone::WARN, "route errors"),
+            tone::BUSY | tone::OLD | tone::WARN if is_down || has_route(tone::BAD) => {
+                (tone::BAD, label)
+            }
+            _ => (of_tasks, label),
+        }
+    }
+
+    pub(crate) fn is_failing(&self, service: &pb::ServiceSummary) -> bool {
+        self.service_state(service).0 == tone::BAD
     }
 
     /// The button of an action on an object, if the visitor can use it.
@@ -168,7 +196,7 @@ impl Snapshot {
 }
 
 /// Formats a time to the minute, such as `2026-03-01 14:05 UTC`.
-fn utc(at_ns: u64) -> String {
+pub(crate) fn utc(at_ns: u64) -> String {
     format!("{:.16} UTC", Timestamp(at_ns).to_string().replace('T', " "))
 }
 
@@ -205,9 +233,9 @@ fn task_badge(task: &pb::TaskSummary) -> Cell {
     Cell::badge(tone, state)
 }
 
-/// Returns the tone and the label of a service's state. An update takes precedence over task
+/// Returns the tone and the label of a service's tasks. An update takes precedence over their
 /// counts.
-fn service_state(service: &pb::ServiceSummary) -> (&'static str, &str) {
+fn state_of_tasks(service: &pb::ServiceSummary) -> (&'static str, &str) {
     match service.update.as_str() {
         _ if service.canary_waits => (tone::OLD, "canary"),
         paused if paused.ends_with("paused") => (tone::WARN, paused),

@@ -1,5 +1,7 @@
 //! Rendered pages, and the rules of the login.
 
+mod history;
+
 use std::time::{Duration, Instant};
 
 use askama::Template;

@@ -3,13 +3,15 @@
 use askama::Template;
 
 use crate::chart::Chart;
+use crate::pages::history::Search;
+use crate::timeline::Timeline;
 use crate::visitor::Account;
 
 /// Rows of a table on one page.
 const PAGE_ROWS: usize = 100;
 
 /// The path of each section, which also names its icon, and its title.
-const SECTIONS: [(&str, &str); 8] = [
+const SECTIONS: [(&str, &str); 9] = [
     ("overview", "Overview"),
     ("stacks", "Stacks"),
     ("services", "Services"),
@@ -18,6 +20,7 @@ const SECTIONS: [(&str, &str); 8] = [
     ("volumes", "Volumes"),
     ("routes", "Routes"),
     ("events", "Events"),
+    ("history", "History"),
 ];
 
 /// Classes of the style sheet.
@@ -75,6 +78,8 @@ pub(crate) enum Part {
     Stats(Vec<Stat>),
     Map(Map),
     Charts(Vec<Chart>),
+    Timeline(Timeline),
+    Search(Search),
     Table(Table),
     Facts(&'static str, Vec<(&'static str, Cell)>),
     /// Live logs, with the URL of their event stream.
@@ -129,7 +134,9 @@ impl Page {
         let current = |path| {
             if path == self.section { "page" } else { "false" }
         };
-        Vec::from(SECTIONS.map(|(path, title)| (path, title, current(path))))
+        let offered =
+            SECTIONS.into_iter().filter(|(path, _)| self.account.may_use(&format!("/{path}")));
+        offered.map(|(path, title)| (path, title, current(path))).collect()
     }
 }
 
@@ -332,6 +339,13 @@ pub(crate) enum Field {
         name: &'static str,
         label: String,
         is_required: bool,
+    },
+    /// One of several options with the same name, of which the visitor must choose one.
+    Radio {
+        name: &'static str,
+        value: &'static str,
+        label: &'static str,
+        note: &'static str,
     },
     Select {
         name: &'static str,

@@ -99,7 +99,7 @@ impl VolumeAction {
             }
             Self::Restore => {
                 request.snapshot = form.get("snapshot").into();
-                request.new_name = form.get("name").trim().into();
+                request.new_name = name_of_copy(form)?;
                 (Kind::Restore, "start the restore")
             }
         };
@@ -108,6 +108,19 @@ impl VolumeAction {
         let started = call(attempt, client.backups().start(request)).await?;
         Ok(path("operation", &started.id))
     }
+}
+
+/// Returns the name of the new volume, or an empty string to replace the live one. Nothing but an
+/// explicit choice does that.
+fn name_of_copy(form: &Fields) -> Result<String> {
+    let name = form.get("name").trim();
+    let why = match (form.get("into"), name.is_empty()) {
+        ("copy", false) | ("live", true) => return Ok(name.to_owned()),
+        ("copy", true) => "enter the name of the new volume",
+        ("live", false) => "you have named a new volume, but chosen to replace the live one",
+        _ => "choose between a new volume and the live one",
+    };
+    Err(CliError::Usage(why.into()))
 }
 
 /// Returns the form that restores one of the snapshots that the operation `list` has found.
@@ -122,25 +135,34 @@ fn restore_form(snapshot: &Snapshot, list: &pb::OperationStatus, id: &str) -> Re
     let verb = format!("volume restore --snapshot {:.8}", word(id, "ID"));
     let mut form = repository_form(&verb, &list.volume, list.slot, &list.target)?;
     form.hidden.push(("snapshot", id.to_owned()));
-    let (text, label) = if chosen.dump {
-        (
-            "This snapshot is the output of a backup command, and cannot replace the volume's \
-             files. Restore it into a new volume, and load it from there.",
-            "Name of the new volume",
-        )
+    let name =
+        Field::Text { name: "name", label: "Name of the new volume", is_required: chosen.dump };
+    let choice = |value, label, note| Field::Radio { name: "into", value, label, note };
+    let text = if chosen.dump {
+        form.hidden.push(("into", "copy".into()));
+        form.fields.push(name);
+        "This snapshot is the output of a backup command, and cannot replace the volume's files. \
+         Restore it into a new volume, and load it from there."
     } else {
-        (
-            "The snapshot is downloaded first. The volume's tasks then stop, and start again on \
-             the restored data. The present data is kept in another volume.",
-            "Or restore into a new volume of this name, and leave this one as it is",
-        )
+        let replacement = "Its tasks stop, and start again on the restored data. The present data \
+                           is kept in another volume.";
+        form.fields.extend([
+            choice(
+                "copy",
+                "Restore into a new volume",
+                "The live volume and its tasks stay as they are.",
+            ),
+            name,
+            choice("live", "Replace the live volume", replacement),
+        ]);
+        "Choose where the snapshot goes. The command below replaces the live volume, unless you \
+         add --as NAME."
     };
 
     if origin(chosen, &list.origin) == "other" {
         let text = "This snapshot was taken of another volume that had the same name.";
         form.warnings.push(text.into());
     }
-    form.fields.push(Field::Text { name: "name", label, is_required: chosen.dump });
     form.text = text.into();
     form.button = "Restore";
     form.is_dangerous = true;

@@ -6,7 +6,7 @@ use manager_client::out::human;
 use manager_client::worst_case::WorstCase;
 use wire::swarm::v1::{self as pb, member::Reachability};
 
-use super::{Snapshot, is_job, operations, service_state, services, task_state};
+use super::{Snapshot, is_job, operations, services, task_state};
 use crate::chart::cores;
 use crate::view::{Cell, Column, Map, Page, Part, Problem, Stat, Table, Tile, tone};
 
@@ -46,7 +46,7 @@ fn stats(snapshot: &Snapshot) -> Part {
 
     let ready = nodes.iter().filter(|node| node.state == "ready").count();
     let is_healthy = |service: &&pb::ServiceSummary| {
-        ![tone::BAD, tone::WARN].contains(&service_state(service).0)
+        ![tone::BAD, tone::WARN].contains(&snapshot.service_state(service).0)
     };
     let healthy = services.iter().filter(is_healthy).count();
     let long_running = || services.iter().filter(|service| !is_job(service));

@@ -2,7 +2,7 @@
 
 use wire::swarm::v1 as pb;
 
-use super::Snapshot;
+use super::{Snapshot, suspects};
 use crate::view::{Cell, Problem, path, tone};
 
 fn key(problem: &pb::Problem) -> String {
@@ -53,6 +53,26 @@ pub(crate) fn grouped(snapshot: &Snapshot, problems: &[pb::Problem]) -> Vec<Prob
 const EXPLAINED_BY_TASKS: [&str; 4] =
     ["replicas-missing", "crash-loop", "update-paused", "update-stuck"];
 
+/// Returns the service that a problem is about, if it fails.
+fn failing_service<'a>(
+    snapshot: &'a Snapshot,
+    problem: &pb::Problem,
+) -> Option<&'a pb::ServiceSummary> {
+    let failing =
+        |name: &str| snapshot.service(name).filter(|service| snapshot.is_failing(service));
+    if problem.object_kind == "service" {
+        return failing(&problem.object_name);
+    }
+
+    // The problem may hide a part of the route's rule.
+    let address =
+        |name: &str| name.trim_start_matches("http://").split(' ').next().map(str::to_owned);
+    let is_meant = |route: &&pb::RouteStatus| {
+        problem.kind == "route-failing" && address(&route.route) == address(&problem.object_name)
+    };
+    snapshot.ingress.routes.iter().filter(is_meant).find_map(|route| failing(&route.service))
+}
+
 fn to_view(snapshot: &Snapshot, problem: &pb::Problem) -> Problem {
     let kind = problem.object_kind.as_str();
     let name = problem.object_name.as_str();
@@ -72,6 +92,13 @@ fn to_view(snapshot: &Snapshot, problem: &pb::Problem) -> Problem {
         hint = task.map(|task| task.error.clone()).unwrap_or_default();
         let page = task.map_or(href.clone(), |task| path("task", &task.id));
         buttons.push(Cell::styled("button", "See why").to(page));
+    }
+
+    if let Some(suspect) =
+        failing_service(snapshot, problem).and_then(|service| suspects::of(snapshot, service))
+    {
+        hint = if kind == "route" { suspect.text } else { format!("{} {hint}", suspect.text) };
+        buttons.extend(suspect.button);
     }
 
     let tone = if problem.critical { tone::BAD } else { tone::WARN };

@@ -3,6 +3,7 @@
 use wire::swarm::v1::{self as pb, ReleaseAction, ReleaseServiceState, ReleaseState};
 
 use super::Snapshot;
+use super::suspects::was_undone;
 use crate::view::{Cell, Page, Part, Table, path, tone};
 
 /// Returns the URL of a release's page or action.
@@ -47,14 +48,18 @@ pub(super) fn banner(release: &pb::Release) -> Option<Part> {
     (release.state() != ReleaseState::Deployed).then(|| Part::Banner(tone_of(release), text))
 }
 
-/// Returns the button that rolls back to a release, if that is possible and permitted. `runs` says
-/// whether the services already have the release's specs.
-fn rollback_button(snapshot: &Snapshot, release: &pb::Release, runs: bool) -> Option<Cell> {
+/// Returns the button that rolls back to a release, if that is possible and permitted. It is
+/// ruled out if the services already have the release's specs, or if the release was undone.
+pub(super) fn rollback_button(
+    snapshot: &Snapshot,
+    release: &pb::Release,
+    is_ruled_out: bool,
+) -> Option<Cell> {
     let account = &snapshot.account;
     let may = account.may_use("/stack/rollback") && account.owns_stack(&release.stack);
     let is_target = release.state() == ReleaseState::Deployed && release.obstacle.is_empty();
     let button = Cell::styled("button", "Roll back to this").to(address("stack/rollback", release));
-    (may && is_target && !runs).then_some(button)
+    (may && is_target && !is_ruled_out).then_some(button)
 }
 
 /// Returns the release whose specs were last applied: the newest that was not rolled back. `kept`
@@ -93,14 +98,15 @@ pub(super) fn table(snapshot: &Snapshot, kept: &[pb::Release]) -> Option<Part> {
         let runs = applied == Some(release.number);
         let is_blocked = release.state() == ReleaseState::Deployed && !runs;
         let obstacle = if is_blocked { &*release.obstacle } else { "" };
+        let is_undone = is_blocked && was_undone(kept, release);
         vec![
             Cell::text(format!("Release {}", release.number)).to(address("release", release)),
-            badge(release).note(obstacle),
+            badge(release).note(if is_undone { "undone by a rollback" } else { obstacle }),
             changes(release),
             Cell::styled("mono", &release.revision),
             Cell::text(&release.user),
             snapshot.ago(release.started_at_ns),
-            rollback_button(snapshot, release, runs).unwrap_or_default(),
+            rollback_button(snapshot, release, runs || is_undone).unwrap_or_default(),
         ]
     };
     let head = ("Releases", "Release,Outcome,Changed,Revision,By,When,");
@@ -151,11 +157,11 @@ fn service_row(service: &pb::ReleaseService) -> Vec<Cell> {
     ]
 }
 
-/// Returns the page of a release. `runs` says whether the services have its specs.
+/// Returns the page of a release. `is_ruled_out` says that no rollback may lead to it.
 pub(crate) fn one(
     snapshot: &Snapshot,
     release: &pb::Release,
-    runs: bool,
+    is_ruled_out: bool,
     compared: &pb::CompareReleasesResponse,
 ) -> Page {
     let number = |number: u64| Cell::text(format!("release {number}"));
@@ -185,7 +191,7 @@ pub(crate) fn one(
     let title = format!("Release {} of {}", release.number, release.stack);
     Page {
         badge: Some(badge(release)),
-        buttons: Vec::from_iter(rollback_button(snapshot, release, runs)),
+        buttons: Vec::from_iter(rollback_button(snapshot, release, is_ruled_out)),
         ..Page::new("stacks", title, parts)
     }
 }

@@ -6,8 +6,9 @@ use types::Timestamp;
 use wire::api;
 use wire::swarm::v1 as pb;
 
+use super::history::Subject;
 use super::routes::{self, Ingress};
-use super::{Snapshot, is_job, is_one_off, service_state, settings, utc};
+use super::{Snapshot, is_job, is_one_off, settings, suspects, utc};
 use crate::view::{Cell, Page, Part, Table};
 
 pub(super) const DEPLOY: &str = "swarmctl compose up -d";
@@ -17,8 +18,8 @@ pub(crate) fn list(snapshot: &Snapshot) -> Page {
     Page::new("services", "Services", vec![table(snapshot, "", all)])
 }
 
-fn badge(service: &pb::ServiceSummary) -> Cell {
-    let (tone, state) = service_state(service);
+fn badge(snapshot: &Snapshot, service: &pb::ServiceSummary) -> Cell {
+    let (tone, state) = snapshot.service_state(service);
     Cell::badge(tone, state)
 }
 
@@ -57,7 +58,7 @@ pub(super) fn table<'a>(
         let next_run = until_next_run(snapshot, service).map(|left| format!("next run {left}"));
         vec![
             Cell::link(&service.name, "service", &service.id).note(&service.image),
-            badge(service),
+            badge(snapshot, service),
             tasks(service),
             Cell::text(&service.mode).note(next_run.unwrap_or_default()),
             cpu,
@@ -92,6 +93,7 @@ pub(crate) fn one(
     let progress = progress.filter(|progress| !progress.converged);
     let mut parts =
         Vec::from_iter(progress.map(|progress| progress_part(progress, service.canary_waits)));
+    parts.extend(suspects::notice(snapshot, &[service]));
     parts.push(Part::Facts("Details", facts));
     parts.extend(routes::of_services(snapshot, ingress, &[service]));
     parts.push(snapshot.task_table());
@@ -102,7 +104,7 @@ pub(crate) fn one(
 
     Page {
         subtitle: service.image.clone(),
-        badge: Some(badge(service)),
+        badge: Some(badge(snapshot, service)),
         buttons: buttons(snapshot, service),
         ..Page::new("services", &service.name, parts)
     }
@@ -131,6 +133,7 @@ fn buttons(snapshot: &Snapshot, service: &pb::ServiceSummary) -> Vec<Cell> {
     }
 
     buttons.extend(snapshot.overview.tasks.iter().find_map(|task| snapshot.shell_button(task)));
+    buttons.extend(Subject { stack: &service.stack, service: &service.name }.buttons(snapshot));
     buttons
 }
 

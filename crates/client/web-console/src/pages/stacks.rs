@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use wire::swarm::v1 as pb;
 
+use super::history::Subject;
 use super::routes::{self, Ingress};
 use super::volumes::{self, Storage};
-use super::{Snapshot, cluster, is_job, releases, service_state, services};
+use super::{Snapshot, cluster, is_job, releases, services, suspects};
 use crate::view::{Cell, Page, Part, Table, path, tone};
 
 /// The worst state among a stack's services and routes.
@@ -14,7 +15,7 @@ fn badge(snapshot: &Snapshot, ingress: &Ingress, services: &[&pb::ServiceSummary
     let of_routes = ingress.of(services).into_iter();
     let of_routes: Vec<_> = of_routes.map(|r| ingress.state(snapshot, r)).collect();
     let with_tone = |tone: &str| {
-        let mut states = services.iter().map(|service| service_state(service));
+        let mut states = services.iter().map(|service| snapshot.service_state(service));
         let of_service = states.find(|state| state.0 == tone).map(|state| state.1);
         let has_route = of_routes.iter().any(|state| state.class.ends_with(tone));
         match (tone, of_service) {
@@ -64,6 +65,7 @@ pub(crate) fn one(
 ) -> Page {
     let members: Vec<_> = snapshot.services_of(name).collect();
     let mut parts = Vec::from_iter(kept.first().and_then(releases::banner));
+    parts.extend(suspects::notice(snapshot, &members));
     parts.extend(routes::of_services(snapshot, ingress, &members));
     parts.push(services::table(snapshot, "Services", members.iter().copied()));
     parts.extend(releases::table(snapshot, kept));
@@ -81,7 +83,10 @@ pub(crate) fn one(
     Page {
         subtitle: current.map_or("Stack".into(), |release| releases::summary(snapshot, release)),
         badge: Some(badge(snapshot, ingress, &members)),
-        buttons: Vec::from_iter(site),
+        buttons: site
+            .into_iter()
+            .chain(Subject { stack: name, service: "" }.buttons(snapshot))
+            .collect(),
         ..Page::new("stacks", name, parts)
     }
 }
