@@ -42,6 +42,7 @@ mod ingress_sites;
 mod ingress_updates;
 mod install;
 mod kept_data;
+mod kept_logs;
 mod leaving;
 mod locks;
 mod machine_drivers;

@@ -29,7 +29,11 @@ pub(crate) struct Site {
 
 impl Site {
     pub(crate) fn new() -> Result<Self> {
-        let mut cluster = Cluster::loopback("sim")?;
+        Self::with_executor("sim")
+    }
+
+    pub(crate) fn with_executor(executor: &str) -> Result<Self> {
+        let mut cluster = Cluster::loopback(executor)?;
         let first_audit = format!("--audit-log={}/first-audit", cluster.dir().display());
         cluster.form_with(1, 0, &[&first_audit])?;
         let port = reserve_port()?;

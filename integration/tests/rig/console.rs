@@ -127,6 +127,7 @@ impl Story {
         browser.click("td button", "Snapshots")?;
         browser.click("td a", "Restore")?;
         browser.shows("swarmctl volume restore --snapshot")?;
+        browser.click("input[value=live]", "")?;
         browser.click("button", "Restore")?;
         browser.shows("The previous data is kept in volume")?;
         self.prints("cat /data/x", "kept")

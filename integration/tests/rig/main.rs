@@ -28,6 +28,7 @@ mod images;
 mod import;
 mod ingress;
 mod ipv6;
+mod kept_logs;
 mod lan;
 mod machines;
 mod mixed_engines;

@@ -1,0 +1,109 @@
+//! Kept logs on real engines: rotation, floods, power cuts, and their cost.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use integration::{Cluster, Output};
+
+use crate::support::{IMAGE, SOON, cluster};
+
+fn create(cluster: &Cluster, flags: &str, script: &str) -> Result<String> {
+    let line = format!("service create --constraint=node.role==worker {flags} {IMAGE} sh -c");
+    cluster.ctl_ok(0, &line.split(' ').chain([script]).collect::<Vec<_>>())
+}
+
+/// Waits until the keepers have a text in the log of a service, and returns that log.
+fn kept(cluster: &Cluster, service: &str, text: &str) -> Result<Output> {
+    cluster.wait(text, SOON, |cluster| {
+        let output = cluster.ctl(0, &["logs", "--raw", "--until=0s", service])?;
+        ensure!(!output.stderr.contains("do not keep"), "the lines are from the node");
+        Ok((output.stdout.contains(text) || output.stderr.contains(text)).then_some(output))
+    })
+}
+
+fn numbers(text: &str) -> Vec<u32> {
+    text.lines().flat_map(str::parse).collect()
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn every_line_is_kept_once_or_its_gap_is_marked() -> Result<()> {
+    let Some(mut cluster) = cluster(1, 1)? else { return Ok(()) };
+    let both = "for n in $(seq 2000); do echo $n; echo $n >&2; usleep 5000; done; sleep 1; echo end; sleep 600";
+    let endless = "n=0; while sleep 0.2; do seq $((n + 1)) $((n + 20)); n=$((n + 20)); done";
+    create(&cluster, "-d --name=flood", "yes $(printf %04000d 0) | head -n 2000; sleep 600")?;
+    create(
+        &cluster,
+        "-d --name=rotated --log-driver=json-file --log-opt=max-size=5k --log-opt=max-file=2",
+        endless,
+    )?;
+    create(&cluster, "-d --name=both", both)?;
+    kept(&cluster, "rotated", "20")?;
+    kept(&cluster, "both", "20")?;
+
+    cluster.kill(1)?;
+    // The engine rotates the small log several times meanwhile.
+    std::thread::sleep(Duration::from_secs(4));
+    cluster.resume(1)?;
+    cluster.cut_power(0)?;
+    cluster.power_on(0)?;
+
+    let rotated = kept(&cluster, "rotated", "lines are missing between")?;
+    ensure!(numbers(&rotated.stdout).is_sorted_by(|a, b| a < b), "a line is repeated");
+    kept(&cluster, "flood", "more than 1 MiB in a second")?;
+    ensure!(cluster.ctl_ok(0, &["logs", "--raw", "flood"])?.lines().count() == 2_000);
+    kept(&cluster, "both", "end")?;
+
+    cluster.cut_power(1)?;
+    cluster.ctl_ok(0, &["service", "rm", "both"])?;
+    let output = cluster.ctl(0, &["logs", "--raw", "both"])?;
+    for stream in [&output.stdout, &output.stderr] {
+        assert_eq!(numbers(stream), Vec::from_iter(1..=2_000));
+    }
+    Ok(())
+}
+
+/// Returns the processor time of all daemons and engines, in hundredths of a second.
+fn processor_ticks(cluster: &Cluster) -> Result<u64> {
+    let mut ticks = 0;
+    for node in 0..cluster.nodes().len() {
+        let stats = cluster.rig()?.on(
+            node + 1,
+            &["sh", "-c", "for p in $(pidof swarmd dockerd); do cat /proc/$p/stat; done"],
+        )?;
+        let times = stats.lines().flat_map(|stat| stat.split(' ').skip(13).take(2));
+        ticks += times.flat_map(str::parse::<u64>).sum::<u64>();
+    }
+    Ok(ticks)
+}
+
+/// The figure depends on the machine and the build, so it is only printed.
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn reports_the_cost_of_a_thousand_lines_a_second() -> Result<()> {
+    const SECS: u64 = 20;
+    let Some(cluster) = cluster(2, 1)? else { return Ok(()) };
+    let script = "n=0; while sleep 0.1; do for i in $(seq 100); do n=$((n + 1))
+        echo 198.18.0.$i GET /shop/items/$RANDOM HTTP/1.1 status=200 bytes=$RANDOM order $n; done; done";
+
+    let mut percent = Vec::new();
+    for is_kept in [false, true] {
+        create(
+            &cluster,
+            &format!("--name=web --stop-signal=KILL --container-label=swarmd.keep-logs={is_kept}"),
+            script,
+        )?;
+        let before = processor_ticks(&cluster)?;
+        std::thread::sleep(Duration::from_secs(SECS));
+        percent.push((processor_ticks(&cluster)? - before) as f64 / SECS as f64);
+        cluster.ctl_ok(0, &["service", "rm", "web"])?;
+    }
+
+    let lines = kept(&cluster, "web", "order 1000\n")?.stdout.lines().count();
+    eprintln!(
+        "keeping {lines} lines added {:.1} % of a core to {:.1} %",
+        percent[1] - percent[0],
+        percent[0]
+    );
+    Ok(())
+}
