@@ -38,7 +38,10 @@ pub struct TargetCredential {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OperationWork {
-    #[prost(oneof = "operation_work::Kind", tags = "1, 2, 3, 4, 100, 250, 251")]
+    #[prost(
+        oneof = "operation_work::Kind",
+        tags = "1, 2, 3, 4, 100, 250, 251, 900, 901"
+    )]
     pub kind: ::core::option::Option<operation_work::Kind>,
 }
 /// Nested message and enum types in `OperationWork`.
@@ -61,6 +64,10 @@ pub mod operation_work {
         /// A trial restore: a prefix of the snapshot's ID, or empty.
         #[prost(string, tag = "251")]
         VerifySnapshot(::prost::alloc::string::String),
+        #[prost(message, tag = "900")]
+        LocalSnapshot(super::LocalSnapshotWork),
+        #[prost(message, tag = "901")]
+        SnapshotRestore(super::SnapshotRestoreWork),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -116,6 +123,35 @@ pub struct MovedClaim {
     pub volume: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
     pub slot: u64,
+}
+/// The part of a local snapshot that one node holds.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LocalSnapshotWork {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub release_id: ::prost::bytes::Bytes,
+    #[prost(message, repeated, tag = "2")]
+    pub images: ::prost::alloc::vec::Vec<SnapshotImage>,
+    #[prost(message, repeated, tag = "3")]
+    pub volumes: ::prost::alloc::vec::Vec<MovedClaim>,
+    #[prost(fixed64, optional, tag = "4")]
+    pub captured_at_ns: ::core::option::Option<u64>,
+}
+/// The image that a service ran on the data of a snapshot.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SnapshotImage {
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub image: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SnapshotRestoreWork {
+    /// The rollback.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub release_id: ::prost::bytes::Bytes,
+    /// The operation that took the snapshot.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub snapshot_id: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OperationOutcome {
@@ -964,6 +1000,15 @@ pub struct ClusterRecord {
     pub feature_level: u32,
     #[prost(enumeration = "VolumePolicy", tag = "3")]
     pub volume_policy: i32,
+    /// For how long logs are kept; 0 keeps none.
+    #[prost(uint64, tag = "960")]
+    pub keep_logs_secs: u64,
+    /// The size limit of the kept logs; 0 for the default.
+    #[prost(uint64, tag = "961")]
+    pub keep_logs_bytes: u64,
+    /// The node IDs of the managers that keep them.
+    #[prost(string, repeated, tag = "962")]
+    pub log_keepers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// How often the cluster state was restored or forced.
     #[prost(uint64, tag = "230")]
     pub recoveries: u64,
@@ -2514,6 +2559,13 @@ pub struct WatchOperationsRequest {}
 pub struct OperationOrders {
     #[prost(message, repeated, tag = "1")]
     pub orders: ::prost::alloc::vec::Vec<OperationOrder>,
+    /// The IDs of the finished local snapshots that the node must keep. It deletes the others.
+    #[prost(string, repeated, tag = "900")]
+    pub kept_snapshots: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The IDs of the node's active local snapshots whose other nodes have all captured their volumes.
+    /// Until then, it keeps its containers paused.
+    #[prost(string, repeated, tag = "901")]
+    pub captured_elsewhere: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// An operation with the keys for its one repository.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4324,6 +4376,256 @@ pub mod exec_output {
         #[prost(bytes, tag = "70")]
         Examination(::prost::bytes::Bytes),
     }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetLogRetentionRequest {
+    /// 0 keeps nothing, and deletes what is kept.
+    #[prost(uint64, optional, tag = "1")]
+    pub age_secs: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "2")]
+    pub bytes: ::core::option::Option<u64>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetLogRetentionResponse {
+    #[prost(bool, tag = "1")]
+    pub changed: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetLogRetentionRequest {
+    /// Ask each keeper for its status.
+    #[prost(bool, tag = "1")]
+    pub with_status: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LogRetention {
+    /// 0 if nothing is kept.
+    #[prost(uint64, tag = "1")]
+    pub age_secs: u64,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub keepers: ::prost::alloc::vec::Vec<LogKeeperInfo>,
+    #[prost(bool, tag = "4")]
+    pub has_quorum: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogKeeperInfo {
+    #[prost(string, tag = "1")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub addr: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "4")]
+    pub status: ::core::option::Option<LogKeeperStatus>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogKeeperStatus {
+    #[prost(uint64, tag = "1")]
+    pub bytes: u64,
+    #[prost(fixed64, tag = "2")]
+    pub oldest_ns: u64,
+    /// Why it accepts no lines; empty if it does.
+    #[prost(string, tag = "3")]
+    pub error: ::prost::alloc::string::String,
+}
+/// An empty field allows everything that the caller may read.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryScope {
+    /// Names or IDs of services, or IDs of tasks. They need not exist any more.
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "2")]
+    pub stack: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "3")]
+    pub since_ns: u64,
+    #[prost(fixed64, optional, tag = "4")]
+    pub until_ns: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SearchLogsRequest {
+    #[prost(message, optional, tag = "1")]
+    pub scope: ::core::option::Option<HistoryScope>,
+    /// A regular expression.
+    #[prost(string, tag = "2")]
+    pub pattern: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub release: u64,
+    /// Only this many lines from the end of the result.
+    #[prost(uint32, optional, tag = "4")]
+    pub tail: ::core::option::Option<u32>,
+    /// Read the access log of the ingress instead of the output of tasks.
+    #[prost(bool, tag = "5")]
+    pub access_log: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct KeptLines {
+    /// A gap is a line on standard error that begins with "\[swarmd\]".
+    #[prost(message, repeated, tag = "1")]
+    pub messages: ::prost::alloc::vec::Vec<
+        super::super::docker::swarmkit::v1::LogMessage,
+    >,
+    /// The tasks of the kept lines among the messages.
+    #[prost(message, repeated, tag = "2")]
+    pub tasks: ::prost::alloc::vec::Vec<LoggedTask>,
+    /// The selected services that run a task whose output is not kept.
+    #[prost(string, repeated, tag = "3")]
+    pub services_not_kept: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LoggedTask {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub service_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "6")]
+    pub slot: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PastProblem {
+    #[prost(message, optional, tag = "1")]
+    pub problem: ::core::option::Option<Problem>,
+    #[prost(fixed64, tag = "2")]
+    pub started_ns: u64,
+    /// When it ended, or else when it was last seen.
+    #[prost(fixed64, tag = "3")]
+    pub seen_ns: u64,
+    /// A keeper saw it end.
+    #[prost(bool, tag = "4")]
+    pub has_ended: bool,
+    /// It still exists.
+    #[prost(bool, tag = "5")]
+    pub is_open: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PastProblems {
+    /// Oldest first.
+    #[prost(message, repeated, tag = "1")]
+    pub problems: ::prost::alloc::vec::Vec<PastProblem>,
+    /// Older ones were left out.
+    #[prost(bool, tag = "2")]
+    pub is_truncated: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListPastEventsRequest {
+    #[prost(message, optional, tag = "1")]
+    pub scope: ::core::option::Option<HistoryScope>,
+    #[prost(message, optional, tag = "2")]
+    pub filter: ::core::option::Option<EventFilter>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PastEvents {
+    /// Oldest first.
+    #[prost(message, repeated, tag = "1")]
+    pub events: ::prost::alloc::vec::Vec<Event>,
+    /// Older ones were left out.
+    #[prost(bool, tag = "2")]
+    pub is_truncated: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetPastTrafficRequest {
+    #[prost(message, optional, tag = "1")]
+    pub scope: ::core::option::Option<HistoryScope>,
+    /// The length of an interval; a multiple of 60.
+    #[prost(uint64, tag = "2")]
+    pub step_secs: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PastTraffic {
+    /// Oldest first. Intervals without requests are left out.
+    #[prost(message, repeated, tag = "1")]
+    pub intervals: ::prost::alloc::vec::Vec<RouteInterval>,
+    #[prost(message, repeated, tag = "2")]
+    pub releases: ::prost::alloc::vec::Vec<PastRelease>,
+    /// Older intervals were left out.
+    #[prost(bool, tag = "3")]
+    pub is_truncated: bool,
+}
+/// The requests to one route of one service in one interval.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RouteInterval {
+    #[prost(string, tag = "1")]
+    pub route: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "3")]
+    pub start_ns: u64,
+    #[prost(uint64, tag = "4")]
+    pub requests: u64,
+    /// Responses with a status of 500 or above.
+    #[prost(uint64, tag = "5")]
+    pub errors: u64,
+    /// The total time until the responses began.
+    #[prost(uint64, tag = "6")]
+    pub wait_micros: u64,
+    /// A histogram of that time, with the bounds 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000 and
+    /// 10000 ms.
+    #[prost(uint64, repeated, tag = "7")]
+    pub buckets: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PastRelease {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    #[prost(fixed64, tag = "3")]
+    pub started_ns: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListLogKeepersRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetLogKeeperStatusRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetLogCursorRequest {
+    #[prost(string, tag = "1")]
+    pub task_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetLogCursorResponse {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub cursor: ::prost::bytes::Bytes,
+    /// The output of this task is never kept.
+    #[prost(bool, tag = "2")]
+    pub is_excluded: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AppendLogsRequest {
+    #[prost(bytes = "bytes", tag = "4")]
+    pub batch: ::prost::bytes::Bytes,
+    #[prost(oneof = "append_logs_request::Source", tags = "1, 2, 3")]
+    pub source: ::core::option::Option<append_logs_request::Source>,
+}
+/// Nested message and enum types in `AppendLogsRequest`.
+pub mod append_logs_request {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Source {
+        #[prost(string, tag = "1")]
+        TaskId(::prost::alloc::string::String),
+        /// The ID of a service; empty for the requests that match no route.
+        #[prost(string, tag = "2")]
+        AccessLogOf(::prost::alloc::string::String),
+        #[prost(string, tag = "3")]
+        TrafficOf(::prost::alloc::string::String),
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AppendLogsResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadLogPageRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub query: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadLogPageResponse {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub page: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BlobList {
@@ -6395,6 +6697,51 @@ pub struct Release {
     /// The names of the secrets that its services use.
     #[prost(string, repeated, tag = "16")]
     pub secrets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The local snapshots that it took, with one entry for each node of each.
+    #[prost(message, repeated, tag = "900")]
+    pub snapshots: ::prost::alloc::vec::Vec<ReleaseSnapshot>,
+    /// Of a rollback with data: the volumes that return.
+    #[prost(message, repeated, tag = "901")]
+    pub restored_volumes: ::prost::alloc::vec::Vec<RestoredVolume>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseSnapshot {
+    /// The ID of its operation. Backups/Cancel removes the snapshot.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub hostname: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "3")]
+    pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// 0 until it is captured.
+    #[prost(fixed64, tag = "4")]
+    pub captured_at_ns: u64,
+    #[prost(fixed64, tag = "5")]
+    pub expires_at_ns: u64,
+    #[prost(uint64, tag = "6")]
+    pub bytes: u64,
+    /// Whether it can be restored.
+    #[prost(bool, tag = "7")]
+    pub is_ready: bool,
+    /// Why it was not taken, or is gone.
+    #[prost(string, tag = "8")]
+    pub error: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoredVolume {
+    #[prost(string, tag = "1")]
+    pub volume: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub hostname: ::prost::alloc::string::String,
+    /// The time of the snapshot. The volume loses what was written afterwards.
+    #[prost(fixed64, tag = "3")]
+    pub captured_at_ns: u64,
+    /// The volume that was given the newer data; empty until the restore is done.
+    #[prost(string, tag = "4")]
+    pub kept_volume: ::prost::alloc::string::String,
+    /// Whether the node still has that volume.
+    #[prost(bool, tag = "5")]
+    pub is_kept: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReleaseService {
@@ -6508,6 +6855,13 @@ pub struct RollbackReleaseRequest {
     /// As in StartReleaseRequest.
     #[prost(string, tag = "4")]
     pub local_user: ::prost::alloc::string::String,
+    /// Restores the local snapshots too. It needs feature level 5; earlier managers ignore it.
+    #[prost(bool, tag = "900")]
+    pub with_data: bool,
+    /// The number of the release that a dry run returned, or 0. The call is aborted if the rollback
+    /// would get another number.
+    #[prost(uint64, tag = "901")]
+    pub previewed: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RollbackReleaseResponse {
