@@ -8,7 +8,7 @@ pub mod traffic;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::{Action, Draft, State};
+use cluster_state::{Action, Draft, Record, State};
 use types::kept_logs::KeptLogs;
 use types::level::KEPT_LOGS;
 use types::naming::STACK_LABEL;

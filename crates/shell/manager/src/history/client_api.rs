@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster_state::Record;
 use control::access::mask_event;
 use control::monitoring::history::traffic::Sums;
 use control::monitoring::history::{episodes, set_retention, stack_of};

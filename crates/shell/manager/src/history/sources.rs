@@ -1,7 +1,7 @@
 //! Describes the sources of lines from the cluster state. Nodes are not trusted to do that, because
 //! the description decides who may read the lines.
 
-use cluster_state::State;
+use cluster_state::{Record, State};
 use control::monitoring::history::{owner_of, owner_of_stack, release_of, stack_of};
 use log_store::{Kind, Source};
 use types::{Service, Task, Timestamp};
