@@ -19,7 +19,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 use types::{TaskState, Timestamp};
 use wire::api;
-use wire::convert::read_timestamp;
 use wire::swarm::v1 as pb;
 
 use super::lines::LineSender;
@@ -149,7 +148,7 @@ impl rpc::v1::history_server::History for History {
         let selected = parse_selector(&selector);
         let existing = selected.tasks(&state).map(|task| task.id.to_string()).collect();
         let scope = pb::HistoryScope {
-            since_ns: read_timestamp(options.since).0,
+            since_ns: options.since.map_or(0, |at| Timestamp::from_parts(at.seconds, at.nanos).0),
             ..pb::HistoryScope::default()
         };
         let mut query = self.authorized_query(Kind::Output, scope)?;

@@ -13,7 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 use types::Timestamp;
 use wire::api::{self, LogStream};
-use wire::convert::{read_timestamp, timestamp};
+use wire::convert::timestamp;
 use wire::swarm::v1 as pb;
 
 use super::search::{SEARCH_TIME_MAX, Search};
@@ -236,7 +236,10 @@ impl HeldLines {
         for message in messages {
             if let Some(context) = &message.context {
                 let first = self.first_times.entry(context.task_id.clone()).or_insert(u64::MAX);
-                *first = read_timestamp(message.timestamp).0.min(*first);
+                *first = message
+                    .timestamp
+                    .map_or(0, |at| Timestamp::from_parts(at.seconds, at.nanos).0)
+                    .min(*first);
             }
             self.bytes += message.data.len() + CONTEXT_BYTES;
             self.messages.push(message);
