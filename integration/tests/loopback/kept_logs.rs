@@ -175,7 +175,7 @@ fn the_requests_of_all_entry_nodes_are_counted_and_logged() -> Result<()> {
     let port = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
     sh(&cluster, "mkdir www; echo hello > www/index.html")?;
     ctl(&cluster, &format!("ingress enable {PORTS}"))?.ok()?;
-    let note = ctl(&cluster, "route logs")?.stderr;
+    let note = ctl(&cluster, "route logs")?.err;
     advice("run `swarmctl ingress enable --access-log`").printed_in(&note)?.run(&mut cluster, 0)?;
     let server = format!("busybox httpd -f -p 127.0.0.1:{port} -h {}/www", cluster.dir().display());
     ctl(

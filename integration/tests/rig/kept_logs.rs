@@ -16,8 +16,8 @@ fn create(cluster: &Cluster, flags: &str, script: &str) -> Result<String> {
 fn kept(cluster: &Cluster, service: &str, text: &str) -> Result<Output> {
     cluster.wait(text, SOON, |cluster| {
         let output = cluster.ctl(0, &["logs", "--raw", "--until=0s", service])?;
-        ensure!(!output.stderr.contains("do not keep"), "the lines are from the node");
-        Ok((output.stdout.contains(text) || output.stderr.contains(text)).then_some(output))
+        ensure!(!output.err.contains("do not keep"), "the lines are from the node");
+        Ok((output.out.contains(text) || output.err.contains(text)).then_some(output))
     })
 }
 
@@ -49,7 +49,7 @@ fn every_line_is_kept_once_or_its_gap_is_marked() -> Result<()> {
     cluster.power_on(0)?;
 
     let rotated = kept(&cluster, "rotated", "lines are missing between")?;
-    ensure!(numbers(&rotated.stdout).is_sorted_by(|a, b| a < b), "a line is repeated");
+    ensure!(numbers(&rotated.out).is_sorted_by(|a, b| a < b), "a line is repeated");
     kept(&cluster, "flood", "more than 1 MiB in a second")?;
     ensure!(cluster.ctl_ok(0, &["logs", "--raw", "flood"])?.lines().count() == 2_000);
     kept(&cluster, "both", "end")?;
@@ -57,7 +57,7 @@ fn every_line_is_kept_once_or_its_gap_is_marked() -> Result<()> {
     cluster.cut_power(1)?;
     cluster.ctl_ok(0, &["service", "rm", "both"])?;
     let output = cluster.ctl(0, &["logs", "--raw", "both"])?;
-    for stream in [&output.stdout, &output.stderr] {
+    for stream in [&output.out, &output.err] {
         assert_eq!(numbers(stream), Vec::from_iter(1..=2_000));
     }
     Ok(())
@@ -99,7 +99,7 @@ fn reports_the_cost_of_a_thousand_lines_a_second() -> Result<()> {
         cluster.ctl_ok(0, &["service", "rm", "web"])?;
     }
 
-    let lines = kept(&cluster, "web", "order 1000\n")?.stdout.lines().count();
+    let lines = kept(&cluster, "web", "order 1000\n")?.out.lines().count();
     eprintln!(
         "keeping {lines} lines added {:.1} % of a core to {:.1} %",
         percent[1] - percent[0],
