@@ -107,7 +107,7 @@ fn a_proxy_that_cannot_listen_and_a_missing_certificate_are_delivered() -> Resul
     cluster.form(1, 0)?;
     let inbox = Inbox::of(&cluster)?;
 
-    let taken = TcpListener::bind((cluster.node(0).address, 18443))?;
+    let taken = TcpListener::bind((cluster.node(0).address.as_str(), 18443))?;
     ctl(&cluster, &format!("ingress enable {PORTS} --acme-directory=https://127.0.0.1:1/"))?;
     inbox.wait_open(&cluster, "proxy-failing node n1")?;
     drop(taken);
