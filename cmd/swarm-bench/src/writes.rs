@@ -15,6 +15,7 @@ use rpc::api::control_client::ControlClient;
 use serde::Serialize;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
+use types::{Entropy, SeededEntropy};
 use wire::api;
 
 use crate::stats::{self, Percentiles};
@@ -197,18 +198,11 @@ async fn write(mut client: ControlClient<Channel>, shared: Arc<Shared>) -> Vec<D
 
 /// Returns a request for a config with incompressible data and a pseudorandom name.
 fn config(number: u64, size: usize) -> api::CreateConfigRequest {
-    let mut word = number;
-    let mut mix = || {
-        word = word.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = word;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    };
-    let name = format!("{:016x}-{number}", mix());
+    let mut entropy = SeededEntropy::new(number);
+    let name = format!("{:016x}-{number}", entropy.next_u64());
     let mut data: Vec<u8> = Vec::with_capacity(size + 8);
     while data.len() < size {
-        data.extend(mix().to_le_bytes());
+        data.extend(entropy.next_u64().to_le_bytes());
     }
     data.truncate(size);
     let annotations = api::Annotations { name, ..Default::default() };

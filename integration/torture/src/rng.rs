@@ -1,26 +1,20 @@
-//! Random numbers from a seed: splitmix64, which is enough to choose faults.
+//! The random choices of a run, which follow from its seed.
+
+use types::{Entropy, SeededEntropy};
 
 /// A seeded pseudorandom number generator.
 #[derive(Debug, Clone)]
-pub struct Rng(u64);
+pub struct Rng(SeededEntropy);
 
 impl Rng {
     /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        Self(SeededEntropy::new(seed))
     }
 
     /// Returns a number below `end`, which must not be 0.
     pub fn below(&mut self, end: u64) -> u64 {
-        self.next() % end
+        self.0.below(end)
     }
 
     /// Returns an index below `length`.
@@ -35,6 +29,6 @@ impl Rng {
 
     /// Derives an independent generator.
     pub fn fork(&mut self) -> Self {
-        Self(self.next())
+        Self::new(self.0.next_u64())
     }
 }

@@ -16,7 +16,7 @@ mod record;
 mod route_interval;
 pub mod snapshot;
 pub mod state_backup;
-#[cfg(any(test, feature = "testgen"))]
+#[cfg(test)]
 pub mod testgen;
 
 #[cfg(test)]

@@ -1,19 +1,18 @@
 //! Random numbers of a simulation: everything in a run follows from its seed.
 
-/// SplitMix64.
+use types::{Entropy, SeededEntropy};
+
+/// A seeded generator with the draws that a simulation needs.
 #[derive(Debug, Clone)]
-pub(crate) struct Rng {
-    state: u64,
-}
+pub(crate) struct Rng(SeededEntropy);
 
 impl Rng {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { state: mix(seed) }
+        Self(SeededEntropy::new(mix(seed)))
     }
 
     pub(crate) fn next(&mut self) -> u64 {
-        self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        mix(self.state)
+        self.0.next_u64()
     }
 
     /// Returns a number in `0..end`, or 0 if `end` is 0.

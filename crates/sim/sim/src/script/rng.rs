@@ -1,16 +1,14 @@
 //! Random numbers of a simulation: everything in a run follows from its seed.
 
-use types::Entropy;
+use types::{Entropy, SeededEntropy};
 
-/// SplitMix64 with the draws that a simulation needs.
+/// A seeded generator with the draws that a simulation needs.
 #[derive(Debug, Clone)]
-pub(crate) struct Rng {
-    state: u64,
-}
+pub(crate) struct Rng(SeededEntropy);
 
 impl Rng {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { state: mix(seed) }
+        Self(SeededEntropy::new(mix(seed)))
     }
 
     /// Returns a number below `end`.
@@ -46,8 +44,7 @@ impl Rng {
 
 impl Entropy for Rng {
     fn next_u64(&mut self) -> u64 {
-        self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        mix(self.state)
+        self.0.next_u64()
     }
 }
 
