@@ -264,7 +264,7 @@ fn nearest(nearest: scheduling::Nearest) -> pb::NearestNode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::state_with;
+    use test_state::state_with;
 
     #[test]
     fn explains_skipped_runs_of_a_scheduled_job() {

@@ -142,7 +142,7 @@ mod tests {
             types::Service::new(types::ServiceId::from_u128(id).unwrap(), spec).into()
         };
         let all = [("web", 1), ("Web2", 2), ("db", u128::MAX)].map(service);
-        let state = crate::testing::state_with(types::Timestamp::from_secs(1), all);
+        let state = test_state::state_with(types::Timestamp::from_secs(1), all);
         let found = |given: [&[&str]; 3]| {
             let [names, name_prefixes, id_prefixes] =
                 &given.map(|texts| texts.iter().map(ToString::to_string).collect::<Vec<_>>());

@@ -46,8 +46,6 @@ pub mod secret;
 pub mod service;
 pub mod task;
 pub mod task_files;
-#[cfg(test)]
-mod testing;
 pub mod volume;
 pub mod watch;
 

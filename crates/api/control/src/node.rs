@@ -309,7 +309,7 @@ mod tests {
     use types::{ClusterId, ClusterSpec};
 
     use super::*;
-    use crate::testing::state_with;
+    use test_state::state_with;
 
     fn id(n: u128) -> NodeId {
         NodeId::from_u128(n).unwrap()

@@ -225,7 +225,7 @@ mod tests {
     use types::{Service, ServiceMode, ServiceSpec, Timestamp};
 
     use super::*;
-    use crate::testing::state_with;
+    use test_state::state_with;
 
     /// Updates a service with one running task, and returns whether the task is listed as up to
     /// date.

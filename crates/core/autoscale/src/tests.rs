@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster_state::{Action, Draft, Object, State, Step};
+use cluster_state::{Action, Object, State, Step};
 use types::entropy::SeededEntropy;
 use types::ingress::{Ingress, Proxy};
 use types::service::{UpdateState, UpdateStatus};
@@ -71,9 +71,7 @@ impl World {
     }
 
     fn write(&mut self, step: Step) {
-        let mut draft = Draft::new(&self.state, self.now);
-        draft.add(step).unwrap();
-        self.state = draft.finish().2;
+        test_state::commit(&mut self.state, self.now, [step]);
     }
 
     fn web(&self) -> &Arc<Service> {

@@ -7,7 +7,8 @@ mod placement;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster_state::{Action, Draft, Object, State, Step};
+use cluster_state::{Action, Object, State, Step};
+use test_state::node_id as node;
 use types::claim::VolumePolicy;
 use types::container::{Mount, MountKind};
 use types::entropy::SeededEntropy;
@@ -17,10 +18,6 @@ use types::{
 };
 
 use crate::*;
-
-fn node(number: u128) -> NodeId {
-    NodeId::from_u128(number).unwrap()
-}
 
 fn nodes<const N: usize>(numbers: [u128; N]) -> BTreeSet<NodeId> {
     numbers.map(node).into()
@@ -96,9 +93,7 @@ impl World {
 
     fn commit(&mut self, step: Step) {
         self.seconds += 1;
-        let mut draft = Draft::new(&self.state, Timestamp::from_secs(self.seconds));
-        draft.add(step).unwrap();
-        self.state = draft.finish().2;
+        test_state::commit(&mut self.state, Timestamp::from_secs(self.seconds), [step]);
     }
 
     fn create(&mut self, object: impl Into<Object>) {

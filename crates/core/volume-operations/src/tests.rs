@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use cluster_state::{Action, Draft, Key, State, Step};
+use cluster_state::{Action, Key, State, Step};
+use test_state::node_id as node;
 use types::backup::{Method, Retention};
 use types::claim::VolumePolicy;
 use types::container::{Mount, MountKind, VolumeOptions};
@@ -28,10 +29,6 @@ const HOUR: Duration = Duration::from_secs(3_600);
 
 /// Midnight of some day.
 const START: u64 = 20_000 * 86_400;
-
-fn node(number: u128) -> NodeId {
-    NodeId::from_u128(number).unwrap()
-}
 
 fn mount(labels: &[(&str, &str)]) -> Mount {
     let label =
@@ -120,12 +117,7 @@ impl World {
     }
 
     fn commit(&mut self, steps: Vec<Step>) {
-        let mut draft = Draft::new(&self.state, self.now);
-        for step in steps {
-            draft.add(step).unwrap();
-        }
-        let (_, commit, state) = draft.finish();
-        self.state = state;
+        let commit = test_state::commit(&mut self.state, self.now, steps);
         for change in &commit.changes {
             self.controller.observe(change);
         }

@@ -93,8 +93,7 @@ impl World {
         let cluster = api::Cluster { id: types::ClusterId::MIN.to_string(), ..<_>::default() };
         let mut cluster = types::Cluster::try_from(cluster).unwrap();
         cluster.feature_level = feature_level;
-        let state =
-            crate::testing::state_with(Timestamp::from_secs(1 << 30), [Object::from(cluster)]);
+        let state = test_state::state_with(Timestamp::from_secs(1 << 30), [Object::from(cluster)]);
         let mut world = Self { state, entropy: SeededEntropy::new(1) };
         for stack in ["shop", "blog"] {
             let user = pb::AddUserRequest {

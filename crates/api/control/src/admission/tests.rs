@@ -65,7 +65,7 @@ fn state_of(specs: &[ServiceSpec]) -> State {
         Service::new(ServiceId::from_u128(number).unwrap(), spec.clone()).into()
     });
     let cluster = test_cluster::cluster_object(ClusterId::MIN).into();
-    crate::testing::state_with(Timestamp::ZERO, std::iter::once(cluster).chain(services))
+    test_state::state_with(Timestamp::ZERO, std::iter::once(cluster).chain(services))
 }
 
 /// Returns the answer for a change from one application to another.

@@ -256,7 +256,7 @@ mod tests {
     use types::{NodeId, NodeSpec, ServiceSpec, Timestamp};
 
     use super::*;
-    use crate::testing::state_with;
+    use test_state::state_with;
 
     fn advice(nodes: impl Fn(&mut Node), spec: impl Fn(&mut ServiceSpec)) -> Vec<String> {
         let mut task = executor::testing::task_of("web", spec);

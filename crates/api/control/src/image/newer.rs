@@ -188,7 +188,7 @@ mod tests {
             spec.task.container_mut().unwrap().image = (*image).to_owned();
             objects.push(Service::new(ServiceId::random(&mut entropy), spec).into());
         }
-        crate::testing::state_with(Timestamp::ZERO, objects)
+        test_state::state_with(Timestamp::ZERO, objects)
     }
 
     /// Plays 25 hours, and returns the minutes at which a registry was asked.

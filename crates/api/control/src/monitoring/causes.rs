@@ -159,7 +159,7 @@ mod tests {
             ..types::Cluster::new(types::ClusterId::MIN, <_>::default())
         };
         let objects = [cluster.into(), Service::new(ServiceId::MIN, spec).into()];
-        let state = crate::testing::state_with(Timestamp::ZERO, objects);
+        let state = test_state::state_with(Timestamp::ZERO, objects);
         let (missing, crashes) = ("replicas-missing service web", "crash-loop service web");
         assert_eq!(causes(&state, &[missing, crashes]), [crashes, ""]);
         let (db, other) = ("replicas-missing service db", "node-down node w1");

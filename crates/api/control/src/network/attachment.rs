@@ -201,7 +201,7 @@ mod tests {
         };
         let nodes = NODES.map(|id| Object::from(Node::new(id, NodeSpec::default())));
         let objects = nodes.into_iter().chain([cluster.into(), network.into()]);
-        let state = crate::testing::state_with(Timestamp::ZERO, objects);
+        let state = test_state::state_with(Timestamp::ZERO, objects);
         Draft::new(&state, Timestamp::ZERO)
     }
 

@@ -123,7 +123,7 @@ mod tests {
     use types::{ClusterId, ClusterSpec, Meta, NodeSpec, ServiceSpec, Task, TaskId};
 
     use super::*;
-    use crate::testing::state_with;
+    use test_state::state_with;
 
     const HOUR: Duration = Duration::from_secs(3_600);
 

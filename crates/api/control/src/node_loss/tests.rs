@@ -7,13 +7,14 @@ mod what_if;
 use std::sync::Arc;
 
 use cluster_state::{Action, Draft, Object, State};
+use test_state::node_id as id;
 use types::claim::VolumePolicy;
 use types::container::{Mount, MountKind};
 use types::entropy::SeededEntropy;
 use types::node::{NodeDescription, PluginDescription};
 use types::{
-    Annotations, Cluster, ClusterId, ContainerSpec, Node, NodeId, NodeState, Resources, Runtime,
-    Service, ServiceId, ServiceMode, ServiceSpec, Target, TargetId, TaskState, Timestamp,
+    Annotations, Cluster, ClusterId, ContainerSpec, Node, NodeState, Resources, Runtime, Service,
+    ServiceId, ServiceMode, ServiceSpec, Target, TargetId, TaskState, Timestamp,
 };
 use types::{host_path, ingress};
 use volume_operations::BackupController;
@@ -27,10 +28,6 @@ use crate::{crud, volume};
 const NOW: Timestamp = Timestamp(1_800_000_000_000_000_000);
 
 const GIB: i64 = 1 << 30;
-
-fn id(number: u128) -> NodeId {
-    NodeId::from_u128(number).unwrap()
-}
 
 /// A replicated service with one task.
 fn service(name: &str, volumes: &[&str]) -> ServiceSpec {
@@ -81,7 +78,7 @@ impl World {
         let mut cluster = Cluster::new(ClusterId::MIN, <_>::default());
         (cluster.feature_level, cluster.volume_policy) = (types::level::NEWEST, VolumePolicy::Pin);
         let mut world = Self {
-            state: crate::testing::state_with(NOW, [cluster.into()]),
+            state: test_state::state_with(NOW, [cluster.into()]),
             entropy: SeededEntropy::new(u64::MAX),
         };
         (1..=3).for_each(|number| world.join(number, &format!("n{number}"), &[]));

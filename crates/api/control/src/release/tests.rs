@@ -333,7 +333,7 @@ fn a_release_is_refused_below_its_level_and_above_its_size() {
 
     let mut cluster = cluster_object(ClusterId::MIN);
     cluster.feature_level = 3;
-    shop.0.state = crate::testing::state_with(Timestamp::ZERO, [cluster.into()]);
+    shop.0.state = test_state::state_with(Timestamp::ZERO, [cluster.into()]);
     let refused = shop.send(&ADMIN, &shop.request(&[spec("web", "app:1")]));
     assert!(refused.unwrap_err().to_string().contains("feature level 4"));
 }

@@ -62,7 +62,7 @@ mod tests {
     use types::{TaskState, Timestamp};
 
     use super::*;
-    use crate::testing::state_with;
+    use test_state::state_with;
 
     const ID: ServiceId = ServiceId::MIN;
     const JOB: ServiceMode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };

@@ -243,7 +243,7 @@ mod tests {
     use types::{Annotations, ContainerSpec, NodeSpec, NodeState, Runtime, ServiceMode};
 
     use super::*;
-    use crate::testing::state_with;
+    use test_state::state_with;
 
     fn node(n: u128) -> Node {
         Node {

@@ -425,7 +425,7 @@ mod tests {
     use wire::swarm::v1::service_progress::Phase;
 
     use super::*;
-    use crate::testing::state_with;
+    use test_state::state_with;
 
     fn of(state: &State, id: ServiceId, rows_max: usize) -> pb::ServiceProgress {
         Progress::new(id).message(&Arc::new(state.clone()), rows_max)

@@ -163,7 +163,7 @@ mod tests {
     use types::{Node, NodeSpec, TaskStatus, Timestamp};
 
     use super::*;
-    use crate::testing::state_with;
+    use test_state::state_with;
 
     #[test]
     fn incremental_removal_counts_equal_a_full_recount() {

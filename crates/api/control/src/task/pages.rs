@@ -152,7 +152,7 @@ mod tests {
     use types::{Service, ServiceSpec, TaskId, Timestamp};
 
     use super::*;
-    use crate::testing::state_with;
+    use test_state::state_with;
 
     #[test]
     fn pages_have_and_report_the_requested_order() {

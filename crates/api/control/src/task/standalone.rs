@@ -122,7 +122,7 @@ mod tests {
 
     use super::*;
     use crate::task::TaskFilter;
-    use crate::testing::state_with;
+    use test_state::state_with;
 
     fn draft(feature_level: u32) -> Draft {
         let cluster = Cluster { feature_level, ..Cluster::new(ClusterId::MIN, <_>::default()) };

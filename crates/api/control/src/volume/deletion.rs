@@ -112,7 +112,7 @@ mod tests {
         objects.extend(nodes.iter().map(|id| Node::new(*id, NodeSpec::default()).into()));
 
         let now = Timestamp::from_secs(1);
-        let mut draft = Draft::new(&crate::testing::state_with(now, objects), now);
+        let mut draft = Draft::new(&test_state::state_with(now, objects), now);
         for node in holders {
             let local = vec!["db".to_owned()];
             let inventory = pb::ReportVolumesRequest { local, ..Default::default() };

@@ -265,7 +265,7 @@ mod tests {
         claim.left_on = vec![earlier];
         let hint = |nodes: &[NodeId]| {
             let nodes = nodes.iter().map(|id| Node::new(*id, NodeSpec::default()).into());
-            let state = crate::testing::state_with(Timestamp::ZERO, nodes);
+            let state = test_state::state_with(Timestamp::ZERO, nodes);
             left_behind(&state, &claim).unwrap().hint
         };
         assert!(hint(&[now, earlier]).contains("volume pin data NODE"));
@@ -301,7 +301,7 @@ mod tests {
             let mut claim = Claim::new(ClaimId::MIN, volume, 1, node.id);
             claim.created = true;
             let objects = [cluster.into(), node.into(), inventory.into()];
-            let state = crate::testing::state_with(Timestamp::ZERO, objects);
+            let state = test_state::state_with(Timestamp::ZERO, objects);
             assert_eq!(is_missing(&state, &claim), expected, "{volume}");
 
             // The node was upgraded under a task that has bound the path directly.

@@ -2,16 +2,13 @@
 
 use std::time::Duration;
 
-use cluster_state::{Action, Draft, Key, Object, Step};
+use cluster_state::{Action, Key, Object, Step};
+use test_state::node_id as id;
 use types::ingress::Proxy;
 use types::ingress::address::{AddressReport, ProviderKind, Routing};
 use types::{Availability, Cluster, ClusterId, IngressId, NodeState};
 
 use super::*;
-
-fn id(number: u128) -> NodeId {
-    NodeId::from_u128(number).unwrap()
-}
 
 fn ip(last: u8) -> IpAddr {
     [192, 0, 2, last].into()
@@ -80,9 +77,7 @@ impl World {
     }
 
     fn commit(&mut self, action: Action) {
-        let mut draft = Draft::new(&self.state, self.now);
-        draft.add(Step::unguarded(action)).unwrap();
-        self.state = draft.finish().2;
+        test_state::commit(&mut self.state, self.now, [Step::unguarded(action)]);
     }
 
     /// Commits an action, and then what the leader plans.

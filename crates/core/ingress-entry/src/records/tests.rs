@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use cluster_state::{Action, Draft, Object, Step};
+use cluster_state::{Action, Object, Step};
 use types::ingress::dns::ManagedName;
 use types::ingress::{Console, Proxy};
 use types::{Availability, Cluster, ClusterId, IngressId, Node, NodeId, NodeState};
@@ -97,9 +97,7 @@ impl World {
     }
 
     fn write(&mut self, action: Action) {
-        let mut draft = Draft::new(&self.state, self.now);
-        draft.add(Step::unguarded(action)).unwrap();
-        self.state = draft.finish().2;
+        test_state::commit(&mut self.state, self.now, [Step::unguarded(action)]);
     }
 
     fn edit(&mut self, edit: impl FnOnce(&mut Ingress)) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster_state::{Action, Draft, NewTask, Object, Plan, State, Transaction};
+use cluster_state::{Action, NewTask, Object, Plan, State, Transaction};
 use types::entropy::SeededEntropy;
 use types::node::{NodeDescription, NodeStatus, Platform};
 use types::service::{Endpoint, PortConfig, PublishMode};
@@ -188,12 +188,7 @@ impl World {
     /// Plans once, applies every step and shows the changes. Returns the plan.
     pub(crate) fn step(&mut self) -> Plan {
         let plan = self.plan();
-        let mut draft = Draft::new(&self.state, self.now);
-        for step in plan.steps.clone() {
-            draft.add(step).unwrap();
-        }
-        let (_, commit, state) = draft.finish();
-        self.state = state;
+        let commit = test_state::commit(&mut self.state, self.now, plan.steps.clone());
         commit.changes.iter().for_each(|c| self.scheduler.observe(c));
         plan
     }

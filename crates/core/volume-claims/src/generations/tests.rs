@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster_state::{Action, Draft, Key, Step};
+use test_state::node_id as node;
 use types::claim::VolumePolicy;
 use types::container::{Mount, MountKind};
 use types::entropy::SeededEntropy;
@@ -14,10 +15,6 @@ use types::{
 };
 
 use super::*;
-
-fn node(number: u128) -> NodeId {
-    NodeId::from_u128(number).unwrap()
-}
 
 /// Three nodes. Task `MIN` is assigned to node 1, which holds the pinned volume `data`.
 struct World {
@@ -70,12 +67,7 @@ impl World {
     }
 
     fn commit(&mut self, steps: Vec<Step>) {
-        let mut draft = Draft::new(&self.state, self.now);
-        for step in steps {
-            draft.add(step).unwrap();
-        }
-        let (_, commit, state) = draft.finish();
-        self.state = state;
+        let commit = test_state::commit(&mut self.state, self.now, steps);
         for change in &commit.changes {
             self.keeper.observe(change);
         }

@@ -1,21 +1,18 @@
 //! Requests, reports and the status of floating addresses.
 
 use cluster_state::Object;
+use test_state::node_id as id;
 use types::ingress::address::AddressState;
 use types::ingress::dns::{ManagedName, Zone};
 use types::{
-    Annotations, Cluster, ClusterId, NodeId, NodeState, Secret, SecretBytes, SecretId, SecretSpec,
-    Service, ServiceId, ServiceSpec,
+    Annotations, Cluster, ClusterId, NodeState, Secret, SecretBytes, SecretId, SecretSpec, Service,
+    ServiceId, ServiceSpec,
 };
 
 use super::*;
 
 const NOW: Timestamp = Timestamp(1_000_000_000_000);
 const ADDRESS: &str = "192.0.2.50";
-
-fn id(number: u128) -> NodeId {
-    NodeId::from_u128(number).unwrap()
-}
 
 /// A managed zone with the records of `a.example.com`.
 fn zone_with(name: ManagedName) -> Zone {

@@ -39,7 +39,7 @@ impl World {
             Cluster { feature_level, ..Cluster::new(ClusterId::MIN, ClusterSpec::default()) };
         let objects = [cluster.into()].into_iter().chain((1..).zip(nodes).map(node));
         let now = Timestamp::from_secs(1);
-        let state = crate::testing::state_with(now, objects);
+        let state = test_state::state_with(now, objects);
         Self { state, now }
     }
 

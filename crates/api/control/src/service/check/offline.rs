@@ -52,7 +52,7 @@ mod tests {
             volume_policy,
             ..Cluster::new(ClusterId::MIN, ClusterSpec::default())
         };
-        Checker::new(&crate::testing::state_with(NOW, [cluster.into()]), NOW)
+        Checker::new(&test_state::state_with(NOW, [cluster.into()]), NOW)
     }
 
     /// Checks services that all mount the volume `data` with these labels.

@@ -84,7 +84,7 @@ impl World {
             node.into()
         });
 
-        let state = crate::testing::state_with(now, nodes.chain([cluster.into()]));
+        let state = test_state::state_with(now, nodes.chain([cluster.into()]));
         let entropy = SeededEntropy::new(u64::MAX);
         let mut world = Self { state, is_primary_late: false, is_mount_late: false, entropy, now };
 

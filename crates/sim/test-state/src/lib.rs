@@ -1,0 +1,37 @@
+//! Builds and changes cluster states for unit tests.
+//!
+//! A test of one stage or rule uses this crate. A test that needs the leader's whole pipeline uses
+//! `test-cluster`. All functions panic on invalid input, which fails the test.
+
+use cluster_state::{Action, Commit, Draft, Object, State, Step, Transaction};
+use types::{NodeId, Timestamp};
+
+/// Returns the ID of the node with this number, which must not be 0.
+#[track_caller]
+pub fn node_id(number: u128) -> NodeId {
+    NodeId::from_u128(number).expect("node numbers begin at 1")
+}
+
+/// Returns a cluster state in which one transaction created these objects.
+#[track_caller]
+pub fn state_with(at: Timestamp, objects: impl IntoIterator<Item = Object>) -> State {
+    let actions = objects.into_iter().map(Action::Create).collect();
+    let transaction = Transaction { version: 1, at, actions, digest: None };
+
+    let mut state = State::default();
+    state.apply(&transaction).expect("the objects fit together");
+    state
+}
+
+/// Applies steps in one transaction, as the leader does, and returns what has changed.
+#[track_caller]
+pub fn commit(state: &mut State, at: Timestamp, steps: impl IntoIterator<Item = Step>) -> Commit {
+    let mut draft = Draft::new(state, at);
+    for step in steps {
+        draft.add(step).expect("the step applies");
+    }
+
+    let (_, commit, next) = draft.finish();
+    *state = next;
+    commit
+}
