@@ -30,7 +30,8 @@ impl PeriodArgs {
         let since_ns = self.since.map_or(0, |since| since.timestamp().0);
         let until_ns = self.until.map(|until| until.timestamp().0);
         if until_ns.is_some_and(|until_ns| until_ns < since_ns) {
-            let why = "--until is before --since\nhint: a relative time counts back from now, as in --since 3d --until 2d";
+            let why = "--until is before --since\n\
+                       hint: a relative time counts back from now, as in --since 3d --until 2d";
             return Err(CliError::Usage(why.into()));
         }
         Ok(HistoryScope { since_ns, until_ns, ..HistoryScope::default() })

@@ -30,7 +30,8 @@ name: shop
 services:
   web:
     image: none
-    command: [sh, -c, "trap 'echo bye {version}; exit' TERM; echo hello {version}; tail -F {dir}/input 2>&- & wait"]
+    command: [sh, -c, "trap 'echo bye {version}; exit' TERM; echo hello {version};
+      tail -F {dir}/input 2>&- & wait"]
   private:
     image: none
     x-keep-logs: false

@@ -1,15 +1,13 @@
 //! Kept logs on real engines: rotation, floods, power cuts, and their cost.
 
-use std::time::Duration;
-
 use anyhow::{Result, ensure};
 use integration::{Cluster, Output};
 
-use crate::support::{IMAGE, SOON, cluster};
+use crate::support::{SOON, cluster, service};
 
-fn create(cluster: &Cluster, flags: &str, script: &str) -> Result<String> {
-    let line = format!("service create --constraint=node.role==worker {flags} {IMAGE} sh -c");
-    cluster.ctl_ok(0, &line.split(' ').chain([script]).collect::<Vec<_>>())
+fn create(cluster: &Cluster, name: &str, flags: &str, script: &str) -> Result<()> {
+    let flags: Vec<_> = flags.split(' ').chain(["--constraint=node.role==worker"]).collect();
+    service(cluster, 0, name, &flags, &["sh", "-c", script])
 }
 
 /// Waits until the keepers have a text in the log of a service, and returns that log.
@@ -29,21 +27,27 @@ fn numbers(text: &str) -> Vec<u32> {
 #[ignore = "soak: boots hosts with their own engines"]
 fn every_line_is_kept_once_or_its_gap_is_marked() -> Result<()> {
     let Some(mut cluster) = cluster(1, 1)? else { return Ok(()) };
-    let both = "for n in $(seq 2000); do echo $n; echo $n >&2; usleep 5000; done; sleep 1; echo end; sleep 600";
+    let both = "for n in $(seq 2000); do echo $n; echo $n >&2; usleep 5000; done
+        sleep 1; echo end; sleep 600";
     let endless = "n=0; while sleep 0.2; do seq $((n + 1)) $((n + 20)); n=$((n + 20)); done";
-    create(&cluster, "-d --name=flood", "yes $(printf %04000d 0) | head -n 2000; sleep 600")?;
+    create(&cluster, "flood", "-d", "yes $(printf %04000d 0) | head -n 2000; sleep 600")?;
     create(
         &cluster,
-        "-d --name=rotated --log-driver=json-file --log-opt=max-size=5k --log-opt=max-file=2",
+        "rotated",
+        "-d --log-driver=json-file --log-opt=max-size=5k --log-opt=max-file=2",
         endless,
     )?;
-    create(&cluster, "-d --name=both", both)?;
+    create(&cluster, "both", "-d", both)?;
     kept(&cluster, "rotated", "20")?;
     kept(&cluster, "both", "20")?;
 
     cluster.kill(1)?;
-    // The engine rotates the small log several times meanwhile.
-    std::thread::sleep(Duration::from_secs(4));
+    let rig = cluster.rig()?;
+    let container = rig.docker(2, &["ps", "-qf", "name=rotated"])?.ok()?;
+    let in_engine = || anyhow::Ok(numbers(&rig.docker(2, &["logs", container.trim()])?.ok()?));
+    let before = in_engine()?;
+    cluster
+        .wait("a rotation", SOON, |_| Ok((in_engine()?.first() > before.last()).then_some(())))?;
     cluster.resume(1)?;
     cluster.cut_power(0)?;
     cluster.power_on(0)?;
@@ -84,17 +88,14 @@ fn reports_the_cost_of_a_thousand_lines_a_second() -> Result<()> {
     const SECS: u64 = 20;
     let Some(cluster) = cluster(2, 1)? else { return Ok(()) };
     let script = "n=0; while sleep 0.1; do for i in $(seq 100); do n=$((n + 1))
-        echo 198.18.0.$i GET /shop/items/$RANDOM HTTP/1.1 status=200 bytes=$RANDOM order $n; done; done";
+        echo 198.18.0.$i GET /shop/items/$RANDOM HTTP/1.1 status=200 bytes=$RANDOM order $n
+        done; done";
 
     let mut percent = Vec::new();
     for is_kept in [false, true] {
-        create(
-            &cluster,
-            &format!("--name=web --stop-signal=KILL --container-label=swarmd.keep-logs={is_kept}"),
-            script,
-        )?;
+        create(&cluster, "web", &format!("--container-label=swarmd.keep-logs={is_kept}"), script)?;
         let before = processor_ticks(&cluster)?;
-        std::thread::sleep(Duration::from_secs(SECS));
+        cluster.rig()?.client(&["sleep", &SECS.to_string()])?;
         percent.push((processor_ticks(&cluster)? - before) as f64 / SECS as f64);
         cluster.ctl_ok(0, &["service", "rm", "web"])?;
     }

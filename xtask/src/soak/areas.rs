@@ -113,7 +113,8 @@ const DATA_MODULES: [&str; 6] =
 const BACKUP_MODULES: [&str; 4] = ["backups", "console", "generations", "node_loss"];
 
 /// Modules of the rig's tests that depend most on the version of a node's engine.
-const OLD_ENGINE_MODULES: [&str; 11] = [
+const OLD_ENGINE_MODULES: [&str; 12] = [
+    "kept_logs",
     "attachable",
     "cluster_view",
     "containers",

@@ -62,12 +62,13 @@ pub(crate) async fn show(client: &Client, args: &ListArgs) -> Result<()> {
         let unreachable =
             pb::LogKeeperStatus { error: "unreachable".into(), ..pb::LogKeeperStatus::default() };
         let status = keeper.status.as_ref().unwrap_or(&unreachable);
+        let size = keeper.status.as_ref().map(|status| human::bytes(status.bytes));
         row(json!({
             "ID": keeper.node_id,
             "Node": keeper.node,
             "Status": if status.error.is_empty() { "ok" } else { &status.error },
             "Bytes": status.bytes,
-            "Size": keeper.status.as_ref().map(|status| human::bytes(status.bytes)).unwrap_or_default(),
+            "Size": size.unwrap_or_default(),
             "Limit": format!("{age}, {}", human::bytes(retention.bytes)),
             "Oldest": if status.oldest_ns == 0 { String::new() } else { moment(status.oldest_ns) },
         }))

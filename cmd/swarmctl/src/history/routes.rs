@@ -23,7 +23,8 @@ pub(crate) struct TrafficArgs {
     #[command(flatten)]
     period: PeriodArgs,
     /// Length of each interval, rounded up to whole minutes
-    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = scalar::duration_with_days)]
+    #[arg(long, value_name = "DURATION", default_value = "1m")]
+    #[arg(value_parser = scalar::duration_with_days)]
     step: Duration,
     #[command(flatten)]
     list: ListArgs,

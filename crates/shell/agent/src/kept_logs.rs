@@ -123,7 +123,8 @@ impl LogShipper {
     /// Learns from the outcome of a command whether a task can write more.
     pub(crate) fn after(&self, task: TaskId, outcome: &CommandOutcome) {
         use CommandOutcome::{Ended, Interrupted, Killed, Lost, Stopped};
-        let has_ended = matches!(outcome, Ended(_) | Interrupted(_) | Killed(..) | Lost(_) | Stopped);
+        let has_ended =
+            matches!(outcome, Ended(_) | Interrupted(_) | Killed(..) | Lost(_) | Stopped);
         if has_ended && let Some(followed) = self.tasks().get(&task) {
             followed.phase.send_replace(Phase::Ended);
         }
@@ -134,9 +135,10 @@ impl LogShipper {
         let Some(mut followed) = self.tasks().remove(&task) else { return };
         followed.phase.send_replace(Phase::Removing);
 
+        let stored = followed.is_stored.wait_for(|is_stored| *is_stored);
         let mut links = self.links.clone();
         tokio::select! {
-            _ = timeout(REMOVAL_DELAY_MAX, followed.is_stored.wait_for(|is_stored| *is_stored)) => {}
+            _ = timeout(REMOVAL_DELAY_MAX, stored) => {}
             _ = links.wait_for(|links| links.as_ref().is_some_and(Vec::is_empty)) => {}
         }
     }

@@ -34,7 +34,8 @@ fn processor_secs(who: UsageWho) -> Result<f64> {
 
 fn request_line(random: &mut SeededEntropy) -> String {
     format!(
-        "198.18.{}.{} GET /shop/items/{} HTTP/1.1 status={} bytes={} order {} \"Mozilla/5.0 (X11; Linux x86_64)\"\n",
+        "198.18.{}.{} GET /shop/items/{} HTTP/1.1 status={} bytes={} order {} \
+         \"Mozilla/5.0 (X11; Linux x86_64)\"\n",
         random.below(4),
         random.below(256),
         random.below(5_000),

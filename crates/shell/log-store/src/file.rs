@@ -80,7 +80,7 @@ impl LogFile {
         Ok(Self(Connection::open_with_flags(path, flags)?))
     }
 
-    /// Whether a crash has kept the file from getting its tables.
+    /// Whether a crash has kept the file from getting its schema.
     pub(crate) fn is_blank(&self) -> Result<bool> {
         Ok(self.0.query_row("PRAGMA user_version", [], |row| row.get::<_, i64>(0))? == 0)
     }

@@ -68,7 +68,7 @@ impl Store {
     fn shrink_to(&mut self, target: u64) -> Result<()> {
         let mut services = self.usage_by_service();
 
-        // Eviction leaves the tables of a file behind. Once they take most of the space, or if a
+        // Eviction leaves sources and gaps behind. Once they take most of the space, or if a
         // file cannot be rewritten, only deleting files helps.
         let chunk_bytes: u64 = services.iter().map(|usage| usage.bytes).sum();
         let mut must_delete = chunk_bytes < target / 4;

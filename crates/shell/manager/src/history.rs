@@ -6,8 +6,8 @@
 //! ```
 //!
 //! Only the two *keepers* receive lines. Every manager answers queries and applies the retention,
-//! because it may have been a keeper before. Nothing here waits for the raft log, except a change of
-//! the settings. See `design/kept-logs.md`.
+//! because it may have been a keeper before. Nothing here waits for the raft log, except a change
+//! of the settings. See `design/kept-logs.md`.
 
 mod client_api;
 mod keeper_api;

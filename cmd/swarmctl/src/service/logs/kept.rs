@@ -1,6 +1,6 @@
 //! Decides where lines are read, and searches those that the managers keep.
 //!
-//! The keepers answer alone if lines are filtered, if the service is gone, or if there is no quorum.
+//! The keepers answer alone if lines are filtered, if the service is gone, or without a quorum.
 //! Otherwise the leader relays the nodes' lines, with the kept ones unless they are followed.
 
 use manager_client::history;

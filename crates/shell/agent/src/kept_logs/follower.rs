@@ -1,6 +1,6 @@
 //! Sends the log of one task to the keepers.
 //!
-//! The work is done in *passes*. A pass asks each keeper for its cursor, reads the engine's log once
+//! The work is done in *passes*. A pass asks each keeper for its cursor, reads the log once
 //! from the earliest of them, and feeds one [`Batcher`] for each keeper. A keeper that fails drops
 //! out of the pass. When it answers again, or after any other trouble, a new pass begins.
 
@@ -186,7 +186,8 @@ impl Follower {
                 () = &mut timer => {
                     self.send(targets, false).await;
                     let hides_new_lines = options.follow && wall_clock() < options.since.0;
-                    let has_new_keeper = self.open_missing(targets).await.is_some_and(|new| !new.is_empty());
+                    let opened = self.open_missing(targets).await;
+                    let has_new_keeper = opened.is_some_and(|new| !new.is_empty());
                     if has_ended || hides_new_lines || (options.follow && has_new_keeper) {
                         break;
                     }

@@ -86,6 +86,10 @@ impl Observations {
         let failing = if is_leader { self.scaling.failing_routes() } else { Vec::new() };
         let routes = failing.iter().filter_map(|route| observed::route(&state, route));
         let history = self.history.get().map(|storage| storage.problems(&state, self.node_id));
-        port.into_iter().chain(clock).chain(history.unwrap_or_default()).chain(routes.take(ROUTES_MAX)).collect()
+        port.into_iter()
+            .chain(clock)
+            .chain(history.unwrap_or_default())
+            .chain(routes.take(ROUTES_MAX))
+            .collect()
     }
 }
