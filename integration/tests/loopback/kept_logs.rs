@@ -8,6 +8,7 @@ use integration::{Cluster, Docker, program_or_skip};
 use crate::advice::advice;
 use crate::advice::ingress::{PORTS, sh};
 use crate::commands::{assert_has, ctl};
+use crate::disks::Disk;
 use crate::users::Site;
 
 const SLOW: Duration = Duration::from_secs(150);
@@ -200,5 +201,35 @@ fn the_requests_of_all_entry_nodes_are_counted_and_logged() -> Result<()> {
     cluster.wait("the counts", SLOW, |cluster| {
         let counts = ctl(cluster, "route history --format {{.Requests}} web")?.ok()?;
         Ok((counts.lines().flat_map(str::parse::<usize>).sum::<usize>() == logged).then_some(()))
+    })
+}
+
+#[test]
+#[ignore = "soak: fills a disk, and waits for several passes of a keeper"]
+fn a_keeper_with_a_full_disk_delays_nothing_and_catches_up() -> Result<()> {
+    let mut cluster = Cluster::loopback("process")?;
+    let Some(disk) = Disk::mount(&cluster.dir().join("n1/history"), 300)? else { return Ok(()) };
+    cluster.form(1, 0)?;
+    sh(&cluster, "echo before > input")?;
+    for name in ["stays", "goes"] {
+        let command = format!("tail -f {}/input", cluster.dir().display());
+        ctl(&cluster, &format!("service create --name {name} none {command}"))?.ok()?;
+        shows(&cluster, 0, &format!("logs --grep . {name}"), "before")?;
+    }
+
+    disk.fill()?;
+    shows(&cluster, 0, "alert ls", "logs-not-kept")?;
+    sh(&cluster, "echo during >> input")?;
+    shows(&cluster, 0, "logs goes", "during")?;
+    let task = ctl(&cluster, "service ps -q --no-trunc goes")?.ok()?;
+    ctl(&cluster, "service rm goes")?.ok()?;
+    let files = format!("find n1/worker -name '*{}*'", task.trim());
+    cluster
+        .wait("the removal", SLOW, |cluster| Ok(sh(cluster, &files)?.is_empty().then_some(())))?;
+
+    disk.empty()?;
+    assert_eq!(shows(&cluster, 0, "logs --raw --grep . stays", "during")?.trim(), "before\nduring");
+    cluster.wait("the marker", SLOW, |cluster| {
+        Ok(ctl(cluster, "logs goes")?.stderr.contains("lines are missing").then_some(()))
     })
 }

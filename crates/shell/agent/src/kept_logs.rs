@@ -105,6 +105,7 @@ impl LogShipper {
                 links: self.links.clone(),
                 phase: followed_phase.subscribe(),
                 is_stored: stored,
+                has_read: false,
             };
             self.spawn(follower.run());
             FollowedTask { phase: followed_phase, is_stored }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::file::{LogFile, SourceRow};
 use crate::store::{FILE_BYTES_MAX, remove_database};
-use crate::{HOUR, Result, Store};
+use crate::{HOUR, Result, Source, Store};
 
 /// The most files that one call rewrites, because no line is stored meanwhile.
 const REWRITES_MAX: usize = 8;
@@ -95,12 +95,14 @@ impl Store {
     }
 
     fn usage_by_service(&self) -> Vec<Usage> {
-        let mut services = BTreeMap::<String, Usage>::new();
+        let mut services = BTreeMap::<_, Usage>::new();
         for (index, info) in self.files.iter().enumerate() {
             // The next search reports a file that cannot be read.
             let rows = LogFile::open(&info.path).and_then(|file| file.sources());
             for mut row in rows.into_iter().flatten().filter(|row| row.bytes > 0) {
-                let usage = services.entry(std::mem::take(&mut row.source).service).or_default();
+                // Visitors must not be able to displace the output of a service with requests.
+                let Source { service, kind, .. } = std::mem::take(&mut row.source);
+                let usage = services.entry((service, kind)).or_default();
                 usage.bytes += row.bytes;
                 usage.files.entry(index).or_default().push(row);
             }

@@ -300,6 +300,11 @@ impl Store {
         periods.filter(|period| period.first <= period.last).map(|period| period.first).min()
     }
 
+    /// Returns the start of the hour in which the last batch was stored.
+    pub fn last_written(&self) -> Option<u64> {
+        self.files.last().map(|file| file.hour.saturating_mul(HOUR))
+    }
+
     /// Returns a reader of the present files. It does not block writes.
     pub fn reader(&self) -> Reader {
         Reader::new(self.files.clone(), self.keys.clone())

@@ -152,8 +152,10 @@ pub fn service_of<'a>(state: &'a State, problem: &pb::Problem) -> Option<&'a Arc
             routes.any(|route| ingress_routes::rule::hide_keys(&route.address()) == *name)
         }
         "volume" | "backup" => {
+            // A backup is named TARGET/VOLUME.
+            let volume = name.rsplit('/').next().unwrap_or_default();
             let container = service.spec.task.container();
-            container.is_some_and(|spec| spec.mounts.iter().any(|mount| mount.source == *name))
+            container.is_some_and(|spec| spec.mounts.iter().any(|mount| mount.source == volume))
         }
         _ => false,
     })

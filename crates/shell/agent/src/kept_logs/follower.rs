@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use log_store::{Batcher, GapReason};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use types::{TaskId, Timestamp};
 use wire::swarm::v1::append_logs_request::Source;
 
@@ -28,6 +28,9 @@ const IDLE_CHECK_PERIOD: Duration = Duration::from_secs(30);
 
 /// For how long the engine may take to end the log of a task that has ended.
 const END_GRACE: Duration = Duration::from_millis(250);
+
+/// For how long the gap of a removed task waits for a keeper.
+const MARKER_PATIENCE: Duration = Duration::from_secs(24 * 3_600);
 
 /// The delay between passes, each of which makes the engine scan its log.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(60));
@@ -47,6 +50,8 @@ pub(super) struct Follower {
     pub(super) links: watch::Receiver<Links>,
     pub(super) phase: watch::Receiver<Phase>,
     pub(super) is_stored: watch::Sender<bool>,
+    /// Whether the task has had a log, and a keeper that wanted it.
+    pub(super) has_read: bool,
 }
 
 /// A keeper that takes part in a pass.
@@ -69,15 +74,40 @@ fn wall_clock() -> u64 {
 }
 
 impl Follower {
-    /// Runs until the task is removed.
+    /// Sends the log, and a gap if the task is removed before a keeper has its end.
     pub(super) async fn run(mut self) {
+        let is_excluded = self.follow().await == PassEnd::Excluded;
+        let lacks_end = self.has_read && !is_excluded && !*self.is_stored.borrow();
+
+        // The removal must not wait for the marker.
+        self.is_stored.send_replace(true);
+        if lacks_end {
+            let _no_keeper_returned =
+                timeout(MARKER_PATIENCE, Box::pin(self.mark_lost_end())).await;
+        }
+    }
+
+    async fn mark_lost_end(&mut self) {
+        let removed_at = wall_clock();
+        drop(self.links.wait_for(|links| links.iter().flatten().next().is_some()).await);
+
+        let mut targets = self.open_missing(&[]).await.unwrap_or_default();
+        for target in &mut targets {
+            target.batcher.skip_to(removed_at, GapReason::Rotated);
+        }
+        self.send(&mut targets, true).await;
+    }
+
+    /// Runs passes until the task is removed. Returns how the last one has ended.
+    async fn follow(&mut self) -> PassEnd {
         let mut backoff = RETRY_BACKOFF;
         loop {
             let phase = *self.phase.borrow_and_update();
             let began = Instant::now();
             let end = Box::pin(self.pass(phase)).await;
-            if end == PassEnd::Excluded || phase == Phase::Removing {
-                return;
+            let is_reconnecting = self.links.borrow().is_none();
+            if end == PassEnd::Excluded || (phase == Phase::Removing && !is_reconnecting) {
+                return end;
             }
             if began.elapsed() > 2 * IDLE_CHECK_PERIOD {
                 backoff.reset();
@@ -94,7 +124,7 @@ impl Follower {
 
             let is_removing = *self.phase.borrow() == Phase::Removing;
             if self.phase.has_changed().is_err() || (is_removing && *self.is_stored.borrow()) {
-                return;
+                return end;
             }
         }
     }
@@ -112,7 +142,10 @@ impl Follower {
         }
         let options = read_options(&mut targets, follow);
         let copied = match self.executor.logs(self.task, options.clone()).await {
-            Ok(stream) => self.copy(stream, &options, &mut targets).await,
+            Ok(stream) => {
+                self.has_read = true;
+                self.copy(stream, &options, &mut targets).await
+            }
             Err(error) => Err(error),
         };
 
@@ -230,8 +263,13 @@ impl Follower {
 
 /// Chooses where the reading begins.
 fn read_options(targets: &mut [Target], follow: bool) -> LogOptions {
-    let since = targets.iter().map(|target| target.batcher.read_from()).min().unwrap_or_default();
     let now = wall_clock();
+    let start = |target: &Target| match target.batcher.read_from() {
+        // A cursor expires with its lines, which must not be sent again.
+        0 => Timestamp(now).minus(target.link.age).0,
+        time => time,
+    };
+    let since = targets.iter().map(start).min().unwrap_or_default();
     if since <= now {
         return LogOptions { follow, since: Timestamp(since), ..LogOptions::default() };
     }

@@ -31,13 +31,16 @@ const RETRY_PERIOD: Duration = Duration::from_secs(2);
 /// The period while the managers are of a release that keeps no logs.
 const UNSUPPORTED_PERIOD: Duration = Duration::from_secs(300);
 
-/// The keepers that answer; `None` until they have been looked for.
+/// The keepers that answer; `None` while they are looked for, at first and after the last has
+/// failed.
 pub(super) type Links = Option<Vec<Arc<Link>>>;
 
 /// A connection to a keeper.
 pub(super) struct Link {
     /// The ID of the keeper's node.
     pub(super) keeper: String,
+    /// For how long it keeps lines.
+    pub(super) age: Duration,
     channel: Channel,
     publisher: watch::Sender<Links>,
 }
@@ -86,7 +89,12 @@ impl Link {
     fn check(&self, status: &Status) {
         tracing::debug!(keeper = self.keeper, reason = status.message(), "cannot send logs");
         if !is_refusal(status) {
-            withdraw(&self.publisher, |link| std::ptr::eq(link, self));
+            self.publisher.send_if_modified(|links| {
+                let is_self = |link: &mut Arc<Self>| std::ptr::eq(&**link, self);
+                let removed = links.as_mut().and_then(|links| links.extract_if(.., is_self).next());
+                links.take_if(|links| links.is_empty() && removed.is_some());
+                removed.is_some()
+            });
         }
     }
 }
@@ -150,9 +158,10 @@ impl Discovery {
             }
 
             if let Some(pb::LogRetention { keepers, age_secs, .. }) = &known {
-                let linked = join_all(keepers.iter().map(|keeper| self.link(keeper))).await;
+                let age = Duration::from_secs(*age_secs);
+                let linked = join_all(keepers.iter().map(|keeper| self.link(keeper, age))).await;
                 withdraw(&self.publisher, |link| {
-                    keepers.iter().all(|keeper| keeper.node_id != link.keeper)
+                    link.age != age || keepers.iter().all(|keeper| keeper.node_id != link.keeper)
                 });
                 if linked.contains(&None) || (*age_secs > 0 && keepers.is_empty()) {
                     pause = RETRY_PERIOD;
@@ -188,8 +197,9 @@ impl Discovery {
     }
 
     /// Makes sure that a keeper has a link. Returns `None` if it takes no lines.
-    async fn link(&self, keeper: &pb::LogKeeperInfo) -> Option<()> {
-        if self.publisher.borrow().iter().flatten().any(|link| link.keeper == keeper.node_id) {
+    async fn link(&self, keeper: &pb::LogKeeperInfo, age: Duration) -> Option<()> {
+        let is_wanted = |link: &Arc<Link>| link.keeper == keeper.node_id && link.age == age;
+        if self.publisher.borrow().iter().flatten().any(is_wanted) {
             return Some(());
         }
 
@@ -207,8 +217,12 @@ impl Discovery {
             return None;
         }
 
-        let link =
-            Link { keeper: keeper.node_id.clone(), channel, publisher: self.publisher.clone() };
+        let link = Link {
+            keeper: keeper.node_id.clone(),
+            age,
+            channel,
+            publisher: self.publisher.clone(),
+        };
         self.publisher.send_modify(|links| links.get_or_insert_default().push(Arc::new(link)));
         Some(())
     }

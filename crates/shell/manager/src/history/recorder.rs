@@ -31,6 +31,9 @@ const RECORDS_PER_PASS_MAX: usize = 1_000;
 const UNWRITTEN_MAX: usize = 2_000;
 const FULL_CHUNKS_MAX: usize = 32;
 
+/// The entries that a busy manager may have yet to apply.
+const LAG_MAX: u64 = 16;
+
 /// A larger step of the clock suspends the expiry of lines for [`CLOCK_DOUBT`].
 const CLOCK_STEP_MAX: Duration = Duration::from_secs(3_600);
 const CLOCK_DOUBT: Duration = Duration::from_secs(24 * 3_600);
@@ -40,6 +43,11 @@ impl History {
     pub(crate) async fn apply_retention(self) {
         let mut expires_from = Instant::now();
         let mut previous = clock::now();
+        if self.storage.last_written().await.is_some_and(|at| previous.since(at) > CLOCK_DOUBT) {
+            // The machine may have booted with a wrong time.
+            expires_from += CLOCK_DOUBT;
+        }
+
         loop {
             sleep(PERIOD).await;
             let now = clock::now();
@@ -49,7 +57,10 @@ impl History {
             }
 
             // A manager that is replaying its log may see settings that have been changed since.
-            let is_current = self.retention().has_quorum && self.has_applied_log();
+            if !self.has_applied_log() {
+                continue;
+            }
+            let is_current = self.retention().has_quorum;
             let settings = control::monitoring::history::settings(&self.store.state());
             if settings.is_enabled() {
                 let may_expire = is_current && Instant::now() >= expires_from;
@@ -62,8 +73,9 @@ impl History {
     }
 
     fn has_applied_log(&self) -> bool {
-        let status = self.raft_status.borrow();
-        status.applied >= status.committed
+        let status = self.raft_status.borrow().clone();
+        status.committed.saturating_sub(status.applied) <= LAG_MAX
+            && self.store.state().cluster().is_some()
     }
 
     /// Runs until the future is dropped.

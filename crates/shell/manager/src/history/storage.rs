@@ -242,6 +242,16 @@ impl Storage {
         self.health().status.error = error.map(|error| error.to_string()).unwrap_or_default();
     }
 
+    /// Returns about when anything was last stored.
+    pub(super) async fn last_written(&self) -> Option<Timestamp> {
+        if !self.dir.exists() {
+            return None;
+        }
+        let read =
+            |stores: &mut Stores| Ok(stores.logs.last_written().max(stores.records.last_written()));
+        self.with_stores(read).await.ok()?.map(Timestamp)
+    }
+
     /// Deletes everything.
     pub(super) async fn erase(&self) {
         let mut slot = self.stores.lock().await;
