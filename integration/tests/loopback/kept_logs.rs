@@ -230,6 +230,6 @@ fn a_keeper_with_a_full_disk_delays_nothing_and_catches_up() -> Result<()> {
     disk.empty()?;
     assert_eq!(shows(&cluster, 0, "logs --raw --grep . stays", "during")?.trim(), "before\nduring");
     cluster.wait("the marker", SLOW, |cluster| {
-        Ok(ctl(cluster, "logs goes")?.stderr.contains("lines are missing").then_some(()))
+        Ok(ctl(cluster, "logs goes")?.err.contains("lines are missing").then_some(()))
     })
 }
