@@ -24,6 +24,9 @@ const EARLY_DEPLOYS: u64 = 100;
 /// The raft log returns space in whole files, so it has a bound instead of a ratio.
 const RAFT_KIB_MAX: u64 = 96 << 10;
 
+/// The limit of the kept logs, and as much for their write-ahead logs.
+const HISTORY_KIB_MAX: u64 = 8 << 10;
+
 const ON_MANAGERS: &str = "--constraint=node.role==manager";
 
 /// Only engines can run stored images, so `app` has no tasks.
@@ -76,6 +79,12 @@ impl Year {
         cluster.join(0, Role::Worker, &["--executor", "process"])?;
 
         create_job(&cluster, "nightly", &format!("{ON_MANAGERS} --container-label=sim.run-ms=50"))?;
+        ctl(&cluster, "cluster update --keep-logs-size=4M")?.ok()?;
+        ctl(
+            &cluster,
+            "service create -q --name=talks --constraint=node.role==worker none vmstat 1",
+        )?
+        .ok()?;
         let inbox = Inbox::of(&cluster)?;
         Ok(Some(Self { cluster, inbox, worker_disk }))
     }
@@ -219,5 +228,6 @@ fn resources_level_off_and_every_failure_is_reported_and_found_afterwards() -> R
         ensure!(figure * 10 <= early[name] * 12, "{name}: from {} to {figure}", early[name]);
     }
     ensure!(year.number("du -sk n?/raft | sort -nr")? <= RAFT_KIB_MAX);
+    ensure!(year.number("du -sk n?/history | sort -nr")? <= HISTORY_KIB_MAX);
     Ok(())
 }

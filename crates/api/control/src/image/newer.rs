@@ -164,7 +164,10 @@ fn checked_container<'a>(state: &State, service: &'a Service) -> Option<&'a Cont
 fn how_to_apply(service: &Service, image: &str) -> String {
     let name = &service.spec.annotations.name;
     match service.spec.annotations.labels.get(STACK_LABEL) {
-        Some(stack) => format!("run `swarmctl compose up -d --pull always` in the project {stack}"),
+        Some(stack) => format!(
+            "run `swarmctl compose up -d --pull always` in the project {stack}, or repeat its \
+             `stack deploy`"
+        ),
         None => format!("apply it with `swarmctl service update --image {image} {name}`"),
     }
 }

@@ -9,6 +9,9 @@ use super::census::ServiceTasks;
 /// A crash loop has at least this many failures.
 const CRASHES_MIN: usize = 3;
 
+/// In a slow loop, failures that follow each other within this time count as one.
+const INCIDENT_TIME: Duration = Duration::from_secs(60);
+
 const FAST_WINDOW: Duration = Duration::from_secs(10 * 60);
 const SLOW_WINDOW: Duration = Duration::from_secs(24 * 3_600);
 
@@ -30,8 +33,12 @@ fn is_slow_loop(mut failures: Vec<Timestamp>, now: Timestamp) -> bool {
     let Some(&last) = failures.last() else { return false };
     failures.retain(|time| last.since(*time) < SLOW_WINDOW);
 
-    let longest_pause = failures.windows(2).map(|pair| pair[1].since(pair[0])).max();
-    failures.len() >= CRASHES_MIN && now.since(last) < 2 * longest_pause.unwrap_or_default()
+    let pauses: Vec<_> = failures
+        .windows(2)
+        .map(|pair| pair[1].since(pair[0]))
+        .filter(|pause| *pause > INCIDENT_TIME)
+        .collect();
+    pauses.len() + 1 >= CRASHES_MIN && pauses.iter().any(|pause| now.since(last) < 2 * *pause)
 }
 
 #[cfg(test)]
@@ -45,7 +52,8 @@ mod tests {
             (&[0, 6, 12][..], 18, true),
             (&[0, 6, 12], 24, false),
             (&[0, 600, 1_200], 1_800, true),
-            (&[30, 30, 30, 0, 0, 0], 60, true),
+            (&[60, 60, 30, 30, 0, 0], 90, true),
+            (&[0, 1_200, 1_200, 1_200], 1_211, false),
             (&[0, 0, 1], 11, false),
             (&[0, 6], 7, false),
             (&[0, 1, 5_000], 5_001, false),

@@ -79,6 +79,8 @@ pub struct Notifier {
     /// The keys that this leader has delivered, until the cluster state has them.
     unrecorded: Option<BTreeSet<String>>,
     has_reported_no_quorum: bool,
+    /// For each problem that the receiver knows, whether it knows it as critical.
+    known_as_critical: BTreeMap<String, bool>,
 }
 
 impl Notifier {
@@ -105,11 +107,15 @@ impl Notifier {
         };
         current.extend(self.undelivered.keys().cloned());
 
-        let changed = self.lasting_differences(&before ^ &current, webhook.delay, now);
+        let worsened = self.worsened(&before, role, problems);
+        let differing = &(&before ^ &current) | &worsened;
+        let changed = self.lasting_differences(differing, webhook.delay, now);
         if changed.is_empty() {
             return None;
         }
 
+        // A warning that has become critical is reported like a new problem.
+        let before = &before - &(&worsened & &changed);
         let after = &before ^ &changed;
         let report = Report { open: self.details(&after, problems), before, after };
         for problem in problems.iter().filter(|problem| changed.contains(&key(problem))) {
@@ -122,6 +128,9 @@ impl Notifier {
 
     /// Notes that the receiver has accepted a report that was due in this role.
     pub fn delivered(&mut self, report: Report, role: Role) {
+        let new = report.open.iter().filter(|problem| report.is_new(problem));
+        self.known_as_critical.extend(new.map(|problem| (key(problem), problem.critical)));
+
         let Report { before, mut after, .. } = report;
         self.undelivered.clear();
         self.differs_since.retain(|key, _| before.contains(key) == after.contains(key));
@@ -133,6 +142,27 @@ impl Notifier {
     /// Returns the keys that the leader has yet to store as [`Webhook::reported`].
     pub fn unrecorded(&self) -> Option<&BTreeSet<String>> {
         self.unrecorded.as_ref()
+    }
+
+    /// Returns the keys of the critical problems that the receiver knows as warnings. A new leader
+    /// assumes that the receiver knows them as they are.
+    fn worsened(
+        &mut self,
+        known: &BTreeSet<String>,
+        role: Role,
+        problems: &[Problem],
+    ) -> BTreeSet<String> {
+        self.known_as_critical.retain(|key, _| role == Role::Leader && known.contains(key));
+
+        let mut worsened = BTreeSet::new();
+        for problem in problems.iter().filter(|problem| known.contains(&key(problem))) {
+            let was_critical =
+                *self.known_as_critical.entry(key(problem)).or_insert(problem.critical);
+            if problem.critical && !was_critical {
+                worsened.insert(key(problem));
+            }
+        }
+        worsened
     }
 
     fn lasting_differences(
@@ -196,10 +226,15 @@ mod tests {
             Self { webhook, notifier: Notifier::default(), is_receiver_down: false }
         }
 
-        /// Returns the report for the problems of these kinds, as `+NEW-RESOLVED`.
+        /// Returns the report for the problems of these kinds, as `+NEW-RESOLVED`. A kind that
+        /// ends in `!` is critical.
         fn tick(&mut self, secs: u64, role: Role, kinds: &[&str]) -> String {
-            let problems: Vec<_> =
-                kinds.iter().map(|kind| problem(kind, false, ("cluster", ""), "")).collect();
+            let problems: Vec<_> = kinds
+                .iter()
+                .map(|kind| {
+                    problem(kind.trim_end_matches('!'), kind.ends_with('!'), ("cluster", ""), "")
+                })
+                .collect();
             let now = Timestamp::from_secs(secs);
             let Some(report) = self.notifier.due(&self.webhook, role, &problems, now) else {
                 return String::new();
@@ -214,6 +249,15 @@ mod tests {
             }
             text
         }
+    }
+
+    #[test]
+    fn a_warning_that_becomes_critical_is_reported_once_more() {
+        let mut manager = Manager::with_delay(0);
+        assert_eq!(manager.tick(0, Leader, &["a"]), "+a");
+        assert_eq!(manager.tick(5, Leader, &["a!"]), "+a");
+        assert_eq!(manager.tick(10, Leader, &["a"]), "");
+        assert_eq!(manager.tick(15, Leader, &["a!"]), "");
     }
 
     #[test]
