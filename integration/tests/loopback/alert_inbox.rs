@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -27,7 +27,7 @@ impl Inbox {
         std::thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
                 let Ok(request) = read_request(&stream) else { continue };
-                requests.lock().unwrap().push(request);
+                requests.lock().unwrap_or_else(PoisonError::into_inner).push(request);
                 let _gone = stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n");
             }
         });
@@ -45,7 +45,7 @@ impl Inbox {
     pub(crate) fn matching(&self, text: &str) -> Vec<String> {
         self.requests
             .lock()
-            .unwrap()
+            .unwrap_or_else(PoisonError::into_inner)
             .iter()
             .filter(|request| request.contains(text))
             .cloned()
