@@ -93,6 +93,7 @@ fn an_undo_returns_the_volumes_of_two_nodes_and_keeps_the_newer_data() -> Result
     let listed = shop.compose("snapshots --format {{.Volumes}}")?.ok()?;
     let kept = listed.lines().find(|name| name.starts_with("shop_data.")).context("newer data")?;
     assert_eq!(shop.starts(0, kept)?, "db:1 db:2");
+    assert!(!shop.0.ctl(0, &["alert", "ls"])?.out.contains("earlier image"));
 
     assert_has(shop.compose("rollback --with-data --yes 1")?.refused(1)?, "left to restore");
     shop.compose("snapshots rm 2")?.ok()?;

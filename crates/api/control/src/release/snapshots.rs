@@ -139,6 +139,6 @@ fn can_go_first(
         && snapshot.predates(spec)
         && keeps_resources
         && !awaits_dependency
-        && !spec.mode.is_global()
+        && volume_claims::may_have_claims(spec)
         && !scope::written_volumes(state, spec).is_empty()
 }

@@ -6,7 +6,8 @@
 use cluster_state::State;
 use types::Refusal;
 use types::operation::Phase;
-use types::release::{MemberState, Origin, Release, ReleaseState};
+use types::release::{Member, MemberState, Origin, Release, ReleaseState};
+use volume_claims::continuity::written_mounts;
 use volume_operations::snapshots::Snapshot;
 
 use super::scope;
@@ -123,7 +124,7 @@ fn check_self_replication(
         .chain(chosen.iter().flat_map(|candidate| candidate.snapshot.volumes()).map(str::to_owned))
         .collect();
 
-    match scope::set_member_on(state, rollback, &volumes) {
+    match scope::self_replicating(state, rollback, &volumes) {
         Some(member) => Err(Refusal::new(
             format!(
                 "service {} replicates its own data, so its members cannot return to snapshots",
@@ -145,7 +146,7 @@ fn check_coverage(
     let number = target.number;
     let uncovered = rollback.members.iter().find(|member| {
         scope::needs_snapshot(state, rollback, member)
-            && !chosen.iter().any(|candidate| candidate.snapshot.images.contains_key(&member.name))
+            && !chosen.iter().any(|candidate| covers(state, &candidate.snapshot, member))
     });
     if let Some(member) = uncovered {
         return Err(Refusal::new(
@@ -161,6 +162,17 @@ fn check_coverage(
         ));
     }
     Ok(())
+}
+
+/// Whether a snapshot has a member's data. If that is on shared storage, it has only the volumes
+/// of the member's dependencies, which is enough only if the user has asked for it.
+fn covers(state: &State, snapshot: &Snapshot<'_>, member: &Member) -> bool {
+    let has_only_unclaimed_data = member.spec.iter().any(|spec| {
+        spec.options.snapshot.is_none()
+            && written_mounts(spec).next().is_some()
+            && scope::written_volumes(state, spec).is_empty()
+    });
+    snapshot.images.contains_key(&member.name) && !has_only_unclaimed_data
 }
 
 fn check_complete(Candidate { release, snapshot }: &Candidate<'_>) -> Result<(), Refusal> {

@@ -13,7 +13,7 @@ use cluster_state::{Draft, State, Step};
 use types::operation::Phase;
 use types::release::{Member, MemberState, Release, ReleaseState};
 use types::{Entropy, Operation, Refusal, ServiceSpec, UpdateOrigin};
-use volume_claims::continuity::{mounts_of, node_path};
+use volume_claims::continuity::{node_path, written_mounts};
 use volume_operations::snapshots::start_restores;
 
 use super::{choice, scope};
@@ -83,10 +83,8 @@ pub(in crate::release) fn remaining_data(
         names.extend(scope::written_volumes(state, spec));
 
         // Shared storage and unpinned paths have no claims.
-        let unclaimed = mounts_of(spec).iter().filter(|mount| {
-            scope::is_written(mount)
-                && !mount.source.contains("{{")
-                && state.claims_of(&mount.source).next().is_none()
+        let unclaimed = written_mounts(spec).filter(|mount| {
+            !mount.source.contains("{{") && state.claims_of(&mount.source).next().is_none()
         });
         names.extend(unclaimed.map(|mount| node_path(mount).unwrap_or(&mount.source).to_owned()));
     }

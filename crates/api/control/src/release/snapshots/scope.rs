@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster_state::State;
-use types::container::Mount;
 use types::release::{Member, MemberState, Release};
 use types::{NodeId, ServiceSpec, host_path, image};
-use volume_claims::continuity::holds_data;
+use volume_claims::continuity::{is_same_data, mount_at, written_mounts};
 use volume_claims::upgrades::is_upgrade;
 use volume_operations::host_paths;
 
+use crate::admission::left_data;
 use crate::release::{image_of, order, service_named};
 
 /// What one snapshot covers.
@@ -61,7 +61,7 @@ pub(super) fn of_release(state: &State, release: &Release) -> Vec<Scope> {
     let mut scopes: Vec<Scope> = Vec::new();
     for member in release.members.iter().filter(|member| needs_snapshot(state, release, member)) {
         // A pause of all members would cost a set its quorum, and no rollback could use the result.
-        if self_replicating(state, release, member).is_some() {
+        if self_replicating(state, release, &covered_volumes(state, release, member)).is_some() {
             continue;
         }
 
@@ -108,25 +108,33 @@ pub(super) fn covered_volumes(
         .collect()
 }
 
-/// Returns a service that replicates its own data, and writes to a volume of a member's snapshot.
+/// Returns a writer of these volumes that replicates its own data, before or after the release.
 pub(super) fn self_replicating<'a>(
-    state: &State,
-    release: &'a Release,
-    member: &Member,
-) -> Option<&'a Member> {
-    set_member_on(state, release, &covered_volumes(state, release, member))
-}
-
-/// Returns a writer of these volumes that is a member of a set, before or after the release.
-pub(super) fn set_member_on<'a>(
     state: &State,
     release: &'a Release,
     volumes: &BTreeSet<String>,
 ) -> Option<&'a Member> {
     release.members.iter().find(|member| {
-        member.spec.iter().chain(earlier_spec(state, member)).any(|spec| {
-            types::members::is_member(spec) && !written_volumes(state, spec).is_disjoint(volumes)
+        let specs = || member.spec.iter().chain(earlier_spec(state, member));
+        let wants_snapshots = specs().any(|spec| spec.options.snapshot == Some(true));
+
+        specs().any(|spec| {
+            !written_volumes(state, spec).is_disjoint(volumes)
+                && (types::members::is_member(spec)
+                    || (!wants_snapshots && has_replica(state, spec)))
         })
+    })
+}
+
+/// Whether a service seems to replicate with another one, although no key says so. A backup
+/// container also has its database's image and names it, but has no volume at the same path.
+fn has_replica(state: &State, spec: &ServiceSpec) -> bool {
+    volume_claims::peers::of(state, spec).iter().any(|peer| {
+        let has_no_mounts = written_mounts(spec).chain(written_mounts(&peer.spec)).next().is_none();
+        has_no_mounts
+            || written_mounts(spec).any(|mount| {
+                mount_at(&peer.spec, &mount.target).is_some_and(|other| !is_same_data(mount, other))
+            })
     })
 }
 
@@ -168,27 +176,9 @@ pub(super) fn with_dependencies<'a>(release: &'a Release, first: &'a Member) -> 
     }
 }
 
-/// Whether a task can change lasting data through a mount.
-pub(super) fn is_written(mount: &Mount) -> bool {
-    !mount.readonly && holds_data(mount)
-}
-
 /// Returns the names of the claimed volumes that a service writes to.
 pub(super) fn written_volumes(state: &State, spec: &ServiceSpec) -> BTreeSet<String> {
-    let mounts = volume_claims::named_volumes(spec).filter(|mount| is_written(mount));
-    let mut names: BTreeSet<_> = mounts.map(|mount| mount.source.clone()).collect();
-
-    // Only tasks know the names that come from a template or from the image.
-    if let Some(service) = service_named(state, &spec.annotations.name) {
-        for used in
-            state.tasks().of_service(service.id).flat_map(|task| volume_claims::uses(state, task))
-        {
-            if used.is_image() || names.contains(&used.mount.source) {
-                names.insert(used.volume);
-            }
-        }
-    }
-
+    let mut names = left_data::written_volumes(state, Some(spec));
     names.retain(|name| state.claims_of(name).next().is_some());
     names
 }

@@ -325,6 +325,34 @@ fn an_undo_does_not_stop_a_set_whose_data_stays() {
 }
 
 #[test]
+fn a_replica_without_the_key_prevents_an_undo_but_a_backup_container_does_not() {
+    for (path, is_replica) in [("/data", true), ("/backups", false)] {
+        let mut other = with_volume(spec("other", "db:1"), "copy");
+        let container = other.task.container_mut().unwrap();
+        container.args = vec!["--host=shop_db".to_owned()];
+        container.mounts[0].target = path.to_owned();
+
+        let mut shop = Shop::with_data(&[db(1), other]);
+        shop.upgrade_to(&[db(2)]);
+        assert_eq!(shop.undo_as(&ADMIN, 0).is_err(), is_replica);
+    }
+}
+
+#[test]
+fn the_snapshot_of_a_dependency_does_not_stand_for_data_on_shared_storage() {
+    let on_host = |image| {
+        let mut spec = app(image);
+        let mount = &mut spec.task.container_mut().unwrap().mounts[0];
+        mount.kind = MountKind::Bind;
+        mount.source = "/mnt/nfs/files".to_owned();
+        spec
+    };
+    let mut shop = Shop::with_data(&[db(1), on_host("app:1")]);
+    shop.upgrade_to(&[on_host("app:2")]);
+    shop.assert_undo_refused(0, "service shop_app has no snapshot");
+}
+
+#[test]
 fn a_deployer_undoes_an_upgrade_and_owns_the_newer_data() {
     let deployer = Principal::Confined(["shop".to_owned()].into());
     let mut shop = Shop::new();
