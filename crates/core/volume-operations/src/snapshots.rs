@@ -23,7 +23,7 @@ use cluster_state::{Action, Key, Plan, State, Step};
 use types::id::ReleaseId;
 use types::local_snapshot::{LIFETIME, LocalSnapshot};
 use types::operation::{OperationKind, OperationOutcome, Phase};
-use types::release::ReleaseState;
+use types::release::{RELEASES_KEPT, ReleaseState};
 use types::{NodeId, Operation, ServiceSpec, Task, TaskState, Timestamp};
 
 pub use self::restore::start_restores;
@@ -177,7 +177,7 @@ fn next_step(
 
     // An update continues after its release was interrupted, and then still needs the snapshot.
     let is_needless = !is_deploying && snapshot.is_pending() && !snapshot.has_upgrade_begun(view);
-    if release.is_none() || is_needless {
+    if is_needless || (release.is_none() && !outlives_release(view, snapshot)) {
         return Some(Step::together(
             operations().map(|operation| Action::Remove(Key::Operation(operation.id))),
         ));
@@ -199,6 +199,20 @@ fn next_step(
     let is_due = snapshot.is_in(Phase::Stopping)
         && (snapshot.is_awaited(view) || has_passed(prepared_at.plus(STOP_TIMEOUT), now, plan));
     is_due.then(|| snapshot.capture())
+}
+
+/// Whether a snapshot stays until it expires, although its release is gone. People remove a project
+/// after a failed upgrade, when the snapshot may have the only usable data.
+fn outlives_release(view: &State, snapshot: &Snapshot<'_>) -> bool {
+    snapshot.is_in(Phase::Done)
+        && snapshot.parts.iter().all(|Part { operation, .. }| {
+            let newer = view.operations().iter().filter(|other| {
+                other.as_snapshot().is_some()
+                    && other.concerns(&operation.volume)
+                    && other.meta.created_at > operation.meta.created_at
+            });
+            newer.count() < RELEASES_KEPT
+        })
 }
 
 /// Returns why a part cannot be finished, or kept any longer.

@@ -18,7 +18,7 @@ use cluster_state::{Action, Draft, State};
 use types::local_snapshot::{self, LocalSnapshot};
 use types::operation::{OperationKind, OperationOutcome, Phase};
 use types::release::{Member, MemberState, Release};
-use types::{Entropy, Meta, Operation, OperationId};
+use types::{Entropy, Meta, NodeId, Operation, OperationId};
 use volume_claims::continuity::mounts_of;
 use volume_operations::snapshots::Snapshot;
 
@@ -55,18 +55,24 @@ pub(super) fn start(draft: &mut Draft, release: &Release, entropy: &mut dyn Entr
                 outcome: OperationOutcome::default(),
             };
 
-            if !state.nodes().get(node).is_some_and(|node| local_snapshot::is_supported(node)) {
+            if let Some(why) = scope.obstacle.clone().or_else(|| node_obstacle(&state, node)) {
                 operation.phase = Phase::Failed;
-                operation.outcome.message = format!(
-                    "node {} needs swarmd 0.5.0 or later, and a local Docker Engine that runs \
-                     as root",
-                    state.node_name(node)
-                );
+                operation.outcome.message = why;
             }
             crud::run(draft, Action::Create(operation.into()))?;
         }
     }
     Ok(())
+}
+
+/// Returns why a node cannot take snapshots.
+fn node_obstacle(state: &State, node: NodeId) -> Option<String> {
+    let is_supported =
+        state.nodes().get(node).is_some_and(|node| local_snapshot::is_supported(node));
+    let name = state.node_name(node);
+    (!is_supported).then(|| {
+        format!("node {name} needs swarmd 0.5.0, and a local Docker Engine that runs as root")
+    })
 }
 
 /// Returns whether a node still works on a snapshot of the release.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cluster_state::State;
 use types::release::{Member, MemberState, Release};
-use types::{NodeId, ServiceSpec, host_path, image};
+use types::{NodeId, ServiceMode, ServiceSpec, host_path, image};
 use volume_claims::continuity::{is_same_data, mount_at, written_mounts};
 use volume_claims::upgrades::is_upgrade;
 use volume_operations::host_paths;
@@ -18,6 +18,8 @@ pub(super) struct Scope {
     volumes: BTreeSet<String>,
     /// The earlier images of the upgraded services, and of all that write to the volumes.
     pub images: BTreeMap<String, String>,
+    /// Why the snapshot cannot be taken. The release then warns.
+    pub obstacle: Option<String>,
 }
 
 impl Scope {
@@ -59,13 +61,23 @@ pub(super) fn is_inside(state: &State, inner: &str, outer: &str) -> bool {
 /// share one.
 pub(super) fn of_release(state: &State, release: &Release) -> Vec<Scope> {
     let mut scopes: Vec<Scope> = Vec::new();
+    let mut impossible: Vec<Scope> = Vec::new();
     for member in release.members.iter().filter(|member| needs_snapshot(state, release, member)) {
+        let mut scope = of_member(state, release, member);
+
         // A pause of all members would cost a set its quorum, and no rollback could use the result.
-        if self_replicating(state, release, &covered_volumes(state, release, member)).is_some() {
+        if let Some(database) = self_replicating(state, release, &scope.volumes) {
+            scope.obstacle = Some(format!("service {} replicates its own data", database.name));
+            let expects_snapshot = member
+                .spec
+                .iter()
+                .any(|spec| spec.options.snapshot.is_some() || !types::members::is_member(spec));
+            if expects_snapshot && impossible.iter().all(|other| other.images != scope.images) {
+                impossible.push(scope);
+            }
             continue;
         }
 
-        let mut scope = of_member(state, release, member);
         let overlaps = |other: &mut Scope| {
             !other.volumes.is_disjoint(&scope.volumes)
                 || other.images.keys().any(|name| scope.images.contains_key(name))
@@ -77,6 +89,8 @@ pub(super) fn of_release(state: &State, release: &Release) -> Vec<Scope> {
         }
         scopes.push(scope);
     }
+
+    scopes.extend(impossible);
     scopes
 }
 
@@ -91,7 +105,7 @@ fn of_member(state: &State, release: &Release, upgraded: &Member) -> Scope {
             images.insert(member.name.clone(), image_of(spec).to_owned());
         }
     }
-    Scope { volumes, images }
+    Scope { volumes, images, obstacle: None }
 }
 
 /// Returns the volumes of a member and of its dependencies, unless those have turned snapshots off.
@@ -126,16 +140,22 @@ pub(super) fn self_replicating<'a>(
     })
 }
 
-/// Whether a service seems to replicate with another one, although no key says so. A backup
+/// Whether a service seems to replicate its data, although no key says so. A backup
 /// container also has its database's image and names it, but has no volume at the same path.
 fn has_replica(state: &State, spec: &ServiceSpec) -> bool {
-    volume_claims::peers::of(state, spec).iter().any(|peer| {
-        let has_no_mounts = written_mounts(spec).chain(written_mounts(&peer.spec)).next().is_none();
-        has_no_mounts
-            || written_mounts(spec).any(|mount| {
-                mount_at(&peer.spec, &mount.target).is_some_and(|other| !is_same_data(mount, other))
-            })
-    })
+    let has_volume_per_replica = matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. })
+        && written_mounts(spec).any(|mount| mount.source.contains(".Task.Slot"));
+
+    has_volume_per_replica
+        || volume_claims::peers::of(state, spec).iter().any(|peer| {
+            let has_no_mounts =
+                written_mounts(spec).chain(written_mounts(&peer.spec)).next().is_none();
+            has_no_mounts
+                || written_mounts(spec).any(|mount| {
+                    mount_at(&peer.spec, &mount.target)
+                        .is_some_and(|other| !is_same_data(mount, other))
+                })
+        })
 }
 
 /// Returns the spec that has last worked on a member's data.

@@ -305,7 +305,7 @@ fn a_database_that_replicates_itself_is_neither_paused_nor_restored() {
     member.options.members = Some(types::members::Members::Replicas);
     let mut shop = Shop::with_data(&[member, app("app:1")]);
 
-    assert!(shop.upgrade_to(&[app("app:2")]).snapshots.is_empty());
+    assert!(shop.upgrade_to(&[app("app:2")]).snapshots[0].error.contains("replicates"));
     shop.assert_undo_refused(0, "service shop_db replicates its own data");
 }
 
@@ -350,6 +350,21 @@ fn the_snapshot_of_a_dependency_does_not_stand_for_data_on_shared_storage() {
     let mut shop = Shop::with_data(&[db(1), on_host("app:1")]);
     shop.upgrade_to(&[on_host("app:2")]);
     shop.assert_undo_refused(0, "service shop_app has no snapshot");
+}
+
+#[test]
+fn the_files_of_a_snapshot_outlive_the_project_until_they_expire() {
+    let mut shop = Shop::with_data(&[db(1)]);
+    shop.upgrade_to(&[db(2)]);
+
+    let id = shop.service("db").unwrap().id.to_string();
+    shop.0.write(|draft, _| service::remove(draft, &id)).unwrap();
+    shop.0.run(LIFETIME / 2).unwrap();
+    assert!(shop.history().is_empty());
+    assert_eq!(backup::orders(&shop.0.state, NodeId::MIN).kept_snapshots.len(), 1);
+
+    shop.0.run(LIFETIME).unwrap();
+    assert!(shop.0.state.operations().is_empty());
 }
 
 #[test]
