@@ -40,7 +40,7 @@ enum Decision {
     Settled,
     /// It waits for a node or for an operator.
     Wait,
-    Update(Claim),
+    Update(Box<Claim>),
 }
 
 impl GenerationKeeper {
@@ -96,7 +96,7 @@ impl GenerationKeeper {
                 }
                 Decision::Update(next) => {
                     unsettled.push(claim.id);
-                    plan.push(update_step(view, claim, next));
+                    plan.push(update_step(view, claim, *next));
                 }
             }
         }
@@ -125,7 +125,7 @@ impl GenerationKeeper {
 fn decide(view: &State, claim: &Claim) -> Decision {
     if let Some(newer) = newer_copy(view, claim) {
         if may_follow(view, claim, newer) {
-            return Decision::Update(moved_to_newer_copy(claim, newer));
+            return Decision::Update(Box::new(moved_to_newer_copy(claim, newer)));
         }
         if is_protected(view, claim) {
             return Decision::Wait;
@@ -133,7 +133,7 @@ fn decide(view: &State, claim: &Claim) -> Decision {
 
         // Its tasks may start on any copy, so this is a failover.
         let generation = next_generation(view, claim, Data::Other);
-        return Decision::Update(Claim { generation, ..claim.clone() });
+        return Decision::Update(Box::new(Claim { generation, ..claim.clone() }));
     }
 
     if claim.generation.epoch == view.epoch() {
@@ -149,7 +149,7 @@ fn decide(view: &State, claim: &Claim) -> Decision {
     } else {
         Generation { epoch: view.epoch(), ..claim.generation.clone() }
     };
-    Decision::Update(Claim { generation, ..claim.clone() })
+    Decision::Update(Box::new(Claim { generation, ..claim.clone() }))
 }
 
 /// Whether a claim can go to a newer copy without an operator.
