@@ -47,6 +47,7 @@ mod leaving;
 mod locks;
 mod machine_drivers;
 mod managers;
+mod members;
 mod moving;
 mod node_loss;
 mod other_roots;

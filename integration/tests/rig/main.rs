@@ -31,6 +31,7 @@ mod ipv6;
 mod kept_logs;
 mod lan;
 mod machines;
+mod members;
 mod mixed_engines;
 mod moves;
 mod mtu;

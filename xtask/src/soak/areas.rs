@@ -406,7 +406,7 @@ pub(super) fn of_test(suite: &Suite, test: &Test) -> Option<&'static str> {
         ("integration", "histories") => "histories",
         ("integration", "rig") if test.name.contains(REQUESTS_TEST) => "requests",
         ("integration", "rig") if NETWORK_MODULES.contains(&module) => "rig-networks",
-        ("integration", "rig") if module == "recipes" => "rig-recipes",
+        ("integration", "rig") if ["members", "recipes"].contains(&module) => "rig-recipes",
         ("integration", "rig") if module == "entry" => "rig-entry",
         ("integration", "rig") if DOCKER_MODULES.contains(&module) => "rig-docker",
         ("integration", "rig") if COMPOSE_MODULES.contains(&module) => "rig-compose",

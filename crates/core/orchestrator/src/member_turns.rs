@@ -109,7 +109,12 @@ pub fn update_wait(view: &State, service: &Arc<Service>, now: Timestamp) -> Opti
     let service_view = ServiceView::new(view, service, now);
     let is_updating =
         matches!(service_view.update_state(), UpdateState::Updating | UpdateState::RollbackStarted);
-    if !is_updating || !volume_claims::may_have_claims(&service.spec) && !is_member(&service.spec) {
+    let can_wait = [&service.spec].into_iter().chain(&service.previous_spec).any(|spec| {
+        is_member(spec)
+            || volume_claims::has_claims(spec)
+            || volume_claims::has_image_volumes(view, spec)
+    });
+    if !is_updating || !can_wait {
         return None;
     }
 

@@ -1,6 +1,7 @@
 //! Compares a task's spec with its service's current spec.
 
 use types::container::PullOptions;
+use types::members::{is_member, member_name};
 use types::{Node, Runtime, ServiceSpec, Task, TaskSpec, TaskState};
 use volume_claims::without_backups;
 
@@ -33,7 +34,7 @@ impl Difference {
         let endpoint = |spec: &ServiceSpec| spec.endpoint.clone().unwrap_or_default();
         if endpoint(old) != endpoint(new)
             || old.networks != new.networks
-            || old.options.members != new.options.members
+            || changes_identity(old, new)
         {
             return Self::Hard;
         }
@@ -129,6 +130,12 @@ pub(crate) fn only_stops_or_starts(old: &ServiceSpec, new: &ServiceSpec) -> bool
     let mut toggled = old.clone();
     toggled.options.stopped = new.options.stopped;
     toggled == *new
+}
+
+/// Whether the replicas join or leave a set, or get other names in it.
+fn changes_identity(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    old.options.members != new.options.members
+        || (is_member(new) && member_name(old, 1) != member_name(new, 1))
 }
 
 fn runs_the_same(old: &Runtime, new: &Runtime) -> bool {

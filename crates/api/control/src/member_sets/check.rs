@@ -110,12 +110,15 @@ fn check_mounts(spec: &ServiceSpec) -> Result {
 
 /// Refuses a volume that is mounted by a member and by any other service.
 fn check_sharing(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Result {
-    if OneOff::of(spec).is_some() || volume_claims::named_volumes(spec).next().is_none() {
+    // A renamed service is stopped while its successor starts. It is checked when it starts again.
+    let is_exempt =
+        |spec: &ServiceSpec| OneOff::of(spec).is_some() || spec.options.stopped.is_some();
+    if is_exempt(spec) || volume_claims::named_volumes(spec).next().is_none() {
         return Ok(());
     }
 
     for other in state.services().iter().filter(|other| Some(other.id) != id) {
-        if !is_member(spec) && !is_member(&other.spec) || OneOff::of(&other.spec).is_some() {
+        if !(is_member(spec) || is_member(&other.spec)) || is_exempt(&other.spec) {
             continue;
         }
 

@@ -1,0 +1,53 @@
+//! What the commands say and do while a member of a set is away.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use integration::Cluster;
+
+const PATIENCE: Duration = Duration::from_secs(120);
+
+#[test]
+fn only_ignore_members_stops_a_second_member() -> Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 2)?;
+    let swarmctl = |line: &str| cluster.ctl(0, &line.split(' ').collect::<Vec<_>>());
+    let says = |line: &str, part: &str| {
+        cluster.wait(part, PATIENCE, |_| {
+            let output = swarmctl(line)?;
+            let text = output.out + &output.err;
+            ensure!(text.contains(part), "`{line}` says: {text}");
+            Ok(Some(()))
+        })
+    };
+    swarmctl("cluster update --dispatcher-heartbeat=1m")?.ok()?;
+    swarmctl(
+        "service create -d --name db --replicas 3 --label swarm.update.members=true \
+         --update-monitor 100ms --mount src=data,dst=/data --no-resolve-image db",
+    )?
+    .ok()?;
+    cluster.wait_running(0, "db", 3, PATIENCE)?;
+    says("cluster what-if n3", "db keeps 2 of 3 members")?;
+
+    swarmctl("node drain n3")?.ok()?;
+    let before = cluster.wait_running(0, "db", 2, PATIENCE)?;
+    let survivors = || -> Result<usize> {
+        let tasks = cluster.list_tasks(0, "db")?;
+        let running = tasks.iter().filter(|task| task.is_running());
+        Ok(running.filter(|task| before.iter().any(|old| old.id == task.id)).count())
+    };
+
+    let cause = "is not running (node n3 is drained)";
+    says("node drain -d n2", cause)?;
+    says("alert ls", "drain-waiting")?;
+    swarmctl("node update --availability active n2")?.ok()?;
+    says("service update --force --timeout 1s db", cause)?;
+    ensure!(survivors()? == 2, "a second member was stopped");
+
+    swarmctl("service update -d --ignore-members db")?.ok()?;
+    cluster.wait("the update", PATIENCE, |_| Ok((survivors()? == 0).then_some(())))?;
+    cluster.wait_running(0, "db", 2, PATIENCE)?;
+
+    swarmctl("node drain --ignore-members n2")?.ok()?;
+    says("alert ls", "only 1 of 3 members of db are healthy")
+}

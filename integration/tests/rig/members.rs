@@ -1,0 +1,66 @@
+//! The names and the health of members, with real engines.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use integration::Cluster;
+
+use crate::backups::{assert_has, ctl, exec, file};
+use crate::support::cluster;
+
+const PATIENCE: Duration = Duration::from_secs(180);
+
+const PROJECT: &str = r#"
+x-member: &member
+  image: busybox:latest
+  command: sh -c 'echo $$HOSTNAME $$SWARM_MEMBER $$SWARM_MEMBERS >/index.html; exec httpd -f -h /'
+  stop_signal: SIGKILL
+  x-members: pair
+  healthcheck: {test: "! ls /sick", interval: 2s, retries: 1}
+  networks: {default: {aliases: [any]}}
+services:
+  a: {<<: *member, deploy: {placement: {constraints: [node.hostname==n1]}}}
+  b: {<<: *member, hostname: bee, deploy: {placement: {constraints: [node.hostname==n2]}}}
+"#;
+
+fn in_a(cluster: &Cluster, script: &str) -> Result<String> {
+    exec(cluster, 1, "app_a", &["sh", "-c", script])
+}
+
+/// Waits until the shared alias leads to this many members.
+fn wait_for_balanced(cluster: &Cluster, count: &str) -> Result<()> {
+    cluster.wait("load balancing to follow", PATIENCE, |cluster| {
+        let found = in_a(cluster, "nslookup -type=a tasks.any. | grep -c ^Name")?;
+        Ok((found.trim() == count).then_some(()))
+    })
+}
+
+#[test]
+#[ignore = "soak: needs two engines"]
+fn an_unhealthy_member_leaves_load_balancing_and_keeps_its_task_and_name() -> Result<()> {
+    let Some(mut cluster) = cluster(1, 1)? else {
+        return Ok(());
+    };
+    let compose = file(&cluster, "compose.yaml", PROJECT)?;
+    ctl(&cluster, 0, &format!("compose -p app -f {compose} up --no-wait --pull never"))?.ok()?;
+    let task = cluster.wait_running(0, "app_b", 1, PATIENCE)?.remove(0);
+    wait_for_balanced(&cluster, "2")?;
+    assert_has(&in_a(&cluster, "cat /index.html")?, "a 1 a,bee");
+
+    exec(&cluster, 2, "app_b", &["touch", "/sick"])?;
+    wait_for_balanced(&cluster, "1")?;
+    for name in ["b", "bee", "b.1"] {
+        assert_has(&in_a(&cluster, &format!("wget -qO- -T 20 http://{name}"))?, "bee 2 a,bee");
+    }
+    assert_has(&ctl(&cluster, 0, "node drain --timeout 2s n1")?.refused(3)?, "b is unhealthy");
+    ctl(&cluster, 0, "node update --availability active n1")?.ok()?;
+
+    // A new daemon neither stops the member nor misses its recovery.
+    cluster.stop(1)?;
+    cluster.resume(1)?;
+    exec(&cluster, 2, "app_b", &["rm", "/sick"])?;
+    wait_for_balanced(&cluster, "2")?;
+    let tasks = cluster.list_tasks(0, "app_b")?;
+    ensure!(tasks.len() == 1 && tasks[0].id == task.id, "the member was replaced: {tasks:?}");
+    Ok(())
+}
