@@ -45,14 +45,14 @@ fn an_unhealthy_member_leaves_load_balancing_and_keeps_its_task_and_name() -> Re
     ctl(&cluster, 0, &format!("compose -p app -f {compose} up --no-wait --pull never"))?.ok()?;
     let task = cluster.wait_running(0, "app_b", 1, PATIENCE)?.remove(0);
     wait_for_balanced(&cluster, "2")?;
-    assert_has(&in_a(&cluster, "cat /index.html")?, "a 1 a,bee");
+    assert_has(in_a(&cluster, "cat /index.html")?, "a 1 a,bee");
 
     exec(&cluster, 2, "app_b", &["touch", "/sick"])?;
     wait_for_balanced(&cluster, "1")?;
     for name in ["b", "bee", "b.1"] {
-        assert_has(&in_a(&cluster, &format!("wget -qO- -T 20 http://{name}"))?, "bee 2 a,bee");
+        assert_has(in_a(&cluster, &format!("wget -qO- -T 20 http://{name}"))?, "bee 2 a,bee");
     }
-    assert_has(&ctl(&cluster, 0, "node drain --timeout 2s n1")?.refused(3)?, "b is unhealthy");
+    assert_has(ctl(&cluster, 0, "node drain --timeout 2s n1")?.refused(3)?, "b is unhealthy");
     ctl(&cluster, 0, "node update --availability active n1")?.ok()?;
 
     // A new daemon neither stops the member nor misses its recovery.

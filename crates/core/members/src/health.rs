@@ -13,6 +13,10 @@ use crate::set::{Member, has_process};
 /// How long the scheduler gets to place a task that has waited for its predecessor or its volumes.
 const PLACEMENT_TIME: Duration = Duration::from_secs(5);
 
+/// How long a backup counts as about to pause its task. Nodes do not report the end of the pause,
+/// and a slow upload must not hold back a rollback.
+const SNAPSHOT_TIME: Duration = Duration::from_secs(10 * 60);
+
 /// The condition of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Health {
@@ -35,8 +39,8 @@ pub enum Transition {
     Starting,
     /// It runs, but the monitor period of its service lasts until this time.
     Monitored(Timestamp),
-    /// A backup may pause it at any moment.
-    Snapshot,
+    /// A backup may pause it at any moment until this time.
+    Snapshot(Timestamp),
     /// Its node has not reported to this leader yet.
     Unconfirmed,
 }
@@ -60,9 +64,11 @@ impl Health {
     /// Returns when the condition ends, even if the cluster state does not change.
     pub fn ends_at(self) -> Option<Timestamp> {
         match self {
-            Self::Changing(Transition::Placing(until) | Transition::Monitored(until)) => {
-                Some(until)
-            }
+            Self::Changing(
+                Transition::Placing(until)
+                | Transition::Monitored(until)
+                | Transition::Snapshot(until),
+            ) => Some(until),
             _ => None,
         }
     }
@@ -107,8 +113,10 @@ impl Member<'_> {
         if node.is_none_or(|node| node.status.state != NodeState::Ready) {
             return Health::Changing(Transition::Unconfirmed);
         }
-        if view.operations().iter().any(|operation| may_pause(view, operation, task)) {
-            return Health::Changing(Transition::Snapshot);
+        let backups = view.operations().iter().filter(|backup| may_pause(view, backup, task));
+        let pause_end = backups.map(|backup| backup.meta.updated_at.plus(SNAPSHOT_TIME)).max();
+        if let Some(until) = pause_end.filter(|until| *until > now) {
+            return Health::Changing(Transition::Snapshot(until));
         }
 
         // Without a health check, a task that is about to crash looks healthy at first.
@@ -179,7 +187,7 @@ impl Member<'_> {
             Health::Changing(Transition::Stopping) => "is stopping",
             Health::Changing(Transition::Placing(_) | Transition::Starting) => "is starting",
             Health::Changing(Transition::Monitored(_)) => "has only just started",
-            Health::Changing(Transition::Snapshot) => "is being backed up",
+            Health::Changing(Transition::Snapshot(_)) => "is being backed up",
             Health::Changing(Transition::Unconfirmed) => "is on a node that has not reported yet",
             Health::Away(Fault::Unhealthy) => "is unhealthy",
             Health::Away(Fault::Failed) => "is not running (its task has ended)",

@@ -21,7 +21,7 @@ pub fn add_identity(view: &State, assignment: &mut Arc<Task>) {
     };
     let set = Set::of_task(view, assignment).unwrap_or_else(|| Set::read(view, id));
     let index = set.members.iter().position(|member| member.has(assignment));
-    let number = index.map_or(assignment.slot, |index| index as u64 + 1);
+    let number = index.map_or(assignment.slot, |index| numbers(&set)[index]);
     let variables =
         [("SWARM_MEMBER", number.to_string()), ("SWARM_MEMBERS", host_names(&set).join(","))];
     let name = member_name(&assignment.service_spec, assignment.slot);
@@ -47,6 +47,19 @@ pub fn add_identity(view: &State, assignment: &mut Arc<Task>) {
     if container.hostname.is_empty() && !is_host_process {
         container.hostname = name;
     }
+}
+
+/// Returns the numbers of the members. Those in their names are preferred, so that removing `etcd1`
+/// does not renumber `etcd2`.
+fn numbers(set: &Set<'_>) -> Vec<u64> {
+    let in_name = |member: &Member<'_>| {
+        member.name.rsplit(|letter: char| !letter.is_ascii_digit()).next()?.parse::<u64>().ok()
+    };
+    let numbers: Vec<_> = set.members.iter().filter_map(in_name).collect();
+    if BTreeSet::from_iter(&numbers).len() == set.members.len() && !numbers.contains(&0) {
+        return numbers;
+    }
+    (1..).take(set.members.len()).collect()
 }
 
 /// Returns the names by which the members reach each other. Explicit host names are used if they

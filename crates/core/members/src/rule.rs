@@ -15,7 +15,8 @@ use std::fmt;
 use std::time::Duration;
 
 use cluster_state::{Guard, State};
-use types::{NodeId, Task, Timestamp};
+use types::service::UpdateState;
+use types::{NodeId, Service, Task, TaskState, Timestamp};
 
 use crate::health::{Fault, Health, Transition};
 use crate::overrides::Override;
@@ -23,6 +24,9 @@ use crate::set::{Member, Set, has_process};
 
 /// How long a backup waits for a member that is restarting.
 const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(120);
+
+/// Updates that start within this time count as one deploy. Docker's client sends them one by one.
+const SAME_DEPLOY: Duration = Duration::from_secs(10);
 
 /// Why a task is to be stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,7 +92,11 @@ pub fn may_stop(
     };
 
     let peers: Vec<_> = (set.members.iter().filter(|other| !other.has(task)))
-        .map(|other| Peer { member: other, health: other.health(view, now) })
+        .map(|other| Peer {
+            member: other,
+            health: other.health(view, now),
+            shares_update: are_updated_together(member.service, other.service),
+        })
         .collect();
     let case = match Override::of(task, purpose, now) {
         Some(given) => Case::Overridden { since: given.given_at },
@@ -165,7 +173,7 @@ impl Case {
                 Self::Overridden { since },
                 Health::Changing(Stopping | Placing(_) | Starting | Monitored(_)),
             ) => peer.changed_at() >= since,
-            (Self::Snapshot, Health::Changing(Snapshot)) => true,
+            (Self::Snapshot, Health::Changing(Snapshot(_))) => true,
             (Self::Snapshot, Health::Changing(Stopping | Placing(_) | Starting)) => {
                 peer.changed_at().plus(SNAPSHOT_WAIT_MAX) > now
             }
@@ -176,7 +184,7 @@ impl Case {
             (Self::Repair { is_up }, Health::Changing(Starting)) => is_up || !peer.is_outdated(),
             (Self::Repair { .. }, Health::Changing(_)) => true,
             (Self::Repair { is_up }, Health::Away(Fault::Unhealthy | Fault::Failed)) => {
-                is_up && peer.is_outdated()
+                is_up && (peer.is_outdated() || peer.has_failed_on_new_spec())
             }
             (Self::Repair { .. }, Health::Away(_)) => false,
         }
@@ -192,9 +200,25 @@ impl Case {
 struct Peer<'a> {
     member: &'a Member<'a>,
     health: Health,
+    /// Whether the deploy that replaces the task also changes this member.
+    shares_update: bool,
+}
+
+fn are_updated_together(own: &Service, other: &Service) -> bool {
+    let updates = own.update_status.as_ref().zip(other.update_status.as_ref());
+    updates.is_some_and(|(own, other)| {
+        own.state == UpdateState::Updating && other.started_at >= own.started_at.minus(SAME_DEPLOY)
+    })
 }
 
 impl Peer<'_> {
+    /// Returns whether the update is no repair: with it, this member has exited, or has become
+    /// unhealthy again. One that has never been healthy may only lack the others.
+    fn has_failed_on_new_spec(&self) -> bool {
+        let was_healthy = self.member.task.is_some_and(|t| t.status.state == TaskState::Running);
+        self.shares_update && (was_healthy || self.health == Health::Away(Fault::Failed))
+    }
+
     /// Returns when its task was told to stop, or else was created.
     fn changed_at(&self) -> Timestamp {
         match self.member.task {

@@ -33,7 +33,7 @@ pub(crate) fn check_snapshot(view: &State, subject: &Subject) -> Result<(), Refu
         Ok(_) => Ok(()),
         Err(wait) => Err(Refusal::new(
             format!("a snapshot would pause {} while {}", wait.member, wait.cause),
-            if wait.health == Health::Changing(Transition::Snapshot) {
+            if matches!(wait.health, Health::Changing(Transition::Snapshot(_))) {
                 "back up one member at a time"
             } else {
                 "try again in two minutes"

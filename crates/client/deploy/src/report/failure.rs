@@ -25,6 +25,9 @@ const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 const UNHEALTHY_REMEDY: &str = "an unhealthy task gets no traffic and is replaced; correct the \
     check, raise its `start_period`, or turn it off with `healthcheck: {disable: true}`";
 
+const UNHEALTHY_MEMBER_REMEDY: &str = "an unhealthy member keeps running, and the others wait for \
+    it; correct the member or its check, or raise its `start_period`";
+
 /// A task that has failed, or that does not become healthy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Failure {
@@ -128,7 +131,11 @@ pub(super) async fn find(
             _ => Box::pin(last_lines(client, &task.id)).await,
         },
         hint: format!("`swarmctl logs {id}` shows all output of this task"),
-        remedy: why.starts_with(UNHEALTHY).then_some(UNHEALTHY_REMEDY),
+        remedy: why.starts_with(UNHEALTHY).then_some(if state(task) > TaskState::Running {
+            UNHEALTHY_REMEDY
+        } else {
+            UNHEALTHY_MEMBER_REMEDY
+        }),
     })
 }
 

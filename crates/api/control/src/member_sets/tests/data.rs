@@ -239,3 +239,16 @@ fn what_if_and_a_recovery_speak_of_the_set() {
         );
     }
 }
+
+#[test]
+fn a_service_keeps_the_number_in_its_name() {
+    for (names, number) in [(["db2", "db3", "db10"], 10), (["a", "b", "c"], 1)] {
+        let world = World::with(names.map(|name| spec(name, 1, "db")));
+        let mut task = running(world.state()).remove(0);
+        members::add_identity(world.state(), &mut task);
+
+        let expected =
+            [format!("SWARM_MEMBER={number}"), format!("SWARM_MEMBERS={}", names.join(","))];
+        assert_eq!(task.spec().container().unwrap().env, expected);
+    }
+}

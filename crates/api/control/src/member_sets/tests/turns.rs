@@ -191,3 +191,19 @@ fn a_repair_waits_for_a_member_whose_predecessor_has_held_its_port() {
     world.update(|spec| spec.task.force_update += 1).unwrap();
     assert_eq!(world.run(), 2);
 }
+
+#[test]
+fn a_version_that_fails_late_does_not_reach_the_last_member() {
+    for mut world in both_forms() {
+        world.upgrade("db:2");
+        let upgraded = |state: &State| {
+            let mut tasks = running(state);
+            tasks.retain(|task| task.spec().container().unwrap().image == "db:2");
+            tasks
+        };
+        world.cluster.run_until(|state| upgraded(state).len() == 2).unwrap();
+
+        upgraded(world.state()).iter().for_each(|task| world.make_unhealthy(task));
+        assert_eq!((world.run(), world.count("db:1")), (3, 1));
+    }
+}
