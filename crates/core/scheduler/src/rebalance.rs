@@ -156,6 +156,8 @@ pub enum SkipReason {
     /// It has an affinity to tasks or services, or is the target of one. The planner cannot predict
     /// how such moves interact.
     Affinity,
+    /// Its tasks are members of a set.
+    Members,
     /// Its tasks stay with their volumes.
     Volumes,
 }
@@ -212,14 +214,15 @@ fn skip_reason(view: &State, service: &Service) -> Option<SkipReason> {
     let ServiceMode::Replicated { .. } = service.spec.mode else {
         return Some(SkipReason::Mode);
     };
+    if types::members::is_member(&service.spec) {
+        return Some(SkipReason::Members);
+    }
     if volume_claims::follows_data(&service.spec)
         || volume_claims::has_image_volumes(view, &service.spec)
     {
         return Some(SkipReason::Volumes);
     }
-    if types::shared_network::Role::of(&service.spec).is_some()
-        || types::members::is_member(&service.spec)
-    {
+    if types::shared_network::Role::of(&service.spec).is_some() {
         return Some(SkipReason::Affinity);
     }
 

@@ -131,6 +131,7 @@ fn skipped_service(state: &State, id: ServiceId, why: SkipReason) -> Option<pb::
         SkipReason::Strategy(strategy) => format!("its strategy is {strategy}"),
         SkipReason::Update => "an update is under way or paused".to_owned(),
         SkipReason::Volumes => "its tasks stay with their volumes".to_owned(),
+        SkipReason::Members => "its tasks are members of a set, each on its own node".to_owned(),
         SkipReason::Affinity => "its tasks are bound to others by affinities".to_owned(),
     };
     Some(pb::SkippedService { service_id: id.to_string(), service_name: name(state, id), reason })
