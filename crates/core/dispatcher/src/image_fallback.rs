@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use cluster_state::State;
-use types::{SlotKey, Task, TaskState, pinned_tag};
+use types::{ServiceId, SlotKey, Task, TaskState, pinned_tag};
+use volume_claims::upgrades::image_of;
 
 /// Allows the fallback, except in a failover, which must keep the image, and for the services of
 /// deployers, who were authorized only for the digest.
@@ -18,25 +19,38 @@ pub(crate) fn mark_image_fallback(view: &State, assignment: &mut Arc<Task>) {
     }
 
     let has_deployers = view.stacks().iter().any(|stack| stack.owned.services.contains(&service));
-    let is_failover = view.tasks().of_slot(service, assignment.slot).any(|earlier| {
-        SlotKey::of(earlier) == SlotKey::of(assignment)
-            && earlier.node_id != assignment.node_id
-            && earlier.status.container.is_some()
-            && image_of(earlier) == image_of(assignment)
-    });
-    if !has_deployers && !is_failover {
+    if !has_deployers && !may_have_moved(view, service, assignment) {
         pinned_tag::allow_fallback(Arc::make_mut(&mut Arc::make_mut(assignment).service_spec));
     }
 }
 
-fn image_of(task: &Task) -> Option<&str> {
-    Some(&task.spec().container()?.image)
+/// Whether the slot has run this image on another node. Task records expire, so existing data
+/// counts as moved unless the slot's last container is known to have been on this node.
+fn may_have_moved(view: &State, service: ServiceId, task: &Task) -> bool {
+    let earlier_runs = || {
+        view.tasks().of_slot(service, task.slot).filter(|earlier| {
+            SlotKey::of(earlier) == SlotKey::of(task) && earlier.status.container.is_some()
+        })
+    };
+    let ran_elsewhere = earlier_runs().any(|earlier| {
+        earlier.node_id != task.node_id
+            && image_of(&earlier.service_spec) == image_of(&task.service_spec)
+    });
+
+    let last_run = earlier_runs().max_by_key(|earlier| earlier.meta.created_at);
+    let has_data = volume_claims::uses(view, task)
+        .iter()
+        .any(|used| used.claim(view).is_some_and(|claim| claim.created));
+    ran_elsewhere || (has_data && last_run.is_none_or(|last| last.node_id != task.node_id))
 }
 
 #[cfg(test)]
 mod tests {
     use cluster_state::{Action, Draft, Step};
-    use types::{NodeId, ServiceId, ServiceSpec, TaskId, Timestamp};
+    use types::container::{Mount, MountKind};
+    use types::{
+        Claim, ClaimId, Cluster, ClusterId, ClusterSpec, NodeId, ServiceSpec, TaskId, Timestamp,
+    };
 
     use super::*;
 
@@ -51,6 +65,30 @@ mod tests {
             node_id: Some(node),
             ..Task::new(id, spec)
         }
+    }
+
+    #[test]
+    fn data_whose_tasks_are_forgotten_gets_no_fallback() {
+        let mut cluster = Cluster::new(ClusterId::MIN, ClusterSpec::default());
+        cluster.feature_level = types::level::NEWEST;
+        let mut claim = Claim::new(ClaimId::MIN, "db", volume_claims::FIRST_COPY, NodeId::MIN);
+        claim.created = true;
+
+        let mut moved = task(TaskId::MAX, NodeId::MIN, "new");
+        let spec = Arc::make_mut(&mut moved.service_spec);
+        spec.mode = types::ServiceMode::Replicated { replicas: 1 };
+        let mount = Mount { kind: MountKind::Volume, source: "db".to_owned(), ..Mount::default() };
+        spec.task.container_mut().unwrap().mounts.push(mount);
+
+        let service = types::Service::new(ServiceId::MIN, spec.clone());
+        let mut draft = Draft::new(&State::default(), Timestamp::ZERO);
+        for object in [cluster.into(), claim.into(), service.into()] {
+            draft.add(Step::unguarded(Action::Create(object))).unwrap();
+        }
+
+        let mut assignment = Arc::new(moved);
+        mark_image_fallback(draft.state(), &mut assignment);
+        assert_eq!(pinned_tag::fallback(&assignment), None);
     }
 
     #[test]

@@ -31,10 +31,7 @@ pub fn report(
 
     let ended: Vec<_> =
         state.claims_of(name).filter(|claim| is_current_copy(&state, claim, node)).collect();
-    if ended.is_empty()
-        || state.replication_group_of(name).is_some()
-        || !Users::of(&state, name).services.is_empty()
-    {
+    if ended.is_empty() || is_needed(&state, name) || is_host_path(&state, name, node) {
         return Ok(());
     }
 
@@ -62,21 +59,30 @@ pub fn report(
     Ok(())
 }
 
+/// Whether a service mounts a volume or is about to, or the cluster is working on it.
+fn is_needed(state: &State, name: &str) -> bool {
+    let releases = state.releases().iter().filter(|release| release.is_active());
+    let mut specs = releases.flat_map(|release| release.specs());
+
+    specs.any(|spec| volume_claims::named_volumes(spec).any(|mount| mount.source == name))
+        || state.operation_holding(name).is_some()
+        || state.replication_group_of(name).is_some()
+        || !Users::of(state, name).services.is_empty()
+}
+
+/// The files of a host path remain when the engine deletes its volume.
+fn is_host_path(state: &State, name: &str, node: NodeId) -> bool {
+    types::host_path::is_derived_name(name)
+        || state.inventories().get(node).is_some_and(|inventory| inventory.shared.contains(name))
+}
+
 /// Whether `node` had the data of a claim. A machine that was removed from the cluster returns as
-/// another node, which then reports the volume without having a claim.
+/// another node, and is recognized by the generation of its copy.
 fn is_current_copy(state: &State, claim: &Claim, node: NodeId) -> bool {
     if state.nodes().contains(claim.node) {
         return claim.node == node;
     }
-
-    let has_volume =
-        state.inventories().get(node).is_some_and(|inventory| inventory.contains(&claim.volume));
-    let has_joined_later =
-        state.nodes().get(node).is_some_and(|node| node.meta.created_at >= claim.meta.created_at);
-    has_volume
-        && has_joined_later
-        && !claim.left_on.contains(&node)
-        && state.claims_of(&claim.volume).all(|other| other.node != node)
+    volume_claims::is_current_copy(state, claim, node) == Some(true)
 }
 
 fn has_unclaimed_copy_elsewhere(state: &State, name: &str, node: NodeId) -> bool {
@@ -92,6 +98,7 @@ mod tests {
     use cluster_state::Object;
     use types::container::{Mount, MountKind};
     use types::entropy::SeededEntropy;
+    use types::generation::CopyRecord;
     use types::{
         ClaimId, Cluster, ClusterId, ClusterSpec, Node, NodeSpec, Service, ServiceId, ServiceSpec,
         Timestamp,
@@ -107,7 +114,8 @@ mod tests {
     fn cluster(nodes: &[NodeId], holders: &[NodeId]) -> Draft {
         let mut cluster = Cluster::new(ClusterId::MIN, ClusterSpec::default());
         cluster.feature_level = types::level::NEWEST;
-        let claim = Claim { created: true, ..Claim::new(ClaimId::MIN, "db", FIRST_COPY, HOME) };
+        let mut claim = Claim { created: true, ..Claim::new(ClaimId::MIN, "db", FIRST_COPY, HOME) };
+        claim.generation.number = 1;
         let mut objects: Vec<Object> = vec![cluster.into(), claim.into()];
         objects.extend(nodes.iter().map(|id| Node::new(*id, NodeSpec::default()).into()));
 
@@ -119,6 +127,12 @@ mod tests {
             crate::volume::report(&mut draft, *node, inventory).unwrap();
         }
         draft
+    }
+
+    fn edit_inventory(draft: &mut Draft, node: NodeId, edit: impl FnOnce(&mut types::Inventory)) {
+        let mut inventory = types::Inventory::clone(draft.state().inventories().get(node).unwrap());
+        edit(&mut inventory);
+        crud::run(draft, cluster_state::Action::Update(inventory.into())).unwrap();
     }
 
     /// Reports a deletion, and returns the claim that remains.
@@ -146,8 +160,23 @@ mod tests {
 
     #[test]
     fn a_machine_that_has_joined_again_ends_the_claim_of_its_former_node() {
-        assert_eq!(delete(cluster(&[OTHER], &[OTHER]), OTHER, OTHER).unwrap(), None);
-        assert!(delete(cluster(&[OTHER], &[]), OTHER, OTHER).unwrap().is_some());
+        let with_other_data = cluster(&[OTHER], &[OTHER]);
+        assert!(delete(with_other_data, OTHER, OTHER).unwrap().is_some());
+
+        let mut rejoined = cluster(&[OTHER], &[OTHER]);
+        let origin = rejoined.state().claim("db", FIRST_COPY).unwrap().origin();
+        let record = CopyRecord { generation: 1, holder: HOME, is_current: true, origin };
+        edit_inventory(&mut rejoined, OTHER, |inventory| {
+            inventory.generations.records.insert(("db".to_owned(), FIRST_COPY), record);
+        });
+        assert_eq!(delete(rejoined, OTHER, OTHER).unwrap(), None);
+    }
+
+    #[test]
+    fn a_host_path_keeps_its_claim_because_its_files_remain() {
+        let mut draft = cluster(&[HOME], &[HOME]);
+        edit_inventory(&mut draft, HOME, |inventory| inventory.shared = inventory.local.clone());
+        assert!(delete(draft, HOME, HOME).unwrap().is_some());
     }
 
     #[test]

@@ -101,6 +101,8 @@ fn lacks_port_to_start_first(state: &State, old: Option<&Service>, spec: &Servic
 
     control::service::spec(Some(spec.clone())).is_ok_and(|spec| {
         spec.mode == types::ServiceMode::Global
-            || validate::service_policies(state, old, &spec).is_err()
+            || (validate::service_policies(state, old, &spec).is_err()
+                && !validate::unsatisfiable_policies(state, old.map(|old| old.id), &spec)
+                    .is_empty())
     })
 }
