@@ -112,7 +112,11 @@ fn data_keeps_its_image_after_down_until_a_pull() -> Result<()> {
     };
     let tag = "127.0.0.1:9/db:lts";
     let pinned = format!("{tag}@sha256:{}", "a".repeat(64));
-    shop.run(UP, &db(&pinned))?;
+    shop.run(UP, &db(&pinned).replacen("db", "old", 1))?;
+
+    // A rename keeps the image too.
+    shop.run("compose up -d --remove-orphans", &db(tag))?;
+    assert_eq!(shop.container("db", "Image")?, pinned);
 
     for (pull, expected) in [("missing", pinned.as_str()), ("always", tag), ("missing", tag)] {
         shop.run("compose down", &db(tag))?;

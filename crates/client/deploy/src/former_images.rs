@@ -11,6 +11,8 @@ use manager_client::error::Result;
 use manager_client::out;
 use manager_client::pin::is_pinned;
 use types::image_volume;
+use volume_claims::upgrades::is_same_repository;
+use wire::api::Service;
 
 use crate::plan::{Plan, container};
 use crate::volumes::Volumes;
@@ -40,12 +42,26 @@ fn former_image<'a>(
         volumes
             .0
             .iter()
-            .filter(|volume| mounts(user, &volume.name))
+            .filter(|volume| mounts(user, &volume.name) && !volume.services.contains(&user.name))
             .flat_map(|volume| &volume.former_writers)
             .filter(|writer| writer.stack == stack.name && is_pinned(&writer.image, &user.image))
             .max_by_key(|writer| writer.service == user.name)
             .map(|writer| writer.image.as_str())
     })
+}
+
+/// Returns the version of a service's image that a deployed service runs on its volumes.
+fn deployed_image<'a>(
+    deployed: &'a BTreeMap<String, Service>,
+    service: &compose::Service,
+    volumes: &Volumes,
+) -> Option<&'a str> {
+    let own_volumes = volumes.0.iter().filter(|volume| mounts(service, &volume.name));
+    own_volumes
+        .flat_map(|volume| &volume.services)
+        .filter_map(|name| container(deployed.get(name)?.spec.as_ref()?))
+        .map(|container| container.image.as_str())
+        .find(|image| is_same_repository(image, &service.image))
 }
 
 /// Returns whether the first replica of a service uses a volume.
@@ -66,7 +82,12 @@ impl Plan {
                 continue;
             }
 
-            if let Some(former) = former_image(&self.stack, service, volumes)
+            // A deployed service, as in a rename, has written the data after the removed ones.
+            let former = match deployed_image(&self.services, service, volumes) {
+                Some(deployed) => is_pinned(deployed, image).then_some(deployed),
+                None => former_image(&self.stack, service, volumes),
+            };
+            if let Some(former) = former
                 && former != planned.reference()
             {
                 out::note(&format!(

@@ -7,9 +7,9 @@ use std::cmp::Ordering;
 
 use cluster_state::State;
 use types::naming::STACK_LABEL;
-use types::release::{Member, MemberState, Release};
+use types::release::{Member, MemberAction, MemberState, Release};
 use types::service::UpdateState;
-use types::{Service, ServiceSpec, TaskReason, TaskState, first_start, image};
+use types::{Service, ServiceSpec, Task, TaskId, TaskReason, TaskState, first_start, image};
 
 pub use crate::continuity::{Place, writes, written_places};
 use crate::has_image_volumes;
@@ -100,6 +100,20 @@ pub fn is_upgrade(view: &State, release: &Release, member: &Member) -> bool {
         && predecessors().any(|old| changes_image_on_data(view, old, spec))
 }
 
+/// Returns whether a spec runs another version of the image that a removed service has run on its
+/// data, as after `compose down`.
+pub fn upgrades_data_of_removed_service(view: &State, spec: &ServiceSpec) -> bool {
+    let image = image_of(spec);
+    let first_task = Task { slot: 1, ..Task::new(TaskId::MIN, spec.clone()) };
+
+    crate::uses_under(view, &first_task, spec.mode)
+        .iter()
+        .filter(|used| used.is_image() || own_places(view, spec).contains(&Place::of(used.mount)))
+        .filter_map(|used| used.claim(view))
+        .flat_map(|claim| &claim.former_writers)
+        .any(|writer| writer.image != image && is_same_repository(&writer.image, image))
+}
+
 /// Returns whether the service's current image was killed as unhealthy or at its memory limit, and
 /// no task runs it now. Unlike an image that exits by itself, it may have been converting its data.
 /// A node that has seen that the data is unchanged reports a plain failure instead of `Unhealthy`.
@@ -149,6 +163,9 @@ fn has_unfinished_upgrade(view: &State, spec: &ServiceSpec) -> bool {
 
         match member.state {
             MemberState::Deploying if is_upgrade(view, release, member) => return true,
+            MemberState::Deploying if member.action == MemberAction::Create => {
+                return upgrades_data_of_removed_service(view, spec);
+            }
             MemberState::KeptForData => return !member.error.is_empty(),
             MemberState::Deployed | MemberState::Unchanged => return false,
             _ => {}

@@ -34,11 +34,14 @@ pub(super) fn changed_claims(state: &State, change: &ServiceChange<'_>) -> Vec<C
     let claims = used_before.union(&used_after).flat_map(|volume| state.claims_of(volume));
     let changed = claims.filter_map(|claim| {
         let mut writers = claim.former_writers.clone();
-        if let Some(new) = change.new
-            && used_after.contains(&claim.volume)
+
+        // A new service leaves the records alone, because they tell that its start is an upgrade.
+        if let Some(old) = change.old
+            && used_before.contains(&claim.volume)
         {
-            writers.retain(|writer| !is_superseded(&writer.image, image_of(new)));
-        } else if claim.created {
+            writers.retain(|writer| !is_superseded(&writer.image, image_of(old)));
+        }
+        if claim.created && !used_after.contains(&claim.volume) {
             writers.retain(|writer| writer.service != change.name);
             writers.extend(describe(state, change, &claim.volume));
             writers.drain(..writers.len().saturating_sub(WRITERS_MAX));

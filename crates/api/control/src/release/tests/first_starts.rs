@@ -220,10 +220,8 @@ fn a_deploy_of_an_earlier_image_is_a_downgrade() {
 }
 
 #[test]
-fn the_image_of_a_removed_service_is_remembered_until_a_later_one_runs() {
-    for (next, is_downgrade, remembered) in
-        [("db:1", true, 1), ("db:2", false, 1), ("db:3", false, 0)]
-    {
+fn the_image_of_a_removed_service_tells_a_downgrade() {
+    for (next, is_downgrade) in [("db:1", true), ("db:2", false), ("db:3", false)] {
         let mut shop = shop_with(&[database("db:2"), spec("web", "app:1")]);
         shop.start_and_remove(&[], "db");
         shop.finish();
@@ -232,7 +230,6 @@ fn the_image_of_a_removed_service_is_remembered_until_a_later_one_runs() {
 
         assert_eq!(notes.contains("an earlier image starts"), is_downgrade, "{next}");
         assert_eq!(shop.reports_downgrade(), is_downgrade, "{next}");
-        assert_eq!(shop.0.state.claim("shop_data", 1).unwrap().former_writers.len(), remembered);
     }
 }
 
@@ -249,5 +246,23 @@ fn a_failure_action_that_downgrades_is_announced_and_reported() {
     for seconds in [10, 3_000] {
         shop.0.run(seconds * SECOND).unwrap();
         assert!(shop.reports_downgrade(), "after {seconds} s");
+    }
+}
+
+#[test]
+fn an_upgrade_after_a_removal_has_a_first_start_and_replaces_the_remembered_image() {
+    for (earlier, is_upgrade) in [("slow:1", true), ("tools", false)] {
+        let mut shop = shop_with(&[database(earlier), spec("web", "app:1")]);
+        shop.start_and_remove(&[], "db");
+        shop.finish();
+
+        shop.start(&[with_volume(spec("postgres", "slow"), "data")]);
+        shop.report_slow_tasks(TaskState::Starting, "");
+        assert_eq!(shop.is_first_start("postgres"), is_upgrade);
+
+        shop.start_and_remove(&[], "postgres");
+        shop.finish();
+        let writers = &shop.0.state.claim("shop_data", 1).unwrap().former_writers;
+        assert_eq!(writers.iter().any(|writer| writer.image == earlier), !is_upgrade);
     }
 }
