@@ -68,7 +68,8 @@ fn only_a_new_service_with_data_gets_a_direct_address_and_a_host_name() -> Resul
     assert_eq!(shop.identity("db")?, "dnsrr shop-db-{{.Task.Slot}}");
     assert_eq!(shop.identity("shard")?, "vip shop-shard-{{.Task.Slot}}");
 
-    let edited = "db: {image: 'db:2', volumes: ['data:/data'], deploy: {QUICK}},
+    let edited =
+        "db: {image: 'db:2', ports: ['5432:5432'], volumes: ['data:/data'], deploy: {QUICK}},
         web: {image: app, volumes: ['files:/files'], deploy: {QUICK}}";
     shop.run(UP, edited)?;
     assert_eq!(shop.identity("db")?, "dnsrr shop-db-{{.Task.Slot}}");

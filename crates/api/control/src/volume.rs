@@ -185,6 +185,9 @@ pub fn pin(
     let warning = generations::pin_warning(&state, previous, node);
     let is_empty = request.allow_empty && !is_reported;
     claim.generation = volume_claims::pinned_generation(&state, previous, node, is_empty);
+    if is_empty {
+        claim.former_writers.iter_mut().for_each(|writer| writer.image.clear());
+    }
 
     let action =
         if stored.is_some() { Action::Update(claim.into()) } else { Action::Create(claim.into()) };

@@ -9,7 +9,7 @@ use compose::Dialect;
 use docker_cli::spec::build::container_mut;
 use manager_client::error::Result;
 use types::ServiceMode;
-use types::network::NODE_NETWORKS;
+use types::network_identity::{LABEL, Setting, is_on_cluster_network};
 use types::service::{ResolutionMode, UpdateOrder};
 use volume_claims::continuity::{Place, writes, written_mounts};
 use volume_claims::databases::is_database;
@@ -17,35 +17,8 @@ use wire::api::{ServiceSpec, endpoint_spec};
 
 use crate::plan::{Plan, decode_declared};
 
-/// Service label: the settings that the deploy has chosen, separated by commas.
-const LABEL: &str = "swarmctl.identity";
-
 /// Leaves room for the slot in a DNS label of 63 bytes.
 const NAME_BYTES_MAX: usize = 56;
-
-/// A setting that a deploy chooses unless the file has it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Setting {
-    /// The name of the service resolves to the address of its task.
-    DirectAddress,
-    /// The host name stays with the slot.
-    Hostname,
-}
-
-impl Setting {
-    fn name(self) -> &'static str {
-        match self {
-            Self::DirectAddress => "dnsrr",
-            Self::Hostname => "hostname",
-        }
-    }
-
-    fn listed_in(label: Option<&String>) -> Vec<Self> {
-        let names: Vec<_> = label.into_iter().flat_map(|label| label.split(',')).collect();
-        let all = [Self::DirectAddress, Self::Hostname];
-        all.into_iter().filter(|setting| names.contains(&setting.name())).collect()
-    }
-}
 
 impl Plan {
     /// Adds the settings that a new service needs, or that a deployed one got when it was new.
@@ -60,16 +33,22 @@ impl Plan {
             return Ok(());
         };
         let mut settings = match deployed.and_then(|deployed| deployed.annotations.as_ref()) {
-            Some(annotations) => Setting::listed_in(annotations.labels.get(LABEL)),
+            Some(annotations) => Setting::listed_in(&annotations.labels),
             None => self.settings_for_new(service, &declared),
         };
+        let had_label = deployed
+            .iter()
+            .flat_map(|old| &old.annotations)
+            .any(|old| old.labels.contains_key(LABEL));
+        if (settings.is_empty() && !had_label) || !is_on_cluster_network(&declared) {
+            return Ok(());
+        }
+
+        // The label stays even if no setting does, because the leader restores a missing one.
         settings.retain(|setting| match setting {
             Setting::DirectAddress => !service.has_endpoint_mode(),
             Setting::Hostname => may_get_hostname(&declared),
         });
-        if settings.is_empty() || !is_on_cluster_network(&declared) {
-            return Ok(());
-        }
 
         if settings.contains(&Setting::DirectAddress) {
             spec.endpoint.get_or_insert_default().set_mode(endpoint_spec::ResolutionMode::Dnsrr);
@@ -102,7 +81,9 @@ impl Plan {
         // Only a virtual IP moves clients between tasks that run side by side.
         let starts_first =
             spec.update.is_some_and(|policy| policy.order == UpdateOrder::StartFirst);
-        if replicas > 1 || starts_first || spec.options.autoscale.is_some() {
+        // An earlier leader publishes no port of a service without one.
+        let has_earlier_leader = self.level < types::level::ADMISSION;
+        if replicas > 1 || starts_first || spec.options.autoscale.is_some() || has_earlier_leader {
             vec![Setting::Hostname]
         } else {
             vec![Setting::DirectAddress, Setting::Hostname]
@@ -152,10 +133,6 @@ fn hostname(service: &str) -> String {
     format!("{name:.47}-{:08x}", types::hash::fnv1a(service)) + "-{{.Task.Slot}}"
 }
 
-fn is_on_cluster_network(spec: &types::ServiceSpec) -> bool {
-    spec.attachments().iter().any(|network| !NODE_NETWORKS.contains(&network.target.as_str()))
-}
-
 /// The engine refuses a host name for a container in another UTS namespace.
 fn may_get_hostname(spec: &types::ServiceSpec) -> bool {
     spec.task.container().is_some_and(|container| {
@@ -165,7 +142,9 @@ fn may_get_hostname(spec: &types::ServiceSpec) -> bool {
 
 /// Returns a spec without the settings that a deploy has chosen for it.
 pub(crate) fn without_identity(mut spec: types::ServiceSpec) -> types::ServiceSpec {
-    let settings = Setting::listed_in(spec.annotations.labels.remove(LABEL).as_ref());
+    let settings = Setting::listed_in(&spec.annotations.labels);
+    spec.annotations.labels.remove(LABEL);
+
     if settings.contains(&Setting::Hostname)
         && let Some(container) = spec.task.container_mut()
     {

@@ -79,10 +79,12 @@ pub(crate) async fn dial_first(
     let last = addresses.pop().ok_or(io::ErrorKind::InvalidInput)?;
     for (host, port) in addresses {
         let attempt = Box::pin(dial((host.clone(), port), pinned));
-        if let Ok(Ok(stream)) = tokio::time::timeout(FAILOVER_TIMEOUT, attempt).await {
-            return Ok(stream);
-        }
-        out::note(&format!("warning: cannot reach {host} on port {port}; trying the next manager"));
+        let why = match tokio::time::timeout(FAILOVER_TIMEOUT, attempt).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "it does not answer".to_owned(),
+        };
+        out::note_with_hints(&format!("warning: trying the next manager after {host}: {why}"));
     }
     Box::pin(dial(last, pinned)).await
 }

@@ -31,6 +31,7 @@ pub mod meta;
 pub mod mtu;
 pub mod naming;
 pub mod network;
+pub mod network_identity;
 pub mod network_status;
 pub mod node;
 pub mod one_off;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use types::defaults::LISTEN_PORT;
 use types::network::NetworkAttachmentConfig;
+use types::network_identity::Setting;
 use types::service::{
     EndpointSpec, FailureAction, Protocol, PublishMode, ResolutionMode, UpdateConfig, UpdateOrder,
 };
@@ -47,7 +48,7 @@ pub fn service(spec: &ServiceSpec) -> Result<(), Invalid> {
     check_networks(&mut check, "networks", &spec.networks);
     check_networks(&mut check, "task.networks", &spec.task.networks);
     if let Some(endpoint) = &spec.endpoint {
-        check_endpoint(&mut check, endpoint);
+        check_endpoint(&mut check, spec, endpoint);
         check_mesh(&mut check, endpoint, spec.attachments());
     }
     check.finish()
@@ -67,7 +68,7 @@ pub fn standalone(spec: &ServiceSpec) -> Result<(), Invalid> {
     check_task(&mut check, &spec.task);
     check_placement_options(&mut check, spec);
     if let Some(endpoint) = &spec.endpoint {
-        check_endpoint(&mut check, endpoint);
+        check_endpoint(&mut check, spec, endpoint);
     }
     check.finish()
 }
@@ -227,7 +228,11 @@ fn check_mesh(check: &mut Check, endpoint: &EndpointSpec, networks: &[NetworkAtt
     }
 }
 
-fn check_endpoint(check: &mut Check, endpoint: &EndpointSpec) {
+fn check_endpoint(check: &mut Check, spec: &ServiceSpec, endpoint: &EndpointSpec) {
+    // Swarm refuses this for `dnsrr`, but a mode that the deploy has chosen must not cost a port.
+    let may_use_mesh = endpoint.mode == ResolutionMode::Vip
+        || Setting::listed_in(&spec.annotations.labels).contains(&Setting::DirectAddress);
+
     let mut seen = BTreeSet::new();
     for (index, port) in endpoint.ports.iter().enumerate() {
         let path = format!("endpoint.ports[{index}]");
@@ -247,7 +252,7 @@ fn check_endpoint(check: &mut Check, endpoint: &EndpointSpec) {
         );
 
         check.require(
-            port.publish_mode == PublishMode::Host || endpoint.mode == ResolutionMode::Vip,
+            port.publish_mode == PublishMode::Host || may_use_mesh,
             format_args!("{path}.publish_mode"),
             "a port of the routing mesh needs a virtual IP: use mode host or mode vip",
         );

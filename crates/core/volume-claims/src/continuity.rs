@@ -16,6 +16,7 @@ mod protection;
 use cluster_state::State;
 use types::container::Mount;
 use types::naming::STACK_LABEL;
+use types::network_identity::{self, Setting};
 use types::{ServiceSpec, image_volume};
 
 pub use self::data::{
@@ -84,6 +85,7 @@ pub fn admit(
         mounts::keep_used(state, current, &mut wanted, returned);
     }
     keep_protection(current, &mut wanted, author);
+    keep_network_identity(current, &mut wanted);
     former_members::keep_own_copies(state, current, &mut wanted);
 
     if mounts_of(&wanted) != wanted_mounts {
@@ -122,6 +124,32 @@ pub fn keep_image_volumes(
     if keeps_label {
         container.labels.insert(image_volume::LABEL.to_owned(), true.to_string());
     }
+}
+
+/// Keeps the host name and the endpoint mode that `compose up` has chosen, if the spec comes from a
+/// client that does not know them. Programs such as RabbitMQ find their data by the host name.
+fn keep_network_identity(current: &ServiceSpec, wanted: &mut ServiceSpec) {
+    let settings = Setting::listed_in(&current.annotations.labels);
+    if settings.is_empty()
+        || wanted.annotations.labels.contains_key(network_identity::LABEL)
+        || !network_identity::is_on_cluster_network(wanted)
+    {
+        return;
+    }
+
+    let mut kept = Vec::new();
+    if settings.contains(&Setting::DirectAddress) {
+        wanted.endpoint.get_or_insert_default().mode = current.resolution();
+        kept.push(Setting::DirectAddress.name());
+    }
+    if settings.contains(&Setting::Hostname)
+        && let Some((old, new)) = current.task.container().zip(wanted.task.container_mut())
+        && new.hostname.is_empty()
+    {
+        new.hostname.clone_from(&old.hostname);
+        kept.push(Setting::Hostname.name());
+    }
+    wanted.annotations.labels.insert(network_identity::LABEL.to_owned(), kept.join(","));
 }
 
 /// Keeps old and new tasks from overlapping, unless the current spec lets them. `wanted` has chosen

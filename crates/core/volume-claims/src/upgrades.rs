@@ -14,6 +14,8 @@ use types::{Service, ServiceSpec, Task, TaskId, TaskReason, TaskState, first_sta
 pub use crate::continuity::{Place, writes, written_places};
 use crate::has_image_volumes;
 
+const COMMIT_CHARS_MIN: usize = 7;
+
 /// Returns the image of a spec, or an empty string if it describes no container.
 pub fn image_of(spec: &ServiceSpec) -> &str {
     spec.task.container().map_or("", |container| &container.image)
@@ -46,6 +48,11 @@ pub fn is_same_repository(left: &str, right: &str) -> bool {
 fn version_of(reference: &str) -> Option<Vec<u64>> {
     let tag = reference.strip_prefix(image::repository(reference))?.strip_prefix(':')?;
     let numbers = tag.trim_start_matches('v').split(['-', '_', '@']).next()?;
+
+    // The short hash of a commit may consist of digits.
+    if numbers.len() >= COMMIT_CHARS_MIN && !numbers.contains('.') {
+        return None;
+    }
     numbers.split('.').map(|number| number.parse().ok()).collect()
 }
 

@@ -2,7 +2,7 @@
 
 use cluster_state::State;
 use types::service::{FailureAction, UpdateState};
-use types::{ServiceSpec, first_start, image};
+use volume_claims::databases::is_database;
 use volume_claims::upgrades::{changes_image_on_data, image_of, is_older_version};
 
 use super::{Effect, ServiceChange, former_writers};
@@ -29,12 +29,9 @@ pub(super) fn downgrade(
     {
         return Some(Effect::ImageDowngraded);
     }
-    may_undo_conversion(new).then_some(Effect::FailureActionDowngrades)
-}
 
-/// A project's own image changes with every deploy, and rarely converts its files.
-fn may_undo_conversion(spec: &ServiceSpec) -> bool {
-    spec.update.is_some_and(|policy| policy.failure_action == FailureAction::Rollback)
-        && !image::is_stored(image_of(spec))
-        && !first_start::deadline(spec).is_zero()
+    // Panels give every service this action, and most applications never convert their files.
+    let rolls_back =
+        new.update.is_some_and(|policy| policy.failure_action == FailureAction::Rollback);
+    (rolls_back && is_database(old)).then_some(Effect::FailureActionDowngrades)
 }

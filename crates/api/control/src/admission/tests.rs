@@ -271,3 +271,16 @@ fn an_earlier_client_is_limited_only_if_its_deploy_loses_newer_labels() {
         assert_eq!(Author::of_earlier_client(&current, &wanted), expected, "{current:?}");
     }
 }
+
+#[test]
+fn a_client_that_does_not_know_the_chosen_host_name_keeps_it() {
+    let mut bare = db(volume("data", &[]));
+    bare.task.networks.push(types::network::NetworkAttachmentConfig::default());
+    let mut current = bare.clone();
+    current.annotations.labels.insert(types::network_identity::LABEL.into(), "hostname".into());
+    current.task.container_mut().unwrap().hostname = "shop-db-1".to_owned();
+    assert_eq!(admitted(&current, bare.clone(), Author::LimitedClient), current);
+
+    bare.task.container_mut().unwrap().hostname = "main".to_owned();
+    assert_eq!(admitted(&current, bare.clone(), Author::FullClient).task, bare.task);
+}

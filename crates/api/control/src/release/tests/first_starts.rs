@@ -206,6 +206,7 @@ fn a_deploy_of_an_earlier_image_is_a_downgrade() {
         (&["db:11.8", "db:10.11"][..], true),
         (&["db:v16.10-alpine", "docker.io/library/db:16.9"], true),
         (&["db:jammy", "db:noble", "db:jammy"], true),
+        (&["db:8412345", "db:1.4.0"], false),
         (&["db:9", "db:10"], false),
         (&["db:16.2", "db:16"], false),
         (&["db:2", "other:1"], false),
@@ -235,13 +236,13 @@ fn the_image_of_a_removed_service_tells_a_downgrade() {
 
 #[test]
 fn a_failure_action_that_downgrades_is_announced_and_reported() {
-    let mut shop = shop_with(&[database("db:1")]);
+    let mut shop = shop_with(&[database("mariadb:10")]);
     let mut upgraded = database("slow");
     upgraded.update.get_or_insert_default().failure_action = FailureAction::Rollback;
     assert!(shop.start(&[upgraded]).notes.concat().contains("even on half-converted data"));
 
     // The earlier image crashes on the data, until the task history has only its attempts.
-    shop.0.agents.set_behaviour("db:1", Behaviour::Crashes);
+    shop.0.agents.set_behaviour("mariadb:10", Behaviour::Crashes);
     shop.report_slow_tasks(TaskState::Failed, "its health check failed");
     for seconds in [10, 3_000] {
         shop.0.run(seconds * SECOND).unwrap();
