@@ -10,6 +10,7 @@ const PROJECT: &str = "
 services:
   web:
     image: nginx
+    deploy: {update_config: {monitor: 10ms}}
   db:
     image: postgres
     depends_on: [web]

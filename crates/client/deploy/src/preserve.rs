@@ -46,7 +46,8 @@ pub(crate) fn keep(kept: Kept, before: &ServiceSpec, spec: &mut ServiceSpec) -> 
     keep_order(&old.networks, &mut new.networks, |network| {
         let mut aliases = network.aliases.clone();
         aliases.sort();
-        (network.target.clone(), aliases)
+        let preferred = network.driver_attachment_opts.get(types::static_address::PREFERRED_OPTION);
+        (network.target.clone(), aliases, network.addresses.clone(), preferred.cloned())
     });
     if let Some(placement) = old.placement.take()
         && keeps_image

@@ -93,7 +93,7 @@ fn updated_spec(input: &Input<'_>, service: &Service) -> Result<ServiceSpec> {
     Ok(spec)
 }
 
-/// Keeps the static addresses on the networks that remain. Docker's JSON has no field for them.
+/// Keeps the static addresses on the networks that remain. Docker's clients do not send them.
 fn keep_static_addresses(state: &State, spec: &mut ServiceSpec, service: &Service) {
     let id_of = |target: &str| state.attached_network(target).map(|network| network.id);
     for old in service.spec.attachments().iter().filter(|old| !old.addresses.is_empty()) {

@@ -227,6 +227,7 @@ pub(super) fn network(network: &NetworkAttachmentConfig) -> Value {
     Fields::default()
         .with("Target", network.target.as_str())
         .unless_empty("Aliases", network.aliases.clone())
+        .unless_empty("Addresses", network.addresses.clone())
         .unless_empty("DriverOpts", texts(&network.driver_attachment_opts))
         .done()
 }
