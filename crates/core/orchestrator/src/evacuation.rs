@@ -27,6 +27,7 @@ pub fn moves_without_gap(view: &State, task: &Task) -> bool {
         && (starts_first || !writes_files)
         && restart_policy(spec).condition != RestartCondition::None
         && Role::of(spec).is_none()
+        && !types::static_address::has_any(spec)
         && !types::members::is_member(spec)
         && !volume_claims::has_image_volumes(view, spec)
         && volume_claims::pinned_volume(view, task).is_none()
