@@ -12,8 +12,9 @@ use nix::fcntl::{FallocateFlags, fallocate};
 
 pub(super) const BALLAST_BYTES: u32 = 16 << 20;
 
-/// Twice what the log allocates at once, because another writer may get a part of it.
-const PIECE_BYTES: u64 = 4 << 20;
+/// How much the log allocates ahead on a full disk. Another writer may get a piece first, so the
+/// pieces are small and many.
+pub(super) const STEP_BYTES: usize = 64 << 10;
 
 #[derive(Debug, Clone)]
 pub(super) struct Ballast(pub(super) PathBuf);
@@ -34,11 +35,12 @@ impl Ballast {
 
     /// Frees a piece if the disk lacks space for an allocation of `needed_bytes`. Returns whether
     /// it did.
-    pub(super) fn release_for(&self, needed_bytes: u64) -> bool {
+    pub(super) fn release_for(&self, needed_bytes: usize) -> bool {
+        // The surplus covers rounding to blocks, and the file system's own records.
+        let piece = (needed_bytes + STEP_BYTES) as u64;
         let bytes = self.bytes();
-        let is_short = crate::disk::available_bytes(&self.0)
-            .is_ok_and(|free| free < needed_bytes.max(PIECE_BYTES));
-        let shrink = |file: File| file.set_len(bytes.saturating_sub(PIECE_BYTES));
+        let is_short = crate::disk::available_bytes(&self.0).is_ok_and(|free| free < piece);
+        let shrink = |file: File| file.set_len(bytes.saturating_sub(piece));
         is_short && bytes > 0 && self.open().and_then(shrink).is_ok()
     }
 }

@@ -7,6 +7,7 @@
 //! Tests make the disk fail through [`DiskFaults`]; in production nothing sets them.
 
 use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use nix::errno::Errno;
 use raft_engine::env::{DefaultFileSystem, FileSystem, Handle, Permission, WriteExt};
 
-use super::ballast::Ballast;
+use super::ballast::{Ballast, STEP_BYTES};
 
 type InnerHandle = <DefaultFileSystem as FileSystem>::Handle;
 type InnerReader = <DefaultFileSystem as FileSystem>::Reader;
@@ -82,6 +83,8 @@ pub(super) struct GuardedHandle {
 
 pub(super) struct GuardedWriter {
     inner: InnerWriter,
+    /// The part of the file that the engine has failed to allocate.
+    unallocated: Range<usize>,
     ballast: Option<Ballast>,
     faults: DiskFaults,
 }
@@ -132,7 +135,12 @@ impl FileSystem for GuardedFs {
 
     fn new_writer(&self, handle: Arc<Self::Handle>) -> io::Result<Self::Writer> {
         let inner = DefaultFileSystem.new_writer(handle.inner.clone())?;
-        Ok(GuardedWriter { inner, ballast: self.ballast.clone(), faults: self.faults.clone() })
+        Ok(GuardedWriter {
+            inner,
+            unallocated: 0..0,
+            ballast: self.ballast.clone(),
+            faults: self.faults.clone(),
+        })
     }
 }
 
@@ -161,6 +169,9 @@ impl Write for GuardedWriter {
             self.inner.write_all(&bytes[..bytes.len() / 2])?;
             return Err(no_space());
         }
+        if !self.unallocated.is_empty() {
+            self.allocate_from_ballast(bytes.len())?;
+        }
         self.inner.write(bytes)
     }
 
@@ -183,6 +194,7 @@ impl Read for GuardedWriter {
 
 impl WriteExt for GuardedWriter {
     fn truncate(&mut self, offset: usize) -> io::Result<()> {
+        self.unallocated.end = self.unallocated.end.min(offset);
         self.inner.truncate(offset)
     }
 
@@ -191,12 +203,32 @@ impl WriteExt for GuardedWriter {
             return Err(no_space());
         }
 
-        loop {
-            let allocated = self.inner.allocate(offset, size);
-            let release = |ballast: &Ballast| ballast.release_for(size as u64);
-            if allocated.is_ok() || !self.ballast.as_ref().is_some_and(release) {
-                return allocated;
+        self.inner.allocate(offset, size).inspect_err(|_| {
+            // The engine ignores the error, and writes to that range anyway.
+            let start = if self.unallocated.is_empty() { offset } else { self.unallocated.start };
+            self.unallocated = start..offset + size;
+        })
+    }
+}
+
+impl GuardedWriter {
+    /// Takes the space for the next write from the ballast, if its allocation has failed.
+    fn allocate_from_ballast(&mut self, bytes: usize) -> io::Result<()> {
+        let Some(ballast) = &self.ballast else { return Ok(()) };
+        let Range { start, end } = self.unallocated;
+        let write_end = self.inner.stream_position()? as usize + bytes;
+        if write_end <= start {
+            return Ok(());
+        }
+
+        let size = (write_end + STEP_BYTES).min(end) - start;
+        while self.inner.allocate(start, size).is_err() {
+            if !ballast.release_for(size) {
+                // The write itself reports the full disk.
+                return Ok(());
             }
         }
+        self.unallocated.start += size;
+        Ok(())
     }
 }
