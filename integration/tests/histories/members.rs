@@ -1,6 +1,6 @@
 //! Generated histories of a project with a member set.
 //!
-//! No step waits for the one before it to finish, so deploys, drains and crashes overlap. The oracle
+//! No step waits for the one before it to finish, so deploys and drains overlap. The oracle
 //! reads every transaction: a member is stopped only while both others run, and it stays with its
 //! data. After the last step, the set must become whole again.
 

@@ -38,8 +38,8 @@ const PATRONI: Recipe = Recipe {
     client: r#"
         sql() { timeout -s KILL 20 /usr/lib/postgresql/15/bin/psql -qAtc "$1" "host=db-1,db-2,db-3 \
             user=postgres password=$PASSWORD target_session_attrs=read-write connect_timeout=3"; }
-        put() { out=$(sql "create table if not exists t (k text); insert into t values ('$1')" 2>&1) &&
-            [[ $out != *WARNING* ]]; }
+        put() { out=$(sql "create table if not exists t (k text);
+            insert into t values ('$1')" 2>&1) && [[ $out != *WARNING* ]]; }
         keys() { sql "select k from t"; }"#,
     is_synchronous: true,
 };
@@ -49,7 +49,8 @@ const GALERA: Recipe = Recipe {
     image: "galera",
     sets: &["app_db"],
     client: r#"
-        sql() { timeout -s KILL 20 mariadb --connect-timeout=3 -h db -u app -p$PASSWORD -Ne "$1" app; }
+        sql() { timeout -s KILL 20 mariadb --connect-timeout=3 \
+            -h db -u app -p$PASSWORD -Ne "$1" app; }
         put() { sql "insert into t values ('$1')" ||
             { sql "create table if not exists t (k char(64) primary key)"; false; }; }
         keys() { sql "set wsrep_sync_wait=1; select k from t"; }"#,
@@ -180,7 +181,8 @@ impl Site {
             self.recipe.image
         );
         let writer = ". /client/functions; for n in {1..20000}; do \
-                      put $HOSTNAME-$n && echo $HOSTNAME-$n >>/client/acknowledged; sleep 0.3; done";
+                      put $HOSTNAME-$n && echo $HOSTNAME-$n >>/client/acknowledged; \
+                      sleep 0.3; done";
         succeed(self.command(&create).arg(writer)).map(drop)
     }
 

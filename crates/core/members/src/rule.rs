@@ -212,7 +212,7 @@ fn are_updated_together(own: &Service, other: &Service) -> bool {
 }
 
 impl Peer<'_> {
-    /// Returns whether the update is no repair: with it, this member has exited, or has become
+    /// Returns whether the update repairs nothing: with it, this member has exited, or has become
     /// unhealthy again. One that has never been healthy may only lack the others.
     fn has_failed_on_new_spec(&self) -> bool {
         let was_healthy = self.member.task.is_some_and(|t| t.status.state == TaskState::Running);

@@ -235,7 +235,7 @@ fn check_data_is_kept(state: &State, old: &Service, spec: &ServiceSpec) -> Resul
                 return Err(Refusal::new(
                     format!("{name} would start without its data in volume {:?}", used.volume),
                     "keep the mount, or first copy the data into the new volume on each member's \
-                     node; to give the data up, change the mount while the service has no x-members",
+                     node; to give the data up, first remove x-members",
                 ));
             }
         }

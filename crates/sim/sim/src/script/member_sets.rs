@@ -1,5 +1,5 @@
-//! The steps that keep member sets deployed in some seeds. The ordinary steps then update, scale and
-//! drain them like any other service.
+//! The steps that keep member sets deployed in some seeds. The ordinary steps then update, scale
+//! and drain them like any other service.
 
 use crate::script::params::{Params, SEC};
 use crate::script::rng::Rng;
