@@ -59,8 +59,8 @@ pub(crate) struct Action {
 pub(crate) struct Hetzner {
     pub(crate) api: Api,
     pub(crate) zone: String,
-    /// Held while an action is polled. Polls count against the rate limit, and the actions of a pass
-    /// end at about the same time, so the others then need only one each.
+    /// Held while an action is polled. Polls count against the rate limit, and the actions of a
+    /// pass end at about the same time, so the others then need only one each.
     pub(crate) polling: Mutex<()>,
 }
 

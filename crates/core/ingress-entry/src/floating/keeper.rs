@@ -155,8 +155,8 @@ impl Keeper {
         self.failure = Some((error, now + FAILURE_PAUSE));
     }
 
-    /// Notes that a neighbor has asked who has the address. A former holder that is cut off from the
-    /// other nodes answers too, so the holder announces the address to have the last word.
+    /// Notes that a neighbor has asked who has the address. A former holder that is cut off from
+    /// the other nodes answers too, so the holder announces the address to have the last word.
     pub fn hear_question(&mut self) {
         if self.duty() == Duty::Hold {
             self.corrections = CORRECTIONS;

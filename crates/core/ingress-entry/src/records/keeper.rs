@@ -263,8 +263,8 @@ impl Round<'_> {
     fn intent(&mut self, zone: &Zone, host: &str, name: &ManagedName) -> Option<Intent> {
         let was_ours = !name.addresses.is_empty();
         let is_routed = !name.unrouted_at.is_set();
-        // A name without stored addresses gets its grace period too. A write may have landed without
-        // its report, and the deletion could then land after the route has returned.
+        // A name without stored addresses gets its grace period too. A write may have landed
+        // without its report, and the deletion could then land after the route has returned.
         let is_unused = !is_routed && self.has_passed(name.unrouted_at, UNROUTED_GRACE);
 
         let (goal, reason) = if is_unused {
