@@ -116,10 +116,12 @@ fn check_config_only_networks(cluster: &Cluster, lan: &str) -> Result<()> {
     let refusal = cluster.ctl(0, &outside)?;
     ensure!(refusal.code != 0 && refusal.err.contains("is in no subnet"), "{refusal:?}");
 
-    // A bridge network supports published ports.
+    // A bridge network supports ports in host mode.
     manager.ok("docker network create -d bridge --scope swarm inner")?;
-    let flags = ["--network=inner", "--publish=8086:80"];
+    let flags =
+        ["--network=inner", "--mode=global", "--publish=mode=host,published=8086,target=80"];
     service(cluster, 0, "bridged", &flags, &["httpd", "-f", "-h", "/etc"])?;
+    manager.refuses("docker service update -d --publish-add 8087:80 bridged", "mode=host")?;
     fetch_host_name(cluster, &format!("{lan}.1:8086"))?;
     fetch_host_name(cluster, &format!("{lan}.2:8086")).map(drop)
 }

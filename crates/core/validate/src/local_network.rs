@@ -1,7 +1,8 @@
 //! Validates [local networks](types::local_network), and the services on them.
 
 use cluster_state::{Record, State};
-use types::local_network::{PARENT_OPTION, Prerequisite};
+use types::local_network::{BRIDGE, PARENT_OPTION, Prerequisite};
+use types::service::PublishMode;
 use types::{Network, NetworkSpec, Node, ServiceId, ServiceMode, ServiceSpec, TaskState};
 
 use crate::problem::Check;
@@ -54,7 +55,7 @@ pub(crate) fn check_spec(check: &mut Check, spec: &NetworkSpec) {
     }
 }
 
-/// Rejects routes that cannot reach the tasks, and an update that would leave them no node.
+/// Rejects routes and ports that cannot reach the tasks, and an update that leaves them no node.
 pub(crate) fn check_service(
     check: &mut Check,
     view: &State,
@@ -68,6 +69,19 @@ pub(crate) fn check_service(
             "task.networks",
             format_args!(
                 "the ingress cannot reach tasks on network {}; remove the routes or the network",
+                network.name()
+            ),
+        );
+
+        // The mesh routes replies back to other nodes only from the engine's default bridges.
+        let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+        let is_in_mesh = ports.any(|port| port.publish_mode == PublishMode::Ingress);
+        check.require(
+            !is_in_mesh || network.spec.internal || network.spec.driver_name() != BRIDGE,
+            "endpoint.ports",
+            format_args!(
+                "the routing mesh cannot reach tasks on the bridge network {}; publish with \
+                 mode=host, or use a route",
                 network.name()
             ),
         );
