@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster_state::State;
-use types::release::{Member, MemberState, Release};
+use types::release::{Member, MemberAction, MemberState, Release};
 use types::{NodeId, ServiceMode, ServiceSpec, host_path, image};
 use volume_claims::continuity::{is_same_data, mount_at, written_mounts};
-use volume_claims::upgrades::is_upgrade;
+use volume_claims::upgrades::{is_upgrade, upgrades_data_of_removed_service};
 use volume_operations::host_paths;
 
 use crate::admission::left_data;
@@ -91,7 +91,24 @@ pub(super) fn of_release(state: &State, release: &Release) -> Vec<Scope> {
     }
 
     scopes.extend(impossible);
+    scopes.extend(after_removal(state, release));
     scopes
+}
+
+/// Returns the volumes that get another image after `compose down`, so that the release warns.
+fn after_removal(state: &State, release: &Release) -> Option<Scope> {
+    let volumes: BTreeSet<_> = release
+        .members
+        .iter()
+        .filter(|member| member.action == MemberAction::Create && release.number == 1)
+        .filter_map(|member| member.spec.as_deref())
+        .filter(|spec| spec.options.snapshot.unwrap_or(!image::is_stored(image_of(spec))))
+        .filter(|spec| upgrades_data_of_removed_service(state, spec))
+        .flat_map(|spec| written_volumes(state, spec))
+        .collect();
+
+    let obstacle = Some("the project has no earlier release to return to".to_owned());
+    (!volumes.is_empty()).then_some(Scope { volumes, images: BTreeMap::new(), obstacle })
 }
 
 fn of_member(state: &State, release: &Release, upgraded: &Member) -> Scope {

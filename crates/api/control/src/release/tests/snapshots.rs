@@ -365,6 +365,7 @@ fn the_files_of_a_snapshot_outlive_the_project_until_they_expire() {
 
     shop.0.run(LIFETIME).unwrap();
     assert!(shop.0.state.operations().is_empty());
+    assert!(shop.deploy(&[db(3)]).snapshots[0].error.contains("no earlier release"));
 }
 
 #[test]
