@@ -62,9 +62,20 @@ fn a_reboot_that_fails_stops_the_queue_until_it_is_canceled() -> Result<()> {
     assert!(failure.contains("systemctl reboot failed: inhibited"), "{failure}");
 
     let refusal = cluster.reboot(0, &["n2"])?.refused(1)?;
-    let status = advice("`swarmctl node reboot --status` shows").printed_in(&refusal)?;
-    assert!(status.run(&mut cluster, 0)?.contains("n2: stalled"));
-    advice("`swarmctl node reboot --cancel`").printed_in(&failure)?.run(&mut cluster, 0)?;
+    for status in [
+        advice("`swarmctl node reboot --status` shows the queue, and").printed_in(&refusal)?,
+        advice("`swarmctl node reboot --status` shows what it waits for"),
+        advice("continues by itself; `swarmctl node reboot --status`"),
+    ] {
+        assert!(status.run(&mut cluster, 0)?.contains("n2: stalled"));
+    }
+
+    for cancel in [
+        advice("and run `swarmctl node reboot --cancel`").printed_in(&failure)?,
+        advice("`swarmctl node reboot --cancel` empties it").printed_in(&refusal)?,
+    ] {
+        cancel.run(&mut cluster, 0)?;
+    }
     wait_for_status(&cluster, "n2: skipped (canceled)")
 }
 
