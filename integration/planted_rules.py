@@ -45,21 +45,49 @@ BUGS = [
     Bug("upgrade-is-undone", CLAIMS, "upgrades", "changes_image_on_data", "false"),
     Bug("peer-starts-empty", CLAIMS, "image", "is_awaited_by_peers", "false"),
     Bug("left-data-unnamed", CONTROL, "admission/data", "left", "vec![]"),
-    Bug("left-data-no-problem", CONTROL, "admission/left_data", "changed_claims", "vec![]"),
+    Bug(
+        "left-data-no-problem",
+        CONTROL,
+        "admission/left_data",
+        "changed_claims",
+        "vec![]",
+    ),
     Bug("protection-ends-silently", CONTROL, "admission/data", "unprotected", "vec![]"),
     Bug("login-ends-silently", CONTROL, "admission/logins", "weakened", "vec![]"),
     Bug("second-writer", CONTROL, "admission/writers", "conflicts", "vec![]"),
     Bug("image-forgotten", CONTROL, "admission/former_writers", "describe", "None"),
     Bug("downgrade-unannounced", CONTROL, "admission/images", "downgrade", "None"),
-    Bug("downgrade-no-problem", CONTROL, "monitoring/downgrades", "is_downgraded", "false"),
-    Bug("handover-unprotected", CONTROL, "release/returned_data", "take_over_protection", ""),
-    Bug("ports-stay", CONTROL, "release/upgrade", "reachable_as_before", "upgraded.clone()"),
+    Bug(
+        "downgrade-no-problem",
+        CONTROL,
+        "monitoring/downgrades",
+        "is_downgraded",
+        "false",
+    ),
+    Bug(
+        "handover-unprotected",
+        CONTROL,
+        "release/returned_data",
+        "take_over_protection",
+        "",
+    ),
+    Bug(
+        "ports-stay",
+        CONTROL,
+        "release/upgrade",
+        "reachable_as_before",
+        "upgraded.clone()",
+    ),
     Bug("dependency-removed", CONTROL, "release/undo/plan", "keep_dependencies", ""),
     Bug("failed-job-retries", CONTROL, "release/jobs", "cancel_unfinished", "false"),
     Bug("rollback-unordered", CONTROL, "release/order", "held", "Default::default()"),
-    Bug("false-success", CONTROL, "release/undo", "outcome", "ReleaseState::RolledBack"),
+    Bug(
+        "false-success", CONTROL, "release/undo", "outcome", "ReleaseState::RolledBack"
+    ),
     Bug("script-downgrades", CONTROL, "release/rollback", "refuse_downgrade", "Ok(())"),
-    Bug("deployer-blocked", CONTROL, "access/unchanged", "is_unchanged_service", "false"),
+    Bug(
+        "deployer-blocked", CONTROL, "access/unchanged", "is_unchanged_service", "false"
+    ),
     Bug("failed-job-blocks", ALLOCATOR, "start_order", "will_never_run", "false"),
 ]
 
@@ -73,7 +101,9 @@ def plant(sources: Path, bug: Bug) -> None:
         path.read_text(),
     )
     if count != 1:
-        sys.exit(f"{bug.name}: {bug.module}.rs has {count} functions named {bug.function}")
+        sys.exit(
+            f"{bug.name}: {bug.module}.rs has {count} functions named {bug.function}"
+        )
     path.write_text(text)
 
 
@@ -121,7 +151,9 @@ def main() -> None:
         ROOT,
         sources,
         symlinks=True,
-        ignore=lambda directory, _: ["target", ".git"] if Path(directory) == ROOT else [],
+        ignore=lambda directory, _: (
+            ["target", ".git"] if Path(directory) == ROOT else []
+        ),
     )
 
     for bug in BUGS:
