@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::{Result, ensure};
 use integration::{Cluster, Output};
 
-use crate::backups::import_postgres;
+use crate::backups::{SLOW, import_postgres};
 use crate::support::{IMAGE, POSTGRES, cluster};
 
 /// `web` commits rows, and lists those that the database has acknowledged. Its broken version exits
@@ -135,5 +135,68 @@ fn an_unhealthy_upgrade_is_judged_by_what_it_does_to_its_data() -> Result<()> {
 
         cluster.ctl_ok(0, &["service", "rm", &service])?;
     }
+    Ok(())
+}
+
+/// `redis:test` only declares the volume `/data`. The primary listens on the address of its name.
+const PEERS: &str = r#"
+x-peer: &peer {image: "redis:test", init: true, restart: always}
+services:
+  primary:
+    <<: *peer
+    command: >
+      sh -c 'hostname > /data/index.html; until httpd -f -h /data -p primary:80; do sleep 1; done'
+  replica:
+    <<: *peer
+    environment: {PRIMARY: primary}
+    command: httpd -f -h /etc
+    ports: ["8080:80"]
+"#;
+
+#[test]
+#[ignore = "soak: cuts the power of hosts"]
+fn peers_are_spread_and_wait_for_image_volumes_with_files() -> Result<()> {
+    let Some(mut cluster) = cluster(1, 2)? else {
+        return Ok(());
+    };
+    for host in 1..=3 {
+        let commit =
+            format!("docker commit -c 'VOLUME /data' $(docker create {IMAGE} sh) redis:test");
+        cluster.rig()?.engine(host)?.ok(&commit)?;
+    }
+    cluster.ctl_ok(0, &["cluster", "update", "--dispatcher-heartbeat=6s"])?;
+    cluster.ctl_ok(0, &["node", "update", "--availability=pause", "n1"])?;
+    up(&cluster, "shop", PEERS)?.ok()?;
+    cluster.ctl_ok(0, &["node", "update", "--availability=active", "n1"])?;
+
+    let published = format!("http://{}:8080/hostname", cluster.rig()?.address(1));
+    cluster.wait("both to answer, and both volumes", SLOW, |cluster| {
+        let page =
+            cluster.ctl_ok(0, &["exec", "shop_replica", "wget", "-qO-", "http://primary"])?;
+        ensure!(page.trim() == "shop-primary-1", "{page}");
+        let page = cluster.rig()?.client(&["curl", "-sm5", &published])?;
+        ensure!(page.trim() == "shop-replica-1", "{page}");
+        Ok((cluster.ctl_ok(0, &["volume", "ls", "-q"])?.lines().count() == 2).then_some(()))
+    })?;
+    let nodes_of = |cluster: &Cluster, service: &str| -> Result<Vec<String>> {
+        Ok(cluster.list_tasks(0, service)?.into_iter().map(|task| task.node).collect())
+    };
+    let home = nodes_of(&cluster, "shop_primary")?;
+    assert_ne!(home, nodes_of(&cluster, "shop_replica")?);
+    cluster.wait("the node to report the files", SLOW, |cluster| {
+        let effects = cluster.ctl_ok(0, &["cluster", "what-if", &home[0]])?;
+        ensure!(effects.contains("waits"), "{effects}");
+        Ok(Some(()))
+    })?;
+
+    // The volume of the replica is empty, so only the replica fails over.
+    cluster.cut_power(1)?;
+    cluster.cut_power(2)?;
+    cluster.wait("the replica to move", SLOW, |cluster| {
+        let is_lost = cluster.row(0, cluster.index_of(&home[0])?)?.status == "Down";
+        let has_moved = nodes_of(cluster, "shop_replica")?.iter().any(|node| node == "n1");
+        Ok((is_lost && has_moved).then_some(()))
+    })?;
+    assert_eq!(nodes_of(&cluster, "shop_primary")?, home);
     Ok(())
 }

@@ -115,7 +115,9 @@ pub(crate) fn uses(view: &State, task: &Task) -> Vec<VolumeUse<'static>> {
             slot: Some(claim.slot),
             is_per_slot: true,
             is_sole: true,
-            waits: !is_given_up(view, claim.node) || is_awaited_by_peers(view, claim) || types::members::is_member(&task.service_spec),
+            waits: !is_given_up(view, claim.node)
+                || is_awaited_by_peers(view, claim)
+                || types::members::is_member(&task.service_spec),
             is_external: false,
         })
         .collect()
