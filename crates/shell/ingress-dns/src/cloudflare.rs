@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use http::Method;
+use idna::punycode;
 use ingress_entry::records::{NameRecords, RecordChange, TTL};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -166,7 +167,20 @@ impl Cloudflare {
 
 /// Returns a name as the cluster stores it. Cloudflare writes internationalized names in Unicode.
 fn to_ascii(name: &str) -> String {
-    idna::domain_to_ascii(name).unwrap_or_else(|_| name.to_ascii_lowercase())
+    convert_labels(&name.to_ascii_lowercase(), |label| {
+        if label.is_ascii() { None } else { Some(format!("xn--{}", punycode::encode_str(label)?)) }
+    })
+}
+
+fn to_unicode(name: &str) -> String {
+    convert_labels(name, |label| punycode::decode_to_string(label.strip_prefix("xn--")?))
+}
+
+/// Keeps the labels for which `convert` returns `None`. The library's functions for whole names
+/// need Unicode tables, which this build omits.
+fn convert_labels(name: &str, convert: impl Fn(&str) -> Option<String>) -> String {
+    let labels = name.split('.').map(|label| convert(label).unwrap_or_else(|| label.to_owned()));
+    labels.collect::<Vec<_>>().join(".")
 }
 
 /// Returns a name in Punycode and, if that differs, in Unicode. Both are encoded for a query.
@@ -179,7 +193,7 @@ fn spellings(name: &str) -> Vec<String> {
         }
     };
 
-    let (unicode, _errors) = idna::domain_to_unicode(name);
+    let unicode = to_unicode(name);
     let mut spellings: Vec<String> =
         [name, &unicode].map(|text| text.bytes().map(encode_byte).collect()).into();
     spellings.dedup();
