@@ -4,10 +4,10 @@
 //! The sequences were written from the panels' source code. No panel runs here.
 
 use anyhow::{Context, Result, ensure};
-use integration::{Cluster, Docker, wait_for};
+use integration::{Cluster, Docker, Engine, rig_with_or_skip, wait_for};
 use serde_json::{Value, json};
 
-use crate::support::{SOON, empty_cluster};
+use crate::support::SOON;
 
 const REGISTRY_CONFIG: &str = "{version: 0.1, storage: {inmemory: {}}, http: {addr: ':5000'}}";
 
@@ -24,9 +24,11 @@ struct Panel {
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn the_requests_of_panels_have_the_same_effect_as_in_swarm_mode() -> Result<()> {
-    let Some(mut cluster) = empty_cluster(2)? else {
+    // With the containerd image store, a worker of dockerd fails to pull from this registry.
+    let Some(rig) = rig_with_or_skip(&[Engine::Docker28, Engine::Docker28])? else {
         return Ok(());
     };
+    let mut cluster = Cluster::on_rig(rig)?;
     let registry = start_registry(&cluster)?;
     let rig = cluster.rig()?;
 
