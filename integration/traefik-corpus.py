@@ -6,8 +6,9 @@
 Each repository is a directory. A file counts once if it has an HTTP router and
 `swarmctl compose config` reads it. A second file supplies what the repository defines elsewhere:
 networks, secrets, the middlewares in labels, and its Traefik service unless the file has one. That
-is the service in the file with the shortest path. Missing `env_file`s are created empty, so use
-copies of the repositories. No program reaches an engine or a cluster.
+is the service in the file with the shortest path. If it mounts a configuration file from its
+author's machine, it gets the file of that name from its own directory. Missing `env_file`s are
+created empty, so use copies of the repositories. No program reaches an engine or a cluster.
 """
 
 import json
@@ -96,6 +97,14 @@ def create_env_files(path: Path, text: str, repository: Path) -> None:
                 file.touch()
 
 
+def installed(mount: dict[str, str], directory: Path) -> dict[str, str]:
+    """Points a mount at the configuration file that a user would have copied to its source."""
+    source = Path(mount["source"])
+    if source.suffix not in (".yml", ".yaml", ".toml") or source.exists():
+        return mount
+    return mount | {"source": str(min(directory.absolute().rglob(source.name), default=source))}
+
+
 def load(swarmctl: str, file: File, scratch: Path) -> bool:
     """Reads the labels of a file. Returns whether that is possible."""
     while True:
@@ -112,7 +121,7 @@ def load(swarmctl: str, file: File, scratch: Path) -> bool:
             references = ("depends_on", "networks", "secrets", "configs", "container_name")
             binds = [mount for mount in service.get("volumes", []) if mount["type"] == "bind"]
             kept = {key: value for key, value in service.items() if key not in references}
-            file.traefik = kept | {"volumes": binds}
+            file.traefik = kept | {"volumes": [installed(bind, file.path.parent) for bind in binds]}
 
         labels = service.get("labels", {}) | (service.get("deploy") or {}).get("labels", {})
         for key, value in labels.items():

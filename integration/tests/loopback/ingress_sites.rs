@@ -29,7 +29,9 @@ fn sees(cluster: &Cluster, host: &str, flags: &str, text: &str) -> Result<()> {
 fn write_shop(cluster: &Cluster, port: u16, rest: &str) -> Result<()> {
     write(cluster, "index.html", "hello")?;
     let command = format!("busybox httpd -f -p 127.0.0.1:{port} -h {}", cluster.dir().display());
-    let service = format!("image: none\n    pull_policy: never\n    command: {command}");
+    let service = format!(
+        "image: none\n    pull_policy: never\n    network_mode: host\n    command: {command}"
+    );
     write(cluster, "shop.yaml", &format!("services:\n  web:\n    {service}\n    {rest}"))
 }
 

@@ -104,8 +104,10 @@ impl<'a> Chain<'a> {
         for &UsedEntryPoint { proxy, name, settings } in entry_points {
             for middleware in list(&settings.middlewares) {
                 chain.add(middleware, proxy).map_err(|Failure { cause, is_pending }| Failure {
-                    cause: format!("the Traefik service puts {middleware} on its entry point {name:?}, but \
-                         {cause}"),
+                    cause: format!(
+                        "the Traefik service puts {middleware} on its entry point {name:?}, but \
+                         {cause}"
+                    ),
                     is_pending,
                 })?;
             }
