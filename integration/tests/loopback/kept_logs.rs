@@ -31,10 +31,14 @@ name: shop
 services:
   web:
     image: none
+    network_mode: host
+    deploy: {{update_config: {{monitor: 1ms, order: stop-first}}}}
     command: [sh, -c, "trap 'echo bye {version}; exit' TERM; echo hello {version};
       tail -F {dir}/input 2>&- & wait"]
   private:
     image: none
+    network_mode: host
+    deploy: {{update_config: {{monitor: 1ms, order: stop-first}}}}
     x-keep-logs: false
     command: [sh, -c, "echo personal; exec sleep 600"]
 "#
