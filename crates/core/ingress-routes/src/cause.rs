@@ -155,7 +155,7 @@ mod tests {
 
     #[test]
     fn every_code_is_read_back_and_is_in_the_manual() {
-        let guide = include_str!("../../../../docs/guides/ingress.md");
+        let guide = include_str!("../../../../docs/reference/ingress.md");
         for cause in Cause::ALL {
             assert_eq!(Cause::from_code(cause.code()), Some(cause));
             assert!(guide.contains(&format!("`{}`", cause.code())), "{cause:?}");

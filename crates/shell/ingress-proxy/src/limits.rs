@@ -1,4 +1,4 @@
-//! The limits that `docs/guides/ingress.md` states.
+//! The limits that `docs/reference/ingress.md` states.
 
 use std::time::Duration;
 

@@ -18,7 +18,7 @@ const LISTED: [(&str, &str); 8] = [
     ("space before a response's colon", "before the colon"),
 ];
 
-const GUIDE: &str = include_str!("../../../../docs/guides/ingress.md");
+const GUIDE: &str = include_str!("../../../../docs/reference/ingress.md");
 
 #[test]
 #[ignore = "soak: needs nginx and Traefik"]
