@@ -122,6 +122,31 @@ proptest! {
     })]
 
     #[test]
+    fn an_accepted_url_fits_a_request_line_and_a_host_header(
+        text in "https?://(\\[::1\\]|[aA1.:/?@# é\r\n]|:99999){0,6}",
+    ) {
+        if let Some(url) = crate::server_url::Url::parse(&text) {
+            let mut bytes = url.authority.bytes().chain(url.target.bytes());
+            prop_assert!(bytes.all(|byte| byte.is_ascii_graphic()));
+            prop_assert!(url.target.starts_with('/') && !url.authority.contains('@'));
+        }
+    }
+
+    #[test]
+    fn a_file_of_users_is_a_valid_value_or_is_refused_without_a_quote(
+        text in "(zq:HASH\n|zq|HASH|[:#, é\r\n]){0,5}",
+    ) {
+        match auth::read_users(text.replace("HASH", HASH).as_bytes()) {
+            Ok(users) => {
+                for user in users {
+                    prop_assert!(parse(&[("basic-auth".to_owned(), user.to_owned())]).is_ok());
+                }
+            }
+            Err(error) => prop_assert!(!error.contains("zq") && !error.contains(HASH)),
+        }
+    }
+
+    #[test]
     fn no_value_panics_and_every_rewrite_yields_a_path(
         kind in prop::sample::select(MIDDLEWARES.to_vec()),
         value in "(http://|[/a:$1 é,(\\[.*)ms]|99999999999){0,8}",
