@@ -2,7 +2,7 @@
 
 use cluster_state::State;
 use types::{ServiceMode, ServiceSpec};
-use volume_claims::continuity::{Place, is_same_data, writes, written_places};
+use volume_claims::continuity::{Place, is_same_data, mount_at, written_mounts};
 use volume_claims::databases::data_directories;
 use volume_claims::{VolumeUse, peers};
 
@@ -52,16 +52,23 @@ fn run_same_server(left: &ServiceSpec, right: &ServiceSpec) -> bool {
 /// Suggests `x-members` when a deploy makes peers of services with separate data. Only the first
 /// of them gets the hint, and later deploys do not repeat it.
 pub(crate) fn members_hint(before: &State, after: &State, spec: &ServiceSpec) -> Option<String> {
-    let places = written_places(spec);
-    if places.is_empty() || types::members::is_member(spec) || !peers::of(before, spec).is_empty() {
+    if written_mounts(spec).next().is_none()
+        || types::members::is_member(spec)
+        || !peers::of(before, spec).is_empty()
+    {
         return None;
     }
 
+    // A backup container names its database too, but has no data of its own at the same path.
+    let has_own_copy = |peer: &ServiceSpec| {
+        written_mounts(spec).any(|mount| {
+            mount_at(peer, &mount.target).is_some_and(|other| !is_same_data(mount, other))
+        })
+    };
     let mut names: Vec<_> = peers::of(after, spec)
         .into_iter()
         .map(|peer| &peer.spec)
-        .filter(|peer| !written_places(peer).is_empty())
-        .filter(|peer| !places.iter().all(|place| writes(peer, place)))
+        .filter(|peer| has_own_copy(peer))
         .map(|peer| peer.annotations.name.as_str())
         .collect();
     names.sort_unstable();

@@ -79,13 +79,16 @@ fn only_a_peer_with_files_waits_for_its_image_volume() {
 
 #[test]
 fn peers_with_separate_data_get_one_hint() {
-    for (second_volume, expected) in [("b", 1), ("a", 0)] {
+    for (second_volume, target, expected) in
+        [("b", "/data", 1), ("a", "/data", 0), ("b", "/dumps", 0)]
+    {
         let mut shop = Shop::new();
         let before = shop.0.state.clone();
-        let specs = [
+        let mut specs = [
             with_volume(redis("a", "--save"), "a"),
             with_volume(redis("b", "shop_a"), second_volume),
         ];
+        specs[1].task.container_mut().unwrap().mounts[0].target = target.to_owned();
         shop.deploy(&specs);
 
         let after = &shop.0.state;
