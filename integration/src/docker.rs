@@ -161,7 +161,7 @@ impl Drop for Background {
 /// Returns the keys of dockerd's response that are missing from ours or have a different type.
 /// Differences that the manual documents are ignored.
 pub fn missing_keys(dockerd: &Value, ours: &Value) -> Vec<String> {
-    let manual = include_str!("../../docs/guides/docker-api.md");
+    let manual = include_str!("../../docs/reference/engine-api.md");
     let table = manual.split("### Keys that are absent").nth(1).unwrap_or_default();
     let rows = table.lines().take_while(|line| !line.starts_with('#'));
     let cells = rows.filter_map(|row| row.split('|').nth(1));
