@@ -76,7 +76,7 @@ impl Office {
 
     /// Runs the guide's script for a pipeline.
     fn pipeline(&self, token: &str, version: u32) -> Result<Output> {
-        let script = from_guide("SWARMCTL_HOST")?;
+        let script = from_guide("up --dry-run")?;
         self.sh(
             &format!("SWARMCTL_TOKEN={} VERSION={version}", token.trim()),
             &script.replace("m1.example.com", &self.address.to_string()),
@@ -88,7 +88,7 @@ impl Office {
 fn the_pipeline_of_the_manual_deploys_a_stack_that_an_admin_has_deployed() -> Result<()> {
     let mut office = Office::new(SHOP)?;
     assert_has(office.open()?.err, &format!("https://{}", office.address));
-    let added = office.admin(from_guide("--token")?)?;
+    let added = office.admin(from_guide("user add ci")?)?;
     assert_has(&added.err, "host www.example.com, port 8080");
     assert!(!added.err.contains("warning"), "{}", added.err);
     let token = added.ok()?;

@@ -180,9 +180,9 @@ fn the_pipeline_of_the_manual_builds_and_deploys_after_one_command() -> Result<(
     fs::write(dir.join("Dockerfile"), &working)?;
     run(&admin, "swarmctl compose up -d")?;
 
-    let token = run(&admin, from_guide("--token")?)?;
+    let token = run(&admin, from_guide("user add ci")?)?;
     let token = format!("SWARMCTL_TOKEN={}", token.trim());
-    let script = from_guide("SWARMCTL_HOST")?.replace("m1.example.com", "127.0.0.1");
+    let script = from_guide("up --dry-run")?.replace("m1.example.com", "127.0.0.1");
     fs::write(dir.join("Dockerfile"), format!("{working}ENV V=second"))?;
     run(&token, &script)?;
     let version = run(&admin, "swarmctl exec shop_web sh -c 'echo $V'")?;
