@@ -47,6 +47,7 @@ fn every_failure_of_a_job_is_delivered_and_resolved_only_by_a_success() -> Resul
     for (name, _, kind) in jobs {
         inbox.wait_open(&cluster, &format!("{kind} service {name}"))?;
     }
+    inbox.wait_open(&cluster, "crash-loop service retries")?;
 
     cluster.stop(0)?;
     cluster.resume(0)?;

@@ -66,6 +66,7 @@ fn possible_causes(state: &State, problem: &Problem, outages: &BTreeSet<&str>) -
                 "replicas-missing" => causes_of_waiting(state, service),
                 _ => Vec::new(),
             };
+            causes.push(format!("job-failed service {name}"));
             causes.push(format!("update-paused service {name}"));
             causes.push(format!("crash-loop service {name}"));
             for dependency in &service.spec.options.depends_on {

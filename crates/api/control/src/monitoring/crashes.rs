@@ -21,6 +21,11 @@ pub(super) fn is_looping(tasks: &ServiceTasks<'_>, now: Timestamp) -> bool {
         return true;
     }
 
+    // The failures of earlier runs are over once a run succeeds.
+    if tasks.service.spec.mode.is_job() {
+        return false;
+    }
+
     // An update may be the fix, so only the failures of the current spec count for longer.
     let current = tasks.failed.iter().filter(|task| *task.spec() == tasks.service.spec.task);
     tasks.counts.desired > 0

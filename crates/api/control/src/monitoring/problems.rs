@@ -241,7 +241,7 @@ fn of_service(tasks: &ServiceTasks<'_>, now: Timestamp) -> Vec<Problem> {
         add("replicas-missing", running == 0, format!("runs {running} of {desired} tasks"));
     }
 
-    if !service.spec.mode.is_job() && super::crashes::is_looping(tasks, now) {
+    if super::crashes::is_looping(tasks, now) {
         add("crash-loop", false, "has tasks that keep failing".to_owned());
     }
 

@@ -7,10 +7,16 @@ use crate::monitoring::problems::Managers;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
+/// Returns the kinds of the problems that do not follow from another.
 fn kinds(shop: &Shop) -> String {
     let managers = Managers { has_quorum: true, ..Managers::default() };
     let problems = crate::monitoring::problems::list(&shop.0.state, &managers, shop.0.now);
-    problems.into_iter().map(|problem| problem.kind).collect::<Vec<_>>().join(" ")
+    problems
+        .into_iter()
+        .filter(|problem| problem.cause.is_empty())
+        .map(|problem| problem.kind)
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 /// Checks the problems several times during each run, for half an hour.
@@ -64,7 +70,7 @@ fn a_job_that_fails_in_any_way_is_a_problem_until_a_run_succeeds() {
         assert_lasts(&mut shop, kind);
 
         shop.deploy(&[scheduled("schema:1", Concurrency::Replace)]);
-        shop.0.run(12 * MINUTE).unwrap();
+        shop.0.run(22 * MINUTE).unwrap();
         assert_lasts(&mut shop, "");
     }
 }
