@@ -122,6 +122,22 @@ fn a_failed_release_restores_no_data_by_itself_and_its_snapshot_survives_a_resta
 }
 
 #[test]
+fn an_undo_after_a_plain_rollback_returns_the_data_and_ends_the_alert() -> Result<()> {
+    let shop = Shop::new(1)?;
+    let is_reported = || anyhow::Ok(shop.0.ctl(0, &["alert", "ls"])?.out.contains("earlier image"));
+    shop.write_file("db:2", "app:1", "")?;
+    shop.up()?.ok()?;
+    shop.compose("rollback")?.ok()?;
+    assert_eq!(shop.starts(0, "shop_data")?, "db:1 db:2 db:1");
+    assert!(is_reported()?);
+
+    shop.compose("rollback --with-data --yes 1")?.ok()?;
+    assert_eq!(shop.starts(0, "shop_data")?, "db:1");
+    assert!(!is_reported()?);
+    Ok(())
+}
+
+#[test]
 fn a_snapshot_that_fails_or_is_deleted_is_reported_and_changes_no_data() -> Result<()> {
     let shop = Shop::new(1)?;
     shop.write_file("db:2", "app:1", "")?;

@@ -25,7 +25,7 @@ pub(super) fn problems(state: &State, now: Timestamp) -> impl Iterator<Item = Pr
         let name = &service.spec.annotations.name;
         let text = format!(
             "service {name} has returned to an earlier image, on data that a later one may have \
-             changed\nhint: {}; if the data is damaged, restore a backup",
+             changed\nhint: {}; if the data is damaged, restore a backup or a snapshot",
             hint::logs(name)
         );
         problem("image-downgraded", false, ("service", name), &text)
@@ -63,21 +63,22 @@ fn is_downgraded(state: &State, service: &Service, now: Timestamp) -> bool {
     }
 }
 
-/// Returns whether the service was changed by a rollback that has restored all of its volumes.
+/// Returns whether a rollback has restored all volumes of the service, with its change or later.
 fn has_returned_with_data(state: &State, spec: &ServiceSpec, changed_at: Timestamp) -> bool {
     let stack = spec.annotations.labels.get(STACK_LABEL);
     let mut releases = stack.into_iter().flat_map(|stack| state.releases_of(stack));
-    let Some(release) = releases.find(|release| release.meta.created_at <= changed_at) else {
-        return false;
-    };
 
-    let is_restored = |volume: &String| {
-        state
-            .snapshot_restores(release.id)
-            .any(|restore| restore.volume == *volume && restore.phase != Phase::Failed)
-    };
-    (release.is_active() || changed_at <= release.finished_at)
-        && written_volumes(state, Some(spec)).iter().all(is_restored)
+    releases.any(|release| {
+        let is_restored = |volume: &String| {
+            state
+                .snapshot_restores(release.id)
+                .any(|restore| restore.volume == *volume && restore.phase == Phase::Done)
+        };
+        let volumes = written_volumes(state, Some(spec));
+        (release.is_active() || changed_at <= release.finished_at)
+            && !volumes.is_empty()
+            && volumes.iter().all(is_restored)
+    })
 }
 
 /// Returns the spec of the last task that ran before `time`.

@@ -96,16 +96,21 @@ pub(in crate::release) fn note_on_job(
     })
 }
 
-/// Returns the advice for an upgrade that the automatic rollback could not undo.
+/// Returns the advice for a failed release whose new image may have changed the data. Even if the
+/// earlier image runs again, that data may be partly converted.
 pub(in crate::release) fn advice(state: &State, release: &Release) -> Option<String> {
     let is_newest = state.releases_of(release.stack()).first()?.id == release.id;
-    let is_stuck = release.state == ReleaseState::Failed
-        || release.members.iter().any(|member| member.state == MemberState::KeptForData);
-    let has_snapshot = || {
-        Snapshot::of_release(state, release.id).iter().any(|snapshot| snapshot.is_in(Phase::Done))
-    };
+    let has_failed = matches!(release.state, ReleaseState::Failed | ReleaseState::RolledBack);
+    if !is_newest || !has_failed || release.origin != Origin::Deploy {
+        return None;
+    }
 
-    (is_newest && is_stuck && release.origin == Origin::Deploy && has_snapshot()).then(|| {
-        "to return the images and the data, run `swarmctl compose rollback --with-data`".to_owned()
-    })
+    // A node may still be finishing its copy when the release ends.
+    let snapshots = Snapshot::of_release(state, release.id);
+    snapshots.iter().find(|snapshot| !snapshot.is_pending() && snapshot.failure().is_none())?;
+    Some(
+        "the release may have changed data; to return the images and the data, run `swarmctl \
+         compose rollback --with-data`"
+            .to_owned(),
+    )
 }

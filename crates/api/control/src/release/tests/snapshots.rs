@@ -197,6 +197,7 @@ fn a_missing_snapshot_delays_no_deploy_and_no_older_one_replaces_it() {
         let failed = shop.upgrade_to(&[with_volume(spec("db", "broken"), "data")]);
         assert_eq!(failed.outcome, "rolled back");
         assert!(failed.snapshots[0].is_ready && failed.restored_volumes.is_empty());
+        assert!(failed.notes.concat().contains("--with-data"));
 
         shop.start(&[db(2)]);
         assert_eq!(shop.finish_work(|operation| operation.phase == phase).outcome, "deployed");
