@@ -26,7 +26,7 @@ services:
         members=($${SWARM_MEMBERS//,/ }) state=/var/lib/mysql/grastate.dat
         listening() { for m in $${members[@]}; do socat /dev/null TCP:$$m:$$1,connect-timeout=2 2>/dev/null && echo; done | wc -l; }
         if [ -e $$state ]; then
-          start=$$(galera_recovery)
+          start=$$(galera_recovery --wsrep-cluster-address=gcomm://$$SWARM_MEMBERS)
           if grep -q 'safe_to_bootstrap: 1' $$state && [ $$(listening 3306) = 0 ]; then start+=" --wsrep-new-cluster"; fi
         else
           # An empty member listens on port 4566. A new cluster starts only if all members do.
