@@ -184,9 +184,13 @@ impl NodeNetworks {
 impl Directory {
     /// Whether a service of `stack` reserves a lowercase name on this network.
     fn reserves(&self, stack: &str, name: &str) -> bool {
-        let name = name.strip_prefix("tasks.").unwrap_or(name);
-        let mut own = self.reserved.values().filter(|names| names.stack == stack);
-        own.any(|reserved| reserved.names.iter().any(|known| known == name))
+        self.owners(stack, name.strip_prefix("tasks.").unwrap_or(name)) > 0
+    }
+
+    /// Counts the services of `stack` that have a lowercase name on this network.
+    fn owners(&self, stack: &str, name: &str) -> usize {
+        let own = self.reserved.values().filter(|names| names.stack == stack);
+        own.filter(|reserved| reserved.names.iter().any(|known| known == name)).count()
     }
 
     fn has_task_of(&self, entry: &DirectoryEntry) -> bool {
@@ -203,10 +207,21 @@ impl Directory {
     fn lookup(&self, name: &str) -> impl Iterator<Item = Match<'_>> {
         let network = self.network.spec.annotations.name.to_lowercase();
         let bare = || name.strip_suffix(&network)?.strip_suffix('.');
-        let known = self.names.get(name).or_else(|| self.names.get(bare()?));
-        known.into_iter().flatten().filter_map(|(address, kind)| {
-            Some(Match { address: *address, entry: self.entries.get(address)?, kind: *kind })
+        let known = self.names.get_key_value(name).or_else(|| self.names.get_key_value(bare()?));
+        known.into_iter().flat_map(move |(name, endpoints)| {
+            endpoints.iter().filter_map(move |(address, kind)| {
+                let entry = self.entries.get(address)?;
+                let kind = if self.is_member_alias(entry, name) { NameKind::Task } else { *kind };
+                Some(Match { address: *address, entry, kind })
+            })
         })
+    }
+
+    /// Whether `name` is an alias of one member alone, such as its `hostname` or `container_name`.
+    /// Its peers need that name while it does not serve.
+    fn is_member_alias(&self, entry: &DirectoryEntry, name: &str) -> bool {
+        let is_whole_service = entry.aliases.contains(&entry.member);
+        is_whole_service && self.owners(&entry.stack, name) == 1
     }
 }
 

@@ -553,6 +553,43 @@ fn the_name_of_a_waiting_service_never_means_another_stacks_service() {
 }
 
 #[test]
+fn a_member_that_does_not_serve_keeps_only_its_own_aliases() {
+    let mut harness = Harness::new();
+    let front = Network::clone(&harness.networks[0]);
+    harness.apply(Action::Create(front.into()));
+    harness.run_in(1, ("shop", "shop_web"), "");
+
+    for (n, name) in [(2, "a"), (3, "bb")] {
+        let aliases = vec![name.to_owned(), format!("{name}-host"), "any".to_owned()];
+        let mut task = harness.task(n, &format!("shop_{name}"), HERE, &[0], None);
+        task.slot = 1;
+        task.status.state = TaskState::Starting;
+        task.networks[0].aliases.clone_from(&aliases);
+
+        let spec = Arc::make_mut(&mut task.service_spec);
+        spec.annotations.labels = [(STACK_LABEL.to_owned(), "shop".to_owned())].into();
+        spec.options.members = Some(types::members::Members::Named("pair".to_owned()));
+        spec.task.networks = vec![types::network::NetworkAttachmentConfig {
+            target: "front".to_owned(),
+            aliases,
+            ..<_>::default()
+        }];
+        let service = types::Service::new(task.service_id.unwrap(), spec.clone());
+        harness.apply(Action::Create(service.into()));
+        harness.apply(Action::Create(task.into()));
+    }
+
+    let known = harness.known(HERE);
+    let resolve = |name| known.resolve(harness.networks[0].id, ip("10.0.0.10"), name);
+    for name in ["a", "a-host", "a-host.front", "shop_a"] {
+        assert_eq!(resolve(name), addresses(&["10.0.0.11"]), "{name}");
+    }
+    for name in ["any", "tasks.a"] {
+        assert_eq!(resolve(name), addresses(&[]), "{name}");
+    }
+}
+
+#[test]
 fn a_draining_task_waits_for_the_nodes_of_its_networks_that_are_not_down() {
     let mut harness = Harness::new();
     harness.run(1, "web", HERE, &[0], None);
