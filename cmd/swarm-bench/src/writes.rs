@@ -15,7 +15,7 @@ use rpc::api::control_client::ControlClient;
 use serde::Serialize;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
-use types::{Entropy, SeededEntropy};
+use types::entropy::{Entropy, SeededEntropy};
 use wire::api;
 
 use crate::stats::{self, Percentiles};

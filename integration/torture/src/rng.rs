@@ -1,6 +1,6 @@
 //! The random choices of a run, which follow from its seed.
 
-use types::{Entropy, SeededEntropy};
+use types::entropy::{Entropy, SeededEntropy};
 
 /// A seeded pseudorandom number generator.
 #[derive(Debug, Clone)]

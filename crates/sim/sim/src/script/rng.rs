@@ -1,6 +1,6 @@
 //! Random numbers of a simulation: everything in a run follows from its seed.
 
-use types::{Entropy, SeededEntropy};
+use types::entropy::{Entropy, SeededEntropy};
 
 /// A seeded generator with the draws that a simulation needs.
 #[derive(Debug, Clone)]
