@@ -241,7 +241,7 @@ pub(crate) fn logs(query: &Fields, batches: &[pb::KeptLines], error: Option<Stri
     }
     if is_access_log && lines.is_empty() {
         parts.push(Part::Remark(
-            "If the access log is off, run `swarmctl ingress enable --access-log`.".into(),
+            "Requests are listed only while the ingress has the setting `--access-log`.".into(),
         ));
     }
 
