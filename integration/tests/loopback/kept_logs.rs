@@ -87,6 +87,12 @@ fn the_logs_of_a_project_outlive_its_tasks_and_its_services() -> Result<()> {
     advice("run `swarmctl cluster update --keep-logs 14d`")
         .printed_in(&refusal)?
         .run(&mut cluster, 0)?;
+
+    ctl(&cluster, "cluster update --keep-logs 0")?.ok()?;
+    let note = ctl(&cluster, "cluster logs")?.err;
+    advice("turn that on with `swarmctl cluster update --keep-logs 14d`")
+        .printed_in(&note)?
+        .run(&mut cluster, 0)?;
     shows(&cluster, 0, "cluster logs", "14d").map(drop)
 }
 

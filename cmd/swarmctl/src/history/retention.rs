@@ -50,7 +50,7 @@ pub(crate) async fn show(client: &Client, args: &ListArgs) -> Result<()> {
     let retention = history::read(client.history().get_retention(request)).await?;
     if retention.age_secs == 0 {
         out::note("this cluster keeps no logs and no history");
-        out::note("hint: run `swarmctl cluster update --keep-logs 14d`");
+        out::note("hint: turn that on with `swarmctl cluster update --keep-logs 14d`");
     }
 
     let age = if retention.age_secs.is_multiple_of(DAY_SECS) {

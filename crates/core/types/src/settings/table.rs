@@ -364,11 +364,10 @@ pub static SETTINGS: &[Setting] = &[
         codec: Codec::Verbatim,
     },
     // Safe for deployers, because the names of the volumes begin with that of the service.
-    // It needs no level: it grants nothing, and managers that ignore it keep no logs.
     Setting {
         key: crate::kept_logs::LABEL,
         carrier: Carrier::ContainerLabel,
-        level: Level::Any,
+        level: Level::IgnoredBelow(level::KEPT_LOGS, "excluding a service from the kept logs"),
         role: Access::Deployer,
         codec: Codec::Verbatim,
     },
