@@ -14,7 +14,7 @@ use types::{Annotations, ConfigId, NetworkId, SecretId, ServiceId};
 use super::Gen;
 
 impl Gen {
-    fn ordered<T: Ord>(&mut self, one: fn(&mut Self) -> T) -> BTreeSet<T> {
+    pub(super) fn ordered<T: Ord>(&mut self, one: fn(&mut Self) -> T) -> BTreeSet<T> {
         self.list(one).into_iter().collect()
     }
 
