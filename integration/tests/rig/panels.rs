@@ -24,7 +24,6 @@ struct Panel {
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn the_requests_of_panels_have_the_same_effect_as_in_swarm_mode() -> Result<()> {
-    // With the containerd image store, a worker of dockerd fails to pull from this registry.
     let Some(rig) = rig_with_or_skip(&[Engine::Docker28, Engine::Docker28])? else {
         return Ok(());
     };
