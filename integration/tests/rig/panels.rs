@@ -49,7 +49,15 @@ fn the_requests_of_panels_have_the_same_effect_as_in_swarm_mode() -> Result<()> 
     assert_eq!(panel.replay().context("swarmd")?, expected);
 
     check_that_only_updates_change_the_image(&cluster, &panel)?;
-    check_that_a_prune_keeps_the_claim(&panel)
+    check_that_a_prune_keeps_the_claim(&panel)?;
+
+    // A node that is told to pull before every task does so.
+    cluster.stop(1)?;
+    cluster.start(1, &["run", "--pull", "always"])?;
+    cluster.ready(1)?;
+    panel.publish(7)?;
+    assert_eq!(panel.update("always", |_| {})?, "always 5, always 7");
+    Ok(())
 }
 
 fn start_registry(cluster: &Cluster) -> Result<String> {

@@ -17,6 +17,7 @@ mod one_off;
 mod order;
 mod places;
 mod plan;
+mod preferred_addresses;
 mod preserve;
 pub mod pulls;
 pub mod release;

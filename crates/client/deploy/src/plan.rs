@@ -230,9 +230,10 @@ impl Plan {
     /// image digests, and then validates it.
     async fn check(&mut self, client: &Client) -> Result<()> {
         let is_compose = self.options.dialect == Dialect::Compose;
-        if is_compose || self.stack.has_places() {
+        if is_compose || self.stack.has_places() || self.prefers_addresses() {
             self.level = feature_level(client).await?;
         }
+        self.drop_unsupported_addresses();
 
         let may_be_replicated = self.stack.has_places() && self.level >= REPLICATED_VOLUMES;
         let volumes = if is_compose || may_be_replicated {

@@ -9,6 +9,7 @@ use http::{Method, StatusCode};
 use node::LocalChannel;
 use rpc::api::control_client::ControlClient;
 use serde_json::{Value, json};
+use wire::api::UpdateServiceRequest;
 
 use crate::body::{self, Request, Response};
 use crate::context::Context;
@@ -46,9 +47,28 @@ pub(crate) async fn apply(cx: &Context, change: &Change, mut request: Request) -
         }
     }
 
+    if let Call::UpdateService(update) = &mut prepared {
+        let latest = cx.local_state()?;
+        skip_status_changes(update, &state, &latest);
+    }
+
     let new_object = prepared.new_object();
     let answer = Box::pin(call(control, prepared, &state, warnings)).await;
     answer.map_err(|status| ApiError::from_write(status, new_object))
+}
+
+/// Keeps an update valid that was current when it arrived. While its tag is looked up, the status
+/// of an earlier update may change, and with it the service's version.
+fn skip_status_changes(update: &mut UpdateServiceRequest, at_arrival: &State, latest: &State) {
+    if let Ok(id) = update.service_id.parse::<types::ServiceId>()
+        && let (Some(read), Some(now)) = (at_arrival.services().get(id), latest.services().get(id))
+        && let Some(version) = &mut update.service_version
+        && version.index == read.meta.version
+        && now.spec_version == read.spec_version
+        && now.spec == read.spec
+    {
+        version.index = now.meta.version;
+    }
 }
 
 async fn call(

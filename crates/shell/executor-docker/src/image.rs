@@ -163,6 +163,30 @@ impl Images {
         (!error.is_temporary()).then(|| error.to_string())
     }
 
+    /// Replaces the digest that the Engine API has added with the tag, on a node that pulls before
+    /// every task. Returns whether it has pulled the tag. Otherwise the task keeps its digest.
+    pub(crate) async fn follow_tag(
+        &self,
+        engine: &Engine,
+        task: &types::Task,
+        spec: &mut ContainerSpec,
+        policy: PullPolicy,
+    ) -> bool {
+        let Some(tag) = types::pinned_tag::of(&task.service_spec) else {
+            return false;
+        };
+        if policy != PullPolicy::Always || options(spec).pull.is_some() {
+            return false;
+        }
+
+        let by_tag = ContainerSpec { image: tag.to_owned(), ..spec.clone() };
+        let is_pulled = Box::pin(self.pull_once(engine, &by_tag, policy)).await.is_ok();
+        if is_pulled {
+            *spec = by_tag;
+        }
+        is_pulled
+    }
+
     /// Takes a pinned digest from the image of another architecture that has it, and returns
     /// whether it is free. That image keeps its tags. The engine refuses if a container uses it.
     async fn release_digest(&self, engine: &Engine, spec: &ContainerSpec) -> bool {

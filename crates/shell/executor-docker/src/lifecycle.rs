@@ -210,7 +210,15 @@ impl Lifecycle {
         spec::keep_log_driver(&mut body, run, self.info.last().as_deref());
 
         self.check_files(run)?;
-        let pull_error = self.images.refresh(&self.engine, &expanded, self.pull).await;
+        let follow_tag = self.images.follow_tag(&self.engine, &run.task, &mut expanded, self.pull);
+        let follows_tag = Box::pin(follow_tag).await;
+        let pull_error = if follows_tag {
+            body.image = Some(expanded.image.clone());
+            None
+        } else {
+            self.images.refresh(&self.engine, &expanded, self.pull).await
+        };
+
         Box::pin(self.join_owner(run, &mut body)).await?;
         match Box::pin(self.create(run, &expanded.mounts, body.clone())).await? {
             Created::Yes => return Ok(()),
