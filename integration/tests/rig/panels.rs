@@ -48,6 +48,8 @@ fn the_requests_of_panels_have_the_same_effect_as_in_swarm_mode() -> Result<()> 
     let panel = Panel { manager: cluster.docker(0), worker: cluster.docker(1), image };
     assert_eq!(panel.replay().context("swarmd")?, expected);
 
+    // dockerd shows no logs of a task that is not healthy yet, so this is not compared.
+    panel.manager.prints("docker service logs --details slow | cut -d'|' -f2", "TIER=a hello")?;
     check_that_only_updates_change_the_image(&cluster, &panel)?;
     check_that_a_prune_keeps_the_claim(&panel)?;
 
@@ -179,7 +181,7 @@ impl Panel {
         Ok(log)
     }
 
-    /// Finds the container, the logs and the addresses of a published task that is not yet healthy.
+    /// Finds the container and the addresses of a published task that is not yet healthy.
     fn look_around(&self) -> Result<Vec<String>> {
         let manager = &self.manager;
         manager.ok(&format!(
@@ -201,7 +203,6 @@ impl Panel {
             "docker service inspect -f '{{len .Endpoint.VirtualIPs}}' slow",
             "docker ps -n 1 -f is-task=false --format '{{.Names}}'",
             "docker ps -f is-task=true --format '{{.Names}}' | cut -d. -f1",
-            "docker service logs --details slow | cut -d'|' -f2",
         ]
         .into_iter()
         .map(|script| manager.ok(script))
