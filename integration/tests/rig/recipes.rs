@@ -16,6 +16,8 @@ use integration::{Cluster, Role, TaskRow, program_or_skip};
 use crate::support::empty_cluster;
 
 const MEMBERS: usize = 3;
+/// One host is the spare.
+const HOSTS: usize = MEMBERS + 1;
 const PASSWORD: &str = "secret";
 const PATIENCE: Duration = Duration::from_secs(600);
 const POLL: Duration = Duration::from_secs(1);
@@ -134,7 +136,7 @@ impl Site {
         let archive =
             succeed(Command::new(sources.join("tests/rig/debian-root.sh")).arg(packages))?;
 
-        let Some(mut cluster) = empty_cluster(MEMBERS + 1)? else {
+        let Some(mut cluster) = empty_cluster(HOSTS)? else {
             return Ok(None);
         };
         cluster.form(MEMBERS, 0)?;
@@ -156,17 +158,26 @@ impl Site {
         up
     }
 
-    fn import_images(&self, node: usize) -> Result<()> {
-        let socket = self.cluster.rig()?.engine(node + 1)?.0;
-        let host = format!("--host=unix://{}", socket.display());
-        let [first, second] = [1, 2].map(|tag| format!("{}:{tag}", self.recipe.image));
+    /// Gives all hosts the image with the tags 1 and 2.
+    fn import_images(&self) -> Result<()> {
+        let script = r#"docker import "$0" "$1:1" && docker tag "$1:1" "$1:2""#;
+        let mut imports = Vec::new();
+        for host in 1..=HOSTS {
+            let socket = self.cluster.rig()?.engine(host)?.0;
+            let mut import = Command::new("sh");
+            import.args(["-c", script, &self.archive, self.recipe.image]);
+            import.env("DOCKER_HOST", format!("unix://{}", socket.display()));
+            imports.push(import.spawn()?);
+        }
 
-        succeed(Command::new("docker").args([&host, "import", &self.archive, &first]))?;
-        succeed(Command::new("docker").args([&host, "tag", &first, &second])).map(drop)
+        for mut import in imports {
+            ensure!(import.wait()?.success(), "cannot import {}", self.archive);
+        }
+        Ok(())
     }
 
     fn deploy(&mut self) -> Result<()> {
-        (0..MEMBERS).try_for_each(|node| self.import_images(node))?;
+        self.import_images()?;
         succeed(&mut self.up("1"))?;
 
         let dir = self.cluster.dir().join("client");
@@ -313,7 +324,6 @@ impl Site {
         let name = &first.context("member 1 does not run")?.node;
         self.lose(self.cluster.index_of(name)?)?;
 
-        self.import_images(MEMBERS)?;
         self.cluster.join(self.via, Role::Worker, &[])?;
         let recover = format!("node recover --yes --allow-empty {name}");
         self.wait("the recovery", || self.swarmctl(&recover).map(Some)).map(drop)
