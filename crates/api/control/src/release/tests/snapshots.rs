@@ -34,7 +34,8 @@ impl Shop {
 
     fn support_snapshots(&mut self) {
         let mut node = Node::clone(self.0.state.nodes().get(NodeId::MIN).unwrap());
-        node.description.as_mut().unwrap().engine.plugins.push(local_snapshot::plugin());
+        let description = Arc::make_mut(node.description.as_mut().unwrap());
+        description.engine.plugins.push(local_snapshot::plugin());
         self.0.update(node).unwrap();
 
         let local = self.0.state.claims().iter().map(|claim| claim.volume.clone()).collect();
