@@ -145,7 +145,8 @@ services:
   primary:
     <<: *peer
     command: >
-      sh -c 'hostname > /data/index.html; until httpd -f -h /data -p primary:80; do sleep 1; done'
+      sh -c 'hostname > /data/index.html;
+      httpd -f -h /data -p $$(ping -c1 primary | head -1 | tr "()" "::" | cut -d: -f2):80'
   replica:
     <<: *peer
     environment: {PRIMARY: primary}
