@@ -94,8 +94,15 @@ fn is_given_up(view: &State, node: NodeId) -> bool {
 }
 
 /// Whether a task must not start without an image volume, because its peers would copy the empty
-/// one. A volume counts as holding files unless its node has reported that it has none.
+/// one. A volume counts as holding files unless its node has reported that it has none. The
+/// member of a set waits even then.
 pub fn is_awaited_by_peers(view: &State, claim: &Claim) -> bool {
+    let service = image_volume::parse(&claim.volume)
+        .and_then(|name| view.services().by_name(name.service).next());
+    if service.is_some_and(|service| types::members::is_member(&service.spec)) {
+        return true;
+    }
+
     let inventory = view.inventories().get(claim.node);
     let is_empty = inventory.is_some_and(|inventory| inventory.empty.contains(&claim.volume));
     !is_empty && peers::may_copy_from(view, &claim.volume)

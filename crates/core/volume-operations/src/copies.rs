@@ -120,13 +120,16 @@ impl<'a> Copies<'a> {
     }
 
     /// The copies on a node that are pinned or have a backup, by name. Other copies need no
-    /// recovery, because their tasks start on any node, and nor do the volumes of images.
+    /// recovery, because their tasks start on any node, and nor do most volumes of images.
     pub fn on(&self, node: NodeId) -> Vec<HeldCopy> {
         let mut claims = BTreeMap::<&str, Vec<&Claim>>::new();
         for claim in self.view.claims().iter().filter(|claim| claim.node == node) {
             claims.entry(&claim.volume).or_default().push(claim);
         }
-        claims.retain(|volume, _| image_volume::parse(volume).is_none());
+        claims.retain(|volume, claims| {
+            image_volume::parse(volume).is_none()
+                || claims.iter().any(|claim| volume_claims::is_awaited_by_peers(self.view, claim))
+        });
 
         let copies = claims.into_iter().filter_map(|(volume, claims)| {
             let copy = self.describe_copy(volume, &claims);

@@ -254,7 +254,9 @@ mod tests {
     use std::sync::Arc;
 
     use types::node::NodeDescription;
-    use types::{ClaimId, Inventory, Node, NodeId, NodeSpec, Timestamp, host_path};
+    use types::{
+        ClaimId, Inventory, Node, NodeId, NodeSpec, Task, TaskState, Timestamp, host_path,
+    };
 
     use super::{Claim, is_missing, left_behind};
 

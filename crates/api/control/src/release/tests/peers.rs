@@ -74,6 +74,9 @@ fn only_a_peer_with_files_waits_for_its_image_volume() {
 
         let has_moved = shop.node_of("a").is_some_and(|node| node != home);
         assert_eq!(has_moved, !waits, "{argument}, {is_empty}");
+
+        let to_recover = volume_operations::Copies::of(&shop.0.state).on(home);
+        assert_eq!(to_recover.len(), usize::from(waits), "{argument}, {is_empty}");
     }
 }
 
