@@ -144,7 +144,7 @@ pub fn to_create(body: &Value) -> Result<Option<api::NetworkSpec>> {
     let json = Json::new(body);
     let is_swarm_scoped =
         json.get::<String>("Driver")? == OVERLAY || json.get::<String>("Scope")? == "swarm";
-    if !is_swarm_scoped || json.get("ConfigOnly")? {
+    if !is_swarm_scoped {
         return Ok(None);
     }
 
