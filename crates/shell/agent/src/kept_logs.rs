@@ -43,6 +43,8 @@ pub(crate) struct LogShipper {
 
 struct FollowedTask {
     phase: watch::Sender<Phase>,
+    /// Cancelled when the task has started.
+    started: CancellationToken,
     /// Whether a keeper has the end of the log.
     is_stored: watch::Receiver<bool>,
 }
@@ -99,6 +101,7 @@ impl LogShipper {
         self.tasks().entry(task).or_insert_with(|| {
             let followed_phase = watch::Sender::new(phase);
             let (stored, is_stored) = watch::channel(false);
+            let started = CancellationToken::new();
             let follower = Follower {
                 task,
                 executor: self.executor.clone(),
@@ -106,16 +109,23 @@ impl LogShipper {
                 phase: followed_phase.subscribe(),
                 is_stored: stored,
                 has_read: false,
+                started: started.clone(),
             };
             self.spawn(follower.run());
-            FollowedTask { phase: followed_phase, is_stored }
+            FollowedTask { phase: followed_phase, started, is_stored }
         });
     }
 
     /// Prepares for a command of the executor.
     pub(crate) async fn before(&self, task: TaskId, command: &Command) {
         match command {
-            Command::Start(_) | Command::Wait => self.follow(task, Phase::Running),
+            Command::Start(_) => self.follow(task, Phase::Running),
+            Command::Wait => {
+                self.follow(task, Phase::Running);
+                if let Some(followed) = self.tasks().get(&task) {
+                    followed.started.cancel();
+                }
+            }
             Command::Remove => Box::pin(self.finish(task)).await,
             Command::Prepare(_) | Command::Stop | Command::Kill => {}
         }

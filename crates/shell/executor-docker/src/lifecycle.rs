@@ -551,6 +551,8 @@ impl Lifecycle {
         if let Some(id) = entry.container() {
             match self.inspect(&id).await {
                 Ok(Some(inspect)) => return Ok(Some(observe(&inspect, &entry))),
+                // A start may have replaced the container while its logs were being opened.
+                Ok(None) if entry.container().as_ref() != Some(&id) => {}
                 Ok(None) => entry.set_container(None),
                 Err(error) => tracing::debug!(%task, %error, "looking at the list"),
             }
@@ -629,7 +631,7 @@ impl Lifecycle {
         let phase = self.phase(task).await?;
         let id = self.tasks.entry(task).container();
         let (Some(phase), Some(id)) = (phase, id) else {
-            self.tasks.forget_unused(task);
+            self.forget_after_logs(task);
             return Err(ExecError::NotFound(task));
         };
         let is_early = options.follow && phase == Phase::Created;
@@ -695,8 +697,17 @@ impl Lifecycle {
             wait_for_change(&mut changes, pause).await;
         }
         drop(entry);
-        self.tasks.forget_unused(task);
+        self.forget_after_logs(task);
         false
+    }
+
+    /// Drops the entry of a task whose logs were not found, unless the next start needs it to know
+    /// that the container may be created again.
+    fn forget_after_logs(&self, task: TaskId) {
+        let never_ran = self.tasks.entry(task).observed().never_ran;
+        if !never_ran {
+            self.tasks.forget_unused(task);
+        }
     }
 }
 

@@ -15,10 +15,14 @@ use futures_util::stream::FuturesUnordered;
 use log_store::{Batcher, GapReason};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 use types::{TaskId, Timestamp};
 use wire::swarm::v1::append_logs_request::Source;
 
 use super::links::{Link, Links};
+
+/// After this time, the log of a task is read although the task is not healthy yet.
+const START_PATIENCE: Duration = Duration::from_secs(5);
 
 /// For how long lines are collected before they are sent.
 const BATCH_DELAY: Duration = Duration::from_secs(1);
@@ -49,6 +53,7 @@ pub(super) struct Follower {
     pub(super) executor: Arc<dyn Executor>,
     pub(super) links: watch::Receiver<Links>,
     pub(super) phase: watch::Receiver<Phase>,
+    pub(super) started: CancellationToken,
     pub(super) is_stored: watch::Sender<bool>,
     /// Whether the task has had a log, and a keeper that wanted it.
     pub(super) has_read: bool,
@@ -76,6 +81,7 @@ fn wall_clock() -> u64 {
 impl Follower {
     /// Sends the log, and a gap if the task is removed before a keeper has its end.
     pub(super) async fn run(mut self) {
+        Box::pin(self.wait_for_start()).await;
         let is_excluded = self.follow().await == PassEnd::Excluded;
         let lacks_end = self.has_read && !is_excluded && !*self.is_stored.borrow();
 
@@ -84,6 +90,17 @@ impl Follower {
         if lacks_end {
             let _no_keeper_returned =
                 timeout(MARKER_PATIENCE, Box::pin(self.mark_lost_end())).await;
+        }
+    }
+
+    /// Leaves the engine to the start of the task. The keepers learn of the task at once, because
+    /// they reject an unknown one that has been removed from the cluster state.
+    async fn wait_for_start(&mut self) {
+        self.open_missing(&[]).await;
+        tokio::select! {
+            () = self.started.cancelled() => {}
+            () = sleep(START_PATIENCE) => {}
+            _ = self.phase.wait_for(|phase| *phase != Phase::Running) => {}
         }
     }
 
