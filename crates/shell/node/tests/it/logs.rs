@@ -2,10 +2,12 @@
 
 use rpc::api::log_broker_client::LogBrokerClient;
 use rpc::api::logs_client::LogsClient;
+use rpc::v1::log_keeper_client::LogKeeperClient;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 use types::NodeRole;
 use wire::api;
+use wire::swarm::v1 as pb;
 
 use crate::support::{
     Cluster, assert_refused, create, eventually, remove_node, running, service, spec, update,
@@ -179,4 +181,27 @@ async fn a_node_publishes_its_own_lines_only_and_is_cut_off_when_it_is_removed()
         other => drop(assert_refused(other, Code::PermissionDenied, "removed")),
     }
     drop(reader);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_neither_adds_to_the_kept_logs_of_other_nodes_nor_reads_them() {
+    let cluster = Cluster::init().await;
+    let mut control = cluster.control().await;
+    let web = create(&mut control, logging_spec("web", 1)).await.unwrap();
+    let task_id = running(&mut control, &web.id, 1).await[0].id.clone();
+    let (mut worker, _) = cluster.join("w1", NodeRole::Worker).await;
+    let mut keeper = LogKeeperClient::new(cluster.dial(worker.credentials()).await);
+
+    let source = Some(pb::append_logs_request::Source::TaskId(task_id));
+    let request = pb::AppendLogsRequest { source, ..Default::default() };
+    let refusal = eventually("the manager keeps logs", async || {
+        let status = keeper.append(request.clone()).await.unwrap_err();
+        (status.code() != Code::Unavailable).then_some(status)
+    })
+    .await;
+    assert!(refusal.message().contains("its own tasks"), "{refusal}");
+
+    let refusal = keeper.read_page(pb::ReadLogPageRequest::default()).await.unwrap_err();
+    assert_eq!(refusal.code(), Code::PermissionDenied);
+    worker.stop().await;
 }

@@ -163,3 +163,22 @@ fn differences_have_compose_keys() {
     ];
     assert_eq!(rows.iter().map(row).collect::<Vec<_>>(), expected);
 }
+
+#[test]
+fn settings_that_have_failed_or_were_undone_are_no_target_of_a_rollback() {
+    let has_target = |shop: &Shop| {
+        let web = shop.service("web").unwrap();
+        crate::monitoring::history::has_rollback_target(&shop.0.state, &web)
+    };
+    let mut shop = Shop::new();
+    shop.deploy(&[spec("web", "app:1")]);
+    shop.deploy(&[spec("web", "app:2")]);
+    assert!(has_target(&shop));
+
+    shop.roll_back(&ADMIN, 1).unwrap();
+    shop.finish();
+    assert!(!has_target(&shop));
+
+    shop.deploy(&[spec("web", "broken")]);
+    assert!(!has_target(&shop));
+}
