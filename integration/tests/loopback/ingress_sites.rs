@@ -10,6 +10,8 @@ use crate::ingress::{PAGE, create_web, curl, wait_output, wait_printed};
 use crate::ingress_middleware::{USER, cluster};
 use crate::support::reserve_port;
 
+const UP: &str = "up -d --pull never";
+
 fn write(cluster: &Cluster, name: &str, content: &str) -> Result<()> {
     Ok(std::fs::write(cluster.dir().join(name), content)?)
 }
@@ -29,9 +31,7 @@ fn sees(cluster: &Cluster, host: &str, flags: &str, text: &str) -> Result<()> {
 fn write_shop(cluster: &Cluster, port: u16, rest: &str) -> Result<()> {
     write(cluster, "index.html", "hello")?;
     let command = format!("busybox httpd -f -p 127.0.0.1:{port} -h {}", cluster.dir().display());
-    let service = format!(
-        "image: none\n    pull_policy: never\n    network_mode: host\n    command: {command}"
-    );
+    let service = format!("image: none\n    network_mode: host\n    command: {command}");
     write(cluster, "shop.yaml", &format!("services:\n  web:\n    {service}\n    {rest}"))
 }
 
@@ -51,7 +51,7 @@ configs: {{sorry: {{file: sorry.html}}}}"
     let up = |users: &str, page: &str| {
         write(cluster, "staff", users)?;
         write(cluster, "sorry.html", page)?;
-        compose(cluster, "shop", "up -d")
+        compose(cluster, "shop", UP)
     };
 
     up(&format!("{USER}\r\n"), "first page")?.ok()?;
@@ -80,12 +80,12 @@ fn maintenance_outlasts_a_deploy_and_a_stopped_site_does_not_wait() -> Result<()
     };
     let port = reserve_port()?.local_addr()?.port();
     write_shop(&cluster, port, &format!("x-routes: ['web.localhost:{port}']"))?;
-    compose(&cluster, "shop", "up -d")?.ok()?;
+    compose(&cluster, "shop", UP)?.ok()?;
 
     assert_has(ctl(&cluster, "stack maintenance shop --allow me")?.refused(1)?, "not an address");
     let printed = ctl(&cluster, "stack maintenance shop -m <soon> --allow 127.0.0.9")?.ok()?;
     write_shop(&cluster, port, &format!("x-routes: ['web.localhost:{port},hsts']"))?;
-    compose(&cluster, "shop", "up -d")?.ok()?;
+    compose(&cluster, "shop", UP)?.ok()?;
     wait_output(&cluster, "route ls", "via maintenance, hsts")?;
     sees(&cluster, "web", "", "<p>&lt;soon&gt;</p>")?;
     sees(&cluster, "web", "--interface 127.0.0.9", "hello")?;
@@ -124,13 +124,13 @@ fn the_files_of_a_traefik_stack_protect_other_stacks_and_a_typo_closes_none() ->
     let up = |labels: &str, dynamic: &str| {
         write(cluster, "edge.yaml", &format!("{EDGE}    labels: [{labels}]"))?;
         write(cluster, "dynamic.yml", dynamic)?;
-        compose(cluster, "edge", "up -d")
+        compose(cluster, "edge", UP)
     };
     assert_has(up("", &dynamic)?.err, "(nas) are not served");
 
     let router = "traefik.enable=true, 'traefik.http.routers.web.rule=Host(`web.localhost`)'";
     write_shop(cluster, port, &format!("expose: [{port}]\n    labels: [{router}]"))?;
-    compose(cluster, "shop", "up -d")?.ok()?;
+    compose(cluster, "shop", UP)?.ok()?;
     sees(cluster, "web", "", "Login required")?;
 
     let refusal = up("", "http: [")?.refused(1)?;
