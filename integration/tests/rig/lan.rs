@@ -77,10 +77,16 @@ fn check_addresses_from_the_cluster(cluster: &Cluster, lan: &str) -> Result<()> 
     cluster.ctl_ok(0, &["compose", "-p", "home", "-f", &file, "down"]).map(drop)
 }
 
+/// Returns the command in a message fragment, which must be quoted verbatim from the sources.
+fn advice(quote: &'static str) -> &'static str {
+    quote.split('`').nth(1).unwrap_or_default()
+}
+
 fn check_config_only_networks(cluster: &Cluster, lan: &str) -> Result<()> {
+    let create = advice("create it there with `docker network create --config-only`");
     let configure = |node: usize, parent: &str, first_host: u8| {
         cluster.docker(node).ok(&format!(
-            "docker network create --config-only --subnet {lan}.0/24 --gateway {lan}.254 \
+            "{create} --subnet {lan}.0/24 --gateway {lan}.254 \
              --ip-range {lan}.{first_host}/29 -o parent={parent} settings"
         ))
     };
