@@ -3,9 +3,18 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use integration::Cluster;
+use integration::{Cluster, TaskRow};
 
 const PATIENCE: Duration = Duration::from_secs(120);
+
+/// Waits until two members run. The third stays pending, because its node is drained.
+fn wait_for_two(cluster: &Cluster) -> Result<Vec<TaskRow>> {
+    cluster.wait("two running members", PATIENCE, |cluster| {
+        let mut tasks = cluster.list_tasks(0, "db")?;
+        tasks.retain(TaskRow::is_running);
+        Ok((tasks.len() == 2).then_some(tasks))
+    })
+}
 
 #[test]
 fn only_ignore_members_stops_a_second_member() -> Result<()> {
@@ -30,7 +39,7 @@ fn only_ignore_members_stops_a_second_member() -> Result<()> {
     says("cluster what-if n3", "db keeps 2 of 3 members")?;
 
     swarmctl("node drain n3")?.ok()?;
-    let before = cluster.wait_running(0, "db", 2, PATIENCE)?;
+    let before = wait_for_two(&cluster)?;
     let survivors = || -> Result<usize> {
         let tasks = cluster.list_tasks(0, "db")?;
         let running = tasks.iter().filter(|task| task.is_running());
@@ -46,7 +55,7 @@ fn only_ignore_members_stops_a_second_member() -> Result<()> {
 
     swarmctl("service update -d --ignore-members db")?.ok()?;
     cluster.wait("the update", PATIENCE, |_| Ok((survivors()? == 0).then_some(())))?;
-    cluster.wait_running(0, "db", 2, PATIENCE)?;
+    wait_for_two(&cluster)?;
 
     swarmctl("node drain --ignore-members n2")?.ok()?;
     says("alert ls", "only 1 of 3 members of db are healthy")
