@@ -12,12 +12,13 @@ use cluster_state::State;
 use orchestrator::replaces_tasks;
 use types::ingress::guards::{Logins, ResolvedRoute};
 use types::route::Route;
+use types::route::middleware::{MiddlewareKey, is_protection};
 use types::{Service, ServiceSpec, Task};
 
 use super::auth_service::Resolver;
 use super::protection::{self, Transition};
 use super::table::serving;
-use super::task_routes;
+use super::{route_files, task_routes};
 
 /// A route of a service.
 #[derive(Clone)]
@@ -47,6 +48,14 @@ impl Served<'_> {
             Withheld::All => false,
         }
     }
+
+    /// Returns the route's protections with the users of its secret. Two services may mount
+    /// different secrets at the same path, so the keys alone cannot be compared.
+    fn protections(&self, state: &State) -> Vec<MiddlewareKey> {
+        let mut keys = route_files::keys_for_proxy(state, self.service, &self.route);
+        keys.retain(|(key, _)| is_protection(key));
+        keys
+    }
 }
 
 /// Returns the newest spec that a task needs no replacement for.
@@ -65,7 +74,7 @@ pub(super) fn all(state: &State) -> Vec<Served<'_>> {
         .flat_map(|service| of_service(state, &resolver, service))
         .collect();
 
-    unify_shared_routes(&mut routes);
+    unify_shared_routes(state, &mut routes);
     routes
 }
 
@@ -144,7 +153,7 @@ fn strengthen(new: &mut ResolvedRoute, old: &ResolvedRoute) {
 
 /// Gives routes that share their requests the same middleware, because a request passes it before
 /// its service is chosen.
-fn unify_shared_routes(routes: &mut [Served<'_>]) {
+fn unify_shared_routes(state: &State, routes: &mut [Served<'_>]) {
     // The lead of an address supplies its middleware: a protected route first, then the heaviest.
     let mut leads: Vec<_> =
         routes.iter().filter(|served| !served.route.middlewares.is_empty()).cloned().collect();
@@ -155,7 +164,7 @@ fn unify_shared_routes(routes: &mut [Served<'_>]) {
             continue;
         };
 
-        if served.route.is_protected() && !served.route.protections().eq(lead.route.protections()) {
+        if served.route.is_protected() && served.protections(state) != lead.protections(state) {
             served.withheld = Withheld::All;
         }
         served.route.middlewares.clone_from(&lead.route.middlewares);

@@ -59,6 +59,44 @@ fn a_deployers_route_cannot_use_the_files_of_others() {
 }
 
 #[test]
+fn a_shared_route_omits_a_service_whose_secret_has_other_users() {
+    let mut world = World::running([]);
+    let mut launch = |name: &str, weight: u32, users: &str| {
+        let file = types::SecretSpec {
+            annotations: Annotations::named(name),
+            data: types::SecretBytes::new(users.as_bytes()),
+            ..Default::default()
+        };
+        let created =
+            world.edit(&ADMIN, |draft, entropy| crate::secret::create(draft, file, entropy));
+
+        let mut spec = plain(name);
+        container_mut(&mut spec).secrets.push(SecretReference {
+            secret_id: created.unwrap().id,
+            secret_name: name.to_owned(),
+            file: Some(types::container::FileTarget::named("staff")),
+        });
+        let login = "basic-auth,basic-auth.secret=/run/secrets/staff";
+        set_routes(&mut spec, &[format!("site.test:80,weight={weight},{login}")]);
+        world.launch(spec)
+    };
+    let tasks = [
+        launch("heaviest", 9, USER),
+        launch("same-users", 1, USER),
+        launch("other-users", 1, &format!("jo{USER}")),
+    ];
+
+    let entry = ingress::table::of_node(&world.state, NodeId::MIN).unwrap().entry.unwrap();
+    let mut reached: Vec<TaskId> = Vec::new();
+    for route in &entry.routes {
+        if let Target::Tasks { backends, .. } = &route.target {
+            reached.extend(backends.iter().map(|backend| backend.task.parse::<TaskId>().unwrap()));
+        }
+    }
+    assert_eq!(tasks.map(|task| reached.contains(&task)), [true, true, false]);
+}
+
+#[test]
 fn maintenance_is_for_the_stacks_own_deployers_and_outlasts_its_services() {
     let mut world = World::with_shop_host();
     let shop = deployer("shop");
