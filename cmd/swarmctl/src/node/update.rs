@@ -287,7 +287,9 @@ async fn wait_until_drained(
     let shown = member_sets::show_drain_waits(client, &ids, &[]).await;
     tokio::select! {
         stopped = removal::wait_until_stopped(client, &tasks, what, wait) => stopped?,
-        never = member_sets::follow_drain_waits(client, &ids, shown), if !wait.quiet => match never {},
+        never = member_sets::follow_drain_waits(client, &ids, shown), if !wait.quiet => {
+            match never {}
+        }
     }
     if wait.detach {
         return Ok(());

@@ -174,7 +174,7 @@ impl Follower {
         });
         self.store(Stored { spec: spec.clone(), record: advanced.unwrap_or_default() }).await?;
         let phase = spec.phase.name();
-        tracing::info!(group = %self.id, term = spec.term, phase, "the replication group has a new spec");
+        tracing::info!(group = %self.id, term = spec.term, phase, "the group has a new spec");
 
         self.term = TermProgress::default();
         self.connected_at = None;

@@ -44,9 +44,9 @@ impl<S: Debug + PartialEq> Lane<S> {
         let error = result.err().unwrap_or_default();
         if !is_repeated || error != self.error {
             if error.is_empty() {
-                tracing::info!(%group, ?step, "finished a step of a replication group");
+                tracing::info!(%group, ?step, "finished a replication step");
             } else {
-                tracing::warn!(%group, ?step, error, "a step of a replication group failed; retrying");
+                tracing::warn!(%group, ?step, error, "a replication step failed; retrying");
             }
         }
 

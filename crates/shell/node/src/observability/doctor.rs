@@ -65,7 +65,7 @@ impl Doctor {
         let replication = crate::volumes::replication::facts(&self.config, cluster);
         let paths =
             async { tokio::join!(self.probe_data_path(&request), self.probe_encrypted_paths()) };
-        let (described, engine, state_disk, sync, paths, managers, silent, replication) = tokio::join!(
+        let (described, engine, state_disk, sync, paths, managers, silent, drbd) = tokio::join!(
             self.describe(),
             Box::pin(engine::facts(executor)),
             machine::file_system(dir),
@@ -106,7 +106,7 @@ impl Doctor {
             encrypted_peers,
             advertised_ip: self.advertised.map(|ip| ip.to_string()).unwrap_or_default(),
             silent_proxy_addrs: silent,
-            replication: replication.ok(),
+            replication: drbd.ok(),
         }
     }
 
