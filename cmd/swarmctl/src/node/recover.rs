@@ -64,29 +64,35 @@ pub(super) async fn run(client: &Client, args: &RecoverArgs) -> Result<()> {
     }
     show::plan(&plan, args.allow_empty)?;
 
-    let possible = || plan.groups.iter().filter(|group| group.problem.is_empty());
+    // A group with a problem cannot be recovered. It is skipped if it has nothing to restore and no
+    // service uses it. All other groups are required for the command to succeed.
+    let recoverable = || plan.groups.iter().filter(|group| group.problem.is_empty());
     let skipped: Vec<_> = plan.groups.iter().filter(|group| recovery::is_skipped(group)).collect();
-    let needed = plan.groups.len() - skipped.len();
-    let has_work = possible().next().is_some() || (plan.is_awaited && needed == 0);
-    if has_work {
+    let required = plan.groups.len() - skipped.len();
+    // Abandoning the node marks it as down, which ends the leader's wait for it. That comes before
+    // any restore, and is also done if the leader is waiting and no group is required.
+    let should_abandon = recoverable().next().is_some() || (plan.is_awaited && required == 0);
+    if should_abandon {
         if !args.yes {
             confirm(&plan)?;
         }
         abandon(client, &request.node_id).await?;
     }
 
-    let recovered = recover_all(client, &request, possible()).await?;
+    let recovered = recover_all(client, &request, recoverable()).await?;
     if !recovered.is_empty() {
         crate::image::lost::warn(client).await;
     }
 
-    let patience = if has_work { FAILOVER_TIME } else { Duration::ZERO };
-    let waiting = Box::pin(not_failed_over(client, &request.node_id, patience)).await?;
-    waiting.iter().for_each(show::replicated);
+    let patience = if should_abandon { FAILOVER_TIME } else { Duration::ZERO };
+    let awaiting_failover = Box::pin(not_failed_over(client, &request.node_id, patience)).await?;
+    awaiting_failover.iter().for_each(show::replicated);
     skipped.iter().copied().for_each(show::skipped);
 
-    match needed - recovered.len() {
-        0 if !waiting.is_empty() => Err(CliError::Failed(format!(
+    // In the `0` arms, all required groups are recovered. The command still fails if a replicated
+    // volume has not failed over, or if the search may have missed a backup of a skipped volume.
+    match required - recovered.len() {
+        0 if !awaiting_failover.is_empty() => Err(CliError::Failed(format!(
             "cannot {attempt}: it is still the primary of replicated volumes"
         ))),
         0 if skipped.is_empty() => {
@@ -98,11 +104,11 @@ pub(super) async fn run(client: &Client, args: &RecoverArgs) -> Result<()> {
              skipped volumes\nhint: repair the target and run this command again, before you give \
              them up"
         ))),
-        // The node cannot be removed yet, so there is no next step to show.
+        // The skipped volumes still prevent the node's removal, so there is no next step to show.
         0 => Ok(()),
-        left => Err(CliError::Failed(format!(
-            "cannot {attempt}: {left} of {needed} groups of volumes are not recovered\nhint: fix \
-             the causes above, and run this command again to continue"
+        unrecovered => Err(CliError::Failed(format!(
+            "cannot {attempt}: {unrecovered} of {required} groups of volumes are not \
+             recovered\nhint: fix the causes above, and run this command again to continue"
         ))),
     }
 }

@@ -50,6 +50,7 @@ async fn follow_once(engine: &Engine, tasks: &TaskTable) -> u64 {
         EventsOptionsBuilder::default().since(&since_parameter()).filters(&filters()).build(),
     )));
     tasks.notify_all();
+    // The container of a terminated task may have been restarted while no stream was open.
     tasks.revived.notify_one();
 
     let mut count = 0;
@@ -108,8 +109,12 @@ fn notify(tasks: &TaskTable, event: &EventMessage) {
         _ => {}
     }
 
-    // Notify first: a concurrent `mark_terminated` either sees the notification, or its flag is
-    // seen here.
+    // A container is *revived* if it is started after its task has terminated, for example with
+    // `docker start`. `tasks.revived` wakes `kill_revived`, which kills such containers.
+    //
+    // The order prevents a lost wakeup. This code notifies the entry and then reads
+    // `is_terminated`, while `mark_terminated` sets that flag and then looks for a notification. If
+    // they race, at least one of them sees the other's write and wakes `kill_revived`.
     entry.notify();
     if action == "start" && entry.observed().is_terminated {
         tasks.revived.notify_one();

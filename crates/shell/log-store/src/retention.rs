@@ -64,17 +64,20 @@ impl Store {
         Ok(())
     }
 
-    /// Evicts the oldest lines of the largest services, so that a flood costs no other its lines.
+    /// Evicts the oldest lines of the services that use the most space, so that a service that logs
+    /// heavily does not push out the logs of the others.
     fn shrink_to(&mut self, target: u64) -> Result<()> {
         let mut services = self.usage_by_service();
 
-        // Eviction leaves sources and gaps behind. Once they take most of the space, or if a
-        // file cannot be rewritten, only deleting files helps.
+        // Eviction frees only chunks, which hold the log lines. The metadata stays: the rows that
+        // describe sources and mark missing lines. If chunks take less than a quarter of the target
+        // size, the store is mostly metadata, so whole files must be deleted. The same applies if a
+        // file cannot be rewritten.
         let chunk_bytes: u64 = services.iter().map(|usage| usage.bytes).sum();
-        let mut must_delete = chunk_bytes < target / 4;
+        let mut must_delete_files = chunk_bytes < target / 4;
 
         for _ in 0..REWRITES_MAX {
-            if must_delete || self.bytes() <= target {
+            if must_delete_files || self.bytes() <= target {
                 break;
             }
             let Some(largest) = services.iter_mut().max_by_key(|usage| usage.bytes) else { break };
@@ -84,11 +87,11 @@ impl Store {
             self.release(index);
             let info = &mut self.files[index];
             let evict = |mut file: LogFile| file.evict(rows.iter().map(|row| row.id));
-            must_delete = LogFile::open(&info.path).and_then(evict).is_err();
+            must_delete_files = LogFile::open(&info.path).and_then(evict).is_err();
             info.measure();
         }
 
-        while must_delete && self.bytes() > target && !self.files.is_empty() {
+        while must_delete_files && self.bytes() > target && !self.files.is_empty() {
             self.delete(0)?;
         }
         Ok(())
@@ -100,7 +103,8 @@ impl Store {
             // The next search reports a file that cannot be read.
             let rows = LogFile::open(&info.path).and_then(|file| file.sources());
             for mut row in rows.into_iter().flatten().filter(|row| row.bytes > 0) {
-                // Visitors must not be able to displace the output of a service with requests.
+                // Each kind of log is counted separately. Otherwise, a flood of requests would grow
+                // a service's access log and cause the output of its tasks to be evicted.
                 let Source { service, kind, .. } = std::mem::take(&mut row.source);
                 let usage = services.entry((service, kind)).or_default();
                 usage.bytes += row.bytes;

@@ -151,9 +151,11 @@ impl Runner {
         let mut ended = std::mem::take(&mut self.inherited);
         ended.extend(self.jobs.keys());
 
-        // The backups of one moment arrive in one list. These seats keep each group open until all
-        // of its jobs have started.
-        let mut groups = BTreeMap::new();
+        // Backups that are captured in the same pause of their containers arrive in the same list,
+        // and wait for each other at a barrier. Each clone of a `Seat` is one participant, as in a
+        // wait group. This map holds an extra seat per barrier until the function returns, so that
+        // an early job cannot pass the barrier before the other jobs have their seats.
+        let mut barriers = BTreeMap::new();
         for mut order in orders {
             // An operation of an unknown kind is not accepted, and times out.
             let Some(Ok(operation)) = order.operation.take().map(Operation::try_from) else {
@@ -165,10 +167,11 @@ impl Runner {
                 continue;
             }
 
+            // Orders with the same `captured_together` share a barrier. The first one creates it.
             let together = &order.captured_together;
             let seat = (!together.is_empty()).then(|| {
-                let group = groups.entry(together.clone());
-                group.or_insert_with(|| Seat::first(operation.id)).clone()
+                let barrier = barriers.entry(together.clone());
+                barrier.or_insert_with(|| Seat::first(operation.id)).clone()
             });
             self.start(operation, order, seat);
         }

@@ -115,15 +115,21 @@ impl<'a> Editor<'a> {
         Ok(())
     }
 
-    /// Returns why an edit is rejected, without what the release's user may not read.
+    /// Returns the error message for a rejected edit.
+    ///
+    /// The original error may name objects that the release's user may not read. So the edit is
+    /// repeated as that user on a copy of the draft, and the error of that run is reported.
     pub(super) fn explain(&self, release: &Release, edit: &MemberEdit) -> String {
-        let again = |draft: &mut Draft| run(draft, release, edit, &mut SeededEntropy::new(0));
-        let result = match access::attempt(&mut self.draft.clone(), self.principal.clone(), again) {
+        // The copy is discarded, so a fixed seed is enough for the IDs of new objects.
+        let rerun = |draft: &mut Draft| run(draft, release, edit, &mut SeededEntropy::new(0));
+        let result = match access::attempt(&mut self.draft.clone(), self.principal.clone(), rerun) {
             EditOutcome::Visible(result) => result,
+            // Runs the edit once more, with everything masked that the user may not read.
             EditOutcome::Withheld(replay) => replay.answer(),
         };
         match result {
             Err(error) => format!("{CHANGE_REJECTED}: {error}"),
+            // The edit succeeded this time, so there is no cause to report.
             Ok(()) => CHANGE_REJECTED.to_owned(),
         }
     }
@@ -145,7 +151,9 @@ fn fallback(edit: &Edit, service: &Service) -> Option<Edit> {
     }
 }
 
-/// Returns whether a service becomes a job or the reverse, which an update cannot do.
+/// Returns whether the mode changes between `replicated` and `replicated-job`, or between `global`
+/// and `global-job`. An update cannot do that, so the service is removed and created again. A
+/// change between a replicated and a global mode never recreates the service.
 fn changes_kind(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     old.mode.is_job() != new.mode.is_job() && old.mode.is_global() == new.mode.is_global()
 }

@@ -28,9 +28,11 @@ pub(super) struct Tally {
     /// The number of tasks that should run, not counting a job's completed tasks.
     pub(super) wanted: u64,
     pub(super) running: u64,
-    /// Completions of a job.
+    /// Tasks of a job that succeeded. For other services, see `finished`.
     pub(super) completed: u64,
+    /// Tasks that failed with the current task spec.
     pub(super) failed: u64,
+    /// Running tasks that are not outdated.
     pub(super) up_to_date: u64,
     /// Tasks that run and that no update is going to replace.
     pub(super) settled: u64,
@@ -99,12 +101,15 @@ impl Tally {
         task: &Task,
     ) {
         let is_completion = slot.is_completion(task);
+        // `Shutdown` directly follows `Complete`, the desired state of a job's tasks. So this is
+        // the same condition as `<= Complete` below and in `is_live`.
         let should_run = task.desired_state < TaskState::Shutdown;
         sign.count(&mut self.completed, is_completion);
         sign.count(&mut self.wanted, should_run && !is_completion);
         sign.count(&mut self.failed, slot.is_failure(task));
 
         if !is_live(task) {
+            // If it should still run, it has terminated and the orchestrator has yet to react.
             let is_undecided = task.desired_state <= TaskState::Complete;
             return sign.count(&mut self.undecided, is_undecided);
         }
@@ -140,6 +145,7 @@ impl Tally {
         }
     }
 
+    /// Counts a slot that will get no new task as `finished` or `given_up`, by its last task.
     fn count_end(&mut self, sign: Sign, last: &Arc<Task>) {
         if is_finished(last) {
             return sign.count(&mut self.finished, true);
@@ -160,6 +166,7 @@ impl Slot<'_> {
         records.filter(move |task| !is_job || task.job_iteration == run)
     }
 
+    /// Returns whether the task belongs to a job and has succeeded.
     fn is_completion(&self, task: &Task) -> bool {
         self.service.spec.mode.is_job() && task.status.has_finished()
     }
@@ -177,8 +184,11 @@ impl Slot<'_> {
         self.tasks_of_current_run().filter(|task| self.is_failure(task))
     }
 
-    /// Returns the slot's key if it may stay empty: it has no live task, and has a task that is
-    /// neither runnable nor a successful completion of a job.
+    /// Returns the slot's key if it has no live task, and one of its tasks has terminated or was
+    /// told to stop. The successful tasks of a job do not count.
+    ///
+    /// This only selects candidates. `TaskInspector::last_of_ended` decides whether the slot will
+    /// get a new task.
     fn key_if_ended(&self) -> Option<SlotKey> {
         let mut records = self.records.iter();
         let ended = records.find(|task| !task.is_runnable() && !self.is_completion(task))?;
@@ -206,6 +216,7 @@ impl Slot<'_> {
     }
 }
 
+/// Returns whether a task should run and has not terminated. It may not have started yet.
 fn is_live(task: &Task) -> bool {
     task.desired_state <= TaskState::Complete && !task.status.state.is_terminal()
 }
