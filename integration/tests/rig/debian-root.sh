@@ -17,6 +17,8 @@ if [ ! -e "$archive" ]; then
   for path in '/usr/share/doc/*' '/usr/share/locale/*' '*/libLLVM*' '*/libz3*' '*/llvmjit*' '*/bitcode/*'; do
     options+=("--dpkgopt=path-exclude=$path")
   done
+  # A Dockerfile keeps what packages create in /run, and PostgreSQL needs that.
+  options+=(--skip=cleanup/run)
   mmdebstrap --quiet --variant=essential --format=tar --include="$*" "${options[@]}" \
     bookworm "$archive.new" ${mirror:+"$mirror"} >&2
   mv "$archive.new" "$archive"
