@@ -1,11 +1,17 @@
 //! The holders of floating addresses (A1, A2), where all nodes are entry nodes on one link.
 
+use std::time::Duration;
+
 use cluster_state::{Diff, State};
 use types::ingress::Ingress;
 use types::ingress::address::{AddressState, FloatingAddress, Phase};
-use types::{Availability, NodeId, NodeState};
+use types::reboot::Step;
+use types::{Availability, NodeId, NodeState, Timestamp};
 
 use crate::{Verdict, must};
+
+/// For how long a holder that is about to reboot may finish its requests.
+const DRAIN_TIME: Duration = Duration::from_secs(2);
 
 fn is_eligible(state: &State, address: &FloatingAddress, id: NodeId) -> bool {
     let (Some(node), Some(proxy)) = (state.nodes().get(id), state.proxies().get(id)) else {
@@ -19,6 +25,14 @@ fn is_eligible(state: &State, address: &FloatingAddress, id: NodeId) -> bool {
         && node.spec.availability != Availability::Drain
         && !node.is_in_maintenance();
     is_able && is_in_service && proxy.problems.is_empty()
+}
+
+fn is_draining(state: &State, id: NodeId, now: Timestamp) -> bool {
+    let is_handing_over = state.nodes().get(id).is_some_and(|node| {
+        node.status.state == NodeState::Ready && node.reboot.maintenance == Some(Step::HandOver)
+    });
+    let turn = state.cluster().and_then(|cluster| cluster.reboots.run.as_ref()?.turn.as_ref());
+    is_handing_over && turn.is_some_and(|turn| now < turn.since.plus(DRAIN_TIME))
 }
 
 fn active(ingress: &Ingress) -> impl Iterator<Item = &FloatingAddress> {
@@ -46,16 +60,17 @@ pub(crate) fn check_moves(before: &State, diff: &Diff<Ingress>) -> Verdict {
 }
 
 /// A2: once the leader has decided, each address has an eligible holder if a connected node is
-/// eligible.
+/// eligible. A holder that is about to reboot may first drain its requests for two seconds.
 ///
 /// # Errors
 /// If an address has none.
-pub fn holders_are_eligible(state: &State) -> Verdict {
+pub fn holders_are_eligible(state: &State, now: Timestamp) -> Verdict {
     for address in state.enabled_ingress().into_iter().flat_map(|i| active(i)) {
         let mut connected = (state.nodes().iter()).filter(|n| n.status.state == NodeState::Ready);
         let is_possible = connected.any(|node| is_eligible(state, address, node.id));
+        let may_hold = |id| is_eligible(state, address, id) || is_draining(state, id, now);
         must!(
-            !is_possible || (address.holder).is_some_and(|id| is_eligible(state, address, id)),
+            !is_possible || address.holder.is_some_and(may_hold),
             "A2",
             "{} stays on {:?}, although another node is eligible",
             address.address,

@@ -130,7 +130,7 @@ impl World {
             _ => address::reconcile(&mut draft, now).is_ok(),
         };
         if is_done {
-            self.record_verdict(holders_are_eligible(draft.state()));
+            self.record_verdict(holders_are_eligible(draft.state(), now));
         }
         for pair in before.iter().zip(&holders(&draft)) {
             match pair {
@@ -221,7 +221,7 @@ impl World {
         if floating::is_waiting(state) {
             return Err(Violation::new("A3", "the checks of an address do not end"));
         }
-        holders_are_eligible(state)?;
+        holders_are_eligible(state, state.time())?;
         let all = state.enabled_ingress().into_iter().flat_map(|i| &i.addresses);
         for address in all.filter(|address| address.phase == Phase::Active) {
             let holder = address.holder.filter(|id| !state.is_node_lost(*id));
