@@ -90,6 +90,14 @@ fn machines_are_rebooted_in_turn_and_never_while_another_is_down() {
 }
 
 #[test]
+fn stopping_a_second_member_is_noticed() {
+    let text = scenario!(members_stop_in_turn);
+    let options = Options { bug: Some(Bug::SecondMember), ..Options::default() };
+    let failure = run_scenario(&text.parse().unwrap(), &options, None).err();
+    assert_eq!(failure.as_ref().map(|failure| failure.rule()), Some("S1"));
+}
+
+#[test]
 fn each_trap_of_drbd_loses_a_write_without_its_defense() {
     let text = scenario!(a_replicated_volume_meets_the_traps_of_drbd);
     for bug in [Bug::UnfreezeFirst, Bug::PromoteOutdated, Bug::PromoteConsistent] {

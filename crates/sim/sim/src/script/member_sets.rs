@@ -25,6 +25,8 @@ pub(crate) fn from_seed(rng: &mut Rng, params: &Params) -> Vec<Step> {
         for service in services {
             let text = format!("{service} image={image} env={at}");
             steps.push(Step { at, act: Act::Service, who: 0, ms: 0, how: 0, text });
+            // A service's ID is derived from the time of its step.
+            at += SEC / 1_000;
         }
         at += rng.between(5 * SEC, 60 * SEC);
     }
