@@ -49,6 +49,8 @@ fn only_ignore_members_stops_a_second_member() -> Result<()> {
     let cause = "is not running (node n3 is drained)";
     says("node drain -d n2", cause)?;
     says("alert ls", "drain-waiting")?;
+    let alerts = swarmctl("alert ls")?.ok()?;
+    ensure!(!alerts.contains("volume-split"), "members are meant to have own copies: {alerts}");
     swarmctl("node update --availability active n2")?.ok()?;
     says("service update --force --timeout 1s db", cause)?;
     ensure!(survivors()? == 2, "a second member was stopped");

@@ -117,7 +117,8 @@ pub(super) fn confirmation_hint(state: &State) -> &'static str {
 pub(super) fn split(state: &State, volume: &str, users: &Users) -> Option<pb::VolumeProblem> {
     let tasks = users.tasks.iter().filter(|user| user.slot.is_some());
     let is_written = tasks.clone().any(|user| !user.mount.readonly);
-    if !is_written || tasks.clone().all(|user| user.mount.has_chosen_placement()) {
+    let has_members = tasks.clone().any(|user| types::members::is_member(&user.task.service_spec));
+    if !is_written || has_members || tasks.clone().all(|user| user.mount.has_chosen_placement()) {
         return None;
     }
 
