@@ -7,6 +7,7 @@ use sim::{Bug, Marks, Options, Scenario, run_scenario};
 const REFUSED: &[&str] = &[
     "a_port_goes_from_one_service_to_another",
     "a_single_copy_keeps_all_its_tasks_under_faults",
+    "upgrades_are_undone_with_their_data",
     "volumes_are_moved_and_restored_under_faults",
 ];
 
@@ -405,6 +406,8 @@ scenarios! {
     jobs_run_as_often_as_asked_whoever_leads,
     leader_changes_leave_tasks_and_ports_alone,
     leaders_die_while_they_order_certificates,
+    machines_are_rebooted_in_turn,
+    members_stop_in_turn,
     no_duplicate_tasks_when_no_node_fits,
     nodes_change_before_a_rollback,
     nodes_that_were_away_follow_an_update_one_after_another,
@@ -415,5 +418,6 @@ scenarios! {
     the_unlock_key_changes_while_a_manager_is_off,
     traffic_keys_rotate_despite_lost_nodes_and_new_leaders,
     two_of_three_managers_are_away,
+    upgrades_are_undone_with_their_data,
     volumes_are_moved_and_restored_under_faults,
 }
