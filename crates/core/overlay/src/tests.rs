@@ -564,7 +564,7 @@ fn a_member_that_does_not_serve_keeps_only_its_own_aliases() {
         let mut task = harness.task(n, &format!("shop_{name}"), HERE, &[0], None);
         task.slot = 1;
         task.status.state = TaskState::Starting;
-        task.networks[0].aliases.clone_from(&aliases);
+        Arc::make_mut(&mut task.networks)[0].aliases.clone_from(&aliases);
 
         let spec = Arc::make_mut(&mut task.service_spec);
         spec.annotations.labels = [(STACK_LABEL.to_owned(), "shop".to_owned())].into();
