@@ -1,5 +1,6 @@
 //! Snapshots before upgrades, and rollbacks with data. The tests report for the node.
 
+use types::claim::VolumePolicy;
 use types::local_snapshot::{self, LIFETIME};
 use types::operation::Phase;
 use types::{Claim, Node, Operation};
@@ -27,6 +28,10 @@ fn volumes_of(release: &pb::Release) -> Vec<String> {
 impl Shop {
     fn with_data(specs: &[ServiceSpec]) -> Self {
         let mut shop = Self::new();
+        if specs.iter().any(types::members::is_member) {
+            shop.0.write(|draft, _| crate::volume::set_policy(draft, VolumePolicy::Pin)).unwrap();
+        }
+
         shop.deploy(specs);
         shop.support_snapshots();
         shop
@@ -161,7 +166,7 @@ fn a_migration_runs_after_the_capture_and_not_in_the_undo() {
 #[test]
 fn the_image_and_the_key_decide_what_gets_a_snapshot() {
     let mut shop = Shop::with_data(&[db(1), app("app:1")]);
-    let built = [1, 2].map(|content| shop.push("app:latest", content));
+    let built = [shop.push("app:first", 1), shop.push("app:second", 2)];
 
     for (change, expected) in [
         (db(1), &[][..]),
