@@ -31,6 +31,17 @@ impl Shop {
         }
     }
 
+    /// Real nodes name the container of a task, which shows after a shutdown that it has run.
+    fn report_containers(&mut self) {
+        for task in self.0.state.clone().tasks().iter() {
+            if task.status.state == TaskState::Running {
+                let mut task = types::Task::clone(task);
+                task.status.container = Some(Box::default());
+                self.0.update(task).unwrap();
+            }
+        }
+    }
+
     fn outcome_after(&mut self, seconds: u32) -> String {
         self.0.run(seconds * SECOND).unwrap();
         self.history().remove(0).outcome
@@ -215,6 +226,7 @@ fn a_deploy_of_an_earlier_image_is_a_downgrade() {
         let mut shop = Shop::new();
         for image in images {
             shop.deploy(&[database(image)]);
+            shop.report_containers();
         }
         assert_eq!(shop.reports_downgrade(), is_downgrade, "{images:?}");
     }
