@@ -277,8 +277,8 @@ fn a_page_offers_only_what_its_visitor_may_use() {
     for (role, stack, buttons, has_logs) in [
         ("viewer", None, 0, false),
         ("deployer", Some("blog"), 0, false),
-        ("deployer", Some("shop"), 3, true),
-        ("admin", None, 3, true),
+        ("deployer", Some("shop"), 5, true),
+        ("admin", None, 5, true),
     ] {
         let mut snapshot = sample("shop_web");
         snapshot.overview.services[0].can_promote = true;

@@ -141,7 +141,7 @@ fn entry_points_decide_the_scheme_or_refuse_the_router() {
         (both, &[(8080, 80)], "r.a.entrypoints=web", Ok("scheme=http")),
         (&redirected, PUBLISHED, "", Ok("port=8000")),
         (&guarded, PUBLISHED, "r.a.entrypoints=web", Ok("scheme=http")),
-        (&guarded, PUBLISHED, "r.a.entrypoints=tls", Err("middleware sso@docker")),
+        (&guarded, PUBLISHED, "r.a.entrypoints=tls", Err("puts sso@docker")),
         (&guarded, PUBLISHED, "", Err("on its entry point \"tls\"")),
         (both, &[(0, 80)], "r.a.entrypoints=web", Err("not known to be public")),
         ("--entrypoints.web.address=10.0.0.1:80", PUBLISHED, "", Err("not known to be public")),
