@@ -145,7 +145,7 @@ fn tasks_of_one_revision_do_not_repeat_its_spec_and_share_it_again() {
         of_service(&mut g, service, tasks)
     };
     let (few, many) = (stream(&with_tasks(1)), stream(&with_tasks(11)));
-    assert!(many.len() - few.len() < SPEC_BYTES);
+    assert!(many.len() < few.len() + SPEC_BYTES);
 
     let loaded = read([many]).unwrap();
     let spec = &loaded.services().iter().next().unwrap().spec;
