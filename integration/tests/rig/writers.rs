@@ -54,8 +54,8 @@ fn a_writer_waits_for_the_one_that_stops_also_across_restarts_of_the_daemon() ->
     create(&cluster, 0, "db", "")?;
     wait_for_writer(&cluster, 0, 1)?;
 
-    // Simulate a renamed service. To the managers, the two tasks are unrelated.
-    cluster.ctl_ok(0, &["service", "rm", "--detach", "db"])?;
+    // To the managers, these two tasks are unrelated, so only the node keeps them apart.
+    cluster.ctl_ok(0, &["service", "scale", "--detach", "db=0"])?;
     create(&cluster, 0, "postgres", "")?;
     wait_for_reason(&cluster, "postgres", "writes to volume \"data\", to stop")?;
 
@@ -71,5 +71,12 @@ fn a_writer_waits_for_the_one_that_stops_also_across_restarts_of_the_daemon() ->
     wait_for_reason(&cluster, "other", "exclusive volume \"data\"")?;
     in_volume(&cluster, 0, "touch release")?;
     cluster.ctl_ok(0, &["service", "rm", "--detach", "postgres"])?;
-    wait_for_writer(&cluster, 0, 3)
+    wait_for_writer(&cluster, 0, 3)?;
+
+    // The leader already holds back the successor of a removed service.
+    cluster.ctl_ok(0, &["service", "rm", "--detach", "other"])?;
+    create(&cluster, 0, "renamed", "")?;
+    wait_for_reason(&cluster, "renamed", "removed service other still writes to its data")?;
+    in_volume(&cluster, 0, "touch release")?;
+    wait_for_writer(&cluster, 0, 4)
 }

@@ -555,6 +555,9 @@ fn the_name_of_a_waiting_service_never_means_another_stacks_service() {
 #[test]
 fn a_member_that_does_not_serve_keeps_only_its_own_aliases() {
     let mut harness = Harness::new();
+    let mut cluster = types::Cluster::new(types::ClusterId::MIN, <_>::default());
+    cluster.feature_level = types::level::NEWEST;
+    harness.apply(Action::Create(cluster.into()));
     let front = Network::clone(&harness.networks[0]);
     harness.apply(Action::Create(front.into()));
     harness.run_in(1, ("shop", "shop_web"), "");
