@@ -14,8 +14,8 @@ mod learners;
 mod log_access;
 pub mod one_offs;
 pub mod pipeline;
-mod retention;
 mod reboots;
+mod retention;
 mod roles;
 mod root_rotation;
 
