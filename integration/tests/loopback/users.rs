@@ -122,6 +122,20 @@ fn a_deployer_runs_a_project_with_a_token_until_they_are_removed() -> Result<()>
 }
 
 #[test]
+fn only_admins_see_whose_token_expires() -> Result<()> {
+    let site = Site::new()?;
+    site.ok("for user in ci eye boss; do root user token $user > $user.token; done
+        root user token --expires=13d boss")?;
+    site.eventually("as boss alert ls | grep 'of user boss'")?;
+
+    for user in ["ci", "eye"] {
+        let listed = site.ok(&format!("as {user} alert ls"))?;
+        assert!(!listed.contains("boss"), "{listed}");
+    }
+    Ok(())
+}
+
+#[test]
 fn a_token_fails_over_to_the_next_manager_of_a_list() -> Result<()> {
     let site = Site::new()?;
     site.ok("root user token ci > ci.token")?;

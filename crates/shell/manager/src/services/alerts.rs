@@ -11,6 +11,7 @@ mod message;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use control::access::Principal;
 use control::image::newer::ImageChecks;
 use control::monitoring::counters::Counters;
 use control::monitoring::notifier::{PROBLEMS_MAX, Report};
@@ -29,6 +30,7 @@ use wire::swarm::v1 as pb;
 
 use crate::external_url::POST_TIMEOUT;
 use crate::services::control_api::ControlApi;
+use crate::services::control_api::access::principal;
 use crate::services::control_api::status::OrStatus;
 use crate::services::observations::Observations;
 
@@ -158,6 +160,11 @@ impl rpc::v1::alerts_server::Alerts for Alerts {
         _: Request<pb::ListProblemsRequest>,
     ) -> Reply<pb::ListProblemsResponse> {
         let mut problems = self.problems();
+        if principal(&self.store.state())? != Principal::Unrestricted {
+            // Only admins may list the users and their credentials.
+            problems.retain(|problem| problem.object_kind != "user");
+        }
+
         let omitted =
             u32::try_from(problems.len().saturating_sub(PROBLEMS_MAX)).unwrap_or(u32::MAX);
         problems.truncate(PROBLEMS_MAX);
