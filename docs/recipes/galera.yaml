@@ -26,7 +26,8 @@ services:
         members=($${SWARM_MEMBERS//,/ }) state=/var/lib/mysql/grastate.dat
         listening() { for m in $${members[@]}; do socat /dev/null TCP:$$m:$$1,connect-timeout=2 2>/dev/null && echo; done | wc -l; }
         if [ -e $$state ]; then
-          start=$$(galera_recovery --wsrep-cluster-address=gcomm://$$SWARM_MEMBERS)
+          # Without "loose", the script fails to read the configuration and skips the recovery.
+          start=$$(galera_recovery --loose-wsrep-cluster-address=gcomm://$$SWARM_MEMBERS)
           if grep -q 'safe_to_bootstrap: 1' $$state && [ $$(listening 3306) = 0 ]; then start+=" --wsrep-new-cluster"; fi
         else
           # An empty member listens on port 4566. A new cluster starts only if all members do.
