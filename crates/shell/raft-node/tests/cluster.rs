@@ -389,8 +389,13 @@ async fn a_full_disk_truncates_the_log_to_the_newest_snapshot() {
     for n in 0..60 {
         cluster.propose(format!("{n}")).await;
     }
+
+    // The member must be idle, because a write that finds the disk full holds back the truncation.
+    let last = cluster.propose("last").await;
+    until(|| disk.content().hard_state.commit >= last).await;
     until(|| disk.content().snapshot.index > 0).await;
     assert_eq!(disk.content().entries[0].index, 1);
+
     disk.faults().set_full(true);
     let is_short = || {
         let log = disk.content();
