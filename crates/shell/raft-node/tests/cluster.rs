@@ -7,6 +7,7 @@ mod machine;
 
 use std::io::{Read, Write};
 use std::sync::{Arc, Condvar, Mutex};
+use std::time::Duration;
 
 use consensus::{ChangeRefused, Membership, Rejected, Removal, Role};
 use disk_storage::{MemoryDisk, MemoryLog, SnapshotInfo, SnapshotStore};
@@ -90,7 +91,7 @@ async fn entries_survive_a_restart_of_all_members() {
 async fn until(is_so: impl Fn() -> bool) {
     let waited = async {
         while !is_so() {
-            tokio::task::yield_now().await;
+            tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
     tokio::time::timeout(TIMEOUT, waited).await.unwrap();
