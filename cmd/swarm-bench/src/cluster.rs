@@ -30,6 +30,12 @@ pub(crate) fn on_hosts(hosts: usize) -> anyhow::Result<Cluster> {
     Cluster::on_rig_with(Rig::up_bare(hosts)?, binaries, "sim")
 }
 
+/// Creates an empty testbed with one host and one Docker Engine for each node.
+pub(crate) fn on_engines(hosts: usize) -> anyhow::Result<Cluster> {
+    let binaries = Binaries::beside_this_program()?;
+    Cluster::on_rig_with(Rig::up(hosts)?, binaries, "docker")
+}
+
 /// Polls until `ask` returns a value or `limit` expires.
 pub(crate) async fn until<T>(
     what: &str,

@@ -6,11 +6,11 @@ use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use anyhow::ensure;
-use integration::{Cluster, Rig, peak_resident_bytes, wait_for};
+use integration::{Cluster, peak_resident_bytes, wait_for};
 use serde::Serialize;
 
 use crate::volumes::{TIMEOUT, peak_mib, sh};
-use crate::{Format, stats};
+use crate::{Format, cluster, stats};
 
 /// Arguments.
 #[derive(Debug, clap::Args)]
@@ -37,7 +37,7 @@ struct Row {
 /// # Errors
 /// If the hosts do not come up, or a push fails.
 pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
-    let mut cluster = Cluster::on_rig(Rig::up(2)?)?;
+    let mut cluster = cluster::on_engines(2)?;
     cluster.form(1, 0)?;
     let rows = args.mib.iter().map(|mib| measure(&cluster, *mib));
     let rows: Vec<Row> = rows.collect::<anyhow::Result<_>>()?;

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use integration::{Cluster, Rig};
+use integration::Cluster;
 use serde::Serialize;
 
 use crate::volumes::{ctl, sh};
-use crate::{Format, stats};
+use crate::{Format, cluster, stats};
 
 /// Arguments.
 #[derive(Debug, clap::Args)]
@@ -39,7 +39,7 @@ struct NetworkPath {
 /// # Errors
 /// If the hosts do not come up, or iperf3 fails.
 pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
-    let mut cluster = Cluster::on_rig(Rig::up(2)?)?;
+    let mut cluster = cluster::on_engines(2)?;
     cluster.form(1, 1)?;
     let paths = [
         network(&cluster, "plain", "")?,

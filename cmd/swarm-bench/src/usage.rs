@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use integration::{Cluster, Rig, Role};
+use integration::{Cluster, Role};
 use rpc::v1::usage_client::UsageClient;
 use serde::Serialize;
 use wire::swarm::v1::GetUsageRequest;
@@ -48,7 +48,7 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
 }
 
 async fn measure(args: &Args) -> anyhow::Result<Report> {
-    let mut testbed = Cluster::on_rig(Rig::up(2)?)?;
+    let mut testbed = cluster::on_engines(2)?;
     testbed.form_with(1, 0, &["--availability", "drain"])?;
     let worker = testbed.join(0, Role::Worker, &[])?;
     let empty_percent = percent(&testbed, worker, args.secs).await?;

@@ -8,8 +8,9 @@ pub(crate) mod upgrade;
 
 use std::time::Duration;
 
-use integration::{Cluster, Rig, peak_resident_bytes};
+use integration::{Cluster, peak_resident_bytes};
 
+use crate::cluster::on_engines;
 use crate::stats;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(600);
@@ -24,7 +25,7 @@ const TASK: &str = "trap exit TERM; while :; do cat /proc/uptime >> /data/beats;
 
 /// Starts a manager and `workers` workers, with the task on host 2.
 pub(crate) fn cluster(workers: usize) -> anyhow::Result<Cluster> {
-    let mut cluster = Cluster::on_rig(Rig::up(1 + workers)?)?;
+    let mut cluster = on_engines(1 + workers)?;
     cluster.form(1, workers)?;
     ctl(&cluster, "cluster update --dispatcher-heartbeat 10s")?;
     let others = cluster.nodes().iter().filter(|node| node.name != "n2");

@@ -3,11 +3,11 @@
 //! The same service changes its image with and without a snapshot, in turns. Its volume is one
 //! large file, which is either idle or changed until the task stops, like a database's table.
 
-use integration::{Cluster, Rig};
+use integration::Cluster;
 use serde::Serialize;
 
 use crate::volumes::{self, DATA, ctl};
-use crate::{Format, stats};
+use crate::{Format, cluster, stats};
 
 const PROJECT: &str = r#"
 services:
@@ -50,7 +50,7 @@ struct Row {
 /// # Errors
 /// If the host does not come up, or an upgrade or its snapshot fails.
 pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
-    let mut cluster = Cluster::on_rig(Rig::up(1)?)?;
+    let mut cluster = cluster::on_engines(1)?;
     cluster.form(1, 0)?;
     for tag in ["db:1", "db:2"] {
         cluster.rig()?.docker(1, &["tag", "busybox:latest", tag])?.ok()?;
