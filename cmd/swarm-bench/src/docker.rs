@@ -74,12 +74,11 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
         let service = service(&engine, args).await?.as_secs_f64();
         rounds.push(Round { floor_secs: floor, service_secs: service, ratio: service / floor });
     }
-    let mut ratios: Vec<_> = rounds.iter().map(|round| round.ratio).collect();
-    ratios.sort_by(f64::total_cmp);
+
     let report = Report {
         containers: args.containers,
         in_flight: IN_FLIGHT,
-        ratio_median: ratios[ratios.len() / 2],
+        ratio_median: stats::median(rounds.iter().map(|round| round.ratio)),
         rounds,
     };
     stats::print(&report, format, print_table)

@@ -72,10 +72,8 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
             remove_snapshot(&cluster)?;
         }
 
-        let [plain_secs, snapshot_secs] = [plain, with_snapshot].map(|mut times| {
-            times.sort_by(f64::total_cmp);
-            times[times.len() / 2]
-        });
+        let plain_secs = stats::median(plain.into_iter());
+        let snapshot_secs = stats::median(with_snapshot.into_iter());
         rows.push(Row {
             mib: args.mib,
             data,
