@@ -8,10 +8,11 @@ mod route_change;
 mod setup;
 
 use std::net::TcpListener;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
-use integration::{Cluster, cpu_secs};
+use integration::{Binaries, Cluster, cpu_secs};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde::Serialize;
 
@@ -40,18 +41,21 @@ pub(crate) struct Args {
     /// Hundreds of routes, among which one is added and removed; 0 leaves that out.
     #[arg(long, default_value_t = 10)]
     route_hundreds: u8,
+    /// Directory with another build of swarmd and swarmctl, whose proxy takes the same turns.
+    #[arg(long, value_name = "DIR")]
+    baseline: Option<PathBuf>,
 }
 
 /// A proxy under test, and the processes that handle its requests.
 struct Contender {
-    name: &'static str,
+    name: String,
     endpoint: Endpoint,
     pids: Vec<i32>,
 }
 
 #[derive(Debug, Serialize)]
 struct Row {
-    name: &'static str,
+    name: String,
     /// One value for each round.
     micros_per_request: Vec<f64>,
     median_micros: f64,
@@ -109,8 +113,11 @@ fn ctl(cluster: &Cluster, line: &str) -> anyhow::Result<String> {
     cluster.ctl_ok(0, &line.split_whitespace().collect::<Vec<_>>())
 }
 
-/// Starts the task on the first node, and returns its port.
-fn publish(cluster: &Cluster) -> anyhow::Result<u16> {
+/// Starts two nodes, the ingress, and the task on the first node. Returns the task's port.
+fn start_site(cluster: &mut Cluster) -> anyhow::Result<u16> {
+    cluster.form(1, 1)?;
+    ctl(cluster, "cluster update --dispatcher-heartbeat 20s")?;
+
     let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
     let (task, pem) = (setup::task(cluster, port)?, setup::certificate(cluster)?);
     let enable = format!("ingress enable --http-port=18080 --https-port={HTTPS_PORT}");
@@ -123,8 +130,16 @@ fn publish(cluster: &Cluster) -> anyhow::Result<u16> {
     ctl(cluster, &create).map(|_| port)
 }
 
+/// Starts the same site in a second cluster, with the programs in `dir`.
+fn start_baseline(dir: &Path) -> anyhow::Result<Cluster> {
+    let binaries = Binaries::in_dir(std::path::absolute(dir)?)?;
+    let mut cluster = Cluster::loopback_with(binaries, "process")?;
+    start_site(&mut cluster).context("start the baseline")?;
+    Ok(cluster)
+}
+
 /// Returns two setups of the ingress proxy: with a local task, and with a hop to another node.
-fn ours(cluster: &Cluster) -> anyhow::Result<[Contender; 2]> {
+fn proxies_of(cluster: &Cluster, name: &str) -> anyhow::Result<[Contender; 2]> {
     let proxy = |node: usize| {
         let dir = cluster.node(node).state_dir.join("worker/proxy");
         let mut files = std::fs::read_dir(dir)?.flatten().map(|file| file.path());
@@ -134,8 +149,10 @@ fn ours(cluster: &Cluster) -> anyhow::Result<[Contender; 2]> {
         anyhow::Ok((endpoint, pid.trim().parse::<i32>()?))
     };
     let ((near, local), (far, entry)) = (proxy(0)?, proxy(1)?);
-    let contender = |name, endpoint, pids| Contender { name, endpoint, pids };
-    Ok([contender("swarmd", near, vec![local]), contender("swarmd, hop", far, vec![entry, local])])
+    Ok([
+        Contender { name: name.to_owned(), endpoint: near, pids: vec![local] },
+        Contender { name: format!("{name}, hop"), endpoint: far, pids: vec![entry, local] },
+    ])
 }
 
 /// Runs the benchmark and prints the results.
@@ -145,29 +162,37 @@ fn ours(cluster: &Cluster) -> anyhow::Result<[Contender; 2]> {
 pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
+
     let mut cluster = cluster::with_executor("process")?;
-    cluster.form(1, 1)?;
-    ctl(&cluster, "cluster update --dispatcher-heartbeat 20s")?;
-    let task_port = publish(&cluster)?;
+    let task_port = start_site(&mut cluster)?;
+    let baseline = args.baseline.as_deref().map(start_baseline).transpose()?;
     let (others, _running) = setup::start(&cluster, task_port)?;
-    let all: Vec<_> = ours(&cluster)?.into_iter().chain(others).collect();
+
+    let mut all = Vec::from(proxies_of(&cluster, "swarmd")?);
+    if let Some(baseline) = &baseline {
+        all.extend(proxies_of(baseline, "baseline")?);
+    }
+    all.extend(others);
+
     let mut rows = Vec::new();
     for one in &all {
-        cluster.wait(one.name, TIMEOUT, |_| one.endpoint.send(16, 1).map(Some))?;
+        cluster.wait(&one.name, TIMEOUT, |_| one.endpoint.send(16, 1).map(Some))?;
         rows.push(Row {
-            name: one.name,
+            name: one.name.clone(),
             micros_per_request: Vec::new(),
             median_micros: 0.0,
             idle: Memory::of(one.pids[0])?,
             crowded: Memory::default(),
         });
     }
+
     for _ in 0..args.rounds {
         for (one, row) in all.iter().zip(&mut rows) {
             row.micros_per_request.push(one.micros_per_request(args)?);
             row.median_micros = stats::median(row.micros_per_request.iter().copied());
         }
     }
+
     // Run this before the connection test, which inflates the memory of a proxy.
     let route_change = (args.route_hundreds > 0)
         .then(|| route_change::measure(&cluster, &all[1], args.route_hundreds))
@@ -177,6 +202,7 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
             row.crowded = one.crowded(args.connections)?;
         }
     }
+
     let report = Report { connections: args.connections, proxies: rows, route_change };
     stats::print(&report, format, print_table)
 }
@@ -184,7 +210,7 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
 fn print_table(report: &Report) {
     let crowd = format!("{} connections", report.connections);
     println!("memory in MiB, private (resident)");
-    println!("{:12}{:>12}{:>18}{crowd:>20}", "", "µs/request", "idle");
+    println!("{:14}{:>12}{:>18}{crowd:>20}", "", "µs/request", "idle");
     let shown = |memory: Memory| {
         if memory.resident_mib > 0.0 {
             format!("{:.1} ({:.1})", memory.private_mib, memory.resident_mib)
@@ -194,7 +220,7 @@ fn print_table(report: &Report) {
     };
     for row in &report.proxies {
         let (idle, crowded) = (shown(row.idle), shown(row.crowded));
-        println!("{:12}{:12.1}{idle:>18}{crowded:>20}", row.name, row.median_micros);
+        println!("{:14}{:12.1}{idle:>18}{crowded:>20}", row.name, row.median_micros);
     }
     if let Some(change) = &report.route_change {
         println!("{change}");

@@ -114,7 +114,7 @@ pub(super) fn start(
             .with_context(|| format!("run {name}, which .ci/tools installs"))?;
         let pids = vec![i32::try_from(child.id())?];
         running.push(Running(child));
-        contenders.push(Contender { name, endpoint, pids });
+        contenders.push(Contender { name: name.to_owned(), endpoint, pids });
     }
     Ok((contenders, running))
 }
