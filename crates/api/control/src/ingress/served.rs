@@ -148,7 +148,14 @@ fn strengthen(new: &mut ResolvedRoute, old: &ResolvedRoute) {
     if !protection::has_login(&new.route) {
         new.logins.clone_from(&old.logins);
     }
-    new.route.middlewares = protection::combine(&new.route, &old.route);
+
+    // Old tasks expect all of their middleware. But a route without tasks has its destination
+    // among its middleware, such as a URL, and there the new route decides.
+    if new.route.has_tasks() && old.route.has_tasks() {
+        new.route.middlewares = protection::combine(&new.route, &old.route);
+    } else {
+        protection::add_missing(&mut new.route, &old.route);
+    }
 }
 
 /// Gives routes that share their requests the same middleware, because a request passes it before

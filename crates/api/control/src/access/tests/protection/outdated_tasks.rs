@@ -99,3 +99,20 @@ fn a_task_keeps_its_last_routes_while_the_feature_level_is_held() {
         }
     }
 }
+
+#[test]
+fn a_route_that_becomes_an_open_url_leads_there_behind_its_old_login() {
+    let (mut world, old_task) = serving(&[LOGIN]);
+    deploy_new_version(&mut world, &["a.test,url=http://198.18.0.9"]);
+    assert_eq!(world.visit("a.test", "/").middlewares, ["forward-auth", "url"]);
+
+    world.end_task(old_task);
+    assert_eq!(world.visit("a.test", "/").middlewares, ["url"]);
+}
+
+#[test]
+fn a_protected_url_is_not_kept_with_its_protection() {
+    let (mut world, _) = serving(&["a.test,allow=10.0.0.1,url=http://198.18.0.9"]);
+    deploy_new_version(&mut world, &[OPEN]);
+    assert_eq!(world.visit("a.test", "/").middlewares, ["allow"]);
+}
