@@ -65,6 +65,10 @@ pub struct Entry {
     /// The routes.
     #[serde(with = "guarded")]
     pub routes: Vec<Route>,
+    /// Shared routes of stacks in maintenance, which serve only their allowed clients. They are
+    /// listed apart, because release 0.4.0 would give them a share of all requests.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reserved_routes: Vec<Route>,
     /// Certificates by host.
     pub certificates: BTreeMap<String, KeyedChain>,
     /// Whether each request gets a line in the access log.

@@ -94,14 +94,15 @@ impl Visitor {
             headers: &Headers(&head.headers),
         };
 
-        match view.routes.lookup(&request) {
+        let found = match view.routes.lookup(&request) {
             // An ACME CA uses plain HTTP.
             Err(Miss::NeedsHttps(route)) if route.takes_challenges() => {
                 request.is_secure = true;
                 view.routes.lookup(&request)
             }
             found => found,
-        }
+        };
+        found.map(|services| load_balancer::for_client(services, self.address))
     }
 }
 
@@ -166,6 +167,7 @@ pub(crate) async fn forward(
         } else {
             // Middleware may have changed what the request was matched by.
             same_routes(&view, passed)
+                .map(|all| load_balancer::for_client(all, exchange.visitor.address))
         };
         let Some(services) = services else { break };
 

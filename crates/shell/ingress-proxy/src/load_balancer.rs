@@ -1,6 +1,7 @@
 //! Load balancing: chooses a request's service and task by sticky cookie, weight and load.
 
 use std::hash::{BuildHasher, RandomState};
+use std::net::IpAddr;
 
 use http::HeaderMap;
 use http::header::COOKIE;
@@ -30,6 +31,21 @@ fn untried<'a>(
     tried: &[String],
 ) -> impl Iterator<Item = &'a Endpoint> + Clone {
     all.iter().filter(|endpoint| !tried.contains(&endpoint.task))
+}
+
+/// Narrows the services that share a route to those whose maintenance allows a client. Any other
+/// client gets the services that are not in maintenance, which the table lists first.
+pub(crate) fn for_client(services: &[ServiceRoute], client: IpAddr) -> &[ServiceRoute] {
+    let [_, .., (_, last)] = services else { return services };
+    if last.maintenance().is_none() {
+        return services;
+    }
+
+    let groups = || services.chunk_by(|(_, a), (_, b)| a.maintenance() == b.maintenance());
+    groups()
+        .find(|group| group[0].1.maintenance().is_some_and(|notice| notice.allows(client)))
+        .or_else(|| groups().next())
+        .unwrap_or(services)
 }
 
 /// Chooses among the services that share a route. `None` if there are none.

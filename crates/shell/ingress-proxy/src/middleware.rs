@@ -233,6 +233,11 @@ impl Chain {
         Some(chain)
     }
 
+    pub(crate) fn maintenance(&self) -> Option<&Maintenance> {
+        let Step::Maintenance(settings) = self.steps.first()? else { return None };
+        Some(settings)
+    }
+
     /// Prepares a request for its task, or returns the response that it gets instead.
     pub(crate) async fn enter(
         &self,
@@ -260,7 +265,7 @@ impl Chain {
 
 /// Returns the notice, or `None` for a client that may pass.
 fn maintenance_notice(settings: &Maintenance, passage: &mut Passage<'_>) -> Option<Response<Body>> {
-    if settings.allowed.iter().any(|allowed| network::contains(*allowed, passage.client)) {
+    if settings.allows(passage.client) {
         return None;
     }
     passage.cause = Some(Cause::Maintenance);

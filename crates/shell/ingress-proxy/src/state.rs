@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use http::HeaderValue;
+use ingress_routes::middleware::Maintenance;
 use ingress_routes::{Backend, Entry, KeyedChain, Matcher, Route, Table, Target, Upstream};
 use rustls::ServerConfig;
 use rustls::server::ServerSessionMemoryCache;
@@ -68,6 +69,13 @@ pub(crate) struct Pool {
     pub(crate) meter: Arc<Meter>,
     /// `None` for a route without middleware.
     pub(crate) chain: Option<Arc<Chain>>,
+}
+
+impl Pool {
+    /// Returns the maintenance of the route's stack.
+    pub(crate) fn maintenance(&self) -> Option<&Maintenance> {
+        self.chain.as_ref()?.maintenance()
+    }
 }
 
 /// A task, as an entry proxy sees it.
@@ -198,7 +206,8 @@ impl Proxy {
 
         let mut pools =
             PoolBuilder { node: &table.node, links: &links, loads: HashMap::new(), old };
-        let routes = table.entry.iter().flat_map(|entry| &entry.routes);
+        let routes =
+            table.entry.iter().flat_map(|entry| entry.routes.iter().chain(&entry.reserved_routes));
         let mut auth_services = HashMap::new();
         for service in routes.clone().flat_map(|r| r.options.auth_services.values()) {
             let endpoints = || pools.endpoints(&service.backends, Upstream::default());

@@ -168,6 +168,16 @@ fn yields_its_share(state: &State, served: &Served<'_>, all_served: &[Served<'_>
         && all_served.iter().any(|other| is_open(other) && other.route.collides_with(&served.route))
 }
 
+/// Returns whether a route that yields its share still serves the clients that maintenance allows.
+fn is_reserved(state: &State, served: &Served<'_>, all_served: &[Served<'_>]) -> bool {
+    let notice = maintenance::of_service(state, served.service);
+    let mut sharers = all_served.iter().filter(|other| other.route.collides_with(&served.route));
+
+    // A proxy sorts routes by scheme, which could put this one between the open ones.
+    notice.is_some_and(|notice| !notice.allowed.is_empty())
+        && sharers.all(|other| other.route.scheme == served.route.scheme)
+}
+
 /// Whether an idle stream would only delay the start of a task's successor.
 fn ends_idle_streams(spec: &ServiceSpec) -> bool {
     let order = spec.update.as_ref().map(|update| update.order);
@@ -266,10 +276,21 @@ fn entry_route(state: &State, served: &Served<'_>) -> ingress_routes::Route {
 }
 
 fn entry(state: &State, ingress: &Ingress, all_served: &[Served<'_>]) -> Entry {
-    let routes = all_served
-        .iter()
-        .filter(|served| !yields_its_share(state, served, all_served))
-        .map(|served| entry_route(state, served));
+    // A proxy expects the routes with the same maintenance to be neighbors.
+    let mut sorted: Vec<_> = all_served.iter().collect();
+    sorted.sort_by_cached_key(|served| maintenance::keys(state, served.service));
+
+    let mut routes = Vec::new();
+    let mut reserved_routes = Vec::new();
+    for served in sorted {
+        if !yields_its_share(state, served, all_served) {
+            routes.push(entry_route(state, served));
+        } else if is_reserved(state, served, all_served) {
+            reserved_routes.push(entry_route(state, served));
+        }
+    }
+    routes.extend(console_route(state));
+
     let certificates = hosts(state).into_iter().filter_map(|(host, secret)| {
         let pem = String::from_utf8_lossy(certificate(state, host, secret)?.expose());
         Some((host.to_owned(), KeyedChain(pem.into_owned())))
@@ -283,7 +304,8 @@ fn entry(state: &State, ingress: &Ingress, all_served: &[Served<'_>]) -> Entry {
         https_port: ingress.settings.https_port,
         trusted_proxies: trusted.filter_map(|text| network::parse(text)).collect(),
         thumbprint: ingress.thumbprint.clone(),
-        routes: routes.chain(console_route(state)).collect(),
+        routes,
+        reserved_routes,
         certificates: certificates.collect(),
         has_access_log: ingress.settings.has_access_log,
         has_proxy_protocol: ingress.settings.has_proxy_protocol,

@@ -1,11 +1,13 @@
 //! The settings of a server outside the cluster, and of a maintenance notice.
 
+use std::net::IpAddr;
+
 use types::route::Route;
 use types::route::middleware::{ERROR_PAGE, URL};
 
 use super::options::Options;
 use super::{Result, networks};
-use crate::network::Network;
+use crate::network::{self, Network};
 use crate::server_url::Url;
 
 /// The key that the leader puts first in the routes of a stack in maintenance. It exists only in
@@ -49,7 +51,7 @@ impl ExternalServer {
 }
 
 /// The answer to all clients outside some networks.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Maintenance {
     /// The text for visitors; empty for the default one.
     pub message: String,
@@ -61,6 +63,11 @@ impl Maintenance {
     pub(super) fn new(message: String, options: &mut Options<'_>) -> Result<Self> {
         let allowed = options.take("allow").map(networks).transpose()?;
         Ok(Self { message, allowed: allowed.unwrap_or_default() })
+    }
+
+    /// Returns whether a client's requests continue.
+    pub fn allows(&self, client: IpAddr) -> bool {
+        self.allowed.iter().any(|allowed| network::contains(*allowed, client))
     }
 }
 

@@ -76,6 +76,21 @@ async fn services_share_a_route_by_weight_and_one_with_weight_0_stands_by() {
 }
 
 #[tokio::test]
+async fn a_shared_route_in_maintenance_gets_exactly_its_allowed_clients() {
+    let mut pair = Pair::new().await;
+    for (allowed, expected) in [("127.0.0.0/8", [0, 10]), ("198.18.0.9", [10, 0])] {
+        pair.share([1, 1], false);
+        pair.edit(|entry| {
+            let keys = [("maintenance", ""), ("maintenance.allow", allowed)];
+            entry.reserved_routes = entry.routes.split_off(1);
+            entry.reserved_routes[0].options.middlewares =
+                keys.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+        });
+        assert_eq!(pair.spread(10, "").await, expected, "{allowed}");
+    }
+}
+
+#[tokio::test]
 async fn a_cookie_keeps_a_client_with_its_task_until_that_drains() {
     let mut pair = Pair::new().await;
     let cookie_of = |answer: String| {

@@ -117,6 +117,30 @@ fn maintenance_is_for_the_stacks_own_deployers_and_outlasts_its_services() {
 }
 
 #[test]
+fn a_shared_route_in_maintenance_is_reserved_for_the_allowed_clients() {
+    let mut world = World::running(["shop_web", "blog_web"].map(|name| {
+        let mut spec = plain(name);
+        spec.annotations = labeled(name, name.trim_end_matches("_web"));
+        set_routes(&mut spec, &["site.test:80,weight=1"]);
+        spec
+    }));
+    let request = pb::SetMaintenanceRequest {
+        stack: "shop".into(),
+        enabled: true,
+        allowed: vec!["198.18.0.9".into()],
+        ..Default::default()
+    };
+    world.edit(&ADMIN, |draft, _| ingress::maintenance::set(draft, &request, &[].into())).unwrap();
+
+    let entry = ingress::table::of_node(&world.state, NodeId::MIN).unwrap().entry.unwrap();
+    let owners = |routes: Vec<ingress_routes::Route>| -> Vec<String> {
+        routes.into_iter().map(|route| route.owner.name).collect()
+    };
+    assert_eq!(owners(entry.routes), ["blog_web"]);
+    assert_eq!(owners(entry.reserved_routes), ["shop_web"]);
+}
+
+#[test]
 fn the_login_of_an_entry_point_is_resolved_from_its_traefik_service() {
     let mut proxy = traefik("proxy", "--entrypoints.websecure.http.middlewares=sso@file");
     label(
