@@ -52,7 +52,9 @@ impl<'a, T> Routed<'a, T> {
         if self.has_forward_auth() && path::may_ascend(self.request.path) {
             return Err(Miss::Ambiguous);
         }
-        self.check_normalizations(self.request.path)?;
+        if self.may_be_misread() {
+            self.check_normalizations(self.request.path)?;
+        }
 
         if self.hosts().any(|host| host.has_rewrites) {
             let has_protection = self.hosts().any(|host| host.has_protection);
@@ -64,6 +66,14 @@ impl<'a, T> Routed<'a, T> {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether another reading of the request could be protected, or have no route. If
+    /// not, the request is spared a second search.
+    fn may_be_misread(&self) -> bool {
+        self.hosts().any(|host| host.has_protection)
+            || self.chosen.group.rule().is_some_and(Rule::has_negation)
+            || !path::is_plain(self.request.path)
     }
 
     fn has_forward_auth(&self) -> bool {
