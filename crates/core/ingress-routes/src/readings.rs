@@ -1,8 +1,19 @@
-//! The paths that a task may take a request's path for.
+//! Compares a request's path with a route in every way that a web server may interpret the path.
 //!
-//! Servers differ in whether they decode a path once or twice, take a backslash for a slash, merge
-//! slashes, drop parameters, or ignore case. Each combination is a *reading*. The proxy does not
-//! know which one a task uses, so a comparison has three results: see [`Fit`].
+//! Servers disagree on what a path means. A *reading* is the path as one server understands it.
+//! These are readings of `/%61dmin;v=1//users`:
+//!
+//! | Reading               | Name here   | The server                                      |
+//! |-----------------------|-------------|-------------------------------------------------|
+//! | `/%61dmin;v=1//users` | *written*   | changes nothing                                 |
+//! | `/admin;v=1//users`   | *partial*   | does only some of the steps below               |
+//! | `/admin/users`        | *canonical* | decodes twice, drops parameters, merges slashes |
+//!
+//! A *segment* is the text between two slashes, and its *parameter* is a tail such as `;v=1`. A
+//! *literal* is a fixed path in a route or a rule, as opposed to a regular expression.
+//!
+//! The proxy does not know which server a task runs. So the example *possibly* matches the literal
+//! `/admin` (see [`Fit`]), and `matcher::bypass` does not let it avoid a login on that path.
 
 use std::borrow::Cow;
 use std::ops::Not;
@@ -10,12 +21,14 @@ use std::ops::Not;
 use crate::path::{self, NAME_ENDS, SLASHES};
 use crate::pattern::{Pattern, TooLong};
 
-/// For which readings of a request a condition holds. The minimum of two values is their
-/// conjunction, and the maximum their disjunction.
+/// Whether a request matches a condition, in three-valued logic: `min` is "and", `max` is "or".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fit {
+    /// No reading matches.
     Never,
+    /// It depends on the server.
     Possibly,
+    /// Every reading matches.
     Always,
 }
 
@@ -46,8 +59,11 @@ impl Not for Fit {
 /// What may follow the literal path of a route or a rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Suffix {
+    /// `/api` matches only itself.
     Nothing,
+    /// `/api` also matches `/api/users`.
     Segments,
+    /// `/api` also matches `/api/users` and `/apiary`.
     Anything,
 }
 
@@ -66,6 +82,7 @@ impl Suffix {
         matches(given) || (path::needs_encoding(literal) && matches(&path::as_typed(given)))
     }
 
+    /// Compares as a server does that ignores case and a final slash.
     fn matches_leniently(self, literal: &str, given: &str) -> bool {
         if self == Self::Nothing {
             let rest = path::strip_ignoring_case(literal.trim_end_matches('/'), given);
@@ -75,20 +92,21 @@ impl Suffix {
     }
 }
 
-/// The extremes between which all readings of one path lie.
+/// A few readings of one path, from the least to the most changed, that stand for all others.
 #[derive(Debug)]
 pub(crate) struct Readings<'a> {
-    /// The path as it is sent. If it is unknown, no condition is sure to hold.
+    /// The path as it is sent. `None` if [`Self::replace_prefix`] did not find its prefix here.
     written: Option<Cow<'a, str>>,
-    /// What the most lenient server makes of it.
+    /// The fully normalized path.
     canonical: Cow<'a, str>,
-    /// What servers make of it that keep parameters, or that end the path at the first.
+    /// The path when it is only decoded, and when it is cut at a decoded `?`, `#` or NUL.
     partial: Vec<String>,
-    /// Whether servers agree only on the segments in `canonical`, which any others may follow.
+    /// Whether `canonical` is only the start of the path, and any segments may follow it.
     is_open_ended: bool,
 }
 
 impl<'a> Readings<'a> {
+    /// Returns the readings of a path as it is sent.
     pub(crate) fn of(written: &'a str) -> Self {
         let mut readings = Self {
             written: Some(written.into()),
@@ -99,10 +117,13 @@ impl<'a> Readings<'a> {
         if path::is_plain(written) {
             return readings;
         }
+
+        // With `..` in any spelling, the path may lead anywhere.
         if path::may_ascend(written) {
             return Self { canonical: "/".into(), is_open_ended: true, ..readings };
         }
 
+        // `/a;x%2Fb/c` may be `/a/c` or `/a/b/c`, so only `/a` is certain.
         let decoded = path::decode_twice(written);
         let truncated = path::tidy(decoded.split(NAME_ENDS).next().unwrap_or_default());
         if written.split('/').any(has_slash_in_parameter) {
@@ -125,6 +146,7 @@ impl<'a> Readings<'a> {
         self.is_open_ended
     }
 
+    /// Returns all readings except the written one.
     fn decoded(&self) -> impl Iterator<Item = &str> {
         self.partial.iter().map(String::as_str).chain([self.canonical()])
     }
@@ -143,6 +165,7 @@ impl<'a> Readings<'a> {
         let canonical = path::canonical(literal);
         let fits_as_written = self.written.as_ref().is_some_and(|p| suffix.matches(literal, p));
 
+        // A match is certain only if the written path and all other readings agree.
         if fits_as_written {
             let fits = |given| suffix.matches(&canonical, given) || suffix.matches(literal, given);
             let may_be_longer = self.is_open_ended && suffix == Suffix::Nothing;
@@ -158,6 +181,7 @@ impl<'a> Readings<'a> {
 
     /// Compares the readings with a regular expression.
     pub(crate) fn fit_pattern(&self, pattern: &Pattern) -> Result<Fit, TooLong> {
+        // The end of the path is unknown, so only its start can rule a match out.
         if self.is_open_ended {
             let start = self.fit_literal(&pattern.literal_prefix(), Suffix::Anything);
             return Ok(start.min(Fit::Possibly));
@@ -174,6 +198,7 @@ impl<'a> Readings<'a> {
             return Ok(Fit::Always);
         }
 
+        // The written path does not match, but a server may ignore case or a final slash.
         let without_slash = self.decoded().filter_map(|given| given.strip_suffix('/'));
         for given in self.decoded().chain(without_slash).filter(|given| !given.is_empty()) {
             if pattern.is_match_in_any_case(given)? {
