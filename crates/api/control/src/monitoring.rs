@@ -15,6 +15,7 @@ mod member_sets;
 pub mod notifier;
 pub mod observed;
 pub mod overview;
+mod problem;
 pub mod problems;
 pub mod replication;
 pub mod usage;

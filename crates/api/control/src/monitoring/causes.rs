@@ -10,7 +10,7 @@ use cluster_state::State;
 use types::{NodeId, Service, TaskState};
 use wire::swarm::v1::Problem;
 
-use super::problems::key;
+use super::problem::key;
 
 /// The longest chain of causes that is followed. It also ends a cycle of dependencies.
 const CHAIN_MAX: usize = 16;

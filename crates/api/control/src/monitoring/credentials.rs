@@ -7,7 +7,7 @@ use types::Timestamp;
 use types::access::{Credential, User};
 use wire::swarm::v1::Problem;
 
-use super::problems::problem;
+use super::problem::problem;
 
 /// For how long before and after its expiry a credential is reported.
 const NOTICE: Duration = Duration::from_secs(14 * 24 * 3_600);

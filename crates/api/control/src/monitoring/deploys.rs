@@ -10,7 +10,7 @@ use types::service::UpdateState;
 use types::{Service, Timestamp, UpdateOrigin};
 use wire::swarm::v1::Problem;
 
-use super::problems::problem;
+use super::problem::problem;
 use crate::hint;
 
 /// For how long a failure is reported, unless a later deploy succeeds. What it leaves broken is a

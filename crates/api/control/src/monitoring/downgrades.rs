@@ -10,7 +10,7 @@ use types::{Service, ServiceSpec, TaskState, Timestamp};
 use volume_claims::upgrades::{changes_image_on_data, compare_versions, image_of};
 use wire::swarm::v1::Problem;
 
-use super::problems::problem;
+use super::problem::problem;
 use crate::admission::former_writers;
 use crate::admission::left_data::written_volumes;
 use crate::hint;

@@ -17,7 +17,7 @@ use types::service::UpdateState;
 use types::{Cluster, NodeId, Service, ServiceId, ServiceSpec, Task, Timestamp};
 use wire::swarm::v1 as pb;
 
-use super::problems::problem;
+use super::problem::problem;
 use crate::access::Principal;
 use crate::crud;
 use crate::error::ControlError;

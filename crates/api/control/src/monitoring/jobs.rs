@@ -13,7 +13,7 @@ use types::task::DEADLINE_EXCEEDED;
 use types::{Service, ServiceMode, SlotKey, Task, TaskState, Timestamp};
 use wire::swarm::v1::Problem;
 
-use super::problems::{key, problem};
+use super::problem::{key, problem};
 use crate::hint;
 
 /// A run has failed if one of its tasks has not started after this time.

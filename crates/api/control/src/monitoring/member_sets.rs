@@ -5,7 +5,7 @@ use members::{Health, Set};
 use types::Timestamp;
 use wire::swarm::v1::Problem;
 
-use super::problems::problem;
+use super::problem::problem;
 use crate::member_sets::{first_fault, waits_of_drain};
 
 /// Reports the sets without a majority, and the drains that wait for a member that is away.

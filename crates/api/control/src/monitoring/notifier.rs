@@ -20,7 +20,7 @@ use types::Timestamp;
 use types::webhook::Webhook;
 use wire::swarm::v1::Problem;
 
-use super::problems::key;
+use super::problem::key;
 
 /// The most problems in a response or a report.
 pub const PROBLEMS_MAX: usize = 1_000;
@@ -200,7 +200,7 @@ mod tests {
 
     use super::Role::{Follower, Leader, Leaderless};
     use super::*;
-    use crate::monitoring::problems::problem;
+    use crate::monitoring::problem::problem;
 
     /// A manager whose writes never commit, as on a full disk.
     struct Manager {

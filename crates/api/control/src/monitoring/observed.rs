@@ -8,7 +8,7 @@ use ingress_routes::Cause;
 use types::NodeId;
 use wire::swarm::v1::Problem;
 
-use super::problems::problem;
+use super::problem::problem;
 
 /// The kind of the problem of a manager that cannot open the port for users.
 pub const USER_PORT: &str = "user-port-closed";

@@ -6,10 +6,12 @@ use cluster_state::State;
 use types::data_path::TrafficEncryption;
 use types::replication::ReplicationState;
 use types::service::{CanaryPhase, UpdateState};
-use types::{NodeId, NodeState, Refusal, Service, Timestamp, disk_status};
+use types::{NodeId, NodeState, Service, Timestamp, disk_status};
 use wire::swarm::v1::{self as pb, Problem};
 
 use super::census::{Census, ServiceTasks};
+pub use super::problem::key;
+use super::problem::problem;
 use crate::ca::certificate::REFUSED_AS_EXPIRED;
 use crate::network::data_path::may_send_cleartext;
 use crate::service::TaskCounts;
@@ -40,29 +42,6 @@ impl Managers {
         let voters = || self.members.iter().filter(|member| member.voter);
         let there = voters().filter(|member| member.reachable).count();
         there.saturating_sub(voters().count() / 2 + 1) * usize::from(self.has_quorum)
-    }
-}
-
-/// Returns the key that identifies a problem even if its message changes.
-pub fn key(problem: &Problem) -> String {
-    format!("{} {} {}", problem.kind, problem.object_kind, problem.object_name)
-}
-
-pub(super) fn problem(
-    kind: &str,
-    critical: bool,
-    (object_kind, name): (&str, &str),
-    text: &str,
-) -> Problem {
-    let Refusal { cause: message, hint } = Refusal::from_message(text);
-    Problem {
-        kind: kind.to_owned(),
-        critical,
-        object_kind: object_kind.to_owned(),
-        object_name: name.to_owned(),
-        message,
-        hint,
-        cause: String::new(),
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use types::Timestamp;
 use wire::swarm::v1::{PastProblem, Problem};
 
-use crate::monitoring::problems::key;
+use crate::monitoring::problem::key;
 
 /// How often a lasting problem is recorded again.
 const REPEAT_PERIOD: Duration = Duration::from_secs(600);
