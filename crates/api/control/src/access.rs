@@ -85,6 +85,9 @@ pub enum Principal {
 }
 
 impl Principal {
+    /// A user without stacks.
+    pub const VIEWER: Self = Self::Confined(BTreeSet::new());
+
     /// Returns the principal for a credential. A call without one is unrestricted.
     ///
     /// # Errors
@@ -96,7 +99,7 @@ impl Principal {
         match state.user_of(login, now).map(|user| (user.role, user)) {
             Some((Role::Admin, _)) => Ok(Self::Unrestricted),
             Some((Role::Deployer, user)) => Ok(Self::Confined(user.stacks.clone())),
-            Some((Role::Viewer, _)) => Ok(Self::Confined(BTreeSet::new())),
+            Some((Role::Viewer, _)) => Ok(Self::VIEWER),
             None => forbid(policy::Denied::UnknownUser.to_string()),
         }
     }
@@ -158,6 +161,11 @@ impl Principal {
             return Ok(());
         }
         self.require(state, "volume", name, |owned| owned.volumes.contains(name))
+    }
+
+    /// Whether a problem may be shown. Only admins may list the users and their credentials.
+    pub fn may_see_problem(&self, problem: &pb::Problem) -> bool {
+        !self.is_confined() || problem.object_kind != "user"
     }
 
     /// Refuses to show the logs of other stacks.

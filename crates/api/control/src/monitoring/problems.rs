@@ -45,7 +45,8 @@ impl Managers {
     }
 }
 
-/// All problems, the critical ones first. None quotes a task's output, so viewers may see them.
+/// All problems, the critical ones first. None quotes a task's output.
+/// [`crate::access::Principal::may_see_problem`] decides who sees which.
 pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> {
     let mut problems = of_managers(state, managers);
     problems.extend(managers.observed.iter().cloned());

@@ -197,6 +197,7 @@ impl rpc::v1::history_server::History for History {
     }
 
     async fn list_problems(&self, request: Request<pb::HistoryScope>) -> Reply<pb::PastProblems> {
+        let principal = principal(&self.store.state())?;
         let mut query = self.authorized_query(Kind::Problem, request.into_inner())?;
         let since = query.since;
         let until = query.until.take().unwrap_or(u64::MAX);
@@ -212,7 +213,10 @@ impl rpc::v1::history_server::History for History {
             self.search().await.records(query, is_last_record).await?;
 
         let mut problems = episodes::merge(found, &self.alerts.problems(), clock::now());
-        problems.retain(|episode| episode.seen_ns >= since);
+        problems.retain(|episode| {
+            episode.seen_ns >= since
+                && episode.problem.iter().all(|problem| principal.may_see_problem(problem))
+        });
         let is_truncated = keep_newest(&mut problems) || is_truncated;
         Ok(Response::new(pb::PastProblems { problems, is_truncated }))
     }

@@ -11,7 +11,6 @@ mod message;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use control::access::Principal;
 use control::image::newer::ImageChecks;
 use control::monitoring::counters::Counters;
 use control::monitoring::notifier::{PROBLEMS_MAX, Report};
@@ -159,11 +158,9 @@ impl rpc::v1::alerts_server::Alerts for Alerts {
         &self,
         _: Request<pb::ListProblemsRequest>,
     ) -> Reply<pb::ListProblemsResponse> {
+        let principal = principal(&self.store.state())?;
         let mut problems = self.problems();
-        if principal(&self.store.state())? != Principal::Unrestricted {
-            // Only admins may list the users and their credentials.
-            problems.retain(|problem| problem.object_kind != "user");
-        }
+        problems.retain(|problem| principal.may_see_problem(problem));
 
         let omitted =
             u32::try_from(problems.len().saturating_sub(PROBLEMS_MAX)).unwrap_or(u32::MAX);

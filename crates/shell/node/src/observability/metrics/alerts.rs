@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use cluster_state::State;
+use control::access::Principal;
 use control::service::TaskCounts;
 use ingress_routes::rule::hide_keys;
 use manager::alerts::Alerts;
 use types::Timestamp;
+use wire::swarm::v1::Problem;
 
 use crate::prometheus::{escape_label, gauge, head, single_gauge};
 
@@ -46,20 +48,24 @@ fn render_quorum(out: &mut String, alerts: &Alerts) {
 }
 
 fn render_problems(out: &mut String, alerts: &Alerts) {
-    let problems = alerts.problems().into_iter().take(SERIES_MAX).map(|problem| {
-        let severity = if problem.critical { "critical" } else { "warning" };
-        let pairs = [
-            ("kind", &*problem.kind),
-            ("level", severity),
-            ("object_kind", &problem.object_kind),
-            ("object", &problem.object_name),
-        ];
-        (format_labels(&pairs), 1)
-    });
-    gauge(out, "swarm_problem", "1 for each problem of the cluster.", distinct(problems));
+    let problems = alerts.problems();
+    let series = problems.iter().take(SERIES_MAX).map(|problem| (problem_labels(problem), 1));
+    gauge(out, "swarm_problem", "1 for each problem of the cluster.", distinct(series));
 }
 
-/// Drops repeated series. Routes that differ only in a hidden key have the same labels.
+/// Scrapes need no login, so they learn no name that a viewer may not see. The series itself stays,
+/// because an alert rule depends on it.
+fn problem_labels(problem: &Problem) -> String {
+    let is_public = Principal::VIEWER.may_see_problem(problem);
+    format_labels(&[
+        ("kind", problem.kind.as_str()),
+        ("level", if problem.critical { "critical" } else { "warning" }),
+        ("object_kind", problem.object_kind.as_str()),
+        ("object", if is_public { problem.object_name.as_str() } else { "" }),
+    ])
+}
+
+/// Drops repeated series. Objects that differ only in a hidden key or name have the same labels.
 fn distinct(series: impl Iterator<Item = (String, usize)>) -> BTreeMap<String, usize> {
     series.collect()
 }
@@ -121,4 +127,21 @@ fn render_counters(out: &mut String, alerts: &Alerts) {
         out,
         "{name}_bucket{{le=\"+Inf\"}} {count}\n{name}_sum {sum}\n{name}_count {count}"
     );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_labels_of_a_problem_name_no_user() {
+        for (object_kind, is_named) in [("service", true), ("user", false)] {
+            let problem = Problem {
+                object_kind: object_kind.into(),
+                object_name: "alice".into(),
+                ..Problem::default()
+            };
+            assert_eq!(problem_labels(&problem).contains("alice"), is_named, "{object_kind}");
+        }
+    }
 }
