@@ -9,6 +9,7 @@ mod replication;
 use std::collections::VecDeque;
 
 use cluster_state::{Commit, State};
+use prost::Message;
 use wire::swarm::v1 as pb;
 
 /// Maximum number of task events.
@@ -37,11 +38,31 @@ fn position_of(id: Option<pb::EventId>) -> Position {
     id.map(|id| Position { version: id.version, index: id.index }).unwrap_or_default()
 }
 
+/// An event in about a third of the memory that its message takes. The buffers fill over thousands
+/// of deploys, and a manager grows for as long.
+#[derive(Debug)]
+struct PackedEvent {
+    position: Position,
+    at_ns: u64,
+    encoded: Box<[u8]>,
+}
+
+impl PackedEvent {
+    fn new(event: &pb::Event) -> Self {
+        let encoded = event.encode_to_vec().into_boxed_slice();
+        Self { position: position_of(event.id), at_ns: event.at_ns, encoded }
+    }
+
+    fn unpack(&self) -> Option<pb::Event> {
+        pb::Event::decode(&*self.encoded).ok()
+    }
+}
+
 /// The latest events, in order.
 #[derive(Debug, Default)]
 pub struct EventLog {
-    tasks: VecDeque<pb::Event>,
-    others: VecDeque<pb::Event>,
+    tasks: VecDeque<PackedEvent>,
+    others: VecDeque<PackedEvent>,
     /// Events up to here may be missing.
     lost: Position,
     version: u64,
@@ -85,11 +106,11 @@ impl EventLog {
             } else {
                 (&mut self.others, OTHER_EVENTS_MAX)
             };
-            buffer.push_back(event);
+            buffer.push_back(PackedEvent::new(&event));
             if buffer.len() > limit
                 && let Some(evicted) = buffer.pop_front()
             {
-                self.lost = self.lost.max(position_of(evicted.id));
+                self.lost = self.lost.max(evicted.position);
             }
         }
     }
@@ -97,16 +118,15 @@ impl EventLog {
     /// The events that a request asks for, oldest first.
     pub fn read(&self, request: &pb::WatchEventsRequest) -> pb::EventBatch {
         let after = position_of(request.after);
-        let is_wanted = |event: &&pb::Event| {
-            let filter = request.filter.as_ref();
-            event.at_ns >= request.since_ns && filter.is_none_or(|filter| matches(filter, event))
-        };
+        let is_wanted =
+            |event: &pb::Event| request.filter.as_ref().is_none_or(|filter| matches(filter, event));
         let tail = request.tail.map_or(usize::MAX, |tail| tail as usize);
 
-        let mut events = Vec::new();
+        let mut events: Vec<pb::Event> = Vec::new();
         for buffer in [&self.tasks, &self.others] {
-            let newer = buffer.iter().rev().take_while(|event| position_of(event.id) > after);
-            events.extend(newer.filter(is_wanted).take(tail));
+            let newer = buffer.iter().rev().take_while(|event| event.position > after);
+            let recent = newer.filter(|event| event.at_ns >= request.since_ns);
+            events.extend(recent.filter_map(PackedEvent::unpack).filter(is_wanted).take(tail));
         }
         events.sort_by_key(|event| position_of(event.id));
         let first = events.len().saturating_sub(tail);
@@ -114,7 +134,7 @@ impl EventLog {
         // Never move the reader's position back. It may come from a manager that is further ahead.
         let Position { version, index } = after.max(Position::end_of(self.version));
         pb::EventBatch {
-            events: events.into_iter().skip(first).cloned().collect(),
+            events: events.into_iter().skip(first).collect(),
             position: Some(pb::EventId { version, index }),
             missed: request.after.is_some() && after < self.lost,
         }
