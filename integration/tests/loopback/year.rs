@@ -2,9 +2,13 @@
 //!
 //! Every deploy has a new image, file and secret. The managers run simulated tasks, and one worker
 //! runs processes, whose logs are kept. `SWARM_YEAR_DEPLOYS` sets another number of deploys.
+//!
+//! A run is long, so it goes on after a step has failed, and fails at its end.
 
+use std::collections::BTreeMap;
 use std::fs;
-use std::ops::Range;
+use std::io::Write;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use integration::{Cluster, Role};
@@ -12,14 +16,21 @@ use integration::{Cluster, Role};
 use crate::advice::ingress::sh;
 use crate::alert_failures::{FAILS, create_job};
 use crate::alert_inbox::{Inbox, SLOW};
-use crate::commands::{assert_has, ctl};
+use crate::commands::ctl;
 use crate::disks::Disk;
 use crate::images::named_archive;
+use crate::support::SOON;
 
 const MANAGERS: usize = 3;
 
 /// The end of the year is compared with the time after this many deploys, or after half of them.
 const EARLY_DEPLOYS: u64 = 100;
+
+/// The deploys stop after this time, so that a slow machine has its figures within half an hour.
+const DEPLOYING_TIME_MAX: Duration = Duration::from_secs(25 * 60);
+
+/// Longer than the allocator keeps freed memory.
+const SAMPLING_TIME: Duration = Duration::from_secs(7);
 
 /// The raft log returns space in whole files, so it has a bound instead of a ratio.
 const RAFT_KIB_MAX: u64 = 96 << 10;
@@ -52,7 +63,13 @@ struct Year {
     cluster: Cluster,
     inbox: Inbox,
     worker_disk: Disk,
+    began: Instant,
+    deploys: u64,
+    failed_steps: Vec<String>,
 }
+
+/// The figures that must level off, by name. Each is the highest among the managers.
+type Figures = BTreeMap<&'static str, u64>;
 
 /// A failure that a person must hear of.
 struct Failure {
@@ -71,6 +88,7 @@ const FAILURES: [Failure; 5] = [
 
 impl Year {
     fn begin() -> Result<Option<Self>> {
+        let began = Instant::now();
         let mut cluster = Cluster::loopback("sim")?;
         let Some(worker_disk) = Disk::mount(&cluster.dir().join("n4"), 64)? else {
             return Ok(None);
@@ -86,10 +104,26 @@ impl Year {
         )?
         .ok()?;
         let inbox = Inbox::of(&cluster)?;
-        Ok(Some(Self { cluster, inbox, worker_disk }))
+        Ok(Some(Self { cluster, inbox, worker_disk, began, deploys: 0, failed_steps: Vec::new() }))
     }
 
-    fn deploy(&self, number: u64, labels: &str) -> Result<integration::Output> {
+    /// Prints at once. The harness would hold back the output of `eprintln!`.
+    fn report(&self, text: &str) {
+        let secs = self.began.elapsed().as_secs();
+        let _closed = writeln!(std::io::stderr(), "{secs} s, {} deploys: {text}", self.deploys);
+    }
+
+    fn step(&mut self, name: &str, run: impl FnOnce(&mut Self) -> Result<()>) {
+        if let Err(error) = run(self) {
+            let text = format!("{name}: {error:#}");
+            self.report(&text);
+            self.failed_steps.push(text);
+        }
+    }
+
+    fn deploy(&mut self, labels: &str) -> Result<integration::Output> {
+        self.deploys += 1;
+        let number = self.deploys;
         let dir = self.cluster.dir();
         let content = format!("{number:08}").repeat(2_500);
         let image = named_archive(&self.cluster, &format!("app:{number}"), &[content.as_bytes()])?;
@@ -107,8 +141,12 @@ impl Year {
         ctl(&self.cluster, &format!("compose -f {}/compose.yaml up -d", dir.display()))
     }
 
-    fn deploy_all(&self, mut numbers: Range<u64>) -> Result<()> {
-        numbers.try_for_each(|number| self.deploy(number, "")?.ok().map(drop))
+    fn deploy_until(&mut self, count: u64) -> Result<()> {
+        while self.deploys < count {
+            ensure!(self.began.elapsed() < DEPLOYING_TIME_MAX, "no time left to reach {count}");
+            self.deploy("")?.ok()?;
+        }
+        Ok(())
     }
 
     /// Waits until a problem has been delivered, and recorded in the history.
@@ -128,30 +166,34 @@ impl Year {
                       --constraint=node.role==worker none sh -c";
         let words: Vec<_> = create.split(' ').chain(["echo out of memory; exit 1"]).collect();
         self.cluster.ctl_ok(0, &words)?;
-        self.notice("crash-loop")?;
-        ctl(&self.cluster, "service rm crashes")?.ok().map(drop)
+        let noticed = self.notice("crash-loop");
+        ctl(&self.cluster, "service rm crashes")?.ok().and(noticed)
     }
 
     fn fail_a_job(&mut self) -> Result<()> {
         create_job(&self.cluster, "invoices", &format!("{ON_MANAGERS} {FAILS}"))?;
-        self.notice("job-failed")?;
-        ctl(&self.cluster, "service rm invoices")?.ok().map(drop)
+        let noticed = self.notice("job-failed");
+        ctl(&self.cluster, "service rm invoices")?.ok().and(noticed)
     }
 
     fn fail_a_release(&mut self) -> Result<()> {
-        ensure!(self.deploy(0, "sim.fail-start: broken")?.code != 0);
-        self.notice("release-failed")
+        ensure!(self.deploy("sim.fail-start: broken")?.code != 0);
+        let noticed = self.notice("release-failed");
+        self.deploy("")?.ok().and(noticed)
     }
 
     fn fill_a_disk(&mut self) -> Result<()> {
         self.worker_disk.fill()?;
-        self.notice("node-disk-full")?;
+        let noticed = self.notice("node-disk-full").and_then(|()| self.check_worker_is_avoided());
+        self.worker_disk.empty().and(noticed)
+    }
 
+    fn check_worker_is_avoided(&self) -> Result<()> {
         ctl(&self.cluster, "service create -q --name=free --replicas=4 busybox")?.ok()?;
         let nodes = ctl(&self.cluster, "service ps --format {{.Node}} free")?.ok()?;
-        ensure!(!nodes.contains("n4"), "{nodes}");
         ctl(&self.cluster, "service rm free")?.ok()?;
-        self.worker_disk.empty()
+        ensure!(!nodes.contains("n4"), "{nodes}");
+        Ok(())
     }
 
     /// Spares the first manager, so that at least one is measured without a restart.
@@ -162,38 +204,66 @@ impl Year {
 
         self.cluster.kill(keeper)?;
         fs::remove_dir_all(self.cluster.node(keeper).state_dir.join("history"))?;
-        self.notice("manager-unreachable")?;
-        self.cluster.resume(keeper)
+        let noticed = self.notice("manager-unreachable");
+        self.cluster.resume(keeper).and(noticed)
     }
 
     fn number(&self, script: &str) -> Result<u64> {
         Ok(sh(&self.cluster, script)?.split_whitespace().next().context("no output")?.parse()?)
     }
 
-    /// Returns the figures that must level off, by name. Each is the highest among the managers.
-    fn measure(&self) -> Result<std::collections::BTreeMap<&'static str, u64>> {
-        // Each image has two files, and the managers delete them in the background.
-        self.cluster.wait("old images to be deleted", SLOW, |_| {
+    /// Each image has two files, and the managers delete them in the background.
+    fn wait_for_pruning(&self) -> Result<()> {
+        self.cluster.wait("old images to be deleted", SOON, |_| {
             let files = self.number("find n?/images -type f | wc -l")?;
-            Ok((files <= 2 * 12 * MANAGERS as u64).then_some(()))
+            ensure!(files <= 2 * 12 * MANAGERS as u64, "{files} files are left");
+            Ok(Some(()))
+        })
+    }
+
+    fn highest_among_managers(&self, script: &str) -> Result<u64> {
+        (0..MANAGERS).try_fold(0, |highest, node| {
+            let script = script.replace("PID", &self.cluster.pid(node)?.to_string());
+            anyhow::Ok(self.number(&script)?.max(highest))
+        })
+    }
+
+    /// Takes the lowest of many samples, because one may include a snapshot or a passing call.
+    fn measure(&self) -> Result<Figures> {
+        let mut figures = Figures::new();
+        let began = Instant::now();
+        self.cluster.wait("the samples", SOON, |_| {
+            for (name, script) in [
+                ("private memory in KiB", "sed -n s/RssAnon://p /proc/PID/status"),
+                ("descriptors", "ls /proc/PID/fd | wc -l"),
+            ] {
+                let sample = self.highest_among_managers(script)?;
+                let lowest = figures.entry(name).or_insert(sample);
+                *lowest = sample.min(*lowest);
+            }
+            Ok((began.elapsed() >= SAMPLING_TIME).then_some(()))
         })?;
 
-        let highest = |script: &str| {
-            (0..MANAGERS).try_fold(0, |highest, node| {
-                let script = script.replace("PID", &self.cluster.pid(node)?.to_string());
-                anyhow::Ok(self.number(&script)?.max(highest))
-            })
-        };
         let backup = self.cluster.dir().join("state.backup");
         let _absent_at_first = fs::remove_file(&backup);
         ctl(&self.cluster, &format!("cluster backup {}", backup.display()))?.ok()?;
+        figures.insert("state in bytes", fs::metadata(backup)?.len());
 
-        Ok([
-            ("state in bytes", fs::metadata(backup)?.len()),
-            ("private memory in KiB", highest("sed -n s/RssAnon://p /proc/PID/status")?),
-            ("descriptors", highest("ls /proc/PID/fd | wc -l")?),
-        ]
-        .into())
+        self.report(&format!("{figures:?}"));
+        Ok(figures)
+    }
+
+    fn check_size(&self, dir: &str, kib_max: u64) -> Result<()> {
+        let kib = self.number(&format!("du -sk n?/{dir} | sort -nr"))?;
+        self.report(&format!("{dir} takes {kib} KiB"));
+        ensure!(kib <= kib_max, "{kib} KiB is more than {kib_max} KiB");
+        Ok(())
+    }
+
+    fn check_output(&self, command: &str, text: &str) -> Result<()> {
+        let output = ctl(&self.cluster, command)?.ok()?;
+        ensure!(output.contains(text), "no {text:?} in: {output}");
+        Ok(())
     }
 }
 
@@ -205,29 +275,34 @@ fn resources_level_off_and_every_failure_is_reported_and_found_afterwards() -> R
     ensure!(deploys >= 30, "SWARM_YEAR_DEPLOYS must be at least 30, to fill the history");
     let Some(mut year) = Year::begin()? else { return Ok(()) };
 
-    let mut done = EARLY_DEPLOYS.min(deploys / 2);
-    year.deploy_all(0..done)?;
+    let early_deploys = EARLY_DEPLOYS.min(deploys / 2);
+    year.deploy_until(early_deploys)?;
     let early = year.measure()?;
 
-    let between_failures = (deploys - done) / FAILURES.len() as u64;
-    for failure in &FAILURES {
-        (failure.play)(&mut year).context(failure.kind)?;
-        year.deploy_all(done..done + between_failures)?;
-        done += between_failures;
+    let mut late = Figures::new();
+    for (round, failure) in (1_u64..).zip(&FAILURES) {
+        year.step(failure.kind, |year| {
+            (failure.play)(year)?;
+            year.inbox.wait_resolved(&year.cluster, failure.kind)
+        });
+        let count = early_deploys + (deploys - early_deploys) * round / FAILURES.len() as u64;
+        year.step("deploys", |year| year.deploy_until(count));
+        late = year.measure()?;
     }
-    let late = year.measure()?;
-    eprintln!("early: {early:?}\nafter {done} deploys: {late:?}");
 
+    year.step("raft log", |year| year.check_size("raft", RAFT_KIB_MAX));
+    year.step("kept logs", |year| year.check_size("history", HISTORY_KIB_MAX));
+    year.step("images", |year| year.wait_for_pruning());
     for failure in &FAILURES {
-        year.inbox.wait_resolved(&year.cluster, failure.kind)?;
-        assert_has(ctl(&year.cluster, "alert history")?.ok()?, failure.kind);
+        year.step("history", |year| year.check_output("alert history", failure.kind));
     }
-    year.wait_for_output("logs --grep memory crashes", "out of memory")?;
+    year.step("logs", |year| year.check_output("logs --grep memory crashes", "out of memory"));
 
     for (name, figure) in late {
-        ensure!(figure * 10 <= early[name] * 12, "{name}: from {} to {figure}", early[name]);
+        if figure * 10 > early[name] * 12 {
+            year.failed_steps.push(format!("{name}: from {} to {figure}", early[name]));
+        }
     }
-    ensure!(year.number("du -sk n?/raft | sort -nr")? <= RAFT_KIB_MAX);
-    ensure!(year.number("du -sk n?/history | sort -nr")? <= HISTORY_KIB_MAX);
+    ensure!(year.failed_steps.is_empty(), "{}", year.failed_steps.join("\n"));
     Ok(())
 }
