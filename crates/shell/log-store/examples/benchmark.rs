@@ -103,6 +103,7 @@ fn main() -> Result<()> {
     println!("1,000 lines a second on two keepers: {:.2} % of a core", 100.0 * KEEPERS * share);
     println!("{megabytes} MB of text take {} MB", store.bytes() / 1_000_000);
 
+    let mut counts_agree = true;
     for pattern in PATTERNS {
         let before = processor_secs(UsageWho::RUSAGE_SELF)?;
         let count = count_matches(&store, pattern)?;
@@ -112,10 +113,10 @@ fn main() -> Result<()> {
         let output = Command::new("zstdgrep").args(["-c", pattern]).arg(&archive).output()?;
         let theirs = processor_secs(UsageWho::RUSAGE_CHILDREN)? - before;
 
-        if String::from_utf8(output.stdout)?.trim() != count.to_string() {
-            return Err(format!("zstdgrep finds other lines for {pattern:?}").into());
-        }
+        let their_count: usize = String::from_utf8(output.stdout)?.trim().parse()?;
         println!("{pattern:?}: {count} lines in {ours:.2} s, {:.2} times zstdgrep", ours / theirs);
+        println!("  zstdgrep: {their_count} lines in {theirs:.2} s");
+        counts_agree &= count == their_count;
     }
-    Ok(())
+    if counts_agree { Ok(()) } else { Err("zstdgrep finds other lines".into()) }
 }
