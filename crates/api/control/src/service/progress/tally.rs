@@ -101,17 +101,15 @@ impl Tally {
         task: &Task,
     ) {
         let is_completion = slot.is_completion(task);
-        // `Shutdown` directly follows `Complete`, the desired state of a job's tasks. So this is
-        // the same condition as `<= Complete` below and in `is_live`.
-        let should_run = task.desired_state < TaskState::Shutdown;
+        // `Complete` is the desired state of a job's tasks.
+        let should_run = task.desired_state <= TaskState::Complete;
         sign.count(&mut self.completed, is_completion);
         sign.count(&mut self.wanted, should_run && !is_completion);
         sign.count(&mut self.failed, slot.is_failure(task));
 
-        if !is_live(task) {
+        if !task.is_runnable() {
             // If it should still run, it has terminated and the orchestrator has yet to react.
-            let is_undecided = task.desired_state <= TaskState::Complete;
-            return sign.count(&mut self.undecided, is_undecided);
+            return sign.count(&mut self.undecided, should_run);
         }
 
         let is_running = task.status.is_healthy() && !slot.state.is_stranded(task);
@@ -192,7 +190,7 @@ impl Slot<'_> {
     fn key_if_ended(&self) -> Option<SlotKey> {
         let mut records = self.records.iter();
         let ended = records.find(|task| !task.is_runnable() && !self.is_completion(task))?;
-        (!self.tasks_of_current_run().any(is_live)).then(|| SlotKey::of(ended))
+        (!self.tasks_of_current_run().any(Task::is_runnable)).then(|| SlotKey::of(ended))
     }
 
     /// Returns what blocks a task. For a task that waits to restart, the last failure is more
@@ -214,11 +212,6 @@ impl Slot<'_> {
 
         super::reason(task)
     }
-}
-
-/// Returns whether a task should run and has not terminated. It may not have started yet.
-fn is_live(task: &Task) -> bool {
-    task.desired_state <= TaskState::Complete && !task.status.state.is_terminal()
 }
 
 /// Returns whether the last task of a slot completed as intended. That is never so with the restart
