@@ -244,7 +244,7 @@ fn next_run(view: &State, schedule: &Scheduled<'_>, latest: Latest<'_>) -> Optio
 /// Returns when a check found damage, if no backup has run since. Until the next backup, even the
 /// newest snapshot may lack data.
 fn damage_found(latest: Latest<'_>) -> Option<Timestamp> {
-    let verdict = latest.verdict?;
+    let verdict = latest.integrity_report?;
     let success = latest.success?;
     let is_new = verdict.meta.created_at > success.meta.created_at;
     (is_new && verdict.outcome.integrity == Integrity::Damaged).then_some(verdict.meta.updated_at)

@@ -149,7 +149,7 @@ fn evaluate(
         cron: schedule.map(|schedule| schedule.cron.clone()).unwrap_or_default(),
         last_success: latest.success.map(began),
         last_check: latest.check.map(began),
-        last_verified: latest.trial.map(began),
+        last_verified: latest.trial_restore.map(began),
         problem,
     }
 }
@@ -168,7 +168,7 @@ fn due_at(
 }
 
 fn find_damage(latest: Latest<'_>) -> Option<Finding> {
-    let outcome = &latest.verdict?.outcome;
+    let outcome = &latest.integrity_report?.outcome;
     let message = &outcome.message;
     match outcome.integrity {
         Integrity::Damaged => Some(Finding::new("damaged", format!("is damaged: {message}"))),

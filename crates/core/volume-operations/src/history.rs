@@ -1,4 +1,15 @@
-//! An index of active operations and of the latest backups.
+//! Answers two questions about a volume: what is working on it, and how did its last backups go?
+//!
+//! The cluster state has one record, an [`Operation`], for each backup, restore or move.
+//! [`History`] indexes those records for the backup schedule, the status and new requests.
+//!
+//! - A *subject* is what gets backed up: a volume, or the cluster state. If each replica of a
+//!   service has its own copy of a volume, each copy is a subject, and the *slot* tells them apart.
+//! - A *target* is a place for backups, such as a bucket. It has one *repository* for each subject.
+//! - A *check* searches a repository for damage. A *trial restore* unpacks one backup into
+//!   temporary files.
+//! - *Background* operations are checks and a subject's first scheduled backup. They start at times
+//!   that the user does not expect, so they give way when the user asks for another operation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +19,7 @@ use types::{Operation, OperationId};
 
 use crate::schedule::Subject;
 
-/// Where the backups of one subject (a volume copy or the cluster state) are kept on one target.
+/// Identifies the backups of one subject on one target.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Repository {
     pub(crate) subject: Subject,
@@ -27,13 +38,14 @@ pub(crate) struct Latest<'a> {
     /// The last scheduled check that ended, if it could not be completed.
     pub(crate) failed_check: Option<&'a Operation>,
     /// The last trial restore that succeeded.
-    pub(crate) trial: Option<&'a Operation>,
-    /// The last operation that reported the integrity of the repository.
-    pub(crate) verdict: Option<&'a Operation>,
+    pub(crate) trial_restore: Option<&'a Operation>,
+    /// The last operation that reported whether the repository is damaged.
+    pub(crate) integrity_report: Option<&'a Operation>,
 }
 
 impl<'a> Latest<'a> {
-    /// Records an operation that has ended after all that were recorded before.
+    /// Records an ended operation, oldest first. A success clears the previous failure, but a
+    /// failure keeps the previous success.
     fn record(&mut self, operation: &'a Operation) {
         let is_done = operation.phase == Phase::Done;
         let done = is_done.then_some(operation);
@@ -44,7 +56,9 @@ impl<'a> Latest<'a> {
                 self.check = done.or(self.check);
                 self.failed_check = failed;
             }
-            OperationKind::Verify(Verify::Snapshot { .. }) => self.trial = done.or(self.trial),
+            OperationKind::Verify(Verify::Snapshot { .. }) => {
+                self.trial_restore = done.or(self.trial_restore);
+            }
             _ => {
                 self.success = done.or(self.success);
                 self.failure = failed;
@@ -52,24 +66,23 @@ impl<'a> Latest<'a> {
         }
 
         if operation.outcome.integrity != Integrity::Unknown {
-            self.verdict = Some(operation);
+            self.integrity_report = Some(operation);
         }
     }
 
     fn all(self) -> impl Iterator<Item = &'a Operation> {
         let backups = [self.success, self.failure];
-        let tests = [self.check, self.failed_check, self.trial, self.verdict];
-        backups.into_iter().chain(tests).flatten()
+        let checks = [self.check, self.failed_check, self.trial_restore, self.integrity_report];
+        backups.into_iter().chain(checks).flatten()
     }
 }
 
 /// The operations of a cluster by subject.
 #[derive(Debug, Default)]
 pub(crate) struct History<'a> {
-    /// The backup or restore that is under way. Each subject has one at a time.
+    /// The operation that occupies each subject. Requests for another are refused until it ends.
     pub(crate) active: BTreeMap<Subject, &'a Operation>,
-    /// The first backups and the checks that are under way. They are not in `active`, because
-    /// nobody expects them at that time, so they must not make a request fail.
+    /// The background operations that are under way. They are not in `active`.
     pub(crate) background: BTreeMap<Subject, &'a Operation>,
     /// The latest backups of each repository.
     pub(crate) latest: BTreeMap<Repository, Latest<'a>>,
@@ -93,6 +106,8 @@ impl<'a> History<'a> {
     }
 
     fn add_active(&mut self, operation: &'a Operation) {
+        // These occupy no subject. `Check` only tests the access to a target, `List` only reads
+        // from one, and a local snapshot fails by itself if its volume is moved or restored.
         if matches!(
             operation.work,
             OperationKind::Check | OperationKind::List | OperationKind::LocalSnapshot(_)
@@ -102,7 +117,8 @@ impl<'a> History<'a> {
 
         let subject = (operation.volume.clone(), operation.slot);
         if let Some(moved) = operation.as_move() {
-            self.active.extend(moved.claims.iter().map(|claim| (claim.clone(), operation)));
+            // A move takes along all volumes that must stay on one node.
+            self.active.extend(moved.claims.iter().map(|subject| (subject.clone(), operation)));
         } else if self.is_background(&subject, operation) {
             self.background.insert(subject, operation);
         } else {
@@ -111,9 +127,9 @@ impl<'a> History<'a> {
     }
 
     fn add_ended(&mut self, view: &State, operation: &'a Operation) {
-        let is_backup_or_test =
+        let concerns_repository =
             matches!(operation.work, OperationKind::Backup { .. } | OperationKind::Verify(_));
-        if is_backup_or_test && is_current(view, operation) {
+        if concerns_repository && is_current(view, operation) {
             let repository = Repository {
                 subject: (operation.volume.clone(), operation.slot),
                 target: operation.target.clone(),
@@ -126,19 +142,21 @@ impl<'a> History<'a> {
         match operation.work {
             OperationKind::Verify(Verify::Repository { .. }) => true,
             OperationKind::Backup { retention, .. } => {
-                retention.is_some() && self.latest(subject, &operation.target).success.is_none()
+                // A backup on demand has no retention policy.
+                let is_scheduled = retention.is_some();
+                is_scheduled && self.latest(subject, &operation.target).success.is_none()
             }
             _ => false,
         }
     }
 
-    /// The operation that works on a subject, even if it would yield to a request.
+    /// Returns the operation that works on a subject, even in the background.
     pub(crate) fn working_on(&self, subject: &Subject) -> Option<&'a Operation> {
         let found = self.active.get(subject).or(self.background.get(subject));
         found.copied()
     }
 
-    /// The background operations whose subject a request has taken over.
+    /// Returns the background operations that must give way, because their subject is occupied.
     pub(crate) fn displaced(&self) -> BTreeSet<OperationId> {
         self.background
             .iter()
@@ -152,7 +170,7 @@ impl<'a> History<'a> {
         self.latest.get(&repository).copied().unwrap_or_default()
     }
 
-    /// The ended operations that schedules and warnings depend on.
+    /// Returns the ended operations that must not be deleted: schedules and warnings use them.
     pub(crate) fn needed(&self) -> BTreeSet<OperationId> {
         self.latest.values().flat_map(|latest| latest.all()).map(|operation| operation.id).collect()
     }
@@ -169,10 +187,13 @@ pub fn has_predecessor(view: &State, backup: &Operation) -> bool {
     })
 }
 
-/// Whether a backup's target and claim still exist, and were not recreated since the backup.
+/// Whether a backup is of today's volume and target, and not of removed ones with the same names.
+/// The age of a volume is that of its *claim*, the record of the node that has its data.
 fn is_current(view: &State, backup: &Operation) -> bool {
     let is_older = |meta: types::Meta| meta.created_at <= backup.meta.created_at;
     let claim = view.claim(&backup.volume, backup.slot);
-    view.target(&backup.target).is_some_and(|t| is_older(t.meta))
-        && (backup.volume.is_empty() || claim.is_some_and(|claim| is_older(claim.meta)))
+    let is_cluster_state = backup.volume.is_empty();
+
+    view.target(&backup.target).is_some_and(|target| is_older(target.meta))
+        && (is_cluster_state || claim.is_some_and(|claim| is_older(claim.meta)))
 }
