@@ -88,7 +88,9 @@ fn an_undo_returns_the_volumes_of_two_nodes_and_keeps_the_newer_data() -> Result
     assert_has(&declined, "nothing was changed");
     assert_eq!(shop.starts(0, "shop_data")?, "db:1 db:2");
 
-    shop.compose("rollback --with-data --yes")?.ok()?;
+    let undone = shop.compose("rollback --with-data --yes")?;
+    assert_has(&undone.err, "restored volume shop_data; its newer data is kept");
+    undone.ok()?;
     assert_eq!([shop.starts(0, "shop_data")?, shop.starts(1, "shop_files")?], ["db:1", "app:1"]);
     let listed = shop.compose("snapshots --format {{.Volumes}}")?.ok()?;
     let kept = listed.lines().find(|name| name.starts_with("shop_data.")).context("newer data")?;

@@ -88,7 +88,10 @@ pub(super) async fn run(
     print_warnings(&answer);
 
     if must_ask && let Some(preview) = &answer.release {
+        // Dropped any later, this report would disconnect the next one from the output.
+        drop(report);
         confirm(preview)?;
+
         report = Report::begin(args.quiet);
         let confirmed = RollbackReleaseRequest {
             number: preview.rollback_to,
@@ -117,7 +120,7 @@ pub(super) async fn run(
         quiet: args.quiet,
     };
     let given = args.members.give(client, Scope::Stack, &release.stack).await?;
-    let subject = Subject::stack(&release.stack);
+    let subject = Subject::rollback(&release);
     let change = async {
         let ended = Box::pin(release::follow(client, release, lines, &wait)).await;
         ended.map(|()| Some(number))

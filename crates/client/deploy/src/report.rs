@@ -21,6 +21,7 @@ use manager_client::resolve::Named;
 use manager_client::wait::WaitArgs;
 use tokio::time::timeout;
 use types::options::DependencyCondition;
+use wire::swarm::v1::Release;
 
 use self::observer::Observer;
 use self::row::Row;
@@ -37,12 +38,15 @@ pub struct Subject {
     stack: String,
     /// `None` for all services that the stack has or gets.
     rows: Option<Vec<Row>>,
+    /// The number of the release, if it is a rollback with data.
+    data_rollback: Option<u64>,
 }
 
 impl Subject {
-    /// Returns the subject for a change of a stack whose services are not known in advance.
-    pub fn stack(name: &str) -> Self {
-        Self { stack: name.to_owned(), rows: None }
+    /// Returns the subject for a rollback that has just started.
+    pub fn rollback(release: &Release) -> Self {
+        let data_rollback = (!release.restored_volumes.is_empty()).then_some(release.number);
+        Self { stack: release.stack.clone(), rows: None, data_rollback }
     }
 }
 
@@ -67,7 +71,7 @@ impl Plan {
             rows.push(row);
         }
 
-        Subject { stack: self.stack.name.clone(), rows: Some(rows) }
+        Subject { stack: self.stack.name.clone(), rows: Some(rows), data_rollback: None }
     }
 }
 

@@ -6,7 +6,7 @@ use cluster_state::State;
 use types::release::{Member, MemberAction, MemberState, Origin, Release, ReleaseState};
 use wire::swarm::v1 as pb;
 
-use super::snapshots::summary as data;
+use super::snapshots::{restore, summary as data};
 use super::{Result, find, image_of, last_good, rollback, service_named};
 
 /// Lists the releases of a stack, newest first.
@@ -124,7 +124,13 @@ fn notes(state: &State, release: &Release) -> Vec<String> {
         let undone = [MemberState::RollingBack, MemberState::RolledBack];
         note_members("rolled back", &undone);
     }
-    let waiting = [MemberState::Waiting];
-    note_members("not deployed, and left as they were", &waiting);
+
+    // A rollback with data may have stopped the services that it has not reached.
+    let unreached = if restore::is_with_data(state, release) {
+        "not rolled back"
+    } else {
+        "not deployed, and left as they were"
+    };
+    note_members(unreached, &[MemberState::Waiting]);
     notes
 }

@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use wire::api;
-use wire::swarm::v1::{ServiceProgress, WatchServiceRequest};
+use wire::swarm::v1::{Release, ReleaseServiceState, ServiceProgress, WatchServiceRequest};
 
 use super::failure::{self, Failure};
 use super::row::{Mark, Row, Status};
@@ -35,12 +35,21 @@ const REPORT_QUEUE_LENGTH: usize = 16;
 /// The most tasks whose output is shown. One cause often fails several services.
 const FAILURES_MAX: usize = 3;
 
+/// The result of one search.
+struct Listing {
+    services: Vec<api::Service>,
+    /// The release, if it is a rollback with data and could be read.
+    data_rollback: Option<Release>,
+}
+
 pub(super) struct Observer<'a> {
     client: &'a Client,
     stack: String,
     rows: Vec<Row>,
     /// Whether the rows are those of a plan, so that other services of the stack are left out.
     has_plan: bool,
+    /// The number of the release, if it is a rollback with data.
+    data_rollback: Option<u64>,
     began: Instant,
     /// The tasks that had ended before the deploy.
     ended: BTreeSet<String>,
@@ -50,9 +59,9 @@ pub(super) struct Observer<'a> {
 
 impl<'a> Observer<'a> {
     pub(super) async fn begin(client: &'a Client, subject: Subject) -> Self {
-        let Subject { stack, rows } = subject;
+        let Subject { stack, rows, data_rollback } = subject;
         let has_plan = rows.is_some();
-        let rows = match rows {
+        let mut rows = match rows {
             Some(rows) => rows,
             None => {
                 let deployed = services(client, Some(&stack)).await.unwrap_or_default();
@@ -60,6 +69,10 @@ impl<'a> Observer<'a> {
                 deployed.iter().map(row).collect()
             }
         };
+
+        if let Some(release) = Box::pin(find_release(client, &stack, data_rollback)).await {
+            mark_rows_awaiting_data(&mut rows, &release);
+        }
 
         let ids = rows.iter().filter_map(|row| row.before.as_ref());
         let ended = failure::ended_tasks(client, ids.map(|s| s.id.clone()).collect()).await;
@@ -69,6 +82,7 @@ impl<'a> Observer<'a> {
             stack,
             rows,
             has_plan,
+            data_rollback,
             began: Instant::now(),
             ended,
             failures: BTreeMap::new(),
@@ -130,17 +144,22 @@ impl<'a> Observer<'a> {
         }
     }
 
-    fn search_services(&self) -> LocalBoxFuture<'a, Vec<api::Service>> {
+    fn search_services(&self) -> LocalBoxFuture<'a, Listing> {
         let client = self.client;
         let stack = self.stack.clone();
+        let data_rollback = self.data_rollback;
         Box::pin(async move {
             sleep(SEARCH_PAUSE).await;
-            services(client, Some(&stack)).await.unwrap_or_default()
+            Box::pin(list(client, &stack, data_rollback)).await
         })
     }
 
-    fn update_services(&mut self, found: Vec<api::Service>) {
-        for service in found {
+    fn update_services(&mut self, found: Listing) {
+        if let Some(release) = &found.data_rollback {
+            mark_rows_awaiting_data(&mut self.rows, release);
+        }
+
+        for service in found.services {
             match self.rows.iter_mut().find(|row| row.name == service.name()) {
                 Some(row) => row.set_service(service),
                 None if self.has_plan => {}
@@ -177,8 +196,8 @@ impl<'a> Observer<'a> {
 
     /// Reads all services once more, because the change may have ended before their last reports.
     pub(super) async fn refresh(&mut self) {
-        let found = services(self.client, Some(&self.stack)).await;
-        self.update_services(found.unwrap_or_default());
+        let found = Box::pin(list(self.client, &self.stack, self.data_rollback)).await;
+        self.update_services(found);
 
         let client = self.client;
         let requests = self.rows.iter().map(|row| current_progress(client, row.service.as_ref()));
@@ -244,6 +263,27 @@ impl<'a> Observer<'a> {
             found.retain(|index, _| is_suspect(index))
         }
         found.into_values().take(FAILURES_MAX).collect()
+    }
+}
+
+async fn list(client: &Client, stack: &str, data_rollback: Option<u64>) -> Listing {
+    Listing {
+        services: services(client, Some(stack)).await.unwrap_or_default(),
+        data_rollback: Box::pin(find_release(client, stack, data_rollback)).await,
+    }
+}
+
+async fn find_release(client: &Client, stack: &str, number: Option<u64>) -> Option<Release> {
+    let number = number?;
+    let releases = crate::release::list(client, stack).await.ok()?;
+    releases.into_iter().find(|release| release.number == number)
+}
+
+fn mark_rows_awaiting_data(rows: &mut [Row], rollback: &Release) {
+    for row in rows {
+        row.awaits_data = rollback.services.iter().any(|service| {
+            service.name == row.name && service.state() == ReleaseServiceState::Waiting
+        });
     }
 }
 

@@ -53,6 +53,9 @@ pub(super) struct Row {
     pub planned: Option<Action>,
     /// The services that must be healthy or complete before it is updated.
     pub awaits: Vec<String>,
+    /// Whether a rollback with data has yet to give it its earlier spec. Until then, a new version
+    /// only stops the service, or starts it again after a failure.
+    pub awaits_data: bool,
     /// The service before the deploy.
     pub before: Option<api::Service>,
     /// The service as it was last listed.
@@ -237,6 +240,15 @@ impl Row {
 
     /// Returns the line at a time. `rows` are the rows of the deploy.
     pub(super) fn status(&self, rows: &[Self], now: Duration) -> Status {
+        if self.awaits_data {
+            let (verb, detail) = if self.is_changed() {
+                ("stopped", "until its data and dependencies are back")
+            } else {
+                ("waiting", "for the snapshots to be restored")
+            };
+            return self.status_of(Mark::Waiting, verb, detail.to_owned());
+        }
+
         let expects_change = matches!(self.planned, Some(Action::Create | Action::Update));
         if let Some(progress) = &self.progress
             && (self.is_changed() || !expects_change)
@@ -269,6 +281,9 @@ impl Row {
             Mark::Undone if has_succeeded => self.status_of(Mark::Done, status.verb, status.detail),
             Mark::Waiting | Mark::Busy if has_succeeded => {
                 self.status_of(Mark::Done, self.success_verb(), counts)
+            }
+            Mark::Waiting if self.awaits_data => {
+                self.status_of(Mark::Waiting, "not rolled back", counts)
             }
             Mark::Waiting if !self.is_changed() => {
                 self.status_of(Mark::Waiting, "not deployed", counts)

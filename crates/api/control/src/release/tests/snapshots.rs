@@ -278,6 +278,7 @@ fn a_failed_undo_starts_no_version_on_mixed_data_and_can_be_repeated() {
             .finish_work(|restore| restore.phase == phase && restore.volume.starts_with(failing));
         assert!(release.failure.ends_with("was not restored: no room"), "{release:?}");
         assert_eq!(shop.active_images(), expected);
+        assert!(!release.notes.concat().contains("left as they were"), "{release:?}");
     }
 
     shop.undo(0);

@@ -136,3 +136,20 @@ fn a_service_that_was_rolled_back_is_not_called_paused() {
     assert_eq!(undone_cause(paused), "task web.2 failed: exit code 3");
     assert_eq!(undone_cause("no progress"), "no progress");
 }
+
+#[test]
+fn a_service_that_waits_for_its_data_is_never_shown_as_done() {
+    let mut all = [Row { planned: None, awaits_data: true, ..row("db", Action::Update) }];
+    all[0].apply_report(report(Phase::Converged, 1), SECOND);
+    assert_eq!(line(&all, 0, 60), "shop_db: waiting for the snapshots to be restored");
+
+    let stopped =
+        ServiceProgress { tasks_desired: 0, tasks_running: 0, ..report(Phase::Converged, 2) };
+    all[0].apply_report(stopped, SECOND);
+    assert_eq!(line(&all, 0, 60), "shop_db: stopped, until its data and dependencies are back");
+
+    // The restore fails, and the newer version starts again.
+    all[0].apply_report(report(Phase::Converged, 3), SECOND);
+    let outcome = logged(&all[0].final_status(&all, false));
+    assert_eq!(outcome.unwrap(), "shop_db: not rolled back, 2/2 running");
+}
