@@ -149,6 +149,36 @@ def back_up_and_restore(lab: Lab, clients: Clients) -> None:
     clients.forget(load.missing(address, clients.acknowledged()) - before)
 
 
+def upgrade_and_undo(lab: Lab, clients: Clients) -> None:
+    """The snapshot stays on its node, so the undo works only while that is the primary."""
+    primary, standby = lab.await_pair()
+    for worker in lab.workers:
+        worker.sh("docker tag postgres:lab postgres:next")
+    file = STATE / "compose.yaml"
+    file.write_text(file.read_text().replace("postgres:lab", "postgres:next"))
+
+    before = clients.acknowledged()
+    lab.swarmctl("compose", "-p", "shop", "-f", str(file), "up", "-d")
+    upgraded = time.time_ns()
+    clients.await_commits()
+    later = {row for row, _ in clients.commits(upgraded)}
+
+    undo = ["compose", "-p", "shop", "rollback", "--with-data", "--yes"]
+    lab.swarmctl("volume", "promote", VOLUME, standby.name)
+    await_primary(lab, clients, standby)
+    status, _output, errors = lab.try_swarmctl(*undo)
+    require(status == 1 and "its snapshot is on node" in errors, f"no refusal: {errors}")
+
+    lab.swarmctl("volume", "promote", VOLUME, primary.name)
+    await_primary(lab, clients, primary)
+    status, _output, errors = lab.try_swarmctl(*undo)
+    require(status == 0 and f"{VOLUME}.before-" in errors, f"no newer data is kept: {errors}")
+
+    address = clients.await_commits()
+    require(load.missing(address, later) == later, "the undo kept later commits")
+    clients.forget(load.missing(address, clients.acknowledged()) - before)
+
+
 def convert_back(lab: Lab, _: Clients) -> None:
     lab.deploy(db="false", files="false")
     await_no_copies(lab.workers)
@@ -166,7 +196,7 @@ def remove(lab: Lab, clients: Clients) -> None:
 
 STAGES = [
     pinned, convert, move, drain, promote, replace_standby, restart, reboot, verify, grow,
-    second_volume, back_up_and_restore, convert_back, remove,
+    second_volume, back_up_and_restore, upgrade_and_undo, convert_back, remove,
 ]
 
 

@@ -1,6 +1,7 @@
 //! Keeps restores and moves from separating a replicated volume from its replication group.
 
 use cluster_state::State;
+use types::operation::Phase;
 use types::replication::{GroupPhase, MemberStage};
 use types::{NodeId, Operation, Refusal};
 
@@ -50,5 +51,18 @@ pub(crate) fn check_access(view: &State, volume: &str, node: NodeId) -> Result<(
 pub(crate) fn failure_reason(view: &State, operation: &Operation) -> Option<String> {
     let group = view.replication_group_of(&operation.volume)?;
     let has_moved = operation.work.replaces_data() && group.spec.primary != operation.node;
-    has_moved.then(|| "the volume failed over, with either its previous or its new data".to_owned())
+    if !has_moved {
+        return None;
+    }
+    if operation.phase < Phase::Swapping {
+        return Some("the volume failed over before its data was replaced".to_owned());
+    }
+
+    // The node can no longer report where it has saved what may be the only copy of that data.
+    Some(format!(
+        "the volume failed over, with either its previous or its new data; if it has the new data, \
+         the previous data is in volume {:?} on node {}",
+        operation.spare_volume(),
+        view.node_name(operation.node)
+    ))
 }

@@ -22,6 +22,7 @@ mod first_backups;
 mod moments;
 mod moves;
 mod recovery;
+mod replicated_undo;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const SECOND: Duration = Duration::from_secs(1);

@@ -1,0 +1,113 @@
+//! Restores of a local snapshot into a replicated volume, whose primary is node 2.
+
+use std::collections::BTreeMap;
+
+use types::id::{ReleaseId, ReplicationGroupId};
+use types::local_snapshot::LocalSnapshot;
+use types::replication::{
+    CopyReport, GroupPhase, GroupSpec, Member, MemberStage, ReplicationGroup,
+};
+
+use super::*;
+use crate::snapshots::{Part, Snapshot, start_restores};
+
+fn replicated_world(phase: GroupPhase) -> World {
+    let mut world = World::new(&[], false);
+    let member = Member { size: 1 << 30, stage: MemberStage::Active };
+    let spec = GroupSpec {
+        term: 1,
+        index: 0,
+        phase,
+        primary: node(2),
+        standby: Some(node(3)),
+        size: member.size,
+        usable_size: member.size,
+        reset_term: 0,
+        is_forced: false,
+        is_verifying: false,
+        volumes: [("data".to_owned(), member)].into(),
+    };
+
+    let copy = CopyReport {
+        spec: spec.clone(),
+        size: spec.size,
+        device: None,
+        may_resync: false,
+        is_refused: false,
+        is_mounted: true,
+        finished: ["data".to_owned()].into(),
+        differing_bytes: None,
+        error: String::new(),
+    };
+    let mut inventory = Inventory::clone(world.state.inventories().get(node(2)).unwrap());
+    inventory.replication.copies.insert(ReplicationGroupId::MIN, copy);
+
+    let group = ReplicationGroup {
+        id: ReplicationGroupId::MIN,
+        meta: Meta::default(),
+        spec,
+        secret: types::SecretBytes::new(vec![b'0'; 32]),
+        epoch: world.state.epoch(),
+        since: world.now,
+        degraded_at: Timestamp::ZERO,
+        destination: None,
+        verified_at: world.now,
+        differing_bytes: 0,
+    };
+    world.write(vec![Action::Update(inventory.into()), Action::Create(group.into())]);
+    world
+}
+
+/// Returns the operation that would restore a snapshot that `holder` has taken.
+fn plan_undo(world: &mut World, holder: NodeId) -> Result<Operation, Refusal> {
+    let work = LocalSnapshot {
+        release: ReleaseId::MIN,
+        images: BTreeMap::new(),
+        volumes: [("data".to_owned(), 1)].into(),
+        captured_at: Some(world.now),
+    };
+    let operation = Operation {
+        id: OperationId::MIN,
+        meta: Meta::default(),
+        volume: "data".to_owned(),
+        slot: 1,
+        node: holder,
+        target: String::new(),
+        work: OperationKind::LocalSnapshot(work.clone()),
+        phase: Phase::Done,
+        outcome: OperationOutcome::default(),
+    };
+    let parts = vec![Part { operation: &operation, work: &work }];
+    let snapshot = Snapshot { release: work.release, images: &work.images, parts };
+
+    let actions = start_restores(&world.state, &snapshot, ReleaseId::MAX, &mut world.entropy)?;
+    let [Action::Create(cluster_state::Object::Operation(restore))] = &actions[..] else {
+        panic!("expected one restore: {actions:?}");
+    };
+    Ok(Operation::clone(restore))
+}
+
+#[test]
+fn an_undo_needs_the_node_of_its_snapshot_to_be_the_settled_primary() {
+    let mut paired = replicated_world(GroupPhase::Paired);
+    assert_eq!(plan_undo(&mut paired, node(2)).unwrap().node, node(2));
+    assert!(plan_undo(&mut paired, node(3)).unwrap_err().hint.contains("promote"));
+
+    let mut switching = replicated_world(GroupPhase::Switching);
+    assert!(plan_undo(&mut switching, node(2)).unwrap_err().cause.contains("converted or moved"));
+}
+
+#[test]
+fn a_failover_ends_an_undo_and_says_where_the_newer_data_is() {
+    let mut world = replicated_world(GroupPhase::Paired);
+    let restore = plan_undo(&mut world, node(2)).unwrap();
+    let failure_in = |phase, node| {
+        let restore = Operation { phase, node, ..restore.clone() };
+        crate::replicated::failure_reason(&world.state, &restore)
+    };
+    assert_eq!(failure_in(Phase::Swapping, node(2)), None);
+
+    let former_primary = node(3);
+    assert!(failure_in(Phase::Stopping, former_primary).unwrap().contains("before its data"));
+    assert!(failure_in(Phase::Swapping, former_primary).unwrap().contains(&restore.spare_volume()));
+}
