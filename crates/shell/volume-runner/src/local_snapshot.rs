@@ -280,3 +280,43 @@ fn describe(error: &io::Error, step: &str, limit: Duration) -> String {
         format!("{step} failed: {error}")
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+
+    fn measured_volume(root: &Path) -> Precopy {
+        crate::snapshot::tests::sh(root, "mkdir -p source pool; echo row > source/table");
+        let copier = Copier {
+            source: root.join("source"),
+            pool: root.join(POOL),
+            cancel: CancellationToken::new(),
+            deadline: None,
+        };
+        Precopy::measure(copier).unwrap()
+    }
+
+    #[test]
+    fn a_huge_volume_is_not_copied_without_reflinks() {
+        let root = tempfile::tempdir().unwrap();
+        let mut copy = measured_volume(root.path());
+        copy.bytes = COPY_BYTES_MAX + 1;
+        copy.has_reflinks = false;
+
+        assert!(check_size(&[copy]).unwrap_err().contains("50 GiB would take too long"));
+    }
+
+    #[tokio::test]
+    async fn the_copy_and_the_capture_end_at_their_deadlines() {
+        for step in [Precopy::copy, Precopy::capture] {
+            let root = tempfile::tempdir().unwrap();
+            let copies = vec![measured_volume(root.path())];
+
+            let error = for_each_copy(copies, Some(Instant::now()), step).await.err().unwrap();
+
+            assert_eq!(describe(&error, "it", COPY_LIMIT), "it took more than 180 seconds");
+        }
+    }
+}

@@ -117,6 +117,20 @@ fn a_conversion_that_outlasts_its_release_is_not_interrupted() {
 }
 
 #[test]
+fn the_deadline_of_a_first_start_can_be_extended_or_turned_off() {
+    for (deadline, expected) in [(7_200 * SECOND, true), (Duration::ZERO, false)] {
+        let mut shop = shop_with(&[database("db:1")]);
+        let mut upgraded = database("slow");
+        upgraded.options.first_start_deadline = Some(deadline);
+        shop.start(&[upgraded]);
+        shop.report_slow_tasks(TaskState::Starting, "");
+
+        assert_eq!(shop.is_first_start("db"), expected);
+        assert_eq!(shop.outcome_after(4_000) == "deploying", expected);
+    }
+}
+
+#[test]
 fn half_converted_data_is_not_downgraded_by_this_release_or_the_next() {
     let mut shop = shop_with(&[database("db:1"), spec("web", "app:1")]);
     shop.start(&[database("slow"), spec("web", "app:2")]);

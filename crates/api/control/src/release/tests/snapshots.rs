@@ -225,6 +225,34 @@ fn a_silent_node_and_an_expired_snapshot_are_named() {
 }
 
 #[test]
+fn a_copy_that_never_ends_holds_the_deploy_back_for_ten_minutes() {
+    let mut shop = Shop::with_data(&[db(1)]);
+    shop.start(&[db(2)]);
+    shop.work(&|_| false);
+    shop.0.run(590 * SECOND).unwrap();
+    assert_eq!(shop.active_images(), ["db:1"]);
+
+    shop.0.run(60 * SECOND).unwrap();
+    assert_eq!(shop.history()[0].outcome, "deployed");
+    shop.assert_undo_refused(0, "did not respond");
+}
+
+#[test]
+fn a_second_undo_does_not_disturb_one_that_is_under_way() {
+    let mut shop = Shop::with_data(&[db(1)]);
+    shop.upgrade_to(&[db(2)]);
+    shop.undo_as(&ADMIN, 0).unwrap();
+    shop.assert_undo_refused(0, "already active");
+
+    shop.work_until_swapping();
+    assert!(shop.undo_as(&ADMIN, 0).is_err());
+
+    let release = shop.finish_work(|_| false);
+    assert_eq!((release.number, &*release.outcome), (3, "deployed"));
+    assert_eq!(shop.active_images(), ["db:1"]);
+}
+
+#[test]
 fn each_undo_goes_one_upgrade_back_and_no_snapshot_returns_twice() {
     let mut shop = Shop::with_data(&[db(1), app("app:1")]);
     shop.upgrade_to(&[db(2)]);
