@@ -18,6 +18,8 @@ ROOT = Path(__file__).resolve().parent.parent
 ALLOCATOR = "crates/core/allocator"
 CLAIMS = "crates/core/volume-claims"
 CONTROL = "crates/api/control"
+OPERATIONS = "crates/core/volume-operations"
+TYPES = "crates/core/types"
 
 TESTS = ["release::", "admission::", "access::tests::host_paths"]
 TIMEOUT_SECONDS = 900
@@ -89,14 +91,83 @@ BUGS = [
         "deployer-blocked", CONTROL, "access/unchanged", "is_unchanged_service", "false"
     ),
     Bug("failed-job-blocks", ALLOCATOR, "start_order", "will_never_run", "false"),
+    Bug("no-snapshot", CONTROL, "release/snapshots/scope", "needs_snapshot", "false"),
+    Bug(
+        "dependency-not-captured",
+        CONTROL,
+        "release/snapshots/scope",
+        "with_dependencies",
+        "vec![first]",
+    ),
+    Bug("change-before-snapshot", CONTROL, "release/snapshots", "advance", "None"),
+    Bug("start-before-snapshot", OPERATIONS, "snapshots", "holds_start", "false"),
+    Bug(
+        "snapshot-dies-with-project",
+        OPERATIONS,
+        "snapshots",
+        "outlives_release",
+        "false",
+    ),
+    Bug(
+        "undo-without-snapshot",
+        CONTROL,
+        "release/snapshots/choice",
+        "check_coverage",
+        "Ok(())",
+    ),
+    Bug(
+        "undo-of-failed-snapshot",
+        CONTROL,
+        "release/snapshots/choice",
+        "check_complete",
+        "Ok(())",
+    ),
+    Bug(
+        "undo-of-members",
+        CONTROL,
+        "release/snapshots/scope",
+        "self_replicating",
+        "None",
+    ),
+    Bug("undo-repeats", CONTROL, "release/snapshots/choice", "was_restored", "false"),
+    Bug("undo-after-move", OPERATIONS, "snapshots/restore", "check_location", "Ok(())"),
+    Bug(
+        "deploy-during-undo",
+        CONTROL,
+        "release/snapshots/restore",
+        "check_not_replacing",
+        "Ok(())",
+    ),
+    Bug(
+        "remaining-data-unnamed",
+        CONTROL,
+        "release/snapshots/restore",
+        "remaining_data",
+        "None",
+    ),
+    Bug(
+        "first-start-key-ignored", TYPES, "first_start", "deadline", "DEADLINE_DEFAULT"
+    ),
+    Bug("failing-checks-wait", CONTROL, "release/checks", "time_allowed", "None"),
+    Bug(
+        "start-period-ignored",
+        CONTROL,
+        "release/checks",
+        "time_allowed",
+        "Some(FAILING_TIME_MAX)",
+    ),
+    Bug(
+        "checks-end-any-release", CONTROL, "release/watch", "has_check_deadline", "true"
+    ),
 ]
 
 
 def plant(sources: Path, bug: Bug) -> None:
     path = sources / bug.crate / "src" / f"{bug.module}.rs"
     is_selected = f'std::env::var("PLANTED_BUG").is_ok_and(|bug| bug == "{bug.name}")'
+    # The brace of the body follows a parenthesis or the return type, unlike one in a pattern.
     text, count = re.subn(
-        rf"fn {bug.function}[(<][^{{]*{{",
+        rf"(?s)fn {bug.function}[(<].*?\)( -> [^{{]+)? {{",
         rf"\g<0> if {is_selected} {{ return {bug.result}; }}",
         path.read_text(),
     )
