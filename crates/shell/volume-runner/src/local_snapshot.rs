@@ -288,7 +288,9 @@ mod tests {
     use super::*;
 
     fn measured_volume(root: &Path) -> Precopy {
-        crate::snapshot::tests::sh(root, "mkdir -p source pool; echo row > source/table");
+        std::fs::create_dir(root.join("source")).unwrap();
+        std::fs::create_dir(root.join(POOL)).unwrap();
+
         let copier = Copier {
             source: root.join("source"),
             pool: root.join(POOL),

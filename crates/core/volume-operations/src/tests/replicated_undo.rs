@@ -40,6 +40,7 @@ fn replicated_world(phase: GroupPhase) -> World {
         error: String::new(),
     };
     let mut inventory = Inventory::clone(world.state.inventories().get(node(2)).unwrap());
+    inventory.replication.epoch = world.state.epoch();
     inventory.replication.copies.insert(ReplicationGroupId::MIN, copy);
 
     let group = ReplicationGroup {
