@@ -52,13 +52,25 @@ pub struct StopArgs {
 /// Starts all machines before it waits for their nodes, because a quorum may need several.
 pub(crate) async fn start(selection: &Selection, args: &StartArgs) -> Result<()> {
     let mut records = inventory::named(selection, &args.machines).await?;
+
+    // The context's own manager may be among these machines. Once it runs, it takes the connection,
+    // although it may be locked or still starting. Until then, another manager answers.
+    let running_manager = if records.iter().any(|record| record.is_drained_by_stop) {
+        Box::pin(selection.connect()).await.ok()
+    } else {
+        None
+    };
+
     for record in &mut records {
         Box::pin(switch_on(&args.drivers, record)).await?;
         record.report("running");
     }
 
     for record in records.iter_mut().filter(|record| record.is_drained_by_stop) {
-        let client = Box::pin(selection.connect()).await?;
+        let client = match &running_manager {
+            Some(client) => client.clone(),
+            None => Box::pin(selection.connect()).await?,
+        };
         let (Some(node), Some(login)) = (node_of(&client, record).await?, &record.login) else {
             continue;
         };

@@ -119,22 +119,9 @@ impl Target {
         let mut follower = Follower::new(selection, client, &started);
         Box::pin(wait_for_turn(&mut follower)).await?;
 
-        let upgrade = Box::pin(machine.session.run("upgrade the packages", &["patch"]));
-        let upgraded = tokio::select! {
-            upgraded = upgrade => upgraded,
-            never = Box::pin(keep_turn(&mut follower)) => match never {},
-        };
-        drop(machine);
-        let progress = match &upgraded {
-            Ok(reply) if reply.has("reboot") => Progress::NeedsReboot,
-            Ok(_) => Progress::Done,
-            Err(_) => Progress::Failed,
-        };
-        let reported = follower.report_patch(progress).await;
-        upgraded.and(reported)?;
-
+        // The upgrade itself may restart the daemon, and so lock the manager that we report to.
         tokio::select! {
-            done = Box::pin(follower.until_done()) => done,
+            done = Box::pin(take_turn(machine, &mut follower)) => done,
             never = Box::pin(self.unlock_when_back()) => match never {},
         }
     }
@@ -164,6 +151,25 @@ async fn wait_for_turn(follower: &mut Follower<'_>) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Upgrades the packages, and waits until the node is back in service.
+async fn take_turn(machine: Machine, follower: &mut Follower<'_>) -> Result<()> {
+    let upgrade = Box::pin(machine.session.run("upgrade the packages", &["patch"]));
+    let upgraded = tokio::select! {
+        upgraded = upgrade => upgraded,
+        never = Box::pin(keep_turn(follower)) => match never {},
+    };
+    drop(machine);
+
+    let progress = match &upgraded {
+        Ok(reply) if reply.has("reboot") => Progress::NeedsReboot,
+        Ok(_) => Progress::Done,
+        Err(_) => Progress::Failed,
+    };
+    let reported = follower.report_patch(progress).await;
+    upgraded.and(reported)?;
+    Box::pin(follower.until_done()).await
 }
 
 async fn keep_turn(follower: &mut Follower<'_>) -> Infallible {
