@@ -1,8 +1,19 @@
-//! Schedules tasks whose node is already fixed: global tasks, standbys, and tasks that a volume
-//! pins. Each is assigned to that node or gets a pending reason. It can preempt only on that node.
+//! Schedules tasks that were created for a particular node, such as those of a global service.
 //!
-//! A *standby* is a replacement task that pulls its image while the old task, its *predecessor*,
-//! still runs.
+//! There is no node to choose, so each task has one of three outcomes:
+//!
+//! 1. It fits, and is assigned to the node.
+//! 2. It *preempts*: tasks of a lower priority, its *victims*, are stopped to make room. Until they
+//!    have ended, a *nomination* reserves that room for it.
+//! 3. It waits, with a *pending reason* that tells the user why.
+//!
+//! An update may create a *standby*: a replacement that pulls its image while the old task, its
+//! *predecessor*, still runs. The two never run together, so the standby can count on the ports and
+//! resources of its predecessor. It never preempts.
+//!
+//! Decisions become steps of a *plan*, which the leader applies afterwards. A [`Cycle`] holds that
+//! plan, the cluster state (`view`), and the number of steps that the plan can still take
+//! (`budget`). A [`NodePos`] locates a node and its usage in the scheduler's index.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -27,12 +38,19 @@ pub(super) struct PendingTask<'a> {
     pub(super) affinities: ResolvedAffinities,
 }
 
+/// When a task must be looked at again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Recheck {
+    InNextPlan,
+    WhenNodeChanges,
+}
+
 /// The result of a preemption attempt.
 enum PreemptionResult {
     /// The task fits once its victims have ended.
     Nominated,
     /// The plan is full, so the next plan decides.
-    Unknown,
+    Postponed,
     /// Preemption is not allowed or does not help.
     Denied,
 }
@@ -40,6 +58,7 @@ enum PreemptionResult {
 impl Scheduler {
     /// Checks the tasks of every node where something changed.
     pub(super) fn place_preassigned(&mut self, cycle: &mut Cycle) {
+        // One node more than the budget allows shows whether work remains.
         let nodes: Vec<NodeId> = self.queue.unchecked().take(cycle.budget + 1).collect();
         for node in nodes {
             if cycle.budget == 0 {
@@ -53,7 +72,7 @@ impl Scheduler {
 
             let mut is_settled = true;
             for task in tasks {
-                is_settled &= self.try_assign(task, node, cycle);
+                is_settled &= self.try_assign(task, node, cycle) == Recheck::WhenNodeChanges;
             }
             if is_settled {
                 self.queue.set_checked(node);
@@ -61,41 +80,40 @@ impl Scheduler {
         }
     }
 
-    /// Assigns a task to its node, or reports why it does not fit. Returns `true` if no retry is
-    /// needed until the node changes.
-    fn try_assign(&mut self, task: &Arc<Task>, node: NodeId, cycle: &mut Cycle) -> bool {
-        let Some(pos) =
-            self.index.position(node).filter(|pos| self.index.entry(*pos).node.is_some())
-        else {
-            let text = self.pending_reason(task, node, None, cycle);
-            return cycle.report_pending(task, &text);
+    /// Assigns a task to its node, or reports why it does not fit.
+    fn try_assign(&mut self, task: &Arc<Task>, node: NodeId, cycle: &mut Cycle) -> Recheck {
+        let node_exists = |pos: &NodePos| self.index.entry(*pos).node.is_some();
+        let Some(pos) = self.index.position(node).filter(node_exists) else {
+            let reason = self.pending_reason(task, node, None, cycle);
+            return leave_pending(task, &reason, cycle);
         };
 
         let mut pending = PendingTask::new(task);
-        // An affinity to individual tasks cannot see the assignments of this plan.
+        // An affinity is a rule to run with or apart from other tasks. A serial one looks those up
+        // in the cluster state, which lacks what this plan has assigned so far.
         if pending.affinities.is_serial() && !cycle.placed.is_empty() {
             cycle.has_more_work = true;
-            return false;
+            return Recheck::InNextPlan;
         }
         if self.awaits_earlier_standby(&pending, pos, cycle) {
             // Write no pending reason. The orchestrator would conclude that the standby does not
             // fit, and stop the predecessor.
-            return true;
+            return Recheck::WhenNodeChanges;
         }
 
         pending.affinities.resolve(cycle.view);
         let nominated = self.take_nominations(&[task.id]).remove(&task.id);
         let Some(failed) = self.failed_filter(&pending, pos, cycle) else {
             self.assign_to(&pending, pos, cycle);
-            // The step may be dropped, so the node stays marked.
-            return false;
+            // The leader drops the assignment if the task or the node changes meanwhile.
+            return Recheck::InNextPlan;
         };
 
         let is_standby = cycle.view.predecessor(task).is_some();
         let state = self.index.entry(pos).node.as_ref().map(|node| node.status.state);
         if is_standby && state == Some(NodeState::Unknown) {
             // A new leader has not heard from the node yet. As above, write no pending reason.
-            return true;
+            return Recheck::WhenNodeChanges;
         }
 
         let preemption = match failed {
@@ -103,6 +121,7 @@ impl Scheduler {
                 self.try_preempt_on(&pending, pos, nominated, cycle)
             }
             _ => {
+                // Other tasks may now use the room that was reserved for this one.
                 if let Some(nomination) = nominated {
                     self.index.reopen(nomination.pos);
                 }
@@ -110,11 +129,11 @@ impl Scheduler {
             }
         };
         match preemption {
-            PreemptionResult::Nominated => cycle.report_pending(task, AWAITING_VICTIMS),
-            PreemptionResult::Unknown => false,
+            PreemptionResult::Nominated => leave_pending(task, AWAITING_VICTIMS, cycle),
+            PreemptionResult::Postponed => Recheck::InNextPlan,
             PreemptionResult::Denied => {
-                let text = self.pending_reason(task, node, Some(failed), cycle);
-                cycle.report_pending(task, &text)
+                let reason = self.pending_reason(task, node, Some(failed), cycle);
+                leave_pending(task, &reason, cycle)
             }
         }
     }
@@ -143,7 +162,7 @@ impl Scheduler {
             .is_some()
     }
 
-    /// Returns the first filter that rejects the node.
+    /// Returns the first condition of the task that the node does not meet.
     pub(super) fn failed_filter(
         &self,
         pending: &PendingTask,
@@ -159,15 +178,15 @@ impl Scheduler {
 
         // A standby replaces its predecessor, so only its additional requirements are checked.
         let predecessor = predecessor_on(node, pending.task, cycle);
-        let granted = predecessor.map(Requirements::of);
+        let inherited = predecessor.map(Requirements::of);
 
         let has_new_affinities =
-            granted.as_ref().is_none_or(|old| requirements.affinities != old.affinities);
+            inherited.as_ref().is_none_or(|old| requirements.affinities != old.affinities);
         if has_new_affinities && !pending.affinities.hold(&self.index, cycle.view, pos) {
             return Some(Filter::Affinity);
         }
 
-        let needs_more = granted.as_ref().is_none_or(|old| !requirements.fits_in(old));
+        let needs_more = inherited.as_ref().is_none_or(|old| !requirements.fits_in(old));
         if needs_more {
             let usage = usage_without(&entry.usage, predecessor);
             if let Some(failed) = filter::check_capacity(requirements, node, &usage) {
@@ -176,7 +195,7 @@ impl Scheduler {
         }
 
         let has_new_limit =
-            granted.as_ref().is_none_or(|old| requirements.max_replicas != old.max_replicas);
+            inherited.as_ref().is_none_or(|old| requirements.max_replicas != old.max_replicas);
         let replicas = u64::from(self.index.service_tasks(pending.task.service_id, pos));
         let other_replicas = replicas.saturating_sub(predecessor.is_some().into());
         if has_new_limit && !requirements.allows_another_replica(other_replicas) {
@@ -185,6 +204,8 @@ impl Scheduler {
         None
     }
 
+    /// Adds the assignment to the plan, and counts the task's load against the node, so that later
+    /// tasks of this plan cannot take the same room.
     fn assign_to(&mut self, pending: &PendingTask, pos: NodePos, cycle: &mut Cycle) {
         let PendingTask { task, requirements, .. } = pending;
         let entry = self.index.entry(pos);
@@ -211,8 +232,7 @@ impl Scheduler {
         cycle.placed.push(Charge { pos, service: task.service_id, load });
     }
 
-    /// Keeps the task's nomination if it is still valid, and otherwise tries to preempt on the
-    /// node.
+    /// Keeps waiting for earlier victims while they stop, and otherwise looks for new ones.
     fn try_preempt_on(
         &mut self,
         pending: &PendingTask,
@@ -235,7 +255,7 @@ impl Scheduler {
         }
         if cycle.preemptions == PREEMPTIONS_MAX || cycle.budget == 0 {
             cycle.has_more_work = true;
-            return PreemptionResult::Unknown;
+            return PreemptionResult::Postponed;
         }
 
         let preemption = Preemption {
@@ -257,11 +277,17 @@ impl Scheduler {
                 PreemptionResult::Nominated
             }
             None => {
+                // Tasks that failed on this node recently may not preempt there for a while.
                 self.retry_after_penalty(SpecKey::of(task));
                 PreemptionResult::Denied
             }
         }
     }
+}
+
+/// Records why a task waits. If the plan is full, the next one does that.
+fn leave_pending(task: &Task, reason: &str, cycle: &mut Cycle) -> Recheck {
+    if cycle.report_pending(task, reason) { Recheck::WhenNodeChanges } else { Recheck::InNextPlan }
 }
 
 /// The task that a standby replaces, if that runs on this node.
