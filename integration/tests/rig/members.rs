@@ -50,9 +50,7 @@ fn an_unhealthy_member_leaves_load_balancing_and_keeps_its_task_and_name() -> Re
     exec(&cluster, 2, "app_b", &["touch", "/sick"])?;
     wait_for_balanced(&cluster, "1")?;
     for name in ["b", "bee", "b.1"] {
-        // The static busybox resolves names only in nslookup.
-        let address = format!("$(nslookup -type=a {name}. | sed -n 's/^Address: //p')");
-        assert_has(in_a(&cluster, &format!("wget -qO- http://{address}"))?, "bee 2 a,bee");
+        assert_has(in_a(&cluster, &format!("timeout 20 wget -qO- http://{name}/"))?, "bee 2 a,bee");
     }
     assert_has(ctl(&cluster, 0, "node drain --timeout 2s n1")?.refused(3)?, "b is unhealthy");
     ctl(&cluster, 0, "node update --availability active n1")?.ok()?;
