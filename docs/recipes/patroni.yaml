@@ -20,10 +20,10 @@ services:
       - |
         export ETCDCTL_ENDPOINTS=$${SWARM_MEMBERS//,/:2379,}:2379
         # A member that has lost its data must be admitted again.
-        if [ ! -d /data/etcd ] && old=$$(etcdctl member list | grep "//$$HOSTNAME:2379"); then
+        if [ ! -d /data/etcd/member/wal ] && old=$$(etcdctl member list | grep "//$$HOSTNAME:2379"); then
+          echo existing >/data/state
           etcdctl member remove "$${old%%,*}"
           until etcdctl member add $$HOSTNAME --peer-urls http://$$HOSTNAME:2380; do sleep 2; done
-          echo existing >/data/state
         fi
         exec etcd --name $$HOSTNAME --data-dir /data/etcd --auto-compaction-retention 1 \
           --listen-peer-urls http://0.0.0.0:2380 --initial-advertise-peer-urls http://$$HOSTNAME:2380 \
