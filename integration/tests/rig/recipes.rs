@@ -1,14 +1,14 @@
 //! The compose files in `docs/recipes`, with Debian's programs, through maintenance and failures.
 //!
-//! A client writes unique keys all the time, and records each one that the database acknowledges in
-//! a file outside the hosts. After every step, the database must have those keys and take new ones.
+//! A client on each node writes unique keys all the time, and records the acknowledged ones in a
+//! file outside the hosts. After every step, the database must have those keys and take new ones.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use integration::{Cluster, Role, TaskRow, program_or_skip};
@@ -26,7 +26,7 @@ struct Recipe {
     name: &'static str,
     image: &'static str,
     sets: &'static [&'static str],
-    /// Defines the shell functions `put KEY` and `keys`.
+    /// Defines the shell functions `put KEY`, `keys` and `can_fail_over`.
     client: &'static str,
     /// Whether even a write that is acknowledged during a failover must survive.
     is_synchronous: bool,
@@ -41,8 +41,10 @@ const PATRONI: Recipe = Recipe {
         sql() { timeout -s KILL 20 /usr/lib/postgresql/15/bin/psql -qAtc "$1" "host=db-1,db-2,db-3 \
             user=postgres password=$PASSWORD target_session_attrs=read-write connect_timeout=3"; }
         put() { out=$(sql "create table if not exists t (k text);
-            insert into t values ('$1')" 2>&1) && [[ $out != *WARNING* ]]; }
-        keys() { sql "select k from t"; }"#,
+            insert into t values ('$1')" 2>&1) && [[ $out != *WARNING* ]] ||
+            { echo "$out"; false; }; }
+        keys() { sql "select k from t"; }
+        can_fail_over() { curl -fsS -m 10 db-1:8008/cluster | grep sync_standby; }"#,
     is_synchronous: true,
 };
 
@@ -55,7 +57,8 @@ const GALERA: Recipe = Recipe {
             -h db -u app -p$PASSWORD -Ne "$1" app; }
         put() { sql "insert into t values ('$1')" ||
             { sql "create table if not exists t (k char(64) primary key)"; false; }; }
-        keys() { sql "set wsrep_sync_wait=1; select k from t"; }"#,
+        keys() { sql "set wsrep_sync_wait=1; select k from t"; }
+        can_fail_over() { sql "show status like 'wsrep_cluster_size'" | grep -w 3; }"#,
     is_synchronous: true,
 };
 
@@ -67,7 +70,8 @@ const REDIS: Recipe = Recipe {
         cli() { REDISCLI_AUTH=$PASSWORD timeout 5 redis-cli -e "$@"; }
         primary() { cli -h sentinel -p 26379 sentinel get-master-addr-by-name main | head -1; }
         put() { cli -h "$(primary)" sadd t $1; }
-        keys() { cli -h "$(primary)" smembers t; }"#,
+        keys() { cli -h "$(primary)" smembers t; }
+        can_fail_over() { cli -h sentinel -p 26379 sentinel ckquorum main | grep 'OK 3'; }"#,
     is_synchronous: false,
 };
 
@@ -185,34 +189,59 @@ impl Site {
         fs::write(dir.join("acknowledged"), "")?;
         fs::write(dir.join("functions"), format!("PASSWORD={PASSWORD}{}\n", self.recipe.client))?;
 
+        // A reboot refuses to move a task away from a host path, and global tasks do not move.
         let create = format!(
-            "service create --name client --network app_default --no-resolve-image --stop-signal \
-             KILL --mount type=bind,src={},dst=/client {}:1 bash -c",
+            "service create --name client --mode global --network app_default --no-resolve-image \
+             --stop-signal KILL --mount type=bind,src={},dst=/client {}:1 bash -c",
             dir.display(),
             self.recipe.image
         );
         let writer = ". /client/functions; for n in {1..20000}; do \
                       put $HOSTNAME-$n && echo $HOSTNAME-$n >>/client/acknowledged; \
-                      sleep 0.3; done";
+                      sleep 1; done";
         succeed(self.command(&create).arg(writer)).map(drop)
     }
 
     /// Takes a step, waits until every set is whole, and compares the keys.
     fn step(&mut self, name: &str, act: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
+        let began = Instant::now();
         let result = act(self).and_then(|()| self.verify());
         if result.is_err() {
-            for set in self.recipe.sets {
-                for line in ["service ps --no-trunc", "service logs --tail 30"] {
-                    let args: Vec<_> = line.split(' ').chain([*set]).collect();
-                    let shown = self.cluster.ctl(self.via, &args)?;
-                    println!("{}{}", shown.out, shown.err);
-                }
-            }
+            self.explain_failure();
         }
 
         let lost = result.with_context(|| format!("{} after {name}", self.recipe.name))?;
-        println!("{} after {name}: {} keys, {lost} lost", self.recipe.name, self.stored.len());
+        let keys = self.stored.len();
+        let seconds = began.elapsed().as_secs();
+        println!("{} after {name}: {keys} keys, {lost} lost, {seconds} s", self.recipe.name);
         Ok(())
+    }
+
+    fn explain_failure(&self) {
+        let show = |line: &str| {
+            let args: Vec<_> = line.split(' ').collect();
+            match self.cluster.ctl(self.via, &args) {
+                Ok(shown) => println!("== {line}\n{}{}", shown.out, shown.err),
+                Err(error) => println!("== {line}\n{error:#}"),
+            }
+        };
+
+        for line in ["node ls", "node reboot --status", "volume ls", "alert ls"] {
+            show(line);
+        }
+        for set in self.recipe.sets {
+            show(&format!("service ps --no-trunc {set}"));
+            show(&format!("service logs --timestamps --tail 80 {set}"));
+        }
+        show("service ps --no-trunc client");
+        show("service logs --timestamps --tail 10 client");
+    }
+
+    /// Calls a shell function of the client until it succeeds, and returns its output.
+    fn ask_client(&self, function: &str) -> Result<String> {
+        let script = format!(". /client/functions; {function}");
+        let exec = ["exec", "client", "bash", "-c", &script];
+        self.wait(function, || self.cluster.ctl_ok(self.via, &exec).map(Some))
     }
 
     /// Returns how many acknowledged keys are missing, if the recipe may lose those.
@@ -220,10 +249,11 @@ impl Site {
         let is_healthy = |task: &TaskRow| task.is_running() && task.error.is_empty();
         self.wait_for_writes()?;
         self.wait("whole sets", || Ok((self.fewest(is_healthy)? == MEMBERS).then_some(())))?;
+        // Members can be healthy before the program has chosen a successor for its primary.
+        self.ask_client("can_fail_over")?;
 
         let acknowledged = self.acknowledged()?;
-        let read = ["exec", "client", "bash", "-c", ". /client/functions; keys"];
-        let listed = self.wait("the keys", || self.cluster.ctl_ok(self.via, &read).map(Some))?;
+        let listed = self.ask_client("keys")?;
         let stored: BTreeSet<_> = listed.lines().map(str::to_owned).collect();
 
         let required = if self.recipe.is_synchronous { &acknowledged } else { &self.stored };
@@ -333,6 +363,8 @@ impl Site {
 /// Runs a command without the usual time limit, and returns its output.
 fn succeed(command: &mut Command) -> Result<String> {
     let output = command.output()?;
-    ensure!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{command:?}: {out}{err}");
+    Ok(out.trim().to_owned())
 }
