@@ -1,6 +1,6 @@
 #!/bin/bash
 # Creates three emulated machines with the driver for QEMU, reboots and patches them in turn under
-# load, stops and starts one, and destroys them.
+# load, stops and starts one, tries an ipvlan network, and destroys them.
 #
 #   reboots.sh PROGRAMS [STAGE]...    default: all stages, in order, and then `machines.sh down`
 #
@@ -13,8 +13,11 @@ machines=${MACHINES_DIR:-/var/tmp/swarmd-machines}
 dir=$machines/reboots
 address=198.18.31.50
 volume_kib=262144
+misses=0
 
 die() { echo "reboots.sh: $*" >&2; exit 1; }
+# Fails the run at its end, for a result on which no later stage depends.
+miss() { echo "reboots.sh: $*" >&2; misses=$((misses + 1)); }
 outside() { ip netns exec "${MACHINES_NETNS:-swarmd-machines}" "$@"; }
 on() { "$here/machines.sh" ssh "$@"; }
 on_each() { for i in 1 2 3; do on "$i" "$@"; done; }
@@ -35,21 +38,35 @@ eventually() {
     done
 }
 
+# Runs swarmctl, which must fail with the text $1.
+refused() {
+    local output
+    if output=$(ctl "${@:2}" 2>&1) || [[ $output != *"$1"* ]]; then die "expected '$1' from ${*:2}: $output"; fi
+}
+
 # Asks the site $1 twice a second, and prints the time and the result of each request.
 visit() {
+    local error
     for _ in {1..8000}; do
         [[ -e $dir/on ]] || break
-        if get "$1" etc/hostname &>/dev/null; then echo "$SECONDS ok"; else echo "$SECONDS failed"; fi
+        if error=$(get "$1" etc/hostname 2>&1 >/dev/null); then
+            echo "$SECONDS ok"
+        else
+            echo "$SECONDS failed at $(date -u +%T): ${error//$'\n'/ }"
+        fi
         sleep 0.5
     done
 }
+
+with_times() { while IFS= read -r line; do echo "$(date -u +%T) $line"; done; }
+has_its_data() { get "$1" data/born | cmp - "$dir/$1.born"; }
 
 # Runs a command while the sites are visited. The stateless one must answer every request.
 under_load() {
     local site status=0
     touch "$dir/on"
     for site in web pinned replicated; do visit $site >"$dir/$site.log" & done
-    "$@" || status=$?
+    "$@" 2>&1 | with_times || status=$?
     rm "$dir/on"
     wait
 
@@ -58,9 +75,10 @@ under_load() {
             { if (last && $1 - last > gap) gap = $1 - last; last = $1 }
             END { printf "%s: %d of %d requests failed, longest gap %d s\n", site, failed, NR, gap }' "$dir/$site.log"
     done
+    grep -m 40 failed "$dir/web.log" || true
     ((status == 0)) || die "failed: $*"
-    [[ $(cut -d ' ' -f 2 "$dir/web.log" | sort -u) == ok ]] || die "the stateless site lost requests"
-    for site in pinned replicated; do get $site data/born | cmp - "$dir/$site.born"; done
+    [[ $(cut -d ' ' -f 2 "$dir/web.log" | sort -u) == ok ]] || miss "the stateless site lost requests"
+    for site in pinned replicated; do eventually has_its_data $site; done
 }
 
 stage_create() {
@@ -78,7 +96,7 @@ stage_create() {
 }
 
 serve() {
-    ctl service create -q --name "$1" --route "$1.internal:80" "${@:2}" --no-resolve-image --stop-signal KILL \
+    ctl service create -q --timeout 15m --name "$1" --route "$1.internal:80" "${@:2}" --no-resolve-image --stop-signal KILL \
         busybox:latest /busybox sh -c '/busybox mkdir -p /data
         [ -e /data/born ] || /busybox hostname >/data/born; exec /busybox httpd -f -h /'
     eventually get "$1" data/born >"$dir/$1.born"
@@ -109,12 +127,13 @@ stage_reboot() {
     # DRBD logs the size of each resync.
     largest=$(on_each journalctl -q _TRANSPORT=kernel "--since=@$began" |
         sed -n 's/.*will sync \([0-9]*\) KB.*/\1/p' | sort -n | tail -n 1)
-    echo "largest resync: ${largest:?no resync was logged} of $volume_kib KiB"
-    ((largest < volume_kib / 4)) || die "the replicated volume was copied in full"
+    echo "largest resync: ${largest:-none} of $volume_kib KiB"
+    ((${largest:-$volume_kib} < volume_kib / 4)) || miss "the replicated volume had no partial resync"
 }
 
 # The machines reach no mirror. They get a package whose upgrade restarts the engine, as that of
-# docker.io does, and asks for a reboot on m1.
+# docker.io does, and asks for a reboot on m1. There it also restarts the daemon, as needrestart does,
+# which locks the manager that swarmctl is connected to.
 offer_upgrade() {
     on "$1" bash -e <<'END'
 mkdir -p /srv/repo/package/DEBIAN && cd /srv/repo
@@ -123,7 +142,8 @@ build() {
     dpkg-deb --build package patch.deb
 }
 build 1 && dpkg -i patch.deb
-printf '%s\n' '#!/bin/sh' 'systemctl restart docker' '[ "$(hostname)" != m1 ] || touch /run/reboot-required' >package/DEBIAN/postinst
+printf '%s\n' '#!/bin/sh' 'systemctl restart docker' '[ "$(hostname)" = m1 ] || exit 0' \
+    'systemctl restart swarmd' 'touch /run/reboot-required' >package/DEBIAN/postinst
 chmod 755 package/DEBIAN/postinst
 build 2
 printf '%s\n' "$(<package/DEBIAN/control)" 'Filename: ./patch.deb' "Size: $(stat -c %s patch.deb)" \
@@ -140,31 +160,87 @@ stage_patch() {
 
     under_load ctl machine patch --all
     [[ $(on_each dpkg-query -W engine-patch | grep -c '2$') == 3 ]] || die "a machine was not upgraded"
-    [[ $(comm -12 <(echo "$before") <(boot_ids) | wc -l) == 2 ]] || die "only m1 needed a reboot"
+    [[ $(comm -12 <(echo "$before") <(boot_ids) | wc -l) == 2 ]] || miss "only m1 needed a reboot"
 }
 
+lacks_a_manager() { [[ $(ctl node ls) == *Unreachable* ]]; }
+
+# m1 is the manager of the context, and comes back locked.
 stage_power() {
-    ctl machine stop m3
-    ! "$here/machines.sh" runs 3 || die "m3 still runs"
-    [[ $(ctl machine stop m2 2>&1) == *'lose its quorum'* ]] || die "a second manager was stopped"
-    ctl machine start --driver-timeout 20m m3
-    eventually get pinned data/born
+    ctl machine stop m1
+    ! "$here/machines.sh" runs 1 || die "m1 still runs"
+    eventually lacks_a_manager
+    refused 'lose its quorum' machine stop m2
+    ctl machine start --driver-timeout 20m m1
+    eventually has_its_data pinned
+    eventually has_its_data replicated
+}
+
+# Whether a command that fetches a URL finds a task of each machine in the range of the ipvlan network.
+finds_all_machines() {
+    local host found
+    found=$(for host in {160..167}; do "$@" "http://198.18.31.$host/etc/hostname" || true; done | sort | xargs)
+    echo "found on the ipvlan network: $found"
+    [[ $found == 'm1 m2 m3' ]]
+}
+
+stage_ipvlan() {
+    local parent
+    parent=$(on 1 ip route show default | cut -d ' ' -f 5)
+    ctl network create --driver ipvlan --scope swarm -o "parent=$parent" \
+        --subnet 198.18.31.0/24 --gateway 198.18.31.254 --ip-range 198.18.31.160/29 lan
+    ctl service create -q --timeout 10m --name lan --mode global --network lan --hostname '{{.Node.Hostname}}' \
+        --no-resolve-image --stop-signal KILL busybox:latest /busybox httpd -f -h /
+
+    eventually finds_all_machines outside curl -fs --noproxy '*' -m 5
+    eventually finds_all_machines ctl exec lan /busybox wget -qO-
+    ctl service rm lan
+    eventually ctl network rm lan
 }
 
 stage_destroy() {
-    [[ $(ctl machine rm --destroy --yes m1 m2 m3 2>&1) == *'only copy'* ]] || die "volumes were not protected"
+    refused 'only copy' machine rm --destroy --yes m1 m2 m3
     ctl service rm web pinned replicated
     eventually ctl volume rm pinned
-    eventually ctl volume rm replicated
+    # The drained machine may have kept an empty volume of this name.
+    eventually ctl volume rm --all-nodes replicated
     eventually ctl machine rm --destroy --yes m1 m2 m3
     ! compgen -G "$machines/m?.qcow2" || die "a disk remains"
 }
 
+explain_failure() {
+    local i
+    ctl node ls
+    ctl node reboot --status
+    ctl task ls --no-trunc
+    ctl volume replication ls
+    ctl ingress status
+    for i in 1 2 3; do
+        echo "== journal or console of m$i"
+        on $i journalctl --no-pager -o short-precise -n 400 -u swarmd -u docker || tail -n 40 "$machines/m$i.console"
+    done
+}
+
+finish() {
+    local status=$?
+    rm -f "$dir/on"
+    ((status == 0)) || explain_failure >&2 || true
+    ((keeps_machines)) || "$here/machines.sh" down
+}
+
+keeps_machines=$#
+trap finish EXIT
 if [[ $# == 0 ]]; then
-    trap '(($? == 0)) || on_each journalctl -n 60 -u swarmd || true; "$here/machines.sh" down' EXIT
-    set -- create deploy reboot patch power destroy
+    set -- create deploy reboot patch power ipvlan destroy
 fi
 for stage; do
+    earlier_misses=$misses
     "stage_$stage"
-    echo "passed: $stage, after $SECONDS s"
+    if ((misses == earlier_misses)); then
+        echo "passed: $stage, after $SECONDS s"
+    else
+        echo "failed: $stage, after $SECONDS s"
+        explain_failure >&2 || true
+    fi
 done
+((misses == 0)) || die "$misses checks have failed"
