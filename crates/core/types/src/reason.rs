@@ -88,7 +88,7 @@ impl TaskReason {
             TaskState::Pending if !status.err.is_empty() => Self::Unplaceable,
             TaskState::Complete => Self::Finished,
             TaskState::Failed if starts_with("killed for using more memory") => Self::OutOfMemory,
-            TaskState::Failed if starts_with("its health check failed") => Self::Unhealthy,
+            TaskState::Failed if starts_with(message::UNHEALTHY) => Self::Unhealthy,
             TaskState::Failed if status.err.ends_with("dockerexec: unhealthy container") => {
                 Self::Unhealthy
             }
@@ -119,7 +119,7 @@ impl TaskStatus {
     /// set does. Nodes report that only as a message.
     pub fn fails_health_check(&self) -> bool {
         matches!(self.state, TaskState::Starting | TaskState::Running)
-            && self.err.starts_with("its health check failed")
+            && self.err.starts_with(message::UNHEALTHY)
     }
 
     /// Returns whether the task runs, and passes its health check if it has one.

@@ -40,31 +40,40 @@ pub(super) fn of(state: &State, volume: &str, users: &Users) -> Vec<pb::VolumePr
 
 /// What an operator can do about a task that waits because of its volumes.
 pub(crate) fn hint(state: &State, task: &Task) -> Option<String> {
-    cause_of_wait(state, task).map(|(_, hint)| hint)
+    cause_of_wait(state, task).map(|cause| cause.hint)
 }
 
 fn waiting(state: &State, volume: &str, task: &Task) -> Option<pb::VolumeProblem> {
-    let (_, hint) = cause_of_wait(state, task).filter(|(cause, _)| cause == volume)?;
+    let cause = cause_of_wait(state, task).filter(|cause| cause.volume == volume)?;
     let why = crate::task::stranded(state, task).unwrap_or_else(|| task.status.err.to_string());
     let message = format!("task {} is not running: {why}", short_name(task));
-    Some(problem("waiting", message, hint))
+    Some(problem("waiting", message, cause.hint))
 }
 
 /// The volume that a task waits for, and the remedy.
-fn cause_of_wait(state: &State, task: &Task) -> Option<(String, String)> {
+struct CauseOfWait {
+    volume: String,
+    hint: String,
+}
+
+fn cause_of_wait(state: &State, task: &Task) -> Option<CauseOfWait> {
     let is_pending = task.status.state == TaskState::Pending && !task.status.err.is_empty();
     let is_stranded = task.node_id.is_some_and(|node| state.is_node_lost(node));
     if !task.is_runnable() || !(is_pending || is_stranded) {
         return None;
     }
+
     match scheduler::pinning::binding(state, task) {
         Ok(binding) => {
             let required = binding.required?;
             let hint = remedy_for_required_node(state, &required);
-            Some((required.volume, hint))
+            Some(CauseOfWait { volume: required.volume, hint })
         }
         Err(VolumeConflict::NoNodeForMember(_)) => None,
-        Err(conflict) => Some((conflict.volume().to_owned(), on_conflict(state, &conflict))),
+        Err(conflict) => Some(CauseOfWait {
+            volume: conflict.volume().to_owned(),
+            hint: on_conflict(state, &conflict),
+        }),
     }
 }
 
