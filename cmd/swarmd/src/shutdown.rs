@@ -29,6 +29,7 @@ pub(crate) async fn is_in_progress() -> bool {
     if !is_under_systemd() {
         return false;
     }
+    tracing::debug!(program = "systemctl", action = "is-system-running", "running a program");
     let ask = || Command::new("systemctl").arg("is-system-running").output();
     let output = timeout(SYSTEMD_TIME_MAX, tokio::task::spawn_blocking(ask)).await;
     if output.is_err() {

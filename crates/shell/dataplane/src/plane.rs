@@ -347,6 +347,8 @@ async fn check_machine() -> Result<(), CommandError> {
 
 /// Loads kernel modules. Failures are ignored, because the features may be built in.
 async fn load_modules() {
+    tracing::debug!(program = "modprobe", "running a program");
+
     let load = || {
         let mut modprobe = std::process::Command::new("modprobe");
         modprobe.args(["-a", "-q", "vxlan", "br_netfilter"]);

@@ -44,6 +44,8 @@ fn copy_in_memory() -> io::Result<File> {
 
 /// Starts a proxy with its control socket and its PID file.
 pub(crate) fn launch(dir: &Path, control: UnixListener, pid_file: File) -> io::Result<()> {
+    tracing::debug!(program = "swarmd", action = "proxy", "running a program");
+
     let spawn = |program: &str| {
         Command::new(program)
             .arg0("swarmd")

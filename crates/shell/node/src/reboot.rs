@@ -135,6 +135,7 @@ impl RebootOptions {
             None => Command::new("systemctl"),
         };
         systemctl.arg("reboot").stdin(Stdio::null());
+        tracing::debug!(program = "systemctl", action = "reboot", "running a program");
 
         let cause = match timeout(SYSTEMCTL_TIMEOUT, systemctl.output()).await {
             Ok(Err(error)) => error.to_string(),

@@ -149,6 +149,7 @@ fn start_userspace() -> Result<(), CommandError> {
         return Err(no_implementation());
     }
 
+    tracing::debug!(program = USERSPACE, "running a program");
     let status = Command::new("/proc/self/exe")
         .arg(USERSPACE_LAUNCHER)
         .env_clear()

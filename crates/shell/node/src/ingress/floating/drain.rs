@@ -54,6 +54,8 @@ async fn delay_connections(address: IpAddr) {
 
 /// A failure only means that the move breaks more connections.
 async fn nft(commands: &str) {
+    tracing::debug!(program = "nft", commands, "running a program");
+
     let error = match Command::new("nft").arg(commands).output().await {
         Ok(output) if output.status.success() => return,
         Ok(output) => String::from_utf8_lossy(&output.stderr).into_owned(),
