@@ -86,6 +86,11 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// Returns the open routes, and then the reserved ones.
+    pub fn all_routes(&self) -> impl Iterator<Item = &Route> {
+        self.routes.iter().chain(&self.reserved_routes)
+    }
+
     /// Whether a client is a trusted proxy.
     pub fn trusts(&self, client: IpAddr) -> bool {
         let mut networks = self.trusted_proxies.iter();

@@ -65,7 +65,7 @@ impl TrafficHistory {
             let lost_since =
                 (metrics.log_dropped > 0).then_some(if previous.is_set() { previous } else { now });
             for (name, lines) in by_service {
-                let route = entry.routes.iter().find(|route| route.owner.name == name);
+                let route = entry.all_routes().find(|route| route.owner.name == name);
                 self.log.add_lines(
                     route.map_or("", |route| &route.owner.id),
                     now,

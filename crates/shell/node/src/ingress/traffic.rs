@@ -94,7 +94,7 @@ struct UnsentRoute {
 impl Inner {
     /// Keeps a total for each route, and one for the requests that match none.
     fn sync_routes(&mut self, entry: &Entry) {
-        let routes = entry.routes.iter().map(|route| (route.address(), route.owner.clone()));
+        let routes = entry.all_routes().map(|route| (route.address(), route.owner.clone()));
         let unmatched = (String::new(), ingress_routes::Owner::default());
 
         let mut previous = std::mem::take(&mut self.totals);
@@ -235,7 +235,7 @@ impl Traffic {
             self.record(entry, taken.unwrap_or_default());
 
             let samples_fast =
-                entry.has_access_log || entry.routes.iter().any(|route| route.is_asleep());
+                entry.has_access_log || entry.all_routes().any(|route| route.is_asleep());
             sleep(if samples_fast { FAST_SAMPLE_INTERVAL } else { SAMPLE_INTERVAL }).await;
         }
     }
@@ -247,7 +247,7 @@ impl Traffic {
         inner.sync_routes(entry);
         inner.add(metrics);
 
-        if entry.routes.iter().any(|route| route.is_asleep() && inner.has_requests(route)) {
+        if entry.all_routes().any(|route| route.is_asleep() && inner.has_requests(route)) {
             self.wake_requested.notify_one();
         }
     }
