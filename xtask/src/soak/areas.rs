@@ -362,7 +362,7 @@ pub(super) const AREAS: &[Area] = &[
     Area {
         name: "planted-rules",
         about: "unit tests must notice when a rule that protects data is turned off",
-        covers: "control volume-claims allocator integration/planted_rules.py",
+        covers: "control volume-claims volume-operations allocator integration/planted_rules.py",
         runs: "control",
         steps: &[Step::PlainScript("integration/planted_rules.py")],
     },
