@@ -87,7 +87,7 @@ pub struct Entry {
 
 impl Entry {
     /// Returns the open routes, and then the reserved ones.
-    pub fn all_routes(&self) -> impl Iterator<Item = &Route> {
+    pub fn all_routes(&self) -> impl Iterator<Item = &Route> + Clone {
         self.routes.iter().chain(&self.reserved_routes)
     }
 

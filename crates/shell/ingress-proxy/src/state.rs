@@ -206,7 +206,7 @@ impl Proxy {
 
         let mut pools =
             PoolBuilder { node: &table.node, links: &links, loads: HashMap::new(), old };
-        let routes = table.entry.iter().flat_map(ingress_routes::Entry::all_routes);
+        let routes = table.entry.iter().flat_map(Entry::all_routes);
         let mut auth_services = HashMap::new();
         for service in routes.clone().flat_map(|r| r.options.auth_services.values()) {
             let endpoints = || pools.endpoints(&service.backends, Upstream::default());
