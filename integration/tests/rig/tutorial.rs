@@ -2,9 +2,12 @@
 //!
 //! The test runs each `sh` block, and saves any other block under the last file name that precedes
 //! it. It performs manual steps, such as a power cut, when it reaches their sentence. It
-//! ends before the steps that need a fourth machine and DRBD.
+//! ends before the steps that need a fourth machine and DRBD, and then follows the guide that
+//! restores a file and a row. `tutorial/images.sh` makes the equivalents of the official images.
 
-use std::path::Path;
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
@@ -13,32 +16,32 @@ use tempfile::TempDir;
 
 use crate::backups::SLOW;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/tutorial.md");
+const TUTORIAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/tutorial.md");
+const GUIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/guides/restore-one-file.md");
 const SSHD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/rig/sshd.sh");
-const IMAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/rig/postgres-image.sh");
+const IMAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/rig/tutorial/images.sh");
 
-/// Builds the two base images for the user's Docker from this machine's packages.
-const BASE_IMAGES: &str = r#"mkdir -p root/var/lib/postgresql/data root/uploads root/bin
-cat > root/start <<END
-[ -e \$PGDATA/PG_VERSION ] || {
-  echo \$POSTGRES_PASSWORD > /tmp/password
-  initdb --no-sync --pwfile /tmp/password
-  echo host all all all scram-sha-256 >> \$PGDATA/pg_hba.conf
-}
-exec postgres -h 0.0.0.0
-END
-cat > root/bin/pg_isready <<END
-#!/bin/sh
-PGPASSWORD=\$POSTGRES_PASSWORD exec psql "\$@" -c 'select 1'
-END
-chmod -R 755 root
-ln -s busybox root/bin/cat
-ln -s busybox root/bin/httpd
-tar -C root --owner=999 --group=999 --numeric-owner -rf postgres.tar \
-  var/lib/postgresql uploads start bin/pg_isready bin/cat bin/httpd
-docker import -c 'USER postgres' -c 'ENV PGDATA=/var/lib/postgresql/data' \
-  -c 'CMD ["sh", "/start"]' postgres.tar postgres:17
-docker tag postgres:17 alpine:3.22"#;
+/// Replaces Docker Hub. Each host serves the same directory on its loopback, where engines need no
+/// TLS. The cluster's image store would not do, because its images get no snapshot in an upgrade.
+const REGISTRY: &str = "127.0.0.1:5000";
+
+/// The most lines with text that a deploy of the unchanged file may write into a pipe: two for each
+/// service, the URL and the conclusion.
+const QUIET_LINES_MAX: usize = 6;
+
+/// Deletes what the guide restores. It first moves the next backup half a day away, because that
+/// would store the mistake.
+const MISTAKE: &str = r#". ./.env
+hour=$(date -u -d '12 hours ago' +%-H)
+sed -i "s/cron: \"0 \*/cron: \"0 $hour/" compose.yaml
+swarmctl compose up -d
+rm note.txt
+swarmctl compose exec web rm wp-content/note.txt
+swarmctl compose exec db mariadb -u wordpress -p$DB_PASSWORD wordpress \
+  -e 'delete from wp_posts where ID = 1'"#;
+
+/// The content of the file that the tutorial adds.
+const NOTE: &str = "Remember the milk";
 
 /// The heading of the first step that the hosts cannot follow.
 const END: &str = "## 10. Replace the machine";
@@ -49,6 +52,20 @@ const FLOATING: usize = 50;
 struct Lab {
     rig: Rig,
     dir: TempDir,
+    restic: PathBuf,
+}
+
+/// A shell block of a page, and what it has printed.
+struct Block {
+    script: String,
+    output: String,
+}
+
+/// What has happened while the test followed a page.
+#[derive(Default)]
+struct Transcript {
+    blocks: Vec<Block>,
+    manual_steps: usize,
 }
 
 impl Lab {
@@ -60,23 +77,52 @@ impl Lab {
     fn run(&self, below: &str, script: &str) -> Result<String> {
         let (dir, programs) = (self.path(), Binaries::built()?);
         let setup = format!(
-            "exec 2>&1; export PATH={dir}/bin:{}:$PATH CURL_HOME={dir} DOCKER_HOST=ssh://root@m1
+            "exec >{dir}/output 2>&1
+             export PATH={dir}/bin:{}:$PATH CURL_HOME={dir} DOCKER_HOST=ssh://root@m1
              cd {dir}/{below}\n{script}",
             programs.dir().display()
         );
         let line = [SSHD, "client", &dir, "timeout", "600", "bash", "-ec", &setup];
-        self.rig.client(&line)
+        let result = self.rig.client(&line);
+
+        // The rig discards the output of a command that fails.
+        let output = fs::read_to_string(self.dir.path().join("output"))?;
+        result.with_context(|| format!("{script}\n{output}"))?;
+        Ok(output)
     }
 
-    /// Sets up a host with SSH, restic, and a state directory that survives a power cut.
-    fn set_up(&self, host: usize, restic: &Path) -> Result<()> {
-        let (dir, restic) = (self.path(), restic.display());
+    /// Sets up a host with SSH, restic, the registry, and a state directory that survives a power
+    /// cut.
+    fn set_up(&self, host: usize) -> Result<()> {
+        let (dir, restic) = (self.path(), self.restic.display());
+        let config = serde_json::json!({
+            "version": "0.1",
+            "storage": {"filesystem": {"rootdirectory": format!("{dir}/registry")}},
+            "http": {"addr": REGISTRY},
+        });
         let script = format!(
             "{SSHD} serve {dir}; hostname m{host}; install {restic} /usr/local/bin
              mkdir -p {dir}/state{host} /var/lib/swarmd
-             mount --bind {dir}/state{host} /var/lib/swarmd"
+             mount --bind {dir}/state{host} /var/lib/swarmd
+             echo '{config}' > /run/registry.yml
+             setsid -f docker-registry serve /run/registry.yml </dev/null >/dev/null 2>&1"
         );
-        self.rig.on(host, &["sh", "-ec", &script]).map(drop)
+        self.rig.on(host, &["sh", "-ec", &script])?;
+
+        let url = format!("http://{REGISTRY}/v2/");
+        let probe = ["curl", "-fsS", "--noproxy", "*", "-m", "10", &url];
+        wait_for("the registry", SLOW, || self.rig.on(host, &probe).map(Some)).map(drop)
+    }
+
+    /// Puts the images into the registry, from which every host must then pull them.
+    fn publish_images(&self) -> Result<()> {
+        let script = format!(
+            "images=$({IMAGES} import {REGISTRY}/)
+             docker tag busybox {REGISTRY}/busybox
+             for image in $images {REGISTRY}/busybox; do docker push $image; done
+             docker rmi $images"
+        );
+        self.run("", &script).map(drop)
     }
 
     /// Starts Pebble on host 1, and points `curl` at that host and at the floating address.
@@ -105,15 +151,12 @@ impl Lab {
     }
 
     /// Performs the manual step that a paragraph requires, if any. Returns the number of steps.
-    fn follow(&self, text: &str, restic: &Path) -> Result<usize> {
-        if text.contains("Preview the take-over") {
-            // The hosts reach no registry.
-            self.run("", "swarmctl image push postgres:17")?;
-        } else if text.contains("Cut the power of `m3`") {
+    fn perform(&self, text: &str) -> Result<usize> {
+        if text.contains("Cut the power of `m3`") {
             self.rig.cut_power(3)?;
         } else if text.contains("Switch `m3` on again") {
             self.rig.boot(3)?;
-            self.set_up(3, restic)?;
+            self.set_up(3)?;
             // The host has no systemd.
             let swarmd = Binaries::built()?.dir().join("swarmd");
             let start = format!("{} run --detach </dev/null >/run/log 2>&1", swarmd.display());
@@ -125,6 +168,37 @@ impl Lab {
         }
         Ok(1)
     }
+
+    /// Saves the files of a page, and runs its commands in the project's directory.
+    fn follow(&self, page: &str) -> Result<Transcript> {
+        let page = page.replace("image: ", &format!("image: {REGISTRY}/"));
+        let parts: Vec<_> = page.split("```").collect();
+        let began = Instant::now();
+
+        let mut transcript = Transcript::default();
+        for pair in parts.chunks_exact(2) {
+            transcript.manual_steps += self.perform(pair[0])?;
+
+            let (language, body) = pair[1].split_once('\n').context("an empty block")?;
+            if language == "sh" {
+                let output = self.run("shop", body)?;
+                println!("{body}{output}# {:.0?}\n", began.elapsed());
+                transcript.blocks.push(Block { script: body.to_owned(), output });
+            } else {
+                let name = pair[0].rsplit('`').nth(1).context("a file has no name")?;
+                fs::write(self.dir.path().join("shop").join(name), body)?;
+            }
+        }
+        Ok(transcript)
+    }
+}
+
+impl Transcript {
+    /// Returns the output of the first block that has a text in its commands.
+    fn output_of(&self, text: &str) -> Result<&str> {
+        let block = self.blocks.iter().find(|block| block.script.contains(text));
+        block.map(|block| block.output.as_str()).with_context(|| format!("no block has {text}"))
+    }
 }
 
 /// Returns the tutorial with the addresses and keys of the test's servers substituted.
@@ -132,7 +206,7 @@ fn adapted(lab: &Lab, s3: &S3Server) -> Result<String> {
     let (own, dir) = (lab.rig.address(1), lab.path());
     let acme = format!("--acme-directory=https://{own}:14000/dir --acme-ca={dir}/api.pem");
     let floating = lab.rig.address(FLOATING);
-    let mut page = std::fs::read_to_string(PAGE)?;
+    let mut page = fs::read_to_string(TUTORIAL)?;
     let end = page.find(END).context("the page has other steps")?;
     page.truncate(end);
     for (from, to) in [
@@ -141,13 +215,7 @@ fn adapted(lab: &Lab, s3: &S3Server) -> Result<String> {
         ("AWS_SECRET_ACCESS_KEY=YOUR_SECRET", S3Server::CREDENTIALS[1]),
         ("--acme-email", &format!("{acme} --acme-email")),
         ("192.168.1.50", floating.as_str()),
-        // The base image has these programs, and the hosts reach no mirror.
-        ("RUN apk add", "# RUN apk add"),
-        // Docker Compose and buildx are not installed as plugins.
-        (
-            "docker --host ssh://root@m1 compose up -d --build",
-            "docker build -t shop-app .; docker-compose-5 up -d --no-build",
-        ),
+        // Docker Compose is not installed as a plugin.
         ("docker --host ssh://root@m1 compose", "docker-compose-5"),
     ] {
         ensure!(page.contains(from), "the page no longer has {from}");
@@ -156,10 +224,67 @@ fn adapted(lab: &Lab, s3: &S3Server) -> Result<String> {
     Ok(page)
 }
 
+/// Checks that the title and the note have survived each step.
+fn check_data(transcript: &Transcript) -> Result<()> {
+    for step in ["compose cp", "--take-over", "x-routes", "compose history", "address ls"] {
+        let output = transcript.output_of(step)?;
+        assert!(output.contains("<title>My shop</title>"), "{output}");
+    }
+
+    // Only the last backup has this title.
+    let recovery = transcript.output_of("node recover")?;
+    assert!(recovery.contains("<title>Our shop</title>") && recovery.contains(NOTE), "{recovery}");
+    Ok(())
+}
+
+fn check_releases(lab: &Lab, transcript: &Transcript) -> Result<()> {
+    let statuses = fs::read_to_string(lab.dir.path().join("shop/statuses.txt"))?;
+    assert!(statuses.lines().count() >= 5, "{statuses}");
+    assert!(statuses.lines().all(|status| status == "200"), "{statuses}");
+
+    let good = transcript.output_of("compose snapshots")?;
+    for volume in ["shop_data", "shop_html"] {
+        let is_snapshot = |line: &str| line.contains(volume) && line.contains("ready until");
+        assert!(good.lines().any(is_snapshot), "{good}");
+    }
+
+    let broken = transcript.output_of("compose history")?;
+    assert!(broken.contains("failed, and was rolled back"), "{broken}");
+    assert!(broken.lines().any(|line| line == "exit code 1"), "{broken}");
+    Ok(())
+}
+
+fn check_unchanged_deploy(transcript: &Transcript) -> Result<()> {
+    let block = transcript.blocks.iter().find(|block| block.script == "swarmctl compose up -d\n");
+    let output = &block.context("the page does not deploy the unchanged file")?.output;
+
+    assert!(output.ends_with("Stack shop is up to date.\n"), "{output}");
+    assert!(output.lines().filter(|line| !line.is_empty()).count() <= QUIET_LINES_MAX, "{output}");
+    for noise in ["warning", "hint:", "note:", "worst case"] {
+        assert!(!output.to_lowercase().contains(noise), "{output}");
+    }
+    Ok(())
+}
+
+/// Deletes the note and the post that WordPress begins with, and gets both back with the guide.
+fn restore_a_file_and_a_row(lab: &Lab) -> Result<()> {
+    let visit = "curl -sS https://shop.example.com/ https://shop.example.com/wp-content/note.txt";
+    let contents = [NOTE, "Hello world!"];
+
+    lab.run("shop", MISTAKE)?;
+    let damaged = lab.run("", visit)?;
+    ensure!(!contents.iter().any(|text| damaged.contains(text)), "{damaged}");
+
+    lab.follow(&fs::read_to_string(GUIDE)?)?;
+    let restored = lab.run("", visit)?;
+    ensure!(contents.iter().all(|text| restored.contains(text)), "{restored}");
+    Ok(())
+}
+
 #[test]
 #[ignore = "soak: the whole tutorial on three hosts"]
 fn the_tutorial_leads_from_bare_machines_to_a_restored_site() -> Result<()> {
-    for program in ["weed", "pgbench", "pebble", "docker-compose-5"] {
+    for program in ["weed", "mmdebstrap", "docker-registry", "pebble", "docker-compose-5"] {
         if program_or_skip(program)?.is_none() {
             return Ok(());
         }
@@ -167,41 +292,28 @@ fn the_tutorial_leads_from_bare_machines_to_a_restored_site() -> Result<()> {
     let (Some(restic), Some(rig)) = (program_or_skip("restic")?, rig_or_skip(3)?) else {
         return Ok(());
     };
-    let dir = tempfile::tempdir()?;
-    let lab = Lab { rig, dir };
+
+    // The hosts reach no mirror, so this runs outside the rig.
+    let built = Command::new(IMAGES).arg("build").output()?;
+    ensure!(built.status.success(), "{built:?}");
+
+    let lab = Lab { rig, dir: tempfile::tempdir()?, restic };
     lab.rig.client(&[SSHD, "keys", &lab.path()])?;
     for host in 1..=3 {
-        lab.set_up(host, &restic)?;
+        lab.set_up(host)?;
         let address = lab.rig.address(host);
         lab.run("", &format!("printf 'Host m{host}\\nHostName {address}\\n' >> config"))?;
     }
     let s3 = S3Server::start(&lab.rig, &lab.dir.path().join("s3"))?;
     lab.start_pebble()?;
-    lab.run("", &format!("mkdir shop; {IMAGE} postgres.tar; {BASE_IMAGES}"))?;
+    lab.publish_images()?;
+    fs::create_dir(lab.dir.path().join("shop"))?;
 
-    let (page, began) = (adapted(&lab, &s3)?, Instant::now());
-    let parts: Vec<_> = page.split("```").collect();
-    let (mut commands, mut manual_steps, mut visits) = (0, 0, Vec::new());
-    let mut transcript = String::new();
-    for pair in parts.chunks_exact(2) {
-        manual_steps += lab.follow(pair[0], &restic)?;
-        let (language, body) = pair[1].split_once('\n').context("an empty block")?;
-        if language != "sh" {
-            let name = pair[0].rsplit('`').nth(1).context("a file has no name")?;
-            std::fs::write(lab.dir.path().join("shop").join(name), body)?;
-            continue;
-        }
-        let output = lab.run("shop", body).with_context(|| body.to_owned())?;
-        println!("{body}{output}# {:.0?}\n", began.elapsed());
-        commands += body.lines().count();
-        let counts = output.lines().filter_map(|line| line.split_once(", visitor "));
-        visits.extend(counts.filter_map(|(_, count)| count.parse::<u64>().ok()));
-        transcript.push_str(&output);
-    }
-    println!("{commands} commands in {:.0?}", began.elapsed());
-    assert_eq!((manual_steps, visits.len()), (4, 7), "{visits:?}");
-    assert!(visits.is_sorted_by(|a, b| a < b) && visits[3] > 100, "{visits:?}");
-    assert!(transcript.contains("failed, and was rolled back"));
-    assert_eq!(transcript.matches("Remember the milk").count(), 2);
-    Ok(())
+    let transcript = lab.follow(&adapted(&lab, &s3)?)?;
+    restore_a_file_and_a_row(&lab)?;
+
+    assert_eq!(transcript.manual_steps, 3);
+    check_data(&transcript)?;
+    check_releases(&lab, &transcript)?;
+    check_unchanged_deploy(&transcript)
 }

@@ -254,7 +254,7 @@ pub(super) const AREAS: &[Area] = &[
     Area {
         name: "rig-machines",
         about: "setting up machines over SSH, and the tutorial",
-        covers: "provision packaging docs/tutorial.md",
+        covers: "provision packaging docs/tutorial.md docs/guides/restore-one-file.md",
         runs: CLUSTERS,
         steps: CLUSTER_TESTS,
     },
