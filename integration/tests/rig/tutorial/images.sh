@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Makes equivalents of the official WordPress and MariaDB images from the packages of Debian 12. They
-# have the same paths, users and stop signals, but only the variables and programs that the manual uses.
+# have the same paths, users and volumes, but only the variables and programs that the manual uses.
 #
 #   images.sh build           build the root file systems, unless the user's cache has them
 #   images.sh import PREFIX   import them into Docker, and print the names of the images
@@ -119,7 +119,7 @@ import)
   # Both tags have Debian's PHP. The variable gives them different digests.
   for version in 8.3 8.4; do
     import_image wordpress "php$version" 'VOLUME /var/www/html' 'WORKDIR /var/www/html' \
-      'EXPOSE 80' 'STOPSIGNAL SIGWINCH' "ENV PHP_VERSION=$version"
+      'EXPOSE 80' "ENV PHP_VERSION=$version"
   done
   ;;
 *) exit 2 ;;
