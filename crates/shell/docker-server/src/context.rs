@@ -15,6 +15,7 @@ use node::{Handle, LocalChannel, LocalManager, Reader};
 use policy::Reach;
 use rpc::api::control_client::ControlClient;
 use tokio::sync::{Mutex, Semaphore, mpsc, oneshot, watch};
+use tokio::time::{Instant, timeout_at};
 use transport::PeerInfo;
 use types::NodeId;
 
@@ -36,6 +37,8 @@ pub type MembershipRequest = (Command, oneshot::Sender<Result<()>>);
 
 pub(crate) struct Shared {
     pub(crate) phase: watch::Sender<Phase>,
+    /// Until this time, requests wait for a node that is starting.
+    pub(crate) start_deadline: Instant,
     pub(crate) engine: Option<Engine>,
     pub(crate) barrier: Barrier,
     pub(crate) masks: Masks,
@@ -47,6 +50,16 @@ pub(crate) struct Shared {
     pub(crate) membership_requests: OnceLock<mpsc::Sender<MembershipRequest>>,
     /// Held while a membership request runs.
     pub(crate) membership_lock: Semaphore,
+}
+
+impl Shared {
+    /// Waits for the node of a new daemon. dockerd responds only once it has loaded its cluster, so
+    /// scripts do not retry the first command after a restart.
+    async fn wait_for_start(&self) {
+        let mut phases = self.phase.subscribe();
+        let started = phases.wait_for(|phase| !matches!(phase, Phase::Pending));
+        let _late = timeout_at(self.start_deadline, started).await;
+    }
 }
 
 /// The context of an authorized request.
@@ -71,6 +84,10 @@ impl Context {
         request: &mut Request,
     ) -> Result<(Self, Route)> {
         let (route, version) = Route::parse(request.method(), request.uri().path())?;
+        if !matches!(route, Route::Ping | Route::Version) {
+            shared.wait_for_start().await;
+        }
+
         let phase = shared.phase.borrow().clone();
         let grant = authorization::admit(&phase, (&peer, access), &route, request).await?;
         let (given, _) = route::split(request.uri().path());

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use executor_docker::EngineAddress;
 use futures_util::StreamExt;
@@ -9,6 +10,7 @@ use manager::control_api::access::Masks;
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex, Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use transport::{BindError, Closer, Incoming};
 
 use crate::context::{MembershipRequest, Shared};
@@ -27,6 +29,10 @@ use crate::{user_port, user_port_setting};
 /// file descriptors or memory.
 const READERS_MAX: usize = 128;
 
+/// How long after the daemon's start requests wait for its node. The local engine must stay usable
+/// if the node cannot start.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The Engine API of one daemon. Dropping it closes its sockets and connections.
 pub struct Server {
     shared: Arc<Shared>,
@@ -43,6 +49,7 @@ impl Server {
         let shared = Shared {
             engine: engine.map(|address| Engine::new(address, phase.subscribe())),
             phase,
+            start_deadline: Instant::now() + START_TIMEOUT,
             barrier: Barrier::start(),
             masks: Masks::default(),
             nodes: NodeList::default(),
@@ -115,5 +122,46 @@ async fn accept(mut incoming: Incoming, shared: Arc<Shared>, access: Access) {
             let peer = connection.peer().clone();
             open.spawn(serve_http(connection, peer, shared.clone(), access));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::authorization::DAEMON;
+    use crate::body;
+    use crate::context::Context;
+
+    async fn phase_of_request(server: &Server, path: &str) -> Phase {
+        let mut request = http::Request::get(path).body(body::full("")).unwrap();
+        let admitted =
+            Context::admit(server.shared.clone(), (DAEMON, Access::Cluster), &mut request);
+        admitted.await.unwrap().0.phase
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_waits_for_the_start_of_the_daemon() {
+        let server = Server::new(None);
+        let start = async {
+            tokio::time::sleep(START_TIMEOUT / 2).await;
+            server.set_phase(Phase::Inactive);
+        };
+
+        let (phase, ()) = tokio::join!(phase_of_request(&server, "/info"), start);
+        assert!(matches!(phase, Phase::Inactive));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_does_not_start_delays_requests_once_and_pings_never() {
+        let server = Server::new(None);
+        let started_at = Instant::now();
+
+        phase_of_request(&server, "/_ping").await;
+        assert!(started_at.elapsed() < START_TIMEOUT);
+
+        for _ in 0..2 {
+            assert!(matches!(phase_of_request(&server, "/info").await, Phase::Pending));
+        }
+        assert!(started_at.elapsed() < START_TIMEOUT * 2);
     }
 }
