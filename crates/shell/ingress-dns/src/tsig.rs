@@ -10,6 +10,7 @@ use crate::message::{ANY, Request, Response, Section, TSIG, encode_name};
 /// How many seconds the clocks of the two sides may differ.
 const FUDGE: u16 = 300;
 
+const BAD_KEY: u16 = 17;
 const BAD_TIME: u16 = 18;
 
 const FORMATS: &str = "must hold a TSIG key as ALGORITHM:NAME:SECRET, or as the output of \
@@ -118,11 +119,13 @@ impl Key {
                     "the clocks of the name server and the leader differ by more than 5 minutes",
                 ));
             }
-            _ => {
-                return Err(Error::of_zone(
+            code => {
+                let error = Error::of_zone(
                     "the name server rejects the TSIG key; check its name, algorithm and secret, \
                      and that the zone allows it",
-                ));
+                );
+                // Knot also gives this answer if a valid key may not make the change.
+                return Err(if code == BAD_KEY { error.denied() } else { error });
             }
         }
 
@@ -205,6 +208,22 @@ mod tests {
         }
         let why = Key::parse("hmac-md5:a:c2VjcmV0").err().unwrap();
         assert!(why.contains("unsupported algorithm"));
+    }
+
+    #[test]
+    fn only_a_rejected_key_counts_as_a_denied_change() {
+        const BAD_SIGNATURE: u16 = 16;
+        let key = Key::parse("swarm:c2VjcmV0").unwrap();
+
+        for (code, is_denied) in [(BAD_KEY, true), (BAD_SIGNATURE, false), (BAD_TIME, false)] {
+            let mut answer = Request::new(1, 1 << 15, "example.org", A).unwrap();
+            key.sign(&mut answer, 1).unwrap();
+            let error_field = answer.0.len() - 4;
+            answer.0[error_field..][..2].copy_from_slice(&code.to_be_bytes());
+
+            let response = Response::parse(answer.0.clone(), &answer).unwrap();
+            assert_eq!(key.verify(&response, &[]).unwrap_err().is_denied, is_denied, "{code}");
+        }
     }
 
     #[test]
