@@ -32,6 +32,10 @@ const DEPLOYING_TIME_MAX: Duration = Duration::from_secs(25 * 60);
 /// Longer than the allocator keeps freed memory.
 const SAMPLING_TIME: Duration = Duration::from_secs(7);
 
+/// The least time until a failure is repaired. A keeper may miss a problem that lasts less than ten
+/// seconds, and the other keeper's files are lost later.
+const FAILURE_TIME: Duration = Duration::from_secs(15);
+
 /// The raft log returns space in whole files, so it has a bound instead of a ratio.
 const RAFT_KIB_MAX: u64 = 96 << 10;
 
@@ -152,6 +156,7 @@ impl Year {
     /// Waits until a problem has been delivered, and recorded in the history.
     fn notice(&self, kind: &str) -> Result<()> {
         self.inbox.wait_open(&self.cluster, kind)?;
+        std::thread::sleep(FAILURE_TIME);
         self.wait_for_output("alert history", kind)
     }
 

@@ -17,6 +17,7 @@ mod recorder;
 mod search;
 mod sources;
 pub(crate) mod storage;
+mod threads;
 
 use std::sync::Arc;
 

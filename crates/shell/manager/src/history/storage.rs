@@ -19,6 +19,8 @@ use tokio::time::Instant;
 use types::{NodeId, Timestamp};
 use wire::swarm::v1 as pb;
 
+use super::threads::Threads;
+
 /// The share of the disk that logs leave free, up to [`RESERVE_BYTES_MAX`].
 const RESERVE_PERCENT: u64 = 15;
 const RESERVE_BYTES_MAX: u64 = 10 << 30;
@@ -64,6 +66,8 @@ pub(crate) struct Storage {
     /// This lock is never held during I/O.
     health: std::sync::Mutex<Health>,
     searches: Semaphore,
+    search_threads: Threads,
+    write_thread: Threads,
 }
 
 struct Stores {
@@ -109,6 +113,8 @@ impl Storage {
             stores: Mutex::default(),
             health: std::sync::Mutex::default(),
             searches: Semaphore::new(SEARCHES_MAX),
+            search_threads: Threads::new(SEARCHES_MAX),
+            write_thread: Threads::new(1),
         }
     }
 
@@ -135,12 +141,12 @@ impl Storage {
         problems
     }
 
-    async fn with_stores<T>(
+    async fn with_stores<T: Send>(
         &self,
-        work: impl FnOnce(&mut Stores) -> Result<T, Error>,
+        work: impl FnOnce(&mut Stores) -> Result<T, Error> + Send,
     ) -> Result<T, Error> {
         let mut slot = self.stores.lock().await;
-        blocking(|| {
+        self.write_thread.run(|| {
             // The stores are opened again after a key rotation, or if somebody has deleted them.
             let data_key = self.key_store.keys().current();
             let usable =
@@ -156,10 +162,10 @@ impl Storage {
         })
     }
 
-    pub(super) async fn with_store<T>(
+    pub(super) async fn with_store<T: Send>(
         &self,
         kind: Kind,
-        work: impl FnOnce(&mut Store) -> Result<T, Error>,
+        work: impl FnOnce(&mut Store) -> Result<T, Error> + Send,
     ) -> Result<T, Error> {
         self.with_stores(|stores| match kind {
             Kind::Output | Kind::Access => work(&mut stores.logs),
@@ -174,7 +180,7 @@ impl Storage {
     pub(super) async fn write(
         &self,
         kind: Kind,
-        work: impl FnOnce(&mut Store) -> Result<(), Error>,
+        work: impl FnOnce(&mut Store) -> Result<(), Error> + Send,
     ) -> Result<(), Error> {
         let checked = |store: &mut Store| self.require_space().and_then(|()| work(store));
         let result = self.with_store(kind, checked).await;
@@ -202,7 +208,7 @@ impl Storage {
         let _permit = self.searches.acquire().await;
         let mut reader = self.with_store(query.kind(), |store| Ok(store.reader())).await?;
         let began = Instant::now();
-        let page = blocking(|| reader.page(query, || began.elapsed() >= PAGE_TIME));
+        let page = self.search_threads.run(|| reader.page(query, || began.elapsed() >= PAGE_TIME));
 
         for path in reader.into_damaged() {
             let set_aside = |store: &mut Store| {
