@@ -68,6 +68,9 @@ const REGRESSIONS: &[&str] = &[
     "mount backup data /files; up; unmount backup /files; add-exclusive db; up; \
      rollback; restart db",
     "up; mount db other /data; mount backup data /files; add-exclusive backup; up; rollback",
+    "mount db ./data/db /data; up; mount backup ./data /files; add-backups backup; up; rollback",
+    "mount db ~/db /data; up; mount db ./data/db /data; add-backups db; up; rollback 1; \
+     mount backup ./data /files; up; service-rollback db",
 ];
 
 impl KnownFault {

@@ -262,6 +262,27 @@ volumes:
 }
 
 #[test]
+fn every_writer_gets_the_backup_of_a_mount_unless_it_is_a_dump() {
+    let labels_of_other_writer = |kind: &str, source: &str, backup: &str| {
+        let file = format!(
+            "
+services:
+  a: {{IMAGE, volumes: [{{type: {kind}, source: {source}, target: /v, x-backup: {backup}}}]}}
+  b: {{IMAGE, volumes: ['{source}:/v:rw']}}
+volumes: {{v: }}"
+        );
+        mounts(&stack(&file)).pop().unwrap()
+    };
+
+    for (kind, source) in [("volume", "v"), ("bind", "./data"), ("bind", "/srv/data")] {
+        assert_eq!(labels_of_other_writer(kind, source, "far"), "b:/v backup.to=far copies=one");
+
+        let dump = "{to: far, command: pg_dump}";
+        assert_eq!(labels_of_other_writer(kind, source, dump), "b:/v copies=one");
+    }
+}
+
+#[test]
 fn a_project_backup_says_what_it_leaves_out_and_leaves_anchors_alone() {
     let file = "\nservices: {db: {IMAGE, volumes: ['/srv/db:/db']}}";
     let kept = deployed_again(&format!("x-backup: nas{file}"), &deployed_earlier(file));

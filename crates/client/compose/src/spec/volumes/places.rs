@@ -16,7 +16,7 @@
 
 use std::collections::BTreeMap;
 
-use types::backup::label::TARGET as BACKUP_TARGET;
+use types::backup::label::{COMMAND as BACKUP_COMMAND, TARGET as BACKUP_TARGET};
 use types::claim::{COPIES_LABEL, Copies, EXCLUSIVE_LABEL, PIN_LABEL};
 use types::container::{Mount, MountKind};
 use types::host_path;
@@ -213,11 +213,8 @@ impl Model<'_> {
 
     /// Whether a host path has keys that need a claim: a backup, or the one-writer rule.
     fn needs_claim(&self, usage: &Use<'_>) -> bool {
-        // `x-backup: false` is stored as an empty target.
-        let off = format!("{BACKUP_TARGET}=");
-        let is_on = |labels: &Pairs| labels.iter().all(|(_, label)| *label != off);
         let asks_for_claim = |keys: &Settings| {
-            keys.exclusive == Some(true) || keys.backup.as_ref().is_some_and(is_on)
+            keys.exclusive == Some(true) || keys.backup.as_ref().is_some_and(is_backup_on)
         };
         usage.is_bind() && self.settings(usage).is_some_and(asks_for_claim)
     }
@@ -322,10 +319,12 @@ impl Model<'_> {
         }
 
         let backup_prefix = BACKUP_TARGET.trim_end_matches("to");
-        if settings.backup.is_some() {
-            // Only the mount with the key gets the labels, because a dump runs in its service.
+        if let Some(labels) = settings.backup {
             remove_labels(&mut pairs, backup_prefix);
-            pairs.extend(usage.declared.settings.backup.iter().flatten().cloned());
+            if usage.declared.settings.backup.is_some() || shares_backup(usage, placement, &labels)
+            {
+                pairs.extend(labels);
+            }
         } else if self.takes_project_backup(usage) && is_claimed(usage.mount(), placement) {
             pairs.extend(self.defaults.settings.backup.iter().flatten().cloned());
         }
@@ -411,6 +410,22 @@ impl Model<'_> {
             None
         }
     }
+}
+
+fn is_backup_on(labels: &Pairs) -> bool {
+    // `x-backup: false` is stored as an empty target.
+    let off = format!("{BACKUP_TARGET}=");
+    labels.iter().all(|(_, label)| *label != off)
+}
+
+/// Whether a mount gets the backup labels of another mount of its place. Every writer does, so that
+/// the backups outlive a rollback that removes the other mount. A dump is the exception, because it
+/// runs in the service that has the labels.
+fn shares_backup(usage: &Use<'_>, placement: Placement, labels: &Pairs) -> bool {
+    let is_dump = labels.iter().any(|(_, label)| label.starts_with(BACKUP_COMMAND));
+    let is_pinned_writer =
+        usage.writes() && !usage.is_global && is_claimed(usage.mount(), placement);
+    is_backup_on(labels) && !is_dump && is_pinned_writer
 }
 
 /// Whether the leader gives a volume mount with this placement a claim.
