@@ -23,6 +23,13 @@ impl Member {
     fn serves(self, state: &State) -> bool {
         self.tasks(state).any(|task| serves(state, task))
     }
+
+    /// Whether it has been declared, and the orchestrator has not given it a task yet.
+    fn is_new(self, state: &State) -> bool {
+        let service = state.services().get(self.service);
+        service.is_some_and(|service| service.spec.options.stopped.is_none())
+            && self.tasks(state).next().is_none()
+    }
 }
 
 fn serves(state: &State, task: &Task) -> bool {
@@ -79,6 +86,13 @@ fn check_stop(before: &State, after: &State, task: &Task) -> Verdict {
     }
 
     let peers = peers(before, task);
+
+    // A member may be added between the plan and its commit. It has never served, so the result is
+    // the same as if it had been added after the stop.
+    if peers.iter().all(|peer| peer.serves(after) || peer.is_new(before)) {
+        return Ok(());
+    }
+
     let away = |state| peers.iter().filter(|peer| !peer.serves(state)).count();
     let is_update = task.spec_version != Some(service.spec_version);
     let is_repair = is_update && away(before) >= 2 && away(before) * 2 > peers.len();
