@@ -3,7 +3,7 @@
 //! Every deploy has a new image, file and secret. The managers run simulated tasks, and one worker
 //! runs processes, whose logs are kept. `SWARM_YEAR_DEPLOYS` sets another number of deploys.
 //!
-//! A run is long, so it goes on after a step has failed, and fails at its end.
+//! A run is long, so it continues after a step has failed, and fails at its end.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -34,7 +34,7 @@ const SAMPLING_TIME: Duration = Duration::from_secs(7);
 
 /// The least time until a failure is repaired. A keeper may miss a problem that lasts less than ten
 /// seconds, and the other keeper's files are lost later.
-const FAILURE_TIME: Duration = Duration::from_secs(15);
+const FAILURE_SECS: u64 = 15;
 
 /// The raft log returns space in whole files, so it has a bound instead of a ratio.
 const RAFT_KIB_MAX: u64 = 96 << 10;
@@ -156,13 +156,14 @@ impl Year {
     /// Waits until a problem has been delivered, and recorded in the history.
     fn notice(&self, kind: &str) -> Result<()> {
         self.inbox.wait_open(&self.cluster, kind)?;
-        std::thread::sleep(FAILURE_TIME);
-        self.wait_for_output("alert history", kind)
-    }
 
-    fn wait_for_output(&self, command: &str, text: &str) -> Result<()> {
-        self.cluster.wait(&format!("{text} in {command}"), SLOW, |cluster| {
-            Ok(ctl(cluster, command)?.ok()?.contains(text).then_some(()))
+        let list = format!("alert history --filter kind={kind} --format {{{{.Duration}}}}");
+        let is_short = |duration: &str| {
+            (0..FAILURE_SECS).any(|secs| duration.starts_with(&format!("{secs}s")))
+        };
+        self.cluster.wait(&format!("{kind} in the history"), SLOW, |cluster| {
+            let durations = ctl(cluster, &list)?.ok()?;
+            Ok((!durations.lines().all(is_short)).then_some(()))
         })
     }
 
