@@ -118,14 +118,15 @@ fn maintenance_is_for_the_stacks_own_deployers_and_outlasts_its_services() {
 
 #[test]
 fn a_shared_route_in_maintenance_is_reserved_for_the_allowed_clients() {
-    let mut world = World::running(["shop_web", "blog_web"].map(|name| {
+    // Only stacks without deployers can share a host.
+    let mut world = World::running(["blue_web", "green_web"].map(|name| {
         let mut spec = plain(name);
         spec.annotations = labeled(name, name.trim_end_matches("_web"));
         set_routes(&mut spec, &["site.test:80,weight=1"]);
         spec
     }));
     let request = pb::SetMaintenanceRequest {
-        stack: "shop".into(),
+        stack: "blue".into(),
         enabled: true,
         allowed: vec!["198.18.0.9".into()],
         ..Default::default()
@@ -136,8 +137,8 @@ fn a_shared_route_in_maintenance_is_reserved_for_the_allowed_clients() {
     let owners = |routes: Vec<ingress_routes::Route>| -> Vec<String> {
         routes.into_iter().map(|route| route.owner.name).collect()
     };
-    assert_eq!(owners(entry.routes), ["blog_web"]);
-    assert_eq!(owners(entry.reserved_routes), ["shop_web"]);
+    assert_eq!(owners(entry.routes), ["green_web"]);
+    assert_eq!(owners(entry.reserved_routes), ["blue_web"]);
 }
 
 #[test]
