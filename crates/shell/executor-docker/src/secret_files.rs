@@ -225,6 +225,10 @@ mod tests {
 
     #[test]
     fn files_have_their_owner_mode_and_content_and_go_with_the_task() {
+        if !test_skip::require_root() {
+            return;
+        }
+
         let root = Path::new("/dev/shm").join(format!("swarmd-test-{}", std::process::id()));
         let (store, run) = (FileStore::new(root.clone()), run());
         match store.write(&run) {
