@@ -17,6 +17,8 @@ use wire::swarm::v1::{CheckChangesResponse, ProposedChange, StatusRequest};
 use crate::files;
 use crate::plan::{Plan, container};
 
+const HINT_PREFIX: &str = "\nhint: ";
+
 /// Validates the plan against the cluster. Fails if the cluster would reject any of its changes.
 pub(crate) async fn with_cluster(client: &Client, plan: &mut Plan) -> Result<()> {
     require_seeding(client, plan).await?;
@@ -147,12 +149,43 @@ pub(crate) fn report_result(answer: &CheckChangesResponse) -> Result<()> {
     for warning in &answer.warnings {
         out::note(&format!("warning: {warning}"));
     }
+    if answer.refusals.is_empty() {
+        return Ok(());
+    }
+
     let explain = |why: &String| Source::ComposeKeys.explain(why);
     let refusals: Vec<_> = answer.refusals.iter().map(explain).collect();
-    match refusals.join("; ").as_str() {
-        "" => Ok(()),
-        why => {
-            Err(CliError::Failed(format!("cannot deploy the stack, nothing was changed: {why}")))
+    let why = join_refusals(&refusals);
+    Err(CliError::Failed(format!("cannot deploy the stack, nothing was changed: {why}")))
+}
+
+/// Puts all causes first, and then each distinct hint on a line of its own.
+fn join_refusals(refusals: &[String]) -> String {
+    let mut causes = Vec::new();
+    let mut hints = Vec::new();
+    for refusal in refusals {
+        let mut parts = refusal.split(HINT_PREFIX);
+        causes.extend(parts.next());
+        for hint in parts {
+            if !hints.contains(&hint) {
+                hints.push(hint);
+            }
         }
+    }
+
+    hints.into_iter().fold(causes.join("; "), |text, hint| text + HINT_PREFIX + hint)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hint_follows_all_causes_and_is_not_repeated() {
+        let refusals = ["a: no target\nhint: add it", "b: no target\nhint: add it", "c: no port"];
+
+        let joined = join_refusals(&refusals.map(String::from));
+
+        assert_eq!(joined, "a: no target; b: no target; c: no port\nhint: add it");
     }
 }
