@@ -1,12 +1,16 @@
 //! Invariants of member sets (S1, S2).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cluster_state::{Diff, State};
 use types::members::{SetId, is_member, slots};
 use types::{NodeId, Service, ServiceId, Task, TaskState};
 
 use crate::{Verdict, must, volumes};
+
+/// How long the orchestrator may take to notice a change of a service.
+const NOTICE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// A declared member.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -24,10 +28,14 @@ impl Member {
         self.tasks(state).any(|task| serves(state, task))
     }
 
-    /// Whether it has been declared, and the orchestrator has not given it a task yet.
+    /// Whether it has just been declared, and the orchestrator has not given it a task yet.
     fn is_new(self, state: &State) -> bool {
-        let service = state.services().get(self.service);
-        service.is_some_and(|service| service.spec.options.stopped.is_none())
+        let Some(service) = state.services().get(self.service) else {
+            return false;
+        };
+
+        state.time().since(service.meta.updated_at) <= NOTICE_TIME_MAX
+            && service.spec.options.stopped.is_none()
             && self.tasks(state).next().is_none()
     }
 }
@@ -141,4 +149,30 @@ pub(crate) fn is_free(state: &State, task: &Task, node: NodeId) -> bool {
             (other.is_active() && other.node_id == Some(node))
                 || volumes::sources(other).any(has_copy)
         })
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_state::Action;
+    use types::{Annotations, ServiceSpec, Timestamp};
+
+    use super::*;
+    use crate::testing::applied;
+
+    fn with_service(state: &State, id: ServiceId, at: Timestamp) -> State {
+        let annotations = Annotations::named(id.to_string());
+        let service = Service::new(id, ServiceSpec { annotations, ..ServiceSpec::default() });
+        applied(state, at, vec![Action::Create(service.into())]).1
+    }
+
+    #[test]
+    fn a_member_without_a_task_is_new_only_for_a_moment() {
+        let member = Member { service: crate::testing::service(), slot: 1 };
+
+        let declared = with_service(&State::default(), member.service, Timestamp::from_secs(10));
+        assert!(member.is_new(&declared));
+
+        let later = with_service(&declared, ServiceId::MIN, Timestamp::from_secs(20));
+        assert!(!member.is_new(&later));
+    }
 }
