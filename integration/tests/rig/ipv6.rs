@@ -15,6 +15,28 @@ const PREFIX: &str = "2001:2::";
 /// The last group of the client's address.
 const CLIENT: &str = "fe";
 
+const STATIC_ADDRESS_PROJECT: &str = "
+x-server: &server
+  image: busybox:latest
+  pull_policy: never
+  stop_signal: SIGKILL
+  command: httpd -f -h /etc
+services:
+  client:
+    <<: *server
+    deploy: {placement: {constraints: [node.hostname == n1]}}
+  fixed:
+    <<: *server
+    deploy: {placement: {constraints: [node.hostname == NODE]}}
+    networks:
+      default: {ipv6_address: 'ADDRESS'}
+networks:
+  default:
+    enable_ipv6: true
+    ipam:
+      config: [{subnet: 10.9.0.0/24}, {subnet: 'fd00:5::/64'}]
+";
+
 /// Gives the hosts and the client IPv6 addresses.
 pub(crate) fn add_ipv6(cluster: &Cluster, hosts: usize) -> Result<()> {
     let rig = cluster.rig()?;
@@ -201,5 +223,35 @@ fn nodes_of_different_ip_versions_say_so_and_send_each_other_nothing() -> Result
     for node in 0..2 {
         in_task(&cluster, node, "web", &repeat_request("http://web/cgi-bin/who"))?;
     }
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn a_chosen_ipv6_address_follows_its_task_to_another_node() -> Result<()> {
+    let Some(cluster) = crate::support::cluster(1, 1)? else {
+        return Ok(());
+    };
+    let file = cluster.dir().join("compose.yaml");
+    let deploy = |address: &str, node: &str| {
+        let project = STATIC_ADDRESS_PROJECT.replace("ADDRESS", address).replace("NODE", node);
+        std::fs::write(&file, project)?;
+        ctl(&cluster, 0, &format!("compose -p home -f {} up -d", file.display()))
+    };
+    let fetch_host_name = || {
+        let request = "timeout 5 wget -qO- 'http://[fd00:5::99]/hostname'";
+        cluster.wait("an answer", SOON, |_| in_task(&cluster, 0, "home_client", request).map(Some))
+    };
+
+    deploy("fd00:5::99", "n1")?.ok()?;
+    assert_eq!(fetch_host_name()?, in_task(&cluster, 0, "home_fixed", "hostname")?);
+
+    deploy("fd00:5::99", "n2")?.ok()?;
+    let moved = in_task(&cluster, 1, "home_fixed", "hostname")?;
+    assert_eq!(fetch_host_name()?, moved);
+
+    let outside = deploy("fd00:6::99", "n2")?;
+    ensure!(outside.code != 0 && outside.err.contains("fd00:5::/64"), "{outside:?}");
+    assert_eq!(fetch_host_name()?, moved);
     Ok(())
 }

@@ -14,6 +14,7 @@ mod containers;
 mod daily;
 mod data_differential;
 mod database_upgrades;
+mod disks;
 mod doctor;
 mod encryption;
 mod ends;
