@@ -189,26 +189,30 @@ def build(sources: Path) -> str:
     return str(next(filter(None, programs)))
 
 
-def failed_tests(program: str, bug_name: str) -> list[str]:
-    run = subprocess.run(
-        [program, *TESTS],
-        env={**os.environ, "PLANTED_BUG": bug_name},
-        capture_output=True,
-        text=True,
-        timeout=TIMEOUT_SECONDS,
-        check=False,
-    )
-    return re.findall(r"^test (\S+) \.\.\. FAILED$", run.stdout, re.MULTILINE)
+def first_failed_test(program: str, bug_name: str) -> str | None:
+    command = ["timeout", str(TIMEOUT_SECONDS), program, *TESTS]
+    variables = {**os.environ, "PLANTED_BUG": bug_name}
+    with subprocess.Popen(
+        command, env=variables, stdout=subprocess.PIPE, text=True
+    ) as run:
+        for line in run.stdout or []:
+            if failure := re.match(r"test (\S+) \.\.\. FAILED$", line):
+                run.terminate()
+                return failure[1]
+
+    if run.returncode != 0:
+        sys.exit(f"{bug_name}: the tests ended with status {run.returncode}")
+    return None
 
 
 def check(program: str) -> None:
-    if failed := failed_tests(program, ""):
-        sys.exit(f"{failed[0]} fails without a bug")
+    if failed := first_failed_test(program, ""):
+        sys.exit(f"{failed} fails without a bug")
 
     missed = []
     for bug in BUGS:
-        if failed := failed_tests(program, bug.name):
-            print(f"{bug.name}: found by {failed[0]}", flush=True)
+        if failed := first_failed_test(program, bug.name):
+            print(f"{bug.name}: found by {failed}", flush=True)
         else:
             missed.append(bug.name)
     if missed:
