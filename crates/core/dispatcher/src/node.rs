@@ -52,7 +52,16 @@ pub(crate) enum Presence {
     Lost {
         /// The reason, which becomes the node's status message.
         message: Cow<'static, str>,
+        /// Whether the record has had that message. Other parts of the leader may then replace it,
+        /// such as with the reason why the node cannot return.
+        is_recorded: bool,
     },
+}
+
+impl Presence {
+    pub(crate) fn lost(message: impl Into<Cow<'static, str>>) -> Self {
+        Self::Lost { message: message.into(), is_recorded: false }
+    }
 }
 
 /// One registration of a node.
@@ -146,10 +155,14 @@ impl Entry {
     pub(crate) fn desired_record<'a>(&'a self, node: &'a Node) -> Option<DesiredRecord<'a>> {
         let (state, message) = match &self.presence {
             Presence::Absent => return None,
-            Presence::Awaited if node.status.state == NodeState::Down => return None,
+            Presence::Awaited | Presence::Lost { is_recorded: true, .. }
+                if node.status.state == NodeState::Down =>
+            {
+                return None;
+            }
             Presence::Awaited => (NodeState::Unknown, LEADER_CHANGED),
             Presence::Away { .. } => (NodeState::Disconnected, AWAY),
-            Presence::Lost { message } => (NodeState::Down, message.as_ref()),
+            Presence::Lost { message, .. } => (NodeState::Down, message.as_ref()),
             Presence::Present(session) => return Some(session.desired_record()),
         };
 

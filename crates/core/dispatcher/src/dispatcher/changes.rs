@@ -126,6 +126,9 @@ impl Dispatcher {
             if entry.in_flight.is_none() {
                 self.batcher.add_node_update(id);
             }
+        } else if let Presence::Lost { is_recorded, .. } = &mut entry.presence {
+            // An update in flight may still write an earlier reason.
+            *is_recorded = entry.in_flight.is_none();
         } else if let Some(session) = entry.session()
             && !session.announced
         {
@@ -177,7 +180,7 @@ impl Dispatcher {
         };
 
         self.end_session(node, &CallError::HeartbeatsMissed);
-        self.set_presence(node, Presence::Lost { message: message.into() });
+        self.set_presence(node, Presence::lost(message));
         self.reconcile_node(node, cx);
     }
 

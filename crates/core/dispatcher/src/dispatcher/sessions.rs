@@ -111,7 +111,7 @@ impl Dispatcher {
         self.end_session(node, &error);
         // Keep a heartbeat timeout from overwriting the reason.
         self.heartbeats.clear(node);
-        self.set_presence(node, Presence::Lost { message: problem.into() });
+        self.set_presence(node, Presence::lost(problem));
 
         self.close_stream(stream, error);
         self.reconcile_node(node, cx);

@@ -60,6 +60,27 @@ fn a_node_that_misses_three_periods_is_down_and_its_streams_end() {
 }
 
 #[test]
+fn a_node_that_is_down_shows_the_latest_reason_whoever_has_written_it() {
+    let mut rig = Rig::new(1, NodeState::Unknown);
+    let check_refusal_stays = |rig: &mut Rig| {
+        let mut node = rig.node(node_id(0)).clone();
+        node.status.message = "it was refused".to_owned();
+        rig.act(Action::Update(node.into()));
+        rig.pass(PERIOD);
+        assert_eq!(rig.node(node_id(0)).status.message, "it was refused");
+    };
+
+    rig.register(node_id(0));
+    rig.pass(PERIOD * 4);
+    check_refusal_stays(&mut rig);
+
+    rig.report_problem(node_id(0), "no engine");
+    rig.pass(PERIOD);
+    assert!(rig.node(node_id(0)).status.message.contains("no engine"));
+    check_refusal_stays(&mut rig);
+}
+
+#[test]
 fn stock_engine_gets_time_to_reconnect() {
     let mut rig = Rig::new(1, NodeState::Unknown);
     let stream = rig.open_as(node_id(0), "", NodeDescription::default());
