@@ -11,7 +11,9 @@ use types::reboot::Run;
 use types::replication::{GroupPhase, ReplicationGroup};
 use types::service::UpdateState;
 use types::task::RestartCondition;
-use types::{Availability, Node, NodeId, NodeState, Service, ServiceSpec, Task, TaskState};
+use types::{
+    Availability, Node, NodeId, NodeRole, NodeState, Service, ServiceSpec, Task, TaskState,
+};
 
 use crate::Member;
 use crate::service::TaskCounts;
@@ -41,9 +43,11 @@ pub(super) fn missing_tasks(state: &State, service: &Service) -> u64 {
     counts.desired.saturating_sub(counts.running)
 }
 
-/// Returns whether an operator has drained the node and turned it off. Nothing waits for it.
+/// Returns whether an operator has drained a worker and turned it off. Nothing waits for it.
 pub(super) fn is_switched_off(node: &Node) -> bool {
-    node.spec.availability == Availability::Drain && node.status.state == NodeState::Down
+    node.role == NodeRole::Worker
+        && node.spec.availability == Availability::Drain
+        && node.status.state == NodeState::Down
 }
 
 pub(super) fn has_failed_node(state: &State) -> bool {

@@ -340,6 +340,29 @@ fn the_order_waits_for_the_quorum_the_leadership_and_the_package_manager() {
 }
 
 #[test]
+fn a_drained_manager_that_is_down_is_awaited_even_without_a_vote() {
+    let switch_off_as = |role| {
+        move |node: &mut Node| {
+            node.role = role;
+            node.spec.desired_role = role;
+            node.spec.availability = Availability::Drain;
+            node.status.state = NodeState::Down;
+        }
+    };
+    let mut world = World::new();
+    world.join(4);
+    world.members.pop();
+    world.start(&[1]);
+
+    world.change(4, switch_off_as(NodeRole::Manager));
+    world.pass(100);
+    assert!(world.ordered().is_empty());
+
+    world.change(4, switch_off_as(NodeRole::Worker));
+    assert_eq!(world.finish(), [1]);
+}
+
+#[test]
 fn a_member_waits_for_the_others_unless_that_is_overridden() {
     let mut world = World::new();
     world.deploy("etcd", |spec| {
