@@ -73,7 +73,9 @@ fn a_swarm_migrates_machine_by_machine_and_one_rolls_back() -> Result<()> {
     let log = "docker exec $(docker ps -qf name=db) cat /data/log";
     manager.eventually(log, "start start")?;
     wait_served(&cluster, 2, 8080)?;
-    ours.prints("docker info -f '{{len .Swarm.Cluster.Spec.Labels}}'", "0")
+
+    // The import leaves no label behind. Every new cluster has this one.
+    ours.prints("docker info -f '{{.Swarm.Cluster.Spec.Labels}}'", "map[swarmd.prune-images:on]")
 }
 
 fn check_import(cluster: &Cluster, swarm: &Docker, ours: &Docker) -> Result<()> {

@@ -106,8 +106,8 @@ fn the_cluster_view_spans_image_stores_and_versions() -> Result<()> {
          --stop-signal KILL --health-cmd 'echo $((41+1))x; exit 1' --health-interval 100ms \
          busybox sleep 99")?;
     let error = "docker inspect --type task -f '{{.Status.Err}}' $(docker service ps -q sick)";
-    view.eventually(error, "its health check failed: 42x")?;
-    reader.prints(error, "its health check failed")?;
+    view.eventually(error, "its health check failed: 42x (dockerexec: unhealthy container)")?;
+    reader.prints(error, "its health check failed (dockerexec: unhealthy container)")?;
     assert!(!reader.http("GET /tasks", "")?.1.to_string().contains("42x"));
     Ok(())
 }

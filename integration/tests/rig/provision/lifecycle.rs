@@ -23,6 +23,8 @@ esac
 
 /// Lets a host "reboot" by changing its simulated boot ID. The daemon runs no other `systemctl`.
 const SIMULATE_REBOOTS: &str = r#"set -e
+# A new kernel of the machine that runs the tests would ask for a reboot.
+[ ! -d /boot ] || mount -t tmpfs none /boot
 mkdir -p /run/machine/bin /run/machine/proc/sys/kernel/random
 id=/run/machine/proc/sys/kernel/random/boot_id
 echo first >$id
