@@ -69,11 +69,9 @@ fn output_in_many_small_pieces_survives_a_reader_that_pauses() -> anyhow::Result
         return Ok(());
     };
     sleepers(&cluster, 0, "web", 1)?;
-    // The idle loop makes each line a message of its own.
-    let script = format!(
-        r#"awk 'BEGIN {{ for (i = 0; i < {LINES}; i++) {{
-               print "a short line"; fflush(); for (j = 0; j < 5000; j++); }} }}'; touch /done"#
-    );
+    // The pause makes each line a message of its own.
+    let script =
+        format!("for i in $(seq {LINES}); do echo a short line; usleep 500; done; touch /done");
     let mut command = cluster.ctl_command(0, &["exec", "web", "sh", "-c", &script]);
     let reader = command.stdout(Stdio::piped()).spawn()?;
     cluster.wait("the last line", 5 * SOON, |c| {

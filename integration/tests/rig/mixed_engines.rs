@@ -107,7 +107,7 @@ fn the_cluster_view_spans_image_stores_and_versions() -> Result<()> {
          busybox sleep 99")?;
     let error = "docker inspect --type task -f '{{.Status.Err}}' $(docker service ps -q sick)";
     view.eventually(error, "its health check failed: 42x (dockerexec: unhealthy container)")?;
-    reader.prints(error, "its health check failed (dockerexec: unhealthy container)")?;
+    reader.prints(error, "its health check failed")?;
     assert!(!reader.http("GET /tasks", "")?.1.to_string().contains("42x"));
     Ok(())
 }

@@ -226,7 +226,7 @@ fn adapted(lab: &Lab, s3: &S3Server) -> Result<String> {
 
 /// Checks that the title and the note have survived each step.
 fn check_data(transcript: &Transcript) -> Result<()> {
-    for step in ["compose cp", "--take-over", "x-routes", "compose history", "address ls"] {
+    for step in ["cp note.txt", "--take-over", "x-routes", "compose history", "address ls"] {
         let output = transcript.output_of(step)?;
         assert!(output.contains("<title>My shop</title>"), "{output}");
     }
