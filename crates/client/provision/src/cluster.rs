@@ -27,7 +27,12 @@ pub(crate) async fn status(client: &Client) -> Result<StatusResponse> {
 
 /// Returns whether the connected manager reports this raft member as reachable.
 pub(crate) fn is_up(member: &Member) -> bool {
-    member.reachability() == Reachability::Reachable
+    match member.reachability() {
+        Reachability::Reachable => true,
+        Reachability::Unreachable => false,
+        // A follower does not track other followers, but has the versions of those that answer it.
+        Reachability::Unspecified => !member.version.is_empty(),
+    }
 }
 
 /// The state of a node.
@@ -155,4 +160,22 @@ pub(crate) async fn unlock_key(client: &Client) -> Result<String> {
         answer => seal::Key::from_slice(&answer?.unlock_key),
     };
     Ok(key.map(|key| key.expose_text()).unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peer_that_answers_is_up_unless_the_leader_says_otherwise() {
+        let member = |reachability: Reachability, version: &str| Member {
+            reachability: reachability.into(),
+            version: version.to_owned(),
+            ..Member::default()
+        };
+
+        assert!(is_up(&member(Reachability::Unspecified, "0.5.0")));
+        assert!(!is_up(&member(Reachability::Unspecified, "")));
+        assert!(!is_up(&member(Reachability::Unreachable, "0.5.0")));
+    }
 }

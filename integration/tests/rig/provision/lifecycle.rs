@@ -86,6 +86,26 @@ fn created_machines_form_a_cluster_and_are_destroyed_only_without_data() -> Resu
     Ok(())
 }
 
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn a_follower_tells_whether_the_quorum_can_spare_a_machine() -> Result<()> {
+    let Some(lab) = Lab::up(3)? else {
+        return Ok(());
+    };
+    create_machines(&lab, "--manager m1 m2 m3")?;
+    lab.ok(&format!("cluster transfer-leadership {}", lab.name(3)?))?;
+
+    wait_for("the stop to be accepted", SOON, || lab.ok("machine stop m1").map(Some))?;
+    lab.ok("machine start m1")?;
+
+    lab.rig.cut_power(2)?;
+    wait_for("m1 to miss m2", SOON, || {
+        Ok(lab.ok("cluster status")?.contains("can lose no manager").then_some(()))
+    })?;
+    lab.refused("machine stop m1", "lose its quorum")?;
+    Ok(())
+}
+
 /// The hosts have their own `/usr` and package database, and apt knows only the mock package.
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
