@@ -99,12 +99,7 @@ pub(crate) fn fault_tolerance(s: &StatusResponse) -> Option<usize> {
         return None;
     }
     let voters = || s.members.iter().filter(|m| m.role() != Role::Learner);
-    // A follower knows that a peer is reachable only if the peer reported its version.
-    let is_reachable = |m: &&Member| match m.reachability() {
-        Reachability::Unspecified => !is_silent(m),
-        known => known == Reachability::Reachable,
-    };
-    let reachable = voters().filter(is_reachable).count();
+    let reachable = voters().filter(|member| member.is_up()).count();
     let spare = reachable.saturating_sub(voters().count() / 2 + 1);
     Some(if s.has_quorum { spare } else { 0 })
 }
@@ -177,11 +172,9 @@ fn row(member: &Member) -> Vec<String> {
         member.addr.clone(),
         word(member.role().as_str_name(), "ROLE_UNSPECIFIED"),
         match member.reachability() {
-            Reachability::Reachable => "yes".into(),
+            _ if member.is_up() => "yes".into(),
             Reachability::Unreachable => "no".into(),
-            // Only the leader tracks all members, but a peer with a version has answered.
-            Reachability::Unspecified if !member.version.is_empty() => "yes".into(),
-            Reachability::Unspecified => "-".into(),
+            _ => "-".into(),
         },
         log,
         if member.version.is_empty() { "-".into() } else { member.version.clone() },

@@ -9,8 +9,7 @@ use manager_client::resolve::{self, Named};
 use tokio::time::{Instant, sleep};
 use wire::api::node_status::State;
 use wire::api::{self, Node, NodeSpec};
-use wire::swarm::v1::member::Reachability;
-use wire::swarm::v1::{Member, StatusRequest, StatusResponse};
+use wire::swarm::v1::{StatusRequest, StatusResponse};
 
 use crate::config::{Access, Config};
 use crate::failed;
@@ -23,16 +22,6 @@ const POLL: Duration = Duration::from_millis(200);
 pub(crate) async fn status(client: &Client) -> Result<StatusResponse> {
     let mut cluster = client.cluster();
     call("read the cluster status", cluster.status(StatusRequest {})).await
-}
-
-/// Returns whether the connected manager reports this raft member as reachable.
-pub(crate) fn is_up(member: &Member) -> bool {
-    match member.reachability() {
-        Reachability::Reachable => true,
-        Reachability::Unreachable => false,
-        // A follower does not track other followers, but has the versions of those that answer it.
-        Reachability::Unspecified => !member.version.is_empty(),
-    }
 }
 
 /// The state of a node.
@@ -160,22 +149,4 @@ pub(crate) async fn unlock_key(client: &Client) -> Result<String> {
         answer => seal::Key::from_slice(&answer?.unlock_key),
     };
     Ok(key.map(|key| key.expose_text()).unwrap_or_default())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_peer_that_answers_is_up_unless_the_leader_says_otherwise() {
-        let member = |reachability: Reachability, version: &str| Member {
-            reachability: reachability.into(),
-            version: version.to_owned(),
-            ..Member::default()
-        };
-
-        assert!(is_up(&member(Reachability::Unspecified, "0.5.0")));
-        assert!(!is_up(&member(Reachability::Unspecified, "")));
-        assert!(!is_up(&member(Reachability::Unreachable, "0.5.0")));
-    }
 }

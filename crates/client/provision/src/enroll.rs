@@ -295,10 +295,8 @@ async fn describe_seed(
     status: &StatusResponse,
     vxlan_port: u32,
 ) -> Result<Seed> {
-    let others = status
-        .members
-        .iter()
-        .filter(|member| cluster::is_up(member) && member.node_id != status.node_id);
+    let others =
+        status.members.iter().filter(|member| member.is_up() && member.node_id != status.node_id);
     let Some(connected) = status.members.iter().find(|member| member.node_id == status.node_id)
     else {
         return Err(failed("the manager is not ready", "try again shortly"));

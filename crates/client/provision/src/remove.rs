@@ -112,7 +112,7 @@ async fn staying_manager(client: Client, config: &Config, leaving: &[String]) ->
 
     let successor = staying
         .iter()
-        .filter(|member| cluster::is_up(member))
+        .filter(|member| member.is_up())
         .find_map(|member| config.machines.get(&member.node_id));
     let client = if !leaving.contains(&status.node_id) {
         client

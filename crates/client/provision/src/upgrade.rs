@@ -147,7 +147,7 @@ async fn check_quorum(client: &Client, node: &Node) -> Result<()> {
 /// That is impossible with fewer than three managers, so it is then enough that all others are up.
 fn can_restart(members: &[Member], node: &str) -> bool {
     let others = members.iter().filter(|member| member.node_id != node);
-    let up = others.filter(|member| cluster::is_up(member)).count();
+    let up = others.filter(|member| member.is_up()).count();
     up > members.len() / 2 || up + 1 == members.len()
 }
 

@@ -11,6 +11,7 @@ pub mod convert;
 pub mod labels;
 pub mod log;
 mod log_cursor;
+mod member;
 pub mod reason;
 mod record;
 mod route_interval;

@@ -210,6 +210,7 @@ fn has_reboots(object: &Object) -> bool {
     match object {
         Object::Node(node) => node.reboot != types::reboot::NodeReboot::default(),
         Object::Cluster(cluster) => cluster.reboots != types::reboot::Reboots::default(),
+        Object::Proxy(proxy) => proxy.addresses.iter().any(|report| report.is_drained),
         _ => false,
     }
 }

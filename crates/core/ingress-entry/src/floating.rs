@@ -26,8 +26,8 @@ use crate::eligibility::{is_connected, is_entry};
 /// The number of former holders that an address remembers.
 const FORMER_HOLDERS_MAX: usize = 8;
 
-/// How long the requests in progress get to finish before a reboot moves an address.
-pub const DRAIN_TIME: Duration = Duration::from_secs(2);
+/// How long a reboot waits for a holder that does not report its address as drained.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Returns a new address, which has not passed its checks yet.
 pub fn probing(
@@ -68,20 +68,30 @@ pub fn is_waiting(state: &State) -> bool {
     let mut all = state.enabled_ingress().into_iter().flat_map(|i| &i.addresses);
     all.any(|address| {
         matches!(address.phase, Phase::Probing | Phase::Verifying)
-            || drained_until(state, address).is_some()
+            || drain_deadline(state, address).is_some()
     })
 }
 
-/// Returns when an address moves whose holder is about to reboot. The time that a provider takes
-/// is unknown, so its addresses are not drained.
-fn drained_until(state: &State, address: &FloatingAddress) -> Option<Timestamp> {
+/// Returns when an address moves at the latest if its holder is about to reboot. The time that a
+/// provider takes is unknown, so its addresses are not drained.
+fn drain_deadline(state: &State, address: &FloatingAddress) -> Option<Timestamp> {
     let holder = state.nodes().get(address.holder?)?;
     let turn = state.cluster()?.reboots.run.as_ref()?.turn.as_ref()?;
+
+    // A holder that has yet to connect to a new leader still serves its visitors.
     let is_draining = holder.reboot.maintenance == Some(Step::HandOver)
-        && is_connected(holder)
+        && tier(state, address, holder) != Tier::Unusable
         && address.provider.is_none()
         && standby(state, address).next().is_some();
-    is_draining.then(|| turn.since.plus(DRAIN_TIME))
+    is_draining.then(|| turn.since.plus(DRAIN_TIMEOUT))
+}
+
+/// Returns whether the holder is still finishing its requests before a reboot.
+fn awaits_drain(state: &State, address: &FloatingAddress, now: Timestamp) -> bool {
+    let report = address.holder.and_then(|holder| report_of(state, address, holder));
+    let is_serving =
+        report.is_some_and(|report| report.state == AddressState::Holding && !report.is_drained);
+    is_serving && drain_deadline(state, address).is_some_and(|deadline| now < deadline)
 }
 
 fn advance(
@@ -96,7 +106,7 @@ fn advance(
             fail_over(state, addresses, address, now);
             admission::verify(state, address, now);
         }
-        Phase::Active if drained_until(state, address).is_some_and(|end| now < end) => {}
+        Phase::Active if awaits_drain(state, address, now) => {}
         Phase::Active => fail_over(state, addresses, address, now),
         Phase::Paused => {
             resume_if_held(state, address, now);
@@ -232,7 +242,7 @@ fn duty(state: &State, ingress: &Ingress, address: &FloatingAddress, node: &Node
         Phase::Probing => Duty::Probe,
         Phase::Paused => Duty::Keep,
         Phase::Verifying | Phase::Active if is_holder && is_routed => Duty::Accept,
-        Phase::Active if is_holder && drained_until(state, address).is_some() => Duty::Drain,
+        Phase::Active if is_holder && drain_deadline(state, address).is_some() => Duty::Drain,
         Phase::Verifying | Phase::Active if is_holder => Duty::Hold,
         Phase::Active if is_routed && is_entry(ingress, node) => Duty::Accept,
         Phase::Verifying if !is_routed && is_served(state, address) => {

@@ -5,7 +5,7 @@
 
 use std::io::{self, IoSlice, IoSliceMut, Read, Write};
 use std::mem::MaybeUninit;
-use std::net::Shutdown;
+use std::net::{IpAddr, Shutdown};
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
@@ -51,6 +51,10 @@ pub(crate) enum Call {
     Listen(Vec<Port>),
     /// Refuses new requests for a task, and asks for the number of open ones.
     Drain(String),
+    /// Closes the present connections to a local address, each after its open requests.
+    CloseConnections(IpAddr),
+    /// Asks whether any of those connections is still open.
+    CountClosing(IpAddr),
     /// Returns the metrics and resets them.
     TakeFigures,
 }

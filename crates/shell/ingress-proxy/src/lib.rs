@@ -17,6 +17,7 @@ mod access_log;
 mod activity;
 mod body;
 mod certificates;
+mod connection_groups;
 pub mod console;
 mod control;
 mod entry;
@@ -54,7 +55,8 @@ mod workers;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use supervisor::{
-    Addresses, ProxyConfig, ProxyStatus, Supervisor, drain_task, retire_all, take_metrics,
+    Addresses, ProxyConfig, ProxyStatus, Supervisor, close_connections, drain_task,
+    has_closing_connections, retire_all, take_metrics,
 };
 pub use task_tls::connect_to_task;
 

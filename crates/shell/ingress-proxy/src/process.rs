@@ -154,6 +154,10 @@ impl Controller {
                 }
             }
             Call::Drain(task) => reply.open = self.proxy.local_tasks.drain(&task),
+            Call::CloseConnections(address) => self.proxy.connection_groups.close(address),
+            Call::CountClosing(address) => {
+                reply.open = self.proxy.connection_groups.count_closing(address);
+            }
             Call::TakeFigures => reply.figures = self.proxy.take_metrics(),
         }
 

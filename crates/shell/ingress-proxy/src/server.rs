@@ -23,6 +23,7 @@ use tokio_rustls::server::TlsStream;
 
 use crate::activity::{Activity, MonitoredStream, TimeoutKind};
 use crate::body::{self, Body};
+use crate::connection_groups::ConnectionGroup;
 use crate::control::Port;
 use crate::entry::{self, Client};
 use crate::limits::{
@@ -36,6 +37,10 @@ use crate::{headers, hop_server, tls};
 
 /// The delay after `accept` fails, most likely because no file descriptor is free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// How long a closing HTTP/1.1 connection waits for one more request, whose response can tell the
+/// client. Closing it at once could break a request that a busy client is just sending.
+const LAST_REQUEST_WAIT: Duration = Duration::from_secs(2);
 
 /// The window of a client's HTTP/2 stream. It allows 10 MB/s at a round trip of 100 ms.
 const UPLOAD_WINDOW: u32 = 1 << 20;
@@ -57,6 +62,7 @@ struct Handler {
     proxy: Arc<Proxy>,
     caller: Caller,
     activity: Arc<Activity>,
+    group: Arc<ConnectionGroup>,
 }
 
 /// Serves a port until the proxy retires. Pending connections then stay in the socket's backlog.
@@ -127,6 +133,8 @@ async fn serve_connection(
     mut io: MonitoredStream,
     peer: IpAddr,
 ) -> io::Result<()> {
+    let local = io.stream.local_addr()?.ip().to_canonical();
+    let group = proxy.connection_groups.join(local);
     let address = match port {
         Port::Hop => peer,
         _ => timeout(HEADER_TIMEOUT, read_client_address(&proxy, &mut io, peer)).await??,
@@ -142,13 +150,15 @@ async fn serve_connection(
         proxy,
         caller: Caller::Client(Client { address, has_tls }),
         activity: io.activity.clone(),
+        group,
     };
     if !has_tls {
         Box::pin(serve_http1(io, handler)).await;
         return Ok(());
     }
 
-    let mut io = timeout(HEADER_TIMEOUT, Box::pin(handshake(&handler.proxy, port, io))).await??;
+    let secured = Box::pin(handshake(&handler.proxy, port, local, io));
+    let mut io = timeout(HEADER_TIMEOUT, secured).await??;
     let session = io.get_ref().1;
     let is_h2 = session.alpn_protocol() == Some(tls::H2);
     if port == Port::Hop {
@@ -173,9 +183,9 @@ async fn serve_connection(
 async fn handshake(
     proxy: &Proxy,
     port: Port,
+    local: IpAddr,
     io: MonitoredStream,
 ) -> io::Result<Box<TlsStream<MonitoredStream>>> {
-    let local = io.stream.local_addr()?.ip().to_canonical();
     let begun = LazyConfigAcceptor::new(Acceptor::default(), io).await?;
     let config = proxy.view().and_then(|view| match port {
         Port::Hop => Some(view.hop.clone()),
@@ -187,6 +197,8 @@ async fn handshake(
 
 async fn serve_http1(io: impl Io, handler: Handler) {
     let activity = handler.activity.clone();
+    let group = handler.group.clone();
+
     let mut builder = http1::Builder::new();
     // `Activity` enforces the header timeout, because hyper's timeout would also close idle
     // connections.
@@ -196,9 +208,22 @@ async fn serve_http1(io: impl Io, handler: Handler) {
         Caller::Proxy(_) => builder.max_headers(200),
     };
 
-    let connection = builder.serve_connection(TokioIo::new(io), handler);
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(io), handler).with_upgrades());
+    // A token of its own spares each poll a lock that all threads share.
+    let closing = group.closing.child_token();
+    let must_close = async {
+        closing.cancelled().await;
+        sleep(LAST_REQUEST_WAIT).await;
+    };
     tokio::select! {
-        _ = connection.with_upgrades() => {}
+        _ = connection.as_mut() => return,
+        _ = activity.timed_out(false) => return,
+        () = must_close => {}
+    }
+
+    connection.as_mut().graceful_shutdown();
+    tokio::select! {
+        _ = connection => {}
         _ = activity.timed_out(false) => {}
     }
 }
@@ -206,6 +231,7 @@ async fn serve_http1(io: impl Io, handler: Handler) {
 async fn serve_http2(io: impl Io, handler: Handler) {
     let activity = handler.activity.clone();
     let proxy = handler.proxy.clone();
+    let closing = handler.group.closing.child_token();
 
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder.timer(TokioTimer::new());
@@ -231,9 +257,10 @@ async fn serve_http2(io: impl Io, handler: Handler) {
         _ = connection.as_mut() => return,
         timed_out = activity.timed_out(true) => if timed_out == TimeoutKind::Slow { return },
         () = proxy.retired.cancelled() => {}
+        () = closing.cancelled() => {}
     }
 
-    // The connection is idle or the proxy has retired. Open streams may still finish.
+    // The connection is idle, or must close. Open streams may still finish.
     connection.as_mut().graceful_shutdown();
     // The idle timeout may have expired already, so give the shutdown some time first.
     let given_up = async {
@@ -255,6 +282,7 @@ impl hyper::service::Service<Request<Incoming>> for Handler {
         let busy = self.activity.begin();
         let proxy = self.proxy.clone();
         let caller = self.caller.clone();
+        let group = self.group.clone();
 
         let is_http1 = request.version() < Version::HTTP_2;
         let is_head = request.method() == Method::HEAD;
@@ -270,10 +298,11 @@ impl hyper::service::Service<Request<Incoming>> for Handler {
                 body::omit_for_head(&mut response);
             }
 
-            // A retired proxy closes an HTTP/1.1 connection after a response. Closing it while it
-            // is idle could break a request that the client is just sending.
+            // An HTTP/1.1 connection is best closed after a response. Closing it while it is idle
+            // could break a request that the client is just sending.
             let is_tunnel = response.status() == StatusCode::SWITCHING_PROTOCOLS;
-            if is_http1 && !is_tunnel && proxy.retired.is_cancelled() {
+            let is_last = || proxy.retired.is_cancelled() || group.closing.is_cancelled();
+            if is_http1 && !is_tunnel && is_last() {
                 headers::set(response.headers_mut(), "connection", "close");
             }
 

@@ -19,6 +19,7 @@ use tokio_util::task::TaskTracker;
 use crate::access_log::AccessLog;
 use crate::body::BoxError;
 use crate::certificates::Certificates;
+use crate::connection_groups::ConnectionGroups;
 use crate::hop::{self, HopClient, Reservations};
 use crate::limits::WAITING_MAX;
 use crate::local::LocalTasks;
@@ -40,6 +41,7 @@ pub(crate) struct Proxy {
     /// Cancelled when the proxy must finish its requests and exit.
     pub(crate) retired: CancellationToken,
     pub(crate) connections: TaskTracker,
+    pub(crate) connection_groups: ConnectionGroups,
     /// Counts the requests that have no route.
     pub(crate) unmatched: Arc<Meter>,
     pub(crate) log: AccessLog,
@@ -159,6 +161,7 @@ impl Proxy {
             reservations: Reservations::default(),
             retired: CancellationToken::new(),
             connections: TaskTracker::new(),
+            connection_groups: ConnectionGroups::default(),
             unmatched: Meter::new(String::new(), <_>::default(), None),
             log: AccessLog::default(),
             buckets: Buckets::default(),

@@ -132,10 +132,27 @@ pub fn retire_all(dir: &Path) {
 }
 
 /// Tells all proxies in `dir` to refuse new requests for a task, and returns the number of open
-/// ones. A running proxy that does not respond counts as one request.
+/// ones.
 pub fn drain_task(dir: &Path, task: &str) -> usize {
-    let drain = Call::Drain(task.to_owned());
-    let open = |name: &String| match call(dir, name, &drain, &[]) {
+    count_open(dir, &Call::Drain(task.to_owned()))
+}
+
+/// Tells all proxies in `dir` to close their present connections to a local address, each after its
+/// open requests. Tunnels stay open.
+pub fn close_connections(dir: &Path, address: IpAddr) {
+    for name in proxy_names(dir) {
+        let _it_may_just_end = call(dir, &name, &Call::CloseConnections(address), &[]);
+    }
+}
+
+/// Returns whether a connection is still open after [`close_connections`].
+pub fn has_closing_connections(dir: &Path, address: IpAddr) -> bool {
+    count_open(dir, &Call::CountClosing(address)) > 0
+}
+
+/// Adds up the answers of all proxies. A running proxy that does not respond counts as one.
+fn count_open(dir: &Path, question: &Call) -> usize {
+    let open = |name: &String| match call(dir, name, question, &[]) {
         Ok((reply, _)) => reply.open,
         Err(error) => usize::from(!has_ended(&error)),
     };

@@ -6,6 +6,7 @@ mod failures;
 mod limits;
 mod load_balancing;
 mod middleware;
+mod moving_addresses;
 mod normalization;
 mod shared_connections;
 mod streams;

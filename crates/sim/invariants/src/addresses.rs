@@ -11,7 +11,7 @@ use types::{Availability, NodeId, NodeState, Timestamp};
 use crate::{Verdict, must};
 
 /// For how long a holder that is about to reboot may finish its requests.
-const DRAIN_TIME: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn is_eligible(state: &State, address: &FloatingAddress, id: NodeId) -> bool {
     let (Some(node), Some(proxy)) = (state.nodes().get(id), state.proxies().get(id)) else {
@@ -29,10 +29,10 @@ fn is_eligible(state: &State, address: &FloatingAddress, id: NodeId) -> bool {
 
 fn is_draining(state: &State, id: NodeId, now: Timestamp) -> bool {
     let is_handing_over = state.nodes().get(id).is_some_and(|node| {
-        node.status.state == NodeState::Ready && node.reboot.maintenance == Some(Step::HandOver)
+        node.status.state != NodeState::Down && node.reboot.maintenance == Some(Step::HandOver)
     });
     let turn = state.cluster().and_then(|cluster| cluster.reboots.run.as_ref()?.turn.as_ref());
-    is_handing_over && turn.is_some_and(|turn| now < turn.since.plus(DRAIN_TIME))
+    is_handing_over && turn.is_some_and(|turn| now < turn.since.plus(DRAIN_TIMEOUT))
 }
 
 fn active(ingress: &Ingress) -> impl Iterator<Item = &FloatingAddress> {
@@ -60,7 +60,7 @@ pub(crate) fn check_moves(before: &State, diff: &Diff<Ingress>) -> Verdict {
 }
 
 /// A2: once the leader has decided, each address has an eligible holder if a connected node is
-/// eligible. A holder that is about to reboot may first drain its requests for two seconds.
+/// eligible. A holder that is about to reboot may first drain its requests for two minutes.
 ///
 /// # Errors
 /// If an address has none.

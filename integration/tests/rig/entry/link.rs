@@ -6,8 +6,8 @@ use anyhow::{Result, ensure};
 use integration::{Cluster, Release, Role};
 
 use super::site::{
-    SLOW, Visitor, bare_hosts, ctl, has, holder, redirecting, refused, shows, successor,
-    wait_released,
+    KeptConnection, SLOW, Visitor, bare_hosts, ctl, has, holder, redirecting, refused, shows,
+    successor, wait_released,
 };
 use crate::node_loss::advice;
 use crate::support::{cluster, service};
@@ -140,17 +140,23 @@ fn a_reboot_of_all_machines_fails_no_request() -> Result<()> {
     ctl(&cluster, 0, "cluster update --dispatcher-heartbeat=10s")?;
     (0..3).try_for_each(|node| cluster.allow_reboots(0, node))?;
     ctl(&cluster, 0, "ingress enable")?;
-    let server = "mkdir /www; echo hello >/www/index.html; exec httpd -f -h /www";
+    let server = r"mkdir -p /www/cgi-bin; cd /www; echo hello >index.html
+        printf '#!/bin/sh\nsleep 4; echo Content-Type: text/plain; echo\n' >cgi-bin/slow
+        chmod +x cgi-bin/slow; exec httpd -f";
     service(&cluster, 0, "web", &["--route=shop.internal:80"], &["sh", "-c", server])?;
     let writer = ["sh", "-c", "echo start >>/data/log; exec sleep 9999"];
     service(&cluster, 0, "db", &["--mount=source=data,target=/data"], &writer)?;
     let (address, _) = add(&cluster)?;
     wait_all_eligible(&cluster, 0)?;
     let mut visitor = Visitor::start(&cluster, &address)?;
+    let quick = KeptConnection::start(&cluster, &address, "/index.html")?;
+    let slow = KeptConnection::start(&cluster, &address, "/cgi-bin/slow")?;
 
     eprintln!("{}", cluster.reboot_all(0)?);
 
     visitor.noticed_nothing(&cluster, "a reboot of all machines")?;
+    quick.noticed_nothing(&cluster)?;
+    slow.noticed_nothing(&cluster)?;
     assert_eq!(ctl(&cluster, 0, "exec db cat /data/log")?, "start\nstart\n");
     Ok(())
 }

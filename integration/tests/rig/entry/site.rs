@@ -237,3 +237,36 @@ impl Drop for Visitor {
         let _the_load_is_bounded = std::fs::write(self.log.with_file_name("stop"), "");
     }
 }
+
+/// A client that sends one request after another on the same connection.
+pub(super) struct KeptConnection {
+    log: std::path::PathBuf,
+}
+
+impl KeptConnection {
+    /// Starts the client beside a [`Visitor`], with which it also ends.
+    pub(super) fn start(cluster: &Cluster, address: &str, path: &str) -> Result<Self> {
+        let log = cluster.dir().join(format!("kept{}.log", path.replace('/', "-")));
+        let script = format!(
+            "exec >{} 2>&1; {SCRIPTS}/keep_alive.py shop.internal {address} {path} {} &",
+            log.display(),
+            cluster.dir().display()
+        );
+        cluster.rig()?.client(&["sh", "-ec", &script])?;
+        Ok(Self { log })
+    }
+
+    /// Waits for the request in progress, and checks that no request has failed.
+    pub(super) fn noticed_nothing(&self, cluster: &Cluster) -> Result<()> {
+        let earlier = std::fs::read_to_string(&self.log)?;
+        let outcomes = cluster.wait("one more request", SLOW, |_| {
+            let outcomes = std::fs::read_to_string(&self.log)?;
+            Ok((outcomes != earlier && outcomes.ends_with('\n')).then_some(outcomes))
+        })?;
+
+        let failures: Vec<_> = outcomes.lines().filter(|outcome| *outcome != "200").collect();
+        println!("{}: {} requests", self.log.display(), outcomes.lines().count());
+        ensure!(failures.is_empty(), "{}: {failures:?}", self.log.display());
+        Ok(())
+    }
+}

@@ -227,6 +227,7 @@ pub(super) fn read_reports(state: &State, given: Vec<pb::AddressReport>) -> Vec<
     let cleaned = reports.map(|report| AddressReport {
         error: printable(&report.error),
         rival: printable(&report.rival),
+        is_drained: report.is_drained && state.feature_level() >= types::level::REBOOTS,
         ..report.clone()
     });
     cleaned.collect()

@@ -131,9 +131,9 @@ async fn drain_all(client: &Client, records: &mut [Record]) -> Result<()> {
     }
 
     let members = cluster::status(client).await?.members;
-    let remaining = members.iter().filter(|member| {
-        cluster::is_up(member) && nodes.iter().all(|node| node.id != member.node_id)
-    });
+    let remaining = members
+        .iter()
+        .filter(|member| member.is_up() && nodes.iter().all(|node| node.id != member.node_id));
     if remaining.count() <= members.len() / 2 {
         let hint = "start or add other managers first, or add --force";
         return Err(failed("the cluster would lose its quorum", hint));

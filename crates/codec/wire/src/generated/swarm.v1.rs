@@ -1614,6 +1614,9 @@ pub struct AddressReport {
     /// Whether the node reaches the address on its holder; absent unless it was asked to try.
     #[prost(bool, optional, tag = "6")]
     pub reachable: ::core::option::Option<bool>,
+    /// Whether the holder has finished its requests before a planned move.
+    #[prost(bool, tag = "7")]
+    pub drained: bool,
 }
 /// The automatic certificate of a host.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -109,6 +109,7 @@ impl From<&AddressReport> for v1::AddressReport {
             error: report.error.clone(),
             rival: report.rival.clone(),
             reachable: report.is_reachable,
+            drained: report.is_drained,
         }
     }
 }
@@ -132,6 +133,7 @@ impl TryFrom<v1::AddressReport> for AddressReport {
             error: report.error,
             rival: report.rival,
             is_reachable: report.reachable,
+            is_drained: report.drained,
         })
     }
 }

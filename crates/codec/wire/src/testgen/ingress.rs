@@ -140,6 +140,7 @@ impl Gen {
             error: self.text(),
             rival: self.text(),
             is_reachable: self.maybe(Self::flip),
+            is_drained: self.flip(),
         }
     }
 

@@ -319,6 +319,7 @@ impl Keeper {
             error: error.unwrap_or_default(),
             rival: rival.map(|rival| rival.mac.clone()).unwrap_or_default(),
             is_reachable: None,
+            is_drained: false,
         })
     }
 }

@@ -6,6 +6,7 @@ use cluster_state::{Action, Key, Object, Step};
 use test_state::node_id as id;
 use types::ingress::Proxy;
 use types::ingress::address::{AddressReport, ProviderKind, Routing};
+use types::reboot::{Run, Turn};
 use types::{Availability, Cluster, ClusterId, IngressId, NodeState};
 
 use super::*;
@@ -151,12 +152,23 @@ impl World {
             error: String::new(),
             rival: String::new(),
             is_reachable: None,
+            is_drained: false,
         });
         edit(&mut report);
         self.edit_proxy(node, |proxy| {
             proxy.addresses.retain(|r| r.address != report.address);
             proxy.addresses.push(report);
         });
+    }
+
+    /// Begins the reboot of node 1.
+    fn hand_over(&mut self) {
+        let step = types::reboot::Step::HandOver;
+        let turn = Turn { step, ..Turn::new(id(1), self.now) };
+        let mut cluster = Cluster::clone(self.state.cluster().unwrap());
+        cluster.reboots.run = Some(Run { turn: Some(turn), ..Run::default() });
+        self.write(Action::Update(cluster.into()));
+        self.edit_node(1, |node| node.reboot.maintenance = Some(step));
     }
 
     fn report_all(&mut self, state: AddressState) {
@@ -351,4 +363,35 @@ fn a_provider_address_needs_a_known_server_and_a_confirmation_but_no_subnet() {
     world.edit_ingress(|ingress| pause(&mut ingress.addresses[0], now));
     world.report_all(AddressState::Holding);
     assert_eq!(world.address().phase, Phase::Paused);
+}
+
+#[test]
+fn a_reboot_waits_until_the_holder_has_drained_also_across_an_election() {
+    let mut world = World::serving(1);
+    world.hand_over();
+
+    world.wait(30);
+    world.set(1, NodeState::Unknown);
+    world.set(1, NodeState::Ready);
+    assert_eq!((world.last_holder(), world.duty(1)), (1, Some(Duty::Drain)));
+
+    world.report(1, |report| report.is_drained = true);
+    assert_eq!((world.last_holder(), world.duty(1)), (2, Some(Duty::Standby)));
+}
+
+#[test]
+fn a_reboot_does_not_wait_for_a_holder_that_fails_or_never_drains() {
+    let failures: [fn(&mut World); 3] = [
+        |world| world.set(1, NodeState::Down),
+        |world| world.report(1, |report| report.state = AddressState::Standby),
+        |world| world.wait(DRAIN_TIMEOUT.as_secs()),
+    ];
+    for fail in failures {
+        let mut world = World::serving(1);
+        world.hand_over();
+
+        fail(&mut world);
+
+        assert_eq!(world.last_holder(), 2);
+    }
 }

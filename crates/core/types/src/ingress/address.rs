@@ -206,6 +206,8 @@ pub struct AddressReport {
     pub rival: String,
     /// Whether the node reaches the address on its holder; `None` unless it was asked to try.
     pub is_reachable: Option<bool>,
+    /// Whether the holder has finished its requests before a planned move.
+    pub is_drained: bool,
 }
 
 /// The relation of a node to a floating address.

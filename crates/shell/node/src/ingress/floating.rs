@@ -67,11 +67,11 @@ pub(super) async fn run(
 ) -> Infallible {
     let machine = Arc::new(Mutex::new(Machine::new(owner_mark(dir), listen)));
     let mut checks = Checks::default();
-    let mut drains = Drains::default();
+    let mut drains = Drains::new(dir);
 
     loop {
         let latest = assignments.borrow_and_update().clone();
-        drains.follow(latest.list.as_deref().unwrap_or_default());
+        drains.follow(latest.list.as_deref().unwrap_or_default(), latest.is_current);
         checks.follow(latest.list.as_deref().unwrap_or_default());
 
         let shared = machine.clone();
@@ -84,6 +84,7 @@ pub(super) async fn run(
         for report in new_reports.iter_mut().flatten() {
             let key = CheckKey { address: report.address, generation: report.generation };
             report.is_reachable = checks.results.get(&key).copied().flatten();
+            report.is_drained = drains.is_drained(report.address);
         }
         if new_reports.is_some() && *reports.borrow() != new_reports {
             reports.send_replace(new_reports);

@@ -12,7 +12,7 @@ use control::ingress::address::{self, NewAddress};
 use ingress_entry::floating;
 use ingress_entry::floating::keeper::{Claim, Effect, Keeper, Observation, Placement};
 use invariants::{Verdict, Violation, holders_are_eligible};
-use types::ingress::address::{AddressAssignment, AddressReport, Phase};
+use types::ingress::address::{AddressAssignment, AddressReport, Duty, Phase};
 use types::ingress::{Ingress, IngressSettings};
 use types::{NodeId, NodeState};
 use wire::swarm::v1::ProxyReport;
@@ -90,8 +90,12 @@ impl Machine {
     }
 
     fn reports(&self) -> Vec<AddressReport> {
-        let keepers = self.keepers.iter();
-        (keepers.filter_map(|(ip, keeper)| keeper.report(self.observe(*ip)))).collect()
+        let reports = self.keepers.iter().filter_map(|(ip, keeper)| {
+            // A simulated node has no requests to finish.
+            let is_drained = keeper.duty() == Duty::Drain;
+            Some(AddressReport { is_drained, ..keeper.report(self.observe(*ip))? })
+        });
+        reports.collect()
     }
 }
 

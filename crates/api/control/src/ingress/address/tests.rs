@@ -104,6 +104,7 @@ impl World {
             error: String::new(),
             rival: String::new(),
             is_reachable: Some(true),
+            is_drained: false,
         };
         let report = pb::ProxyReport {
             address: "0.0.0.0:2378".to_owned(),
