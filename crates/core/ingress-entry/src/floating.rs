@@ -81,6 +81,7 @@ fn drain_deadline(state: &State, address: &FloatingAddress) -> Option<Timestamp>
     // A holder that has yet to connect to a new leader still serves its visitors.
     let is_draining = holder.reboot.maintenance == Some(Step::HandOver)
         && tier(state, address, holder) != Tier::Unusable
+        && state.proxies().get(holder.id).is_some_and(|proxy| proxy.problems.is_empty())
         && address.provider.is_none()
         && standby(state, address).next().is_some();
     is_draining.then(|| turn.since.plus(DRAIN_TIMEOUT))
@@ -88,9 +89,14 @@ fn drain_deadline(state: &State, address: &FloatingAddress) -> Option<Timestamp>
 
 /// Returns whether the holder is still finishing its requests before a reboot.
 fn awaits_drain(state: &State, address: &FloatingAddress, now: Timestamp) -> bool {
-    let report = address.holder.and_then(|holder| report_of(state, address, holder));
-    let is_serving =
-        report.is_some_and(|report| report.state == AddressState::Holding && !report.is_drained);
+    let Some(holder) = address.holder.and_then(|id| state.nodes().get(id)) else {
+        return false;
+    };
+    let is_serving = report_of(state, address, holder.id).is_some_and(|report| {
+        // A holder without a session may accept connections again, and cannot report that.
+        let is_drained = report.is_drained && is_connected(holder);
+        report.state == AddressState::Holding && !is_drained
+    });
     is_serving && drain_deadline(state, address).is_some_and(|deadline| now < deadline)
 }
 
@@ -236,13 +242,15 @@ pub fn assignments(state: &State, node: NodeId) -> Vec<AddressAssignment> {
 fn duty(state: &State, ingress: &Ingress, address: &FloatingAddress, node: &Node) -> Option<Duty> {
     let is_holder = address.holder == Some(node.id);
     let is_routed = address.provider.is_some();
+    let must_drain =
+        || drain_deadline(state, address).is_some() && standby(state, address).any(is_connected);
 
     Some(match address.phase {
         Phase::Refused => return None,
         Phase::Probing => Duty::Probe,
         Phase::Paused => Duty::Keep,
         Phase::Verifying | Phase::Active if is_holder && is_routed => Duty::Accept,
-        Phase::Active if is_holder && drain_deadline(state, address).is_some() => Duty::Drain,
+        Phase::Active if is_holder && must_drain() => Duty::Drain,
         Phase::Verifying | Phase::Active if is_holder => Duty::Hold,
         Phase::Active if is_routed && is_entry(ingress, node) => Duty::Accept,
         Phase::Verifying if !is_routed && is_served(state, address) => {

@@ -54,6 +54,7 @@ mod workers;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+pub use connection_groups::CLOSING_TIMEOUT;
 pub use supervisor::{
     Addresses, ProxyConfig, ProxyStatus, Supervisor, close_connections, drain_task,
     has_closing_connections, retire_all, take_metrics,

@@ -141,7 +141,7 @@ fn a_reboot_of_all_machines_fails_no_request() -> Result<()> {
     (0..3).try_for_each(|node| cluster.allow_reboots(0, node))?;
     ctl(&cluster, 0, "ingress enable")?;
     let server = r"mkdir -p /www/cgi-bin; cd /www; echo hello >index.html
-        printf '#!/bin/sh\nsleep 4; echo Content-Type: text/plain; echo\n' >cgi-bin/slow
+        printf '#!/bin/sh\nsleep 3; echo Content-Type: text/plain; echo\n' >cgi-bin/slow
         chmod +x cgi-bin/slow; exec httpd -f";
     service(&cluster, 0, "web", &["--route=shop.internal:80"], &["sh", "-c", server])?;
     let writer = ["sh", "-c", "echo start >>/data/log; exec sleep 9999"];

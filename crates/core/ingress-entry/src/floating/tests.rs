@@ -381,8 +381,9 @@ fn a_reboot_waits_until_the_holder_has_drained_also_across_an_election() {
 
 #[test]
 fn a_reboot_does_not_wait_for_a_holder_that_fails_or_never_drains() {
-    let failures: [fn(&mut World); 3] = [
+    let failures: [fn(&mut World); 4] = [
         |world| world.set(1, NodeState::Down),
+        |world| world.edit_proxy(1, |proxy| proxy.problems.push("it hangs".to_owned())),
         |world| world.report(1, |report| report.state = AddressState::Standby),
         |world| world.wait(DRAIN_TIMEOUT.as_secs()),
     ];
@@ -394,4 +395,17 @@ fn a_reboot_does_not_wait_for_a_holder_that_fails_or_never_drains() {
 
         assert_eq!(world.last_holder(), 2);
     }
+}
+
+#[test]
+fn a_drain_needs_a_connected_successor_and_its_report_a_connected_holder() {
+    let mut world = World::serving(1);
+    world.hand_over();
+
+    (1..=3).for_each(|node| world.set(node, NodeState::Unknown));
+    assert_eq!(world.duty(1), Some(Duty::Hold));
+
+    world.report(1, |report| report.is_drained = true);
+    world.set(2, NodeState::Ready);
+    assert_eq!(world.last_holder(), 1);
 }

@@ -20,7 +20,7 @@ impl Node {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        tokio::time::timeout(crate::limits::IDLE_TIMEOUT / 2, closed).await.unwrap();
+        tokio::time::timeout(crate::CLOSING_TIMEOUT / 2, closed).await.unwrap();
     }
 }
 

@@ -4,6 +4,8 @@
 //! requests, lets the remaining requests finish, and reports the address as drained. Clients repeat
 //! their connection requests, and reach the successor. See decision 0411.
 
+mod kernel;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -11,18 +13,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tokio::process::Command;
+use ingress_proxy::CLOSING_TIMEOUT;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use types::ingress::address::{AddressAssignment, Duty};
 
-/// How long the requests may take that are open when a drain begins.
-const SLOW_REQUESTS_TIMEOUT: Duration = Duration::from_secs(30);
-
 /// How long requests may take while new connections wait. A client repeats its connection request
 /// after 1, 3, 7 and 15 seconds, and many clients give up after 10.
-const LAST_REQUESTS_TIMEOUT: Duration = Duration::from_secs(6);
+const LAST_REQUESTS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The time for packets that the proxy does not see: a handshake, or the end of a response.
 const IN_FLIGHT_TIME: Duration = Duration::from_secs(1);
@@ -33,7 +32,7 @@ const DELAY_MAX: Duration = Duration::from_secs(14);
 /// How long visitors are then left alone, before the next attempt.
 const RETRY_PAUSE: Duration = Duration::from_secs(20);
 
-const POLL_PERIOD: Duration = Duration::from_millis(100);
+const POLL_PERIOD: Duration = Duration::from_millis(200);
 
 /// The addresses that are being drained.
 pub(super) struct Drains {
@@ -59,11 +58,18 @@ impl Drains {
         }
 
         for assignment in assignments {
-            match (assignment.duty, self.by_address.get(&assignment.address)) {
-                (Duty::Drain, None) if is_current => self.start(assignment.address),
-                (Duty::Hold, Some(drain)) => drain.canceled.cancel(),
-                // After the move, connections still arrive here until the successor is heard.
-                _ => {}
+            let Some(drain) = self.by_address.get(&assignment.address) else {
+                if assignment.duty == Duty::Drain && is_current {
+                    self.start(assignment.address);
+                }
+                continue;
+            };
+
+            drain.has_leader.store(is_current, Ordering::Relaxed);
+            // After the move, connections still arrive here until the successor is heard.
+            let has_moved = assignment.duty != Duty::Drain && !kernel::is_configured(drain.address);
+            if has_moved || assignment.duty == Duty::Hold {
+                drain.canceled.cancel();
             }
         }
     }
@@ -77,6 +83,7 @@ impl Drains {
         let drain = Arc::new(Drain {
             address,
             proxy_dir: self.proxy_dir.clone(),
+            has_leader: AtomicBool::new(true),
             is_drained: AtomicBool::new(false),
             canceled: CancellationToken::new(),
         });
@@ -92,22 +99,25 @@ impl Drains {
 struct Drain {
     address: IpAddr,
     proxy_dir: PathBuf,
+    /// Without a leader, the address cannot move, so visitors would wait in vain.
+    has_leader: AtomicBool,
     is_drained: AtomicBool,
     canceled: CancellationToken,
 }
 
 impl Drain {
     async fn run(&self) {
-        let slow_requests = timeout(SLOW_REQUESTS_TIMEOUT, self.close_connections());
-        if self.canceled.run_until_cancelled(slow_requests).await.is_none() {
+        let slow_requests = timeout(CLOSING_TIMEOUT, self.close_connections());
+        self.canceled.run_until_cancelled(slow_requests).await;
+        if self.canceled.is_cancelled() || !self.has_leader.load(Ordering::Relaxed) {
             return;
         }
 
-        delay_connections(self.address).await;
+        kernel::delay_connections(self.address, DELAY_MAX).await;
         let delay = async { tokio::join!(sleep(DELAY_MAX), self.finish_last_requests()) };
         self.canceled.run_until_cancelled(delay).await;
         self.is_drained.store(false, Ordering::Relaxed);
-        nft(&format!("delete table {}", table_of(self.address))).await;
+        kernel::accept_connections(self.address).await;
 
         self.canceled.run_until_cancelled(sleep(RETRY_PAUSE)).await;
     }
@@ -115,7 +125,8 @@ impl Drain {
     async fn finish_last_requests(&self) {
         let finished = async {
             // The second round closes the connections whose handshake was under way.
-            tokio::join!(self.close_connections(), sleep(IN_FLIGHT_TIME));
+            self.ask_proxies(ingress_proxy::close_connections).await;
+            sleep(IN_FLIGHT_TIME).await;
             self.close_connections().await;
             sleep(IN_FLIGHT_TIME).await;
         };
@@ -128,7 +139,9 @@ impl Drain {
     /// Tells the proxies to close their present connections, and waits until they have.
     async fn close_connections(&self) {
         self.ask_proxies(ingress_proxy::close_connections).await;
-        while self.ask_proxies(ingress_proxy::has_closing_connections).await == Some(true) {
+        while self.ask_proxies(ingress_proxy::has_closing_connections).await == Some(true)
+            || kernel::has_undelivered_data(self.address).await
+        {
             sleep(POLL_PERIOD).await;
         }
     }
@@ -138,41 +151,4 @@ impl Drain {
         let address = self.address;
         spawn_blocking(move || call(&dir, address)).await.ok()
     }
-}
-
-/// Returns the family and the name of the nftables table that delays connections to an address.
-fn table_of(address: IpAddr) -> String {
-    let family = if address.is_ipv4() { "ip" } else { "ip6" };
-    format!("{family} swarmd_drain_{}", address.to_string().replace(['.', ':'], "_"))
-}
-
-/// The kernel itself ends the delay, so the address also works again if the daemon dies.
-async fn delay_connections(address: IpAddr) {
-    let seconds = DELAY_MAX.as_secs();
-    let (family, kind) = if address.is_ipv4() { ("ip", "ipv4_addr") } else { ("ip6", "ipv6_addr") };
-    let table = table_of(address);
-
-    // The first two commands remove a table that an earlier daemon may have left.
-    nft(&format!(
-        "add table {table}
-         delete table {table}
-         add table {table}
-         add set {table} delayed {{ type {kind}; flags timeout; }}
-         add element {table} delayed {{ {address} timeout {seconds}s }}
-         add chain {table} arriving {{ type filter hook prerouting priority raw; }}
-         add rule {table} arriving {family} daddr @delayed tcp flags & (syn | ack) == syn drop"
-    ))
-    .await;
-}
-
-/// A failure only means that the move breaks more connections.
-async fn nft(commands: &str) {
-    tracing::debug!(program = "nft", commands, "running a program");
-
-    let error = match Command::new("nft").arg(commands).output().await {
-        Ok(output) if output.status.success() => return,
-        Ok(output) => String::from_utf8_lossy(&output.stderr).into_owned(),
-        Err(error) => error.to_string(),
-    };
-    tracing::warn!(error, "cannot drain a floating address");
 }
