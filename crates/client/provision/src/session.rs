@@ -87,7 +87,7 @@ impl Session {
 
         // Use a file, because the shared connection would keep a pipe open.
         let mut printed = tempfile::tempfile()?;
-        ssh.arg("true").stdin(Stdio::null());
+        ssh.arg("true").stdin(Stdio::null()).kill_on_drop(true);
         let status = ssh.stdout(printed.try_clone()?).status().await.map_err(|error| {
             failed(format!("cannot run ssh: {error}"), "install an OpenSSH client")
         })?;
