@@ -21,7 +21,7 @@ use crate::parse::filter::Filters;
 /// Commands about users.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Add a user
+    /// Add a user.
     ///
     /// The first deployer of a stack gets what is deployed under that name, with its hosts and
     /// ports, unless a service has settings that are for admins.

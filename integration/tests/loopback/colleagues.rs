@@ -172,6 +172,7 @@ fn a_stack_with_a_privileged_service_is_not_handed_over() -> Result<()> {
     let office = Office::new(&SHOP.replace("services:", proxy))?;
     let added = ctl(&office.cluster, "user add ci --role deployer --stack shop")?;
     assert_has(&added.err, "shop_proxy has settings that are for admins");
+    assert_has(&added.err, "hint: remove those settings first");
     assert_eq!(ctl(&office.cluster, "stack grant shop")?.ok()?, "");
     Ok(())
 }

@@ -2,6 +2,8 @@
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use wire::api::Node;
+use wire::api::node_status::State;
 use wire::swarm::v1::{CancelOperationRequest, Release, ReleaseSnapshot, RestoredVolume};
 
 use super::ProjectArgs;
@@ -44,9 +46,12 @@ pub(super) async fn run(
         return Box::pin(remove(client, &stack, release, dry_run)).await;
     }
 
+    let down_nodes = down_nodes(client).await?;
     let mut rows = Vec::new();
     for release in deploy::release::list(client, &stack).await?.iter().rev() {
-        rows.extend(release.snapshots.iter().map(|snapshot| snapshot_row(release, snapshot)));
+        rows.extend(
+            release.snapshots.iter().map(|snapshot| snapshot_row(release, snapshot, &down_nodes)),
+        );
         let kept = release.restored_volumes.iter().filter(|restored| restored.is_kept);
         rows.extend(kept.map(|restored| newer_data_row(release, restored)));
     }
@@ -63,8 +68,20 @@ pub(super) async fn run(
     table(columns, rows.into_iter(), &list)
 }
 
-fn snapshot_row(release: &Release, snapshot: &ReleaseSnapshot) -> Value {
-    let status = if snapshot.is_ready {
+/// Returns the host names of the nodes that are down, unless a replacement has the same name.
+async fn down_nodes(client: &Client) -> Result<Vec<String>> {
+    let nodes = manager_client::list::nodes(client, Vec::new()).await?;
+    let is_down = |node: &&Node| node.status.iter().any(|status| status.state() == State::Down);
+    let hostname = |node: &Node| Some(node.description.as_ref()?.hostname.clone());
+
+    let up: Vec<_> = nodes.iter().filter(|node| !is_down(node)).filter_map(hostname).collect();
+    Ok(nodes.iter().filter_map(hostname).filter(|name| !up.contains(name)).collect())
+}
+
+fn snapshot_row(release: &Release, snapshot: &ReleaseSnapshot, down_nodes: &[String]) -> Value {
+    let status = if snapshot.is_ready && down_nodes.contains(&snapshot.hostname) {
+        "unavailable: its node is down".to_owned()
+    } else if snapshot.is_ready {
         format!("ready until {}", time(snapshot.expires_at_ns))
     } else if snapshot.error.is_empty() {
         "being taken".to_owned()
@@ -119,4 +136,20 @@ async fn remove(client: &Client, stack: &str, number: u64, dry_run: bool) -> Res
         out::print(&format!("{verb} the snapshot of {} on node {hostname}", volumes.join(", ")))?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_is_not_ready_while_its_node_is_down() {
+        let snapshot = ReleaseSnapshot { hostname: "n1".into(), is_ready: true, ..<_>::default() };
+        let status = |down: &str| {
+            snapshot_row(&Release::default(), &snapshot, &[down.into()])["Status"].to_string()
+        };
+
+        assert!(status("n1").contains("its node is down"));
+        assert!(status("n2").contains("ready until"));
+    }
 }

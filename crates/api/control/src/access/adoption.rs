@@ -133,7 +133,8 @@ pub(super) fn adopt_if_safe(draft: &mut Draft, name: &str) -> Result<Vec<String>
         if let Some(why) = running_specs(service).find_map(|s| privilege(adopted, stack, s)) {
             return Ok(vec![format!(
                 "stack {name} was not handed over, because service {} has settings that are for \
-                 admins: {why}",
+                 admins: {why}\nhint: remove those settings first; no grant lets deployers update \
+                 such a service",
                 service.name()
             )]);
         }

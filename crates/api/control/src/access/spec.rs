@@ -23,6 +23,7 @@ use types::settings::{self, Carrier, escaped};
 use types::{ContainerSpec, Driver, Labels, Runtime, ServiceSpec, TaskSpec};
 
 use super::files::{self, File};
+use super::push::ADOPT_HINT;
 use super::verdict::{Verdict, admin_only};
 use super::{images, shared_logins};
 use crate::ingress::route_files;
@@ -324,6 +325,7 @@ fn check_image(state: &State, stack: &Stack, reference: &str) -> Verdict {
         repository,
         stack,
     )
+    .map_err(|refusal| format!("{refusal}\n{ADOPT_HINT}"))
     .map_err(|why| match images::sharing_hint(state, stack, repository) {
         Some(hint) => format!("{why}\n{hint}"),
         None => why,
@@ -378,6 +380,11 @@ fn check_mount(state: &State, stack: &Stack, service: &str, mount: &Mount) -> Ve
 
     if let Some(bind) = mount.original_bind() {
         return admin_only(true, &format!("a bind mount ({:?})", bind.source));
+    }
+    // A directory that was taken over has driver options that its compose file does not show.
+    if let Some(path) = mount.host_path() {
+        let what = format!("a volume whose driver options make it the host path {path:?}");
+        return admin_only(true, &what);
     }
     match kind {
         MountKind::Bind | MountKind::Npipe => {

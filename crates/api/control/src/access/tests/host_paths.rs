@@ -110,7 +110,7 @@ fn a_service_with_a_host_path_blocks_only_the_deploys_that_change_it() {
     assert_eq!(refusals("shop", &spec), "");
     assert!(refusals("blog", &spec).contains("does not belong"));
     spec.task.force_update += 1;
-    assert!(refusals("shop", &spec).contains("driver options"));
+    assert!(refusals("shop", &spec).contains("make it the host path \"/"));
     forbidden(world.update(&deployer("shop"), "shop_db", |_| {}), "driver options");
 }
 

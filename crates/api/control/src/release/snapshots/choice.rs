@@ -14,6 +14,7 @@ use super::scope;
 use crate::release::service_named;
 
 const WITHOUT_DATA: &str = "restore a backup, or leave out --with-data to return only the images";
+const OWN_IMAGES: &str = "a built or pushed image gets a snapshot only with x-snapshot: true";
 
 /// A snapshot, with the release that took it.
 struct Candidate<'a> {
@@ -151,14 +152,14 @@ fn check_coverage(
     if let Some(member) = uncovered {
         return Err(Refusal::new(
             format!("service {} has no snapshot of its data from release {number}", member.name),
-            format!("undo one upgrade at a time, {WITHOUT_DATA}"),
+            format!("undo one upgrade at a time, {WITHOUT_DATA}; {OWN_IMAGES}"),
         ));
     }
 
     if chosen.is_empty() {
         return Err(Refusal::new(
             format!("no upgrade since release {number} has a snapshot that is left to restore"),
-            "name the release before the upgrade, or leave out --with-data",
+            format!("name the release before the upgrade, or leave out --with-data; {OWN_IMAGES}"),
         ));
     }
     Ok(())
