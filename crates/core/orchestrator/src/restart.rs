@@ -111,8 +111,8 @@ fn count_exits(last: &Task, slot: &Slot<'_>, window: Option<Duration>) -> u64 {
     exit_times().filter(|exit| window_end.since(*exit) < window).count() as u64
 }
 
-/// Returns the restart delay. It is zero if the predecessor was stopped, lost its node or had a
-/// different spec.
+/// Returns the restart delay. It is usually zero if the predecessor was stopped, lost its node or
+/// had a different spec.
 pub(crate) fn delay(
     service_view: &ServiceView<'_>,
     candidate: &Candidate<'_>,
@@ -125,15 +125,25 @@ pub(crate) fn delay(
         Arc::ptr_eq(&task.service_spec, candidate.spec)
             || task.service_spec.task == candidate.spec.task
     };
-    let predecessor = slot.tasks().rfind(is_earlier);
+    let is_rejected = |task: &&Arc<Task>| {
+        task.status.reason() == Some(TaskReason::Rejected) && has_same_spec(task)
+    };
+    let mut earlier = slot.tasks().filter(is_earlier).rev();
+    let predecessor = earlier.next();
+
+    // A retry can be evicted when it is placed, because its volume has a newer copy elsewhere.
+    // That would start the quick retries over, again and again.
+    let was_evicted_at_once = predecessor.is_some_and(|task| {
+        task.eviction.is_some() && candidate.created_at.since(task.meta.created_at) < LOOP_DELAY_MIN
+    });
+    if was_evicted_at_once && earlier.next().as_ref().is_some_and(is_rejected) {
+        return RESTART_DELAY;
+    }
     if !predecessor.is_some_and(|task| ended_by_itself(task) && has_same_spec(task)) {
         return Duration::ZERO;
     }
 
     let base = restart_policy(candidate.spec).delay.unwrap_or(RESTART_DELAY).max(DELAY_MIN);
-    let is_rejected = |task: &&Arc<Task>| {
-        task.status.reason() == Some(TaskReason::Rejected) && has_same_spec(task)
-    };
     let rejected = slot.tasks().filter(is_earlier).rev().take_while(is_rejected);
     if let Some(delay) = delay_on_another_node(service_view, candidate, rejected, base) {
         return delay;

@@ -103,6 +103,32 @@ fn a_rejected_task_is_tried_on_another_node_at_once_and_on_the_same_after_the_de
 }
 
 #[test]
+fn only_the_prompt_eviction_of_a_retry_delays_its_replacement() {
+    for (lifetime, is_delayed) in [(SECOND / 2, true), (SECOND * 60, false)] {
+        let mut spec = replicated(1);
+        spec.task.restart = restart(RestartCondition::Any, 0);
+        let mut c = Cluster::new(1, spec);
+        c.set_history_and_level(5, types::level::NEWEST);
+        c.agents.set_behaviour("v1", Behaviour::Slow);
+        c.settle();
+        c.add_node();
+        c.set_availability(0, Availability::Pause);
+        c.act(c.report(c.tasks()[0], TaskState::Rejected));
+        c.agents.set_behaviour("v1", Behaviour::Runs);
+        c.run(lifetime);
+
+        let task = c.running()[0].id;
+        c.act(cluster_state::Action::Evict { task, cause: types::task::Eviction::NodeUnfit });
+        c.act(cluster_state::Action::Desire { task, state: TaskState::Shutdown });
+
+        c.run(SECOND * 2);
+        assert_eq!(c.running().is_empty(), is_delayed);
+        c.run(SECOND * 5);
+        assert_eq!(c.running().len(), 1);
+    }
+}
+
+#[test]
 fn repeated_rejections_back_off_across_nodes() {
     for history in [0, 2, 5, -1] {
         let mut c = Cluster::new(20, replicated(1));
