@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use integration::{Cluster, Engine, Output, program_or_skip, rig_with_or_skip};
+use integration::{Binaries, Cluster, Engine, Output, Release, program_or_skip, rig_with_or_skip};
 
 use crate::support::{IMAGE, cluster};
 
@@ -135,16 +135,13 @@ fn an_image_volume_is_kept_until_its_node_is_lost() -> Result<()> {
 #[test]
 #[ignore = "soak: deploys a project three times"]
 fn a_service_of_an_earlier_release_keeps_its_image_volume_when_it_is_replaced() -> Result<()> {
-    let Some(cluster) = cluster(1, 0)? else {
+    let (Some(old), Some(cluster)) = (Release::V0_3_0.programs()?, cluster(1, 0)?) else {
         return Ok(());
     };
-    let shop = Shop::new(cluster, COUNTS_STARTS)?;
+    let mut shop = Shop::new(cluster, COUNTS_STARTS)?;
+    shop.cluster.install(&old);
     shop.up("")?;
-    let without_label = "service update -q --container-label-rm swarm.volume.image shop_db";
-    shop.ctl(without_label)?.ok()?;
-    let volume = shop.docker(1, "volume ls -q --filter name=shop_db")?;
-    shop.docker(1, "container prune --force")?;
-    shop.ctl(&format!("volume rm {}", volume.trim()))?.ok()?;
+    shop.cluster.install(&Binaries::built()?);
     shop.sees("shop_db", ROWS, "1\n")?;
 
     let output = shop.up("")?;
