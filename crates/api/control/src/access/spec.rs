@@ -23,7 +23,6 @@ use types::settings::{self, Carrier, escaped};
 use types::{ContainerSpec, Driver, Labels, Runtime, ServiceSpec, TaskSpec};
 
 use super::files::{self, File};
-use super::push::ADOPT_HINT;
 use super::verdict::{Verdict, admin_only};
 use super::{images, shared_logins};
 use crate::ingress::route_files;
@@ -325,7 +324,6 @@ fn check_image(state: &State, stack: &Stack, reference: &str) -> Verdict {
         repository,
         stack,
     )
-    .map_err(|refusal| format!("{refusal}\n{ADOPT_HINT}"))
     .map_err(|why| match images::sharing_hint(state, stack, repository) {
         Some(hint) => format!("{why}\n{hint}"),
         None => why,
