@@ -35,6 +35,18 @@ fn is_draining(state: &State, id: NodeId, now: Timestamp) -> bool {
     is_handing_over && turn.is_some_and(|turn| now < turn.since.plus(DRAIN_TIMEOUT))
 }
 
+/// Returns whether a connected holder has reported the end of its drain.
+fn has_drained(state: &State, address: &FloatingAddress, id: NodeId) -> bool {
+    let (Some(node), Some(proxy)) = (state.nodes().get(id), state.proxies().get(id)) else {
+        return false;
+    };
+    node.status.state == NodeState::Ready
+        && proxy
+            .addresses
+            .iter()
+            .any(|report| report.address == address.address && report.is_drained)
+}
+
 fn active(ingress: &Ingress) -> impl Iterator<Item = &FloatingAddress> {
     let all = ingress.addresses.iter();
     all.filter(|address| address.phase == Phase::Active)
@@ -60,7 +72,7 @@ pub(crate) fn check_moves(before: &State, diff: &Diff<Ingress>) -> Verdict {
 }
 
 /// A2: once the leader has decided, each address has an eligible holder if a connected node is
-/// eligible. A holder that is about to reboot may first drain its requests for two minutes.
+/// eligible. A holder that is about to reboot may first drain its requests, for up to two minutes.
 ///
 /// # Errors
 /// If an address has none.
@@ -68,7 +80,8 @@ pub fn holders_are_eligible(state: &State, now: Timestamp) -> Verdict {
     for address in state.enabled_ingress().into_iter().flat_map(|i| active(i)) {
         let mut connected = (state.nodes().iter()).filter(|n| n.status.state == NodeState::Ready);
         let is_possible = connected.any(|node| is_eligible(state, address, node.id));
-        let may_hold = |id| is_eligible(state, address, id) || is_draining(state, id, now);
+        let may_finish = |id| is_draining(state, id, now) && !has_drained(state, address, id);
+        let may_hold = |id| is_eligible(state, address, id) || may_finish(id);
         must!(
             !is_possible || address.holder.is_some_and(may_hold),
             "A2",
