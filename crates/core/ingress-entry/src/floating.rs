@@ -79,9 +79,10 @@ fn drain_deadline(state: &State, address: &FloatingAddress) -> Option<Timestamp>
     let turn = state.cluster()?.reboots.run.as_ref()?.turn.as_ref()?;
 
     // A holder that has yet to connect to a new leader still serves its visitors.
+    let is_working = tier(state, address, holder) != Tier::Unusable
+        && state.proxies().get(holder.id).is_some_and(|proxy| proxy.problems.is_empty());
     let is_draining = holder.reboot.maintenance == Some(Step::HandOver)
-        && tier(state, address, holder) != Tier::Unusable
-        && state.proxies().get(holder.id).is_some_and(|proxy| proxy.problems.is_empty())
+        && is_working
         && address.provider.is_none()
         && standby(state, address).next().is_some();
     is_draining.then(|| turn.since.plus(DRAIN_TIMEOUT))

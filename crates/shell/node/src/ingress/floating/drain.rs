@@ -139,11 +139,14 @@ impl Drain {
     /// Tells the proxies to close their present connections, and waits until they have.
     async fn close_connections(&self) {
         self.ask_proxies(ingress_proxy::close_connections).await;
-        while self.ask_proxies(ingress_proxy::has_closing_connections).await == Some(true)
-            || kernel::has_undelivered_data(self.address).await
-        {
+        while self.has_unfinished_responses().await {
             sleep(POLL_PERIOD).await;
         }
+    }
+
+    async fn has_unfinished_responses(&self) -> bool {
+        self.ask_proxies(ingress_proxy::has_closing_connections).await == Some(true)
+            || kernel::has_undelivered_data(self.address).await
     }
 
     async fn ask_proxies<T: Send + 'static>(&self, call: fn(&Path, IpAddr) -> T) -> Option<T> {
