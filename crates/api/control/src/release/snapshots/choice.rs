@@ -14,7 +14,8 @@ use super::scope;
 use crate::release::service_named;
 
 const WITHOUT_DATA: &str = "restore a backup, or leave out --with-data to return only the images";
-const OWN_IMAGES: &str = "a built or pushed image gets a snapshot only with x-snapshot: true";
+const OWN_IMAGES: &str =
+    "a built or pushed image gets a snapshot only with x-snapshot: true in deploy.update_config";
 
 /// A snapshot, with the release that took it.
 struct Candidate<'a> {
