@@ -285,6 +285,9 @@ impl World {
         if way == 0 || self.hosts[at].process.is_none() {
             self.crash_manager(at, SEC);
             if let Some(agent) = self.agent_on(at) {
+                if self.agents[agent].worker.is_some() {
+                    self.kill_agent(agent);
+                }
                 self.cut_power(agent);
                 self.agents[agent].lost = true;
             }

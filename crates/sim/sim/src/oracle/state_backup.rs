@@ -6,6 +6,7 @@ use std::convert::Infallible;
 use cluster_state::{Draft, Key, State};
 use control::recovery::{self, ClusterAlive, has_quorum};
 use invariants::{Checker, Violation};
+use types::operation::Operation;
 use types::release::Release;
 use types::{Node, NodeId, NodeRole, Timestamp};
 use wire::state_backup::{self, Header};
@@ -63,8 +64,8 @@ impl Backup {
     /// Returns the cluster state of a manager that is restored from this backup.
     ///
     /// # Errors
-    /// Fails if the restore does more than add the manager, remove active operations and begin an
-    /// epoch.
+    /// Fails if the restore does more than add the manager, end the work that was under way, pause
+    /// addresses and DNS records, and begin an epoch.
     pub(crate) fn restore(&self, manager: Node, now: Timestamp) -> Result<State, Violation> {
         let key = Key::Node(manager.id);
         let restored =
@@ -73,7 +74,7 @@ impl Backup {
         control::crud::remove(&mut without, key).map_err(broken)?;
         // Operations on volumes that were under way must not resume against today's data.
         let mut expected = Draft::new(&self.cluster_state, now);
-        for operation in self.cluster_state.operations().iter().filter(|o| o.is_active()) {
+        for operation in self.cluster_state.operations().iter().filter(|o| self.is_unfinished(o)) {
             control::crud::remove(&mut expected, Key::Operation(operation.id)).map_err(broken)?;
         }
         for release in self.cluster_state.releases().iter().filter(|r| r.is_active()) {
@@ -90,6 +91,16 @@ impl Backup {
         } else {
             Err(broken("a restore changes more than it adds its manager"))
         }
+    }
+
+    /// Whether an operation is active, or is part of a snapshot whose other parts are.
+    fn is_unfinished(&self, operation: &Operation) -> bool {
+        let Some(release) = operation.release() else {
+            return operation.is_active();
+        };
+
+        let mut operations = self.cluster_state.operations().iter();
+        operations.any(|part| part.is_active() && part.release() == Some(release))
     }
 
     /// Returns why the manager on `node`, which sees these members, blocks a restore.
