@@ -80,9 +80,9 @@ fn report(name: &str, pushed: &CommitImageResponse) -> Result<()> {
     if pushed.is_name_exposed {
         out::note_with_hints(&format!(
             "warning: a service of another stack names image {name}\nhint: if the image is meant \
-             for that stack, deploy it there, and let the stack adopt it\nhint: if not, and the \
-             engine of a node has that tag, remove it there with docker image rm, or the service \
-             can run the image"
+             for that stack, deploy it there, and grant the stack again with --adopt\nhint: if \
+             not, and the engine of a node has that tag, remove it there with docker image rm, or \
+             the service can run the image"
         ));
     }
     out::print(&pushed.reference)

@@ -12,7 +12,7 @@ use super::escalation::{privilege, privileged_users};
 use super::images::{self, image_of, repository_of};
 use super::{Principal, Result, forbid};
 
-const ADOPT_HINT: &str =
+pub(super) const ADOPT_HINT: &str =
     "hint: if an admin has deployed the stack, ask them to run: swarmctl stack grant STACK --adopt";
 
 /// Returns the stack that owns the repository after a deployer's push.

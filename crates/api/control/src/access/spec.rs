@@ -23,6 +23,7 @@ use types::settings::{self, Carrier, escaped};
 use types::{ContainerSpec, Driver, Labels, Runtime, ServiceSpec, TaskSpec};
 
 use super::files::{self, File};
+use super::push::ADOPT_HINT;
 use super::verdict::{Verdict, admin_only};
 use super::{images, shared_logins};
 use crate::ingress::route_files;
@@ -324,9 +325,9 @@ fn check_image(state: &State, stack: &Stack, reference: &str) -> Verdict {
         repository,
         stack,
     )
-    .map_err(|why| match images::sharing_hint(state, stack, repository) {
-        Some(hint) => format!("{why}\n{hint}"),
-        None => why,
+    .map_err(|why| {
+        let hint = images::sharing_hint(state, stack, repository);
+        format!("{why}\n{}", hint.as_deref().unwrap_or(ADOPT_HINT))
     })
 }
 
