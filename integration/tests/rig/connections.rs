@@ -217,6 +217,9 @@ fn a_task_serves_until_a_stalled_node_has_stopped_sending_to_it() -> anyhow::Res
     let Some(cluster) = cluster(1, 1)? else {
         return Ok(());
     };
+    // A task waits only for nodes that are not down, and for ten seconds at most. Rare heartbeats
+    // and short bursts keep the stall within both limits on a busy machine.
+    cluster.ctl_ok(0, &["cluster", "update", "--dispatcher-heartbeat=10s"])?;
     cluster.ctl_ok(0, &["network", "create", "front"])?;
     let web = ["--replicas=3", "--publish=8080:80", "--constraint=node.hostname==n1"];
     start(&cluster, "web", &[web, HEALTH_CHECK].concat(), SLOW_SERVER)?;
@@ -224,7 +227,7 @@ fn a_task_serves_until_a_stalled_node_has_stopped_sending_to_it() -> anyhow::Res
     resolve(&cluster, "tasks.web", 3)?;
     let (rig, worker) = (cluster.rig()?, &cluster.node(1).address);
     let burst = |to: &str| {
-        format!("for i in $(seq 30); do busybox timeout 5 busybox wget -qO- {to} || exit 1; done")
+        format!("for i in $(seq 10); do busybox timeout 5 busybox wget -qO- {to} || exit 1; done")
     };
     let outside = burst(&format!("http://{worker}:8080/"));
     // Use the IP address, because the stalled daemon answers no DNS query.
@@ -237,7 +240,7 @@ fn a_task_serves_until_a_stalled_node_has_stopped_sending_to_it() -> anyhow::Res
     for left in [2, 1] {
         cluster.freeze(1, true)?;
         cluster.ctl_ok(0, &["service", "scale", "--detach", &format!("web={left}")])?;
-        // This is twice the grace period for requests in flight, and below the heartbeat timeout.
+        // This is twice the grace period for requests in flight.
         let (began, mut served) = (Instant::now(), both());
         while served.is_ok() && began.elapsed() < Duration::from_secs(4) {
             served = both();
