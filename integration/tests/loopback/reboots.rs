@@ -39,6 +39,8 @@ fn a_window_reboots_the_node_that_requires_it() -> Result<()> {
     assert!(cluster.ctl(0, &set("son 03:00-05:00"))?.err.contains("\"son\" is not a day"));
     assert!(cluster.ctl(0, &set("00:00-24:00"))?.refused(1)?.contains("--allow-downtime"));
     assert!(cluster.reboot(0, &["n1"])?.refused(1)?.contains("without --allow reboot"));
+    let plan = cluster.ctl(0, &["node", "reboot", "--plan", "n1"])?.out;
+    assert!(plan.contains("if it reboots: the control plane pauses"), "{plan}");
     wait_for_status(&cluster, "Reboot window: off\nNo reboots")?;
 
     cluster.ctl_ok(0, &["cluster", "update", "--reboot-window=00:00-24:00", "--allow-downtime"])?;

@@ -155,15 +155,7 @@ fn check_none_skipped(plan: &pb::RebootPlan, verb: &str) -> Result<()> {
 fn print_plan(plan: &pb::RebootPlan) -> Result<()> {
     for (number, node) in (1..).zip(&plan.nodes) {
         out::print(&format!("{number}. {}", out::escape::line(&node.node_name)))?;
-
-        let lines = if !node.skipped.is_empty() {
-            format!("skipped: {}", node.skipped).lines().map(str::to_owned).collect()
-        } else if node.effects.is_empty() {
-            vec!["nothing is interrupted".to_owned()]
-        } else {
-            node.effects.clone()
-        };
-        for line in lines {
+        for line in describe_turn(node) {
             out::print(&format!("   {}", out::escape::line(&line)))?;
         }
     }
@@ -172,6 +164,22 @@ fn print_plan(plan: &pb::RebootPlan) -> Result<()> {
         out::note(&format!("warning: the first node must wait: {}", plan.obstacle));
     }
     Ok(())
+}
+
+/// Returns the lines below a node's name in a plan. A skipped node lists its effects too, so that
+/// the user knows them before allowing the reboot.
+fn describe_turn(node: &pb::PlannedReboot) -> Vec<String> {
+    if !node.skipped.is_empty() {
+        let reason = format!("skipped: {}", node.skipped);
+        let unmentioned = node.effects.iter().filter(|effect| !reason.contains(*effect));
+        let effects = unmentioned.map(|effect| format!("if it reboots: {effect}"));
+        return reason.lines().map(str::to_owned).chain(effects).collect();
+    }
+
+    if node.effects.is_empty() {
+        return vec!["nothing is interrupted".to_owned()];
+    }
+    node.effects.clone()
 }
 
 fn print_status(status: &pb::RebootStatus) -> Result<()> {
