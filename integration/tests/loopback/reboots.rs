@@ -107,6 +107,22 @@ fn a_reboot_waits_for_the_package_manager() -> Result<()> {
 }
 
 #[test]
+#[ignore = "soak: waits until a manager is down"]
+fn a_plan_names_a_drained_manager_that_is_down() -> Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(3, 0)?;
+    cluster.allow_reboots(0, 1)?;
+    cluster.allow_reboots(0, 2)?;
+    cluster.ctl_ok(0, &["node", "update", "--availability=drain", "n3"])?;
+    cluster.kill(2)?;
+    wait_for_text(&cluster, &["node", "ls"], "Down")?;
+
+    let warnings = cluster.ctl(0, &["node", "reboot", "--plan", "n2", "n3"])?.err;
+    assert!(warnings.contains("must wait") && warnings.contains("n3"), "{warnings}");
+    Ok(())
+}
+
+#[test]
 #[ignore = "soak: reboots three managers"]
 fn the_queue_and_its_command_outlast_the_reboot_of_every_manager() -> Result<()> {
     for managers in [3, 1] {

@@ -141,6 +141,12 @@ fn two_commands_make_a_cluster_that_is_upgraded_without_restarting_a_task() -> R
     assert_eq!(lab.each(3, "docker ps -q")?, containers);
     assert!(!lab.ok(&upgrade)?.contains("restart"));
 
+    // The context's manager has handed over its leadership, so a follower serves this upgrade.
+    let leaders = lab.ok("node ls --format '{{.Hostname}} {{.ManagerStatus}}'")?;
+    assert!(leaders.contains(&format!("{} Reachable", lab.name(1)?)), "{leaders}");
+    assert!(lab.ok("machine upgrade --all")?.contains("restart"));
+    assert_eq!(lab.each(3, "docker ps -q")?, containers);
+
     // The context switches to another manager when its own is removed.
     let output = lab.ok(&format!("machine rm {}", lab.name(1)?))?;
     assert!(output.contains("Context lab now connects to") && output.contains("two managers"));

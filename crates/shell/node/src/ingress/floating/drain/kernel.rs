@@ -68,3 +68,31 @@ async fn nft(commands: &str) {
     };
     tracing::warn!(error, "cannot drain a floating address");
 }
+
+#[cfg(test)]
+mod tests {
+    use std::io::{self, Write};
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "soak: runs ss, which the quick tier does not require"]
+    async fn a_closed_connection_counts_until_its_client_has_the_whole_response() {
+        // No other test uses this address, so the sockets of other tests do not count.
+        let address = IpAddr::from([127, 4, 1, 1]);
+        let listener = TcpListener::bind((address, 0)).unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (mut server, _) = listener.accept().unwrap();
+
+        server.set_nonblocking(true).unwrap();
+        while server.write(&[0; 4096]).is_ok() {}
+        drop(server);
+        assert!(has_undelivered_data(address).await);
+        assert!(!has_undelivered_data(IpAddr::from([127, 4, 1, 2])).await);
+
+        io::copy(&mut client, &mut io::sink()).unwrap();
+        drop(client);
+        assert!(!has_undelivered_data(address).await);
+    }
+}
