@@ -214,10 +214,13 @@ def begin_slow_rebuild(pair: Pair, clients: Load) -> int:
     pair.go_alone(clients)
     pair.primary.sh("dd if=/dev/urandom of=/mnt/volume/filler bs=1M count=4 conv=notrunc,fsync")
     total = int(pair.primary.drbd("oos"))
-    pair.standby.sh("drbdsetup disk-options 0 --resync-rate=1M")
+    # The copies exchange their rates when they connect, so both need the limit.
+    for copy in (pair.primary, pair.standby):
+        copy.sh("drbdsetup disk-options 0 --resync-rate=1M")
     pair.connect("UpToDate/Inconsistent")
     wait("progress", lambda: int(pair.primary.drbd("oos")) < total - 1200, 0.1)
     pair.standby.sh("drbdsetup disk-options 0 --resync-rate=4k")
+    pair.standby.require_disk("Inconsistent")
     pair.primary.sh("rm /run/permit /run/fenced")
     pair.primary.sample("source of a resync")
     pair.standby.sample("target of a resync")
