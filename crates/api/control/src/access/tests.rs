@@ -398,6 +398,7 @@ fn nobody_replaces_or_runs_the_image_of_another_stack() {
         container_mut(&mut spec).image = image.to_owned();
         spec
     };
+    forbidden(world.create(&shop, running("shop_web", &theirs)), "image");
     forbidden(world.create(&shop, running("shop_web", &theirs)), "STACK --adopt");
     world.create(&shop, running("shop_web", &own)).unwrap();
     let refusal = world.create(&Principal::Unrestricted, running("other", &own)).unwrap_err();
