@@ -31,6 +31,7 @@ mod logs;
 mod networks;
 mod plugins;
 mod quirks;
+mod repeated_lines;
 mod secret_files;
 mod spec;
 mod standalone;

@@ -9,6 +9,7 @@ use futures_util::{Stream, StreamExt};
 use types::Timestamp;
 
 use crate::engine::Engine;
+use crate::repeated_lines::{API_WITHOUT_REPEATS, RecentLines};
 use crate::time;
 
 /// The prefix of a frame that holds an engine error. The length follows.
@@ -34,7 +35,10 @@ pub(crate) fn open(
             }
             let query = query(&options);
             let source = Box::pin(engine.docker().logs(&container, Some(query)));
-            copy(source, &sender, options.since).await
+
+            let may_repeat = options.follow && engine.api() < API_WITHOUT_REPEATS;
+            let recent = may_repeat.then(RecentLines::default);
+            copy(source, Sink { sender: &sender, since: options.since, recent }).await
         };
 
         let outcome = tokio::select! {
@@ -63,8 +67,7 @@ fn query(options: &LogOptions) -> LogsOptions {
 
 async fn copy(
     mut source: impl Stream<Item = Result<LogOutput, Error>> + Unpin,
-    sender: &LogSender,
-    since: Timestamp,
+    mut sink: Sink<'_>,
 ) -> Result<(), Error> {
     let mut terminal = BytesMut::new();
     while let Some(item) = source.next().await {
@@ -81,26 +84,37 @@ async fn copy(
                 // A terminal's output comes in pieces of any size.
                 terminal.extend_from_slice(&message);
                 while let Some(line) = take_line(&mut terminal) {
-                    send(sender, chunk(Output::Stdout, line), since).await;
+                    sink.send(chunk(Output::Stdout, line)).await;
                 }
                 continue;
             }
             LogOutput::StdIn { .. } => continue,
         };
-        send(sender, chunk(output, data), since).await;
+        sink.send(chunk(output, data)).await;
     }
 
     if !terminal.is_empty() {
-        send(sender, chunk(Output::Stdout, terminal.freeze()), since).await;
+        sink.send(chunk(Output::Stdout, terminal.freeze())).await;
     }
     Ok(())
 }
 
-async fn send(sender: &LogSender, chunk: LogChunk, since: Timestamp) {
-    // The engine filters by whole seconds only.
-    if chunk.timestamp >= since {
-        // `open` cancels the copy when the reader disconnects.
-        let _ = sender.send(Ok(chunk)).await;
+/// Passes on the chunks that the reader has asked for.
+struct Sink<'a> {
+    sender: &'a LogSender,
+    /// The engine filters by whole seconds only.
+    since: Timestamp,
+    /// `None` if the engine repeats no lines.
+    recent: Option<RecentLines>,
+}
+
+impl Sink<'_> {
+    async fn send(&mut self, chunk: LogChunk) {
+        let is_new = self.recent.as_mut().is_none_or(|recent| recent.insert(&chunk));
+        if is_new && chunk.timestamp >= self.since {
+            // `open` cancels the copy when the reader disconnects.
+            let _ = self.sender.send(Ok(chunk)).await;
+        }
     }
 }
 
@@ -142,7 +156,7 @@ mod tests {
         ];
         let (sender, mut stream) = LogStream::channel();
         let source = futures_util::stream::iter(chunks);
-        copy(source, &sender, Timestamp::ZERO).await.unwrap();
+        copy(source, Sink { sender: &sender, since: Timestamp::ZERO, recent: None }).await.unwrap();
         drop(sender);
         let mut lines = Vec::new();
         while let Some(chunk) = stream.next().await {
