@@ -1,5 +1,5 @@
 //! Holds back a task until the leader has confirmed that the node's copies of its volumes are the
-//! current ones.
+//! current ones, and that no snapshot of them is due.
 
 use executor::{ExecError, Executor, TaskRun, Volume, Volumes};
 use rpc::v1::volumes_client::VolumesClient;
@@ -16,7 +16,8 @@ use crate::limits::CALL_TIMEOUT;
 /// Asks the leader, and stores its records before the task can write.
 ///
 /// # Errors
-/// [`ExecError::Retry`] while a copy is superseded, or has a generation that no leader confirms.
+/// [`ExecError::Retry`] while a copy is superseded or awaits its snapshot, and while no leader
+/// answers for a task that may have local data.
 pub(crate) async fn check(
     executor: &dyn Executor,
     session: Option<Channel>,
@@ -30,18 +31,17 @@ pub(crate) async fn check(
         return Ok(());
     }
 
-    let homes = find_homes(volumes, run).await?;
+    let LocalData { homes, may_exist } = find_local_data(volumes, run).await?;
     // If the listing of image volumes has failed, the leader still has their reported records.
     if homes.is_empty() && !image_volume::are_kept(&run.task.service_spec) {
         return Ok(());
     }
 
     let copies = homes.read().await;
-    let has_generations = !copies.is_empty();
     let task_id = run.id().to_string();
     let answer = match Box::pin(ask_leader(session, CheckStartRequest { task_id, copies })).await {
         Ok(answer) => answer,
-        Err(status) if status.code() == Code::Unimplemented || !has_generations => return Ok(()),
+        Err(status) if status.code() == Code::Unimplemented || !may_exist => return Ok(()),
         Err(status) => {
             return Err(ExecError::retry(format!(
                 "waiting for a manager to confirm that its volumes are current: {}",
@@ -60,8 +60,15 @@ pub(crate) async fn check(
     Ok(())
 }
 
-/// Finds the directories that hold the records of the task's volumes.
-async fn find_homes(volumes: &dyn Volumes, run: &TaskRun) -> Result<Homes, ExecError> {
+/// What a node knows about a task's volumes on its own disks.
+struct LocalData {
+    /// The directories that hold their records.
+    homes: Homes,
+    /// Whether the task has such a volume, or the engine could not say.
+    may_exist: bool,
+}
+
+async fn find_local_data(volumes: &dyn Volumes, run: &TaskRun) -> Result<LocalData, ExecError> {
     let is_named = |mount: &&Mount| mount.kind == MountKind::Volume && !mount.source.is_empty();
     let spec = executor::expand(run)?;
 
@@ -72,23 +79,25 @@ async fn find_homes(volumes: &dyn Volumes, run: &TaskRun) -> Result<Homes, ExecE
         found.extend(inspected.map_err(|error| ExecError::retry(error.to_string()))?);
     }
 
-    found.extend(image_volumes(volumes, run).await);
-    Ok(Homes::of(&found))
+    let of_image = image_volumes(volumes, run).await;
+    let is_incomplete = of_image.is_none();
+    found.extend(of_image.into_iter().flatten());
+
+    let homes = Homes::of(&found);
+    Ok(LocalData { may_exist: is_incomplete || !homes.is_empty(), homes })
 }
 
-/// The volumes that only the task's image declares. Most tasks have none, so a volume plugin that
-/// fails the listing must not hold them back.
-async fn image_volumes(volumes: &dyn Volumes, run: &TaskRun) -> Vec<Volume> {
+/// The volumes that only the task's image declares, or `None` if the listing fails. Most tasks have
+/// none, so a broken volume plugin must not hold them back while a leader answers.
+async fn image_volumes(volumes: &dyn Volumes, run: &TaskRun) -> Option<Vec<Volume>> {
     if !image_volume::are_kept(&run.task.service_spec) {
-        return Vec::new();
+        return Some(Vec::new());
     }
 
     let prefix = image_volume::slot_prefix(&run.task.service_annotations().name, run.task.slot);
-    let Ok(Ok(mut listed)) = timeout(CALL_TIMEOUT, volumes.list()).await else {
-        return Vec::new();
-    };
+    let mut listed = timeout(CALL_TIMEOUT, volumes.list()).await.ok()?.ok()?;
     listed.retain(|volume| volume.name.starts_with(&prefix));
-    listed
+    Some(listed)
 }
 
 async fn ask_leader(
@@ -100,5 +109,62 @@ async fn ask_leader(
     match timeout(CALL_TIMEOUT, client.check_start(request)).await {
         Ok(answer) => answer.map(tonic::Response::into_inner),
         Err(_) => Err(Status::unavailable("it did not answer")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::Arc;
+
+    use executor::NodeFacts;
+    use executor::testing::task;
+    use executor_sim::{SimConfig, SimExecutor};
+    use types::Task;
+
+    use super::*;
+
+    async fn waits_without_a_leader(root: &Path, task: Task) -> bool {
+        let executor = SimExecutor::new(SimConfig::default()).with_volumes(root.to_owned());
+        let run = TaskRun::new(Arc::new(task), NodeFacts::default());
+
+        let checked = check(&executor, None, &run).await;
+        checked.is_err_and(|error| error.to_string().contains("waiting for a manager"))
+    }
+
+    fn keeping_image_volumes() -> Task {
+        task("db", |spec| {
+            spec.labels.insert(image_volume::LABEL.into(), "true".into());
+        })
+    }
+
+    #[tokio::test]
+    async fn a_volume_without_a_generation_is_not_used_without_a_leader() {
+        let root = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(root.path().join("data/_data")).unwrap();
+        let mount = Mount { kind: MountKind::Volume, source: "data".into(), ..Mount::default() };
+
+        assert!(
+            waits_without_a_leader(root.path(), task("db", |spec| spec.mounts.push(mount))).await
+        );
+        assert!(!waits_without_a_leader(root.path(), task("web", |_| {})).await);
+    }
+
+    #[tokio::test]
+    async fn a_task_that_keeps_image_volumes_needs_a_leader_only_if_it_has_one() {
+        let root = tempfile::tempdir().unwrap();
+        let task = keeping_image_volumes();
+        assert!(!waits_without_a_leader(root.path(), task.clone()).await);
+
+        let volume = image_volume::slot_prefix("db", task.slot) + "data";
+        std::fs::create_dir_all(root.path().join(volume).join("_data")).unwrap();
+        assert!(waits_without_a_leader(root.path(), task).await);
+    }
+
+    #[tokio::test]
+    async fn a_failed_listing_counts_as_local_data() {
+        let not_a_directory = tempfile::NamedTempFile::new().unwrap();
+
+        assert!(waits_without_a_leader(not_a_directory.path(), keeping_image_volumes()).await);
     }
 }

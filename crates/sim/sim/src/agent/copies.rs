@@ -154,13 +154,8 @@ impl World {
         }
         let (node, state) = (self.agents[at].node, self.oracle.state().clone());
         if self.leader_of(at).is_none() {
-            let uses = volume_claims::uses(&state, task);
-            let mut stored = self.copies.disks.get(&node).into_iter().flatten();
-            return if stored.any(|((name, _), _)| uses.iter().any(|u| u.volume == *name)) {
-                Err("waiting for a manager".to_owned())
-            } else {
-                Ok(())
-            };
+            let has_volumes = !volume_claims::uses(&state, task).is_empty();
+            return if has_volumes { Err("waiting for a manager".to_owned()) } else { Ok(()) };
         }
         let request = pb::CheckStartRequest {
             task_id: task.id.to_string(),
