@@ -173,7 +173,8 @@ fn revise_or_refresh(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
     if status.is_none_or(|status| status.state == UpdateState::Completed)
         && registry_login::is_refresh(&service.spec, &spec)
     {
-        (service.spec, service.spec_version) = (Arc::new(spec), service.meta.version);
+        service.spec = Arc::new(spec);
+        service.spec_version = orchestrator::next_spec_version(service);
     } else {
         orchestrator::revise(service, spec, now);
     }
@@ -312,7 +313,7 @@ fn warn(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) {
 }
 
 fn roll_back(state: &State, service: &mut Service, now: Timestamp) -> Result<()> {
-    let (Some(previous), Some(_)) = (service.previous_spec.take(), service.previous_spec_version)
+    let (Some(previous), Some(_)) = (service.previous_spec.clone(), service.previous_spec_version)
     else {
         return Err(ControlError::Precondition(format!(
             "service {} does not have a previous spec",
@@ -330,10 +331,12 @@ fn roll_back(state: &State, service: &mut Service, now: Timestamp) -> Result<()>
     crate::ingress::check(state, Some(service.id), &previous)?;
 
     let replaced_version = service.spec_version;
-    service.previous_spec = Some(service.spec.clone());
+    let replaced = service.spec.clone();
     let wanted = ServiceSpec::clone(&previous);
     let admitted = admission::admit(state, &service.spec, wanted, Author::ROLLBACK);
-    orchestrator::return_to_previous(service, previous, admitted);
+    orchestrator::return_to_previous(state, service, admitted);
+
+    service.previous_spec = Some(replaced);
     service.previous_spec_version = Some(replaced_version);
     service.update_status = Some(UpdateStatus {
         state: UpdateState::RollbackStarted,

@@ -9,6 +9,7 @@ use types::{Service, ServiceMode, ServiceSpec, Timestamp, UpdateOrigin};
 
 use crate::policies::canary_limit;
 use crate::spec_diff::{Difference, only_stops_or_starts};
+use crate::spec_version::next_spec_version;
 
 enum UpdateEffect {
     /// A new update starts, and the current spec becomes the rollback target.
@@ -110,13 +111,13 @@ pub fn revise(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
     }
 
     service.spec = Arc::new(spec);
-    service.spec_version = service.meta.version;
+    service.spec_version = next_spec_version(service);
 }
 
 /// Sets the replica count for the autoscaler, keeping the update status and the rollback target.
 pub fn rescale(service: &mut Service, replicas: u64) {
     Arc::make_mut(&mut service.spec).mode = ServiceMode::Replicated { replicas };
-    service.spec_version = service.meta.version;
+    service.spec_version = next_spec_version(service);
 
     // Give the rollback target the new count only if it is autoscaled too. Otherwise a rollback
     // could leave the service at zero replicas, with no autoscaler to scale it up.
@@ -132,7 +133,7 @@ pub fn rescale(service: &mut Service, replicas: u64) {
 /// whether either has changed.
 ///
 /// Tasks are created from the revision that a spec version names, so a changed spec gets a version
-/// that has no revision yet. Later updates use versions above that of the service.
+/// that has no revision yet.
 pub fn amend(view: &State, service: &mut Service, edit: impl Fn(&mut ServiceSpec)) -> bool {
     let id = service.id;
     let current = service.spec_version;

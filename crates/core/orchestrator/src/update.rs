@@ -311,7 +311,7 @@ fn apply_failure_action(
     let mut service = Service::clone(service_view.service);
     let wanted = types::ServiceSpec::clone(previous_spec);
     let admitted = admit(service_view.view, &service.spec, wanted, Author::ROLLBACK);
-    crate::return_to_previous(&mut service, previous_spec.clone(), admitted);
+    crate::return_to_previous(service_view.view, &mut service, admitted);
     service.previous_spec_version = None;
     service.previous_spec = None;
 

@@ -1,8 +1,10 @@
-//! Invariants of services: rollback targets (O7), update start times (O13) and ports (W2, W4).
+//! Invariants of services: rollback targets (O7), update start times (O13), revisions (O14) and
+//! ports (W2, W4).
 
 use std::sync::Arc;
 
 use cluster_state::{Diff, State};
+use types::members::{is_member, member_name};
 use types::service::{PortConfig, PublishMode, UpdateState};
 use types::{Service, ServiceSpec};
 
@@ -15,6 +17,7 @@ pub(crate) fn check(after: &State, diff: &Diff<Service>, is_of_release: bool) ->
         return Ok(());
     };
     ports_are_unique(after, new)?;
+    revision_matches_spec(after, new)?;
     if let Some(old) = &diff.old {
         if !is_of_release {
             rollback_restores_spec(old, new)?;
@@ -22,6 +25,24 @@ pub(crate) fn check(after: &State, diff: &Diff<Service>, is_of_release: bool) ->
         start_times_increase(after, old, new)?;
         keeps_its_ports(after, old, new)?;
     }
+    Ok(())
+}
+
+/// O14: the revision from which new tasks are created runs what the service's spec says.
+fn revision_matches_spec(after: &State, service: &Service) -> Verdict {
+    // A later change in the same transaction may have dropped it.
+    let Some(revision) = after.revision(service.id, service.spec_version) else {
+        return Ok(());
+    };
+
+    let name = |spec: &ServiceSpec| is_member(spec).then(|| member_name(spec, 1));
+    must!(
+        revision.spec.task == service.spec.task && name(&revision.spec) == name(&service.spec),
+        "O14",
+        "revision {} of service {} differs from its spec",
+        service.spec_version,
+        service.id
+    );
     Ok(())
 }
 
@@ -57,8 +78,9 @@ fn rollback_restores_spec(old: &Service, new: &Service) -> Verdict {
         "the rollback of service {} does not restore its previous spec",
         new.id
     );
+    // Scaling may have renamed the members, and O14 then requires a new version.
     must!(
-        old.previous_spec_version == Some(new.spec_version),
+        old.previous_spec_version == Some(new.spec_version) || is_member(&new.spec),
         "O7",
         "the rollback of service {} goes to spec {}, the previous one is {:?}",
         new.id,

@@ -38,9 +38,7 @@ pub(crate) fn restore(
     check_update(draft.state(), old, &spec)?;
 
     let mut service = old.clone();
-    let is_previous = old.previous_spec.as_deref() == Some(&spec);
-    let known_version = if is_previous { old.previous_spec_version } else { None };
-    service.spec_version = known_version.unwrap_or(old.meta.version);
+    service.spec_version = orchestrator::restored_spec_version(draft.state(), old, &spec);
     service.spec = spec.into();
 
     // After a failure, another rollback must not return to the spec that has failed.
