@@ -17,7 +17,6 @@ pub(crate) fn check(after: &State, diff: &Diff<Service>, is_of_release: bool) ->
         return Ok(());
     };
     ports_are_unique(after, new)?;
-    revision_matches_spec(after, new)?;
     if let Some(old) = &diff.old {
         if !is_of_release {
             rollback_restores_spec(old, new)?;
@@ -25,7 +24,7 @@ pub(crate) fn check(after: &State, diff: &Diff<Service>, is_of_release: bool) ->
         start_times_increase(after, old, new)?;
         keeps_its_ports(after, old, new)?;
     }
-    Ok(())
+    revision_matches_spec(after, new)
 }
 
 /// O14: the revision from which new tasks are created runs what the service's spec says.
@@ -37,7 +36,11 @@ fn revision_matches_spec(after: &State, service: &Service) -> Verdict {
 
     let name = |spec: &ServiceSpec| is_member(spec).then(|| member_name(spec, 1));
     must!(
-        revision.spec.task == service.spec.task && name(&revision.spec) == name(&service.spec),
+        revision.spec.task == service.spec.task
+            && revision.spec.endpoint == service.spec.endpoint
+            && revision.spec.networks == service.spec.networks
+            && revision.spec.options.members == service.spec.options.members
+            && name(&revision.spec) == name(&service.spec),
         "O14",
         "revision {} of service {} differs from its spec",
         service.spec_version,

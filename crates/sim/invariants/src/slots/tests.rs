@@ -177,3 +177,14 @@ fn moving_current_tasks_is_not_an_update_step() {
     all.extend([world.created(5, 1), world.created(6, 2)]);
     world.must(all);
 }
+
+#[test]
+fn a_spec_that_changes_without_its_version_is_found() {
+    let mut world = World::of(&spec("v1"));
+    let stored = world.state.services().get(service()).unwrap();
+    let changed = Service { spec: spec("v2"), ..Service::clone(stored) };
+
+    let violation = world.apply(vec![Action::Update(changed.into())]).unwrap_err();
+
+    assert!(violation.to_string().contains("O14"), "{violation}");
+}
