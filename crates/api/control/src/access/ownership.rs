@@ -372,9 +372,9 @@ impl<'a> Authorizer<'a> {
         let operation = diff.latest();
         let volume = &operation.volume;
 
-        // A snapshot changes no data, and only a release of the stack can start one.
+        // A snapshot changes no data, and only a release of the stack can start or inherit one.
         if let Some(snapshot) = operation.as_snapshot() {
-            if diff.old.is_none() {
+            if diff.old.as_ref().is_none_or(|old| old.release() != operation.release()) {
                 return Ok(());
             }
             return snapshot.volumes.keys().try_for_each(|name| self.require_plain_volume(name));
