@@ -69,9 +69,11 @@ fn output_in_many_small_pieces_survives_a_reader_that_pauses() -> anyhow::Result
         return Ok(());
     };
     sleepers(&cluster, 0, "web", 1)?;
-    // The pause makes each line a message of its own.
-    let script =
-        format!("for i in $(seq {LINES}); do echo a short line; usleep 500; done; touch /done");
+    // The pause makes each line a message of its own. Unlike `sleep`, `read` starts no process.
+    let script = format!(
+        "set -e; mkfifo /silent; exec 3<>/silent
+        for i in $(seq {LINES}); do echo a short line; read -t 0.002 <&3 || true; done; touch /done"
+    );
     let mut command = cluster.ctl_command(0, &["exec", "web", "sh", "-c", &script]);
     let reader = command.stdout(Stdio::piped()).spawn()?;
     cluster.wait("the last line", 5 * SOON, |c| {
