@@ -32,7 +32,7 @@ pub fn restored_spec_version(view: &State, service: &Service, spec: &ServiceSpec
 mod tests {
     use cluster_state::{Action, Draft, Step};
     use types::members::Members;
-    use types::{Annotations, ServiceId, ServiceMode, Timestamp};
+    use types::{Annotations, ClusterId, ServiceId, ServiceMode, Timestamp};
 
     use super::*;
     use crate::{replaces_tasks, return_to_previous, revise};
@@ -49,10 +49,13 @@ mod tests {
             };
             spec.options.members = Some(Members::Named("etcd".into()));
 
+            let mut cluster = types::Cluster::new(ClusterId::MIN, <_>::default());
+            cluster.feature_level = types::level::NEWEST;
+
             let mut draft = Draft::new(&State::default(), Timestamp::ZERO);
-            draft
-                .add(Step::together([Action::Create(Service::new(ServiceId::MIN, spec).into())]))
-                .unwrap();
+            for object in [cluster.into(), Service::new(ServiceId::MIN, spec).into()] {
+                draft.add(Step::together([Action::Create(object)])).unwrap();
+            }
             Self(draft).commit()
         }
 
