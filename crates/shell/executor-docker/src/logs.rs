@@ -99,7 +99,7 @@ async fn copy(
     Ok(())
 }
 
-/// Passes on the chunks that the reader has asked for.
+/// Forwards the chunks that the reader has asked for.
 struct Sink<'a> {
     sender: &'a LogSender,
     /// The engine filters by whole seconds only.
