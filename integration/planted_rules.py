@@ -100,7 +100,6 @@ BUGS = [
         "vec![first]",
     ),
     Bug("change-before-snapshot", CONTROL, "release/snapshots", "advance", "None"),
-    Bug("retry-hides-snapshot", CONTROL, "release/snapshots/retry", "inherited", "None"),
     Bug("start-before-snapshot", OPERATIONS, "snapshots", "holds_start", "false"),
     Bug(
         "snapshot-dies-with-project",

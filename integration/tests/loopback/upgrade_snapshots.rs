@@ -124,6 +124,25 @@ fn a_failed_release_restores_no_data_by_itself_and_its_snapshot_survives_a_resta
 }
 
 #[test]
+fn an_undo_after_two_attempts_warns_of_the_first_whose_snapshot_stays() -> Result<()> {
+    let shop = Shop::new(1)?;
+    shop.write_file("db:1", "app:2", "sim.run-ms=0, sim.exit-code=1")?;
+    // The exit must fall within the monitor period.
+    let text = fs::read_to_string(shop.file())?;
+    fs::write(shop.file(), text.replacen("monitor: 1ms", "monitor: 1m", 1))?;
+    shop.compose("up -d --pull never --no-rollback --no-deps app")?.refused(1)?;
+
+    shop.write_file("db:1", "app:3", "")?;
+    shop.up()?.ok()?;
+    assert_eq!(shop.starts(0, "shop_files")?, "app:1 app:2 app:3");
+
+    let declined = shop.compose("rollback --with-data")?.refused(1)?;
+    assert_has(&declined, "was taken after release 2 had begun");
+    assert_eq!(shop.snapshot_directories()?.len(), 2);
+    Ok(())
+}
+
+#[test]
 fn an_undo_after_a_plain_rollback_returns_the_data_and_ends_the_alert() -> Result<()> {
     let shop = Shop::new(1)?;
     let is_reported = || anyhow::Ok(shop.0.ctl(0, &["alert", "ls"])?.out.contains("earlier image"));

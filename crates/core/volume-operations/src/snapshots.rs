@@ -140,7 +140,7 @@ impl<'a> Snapshot<'a> {
     }
 
     /// Whether one of its services has been given another image.
-    pub fn has_upgrade_begun(&self, view: &State) -> bool {
+    fn has_upgrade_begun(&self, view: &State) -> bool {
         let mut services = self.images.keys().flat_map(|name| view.services().by_name(name));
         services.any(|service| self.predates(&service.spec))
     }

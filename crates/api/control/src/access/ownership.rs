@@ -372,9 +372,9 @@ impl<'a> Authorizer<'a> {
         let operation = diff.latest();
         let volume = &operation.volume;
 
-        // A snapshot changes no data, and only a release of the stack can start or inherit one.
+        // A snapshot changes no data, and only a release of the stack can start one.
         if let Some(snapshot) = operation.as_snapshot() {
-            if diff.old.as_ref().is_none_or(|old| old.release() != operation.release()) {
+            if diff.old.is_none() {
                 return Ok(());
             }
             return snapshot.volumes.keys().try_for_each(|name| self.require_plain_volume(name));

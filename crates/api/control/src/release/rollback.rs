@@ -1,6 +1,5 @@
 //! A rollback that a user asks for. It is a new release with the specs of an earlier one.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster_state::{Draft, State};
@@ -66,17 +65,17 @@ pub fn roll_back(
         return Ok(nothing(format!("the stack already runs release {number}")));
     }
 
-    let mut restored = BTreeSet::new();
+    let mut restored = restore::Restored::default();
     if request.with_data {
         restored = restore::start(draft, &mut release, target, entropy)?;
     }
-    let changed = release
-        .members
-        .iter()
-        .filter(|member| is_waiting(member) && !restore::writes_to(&state, member, &restored));
+    let changed = release.members.iter().filter(|member| {
+        is_waiting(member) && !restore::writes_to(&state, member, &restored.volumes)
+    });
     let mut warnings: Vec<_> = changed.filter_map(|member| data_warning(&state, member)).collect();
     if request.with_data {
-        warnings.extend(restore::remaining_data(&state, &release, &restored));
+        warnings.extend(restore::remaining_data(&state, &release, &restored.volumes));
+        warnings.extend(restored.warnings);
     }
 
     // Clients print both the warnings and the notes.

@@ -8,8 +8,8 @@
 //! A snapshot that fails holds nothing back. See `design/snapshots.md`.
 
 mod choice;
+mod other_releases;
 pub(super) mod restore;
-mod retry;
 mod scope;
 pub(super) mod summary;
 
@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use cluster_state::{Action, Draft, State};
 use types::local_snapshot::{self, LocalSnapshot};
 use types::operation::{OperationKind, OperationOutcome, Phase};
-use types::release::{Member, MemberState, Origin, Release};
+use types::release::{Member, MemberState, Release};
 use types::{Entropy, Meta, NodeId, Operation, OperationId};
 use volume_claims::continuity::mounts_of;
 use volume_operations::snapshots::Snapshot;
@@ -37,11 +37,6 @@ pub(super) fn start(draft: &mut Draft, release: &Release, entropy: &mut dyn Entr
     }
 
     for scope in scope::of_release(&state, release) {
-        if let Some(snapshot) = retry::inherited(&state, release, &scope) {
-            retry::hand_over(draft, &snapshot, release)?;
-            continue;
-        }
-
         for (node, volumes) in scope.volumes_by_node(&state) {
             let Some((volume, slot)) = volumes.first_key_value() else { continue };
             let mut operation = Operation {
@@ -100,7 +95,8 @@ pub(super) fn advance(
     held: &BTreeSet<usize>,
 ) -> Option<BTreeSet<usize>> {
     let state = draft.state().clone();
-    let pending = awaited(&state, release);
+    let mut pending = Snapshot::of_release(&state, release.id);
+    pending.retain(Snapshot::is_pending);
     if pending.is_empty() {
         return None;
     }
@@ -125,24 +121,6 @@ pub(super) fn advance(
         }
     }
     Some(first_members)
-}
-
-/// Returns the snapshots that must be captured before a release goes on: its own, and after them
-/// those of the upgrades that a superseded release has begun.
-fn awaited<'a>(state: &'a State, release: &Release) -> Vec<Snapshot<'a>> {
-    let pending = Snapshot::all(state).into_iter().filter(Snapshot::is_pending);
-    let (own, mut others): (Vec<_>, Vec<_>) =
-        pending.partition(|snapshot| snapshot.release == release.id);
-    if !own.is_empty() || release.origin != Origin::Deploy {
-        return own;
-    }
-
-    others.retain(|snapshot| {
-        let earlier = state.releases().get(snapshot.release);
-        earlier.is_some_and(|earlier| earlier.stack() == release.stack())
-            && snapshot.has_upgrade_begun(state)
-    });
-    others
 }
 
 /// Whether the new tasks of a member would wait for the capture, and for no other change.

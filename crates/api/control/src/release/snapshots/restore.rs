@@ -16,7 +16,7 @@ use types::{Entropy, Operation, Refusal, ServiceSpec, UpdateOrigin};
 use volume_claims::continuity::{node_path, written_mounts};
 use volume_operations::snapshots::start_restores;
 
-use super::{choice, scope};
+use super::{choice, other_releases, scope};
 use crate::release::editor::{Edit, Editor};
 use crate::release::{Result, active, service_named};
 use crate::volume::backup::refused;
@@ -34,28 +34,37 @@ pub(in crate::release) fn is_with_data(state: &State, release: &Release) -> bool
     state.snapshot_restores(release.id).next().is_some()
 }
 
-/// Starts the restores of a rollback that is about to be recorded. Returns the volumes that return.
+/// What a rollback restores.
+#[derive(Default)]
+pub(in crate::release) struct Restored {
+    pub volumes: BTreeSet<String>,
+    /// What the user should know about the snapshots before confirming.
+    pub warnings: Vec<String>,
+}
+
+/// Starts the restores of a rollback that is about to be recorded.
 pub(in crate::release) fn start(
     draft: &mut Draft,
     rollback: &mut Release,
     target: &Release,
     entropy: &mut dyn Entropy,
-) -> Result<BTreeSet<String>> {
+) -> Result<Restored> {
     let state = draft.state().clone();
     crate::crud::require_level(&state, types::level::LOCAL_SNAPSHOTS, "a rollback with data")?;
 
-    let mut restored = BTreeSet::new();
+    let mut restored = Restored::default();
     for snapshot in choice::choose(&state, rollback, target).map_err(refused)? {
         let actions = start_restores(&state, &snapshot, rollback.id, entropy).map_err(refused)?;
         draft.add(Step::together(actions))?;
-        restored.extend(snapshot.volumes().into_iter().map(str::to_owned));
+        restored.volumes.extend(snapshot.volumes().into_iter().map(str::to_owned));
+        restored.warnings.extend(other_releases::warning(&state, &snapshot, target));
     }
 
     // The rollback succeeds only if the unchanged services work on the restored data too.
     for member in &mut rollback.members {
         if member.state == MemberState::Unchanged
             && !member.runs_once
-            && writes_to(&state, member, &restored)
+            && writes_to(&state, member, &restored.volumes)
         {
             member.state = MemberState::Deploying;
         }

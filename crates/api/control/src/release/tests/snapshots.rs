@@ -101,13 +101,6 @@ impl Shop {
         self.finish_work(|_| false)
     }
 
-    fn upgrade_without_rollback(&mut self, image: &str) -> pb::Release {
-        let mut request = self.request(&[with_volume(spec("db", image), "data")]);
-        request.policy.as_mut().unwrap().rolls_back = false;
-        self.send(&ADMIN, &request).unwrap();
-        self.finish_work(|_| false)
-    }
-
     fn undo_as(&mut self, who: &Principal, number: u64) -> Result<pb::RollbackReleaseResponse> {
         let request = pb::RollbackReleaseRequest {
             stack: "shop".to_owned(),
@@ -298,45 +291,36 @@ fn a_second_attempt_on_damaged_data_does_not_hide_the_good_snapshot() {
 }
 
 #[test]
-fn attempts_without_a_rollback_in_between_share_the_first_snapshot() {
-    for last_image in ["db:2", "broken:3"] {
+fn an_undo_names_an_earlier_attempt_unless_that_was_rolled_back() {
+    for rolls_back in [false, true] {
         let mut shop = Shop::with_data(&[db(1)]);
-        shop.0.agents.set_behaviour("broken:2", Behaviour::Crashes);
-        shop.0.agents.set_behaviour("broken:3", Behaviour::Crashes);
+        let mut request = shop.request(&[with_volume(spec("db", "broken"), "data")]);
+        request.policy.as_mut().unwrap().rolls_back = rolls_back;
+        shop.send(&ADMIN, &request).unwrap();
+        shop.finish_work(|_| false);
+        shop.upgrade_to(&[db(2)]);
 
-        let first = shop.upgrade_without_rollback("broken");
-        assert_eq!(first.outcome, "failed");
-        shop.upgrade_without_rollback("broken:2");
-        shop.upgrade_to(&[with_volume(spec("db", last_image), "data")]);
+        let warnings = shop.undo_as(&ADMIN, 1).unwrap().warnings.concat();
 
-        let restored = &shop.undo(1).restored_volumes[0];
-        assert_eq!(restored.captured_at_ns, first.snapshots[0].captured_at_ns, "{last_image}");
+        assert_eq!(warnings.contains("after release 2 had begun"), !rolls_back, "{warnings}");
     }
 }
 
 #[test]
-fn an_attempt_whose_image_never_ran_is_followed_by_a_new_snapshot() {
-    let mut shop = Shop::with_data(&[db(1)]);
-    shop.0.agents.set_behaviour("absent", Behaviour::Missing);
-    shop.upgrade_without_rollback("absent");
+fn an_undo_names_a_later_release_only_if_that_began_before_the_capture() {
+    for is_captured in [false, true] {
+        let mut shop = Shop::with_data(&[db(1), spec("web", "web:1")]);
+        shop.start(&[db(2)]);
+        shop.work_until_swapping();
+        if is_captured {
+            shop.work(&|_| false);
+        }
+        shop.upgrade_to(&[spec("web", "web:2")]);
 
-    let second = shop.start(&[db(2)]);
+        let warnings = shop.undo_as(&ADMIN, 1).unwrap().warnings.concat();
 
-    assert_eq!(second.snapshots[0].captured_at_ns, 0);
-}
-
-#[test]
-fn a_superseding_release_waits_for_the_snapshot_of_an_upgrade_that_has_begun() {
-    let mut shop = Shop::with_data(&[db(1), spec("web", "web:1")]);
-    shop.start(&[db(2)]);
-    shop.work_until_swapping();
-
-    shop.start(&[spec("web", "web:2")]);
-    shop.0.run(20 * SECOND).unwrap();
-    assert_eq!(shop.active_images(), ["db:2", "web:1"]);
-
-    assert_eq!(shop.finish_work(|_| false).outcome, "deployed");
-    assert_eq!(shop.active_images(), ["db:2", "web:2"]);
+        assert_eq!(warnings.contains("after release 3 had begun"), !is_captured, "{warnings}");
+    }
 }
 
 #[test]
