@@ -174,7 +174,7 @@ fn revise_or_refresh(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
         && registry_login::is_refresh(&service.spec, &spec)
     {
         service.spec = Arc::new(spec);
-        service.spec_version = orchestrator::next_spec_version(service);
+        service.spec_version = service.next_spec_version();
     } else {
         orchestrator::revise(service, spec, now);
     }

@@ -82,5 +82,5 @@ pub use restart::delayed_until;
 pub use slot::records;
 pub use spec_change::{amend, rescale, revise};
 pub use spec_diff::replaces_tasks;
-pub use spec_version::{next_spec_version, restored_spec_version};
+pub use spec_version::restored_spec_version;
 pub use update::{UNPLACED_DEADLINE, abort};

@@ -9,7 +9,6 @@ use types::{Service, ServiceMode, ServiceSpec, Timestamp, UpdateOrigin};
 
 use crate::policies::canary_limit;
 use crate::spec_diff::{Difference, only_stops_or_starts};
-use crate::spec_version::next_spec_version;
 
 enum UpdateEffect {
     /// A new update starts, and the current spec becomes the rollback target.
@@ -111,13 +110,13 @@ pub fn revise(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
     }
 
     service.spec = Arc::new(spec);
-    service.spec_version = next_spec_version(service);
+    service.spec_version = service.next_spec_version();
 }
 
 /// Sets the replica count for the autoscaler, keeping the update status and the rollback target.
 pub fn rescale(service: &mut Service, replicas: u64) {
     Arc::make_mut(&mut service.spec).mode = ServiceMode::Replicated { replicas };
-    service.spec_version = next_spec_version(service);
+    service.spec_version = service.next_spec_version();
 
     // Give the rollback target the new count only if it is autoscaled too. Otherwise a rollback
     // could leave the service at zero replicas, with no autoscaler to scale it up.

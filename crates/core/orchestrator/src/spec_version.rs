@@ -1,4 +1,4 @@
-//! Chooses the version of a service's next spec.
+//! Chooses the spec version that a rollback returns to.
 //!
 //! Tasks are created from the revision that a version names, and a revision never changes. If it
 //! differed from the service's spec, each new task would be outdated, and be replaced without end.
@@ -7,13 +7,6 @@ use cluster_state::State;
 use types::{Service, ServiceSpec};
 
 use crate::spec_diff::Difference;
-
-/// Returns the version for a new spec. That is the version of the service, unless a transaction has
-/// written the service twice, and has thereby given that number to a spec.
-pub fn next_spec_version(service: &Service) -> u64 {
-    let newest = service.spec_version.max(service.previous_spec_version.unwrap_or_default());
-    service.meta.version.max(newest + 1)
-}
 
 /// Returns the version for a rollback to `spec`, which is that of the previous spec if it fits.
 pub fn restored_spec_version(view: &State, service: &Service, spec: &ServiceSpec) -> u64 {
@@ -25,7 +18,7 @@ pub fn restored_spec_version(view: &State, service: &Service, spec: &ServiceSpec
         revision.is_none_or(|old| Difference::between(&old.spec, spec) == Difference::NONE)
     };
     let fitting = service.previous_spec_version.filter(|_| is_previous).filter(creates_same_tasks);
-    fitting.unwrap_or_else(|| next_spec_version(service))
+    fitting.unwrap_or_else(|| service.next_spec_version())
 }
 
 #[cfg(test)]

@@ -152,7 +152,7 @@ impl<'a> DryRun<'a> {
                 previous_spec: Some(old.spec.clone()),
                 previous_spec_version: Some(old.spec_version),
                 spec: Arc::new(spec.clone()),
-                spec_version: old.meta.version.max(old.spec_version + 1),
+                spec_version: old.next_spec_version(),
                 endpoint,
                 ..Service::clone(old)
             },

@@ -242,7 +242,7 @@ pub struct Service {
     pub meta: Meta,
     /// Current spec.
     pub spec: Arc<ServiceSpec>,
-    /// Version of the current spec: the object version that the update replaced; 0 at creation.
+    /// Version of the current spec. It is 0 at creation; see [`Self::next_spec_version`].
     pub spec_version: u64,
     /// The previous spec, for a rollback.
     pub previous_spec: Option<Arc<ServiceSpec>>,
@@ -273,6 +273,13 @@ impl Service {
             job_status: None,
             guards: Guards::default(),
         }
+    }
+
+    /// Returns the version for a new spec. That is the version of the service, unless a transaction
+    /// has written the service twice, and has thereby given that number to a spec.
+    pub fn next_spec_version(&self) -> u64 {
+        let newest = self.spec_version.max(self.previous_spec_version.unwrap_or_default());
+        self.meta.version.max(newest + 1)
     }
 
     /// Whether an update has replaced its canaries, and waits to be promoted or rolled back.

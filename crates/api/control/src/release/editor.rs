@@ -220,7 +220,7 @@ fn stopped(spec: &ServiceSpec) -> ServiceSpec {
 fn set_routes(draft: &mut Draft, old: &Service, routes: &Routes) -> Result<()> {
     let mut service = old.clone();
     Arc::make_mut(&mut service.spec).options.routes.clone_from(routes);
-    service.spec_version = orchestrator::next_spec_version(old);
+    service.spec_version = old.next_spec_version();
 
     let before = draft.state().clone();
     crate::ingress::check(&before, Some(old.id), &service.spec)?;
