@@ -70,7 +70,7 @@ impl Checker {
             networks::check(after, change)?;
             match change {
                 Change::Service(diff) => {
-                    services::check(after, diff, releases::is_of_release(commit))?;
+                    services::check(before, after, diff, releases::is_of_release(commit))?;
                     if let Some(service) = &diff.new {
                         self.service(service, commit.version, now);
                     }

@@ -118,8 +118,12 @@ fn check_stop(before: &State, after: &State, task: &Task) -> Verdict {
 
 /// S2: a member without data is not placed on the node of another.
 fn check_apart(before: &State, after: &State, task: &Task) -> Verdict {
-    let mut others = peers(before, task).into_iter().flat_map(|peer| peer.tasks(after));
-    let is_shared = others.any(|other| other.is_active() && other.node_id == task.node_id);
+    let others = peers(before, task).into_iter().flat_map(|peer| peer.tasks(after));
+
+    // Scaling up may declare a slot again between the plan and its commit. A task that scaling down
+    // has removed from that slot never returns, so it is not a member.
+    let mut staying = others.filter(|other| other.desired_state != TaskState::Remove);
+    let is_shared = staying.any(|other| other.is_active() && other.node_id == task.node_id);
     must!(
         !is_shared || volumes::is_pinned_to_its_node(before, task),
         "S2",

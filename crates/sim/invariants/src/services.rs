@@ -10,16 +10,21 @@ use types::{Service, ServiceSpec};
 
 use crate::{Verdict, must};
 
-/// Checks one change of a service, given the state after its transaction. A release may roll
+/// Checks one change of a service, given the states around its transaction. A release may roll
 /// back to any spec, which D1 checks.
-pub(crate) fn check(after: &State, diff: &Diff<Service>, is_of_release: bool) -> Verdict {
+pub(crate) fn check(
+    before: &State,
+    after: &State,
+    diff: &Diff<Service>,
+    is_of_release: bool,
+) -> Verdict {
     let Some(new) = &diff.new else {
         return Ok(());
     };
     ports_are_unique(after, new)?;
     if let Some(old) = &diff.old {
         if !is_of_release {
-            rollback_restores_spec(old, new)?;
+            rollback_restores_spec(before, old, new)?;
         }
         start_times_increase(after, old, new)?;
         keeps_its_ports(after, old, new)?;
@@ -34,19 +39,22 @@ fn revision_matches_spec(after: &State, service: &Service) -> Verdict {
         return Ok(());
     };
 
-    let name = |spec: &ServiceSpec| is_member(spec).then(|| member_name(spec, 1));
     must!(
         revision.spec.task == service.spec.task
             && revision.spec.endpoint == service.spec.endpoint
             && revision.spec.networks == service.spec.networks
             && revision.spec.options.members == service.spec.options.members
-            && name(&revision.spec) == name(&service.spec),
+            && first_member_name(&revision.spec) == first_member_name(&service.spec),
         "O14",
         "revision {} of service {} differs from its spec",
         service.spec_version,
         service.id
     );
     Ok(())
+}
+
+fn first_member_name(spec: &ServiceSpec) -> Option<String> {
+    is_member(spec).then(|| member_name(spec, 1))
 }
 
 fn rolls_back(service: &Service) -> bool {
@@ -56,7 +64,7 @@ fn rolls_back(service: &Service) -> bool {
 
 /// O7: a rollback restores exactly the previous spec. Resuming it, or changing settings that do not
 /// affect tasks, does not start a new rollback.
-fn rollback_restores_spec(old: &Service, new: &Service) -> Verdict {
+fn rollback_restores_spec(before: &State, old: &Service, new: &Service) -> Verdict {
     let asks_the_same = || {
         let adjusted = ServiceSpec {
             annotations: new.spec.annotations.clone(),
@@ -81,9 +89,13 @@ fn rollback_restores_spec(old: &Service, new: &Service) -> Verdict {
         "the rollback of service {} does not restore its previous spec",
         new.id
     );
+
     // Scaling may have renamed the members, and O14 then requires a new version.
+    let revision = old.previous_spec_version.and_then(|version| before.revision(old.id, version));
+    let is_renamed = revision
+        .is_some_and(|revision| first_member_name(&revision.spec) != first_member_name(&new.spec));
     must!(
-        old.previous_spec_version == Some(new.spec_version) || is_member(&new.spec),
+        old.previous_spec_version == Some(new.spec_version) || is_renamed,
         "O7",
         "the rollback of service {} goes to spec {}, the previous one is {:?}",
         new.id,
