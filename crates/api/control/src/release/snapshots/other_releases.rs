@@ -3,6 +3,8 @@
 //! The leader cannot tell what such a release has written. An older snapshot would lack what the
 //! application has stored meanwhile, so the undo keeps its choice, and the user decides.
 
+use std::cmp::Ordering;
+
 use cluster_state::State;
 use types::release::{Release, ReleaseState};
 use volume_operations::snapshots::Snapshot;
@@ -12,20 +14,20 @@ pub(super) fn warning(state: &State, snapshot: &Snapshot<'_>, target: &Release) 
     let own = state.releases().get(snapshot.release)?;
     let captured_at = snapshot.parts.iter().filter_map(|part| part.work.captured_at).max()?;
 
-    let oldest_first = state.releases_of(target.stack()).into_iter().rev();
-    let other = oldest_first.filter(|other| other.number > target.number).find(|other| {
-        if other.number < own.number {
-            is_unfinished_upgrade(state, other, snapshot)
-        } else {
-            other.number > own.number && other.meta.created_at < captured_at
-        }
-    })?;
+    let may_have_changed_data = |other: &Release| match other.number.cmp(&own.number) {
+        Ordering::Less => is_unfinished_upgrade(state, other, snapshot),
+        Ordering::Equal => false,
+        Ordering::Greater => other.meta.created_at < captured_at,
+    };
 
+    let oldest_first = state.releases_of(target.stack()).into_iter().rev();
+    let mut undone = oldest_first.filter(|other| other.number > target.number);
+    let number = undone.find(|other| may_have_changed_data(other))?.number;
+
+    let volumes = Vec::from_iter(snapshot.volumes()).join(", ");
     Some(format!(
-        "the snapshot of {} was taken after release {} had begun, and includes any data that this \
-         release had changed",
-        Vec::from_iter(snapshot.volumes()).join(", "),
-        other.number
+        "the snapshot of {volumes} was taken after release {number} had begun; if release {number} \
+         has damaged the data, restore an earlier backup instead"
     ))
 }
 
