@@ -11,7 +11,7 @@ use types::Timestamp;
 
 use crate::engine::ApiVersion;
 
-/// The API version of the first engine that follows a rotation correctly.
+/// The API version of the first engine that follows a rotation correctly (moby/moby#43294).
 pub(crate) const API_WITHOUT_REPEATS: ApiVersion = ApiVersion(1, 42);
 
 /// The longest repetition that is recognized, in chunks of one output stream.
