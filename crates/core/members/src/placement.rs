@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use cluster_state::State;
-use types::members::SetId;
+use types::members::{SetId, member_name, slots};
 use types::{NodeId, Task};
 
 use crate::set::{Member, Set};
@@ -15,13 +15,29 @@ pub fn occupied_nodes(view: &State, task: &Task) -> BTreeMap<NodeId, String> {
         return BTreeMap::new();
     };
 
-    let mut occupied = BTreeMap::new();
+    let mut occupied = nodes_of_surplus_members(view, id);
     for member in Set::read(view, id).members.iter().filter(|member| !member.has(task)) {
         let tasks = view.tasks().of_slot(member.service.id, member.slot);
         let assigned = tasks.filter(|task| task.is_active()).filter_map(|task| task.node_id);
 
         let nodes = assigned.chain(member.node(view)).chain(destinations(view, member));
         occupied.extend(nodes.map(|node| (node, member.name.clone())));
+    }
+    occupied
+}
+
+/// Returns the nodes of members that scaling down has yet to remove. They stay after all if the
+/// service is scaled up again first.
+fn nodes_of_surplus_members(view: &State, id: SetId<'_>) -> BTreeMap<NodeId, String> {
+    let mut occupied = BTreeMap::new();
+    for service in view.services_of_set(id) {
+        let declared = slots(&service.spec);
+        let runnable = view.tasks().of_service(service.id).filter(|task| task.is_runnable());
+
+        for task in runnable.filter(|task| !declared.contains(&task.slot)) {
+            let name = member_name(&service.spec, task.slot);
+            occupied.extend(task.node_id.map(|node| (node, name)));
+        }
     }
     occupied
 }

@@ -252,3 +252,18 @@ fn a_service_keeps_the_number_in_its_name() {
         assert_eq!(task.spec().container().unwrap().env, expected);
     }
 }
+
+#[test]
+fn a_member_keeps_its_node_until_scaling_down_has_removed_it() {
+    let mut world = World::with([spec("db", 3, "true")]);
+    let first = running(world.state()).remove(0);
+    let is_third_node_taken = |world: &World| {
+        members::occupied_nodes(world.state(), &first).contains_key(&world.homes[2])
+    };
+
+    world.update(|spec| spec.mode = ServiceMode::Replicated { replicas: 2 }).unwrap();
+    assert!(is_third_node_taken(&world));
+
+    world.run();
+    assert!(!is_third_node_taken(&world));
+}
