@@ -77,7 +77,7 @@ fn candidates<'a>(state: &'a State, target: &Release) -> Vec<Candidate<'a>> {
 
 /// Whether the services of a snapshot ran the images that they have in `target`. A rollback leaves
 /// jobs alone, so their images say nothing about the data.
-fn has_images_of(snapshot: &Snapshot<'_>, target: &Release) -> bool {
+pub(super) fn has_images_of(snapshot: &Snapshot<'_>, target: &Release) -> bool {
     snapshot.images.keys().all(|name| {
         target.member(name).is_some_and(|member| {
             member.runs_once || member.spec.iter().any(|spec| !snapshot.predates(spec))
@@ -87,7 +87,7 @@ fn has_images_of(snapshot: &Snapshot<'_>, target: &Release) -> bool {
 
 /// Whether a successful rollback has restored a snapshot. To restore it again would only discard
 /// what the earlier version has written since.
-fn was_restored(state: &State, snapshot: &Snapshot<'_>) -> bool {
+pub(super) fn was_restored(state: &State, snapshot: &Snapshot<'_>) -> bool {
     let mut restores =
         state.operations().iter().filter_map(|operation| operation.as_snapshot_restore());
     restores.any(|restore| {

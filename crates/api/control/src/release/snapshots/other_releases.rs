@@ -1,7 +1,7 @@
-//! Warns if a release other than its own may have changed the data that a snapshot has.
+//! Warns if other releases cast doubt on the snapshot that an undo restores.
 //!
-//! The leader cannot tell what such a release has written. An older snapshot would lack what the
-//! application has stored meanwhile, so the undo keeps its choice, and the user decides.
+//! The leader cannot tell what a release has written. A newer snapshot may have damaged data, and
+//! an older one lacks what the application has stored meanwhile, so the user decides.
 
 use std::cmp::Ordering;
 
@@ -9,8 +9,30 @@ use cluster_state::State;
 use types::release::{Release, ReleaseState};
 use volume_operations::snapshots::Snapshot;
 
-/// Returns the warning for a snapshot that a rollback to `target` restores.
-pub(super) fn warning(state: &State, snapshot: &Snapshot<'_>, target: &Release) -> Option<String> {
+use super::choice::{has_images_of, was_restored};
+
+/// Returns the warnings for a snapshot that a rollback to `target` restores.
+pub(super) fn warnings(state: &State, snapshot: &Snapshot<'_>, target: &Release) -> Vec<String> {
+    let volumes = Vec::from_iter(snapshot.volumes()).join(", ");
+    let mut warnings = Vec::new();
+
+    if let Some(number) = included_release(state, snapshot, target) {
+        warnings.push(format!(
+            "the snapshot of {volumes} was taken after release {number} had begun; if release \
+             {number} has damaged the data, restore an earlier backup instead"
+        ));
+    }
+    if let Some(number) = later_attempt(state, snapshot, target) {
+        warnings.push(format!(
+            "the snapshot of {volumes} is from an earlier attempt than release {number}; if the \
+             application has stored data between the attempts, restore a later backup instead"
+        ));
+    }
+    warnings
+}
+
+/// Returns the number of the first other release whose changes a snapshot may include.
+fn included_release(state: &State, snapshot: &Snapshot<'_>, target: &Release) -> Option<u64> {
     let own = state.releases().get(snapshot.release)?;
     let captured_at = snapshot.parts.iter().filter_map(|part| part.work.captured_at).max()?;
 
@@ -22,20 +44,36 @@ pub(super) fn warning(state: &State, snapshot: &Snapshot<'_>, target: &Release) 
 
     let oldest_first = state.releases_of(target.stack()).into_iter().rev();
     let mut undone = oldest_first.filter(|other| other.number > target.number);
-    let number = undone.find(|other| may_have_changed_data(other))?.number;
-
-    let volumes = Vec::from_iter(snapshot.volumes()).join(", ");
-    Some(format!(
-        "the snapshot of {volumes} was taken after release {number} had begun; if release {number} \
-         has damaged the data, restore an earlier backup instead"
-    ))
+    undone.find(|other| may_have_changed_data(other)).map(|other| other.number)
 }
 
 /// Whether a release has tried to upgrade some of the same data, and was not rolled back.
 fn is_unfinished_upgrade(state: &State, release: &Release, snapshot: &Snapshot<'_>) -> bool {
-    let shares_volumes =
-        |earlier: &Snapshot<'_>| !earlier.volumes().is_disjoint(&snapshot.volumes());
-
     matches!(release.state, ReleaseState::Failed | ReleaseState::Interrupted)
-        && Snapshot::of_release(state, release.id).iter().any(shares_volumes)
+        && !unused_snapshots(state, release, snapshot).is_empty()
+}
+
+/// Returns the number of the last release that has tried again to upgrade the data of a snapshot.
+fn later_attempt(state: &State, snapshot: &Snapshot<'_>, target: &Release) -> Option<u64> {
+    let own = state.releases().get(snapshot.release)?;
+    let leaves_target = |other: &Release| {
+        unused_snapshots(state, other, snapshot).iter().any(|newer| has_images_of(newer, target))
+    };
+
+    let newest_first = state.releases_of(target.stack()).into_iter();
+    let mut later = newest_first.filter(|other| other.number > own.number);
+    later.find(|other| leaves_target(other)).map(|other| other.number)
+}
+
+/// Returns the snapshots of a release that share a volume with `chosen`, and were never restored.
+fn unused_snapshots<'a>(
+    state: &'a State,
+    release: &Release,
+    chosen: &Snapshot<'_>,
+) -> Vec<Snapshot<'a>> {
+    let mut snapshots = Snapshot::of_release(state, release.id);
+    snapshots.retain(|other| {
+        !other.volumes().is_disjoint(&chosen.volumes()) && !was_restored(state, other)
+    });
+    snapshots
 }

@@ -57,7 +57,7 @@ pub(in crate::release) fn start(
         let actions = start_restores(&state, &snapshot, rollback.id, entropy).map_err(refused)?;
         draft.add(Step::together(actions))?;
         restored.volumes.extend(snapshot.volumes().into_iter().map(str::to_owned));
-        restored.warnings.extend(other_releases::warning(&state, &snapshot, target));
+        restored.warnings.extend(other_releases::warnings(&state, &snapshot, target));
     }
 
     // The rollback succeeds only if the unchanged services work on the restored data too.

@@ -286,8 +286,11 @@ fn a_second_attempt_on_damaged_data_does_not_hide_the_good_snapshot() {
     let first = shop.finish_work(|_| false);
     assert_eq!([first.outcome, shop.upgrade_to(&broken).outcome], ["failed", "failed"]);
 
-    let rollback = shop.undo_as(&ADMIN, 0).unwrap().release.unwrap();
+    let undo = shop.undo_as(&ADMIN, 0).unwrap();
+    let rollback = undo.release.unwrap();
     assert_eq!(rollback.restored_volumes[0].captured_at_ns, first.snapshots[0].captured_at_ns);
+    let warnings = undo.warnings.concat();
+    assert!(warnings.contains("from an earlier attempt than release 3"), "{warnings}");
 }
 
 #[test]
@@ -304,6 +307,28 @@ fn an_undo_names_an_earlier_attempt_unless_that_was_rolled_back() {
 
         assert_eq!(warnings.contains("after release 2 had begun"), !rolls_back, "{warnings}");
     }
+}
+
+#[test]
+fn an_undo_does_not_name_an_attempt_that_was_undone_with_its_data() {
+    let mut shop = Shop::with_data(&[db(1)]);
+    let mut request = shop.request(&[with_volume(spec("db", "broken"), "data")]);
+    request.policy.as_mut().unwrap().rolls_back = false;
+    shop.send(&ADMIN, &request).unwrap();
+    shop.finish_work(|_| false);
+    shop.undo(1);
+    shop.upgrade_to(&[db(2)]);
+
+    assert_eq!(shop.undo_as(&ADMIN, 1).unwrap().warnings.concat(), "");
+}
+
+#[test]
+fn an_undo_of_two_upgrades_does_not_take_the_second_for_another_attempt() {
+    let mut shop = Shop::with_data(&[db(1)]);
+    shop.upgrade_to(&[db(2)]);
+    shop.upgrade_to(&[db(3)]);
+
+    assert_eq!(shop.undo_as(&ADMIN, 1).unwrap().warnings.concat(), "");
 }
 
 #[test]
