@@ -29,8 +29,8 @@ const EARLY_DEPLOYS: u64 = 100;
 /// The deploys stop after this time, so that a slow machine has its figures within half an hour.
 const DEPLOYING_TIME_MAX: Duration = Duration::from_secs(25 * 60);
 
-/// Longer than the allocator keeps freed memory.
-const SAMPLING_TIME: Duration = Duration::from_secs(7);
+/// After the last deploy, a manager's memory takes about 20 seconds to settle.
+const SAMPLING_TIME: Duration = Duration::from_secs(25);
 
 /// The least time until a failure is repaired. A keeper may miss a problem that lasts less than ten
 /// seconds, and the other keeper's files are lost later.
@@ -227,28 +227,37 @@ impl Year {
         })
     }
 
-    fn highest_among_managers(&self, script: &str) -> Result<u64> {
-        (0..MANAGERS).try_fold(0, |highest, node| {
-            let script = script.replace("PID", &self.cluster.pid(node)?.to_string());
-            anyhow::Ok(self.number(&script)?.max(highest))
-        })
+    /// Samples a manager, and keeps each figure that is lower than before.
+    fn sample(&self, node: usize, lowest: &mut Figures) -> Result<()> {
+        let pid = self.cluster.pid(node)?;
+        for (name, script) in [
+            ("private memory in KiB", format!("sed -n s/RssAnon://p /proc/{pid}/status")),
+            ("descriptors", format!("ls /proc/{pid}/fd | wc -l")),
+        ] {
+            let sample = self.number(&script)?;
+            let figure = lowest.entry(name).or_insert(sample);
+            *figure = sample.min(*figure);
+        }
+        Ok(())
     }
 
-    /// Takes the lowest of many samples, because one may include a snapshot or a passing call.
+    /// Takes the lowest of each manager's samples, because one may include a snapshot or a passing
+    /// call. The managers are seldom all at rest at the same moment.
     fn measure(&self) -> Result<Figures> {
-        let mut figures = Figures::new();
+        let mut managers: [Figures; MANAGERS] = Default::default();
         let began = Instant::now();
-        self.cluster.wait("the samples", SOON, |_| {
-            for (name, script) in [
-                ("private memory in KiB", "sed -n s/RssAnon://p /proc/PID/status"),
-                ("descriptors", "ls /proc/PID/fd | wc -l"),
-            ] {
-                let sample = self.highest_among_managers(script)?;
-                let lowest = figures.entry(name).or_insert(sample);
-                *lowest = sample.min(*lowest);
+        self.cluster.wait("the samples", SAMPLING_TIME + SOON, |_| {
+            for (node, lowest) in managers.iter_mut().enumerate() {
+                self.sample(node, lowest)?;
             }
             Ok((began.elapsed() >= SAMPLING_TIME).then_some(()))
         })?;
+
+        let mut figures = Figures::new();
+        for (name, figure) in managers.into_iter().flatten() {
+            let highest = figures.entry(name).or_default();
+            *highest = figure.max(*highest);
+        }
 
         let backup = self.cluster.dir().join("state.backup");
         let _absent_at_first = fs::remove_file(&backup);
