@@ -87,6 +87,11 @@ impl<'a> Snapshot<'a> {
         self.parts.iter().flat_map(|part| part.work.volumes.keys()).map(String::as_str).collect()
     }
 
+    /// Whether it has one of the volumes of `other`.
+    pub fn shares_volume_with(&self, other: &Snapshot<'_>) -> bool {
+        !self.volumes().is_disjoint(&other.volumes())
+    }
+
     /// Returns why it was not taken, or is gone.
     pub fn failure(&self) -> Option<&'a str> {
         let failed = self.parts.iter().find(|part| part.operation.phase == Phase::Failed)?;

@@ -54,8 +54,7 @@ fn candidates<'a>(state: &'a State, target: &Release) -> Vec<Candidate<'a>> {
             // A second attempt at an upgrade has the newer data, unless the earlier image could not
             // use what the first attempt had left.
             let volumes = snapshot.volumes();
-            let overlaps =
-                |earlier: &Candidate<'_>| !earlier.snapshot.volumes().is_disjoint(&volumes);
+            let overlaps = |earlier: &Candidate<'_>| earlier.snapshot.shares_volume_with(&snapshot);
             let supersedes = |earlier: &Candidate<'_>| {
                 !has_failed_downgrade && earlier.snapshot.volumes().is_subset(&volumes)
             };

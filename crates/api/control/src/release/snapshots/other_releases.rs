@@ -56,13 +56,13 @@ fn is_unfinished_upgrade(state: &State, release: &Release, snapshot: &Snapshot<'
 /// Returns the number of the last release that has tried again to upgrade the data of a snapshot.
 fn later_attempt(state: &State, snapshot: &Snapshot<'_>, target: &Release) -> Option<u64> {
     let own = state.releases().get(snapshot.release)?;
-    let leaves_target = |other: &Release| {
+    let upgrades_from_target = |other: &Release| {
         unused_snapshots(state, other, snapshot).iter().any(|newer| has_images_of(newer, target))
     };
 
     let newest_first = state.releases_of(target.stack()).into_iter();
     let mut later = newest_first.filter(|other| other.number > own.number);
-    later.find(|other| leaves_target(other)).map(|other| other.number)
+    later.find(|other| upgrades_from_target(other)).map(|other| other.number)
 }
 
 /// Returns the snapshots of a release that share a volume with `chosen`, and were never restored.
@@ -72,8 +72,6 @@ fn unused_snapshots<'a>(
     chosen: &Snapshot<'_>,
 ) -> Vec<Snapshot<'a>> {
     let mut snapshots = Snapshot::of_release(state, release.id);
-    snapshots.retain(|other| {
-        !other.volumes().is_disjoint(&chosen.volumes()) && !was_restored(state, other)
-    });
+    snapshots.retain(|other| other.shares_volume_with(chosen) && !was_restored(state, other));
     snapshots
 }
