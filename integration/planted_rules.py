@@ -129,7 +129,7 @@ BUGS = [
         "self_replicating",
         "None",
     ),
-    Bug("undo-repeats", CONTROL, "release/snapshots/choice", "was_restored", "false"),
+    Bug("undo-repeats", CONTROL, "release/snapshots/choice", "is_obsolete", "false"),
     Bug("undo-after-move", OPERATIONS, "snapshots/restore", "check_location", "Ok(())"),
     Bug(
         "deploy-during-undo",

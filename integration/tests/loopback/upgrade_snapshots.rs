@@ -143,6 +143,27 @@ fn an_undo_after_two_attempts_warns_of_the_first_whose_snapshot_stays() -> Resul
 }
 
 #[test]
+fn an_undo_names_the_attempt_that_it_passes_over_and_cannot_be_repeated() -> Result<()> {
+    let shop = Shop::new(1)?;
+    shop.write_file("db:2", "app:2", "")?;
+    shop.up()?.ok()?;
+    shop.compose("rollback")?.ok()?;
+
+    // The snapshot of this attempt lacks the application's volume.
+    shop.write_file("db:3", "app:1", "")?;
+    shop.up()?.ok()?;
+
+    let undone = shop.compose("rollback --with-data --yes 1")?;
+    assert_has(&undone.err, "is from an earlier attempt than release 4");
+    undone.ok()?;
+    assert_eq!(shop.starts(0, "shop_data")?, "db:1");
+
+    assert_has(shop.compose("rollback --with-data --yes 1")?.refused(1)?, "left to restore");
+    assert_eq!(shop.starts(0, "shop_data")?, "db:1");
+    Ok(())
+}
+
+#[test]
 fn an_undo_after_a_plain_rollback_returns_the_data_and_ends_the_alert() -> Result<()> {
     let shop = Shop::new(1)?;
     let is_reported = || anyhow::Ok(shop.0.ctl(0, &["alert", "ls"])?.out.contains("earlier image"));

@@ -47,7 +47,7 @@ fn candidates<'a>(state: &'a State, target: &Release) -> Vec<Candidate<'a>> {
     let oldest_first = state.releases_of(target.stack()).into_iter().rev();
     for release in oldest_first.filter(|release| release.number > target.number) {
         for snapshot in Snapshot::of_release(state, release.id) {
-            if !has_images_of(&snapshot, target) || was_restored(state, &snapshot) {
+            if !has_images_of(&snapshot, target) || is_obsolete(state, &snapshot) {
                 continue;
             }
 
@@ -84,18 +84,34 @@ pub(super) fn has_images_of(snapshot: &Snapshot<'_>, target: &Release) -> bool {
     })
 }
 
-/// Whether a successful rollback has restored a snapshot. To restore it again would only discard
-/// what the earlier version has written since.
-pub(super) fn was_restored(state: &State, snapshot: &Snapshot<'_>) -> bool {
-    let mut restores =
-        state.operations().iter().filter_map(|operation| operation.as_snapshot_restore());
-    restores.any(|restore| {
-        snapshot.parts.iter().any(|part| part.operation.id == restore.snapshot)
-            && state
-                .releases()
-                .get(restore.release)
-                .is_some_and(|release| release.state == ReleaseState::Deployed)
-    })
+/// Whether a successful rollback has restored a snapshot, or that of another attempt at the same
+/// upgrade. To restore it now would only discard what the earlier version has written since.
+pub(super) fn is_obsolete(state: &State, snapshot: &Snapshot<'_>) -> bool {
+    let volumes = snapshot.volumes();
+    state
+        .operations()
+        .iter()
+        .filter(|operation| volumes.contains(operation.volume.as_str()))
+        .filter_map(|operation| state.releases().get(operation.as_snapshot_restore()?.release))
+        .any(|rollback| has_returned_to_version_of(state, rollback, snapshot))
+}
+
+/// Whether a rollback has undone the release of a snapshot, and has returned to its images.
+fn has_returned_to_version_of(state: &State, rollback: &Release, snapshot: &Snapshot<'_>) -> bool {
+    let Origin::Rollback(target_number) = rollback.origin else {
+        return false;
+    };
+    let Some(attempt) = state.releases().get(snapshot.release) else {
+        return false;
+    };
+
+    let mut history = state.releases_of(rollback.stack()).into_iter();
+    let target = history.find(|release| release.number == target_number);
+
+    rollback.state == ReleaseState::Deployed
+        && rollback.stack() == attempt.stack()
+        && (target_number + 1..rollback.number).contains(&attempt.number)
+        && target.is_none_or(|target| has_images_of(snapshot, target))
 }
 
 /// Whether a rollback undoes the upgrade for which a snapshot was taken. If the images have already

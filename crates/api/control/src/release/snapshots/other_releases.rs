@@ -9,7 +9,7 @@ use cluster_state::State;
 use types::release::{Release, ReleaseState};
 use volume_operations::snapshots::Snapshot;
 
-use super::choice::{has_images_of, was_restored};
+use super::choice::{has_images_of, is_obsolete};
 
 /// Returns the warnings for a snapshot that a rollback to `target` restores.
 pub(super) fn warnings(state: &State, snapshot: &Snapshot<'_>, target: &Release) -> Vec<String> {
@@ -65,13 +65,13 @@ fn later_attempt(state: &State, snapshot: &Snapshot<'_>, target: &Release) -> Op
     later.find(|other| upgrades_from_target(other)).map(|other| other.number)
 }
 
-/// Returns the snapshots of a release that share a volume with `chosen`, and were never restored.
+/// Returns the snapshots of a release that share a volume with `chosen`, and are not obsolete.
 fn unused_snapshots<'a>(
     state: &'a State,
     release: &Release,
     chosen: &Snapshot<'_>,
 ) -> Vec<Snapshot<'a>> {
     let mut snapshots = Snapshot::of_release(state, release.id);
-    snapshots.retain(|other| other.shares_volume_with(chosen) && !was_restored(state, other));
+    snapshots.retain(|other| other.shares_volume_with(chosen) && !is_obsolete(state, other));
     snapshots
 }

@@ -1,5 +1,7 @@
 //! Snapshots before upgrades, and rollbacks with data. The tests report for the node.
 
+mod attempts;
+
 use types::claim::VolumePolicy;
 use types::local_snapshot::{self, LIFETIME};
 use types::operation::Phase;
@@ -274,61 +276,6 @@ fn the_snapshot_of_a_failed_upgrade_does_not_return_with_a_later_release() {
 
     shop.upgrade_to(&[spec("web", "broken")]);
     shop.assert_undo_refused(0, "left to restore");
-}
-
-#[test]
-fn a_second_attempt_on_damaged_data_does_not_hide_the_good_snapshot() {
-    let mut shop = Shop::with_data(&[db(1)]);
-    let broken = [with_volume(spec("db", "broken"), "data")];
-    shop.start(&broken);
-    shop.work_until_swapping();
-    shop.0.agents.set_behaviour("db:1", Behaviour::Crashes);
-    let first = shop.finish_work(|_| false);
-    assert_eq!([first.outcome, shop.upgrade_to(&broken).outcome], ["failed", "failed"]);
-
-    let undo = shop.undo_as(&ADMIN, 0).unwrap();
-    let rollback = undo.release.unwrap();
-    assert_eq!(rollback.restored_volumes[0].captured_at_ns, first.snapshots[0].captured_at_ns);
-    let warnings = undo.warnings.concat();
-    assert!(warnings.contains("from an earlier attempt than release 3"), "{warnings}");
-}
-
-#[test]
-fn an_undo_names_an_earlier_attempt_unless_that_was_rolled_back() {
-    for rolls_back in [false, true] {
-        let mut shop = Shop::with_data(&[db(1)]);
-        let mut request = shop.request(&[with_volume(spec("db", "broken"), "data")]);
-        request.policy.as_mut().unwrap().rolls_back = rolls_back;
-        shop.send(&ADMIN, &request).unwrap();
-        shop.finish_work(|_| false);
-        shop.upgrade_to(&[db(2)]);
-
-        let warnings = shop.undo_as(&ADMIN, 1).unwrap().warnings.concat();
-
-        assert_eq!(warnings.contains("after release 2 had begun"), !rolls_back, "{warnings}");
-    }
-}
-
-#[test]
-fn an_undo_does_not_name_an_attempt_that_was_undone_with_its_data() {
-    let mut shop = Shop::with_data(&[db(1)]);
-    let mut request = shop.request(&[with_volume(spec("db", "broken"), "data")]);
-    request.policy.as_mut().unwrap().rolls_back = false;
-    shop.send(&ADMIN, &request).unwrap();
-    shop.finish_work(|_| false);
-    shop.undo(1);
-    shop.upgrade_to(&[db(2)]);
-
-    assert_eq!(shop.undo_as(&ADMIN, 1).unwrap().warnings.concat(), "");
-}
-
-#[test]
-fn an_undo_of_two_upgrades_does_not_take_the_second_for_another_attempt() {
-    let mut shop = Shop::with_data(&[db(1)]);
-    shop.upgrade_to(&[db(2)]);
-    shop.upgrade_to(&[db(3)]);
-
-    assert_eq!(shop.undo_as(&ADMIN, 1).unwrap().warnings.concat(), "");
 }
 
 #[test]

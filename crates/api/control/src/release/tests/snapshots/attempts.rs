@@ -1,0 +1,110 @@
+//! An undo after several attempts at one upgrade, each of which has a snapshot.
+
+use super::*;
+
+fn broken_db() -> ServiceSpec {
+    with_volume(spec("db", "broken"), "data")
+}
+
+/// Returns the first attempt, after which the old image no longer starts.
+fn fail_twice_on_damaged_data(shop: &mut Shop) -> pb::Release {
+    shop.start(&[broken_db()]);
+    shop.work_until_swapping();
+    shop.0.agents.set_behaviour("db:1", Behaviour::Crashes);
+
+    let first = shop.finish_work(|_| false);
+    let second = shop.upgrade_to(&[broken_db()]);
+    assert_eq!([&first.outcome, &second.outcome], ["failed", "failed"]);
+    first
+}
+
+/// Returns a project in which release 4 has undone two failed attempts.
+fn recovered_shop() -> Shop {
+    let mut shop = Shop::with_data(&[db(1)]);
+    fail_twice_on_damaged_data(&mut shop);
+
+    shop.0.agents.set_behaviour("db:1", Behaviour::Runs);
+    shop.undo(1);
+    shop
+}
+
+#[test]
+fn a_second_attempt_on_damaged_data_does_not_hide_the_good_snapshot() {
+    let mut shop = Shop::with_data(&[db(1)]);
+    let first = fail_twice_on_damaged_data(&mut shop);
+
+    let undo = shop.undo_as(&ADMIN, 0).unwrap();
+    let rollback = undo.release.unwrap();
+    assert_eq!(rollback.restored_volumes[0].captured_at_ns, first.snapshots[0].captured_at_ns);
+    let warnings = undo.warnings.concat();
+    assert!(warnings.contains("from an earlier attempt than release 3"), "{warnings}");
+}
+
+#[test]
+fn an_undo_names_an_earlier_attempt_unless_that_was_rolled_back() {
+    for rolls_back in [false, true] {
+        let mut shop = Shop::with_data(&[db(1)]);
+        let mut request = shop.request(&[broken_db()]);
+        request.policy.as_mut().unwrap().rolls_back = rolls_back;
+        shop.send(&ADMIN, &request).unwrap();
+        shop.finish_work(|_| false);
+        shop.upgrade_to(&[db(2)]);
+
+        let warnings = shop.undo_as(&ADMIN, 1).unwrap().warnings.concat();
+
+        assert_eq!(warnings.contains("after release 2 had begun"), !rolls_back, "{warnings}");
+    }
+}
+
+#[test]
+fn an_undo_does_not_name_an_attempt_that_was_undone_with_its_data() {
+    let mut shop = Shop::with_data(&[db(1)]);
+    let mut request = shop.request(&[broken_db()]);
+    request.policy.as_mut().unwrap().rolls_back = false;
+    shop.send(&ADMIN, &request).unwrap();
+    shop.finish_work(|_| false);
+    shop.undo(1);
+    shop.upgrade_to(&[db(2)]);
+
+    assert_eq!(shop.undo_as(&ADMIN, 1).unwrap().warnings.concat(), "");
+}
+
+#[test]
+fn an_undo_of_two_upgrades_does_not_take_the_second_for_another_attempt() {
+    let mut shop = Shop::with_data(&[db(1)]);
+    shop.upgrade_to(&[db(2)]);
+    shop.upgrade_to(&[db(3)]);
+
+    assert_eq!(shop.undo_as(&ADMIN, 1).unwrap().warnings.concat(), "");
+}
+
+#[test]
+fn a_repeated_undo_does_not_restore_the_damaged_data_of_the_second_attempt() {
+    recovered_shop().assert_undo_refused(1, "left to restore");
+}
+
+#[test]
+fn a_repeated_undo_does_not_restore_the_older_data_of_the_first_attempt() {
+    let mut shop = Shop::with_data(&[db(1)]);
+    assert_eq!(shop.upgrade_to(&[broken_db()]).outcome, "rolled back");
+
+    let mut request = shop.request(&[broken_db()]);
+    request.policy.as_mut().unwrap().rolls_back = false;
+    shop.send(&ADMIN, &request).unwrap();
+    shop.finish_work(|_| false);
+    shop.undo(1);
+
+    shop.assert_undo_refused(1, "left to restore");
+}
+
+#[test]
+fn an_upgrade_after_an_undo_is_undone_without_a_warning_about_the_discarded_attempts() {
+    let mut shop = recovered_shop();
+    let upgrade = shop.upgrade_to(&[db(2)]);
+
+    let undo = shop.undo_as(&ADMIN, 1).unwrap();
+
+    assert_eq!(undo.warnings.concat(), "");
+    let rollback = undo.release.unwrap();
+    assert_eq!(rollback.restored_volumes[0].captured_at_ns, upgrade.snapshots[0].captured_at_ns);
+}
