@@ -286,7 +286,31 @@ pub(crate) fn warnings(state: &State, service: &Service) -> Vec<String> {
     if set.members.first().is_some_and(|first| first.service.id == service.id) {
         warnings.extend(size_warnings(state, &set));
     }
+    warnings.extend(shared_node_warning(state, &set, service));
     warnings
+}
+
+/// A removed member that comes back follows its data, even if another member has taken that node.
+fn shared_node_warning(state: &State, set: &Set<'_>, service: &Service) -> Option<String> {
+    let mut owners = BTreeMap::new();
+    for member in &set.members {
+        let Some(node) = member.claims(state).first().map(|claim| claim.node) else {
+            continue;
+        };
+
+        if let Some(other) = owners.insert(node, member)
+            && [other.service.id, member.service.id].contains(&service.id)
+        {
+            return Some(format!(
+                "{} and {} both have their data on node {}, so they fail together; move the \
+                 volumes of one of them to another node",
+                other.name,
+                member.name,
+                state.node_name(node)
+            ));
+        }
+    }
+    None
 }
 
 fn size_warnings(state: &State, set: &Set<'_>) -> Vec<String> {

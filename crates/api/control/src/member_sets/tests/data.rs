@@ -55,6 +55,26 @@ fn a_member_waits_for_a_node_of_its_own() {
 }
 
 #[test]
+fn a_member_that_returns_to_the_node_of_its_successor_gets_a_warning() {
+    let scale_d = |world: &mut World, replicas| {
+        let old = world.state().services().by_name("d").next().unwrap().clone();
+        world.send(ServiceUpdate::to(&old, spec("d", replicas, "db"))).unwrap();
+        world.run();
+    };
+    let mut world = World::with(["a", "b", "c", "d"].map(|name| spec(name, 1, "db")));
+
+    scale_d(&mut world, 0);
+    world.create(spec("e", 1, "db")).unwrap();
+    world.run();
+    assert!(!world.warnings().contains("fail together"));
+
+    world.join(5);
+    scale_d(&mut world, 1);
+    assert_eq!((world.nodes().len(), world.distinct_nodes()), (5, 4));
+    assert_has(world.warnings(), "d and e both have their data on node");
+}
+
+#[test]
 fn a_member_knows_its_number_and_peers_and_an_explicit_hostname_wins() {
     for (given, hostname, peers) in [
         ("", "db-2", "db-1,db-2,db-3"),
