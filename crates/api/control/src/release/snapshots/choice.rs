@@ -105,13 +105,14 @@ fn has_returned_to_version_of(state: &State, rollback: &Release, snapshot: &Snap
         return false;
     };
 
+    // If the target has left the history, the rollback still has its specs.
     let mut history = state.releases_of(rollback.stack()).into_iter();
     let target = history.find(|release| release.number == target_number);
 
     rollback.state == ReleaseState::Deployed
         && rollback.stack() == attempt.stack()
         && (target_number + 1..rollback.number).contains(&attempt.number)
-        && target.is_none_or(|target| has_images_of(snapshot, target))
+        && has_images_of(snapshot, target.map_or(rollback, |target| &**target))
 }
 
 /// Whether a rollback undoes the upgrade for which a snapshot was taken. If the images have already

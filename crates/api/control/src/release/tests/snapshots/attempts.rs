@@ -108,3 +108,21 @@ fn an_upgrade_after_an_undo_is_undone_without_a_warning_about_the_discarded_atte
     let rollback = undo.release.unwrap();
     assert_eq!(rollback.restored_volumes[0].captured_at_ns, upgrade.snapshots[0].captured_at_ns);
 }
+
+#[test]
+fn an_undo_of_two_upgrades_leaves_the_snapshot_of_the_version_between_them() {
+    // Seven more releases remove the first from the history.
+    for later_releases in [0, 7] {
+        let mut shop = Shop::with_data(&[db(1), spec("web", "web:0")]);
+        shop.upgrade_to(&[db(2)]);
+        let second = shop.upgrade_to(&[db(3)]);
+        shop.undo(1);
+        for version in 1..=later_releases {
+            shop.upgrade_to(&[spec("web", &format!("web:{version}"))]);
+        }
+
+        let restored = shop.undo(2).restored_volumes;
+
+        assert_eq!(restored[0].captured_at_ns, second.snapshots[0].captured_at_ns);
+    }
+}
