@@ -59,6 +59,14 @@ volumes: {{data: , files: }}\n"
         self.compose("up -d --pull never")
     }
 
+    fn restart_manager(&mut self) -> Result<()> {
+        self.0.kill(0)?;
+        self.0.resume(0)?;
+        self.0.wait("the node", SOON, |cluster| {
+            Ok((cluster.row(0, 0)?.status == "Ready").then_some(()))
+        })
+    }
+
     fn home(&self, node: usize, volume: &str) -> PathBuf {
         self.0.node(node).state_dir.join("sim-volumes").join(volume)
     }
@@ -109,11 +117,7 @@ fn a_failed_release_restores_no_data_by_itself_and_its_snapshot_survives_a_resta
     let failure = shop.up()?.refused(1)?;
     assert_eq!(shop.starts(0, "shop_data")?, "db:1 db:2");
 
-    shop.0.kill(0)?;
-    shop.0.resume(0)?;
-    shop.0.wait("the node", SOON, |cluster| {
-        Ok((cluster.row(0, 0)?.status == "Ready").then_some(()))
-    })?;
+    shop.restart_manager()?;
     advice("to return the images and the data, run `swarmctl compose rollback --with-data`")
         .printed_in(&failure)?
         .in_project(&shop.file())
@@ -144,7 +148,7 @@ fn an_undo_after_two_attempts_warns_of_the_first_whose_snapshot_stays() -> Resul
 
 #[test]
 fn an_undo_names_the_attempt_that_it_passes_over_and_cannot_be_repeated() -> Result<()> {
-    let shop = Shop::new(1)?;
+    let mut shop = Shop::new(1)?;
     shop.write_file("db:2", "app:2", "")?;
     shop.up()?.ok()?;
     shop.compose("rollback")?.ok()?;
@@ -158,7 +162,8 @@ fn an_undo_names_the_attempt_that_it_passes_over_and_cannot_be_repeated() -> Res
     undone.ok()?;
     assert_eq!(shop.starts(0, "shop_data")?, "db:1");
 
-    assert_has(shop.compose("rollback --with-data --yes 1")?.refused(1)?, "left to restore");
+    shop.restart_manager()?;
+    assert_has(shop.compose("rollback --with-data --yes 1")?.refused(1)?, "was already undone");
     assert_eq!(shop.starts(0, "shop_data")?, "db:1");
     Ok(())
 }

@@ -109,7 +109,12 @@ impl<'a> Member<'a> {
     /// Returns the node that has the member's data, or else the one that runs it.
     pub fn node(&self, view: &State) -> Option<NodeId> {
         let assigned = || self.task.filter(|task| task.is_active())?.node_id;
-        self.claims(view).first().map(|claim| claim.node).or_else(assigned)
+        self.data_node(view).or_else(assigned)
+    }
+
+    /// Returns the node that has the member's data, if it has any yet.
+    pub fn data_node(&self, view: &State) -> Option<NodeId> {
+        self.claims(view).first().map(|claim| claim.node)
     }
 
     /// Returns the claims of the volumes that the member waits for.

@@ -163,7 +163,7 @@ fn volume_names(
 fn check_joining(state: &State, old: &Service, spec: &ServiceSpec) -> Result {
     let mut owners = BTreeMap::new();
     for member in SetId::of(spec).into_iter().flat_map(|id| Set::read(state, id).members) {
-        owners.extend(member.claims(state).first().map(|claim| (claim.node, member.name.clone())));
+        owners.extend(member.data_node(state).map(|node| (node, member.name.clone())));
     }
 
     for slot in slots(&old.spec).filter(|slot| slots(spec).contains(slot)) {
@@ -294,13 +294,15 @@ pub(crate) fn warnings(state: &State, service: &Service) -> Vec<String> {
 fn shared_node_warning(state: &State, set: &Set<'_>, service: &Service) -> Option<String> {
     let mut owners = BTreeMap::new();
     for member in &set.members {
-        let Some(node) = member.claims(state).first().map(|claim| claim.node) else {
+        let Some(node) = member.data_node(state) else {
+            continue;
+        };
+        let Some(other) = owners.insert(node, member) else {
             continue;
         };
 
-        if let Some(other) = owners.insert(node, member)
-            && [other.service.id, member.service.id].contains(&service.id)
-        {
+        let concerns_service = [other.service.id, member.service.id].contains(&service.id);
+        if concerns_service {
             return Some(format!(
                 "{} and {} both have their data on node {}, so they fail together; move the \
                  volumes of one of them to another node",

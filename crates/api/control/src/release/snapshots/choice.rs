@@ -11,7 +11,7 @@ use volume_claims::continuity::written_mounts;
 use volume_operations::snapshots::Snapshot;
 
 use super::scope;
-use crate::release::service_named;
+use crate::release::{find, service_named};
 
 const WITHOUT_DATA: &str = "restore a backup, or leave out --with-data to return only the images";
 const OWN_IMAGES: &str =
@@ -105,14 +105,14 @@ fn has_returned_to_version_of(state: &State, rollback: &Release, snapshot: &Snap
         return false;
     };
 
-    // If the target has left the history, the rollback still has its specs.
-    let mut history = state.releases_of(rollback.stack()).into_iter();
-    let target = history.find(|release| release.number == target_number);
-
-    rollback.state == ReleaseState::Deployed
+    let undone_numbers = target_number + 1..rollback.number;
+    let has_undone_attempt = rollback.state == ReleaseState::Deployed
         && rollback.stack() == attempt.stack()
-        && (target_number + 1..rollback.number).contains(&attempt.number)
-        && has_images_of(snapshot, target.map_or(rollback, |target| &**target))
+        && undone_numbers.contains(&attempt.number);
+
+    // If the target has left the history, the rollback still has its specs.
+    let target = find(state, rollback.stack(), target_number).map_or(rollback, AsRef::as_ref);
+    has_undone_attempt && has_images_of(snapshot, target)
 }
 
 /// Whether a rollback undoes the upgrade for which a snapshot was taken. If the images have already
@@ -174,12 +174,29 @@ fn check_coverage(
     }
 
     if chosen.is_empty() {
+        let hint = if is_last_upgrade_undone(state, target) {
+            "the upgrade was already undone; if the data is still damaged, restore a backup".into()
+        } else {
+            format!("name the release before the upgrade, or leave out --with-data; {OWN_IMAGES}")
+        };
         return Err(Refusal::new(
             format!("no upgrade since release {number} has a snapshot that is left to restore"),
-            format!("name the release before the upgrade, or leave out --with-data; {OWN_IMAGES}"),
+            hint,
         ));
     }
     Ok(())
+}
+
+/// Whether the newest deploy left the images of `target`, and a rollback has returned their data.
+fn is_last_upgrade_undone(state: &State, target: &Release) -> bool {
+    let mut newest_first = state.releases_of(target.stack()).into_iter();
+    let Some(deploy) = newest_first.find(|release| release.origin == Origin::Deploy) else {
+        return false;
+    };
+
+    Snapshot::of_release(state, deploy.id)
+        .into_iter()
+        .any(|snapshot| has_images_of(&snapshot, target) && is_obsolete(state, &snapshot))
 }
 
 /// Whether a snapshot has a member's data. If that is on shared storage, it has only the volumes

@@ -6,6 +6,13 @@ fn broken_db() -> ServiceSpec {
     with_volume(spec("db", "broken"), "data")
 }
 
+fn fail_without_rollback(shop: &mut Shop) {
+    let mut request = shop.request(&[broken_db()]);
+    request.policy.as_mut().unwrap().rolls_back = false;
+    shop.send(&ADMIN, &request).unwrap();
+    shop.finish_work(|_| false);
+}
+
 /// Returns the first attempt, after which the old image no longer starts.
 fn fail_twice_on_damaged_data(shop: &mut Shop) -> pb::Release {
     shop.start(&[broken_db()]);
@@ -41,28 +48,29 @@ fn a_second_attempt_on_damaged_data_does_not_hide_the_good_snapshot() {
 }
 
 #[test]
-fn an_undo_names_an_earlier_attempt_unless_that_was_rolled_back() {
-    for rolls_back in [false, true] {
-        let mut shop = Shop::with_data(&[db(1)]);
-        let mut request = shop.request(&[broken_db()]);
-        request.policy.as_mut().unwrap().rolls_back = rolls_back;
-        shop.send(&ADMIN, &request).unwrap();
-        shop.finish_work(|_| false);
-        shop.upgrade_to(&[db(2)]);
+fn an_undo_names_an_earlier_attempt_that_was_not_rolled_back() {
+    let mut shop = Shop::with_data(&[db(1)]);
+    fail_without_rollback(&mut shop);
+    shop.upgrade_to(&[db(2)]);
 
-        let warnings = shop.undo_as(&ADMIN, 1).unwrap().warnings.concat();
+    let warnings = shop.undo_as(&ADMIN, 1).unwrap().warnings.concat();
 
-        assert_eq!(warnings.contains("after release 2 had begun"), !rolls_back, "{warnings}");
-    }
+    assert!(warnings.contains("after release 2 had begun"), "{warnings}");
+}
+
+#[test]
+fn an_undo_does_not_name_an_attempt_that_was_rolled_back() {
+    let mut shop = Shop::with_data(&[db(1)]);
+    assert_eq!(shop.upgrade_to(&[broken_db()]).outcome, "rolled back");
+    shop.upgrade_to(&[db(2)]);
+
+    assert_eq!(shop.undo_as(&ADMIN, 1).unwrap().warnings.concat(), "");
 }
 
 #[test]
 fn an_undo_does_not_name_an_attempt_that_was_undone_with_its_data() {
     let mut shop = Shop::with_data(&[db(1)]);
-    let mut request = shop.request(&[broken_db()]);
-    request.policy.as_mut().unwrap().rolls_back = false;
-    shop.send(&ADMIN, &request).unwrap();
-    shop.finish_work(|_| false);
+    fail_without_rollback(&mut shop);
     shop.undo(1);
     shop.upgrade_to(&[db(2)]);
 
@@ -80,7 +88,7 @@ fn an_undo_of_two_upgrades_does_not_take_the_second_for_another_attempt() {
 
 #[test]
 fn a_repeated_undo_does_not_restore_the_damaged_data_of_the_second_attempt() {
-    recovered_shop().assert_undo_refused(1, "left to restore");
+    recovered_shop().assert_undo_refused(1, "was already undone");
 }
 
 #[test]
@@ -88,13 +96,18 @@ fn a_repeated_undo_does_not_restore_the_older_data_of_the_first_attempt() {
     let mut shop = Shop::with_data(&[db(1)]);
     assert_eq!(shop.upgrade_to(&[broken_db()]).outcome, "rolled back");
 
-    let mut request = shop.request(&[broken_db()]);
-    request.policy.as_mut().unwrap().rolls_back = false;
-    shop.send(&ADMIN, &request).unwrap();
-    shop.finish_work(|_| false);
+    fail_without_rollback(&mut shop);
     shop.undo(1);
 
-    shop.assert_undo_refused(1, "left to restore");
+    shop.assert_undo_refused(1, "was already undone");
+}
+
+#[test]
+fn a_deploy_after_an_undo_is_not_reported_as_undone() {
+    let mut shop = recovered_shop();
+    shop.upgrade_to(&[spec("web", "web:1")]);
+
+    shop.assert_undo_refused(1, "name the release before the upgrade");
 }
 
 #[test]
