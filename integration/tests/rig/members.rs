@@ -1,4 +1,4 @@
-//! The names and the health of members, with real engines.
+//! The names, the health and the data of members, with real engines.
 
 use std::time::Duration;
 
@@ -62,5 +62,48 @@ fn an_unhealthy_member_leaves_load_balancing_and_keeps_its_task_and_name() -> Re
     wait_for_balanced(&cluster, "2")?;
     let tasks = cluster.list_tasks(0, "app_b")?;
     ensure!(tasks.len() == 1 && tasks[0].id == task.id, "the member was replaced: {tasks:?}");
+    Ok(())
+}
+
+/// Creates a member of the set `pair` with a volume of the same name, and waits until it runs.
+fn create_member(cluster: &Cluster, name: &str) -> Result<()> {
+    let line = format!(
+        "service create -d --name {name} --label swarm.update.members=pair --stop-signal SIGKILL \
+         --mount src={name},dst=/data --no-resolve-image busybox:latest sleep 3600"
+    );
+    ctl(cluster, 0, &line)?.ok()?;
+    cluster.wait_running(0, name, 1, PATIENCE)?;
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: needs two engines"]
+fn a_move_separates_a_member_that_returned_to_the_node_of_its_successor() -> Result<()> {
+    let Some(mut cluster) = cluster(1, 1)? else {
+        return Ok(());
+    };
+    ctl(&cluster, 0, "node update --availability pause n2")?.ok()?;
+    create_member(&cluster, "old")?;
+    exec(&cluster, 1, "old", &["touch", "/data/row"])?;
+    ctl(&cluster, 0, "service scale old=0")?.ok()?;
+    create_member(&cluster, "new")?;
+    ctl(&cluster, 0, "node update --availability active n2")?.ok()?;
+
+    cluster.stop(0)?;
+    cluster.resume(0)?;
+    let scaled = ctl(&cluster, 0, "service scale old=1")?;
+    assert_has(&scaled.err, "both have their data on node n1");
+    scaled.ok()?;
+
+    cluster.wait("the worker", PATIENCE, |cluster| {
+        Ok((cluster.row(0, 1)?.status == "Ready").then_some(()))
+    })?;
+    ctl(&cluster, 0, "volume move old n2")?.ok()?;
+    cluster.wait_running(0, "old", 1, PATIENCE)?;
+    assert_has(exec(&cluster, 2, "old", &["ls", "/data"])?, "row");
+
+    let updated = ctl(&cluster, 0, "service update -d --label-add moved=true old")?;
+    ensure!(!updated.err.contains("fail together"), "{}", updated.err);
+    updated.ok()?;
     Ok(())
 }
