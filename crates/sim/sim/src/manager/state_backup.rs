@@ -40,6 +40,18 @@ impl Recovery {
     }
 }
 
+/// Whether a manager follows a leader that still hears it. One that is cut off keeps naming its
+/// leader until its own election timeout.
+fn is_led_by(host: &Host, leader: &Host) -> bool {
+    let (Some(follower), Some(leading)) = (&host.process, &leader.process) else {
+        return false;
+    };
+
+    let progress = leading.consensus.progress(raft_id(host.at));
+    follower.consensus.status().leader == Some(raft_id(leader.at))
+        && progress.is_some_and(|progress| progress.active)
+}
+
 impl World {
     /// Takes a backup, once a quorum has confirmed that the manager leads.
     pub(crate) fn back_up(&mut self, at: usize) {
@@ -79,11 +91,8 @@ impl World {
         let mut asked = self.hosts.iter().filter(named).take(most).filter(answers);
         let refused = asked.any(|h| backup.objection(h.node, &self.log_members(h.at)).is_some());
         let leader = self.leader().map(|at| &self.hosts[at]);
-        let leader = leader.filter(named).filter(answers).map(|h| raft_id(h.at));
-        let follows = |h: &&Host| {
-            let known = h.process.as_ref().map(|p| p.consensus.status().leader);
-            leader.is_some() && known == Some(leader)
-        };
+        let leader = leader.filter(named).filter(answers);
+        let follows = |h: &&Host| leader.is_some_and(|leader| is_led_by(h, leader));
         let voters = self.voters.iter().map(|id| &self.hosts[index(*id)]);
         if !refused && voters.filter(answers).filter(follows).count() > self.voters.len() / 2 {
             self.violate("B2", "a backup is restored beside a leader with a majority");
