@@ -18,10 +18,16 @@ ROOT = Path(__file__).resolve().parent.parent
 ALLOCATOR = "crates/core/allocator"
 CLAIMS = "crates/core/volume-claims"
 CONTROL = "crates/api/control"
+MEMBERS = "crates/core/members"
 OPERATIONS = "crates/core/volume-operations"
 TYPES = "crates/core/types"
 
-TESTS = ["release::", "admission::", "access::tests::host_paths"]
+TESTS = [
+    "release::",
+    "admission::",
+    "access::tests::host_paths",
+    "member_sets::tests::restores",
+]
 TIMEOUT_SECONDS = 900
 
 
@@ -159,6 +165,10 @@ BUGS = [
     Bug(
         "checks-end-any-release", CONTROL, "release/watch", "has_check_deadline", "true"
     ),
+    Bug("restore-node-taken", MEMBERS, "placement", "destinations", "vec![]"),
+    Bug("member-finds-other-data", MEMBERS, "placement", "has_foreign_copy", "false"),
+    Bug("restores-collide", OPERATIONS, "request", "check_new_node", "Ok(())"),
+    Bug("restore-replaces-member", OPERATIONS, "member_sets", "failure_reason", "None"),
 ]
 
 

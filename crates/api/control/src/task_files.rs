@@ -29,9 +29,7 @@ pub fn check_current(state: &State, task: &Task) -> Result<(), ControlError> {
             )));
         }
 
-        let is_being_replaced = state.operations().iter().any(|operation| {
-            operation.is_active() && operation.work.replaces_data() && operation.concerns(volume)
-        });
+        let is_being_replaced = state.operations_replacing(volume).next().is_some();
         if is_being_replaced {
             return Err(ControlError::Precondition(format!(
                 "volume {volume:?} is being moved or restored\nhint: wait until that has ended"

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use cluster_state::State;
 use types::members::{SetId, member_name, slots};
-use types::{NodeId, Task};
+use types::{NodeId, Operation, Task};
+use volume_claims::VolumeUse;
 
 use crate::set::{Member, Set};
 
@@ -42,29 +43,42 @@ fn nodes_of_surplus_members(view: &State, id: SetId<'_>) -> BTreeMap<NodeId, Str
     occupied
 }
 
-/// Returns the nodes to which a move or a restore is bringing a member's data.
+/// Returns the nodes to which a move or a restore is bringing a member's data. The member may have
+/// no claim until its restore has finished.
 fn destinations(view: &State, member: &Member<'_>) -> Vec<NodeId> {
-    let claims = member.claims(view);
-    view.operations()
-        .iter()
-        .filter(|operation| operation.is_active() && operation.work.replaces_data())
-        .filter(|operation| claims.iter().any(|c| operation.concerns_copy(&c.volume, c.slot)))
-        .map(|operation| operation.node)
-        .collect()
+    let task = member.placeholder();
+    let volumes = volume_claims::uses(view, &task);
+
+    let mut nodes = Vec::new();
+    for used in volumes.iter().filter(|used| used.waits) {
+        let own = view.operations_replacing(&used.volume).filter(|one| concerns(one, used));
+        nodes.extend(own.map(|operation| operation.node));
+    }
+    nodes
+}
+
+fn concerns(operation: &Operation, used: &VolumeUse<'_>) -> bool {
+    used.slot.is_some_and(|slot| operation.concerns_copy(&used.volume, slot))
 }
 
 /// Returns whether a new member would find another member's data on a node. Replicas use the same
-/// volume name, and both a move and scaling down leave a copy behind.
+/// volume name, and both a move and scaling down leave a copy behind. A restore may also be
+/// bringing the data of a replica that is not declared yet.
 pub fn has_foreign_copy(view: &State, task: &Task, node: NodeId) -> bool {
     let inventory = view.inventories().get(node);
     volume_claims::uses(view, task).iter().filter(|used| used.waits).any(|used| {
+        let is_arriving = view
+            .operations_replacing(&used.volume)
+            .any(|operation| operation.node == node && !concerns(operation, used));
+
         let mut others = view.claims_of(&used.volume).filter(|c| Some(c.slot) != used.slot);
-        others.any(|claim| {
+        let is_present = others.any(|claim| {
             let was_here = inventory.is_some_and(|inventory| {
                 inventory.contains(&claim.volume)
                     && inventory.generations.get(&claim.volume, claim.slot).is_some()
             });
             claim.node == node || was_here
-        })
+        });
+        is_arriving || is_present
     })
 }

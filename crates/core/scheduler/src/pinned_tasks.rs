@@ -58,6 +58,9 @@ impl PinnedTasks {
                 let moved = operation.as_move().into_iter().flat_map(|transfer| transfer.volumes());
                 let volumes = moved.chain([operation.volume.as_str()]);
                 self.stale_volumes.extend(volumes.map(str::to_owned));
+
+                // Its destination may now be free for a member that has other volumes.
+                self.is_all_stale |= operation.work.replaces_data() && !operation.is_active();
             }
             Change::Cluster(_) | Change::Inventory(_) | Change::ReplicationGroup(_) => {
                 self.is_all_stale = true;

@@ -205,12 +205,14 @@ fn check_not_held(
 }
 
 /// Whether an operation keeps a task off a volume. One that works on another member's copy does
-/// not, because it may be waiting for this member to return.
+/// not, because it may be waiting for this member to return. On one node, all copies are the same.
 fn is_held(view: &State, task: &Task, used: &VolumeUse<'_>) -> bool {
     match used.slot {
         Some(slot) if types::members::is_member(&task.service_spec) => {
-            let mut holding = view.operations().iter().filter(|other| other.holds_volume());
-            holding.any(|operation| operation.concerns_copy(&used.volume, slot))
+            let node = used.claim(view).map(|claim| claim.node);
+            view.operations_replacing(&used.volume)
+                .filter(|operation| operation.holds_volume())
+                .any(|one| one.concerns_copy(&used.volume, slot) || Some(one.node) == node)
         }
         _ => view.operation_holding(&used.volume).is_some(),
     }

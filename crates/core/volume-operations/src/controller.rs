@@ -198,6 +198,9 @@ fn failure_reason(
     if let Some(why) = restore_group::failure_reason(view, operation) {
         return Some(why);
     }
+    if let Some(why) = crate::member_sets::failure_reason(view, operation) {
+        return Some(why);
+    }
     if let Some(why) = moved.and_then(|moved| crate::moves::failure_reason(view, operation, moved))
     {
         return Some(why);

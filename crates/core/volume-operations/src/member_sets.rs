@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use cluster_state::State;
 use members::{Health, Permit, Purpose, Transition, Wait};
 use types::members::is_member;
-use types::{NodeId, Refusal, Task, Timestamp};
+use types::operation::OperationKind;
+use types::{NodeId, Operation, Refusal, Task, Timestamp};
 
 use crate::moves::tasks_using;
 use crate::schedule::Subject;
@@ -51,6 +52,23 @@ pub(crate) fn check_apart(view: &State, task: &Task, to: NodeId) -> Result<(), R
         )),
         None => Ok(()),
     }
+}
+
+/// Describes why a restore must not replace the copy on its node: since the restore began, that
+/// copy has become the data of another member.
+pub(crate) fn failure_reason(view: &State, operation: &Operation) -> Option<String> {
+    let Operation { ref volume, slot, node, .. } = *operation;
+    let is_in_place = view.claim(volume, slot).is_some_and(|claim| claim.node == node);
+    if is_in_place || !matches!(operation.work, OperationKind::Restore(_)) {
+        return None;
+    }
+
+    let other = view.claims_of(volume).find(|claim| claim.node == node)?;
+    let claims = BTreeSet::from([(volume.clone(), other.slot)]);
+    let is_of_member = tasks_using(view, &claims).any(|task| is_member(&task.service_spec));
+    is_of_member.then(|| {
+        format!("node {} now holds the copy of replica {}", view.node_name(node), other.slot)
+    })
 }
 
 /// Checks the node to which an operator pins a copy of a volume.

@@ -218,13 +218,8 @@ fn check_destination(view: &State, moved: &Move, to: NodeId) -> Result<()> {
     check_until_commit(view, moved, to)?;
 
     // Two operations must not replace the same volume on the destination.
-    let rival = view.operations().iter().find(|operation| {
-        operation.is_active()
-            && operation.node == to
-            && operation.work.replaces_data()
-            && moved.volumes().iter().any(|volume| operation.concerns(volume))
-    });
-    if let Some(rival) = rival {
+    let mut others = moved.volumes().into_iter().flat_map(|name| view.operations_replacing(name));
+    if let Some(rival) = others.find(|operation| operation.node == to) {
         return Err(busy(rival));
     }
 

@@ -343,6 +343,15 @@ fn check_new_node(view: &State, subject: &Subject, node: NodeId) -> Result<()> {
         return Err(Refusal::new(cause, SELECT_NODE));
     }
 
+    let rival = view
+        .operations_replacing(volume)
+        .find(|other| other.node == node && !other.concerns_copy(volume, *slot));
+    if let Some(rival) = rival {
+        let name = view.node_name(node);
+        let cause = format!("node {name} is receiving the copy of replica {}", rival.slot);
+        return Err(Refusal::new(cause, SELECT_NODE));
+    }
+
     crate::moves::check_constraints(view, &[subject.clone()].into(), node)
 }
 

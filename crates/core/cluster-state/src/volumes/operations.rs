@@ -31,6 +31,13 @@ impl State {
         all.find(|operation| operation.holds_volume() && operation.concerns(volume))
     }
 
+    /// Returns the active restores and moves of a volume. Each replaces the copy on its node.
+    pub fn operations_replacing(&self, volume: &str) -> impl Iterator<Item = &Arc<Operation>> {
+        self.operations.iter().filter(move |operation| {
+            operation.is_active() && operation.work.replaces_data() && operation.concerns(volume)
+        })
+    }
+
     /// Returns the restores of a rollback with data. They are kept as long as their release.
     pub fn snapshot_restores(&self, release: ReleaseId) -> impl Iterator<Item = &Operation> {
         self.operations.iter().map(|operation| &**operation).filter(move |operation| {

@@ -200,7 +200,7 @@ fn snapshots_take_turns_and_continue_while_a_member_is_away() {
     }
 }
 
-fn target() -> Target {
+pub(super) fn target() -> Target {
     Target {
         id: TargetId::MIN,
         meta: Meta::default(),

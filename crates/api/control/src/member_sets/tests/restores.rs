@@ -1,0 +1,134 @@
+//! A restore never gives two members the same node, where replicas would share one copy.
+
+use types::operation::Phase;
+use types::{Claim, Operation, OperationId};
+
+use super::*;
+
+/// Returns a cluster with a backup target and without services.
+fn empty_world() -> World {
+    let mut world = World::with([]);
+    world.cluster.act(Action::Create(data::target().into())).unwrap();
+    world
+}
+
+fn node(number: u128) -> NodeId {
+    NodeId::from_u128(number).unwrap()
+}
+
+impl World {
+    /// Starts a restore, which then keeps downloading.
+    fn restore(&mut self, volume: &str, slot: u64, to: NodeId) -> Result<OperationId, String> {
+        let request = pb::StartOperationRequest {
+            kind: pb::start_operation_request::Kind::Restore.into(),
+            volume: volume.to_owned(),
+            slot,
+            node_id: to.to_string(),
+            ..pb::StartOperationRequest::default()
+        };
+        let started =
+            self.cluster.write(|draft, rng| crate::volume::backup::start(draft, &request, rng));
+
+        let id = started.map_err(|error| error.to_string())?.id.parse().unwrap();
+        self.set_phase(id, Phase::Running);
+        Ok(id)
+    }
+
+    fn operation(&self, id: OperationId) -> Operation {
+        Operation::clone(self.state().operations().get(id).unwrap())
+    }
+
+    fn set_phase(&mut self, id: OperationId, phase: Phase) {
+        let next = Operation { phase, ..self.operation(id) };
+        self.cluster.update(next).unwrap();
+    }
+}
+
+#[test]
+fn no_member_takes_the_node_on_which_another_is_being_restored() {
+    let replicas = vec![spec("db", 5, "true")];
+    let services = ["a", "b", "c", "d", "e"].map(|name| spec(name, 1, "db")).to_vec();
+    let too_few_replicas = vec![spec("db", 4, "true")];
+
+    for (specs, volume, slot) in
+        [(replicas, "db-data", 5), (services, "e-data", 1), (too_few_replicas, "db-data", 5)]
+    {
+        let mut world = empty_world();
+        let restore = world.restore(volume, slot, node(1)).unwrap();
+        world.set_phase(restore, Phase::Swapping);
+        specs.into_iter().for_each(|spec| world.create(spec).unwrap());
+
+        world.run();
+        assert_eq!(BTreeSet::from_iter(world.nodes()), [2, 3, 4].map(node).into());
+
+        world.set_phase(restore, Phase::Failed);
+        world.run();
+        assert_eq!(world.distinct_nodes(), 4);
+    }
+}
+
+#[test]
+fn two_replicas_are_not_restored_on_one_node_at_once() {
+    let mut world = empty_world();
+    world.restore("db-data", 1, node(1)).unwrap();
+
+    let refusal = world.restore("db-data", 2, node(1)).unwrap_err();
+
+    assert_has(refusal, "node n1 is receiving the copy of replica 1");
+    world.restore("db-data", 2, node(2)).unwrap();
+}
+
+#[test]
+fn a_restore_fails_rather_than_replace_the_data_of_a_service_that_became_a_member() {
+    let mut world = empty_world();
+    let restores = [2, 3, 4, 5]
+        .map(|slot| world.restore("db-data", slot, node(u128::from(slot) - 1)).unwrap());
+    world.create(spec("db", 1, "")).unwrap();
+    world.run();
+
+    world.update(|old| *old = spec("db", 1, "true")).unwrap();
+    world.run();
+
+    let mut ended = restores.map(|id| world.operation(id)).to_vec();
+    ended.retain(|restore| !restore.is_active());
+    assert_eq!(Vec::from_iter(ended.iter().map(|restore| restore.node)), world.nodes());
+    assert_has(&ended[0].outcome.message, "now holds the copy of replica 1");
+}
+
+#[test]
+fn a_member_stays_off_its_copy_while_that_is_restored_for_another_slot() {
+    let mut world = empty_world();
+    world.create(spec("db", 2, "true")).unwrap();
+    world.run();
+    let home = world.nodes()[0];
+    world.update(|old| *old = spec("db", 1, "true")).unwrap();
+    world.run();
+
+    let second = Claim::clone(world.state().claim("db-data", 2).unwrap());
+    world.cluster.update(Claim { node: home, ..second }).unwrap();
+    let restore = world.restore("db-data", 2, home).unwrap();
+    world.set_phase(restore, Phase::Stopping);
+    world.run();
+
+    assert_eq!(world.operation(restore).phase, Phase::Swapping);
+    assert_eq!(world.nodes(), []);
+}
+
+#[test]
+fn a_waiting_member_gets_the_node_of_a_restore_that_has_failed() {
+    let mut world = empty_world();
+    for name in ["a", "b", "c"] {
+        world.create(spec(name, 1, "db")).unwrap();
+    }
+    world.run();
+    let spare = (1..=4).map(node).find(|id| !world.nodes().contains(id)).unwrap();
+    let restore = world.restore("a-data", 1, spare).unwrap();
+
+    world.create(spec("d", 1, "db")).unwrap();
+    world.run();
+    assert_eq!(world.nodes().len(), 3);
+
+    world.set_phase(restore, Phase::Failed);
+    world.run();
+    assert_eq!(world.distinct_nodes(), 4);
+}
