@@ -167,7 +167,16 @@ BUGS = [
     ),
     Bug("restore-node-taken", MEMBERS, "placement", "destinations", "vec![]"),
     Bug("member-finds-other-data", MEMBERS, "placement", "has_foreign_copy", "false"),
-    Bug("restores-collide", OPERATIONS, "request", "check_new_node", "Ok(())"),
+    Bug("member-starts-in-restore", CLAIMS, "member_copies", "is_held", "false"),
+    Bug("members-share-copy", CLAIMS, "member_copies", "is_taken", "false"),
+    Bug("restores-collide", OPERATIONS, "request", "check_no_other_copy", "Ok(())"),
+    Bug(
+        "recoveries-collide",
+        OPERATIONS,
+        "recovery/destination",
+        "is_other_copy_arriving",
+        "false",
+    ),
     Bug("restore-replaces-member", OPERATIONS, "member_sets", "failure_reason", "None"),
 ]
 

@@ -59,8 +59,8 @@ impl PinnedTasks {
                 let volumes = moved.chain([operation.volume.as_str()]);
                 self.stale_volumes.extend(volumes.map(str::to_owned));
 
-                // Its destination may now be free for a member that has other volumes.
-                self.is_all_stale |= operation.work.replaces_data() && !operation.is_active();
+                // Its destination also matters to members that have other volumes.
+                self.is_all_stale |= operation.work.replaces_data();
             }
             Change::Cluster(_) | Change::Inventory(_) | Change::ReplicationGroup(_) => {
                 self.is_all_stale = true;

@@ -11,6 +11,7 @@ use cluster_state::State;
 use types::claim::FIRST_NODE_LABEL;
 use types::{NodeId, Task};
 
+use crate::member_copies;
 use crate::mounts::{VolumeUse, uses};
 use crate::unpinned::{earlier_writers, last_node};
 
@@ -52,6 +53,8 @@ pub enum VolumeConflict {
     Replicating(String),
     /// Every available node has another member of this set, or the data of one.
     NoNodeForMember(String),
+    /// Another member of the task's set has the same copy of this volume.
+    SharedCopy(String),
 }
 
 impl VolumeConflict {
@@ -59,7 +62,7 @@ impl VolumeConflict {
     pub fn volume(&self) -> &str {
         match self {
             Self::Split(_, required) | Self::Ambiguous(required) => &required.volume,
-            Self::NotFound(volume) | Self::Held(volume) => volume,
+            Self::NotFound(volume) | Self::Held(volume) | Self::SharedCopy(volume) => volume,
             Self::NoCommonNode(volume) | Self::Replicating(volume) => volume,
             Self::NoNodeForMember(set) => set,
         }
@@ -78,6 +81,9 @@ impl VolumeConflict {
             }
             Self::NoNodeForMember(set) => {
                 format!("each member of {set} needs its own node, and none is free; add a node")
+            }
+            Self::SharedCopy(volume) => {
+                format!("another member has the same copy of volume {volume:?}")
             }
             Self::Replicating(volume) => {
                 let reason = crate::replicated::hold_reason(view, volume).unwrap_or("is not ready");
@@ -139,6 +145,9 @@ pub fn binding(
 ) -> Result<Binding, VolumeConflict> {
     let mut volumes = uses(view, task);
     check_not_held(view, task, &volumes)?;
+    if let Some(shared) = volumes.iter().find(|used| member_copies::is_taken(view, task, used)) {
+        return Err(VolumeConflict::SharedCopy(shared.volume.clone()));
+    }
 
     // The copies that a task depends on come before those that it only prefers.
     volumes.sort_by_key(|used| !used.waits);
@@ -204,15 +213,11 @@ fn check_not_held(
     Ok(())
 }
 
-/// Whether an operation keeps a task off a volume. One that works on another member's copy does
-/// not, because it may be waiting for this member to return. On one node, all copies are the same.
+/// Whether an operation keeps a task off a volume.
 fn is_held(view: &State, task: &Task, used: &VolumeUse<'_>) -> bool {
     match used.slot {
         Some(slot) if types::members::is_member(&task.service_spec) => {
-            let node = used.claim(view).map(|claim| claim.node);
-            view.operations_replacing(&used.volume)
-                .filter(|operation| operation.holds_volume())
-                .any(|one| one.concerns_copy(&used.volume, slot) || Some(one.node) == node)
+            member_copies::is_held(view, &used.volume, slot)
         }
         _ => view.operation_holding(&used.volume).is_some(),
     }

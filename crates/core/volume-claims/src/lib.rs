@@ -27,6 +27,7 @@ mod generations;
 mod groups;
 mod image;
 mod keeper;
+mod member_copies;
 mod mounts;
 pub mod peers;
 mod replicated;

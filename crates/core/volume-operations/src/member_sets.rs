@@ -7,8 +7,10 @@ use members::{Health, Permit, Purpose, Transition, Wait};
 use types::members::is_member;
 use types::operation::OperationKind;
 use types::{NodeId, Operation, Refusal, Task, Timestamp};
+use volume_claims::FIRST_COPY;
 
 use crate::moves::tasks_using;
+use crate::request::check_no_other_copy;
 use crate::schedule::Subject;
 
 /// Returns the member that runs with a copy of a volume.
@@ -54,8 +56,7 @@ pub(crate) fn check_apart(view: &State, task: &Task, to: NodeId) -> Result<(), R
     }
 }
 
-/// Describes why a restore must not replace the copy on its node: since the restore began, that
-/// copy has become the data of another member.
+/// Describes why a restore must not finish: another member has come to its node since it began.
 pub(crate) fn failure_reason(view: &State, operation: &Operation) -> Option<String> {
     let Operation { ref volume, slot, node, .. } = *operation;
     let is_in_place = view.claim(volume, slot).is_some_and(|claim| claim.node == node);
@@ -63,19 +64,21 @@ pub(crate) fn failure_reason(view: &State, operation: &Operation) -> Option<Stri
         return None;
     }
 
-    let other = view.claims_of(volume).find(|claim| claim.node == node)?;
-    let claims = BTreeSet::from([(volume.clone(), other.slot)]);
-    let is_of_member = tasks_using(view, &claims).any(|task| is_member(&task.service_spec));
-    is_of_member.then(|| {
-        format!("node {} now holds the copy of replica {}", view.node_name(node), other.slot)
-    })
+    check_member_pin(view, volume, slot, node).err().map(|refusal| refusal.cause)
 }
 
-/// Checks the node to which an operator pins a copy of a volume.
+/// Checks the node to which a pin or a restore brings a copy of a volume.
 ///
 /// # Errors
-/// If the copy belongs to a member, and the node has another member of its set.
+/// If the volume belongs to members, and the node has another one or its copy.
 pub fn check_member_pin(view: &State, volume: &str, slot: u64, to: NodeId) -> Result<(), Refusal> {
-    let claims = BTreeSet::from([(volume.to_owned(), slot)]);
-    tasks_using(view, &claims).try_for_each(|task| check_apart(view, &task, to))
+    let own = BTreeSet::from([(volume.to_owned(), slot)]);
+    tasks_using(view, &own).try_for_each(|task| check_apart(view, &task, to))?;
+
+    // Either slot may be one that the service does not have at present.
+    let first = BTreeSet::from([(volume.to_owned(), FIRST_COPY)]);
+    if tasks_using(view, &first).any(|task| is_member(&task.service_spec)) {
+        check_no_other_copy(view, volume, slot, to)?;
+    }
+    Ok(())
 }

@@ -335,24 +335,33 @@ fn assign_restore(view: &State, source: Subject, request: RestoreRequest) -> Res
 /// Checks the node to which a restore brings a claim.
 fn check_new_node(view: &State, subject: &Subject, node: NodeId) -> Result<()> {
     let (volume, slot) = subject;
-    if let Some(other) =
-        view.claims_of(volume).find(|claim| claim.slot != *slot && claim.node == node)
-    {
-        let name = view.node_name(node);
+    check_no_other_copy(view, volume, *slot, node)?;
+    crate::moves::check_constraints(view, &[subject.clone()].into(), node)
+}
+
+/// Refuses a node that has another replica's copy of a volume, or is about to get one.
+pub(crate) fn check_no_other_copy(
+    view: &State,
+    volume: &str,
+    slot: u64,
+    node: NodeId,
+) -> Result<()> {
+    let name = view.node_name(node);
+
+    let present = view.claims_of(volume).find(|claim| claim.slot != slot && claim.node == node);
+    if let Some(other) = present {
         let cause = format!("node {name} holds the copy of replica {}", other.slot);
         return Err(Refusal::new(cause, SELECT_NODE));
     }
 
-    let rival = view
+    let arriving = view
         .operations_replacing(volume)
-        .find(|other| other.node == node && !other.concerns_copy(volume, *slot));
-    if let Some(rival) = rival {
-        let name = view.node_name(node);
-        let cause = format!("node {name} is receiving the copy of replica {}", rival.slot);
+        .find(|operation| operation.node == node && !operation.concerns_copy(volume, slot));
+    if let Some(other) = arriving {
+        let cause = format!("node {name} is receiving the copy of replica {}", other.slot);
         return Err(Refusal::new(cause, SELECT_NODE));
     }
-
-    crate::moves::check_constraints(view, &[subject.clone()].into(), node)
+    Ok(())
 }
 
 /// Refuses a restore while the claim's node is down, unless the operator has abandoned that node.

@@ -116,7 +116,7 @@ fn check_stop(before: &State, after: &State, task: &Task) -> Verdict {
     Ok(())
 }
 
-/// S2: a member without data is not placed on the node of another.
+/// S2: a member without data is not placed on the node of another, and none on its copy.
 fn check_apart(before: &State, after: &State, task: &Task) -> Verdict {
     let others = peers(before, task).into_iter().flat_map(|peer| peer.tasks(after));
 
@@ -130,6 +130,15 @@ fn check_apart(before: &State, after: &State, task: &Task) -> Verdict {
         "task {} is placed beside another member of its set",
         task.id
     );
+
+    let mut tasks_here = task.node_id.into_iter().flat_map(|node| after.tasks().on_node(node));
+    let has_other_writer = tasks_here.any(|other| {
+        other.is_active()
+            && other.service_id == task.service_id
+            && other.slot != task.slot
+            && volumes::is_pinned_to_its_node(after, other)
+    });
+    must!(!has_other_writer, "S2", "task {} is placed on the copy of another member", task.id);
     Ok(())
 }
 
@@ -145,6 +154,14 @@ pub(crate) fn is_free(state: &State, task: &Task, node: NodeId) -> bool {
         state.claims_of(volume).any(|claim| claim.node == node)
             || inventory.is_some_and(|inventory| inventory.contains(volume))
     };
+
+    // A restored cluster state may give a member the node on which another's data then turns up.
+    let is_claimed_by_other = volumes::sources(task)
+        .flat_map(|volume| state.claims_of(volume))
+        .any(|claim| claim.node == node && claim.slot != task.slot);
+    if is_member(&task.service_spec) && is_claimed_by_other && state.recoveries() > 0 {
+        return false;
+    }
 
     let placed = Task { node_id: Some(node), ..task.clone() };
     let mut others = peers(state, task).into_iter().flat_map(|peer| peer.tasks(state));

@@ -195,6 +195,10 @@ impl<'a> Destinations<'a> {
                 let volume = &copy.volume;
                 return refuse(format!("node {name} holds another replica's copy of {volume:?}"));
             }
+            if self.is_other_copy_arriving(&copy.volume, node.id) {
+                let volume = &copy.volume;
+                return refuse(format!("node {name} is receiving another copy of {volume:?}"));
+            }
         }
 
         for task in &demand.tasks {
@@ -207,6 +211,15 @@ impl<'a> Destinations<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Whether a restore or a move is bringing a copy to a node, other than that of the lost node.
+    fn is_other_copy_arriving(&self, volume: &str, node: NodeId) -> bool {
+        let lost_claims = || self.view.claims_of(volume).filter(|claim| claim.node == self.lost);
+        self.view
+            .operations_replacing(volume)
+            .filter(|operation| operation.node == node)
+            .any(|operation| !lost_claims().any(|lost| operation.concerns_copy(volume, lost.slot)))
     }
 
     fn rank(&self, demand: &Demand<'_>, node: &Node) -> Rank {

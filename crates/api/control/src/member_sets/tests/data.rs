@@ -24,7 +24,7 @@ impl World {
         Ok(self.state().operations().get(id.parse().unwrap()).unwrap().clone())
     }
 
-    fn spare_node(&self) -> NodeId {
+    pub(super) fn spare_node(&self) -> NodeId {
         self.state().nodes().iter().map(|node| node.id).find(|id| !self.homes.contains(id)).unwrap()
     }
 

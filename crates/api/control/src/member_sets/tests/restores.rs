@@ -1,13 +1,12 @@
 //! A restore never gives two members the same node, where replicas would share one copy.
 
 use types::operation::Phase;
-use types::{Claim, Operation, OperationId};
+use types::{Claim, NodeState, Operation, OperationId};
 
 use super::*;
 
-/// Returns a cluster with a backup target and without services.
-fn empty_world() -> World {
-    let mut world = World::with([]);
+fn with_target(specs: impl IntoIterator<Item = ServiceSpec>) -> World {
+    let mut world = World::with(specs);
     world.cluster.act(Action::Create(data::target().into())).unwrap();
     world
 }
@@ -34,6 +33,18 @@ impl World {
         Ok(id)
     }
 
+    fn pin_empty(&mut self, slot: u64, to: NodeId) -> Result<(), String> {
+        let request = pb::PinVolumeRequest {
+            name: "db-data".to_owned(),
+            slot,
+            node_id: to.to_string(),
+            allow_empty: true,
+            ..pb::PinVolumeRequest::default()
+        };
+        let pinned = self.cluster.write(|draft, rng| crate::volume::pin(draft, &request, rng));
+        pinned.map(drop).map_err(|error| error.to_string())
+    }
+
     fn operation(&self, id: OperationId) -> Operation {
         Operation::clone(self.state().operations().get(id).unwrap())
     }
@@ -53,9 +64,8 @@ fn no_member_takes_the_node_on_which_another_is_being_restored() {
     for (specs, volume, slot) in
         [(replicas, "db-data", 5), (services, "e-data", 1), (too_few_replicas, "db-data", 5)]
     {
-        let mut world = empty_world();
+        let mut world = with_target([]);
         let restore = world.restore(volume, slot, node(1)).unwrap();
-        world.set_phase(restore, Phase::Swapping);
         specs.into_iter().for_each(|spec| world.create(spec).unwrap());
 
         world.run();
@@ -69,7 +79,7 @@ fn no_member_takes_the_node_on_which_another_is_being_restored() {
 
 #[test]
 fn two_replicas_are_not_restored_on_one_node_at_once() {
-    let mut world = empty_world();
+    let mut world = with_target([]);
     world.restore("db-data", 1, node(1)).unwrap();
 
     let refusal = world.restore("db-data", 2, node(1)).unwrap_err();
@@ -80,7 +90,7 @@ fn two_replicas_are_not_restored_on_one_node_at_once() {
 
 #[test]
 fn a_restore_fails_rather_than_replace_the_data_of_a_service_that_became_a_member() {
-    let mut world = empty_world();
+    let mut world = with_target([]);
     let restores = [2, 3, 4, 5]
         .map(|slot| world.restore("db-data", slot, node(u128::from(slot) - 1)).unwrap());
     world.create(spec("db", 1, "")).unwrap();
@@ -92,15 +102,13 @@ fn a_restore_fails_rather_than_replace_the_data_of_a_service_that_became_a_membe
     let mut ended = restores.map(|id| world.operation(id)).to_vec();
     ended.retain(|restore| !restore.is_active());
     assert_eq!(Vec::from_iter(ended.iter().map(|restore| restore.node)), world.nodes());
-    assert_has(&ended[0].outcome.message, "now holds the copy of replica 1");
+    assert_has(&ended[0].outcome.message, "holds the copy of replica 1");
 }
 
 #[test]
 fn a_member_stays_off_its_copy_while_that_is_restored_for_another_slot() {
-    let mut world = empty_world();
-    world.create(spec("db", 2, "true")).unwrap();
-    world.run();
-    let home = world.nodes()[0];
+    let mut world = with_target([spec("db", 2, "true")]);
+    let home = world.homes[0];
     world.update(|old| *old = spec("db", 1, "true")).unwrap();
     world.run();
 
@@ -116,13 +124,8 @@ fn a_member_stays_off_its_copy_while_that_is_restored_for_another_slot() {
 
 #[test]
 fn a_waiting_member_gets_the_node_of_a_restore_that_has_failed() {
-    let mut world = empty_world();
-    for name in ["a", "b", "c"] {
-        world.create(spec(name, 1, "db")).unwrap();
-    }
-    world.run();
-    let spare = (1..=4).map(node).find(|id| !world.nodes().contains(id)).unwrap();
-    let restore = world.restore("a-data", 1, spare).unwrap();
+    let mut world = with_target(["a", "b", "c"].map(|name| spec(name, 1, "db")));
+    let restore = world.restore("a-data", 1, world.spare_node()).unwrap();
 
     world.create(spec("d", 1, "db")).unwrap();
     world.run();
@@ -131,4 +134,40 @@ fn a_waiting_member_gets_the_node_of_a_restore_that_has_failed() {
     world.set_phase(restore, Phase::Failed);
     world.run();
     assert_eq!(world.distinct_nodes(), 4);
+}
+
+#[test]
+fn a_pin_and_a_recovery_avoid_the_node_on_which_another_slot_is_being_restored() {
+    let mut world = with_target([spec("db", 3, "true")]);
+    let spare = world.spare_node();
+    world.restore("db-data", 4, spare).unwrap();
+
+    assert_has(world.pin_empty(1, spare).unwrap_err(), "is receiving the copy of replica 4");
+
+    world.edit_home(3, |node| node.status.state = NodeState::Down);
+    let request = pb::RecoveryRequest {
+        node_id: world.homes[2].to_string(),
+        destination_id: spare.to_string(),
+        allow_empty: true,
+        ..pb::RecoveryRequest::default()
+    };
+    let plan = crate::node_loss::recover::plan(world.state(), &request).unwrap();
+    assert_has(&plan.groups[0].problem, "is receiving another copy");
+}
+
+#[test]
+fn only_one_member_starts_on_a_copy_that_two_slots_had_claimed_before() {
+    let mut world = World::with([]);
+    world.pin_empty(1, node(1)).unwrap();
+    world.pin_empty(2, node(1)).unwrap();
+
+    world.create(spec("db", 2, "true")).unwrap();
+    world.run();
+    assert_eq!(world.nodes(), [node(1)]);
+    let errors: String = world.state().tasks().iter().map(|task| &*task.status.err).collect();
+    assert_has(errors, "another member has the same copy");
+
+    world.pin_empty(2, node(2)).unwrap();
+    world.run();
+    assert_eq!(world.nodes(), [node(1), node(2)]);
 }
