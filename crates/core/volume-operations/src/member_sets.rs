@@ -7,11 +7,10 @@ use members::{Health, Permit, Purpose, Transition, Wait};
 use types::members::is_member;
 use types::operation::OperationKind;
 use types::{NodeId, Operation, Refusal, Task, Timestamp};
-use volume_claims::FIRST_COPY;
 
 use crate::moves::tasks_using;
 use crate::request::check_no_other_copy;
-use crate::schedule::Subject;
+use crate::schedule::{FIRST_COPY, Subject};
 
 /// Returns the member that runs with a copy of a volume.
 pub(crate) fn member_using<'a>(view: &'a State, (volume, slot): &Subject) -> Option<&'a Task> {
@@ -64,21 +63,31 @@ pub(crate) fn failure_reason(view: &State, operation: &Operation) -> Option<Stri
         return None;
     }
 
+    // Unlike a pin, a restore replaces files even for a slot that the service does not have.
+    if is_of_member(view, volume, FIRST_COPY)
+        && let Err(refusal) = check_no_other_copy(view, volume, slot, node)
+    {
+        return Some(refusal.cause);
+    }
     check_member_pin(view, volume, slot, node).err().map(|refusal| refusal.cause)
 }
 
 /// Checks the node to which a pin or a restore brings a copy of a volume.
 ///
 /// # Errors
-/// If the volume belongs to members, and the node has another one or its copy.
+/// If the copy belongs to a member, and the node has another member or another slot's copy.
 pub fn check_member_pin(view: &State, volume: &str, slot: u64, to: NodeId) -> Result<(), Refusal> {
-    let own = BTreeSet::from([(volume.to_owned(), slot)]);
-    tasks_using(view, &own).try_for_each(|task| check_apart(view, &task, to))?;
+    let claims = BTreeSet::from([(volume.to_owned(), slot)]);
+    tasks_using(view, &claims).try_for_each(|task| check_apart(view, &task, to))?;
 
-    // Either slot may be one that the service does not have at present.
-    let first = BTreeSet::from([(volume.to_owned(), FIRST_COPY)]);
-    if tasks_using(view, &first).any(|task| is_member(&task.service_spec)) {
+    if is_of_member(view, volume, slot) {
         check_no_other_copy(view, volume, slot, to)?;
     }
     Ok(())
+}
+
+/// Whether a declared member needs this copy of a volume.
+fn is_of_member(view: &State, volume: &str, slot: u64) -> bool {
+    let claims = BTreeSet::from([(volume.to_owned(), slot)]);
+    tasks_using(view, &claims).any(|task| is_member(&task.service_spec))
 }

@@ -147,7 +147,8 @@ pub(super) fn on_conflict(state: &State, conflict: &VolumeConflict) -> String {
         VolumeConflict::NoNodeForMember(_) => "add a node, or run fewer members".to_owned(),
         VolumeConflict::Held(_) => "wait for the restore or the move to end".to_owned(),
         VolumeConflict::SharedCopy(_) => {
-            "restore the waiting member's slot on a free node, or pin it there with --allow-empty"
+            "restore the waiting member's copy on a free node with --slot and --node, or pin its \
+             slot there with --allow-empty"
                 .to_owned()
         }
         VolumeConflict::Replicating(_) => super::replication::remedy(state, volume),

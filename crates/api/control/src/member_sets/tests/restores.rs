@@ -1,7 +1,7 @@
 //! A restore never gives two members the same node, where replicas would share one copy.
 
 use types::operation::Phase;
-use types::{Claim, NodeState, Operation, OperationId};
+use types::{NodeState, Operation, OperationId};
 
 use super::*;
 
@@ -112,8 +112,8 @@ fn a_member_stays_off_its_copy_while_that_is_restored_for_another_slot() {
     world.update(|old| *old = spec("db", 1, "true")).unwrap();
     world.run();
 
-    let second = Claim::clone(world.state().claim("db-data", 2).unwrap());
-    world.cluster.update(Claim { node: home, ..second }).unwrap();
+    // A slot that the service no longer has may be pinned anywhere, as a recovery requires.
+    world.pin_empty(2, home).unwrap();
     let restore = world.restore("db-data", 2, home).unwrap();
     world.set_phase(restore, Phase::Stopping);
     world.run();
