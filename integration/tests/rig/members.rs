@@ -107,3 +107,37 @@ fn a_move_separates_a_member_that_returned_to_the_node_of_its_successor() -> Res
     updated.ok()?;
     Ok(())
 }
+
+#[test]
+#[ignore = "soak: needs two engines"]
+fn members_do_not_share_the_copy_that_the_replicas_of_a_removed_service_shared() -> Result<()> {
+    let Some(cluster) = cluster(1, 1)? else {
+        return Ok(());
+    };
+    let create_db = |flag: &str| {
+        let line = format!(
+            "service create -d --name db --replicas 2 {flag} --stop-signal SIGKILL \
+             --mount src=data,dst=/data --no-resolve-image busybox:latest sleep 3600"
+        );
+        ctl(&cluster, 0, &line)?.ok()
+    };
+
+    create_db("--constraint node.hostname==n1")?;
+    cluster.wait_running(0, "db", 2, PATIENCE)?;
+    exec(&cluster, 1, "db", &["touch", "/data/row"])?;
+    ctl(&cluster, 0, "service rm db")?.ok()?;
+
+    create_db("--label swarm.update.members=true")?;
+    cluster.wait("the advice for the second member", PATIENCE, |cluster| {
+        let listed = ctl(cluster, 0, "volume ls")?;
+        let text = listed.out + &listed.err;
+        ensure!(text.contains("pin its slot there with --allow-empty"), "{text}");
+        Ok(Some(()))
+    })?;
+
+    ctl(&cluster, 0, "volume pin data n2 --slot 2 --allow-empty")?.ok()?;
+    cluster.wait_running(0, "db", 2, PATIENCE)?;
+    assert_has(exec(&cluster, 1, "db", &["ls", "/data"])?, "row");
+    assert_eq!(exec(&cluster, 2, "db", &["ls", "/data"])?.trim(), "");
+    Ok(())
+}
