@@ -119,7 +119,11 @@ pub fn uses_under<'a>(view: &State, task: &'a Task, mode: ServiceMode) -> Vec<Vo
         return crate::image::uses(view, task);
     }
 
-    let has_replicas = matches!(mode, ServiceMode::Replicated { replicas } if replicas > 1);
+    // A member keeps its own copy until scaling down has removed it.
+    let is_further_member = task.slot > FIRST_COPY && is_member(&task.service_spec);
+    let has_replicas =
+        is_further_member || matches!(mode, ServiceMode::Replicated { replicas } if replicas > 1);
+
     let mut volumes: Vec<VolumeUse<'a>> = Vec::new();
     for mount in named_volumes(&task.service_spec) {
         let Some(new) = use_of(view, task, mount, has_replicas) else {

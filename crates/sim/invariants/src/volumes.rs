@@ -30,8 +30,8 @@ struct RequiredClaim {
 fn required_claims(state: &State, task: &Task) -> Vec<RequiredClaim> {
     let service = task.service_id.and_then(|id| state.services().get(id));
     let mode = service.map_or(task.service_spec.mode, |service| service.spec.mode);
-    let is_single = !matches!(mode, ServiceMode::Replicated { replicas: 2.. });
     let is_member = types::members::is_member(&task.service_spec);
+    let is_single = !is_member && !matches!(mode, ServiceMode::Replicated { replicas: 2.. });
     let claim = |mount: &Mount| {
         let source = &mount.source;
         let is_shared = mount.copies() == Some(Copies::One) && !is_member;

@@ -273,8 +273,7 @@ pub(crate) fn warnings(state: &State, service: &Service) -> Vec<String> {
     }
 
     let removed = placeholder(Some(service.id), spec, slots(spec).end() + 1);
-    let all = ServiceMode::Replicated { replicas: MEMBERS_MAX };
-    if volume_claims::uses_under(state, &removed, all).iter().any(|v| v.claim(state).is_some()) {
+    if volume_claims::uses(state, &removed).iter().any(|v| v.claim(state).is_some()) {
         warnings.push(format!(
             "the members that were removed from {} keep their volumes, and its program may still \
              count them; remove them with the program's own command",

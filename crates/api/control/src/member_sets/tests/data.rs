@@ -287,3 +287,16 @@ fn a_member_keeps_its_node_until_scaling_down_has_removed_it() {
     world.run();
     assert!(!is_third_node_taken(&world));
 }
+
+#[test]
+fn a_member_keeps_its_own_copy_until_scaling_down_has_removed_it() {
+    for replicas in [0, 1] {
+        let mut world = World::with([spec("db", 3, "true")]);
+        let third = running(world.state()).remove(2);
+
+        world.update(|spec| spec.mode = ServiceMode::Replicated { replicas }).unwrap();
+
+        let binding = scheduler::pinning::binding(world.state(), &third).unwrap();
+        assert_eq!(binding.required.unwrap().nodes, [world.homes[2]].into());
+    }
+}
