@@ -72,6 +72,7 @@ pub(crate) fn check(before: &State, after: &State, diff: &Diff<Task>) -> Verdict
 
     if old.status.state < TaskState::Assigned && task.status.state == TaskState::Assigned {
         check_apart(before, after, task)?;
+        check_own_copy(after, task)?;
     }
     if serves(before, old) && task.desired_state == TaskState::Shutdown {
         check_stop(before, after, task)?;
@@ -116,7 +117,7 @@ fn check_stop(before: &State, after: &State, task: &Task) -> Verdict {
     Ok(())
 }
 
-/// S2: a member without data is not placed on the node of another, and none on its copy.
+/// S2: a member without data is not placed on the node of another.
 fn check_apart(before: &State, after: &State, task: &Task) -> Verdict {
     let others = peers(before, task).into_iter().flat_map(|peer| peer.tasks(after));
 
@@ -130,13 +131,18 @@ fn check_apart(before: &State, after: &State, task: &Task) -> Verdict {
         "task {} is placed beside another member of its set",
         task.id
     );
+    Ok(())
+}
 
+/// S2: no member is placed on a copy that another still uses.
+fn check_own_copy(after: &State, task: &Task) -> Verdict {
     let mut tasks_here = task.node_id.into_iter().flat_map(|node| after.tasks().on_node(node));
     let has_other_writer = tasks_here.any(|other| {
         other.is_active()
             && other.service_id == task.service_id
             && other.slot != task.slot
             && volumes::is_pinned_to_its_node(after, other)
+            && volumes::have_common_volume(after, task, other)
     });
     must!(!has_other_writer, "S2", "task {} is placed on the copy of another member", task.id);
     Ok(())

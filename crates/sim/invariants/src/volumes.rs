@@ -68,6 +68,12 @@ pub(crate) fn is_pinned_to_its_node(state: &State, task: &Task) -> bool {
         && all.any(|one| one.is_pinned && claim_node(state, &one) == task.node_id)
 }
 
+/// Whether two tasks wait for a volume of the same name.
+pub(crate) fn have_common_volume(state: &State, task: &Task, other: &Task) -> bool {
+    let pinned = |task: &Task| required_claims(state, task).into_iter().filter(|one| one.is_pinned);
+    pinned(task).any(|ours| pinned(other).any(|theirs| theirs.volume == ours.volume))
+}
+
 /// Whether a task does not run, and is pinned to a node by a volume that only its slot has.
 pub(crate) fn is_away_with_own_data(state: &State, task: &Task) -> bool {
     let is_away = task.status.state != TaskState::Running || state.is_stranded(task);
