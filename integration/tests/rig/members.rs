@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use integration::Cluster;
+use integration::{Cluster, program_or_skip};
 
 use crate::backups::{assert_has, ctl, exec, file};
+use crate::node_loss::advice;
 use crate::support::cluster;
 
 const PATIENCE: Duration = Duration::from_secs(180);
@@ -108,36 +109,68 @@ fn a_move_separates_a_member_that_returned_to_the_node_of_its_successor() -> Res
     Ok(())
 }
 
-#[test]
-#[ignore = "soak: needs two engines"]
-fn members_do_not_share_the_copy_that_the_replicas_of_a_removed_service_shared() -> Result<()> {
-    let Some(cluster) = cluster(1, 1)? else {
-        return Ok(());
-    };
+/// Leaves both members of `db` pinned to one copy on `n1`, which has a row. Returns the advice.
+fn pin_members_to_one_copy(cluster: &Cluster) -> Result<String> {
     let create_db = |flag: &str| {
         let line = format!(
             "service create -d --name db --replicas 2 {flag} --stop-signal SIGKILL \
              --mount src=data,dst=/data --no-resolve-image busybox:latest sleep 3600"
         );
-        ctl(&cluster, 0, &line)?.ok()
+        ctl(cluster, 0, &line)?.ok()
     };
 
     create_db("--constraint node.hostname==n1")?;
     cluster.wait_running(0, "db", 2, PATIENCE)?;
-    exec(&cluster, 1, "db", &["touch", "/data/row"])?;
-    ctl(&cluster, 0, "service rm db")?.ok()?;
+    exec(cluster, 1, "db", &["touch", "/data/row"])?;
+    ctl(cluster, 0, "service rm db")?.ok()?;
 
     create_db("--label swarm.update.members=true")?;
     cluster.wait("the advice for the second member", PATIENCE, |cluster| {
         let listed = ctl(cluster, 0, "volume ls")?;
         let text = listed.out + &listed.err;
-        ensure!(text.contains("pin its slot there with --allow-empty"), "{text}");
-        Ok(Some(()))
-    })?;
+        ensure!(text.contains("restore the waiting member"), "{text}");
+        Ok(Some(text))
+    })
+}
 
-    ctl(&cluster, 0, "volume pin data n2 --slot 2 --allow-empty")?.ok()?;
+#[test]
+#[ignore = "soak: needs two engines"]
+fn a_member_that_would_share_a_copy_can_start_empty() -> Result<()> {
+    let Some(cluster) = cluster(1, 1)? else {
+        return Ok(());
+    };
+    let hint = pin_members_to_one_copy(&cluster)?;
+
+    let pin = advice("`swarmctl volume pin {volume} NODE --slot {slot} --allow-empty`", &hint)?;
+    ctl(&cluster, 0, &pin.replace("NODE", "n2"))?.ok()?;
+
     cluster.wait_running(0, "db", 2, PATIENCE)?;
     assert_has(exec(&cluster, 1, "db", &["ls", "/data"])?, "row");
     assert_eq!(exec(&cluster, 2, "db", &["ls", "/data"])?.trim(), "");
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: needs two engines"]
+fn a_member_that_would_share_a_copy_can_start_from_a_backup() -> Result<()> {
+    let (Some(_), Some(cluster)) = (program_or_skip("restic")?, cluster(1, 1)?) else {
+        return Ok(());
+    };
+    let hint = pin_members_to_one_copy(&cluster)?;
+
+    let store = cluster.dir().join("store");
+    std::fs::create_dir(&store)?;
+    let add_target = format!("backup target add disk {} --cron=@yearly", store.display());
+    ctl(&cluster, 0, &format!("{add_target} --cluster-state=false"))?.ok()?;
+    exec(&cluster, 1, "db", &["true"])?;
+    ctl(&cluster, 0, "volume backup data --slot 2")?.ok()?;
+
+    let restore = advice("`swarmctl volume restore {volume} --slot {slot} --node NODE`", &hint)?;
+    ctl(&cluster, 0, &restore.replace("NODE", "n2"))?.ok()?;
+
+    cluster.wait_running(0, "db", 2, PATIENCE)?;
+    for host in [1, 2] {
+        assert_has(exec(&cluster, host, "db", &["ls", "/data"])?, "row");
+    }
     Ok(())
 }

@@ -47,6 +47,15 @@ pub(crate) fn use_rejoined(volume: &str, new: NodeId) -> String {
     format!("continue with its data by running `swarmctl volume pin {volume} {new}`")
 }
 
+/// How to give a member a copy of its own, if its slot is pinned to that of another member.
+pub(crate) fn separate_copy(volume: &str, slot: u64) -> String {
+    format!(
+        "restore the waiting member on a free node with \
+         `swarmctl volume restore {volume} --slot {slot} --node NODE`, or start it empty with \
+         `swarmctl volume pin {volume} NODE --slot {slot} --allow-empty`"
+    )
+}
+
 /// The commands that remove a node that is down.
 pub(crate) fn remove_node(state: &State, id: NodeId) -> String {
     let name = node(state, id);

@@ -2,6 +2,7 @@
 //! crate `members` has the rule. See `design/members.md`.
 
 pub(crate) mod check;
+mod joining;
 #[cfg(test)]
 mod tests;
 

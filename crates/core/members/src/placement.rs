@@ -51,13 +51,13 @@ fn destinations(view: &State, member: &Member<'_>) -> Vec<NodeId> {
 
     let mut nodes = Vec::new();
     for used in volumes.iter().filter(|used| used.waits) {
-        let own = view.operations_replacing(&used.volume).filter(|one| concerns(one, used));
+        let own = view.operations_replacing(&used.volume).filter(|one| replaces_copy(one, used));
         nodes.extend(own.map(|operation| operation.node));
     }
     nodes
 }
 
-fn concerns(operation: &Operation, used: &VolumeUse<'_>) -> bool {
+fn replaces_copy(operation: &Operation, used: &VolumeUse<'_>) -> bool {
     used.slot.is_some_and(|slot| operation.concerns_copy(&used.volume, slot))
 }
 
@@ -68,8 +68,8 @@ pub fn has_foreign_copy(view: &State, task: &Task, node: NodeId) -> bool {
     let inventory = view.inventories().get(node);
     volume_claims::uses(view, task).iter().filter(|used| used.waits).any(|used| {
         let is_arriving = view
-            .operations_replacing(&used.volume)
-            .any(|operation| operation.node == node && !concerns(operation, used));
+            .operations_arriving(&used.volume, node)
+            .any(|operation| !replaces_copy(operation, used));
 
         let mut others = view.claims_of(&used.volume).filter(|c| Some(c.slot) != used.slot);
         let is_present = others.any(|claim| {

@@ -9,7 +9,7 @@ use volume_claims::{Binding, VolumeConflict};
 
 use crate::spread::{branch_path, spread_keys};
 
-/// Narrows the binding of a member. One that already has data always returns to it.
+/// Narrows the binding of a member. One that has data is already bound to the node of its claim.
 ///
 /// # Errors
 /// If every node that could run the task has another member.

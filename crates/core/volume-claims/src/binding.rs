@@ -53,8 +53,13 @@ pub enum VolumeConflict {
     Replicating(String),
     /// Every available node has another member of this set, or the data of one.
     NoNodeForMember(String),
-    /// Another member of the task's set has the same copy of this volume.
-    SharedCopy(String),
+    /// Another member of the task's set has the same copy of a volume.
+    SharedCopy {
+        /// Name of the volume.
+        volume: String,
+        /// Slot of the member that waits.
+        slot: u64,
+    },
 }
 
 impl VolumeConflict {
@@ -62,7 +67,7 @@ impl VolumeConflict {
     pub fn volume(&self) -> &str {
         match self {
             Self::Split(_, required) | Self::Ambiguous(required) => &required.volume,
-            Self::NotFound(volume) | Self::Held(volume) | Self::SharedCopy(volume) => volume,
+            Self::NotFound(volume) | Self::Held(volume) | Self::SharedCopy { volume, .. } => volume,
             Self::NoCommonNode(volume) | Self::Replicating(volume) => volume,
             Self::NoNodeForMember(set) => set,
         }
@@ -82,7 +87,7 @@ impl VolumeConflict {
             Self::NoNodeForMember(set) => {
                 format!("each member of {set} needs its own node, and none is free; add a node")
             }
-            Self::SharedCopy(volume) => {
+            Self::SharedCopy { volume, .. } => {
                 format!("another member has the same copy of volume {volume:?}")
             }
             Self::Replicating(volume) => {
@@ -146,7 +151,8 @@ pub fn binding(
     let mut volumes = uses(view, task);
     check_not_held(view, task, &volumes)?;
     if let Some(shared) = volumes.iter().find(|used| member_copies::is_taken(view, task, used)) {
-        return Err(VolumeConflict::SharedCopy(shared.volume.clone()));
+        let slot = shared.slot.unwrap_or(task.slot);
+        return Err(VolumeConflict::SharedCopy { volume: shared.volume.clone(), slot });
     }
 
     // The copies that a task depends on come before those that it only prefers.

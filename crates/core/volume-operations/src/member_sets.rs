@@ -63,31 +63,38 @@ pub(crate) fn failure_reason(view: &State, operation: &Operation) -> Option<Stri
         return None;
     }
 
+    let users = users_of(view, volume, slot);
     // Unlike a pin, a restore replaces files even for a slot that the service does not have.
-    if is_of_member(view, volume, FIRST_COPY)
-        && let Err(refusal) = check_no_other_copy(view, volume, slot, node)
-    {
+    let is_of_set = has_member(&users)
+        || (slot != FIRST_COPY && has_member(&users_of(view, volume, FIRST_COPY)));
+    if is_of_set && let Err(refusal) = check_no_other_copy(view, volume, slot, node) {
         return Some(refusal.cause);
     }
-    check_member_pin(view, volume, slot, node).err().map(|refusal| refusal.cause)
+
+    let refusal = users.iter().find_map(|task| check_apart(view, task, node).err())?;
+    Some(refusal.cause)
 }
 
-/// Checks the node to which a pin or a restore brings a copy of a volume.
+/// Checks the node to which a pin brings a copy of a volume.
 ///
 /// # Errors
 /// If the copy belongs to a member, and the node has another member or another slot's copy.
 pub fn check_member_pin(view: &State, volume: &str, slot: u64, to: NodeId) -> Result<(), Refusal> {
-    let claims = BTreeSet::from([(volume.to_owned(), slot)]);
-    tasks_using(view, &claims).try_for_each(|task| check_apart(view, &task, to))?;
+    let users = users_of(view, volume, slot);
+    users.iter().try_for_each(|task| check_apart(view, task, to))?;
 
-    if is_of_member(view, volume, slot) {
+    if has_member(&users) {
         check_no_other_copy(view, volume, slot, to)?;
     }
     Ok(())
 }
 
-/// Whether a declared member needs this copy of a volume.
-fn is_of_member(view: &State, volume: &str, slot: u64) -> bool {
+/// Returns a task for each declared replica that needs this copy of a volume.
+fn users_of(view: &State, volume: &str, slot: u64) -> Vec<Task> {
     let claims = BTreeSet::from([(volume.to_owned(), slot)]);
-    tasks_using(view, &claims).any(|task| is_member(&task.service_spec))
+    tasks_using(view, &claims).collect()
+}
+
+fn has_member(tasks: &[Task]) -> bool {
+    tasks.iter().any(|task| is_member(&task.service_spec))
 }

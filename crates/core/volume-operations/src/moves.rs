@@ -218,9 +218,10 @@ fn check_destination(view: &State, moved: &Move, to: NodeId) -> Result<()> {
     check_until_commit(view, moved, to)?;
 
     // Two operations must not replace the same volume on the destination.
-    let mut others = moved.volumes().into_iter().flat_map(|name| view.operations_replacing(name));
-    if let Some(rival) = others.find(|operation| operation.node == to) {
-        return Err(busy(rival));
+    for volume in moved.volumes() {
+        if let Some(rival) = view.operations_arriving(volume, to).next() {
+            return Err(busy(rival));
+        }
     }
 
     for task in tasks_using(view, &moved.claims) {

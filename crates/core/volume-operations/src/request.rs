@@ -355,8 +355,8 @@ pub(crate) fn check_no_other_copy(
     }
 
     let arriving = view
-        .operations_replacing(volume)
-        .find(|operation| operation.node == node && !operation.concerns_copy(volume, slot));
+        .operations_arriving(volume, node)
+        .find(|operation| !operation.concerns_copy(volume, slot));
     if let Some(other) = arriving {
         let cause = format!("node {name} is receiving the copy of replica {}", other.slot);
         return Err(Refusal::new(cause, SELECT_NODE));

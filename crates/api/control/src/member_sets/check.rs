@@ -5,15 +5,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cluster_state::State;
-use members::Set;
+use members::{Member, Set};
 use types::container::MountKind;
 use types::members::{MEMBERS_MAX, SetId, is_member, member_name, slots};
 use types::one_off::OneOff;
 use types::service::UpdateOrder;
 use types::{Refusal, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskId, image_volume};
-use volume_claims::VolumeUse;
 use volume_claims::continuity::mounts_of;
+use volume_claims::{VolumeConflict, VolumeUse};
 
+use super::joining;
+use crate::hint;
 use crate::volume::CheckMode;
 
 type Result = std::result::Result<(), Refusal>;
@@ -41,7 +43,7 @@ pub(crate) fn check(
         return Ok(());
     };
     if is_member(spec) && SetId::of(&old.spec) != SetId::of(spec) {
-        check_joining(state, old, spec)?;
+        joining::check(state, old, spec)?;
     }
     check_data_is_kept(state, old, spec)
 }
@@ -159,59 +161,6 @@ fn volume_names(
     names
 }
 
-/// Refuses existing replicas that cannot become members with the data that they have.
-fn check_joining(state: &State, old: &Service, spec: &ServiceSpec) -> Result {
-    let mut owners = BTreeMap::new();
-    for member in SetId::of(spec).into_iter().flat_map(|id| Set::read(state, id).members) {
-        owners.extend(member.data_node(state).map(|node| (node, member.name.clone())));
-    }
-
-    for slot in slots(&old.spec).filter(|slot| slots(spec).contains(slot)) {
-        let task = placeholder(Some(old.id), &old.spec, slot);
-        let name = member_name(spec, slot);
-        let Some(claim) = volumes(state, &task).iter().find_map(|used| used.claim(state)) else {
-            continue;
-        };
-
-        if let Some(other) = owners.insert(claim.node, name.clone()) {
-            let node = state.node_name(claim.node);
-            return Err(Refusal::new(
-                format!(
-                    "{other} and {name} both have their data on node {node}, so one of them would \
-                     start empty"
-                ),
-                format!(
-                    "move volume {} to another node first; if replicas share it, scale the service \
-                     to 1, and then add x-members and the other replicas",
-                    claim.volume
-                ),
-            ));
-        }
-    }
-
-    let running = || state.tasks().of_service(old.id).filter(|task| task.is_runnable());
-    let has_volumes = volume_claims::has_claims(&old.spec);
-    if has_volumes && running().any(|task| task.slot > *slots(&old.spec).end()) {
-        return Err(Refusal::new(
-            "members are numbered from 1, but the slots of the replicas have gaps",
-            "scale the service up until its highest slot equals the number of replicas",
-        ));
-    }
-
-    // A deploy adopts anonymous volumes, and says so with the label.
-    let is_on_engine = running().flat_map(|t| t.node_id).any(|id| state.inventories().contains(id));
-    let is_decided =
-        spec.task.container().is_some_and(|c| c.labels.contains_key(image_volume::LABEL));
-    if is_on_engine && !has_volumes && !is_decided && !image_volume::are_kept(&old.spec) {
-        return Err(Refusal::new(
-            "the replicas may have data in anonymous volumes, and would start empty",
-            "add x-members in a deploy with swarmctl, which keeps those volumes; if there are \
-             none, also set the container label swarm.volume.image=true",
-        ));
-    }
-    Ok(())
-}
-
 /// Refuses a spec under which a member would lack a volume that it has written to.
 fn check_data_is_kept(state: &State, old: &Service, spec: &ServiceSpec) -> Result {
     let new_spec = Arc::new(spec.clone());
@@ -251,12 +200,14 @@ fn is_at(old: &VolumeUse<'_>, new: &VolumeUse<'_>) -> bool {
     }
 }
 
-fn placeholder(id: Option<ServiceId>, spec: &Arc<ServiceSpec>, slot: u64) -> Task {
+/// Returns a task like the one that a spec would get in a slot.
+pub(super) fn placeholder(id: Option<ServiceId>, spec: &Arc<ServiceSpec>, slot: u64) -> Task {
     let service_id = Some(id.unwrap_or(ServiceId::MAX));
     Task { service_id, slot, ..Task::new(TaskId::MIN, spec.clone()) }
 }
 
-fn volumes<'a>(state: &State, task: &'a Task) -> Vec<VolumeUse<'a>> {
+/// Returns the volumes of a task under its own spec, which need not be stored yet.
+pub(super) fn volumes<'a>(state: &State, task: &'a Task) -> Vec<VolumeUse<'a>> {
     volume_claims::uses_under(state, task, task.service_spec.mode)
 }
 
@@ -303,15 +254,25 @@ fn shared_node_warning(state: &State, set: &Set<'_>, service: &Service) -> Optio
         let concerns_service = [other.service.id, member.service.id].contains(&service.id);
         if concerns_service {
             return Some(format!(
-                "{} and {} both have their data on node {}, so they fail together; move the \
-                 volumes of one of them to another node",
+                "{} and {} both have their data on node {}, so {}",
                 other.name,
                 member.name,
-                state.node_name(node)
+                state.node_name(node),
+                effect_of_shared_node(state, member)
             ));
         }
     }
     None
+}
+
+/// A move does not separate two members that share a copy, because it takes both claims along.
+fn effect_of_shared_node(state: &State, member: &Member<'_>) -> String {
+    match scheduler::pinning::binding(state, &member.placeholder()) {
+        Err(VolumeConflict::SharedCopy { volume, slot }) => {
+            format!("only one of them starts; {}", hint::separate_copy(&volume, slot))
+        }
+        _ => "they fail together; move the volumes of one of them to another node".to_owned(),
+    }
 }
 
 fn size_warnings(state: &State, set: &Set<'_>) -> Vec<String> {

@@ -146,11 +146,7 @@ pub(super) fn on_conflict(state: &State, conflict: &VolumeConflict) -> String {
         VolumeConflict::NoCommonNode(_) => "let one node satisfy all of these services".to_owned(),
         VolumeConflict::NoNodeForMember(_) => "add a node, or run fewer members".to_owned(),
         VolumeConflict::Held(_) => "wait for the restore or the move to end".to_owned(),
-        VolumeConflict::SharedCopy(_) => {
-            "restore the waiting member's copy on a free node with --slot and --node, or pin its \
-             slot there with --allow-empty"
-                .to_owned()
-        }
+        VolumeConflict::SharedCopy { slot, .. } => hint::separate_copy(volume, *slot),
         VolumeConflict::Replicating(_) => super::replication::remedy(state, volume),
         VolumeConflict::NotFound(_) => format!(
             "create the volume on a node; if that node is a stock Docker Engine, also run {pin}"

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use types::id::ReleaseId;
 use types::operation::OperationKind;
-use types::{Operation, Target};
+use types::{NodeId, Operation, Target};
 
 use crate::state::State;
 use crate::table::Table;
@@ -27,8 +27,7 @@ impl State {
 
     /// Returns the operation that blocks tasks from using a volume, if any.
     pub fn operation_holding(&self, volume: &str) -> Option<&Arc<Operation>> {
-        let mut all = self.operations.iter();
-        all.find(|operation| operation.holds_volume() && operation.concerns(volume))
+        self.operations_replacing(volume).find(|operation| operation.holds_volume())
     }
 
     /// Returns the active restores and moves of a volume. Each replaces the copy on its node.
@@ -36,6 +35,15 @@ impl State {
         self.operations.iter().filter(move |operation| {
             operation.is_active() && operation.work.replaces_data() && operation.concerns(volume)
         })
+    }
+
+    /// Returns the active restores and moves that bring a copy of a volume to a node.
+    pub fn operations_arriving(
+        &self,
+        volume: &str,
+        node: NodeId,
+    ) -> impl Iterator<Item = &Arc<Operation>> {
+        self.operations_replacing(volume).filter(move |operation| operation.node == node)
     }
 
     /// Returns the restores of a rollback with data. They are kept as long as their release.

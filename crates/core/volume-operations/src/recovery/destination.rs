@@ -217,8 +217,7 @@ impl<'a> Destinations<'a> {
     fn is_other_copy_arriving(&self, volume: &str, node: NodeId) -> bool {
         let lost_claims = || self.view.claims_of(volume).filter(|claim| claim.node == self.lost);
         self.view
-            .operations_replacing(volume)
-            .filter(|operation| operation.node == node)
+            .operations_arriving(volume, node)
             .any(|operation| !lost_claims().any(|lost| operation.concerns_copy(volume, lost.slot)))
     }
 

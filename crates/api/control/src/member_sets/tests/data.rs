@@ -28,7 +28,7 @@ impl World {
         self.state().nodes().iter().map(|node| node.id).find(|id| !self.homes.contains(id)).unwrap()
     }
 
-    fn warnings(&self) -> String {
+    pub(super) fn warnings(&self) -> String {
         let services = self.state().services().iter();
         services.flat_map(|s| crate::member_sets::check::warnings(self.state(), s)).collect()
     }

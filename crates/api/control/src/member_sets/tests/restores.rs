@@ -57,13 +57,19 @@ impl World {
 
 #[test]
 fn no_member_takes_the_node_on_which_another_is_being_restored() {
-    let replicas = vec![spec("db", 5, "true")];
-    let services = ["a", "b", "c", "d", "e"].map(|name| spec(name, 1, "db")).to_vec();
-    let too_few_replicas = vec![spec("db", 4, "true")];
+    struct Case {
+        specs: Vec<ServiceSpec>,
+        volume: &'static str,
+        slot: u64,
+    }
 
-    for (specs, volume, slot) in
-        [(replicas, "db-data", 5), (services, "e-data", 1), (too_few_replicas, "db-data", 5)]
-    {
+    let five_services = ["a", "b", "c", "d", "e"].map(|name| spec(name, 1, "db")).to_vec();
+    let last_service = Case { specs: five_services, volume: "e-data", slot: 1 };
+    let last_replica = Case { specs: vec![spec("db", 5, "true")], volume: "db-data", slot: 5 };
+    let undeclared_replica =
+        Case { specs: vec![spec("db", 4, "true")], volume: "db-data", slot: 5 };
+
+    for Case { specs, volume, slot } in [last_service, last_replica, undeclared_replica] {
         let mut world = with_target([]);
         let restore = world.restore(volume, slot, node(1)).unwrap();
         specs.into_iter().for_each(|spec| world.create(spec).unwrap());
@@ -166,6 +172,7 @@ fn only_one_member_starts_on_a_copy_that_two_slots_had_claimed_before() {
     assert_eq!(world.nodes(), [node(1)]);
     let errors: String = world.state().tasks().iter().map(|task| &*task.status.err).collect();
     assert_has(errors, "another member has the same copy");
+    assert_has(world.warnings(), "volume pin db-data NODE --slot 2 --allow-empty");
 
     world.pin_empty(2, node(2)).unwrap();
     world.run();

@@ -1,0 +1,117 @@
+//! Refuses existing replicas that cannot become members with the data that they have.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cluster_state::State;
+use members::Set;
+use types::members::{SetId, member_name, slots};
+use types::{Refusal, Service, ServiceSpec, Task, TaskState, image_volume};
+
+use super::check::{placeholder, volumes};
+
+type Result = std::result::Result<(), Refusal>;
+
+/// Checks the update with which a service joins a set.
+pub(super) fn check(state: &State, old: &Service, spec: &ServiceSpec) -> Result {
+    check_data_is_apart(state, old, spec)?;
+    check_no_gaps(state, old, spec)?;
+    check_anonymous_volumes(state, old, spec)
+}
+
+fn check_data_is_apart(state: &State, old: &Service, spec: &ServiceSpec) -> Result {
+    let mut owners = BTreeMap::new();
+    for member in SetId::of(spec).into_iter().flat_map(|id| Set::read(state, id).members) {
+        owners.extend(member.data_node(state).map(|node| (node, member.name.clone())));
+    }
+
+    for slot in slots(&old.spec).filter(|slot| slots(spec).contains(slot)) {
+        let task = placeholder(Some(old.id), &old.spec, slot);
+        let name = member_name(spec, slot);
+        let Some(claim) = volumes(state, &task).iter().find_map(|used| used.claim(state)) else {
+            continue;
+        };
+
+        if let Some(other) = owners.insert(claim.node, name.clone()) {
+            let node = state.node_name(claim.node);
+            return Err(Refusal::new(
+                format!(
+                    "{other} and {name} both have their data on node {node}, so one of them would \
+                     start empty"
+                ),
+                format!(
+                    "move volume {} to another node first; if replicas share it, scale the service \
+                     to 1, and then add x-members and the other replicas",
+                    claim.volume
+                ),
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a replica with data whose slot is higher than the number of replicas. The set would
+/// remove it, and start a member without that data in a lower slot.
+fn check_no_gaps(state: &State, old: &Service, spec: &ServiceSpec) -> Result {
+    let replicas = *slots(&old.spec).end();
+    let tasks = || state.tasks().of_service(old.id);
+
+    let has_volumes =
+        volume_claims::has_claims(&old.spec) || volume_claims::has_image_volumes(state, &old.spec);
+    let runs_after_gap =
+        has_volumes && tasks().any(|task| task.is_runnable() && task.slot > replicas);
+
+    // Replicas that have stopped start again in the lowest slots that have records.
+    let recorded_slots: BTreeSet<u64> = tasks()
+        .filter(|task| task.desired_state < TaskState::Remove)
+        .map(|task| task.slot)
+        .collect();
+    let used_slots = recorded_slots.into_iter().take(slots(&old.spec).count());
+
+    // Only the new spec names the anonymous volumes that a deploy has just adopted.
+    let specs = [old.spec.clone(), Arc::new(spec.clone())];
+    let has_data_after_gap = used_slots.filter(|slot| *slot > replicas).any(|slot| {
+        specs.iter().any(|spec| has_own_copy(state, &placeholder(Some(old.id), spec, slot)))
+    });
+
+    if runs_after_gap || has_data_after_gap {
+        return Err(Refusal::new(
+            "members are numbered from 1, but the slots of the replicas have gaps",
+            "scale the service up until its highest slot equals the number of replicas",
+        ));
+    }
+    Ok(())
+}
+
+/// Whether a replica has data that a replica in another slot would not get.
+fn has_own_copy(state: &State, task: &Task) -> bool {
+    volumes(state, task)
+        .iter()
+        .filter(|used| used.is_per_slot || !used.is_sole)
+        .any(|used| used.claim(state).is_some())
+}
+
+fn check_anonymous_volumes(state: &State, old: &Service, spec: &ServiceSpec) -> Result {
+    if volume_claims::has_claims(&old.spec) || image_volume::are_kept(&old.spec) {
+        return Ok(());
+    }
+
+    let running = state.tasks().of_service(old.id).filter(|task| task.is_runnable());
+    let is_on_engine =
+        running.filter_map(|task| task.node_id).any(|node| state.inventories().contains(node));
+
+    // A deploy adopts anonymous volumes, and says so with the label.
+    let is_decided = spec
+        .task
+        .container()
+        .is_some_and(|container| container.labels.contains_key(image_volume::LABEL));
+
+    if is_on_engine && !is_decided {
+        return Err(Refusal::new(
+            "the replicas may have data in anonymous volumes, and would start empty",
+            "add x-members in a deploy with swarmctl, which keeps those volumes; if there are \
+             none, also set the container label swarm.volume.image=true",
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,133 @@
+//! Replicas keep their data when their service joins or leaves a set.
+
+use types::options::Stopped;
+use types::{NodeState, image_volume};
+
+use super::*;
+
+/// One replica without volumes, which scaling down has left in the second slot.
+fn lone_replica_in_second_slot() -> World {
+    let mut stateless = spec("db", 2, "");
+    stateless.task.container_mut().unwrap().mounts.clear();
+    let mut world = World::with([stateless]);
+
+    let first = running(world.state()).remove(0);
+    let failure = status_report(&first, TaskState::Failed, Some("exit 1"), world.cluster.now);
+    world.cluster.act(failure).unwrap();
+    world.cluster.settle().unwrap();
+    world.scale(1);
+
+    assert_eq!(world.slots(), [2]);
+    world
+}
+
+impl World {
+    fn slots(&self) -> Vec<u64> {
+        running(self.state()).iter().map(|task| task.slot).collect()
+    }
+
+    fn deploy(&mut self, edit: impl Fn(&mut ServiceSpec)) {
+        self.update(edit).unwrap();
+        self.run();
+    }
+
+    fn scale(&mut self, replicas: u64) {
+        self.deploy(|spec| spec.mode = ServiceMode::Replicated { replicas });
+    }
+
+    fn stop(&mut self) {
+        self.deploy(|spec| spec.options.stopped = Some(Stopped { grace_period: None }));
+    }
+
+    fn start_as_set(&mut self) -> Result<(), String> {
+        self.update(|spec| {
+            spec.options.members = "true".parse().ok();
+            spec.options.stopped = None;
+        })?;
+        self.run();
+        Ok(())
+    }
+
+    fn add_volume_per_slot(&mut self) {
+        let mut with_volume = spec("db", 1, "");
+        mount(&mut with_volume).source.push_str("{{.Task.Slot}}");
+        self.deploy(|spec| spec.task = with_volume.task.clone());
+    }
+
+    fn add_image_volume(&mut self) {
+        self.deploy(|spec| {
+            let labels = &mut spec.task.container_mut().unwrap().labels;
+            labels.insert(image_volume::LABEL.to_owned(), "true".to_owned());
+        });
+
+        let node = self.nodes()[0];
+        let report = pb::ReportVolumesRequest {
+            local: vec![image_volume::name("db", self.slots()[0], "/data")],
+            ..pb::ReportVolumesRequest::default()
+        };
+        self.cluster.write(|draft, _| crate::volume::report(draft, node, report)).unwrap();
+        self.run();
+    }
+}
+
+#[test]
+fn a_replica_with_data_joins_only_after_the_gap_below_its_slot_is_filled() {
+    for add_volume in [World::add_volume_per_slot, World::add_image_volume] {
+        for is_stopped in [false, true] {
+            let mut world = lone_replica_in_second_slot();
+            add_volume(&mut world);
+            let home = world.nodes()[0];
+            if is_stopped {
+                world.stop();
+            }
+
+            assert_has(world.start_as_set().unwrap_err(), "the slots of the replicas have gaps");
+
+            world.scale(2);
+            world.start_as_set().unwrap();
+            assert_eq!(world.slots(), [1, 2]);
+            assert_eq!(world.nodes()[1], home);
+        }
+    }
+}
+
+#[test]
+fn a_stopped_replica_with_the_only_copy_becomes_the_first_member() {
+    let mut world = lone_replica_in_second_slot();
+    world.deploy(|old| *old = spec("db", 1, ""));
+    let homes = world.nodes();
+    world.stop();
+
+    world.start_as_set().unwrap();
+
+    assert_eq!(world.slots(), [1]);
+    assert_eq!(world.nodes(), homes);
+}
+
+#[test]
+fn scaling_a_stopped_service_down_leaves_no_gap() {
+    let mut per_slot = spec("db", 3, "");
+    mount(&mut per_slot).source.push_str("{{.Task.Slot}}");
+    let mut world = World::with([per_slot]);
+    world.stop();
+    world.scale(2);
+
+    world.start_as_set().unwrap();
+
+    assert_eq!(world.nodes(), world.homes[..2]);
+}
+
+#[test]
+fn a_set_that_becomes_one_replica_waits_for_the_data_of_its_first_member() {
+    let mut world = World::with([spec("db", 3, "true")]);
+    world.edit_home(1, |node| node.status.state = NodeState::Down);
+    world.run();
+
+    world.deploy(|old| *old = spec("db", 1, ""));
+    assert_eq!(world.nodes(), []);
+
+    world.edit_home(1, |node| node.status.state = NodeState::Ready);
+    world.run();
+    assert_eq!(world.slots(), [1]);
+    assert_eq!(world.nodes(), world.homes[..1]);
+}
