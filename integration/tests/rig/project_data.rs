@@ -151,6 +151,33 @@ fn a_service_of_an_earlier_release_keeps_its_image_volume_when_it_is_replaced() 
     shop.sees("shop_db", ROWS, "2\n")
 }
 
+#[test]
+#[ignore = "soak: deploys two stacks three times"]
+fn a_service_of_a_stack_keeps_its_image_volume_when_it_joins_a_set() -> Result<()> {
+    let Some(cluster) = cluster(1, 0)? else {
+        return Ok(());
+    };
+    let shop = Shop::new(cluster, "")?;
+    let deploy = |stack: &str, keys: &str| {
+        let services = COUNTS_STARTS.replace("volumes: []", keys);
+        shop.write("compose.yaml", format!("{BASE}{services}\nvolumes: {{logs: }}"))?;
+        let file = shop.dir.join("compose.yaml");
+        shop.ctl(&format!("stack deploy --resolve-image=never -c {} {stack}", file.display()))?.ok()
+    };
+
+    for (stack, volumes) in [("plain", "volumes: []"), ("named", "volumes: ['logs:/logs']")] {
+        let service = format!("{stack}_db");
+        deploy(stack, volumes)?;
+        shop.sees(&service, ROWS, "1\n")?;
+
+        let as_member = format!("{volumes}, x-members: true");
+        deploy(stack, &as_member)?;
+        shop.sees(&service, ROWS, "2\n")?;
+        has(&deploy(stack, &as_member)?, "unchanged service");
+    }
+    Ok(())
+}
+
 const FILES: &str = "services:
   app:
     <<: *base

@@ -50,7 +50,7 @@ pub(crate) fn use_rejoined(volume: &str, new: NodeId) -> String {
 /// How to give a member a copy of its own, if its slot is pinned to that of another member.
 pub(crate) fn separate_copy(volume: &str, slot: u64) -> String {
     format!(
-        "restore the waiting member on a free node with \
+        "restore the waiting member's backup on a free node with \
          `swarmctl volume restore {volume} --slot {slot} --node NODE`, or start it empty with \
          `swarmctl volume pin {volume} NODE --slot {slot} --allow-empty`"
     )

@@ -97,20 +97,30 @@ impl Plan {
         (self.options.dialect == Dialect::Compose || is_member(spec)) && self.level >= IMAGE_VOLUMES
     }
 
-    /// Finds the data that the services have in the volumes of their images.
-    pub(crate) async fn find_image_volumes(
-        &mut self,
-        client: &Client,
-        volumes: &Volumes,
-    ) -> Result<()> {
-        for index in 0..self.stack.services.len() {
-            if !self.keeps_image_volumes(&self.stack.services[index].spec) {
-                continue;
-            }
+    /// Whether the stack has members of a set. They keep their image volumes in either dialect.
+    pub(crate) fn has_members(&self) -> bool {
+        self.stack.services.iter().any(|service| is_member(&service.spec))
+    }
 
-            let service = &mut self.stack.services[index];
+    /// Lets the anonymous volumes of a project continue with the data of its image volumes.
+    pub(crate) fn continue_image_volumes(&mut self, volumes: &Volumes) -> Result<()> {
+        if self.level < IMAGE_VOLUMES {
+            return Ok(());
+        }
+
+        for service in &mut self.stack.services {
             let task = service.spec.task.get_or_insert_default();
             inherit_image_volumes(&service.name, container_mut(task)?, volumes);
+        }
+        Ok(())
+    }
+
+    /// Finds the data that the services have in the volumes of their images.
+    pub(crate) async fn find_image_volumes(&mut self, client: &Client) -> Result<()> {
+        for service in &self.stack.services {
+            if !self.keeps_image_volumes(&service.spec) {
+                continue;
+            }
 
             if let Some(before) = self.services.get(&service.name)
                 && !before.spec.as_ref().is_some_and(has_label)

@@ -230,7 +230,7 @@ impl Plan {
     /// image digests, and then validates it.
     async fn check(&mut self, client: &Client) -> Result<()> {
         let is_compose = self.options.dialect == Dialect::Compose;
-        if is_compose || self.stack.has_places() || self.prefers_addresses() {
+        if is_compose || self.stack.has_places() || self.prefers_addresses() || self.has_members() {
             self.level = feature_level(client).await?;
         }
         self.drop_unsupported_addresses();
@@ -248,9 +248,10 @@ impl Plan {
         if is_compose {
             self.pulled = crate::pulls::pending(client, &self.stack.name).await?;
             Box::pin(self.attach_seeds(Some(client), &volumes)).await?;
-            Box::pin(self.find_image_volumes(client, &volumes)).await?;
+            self.continue_image_volumes(&volumes)?;
             self.find_replaced();
         }
+        Box::pin(self.find_image_volumes(client)).await?;
 
         self.put_in_sequence();
         self.images = self.pin_images(client).await?;

@@ -6,7 +6,7 @@ use cluster_state::State;
 use members::{Health, Permit, Purpose, Transition, Wait};
 use types::members::is_member;
 use types::operation::OperationKind;
-use types::{NodeId, Operation, Refusal, Task, Timestamp};
+use types::{Claim, NodeId, Operation, Refusal, Task, Timestamp};
 
 use crate::moves::tasks_using;
 use crate::request::check_no_other_copy;
@@ -87,6 +87,16 @@ pub fn check_member_pin(view: &State, volume: &str, slot: u64, to: NodeId) -> Re
         check_no_other_copy(view, volume, slot, to)?;
     }
     Ok(())
+}
+
+/// Whether a member's claim names the same copy as that of another member.
+pub(crate) fn is_shared_by_members(view: &State, claim: &Claim) -> bool {
+    let is_of_member = |claim: &Claim| has_member(&users_of(view, &claim.volume, claim.slot));
+    let mut others = view
+        .claims_of(&claim.volume)
+        .filter(|other| other.node == claim.node && other.slot != claim.slot);
+
+    others.any(|other| is_of_member(other)) && is_of_member(claim)
 }
 
 /// Returns a task for each declared replica that needs this copy of a volume.

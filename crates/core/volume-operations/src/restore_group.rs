@@ -97,7 +97,13 @@ pub fn separated_by<'a>(view: &'a State, request: &OperationRequest) -> Option<&
 
     let to = restore.node?;
     let slot = slot_of(view, &request.volume, request.slot).ok()?;
-    if view.claim(&request.volume, slot)?.node == to {
+    let claim = view.claim(&request.volume, slot)?;
+    if claim.node == to {
+        return None;
+    }
+
+    // Such a member leaves one volume at a time, because a move would take the other member along.
+    if crate::member_sets::is_shared_by_members(view, claim) {
         return None;
     }
 

@@ -1,7 +1,6 @@
 //! Refuses existing replicas that cannot become members with the data that they have.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use cluster_state::State;
 use members::Set;
@@ -56,8 +55,11 @@ fn check_no_gaps(state: &State, old: &Service, spec: &ServiceSpec) -> Result {
     let replicas = *slots(&old.spec).end();
     let tasks = || state.tasks().of_service(old.id);
 
-    let has_volumes =
-        volume_claims::has_claims(&old.spec) || volume_claims::has_image_volumes(state, &old.spec);
+    // A deploy adopts anonymous volumes only after its check, so they have no claims yet.
+    let adopts_volumes = may_have_anonymous_volumes(state, old) && image_volume::are_kept(spec);
+    let has_volumes = adopts_volumes
+        || volume_claims::has_claims(&old.spec)
+        || volume_claims::has_image_volumes(state, &old.spec);
     let runs_after_gap =
         has_volumes && tasks().any(|task| task.is_runnable() && task.slot > replicas);
 
@@ -66,18 +68,17 @@ fn check_no_gaps(state: &State, old: &Service, spec: &ServiceSpec) -> Result {
         .filter(|task| task.desired_state < TaskState::Remove)
         .map(|task| task.slot)
         .collect();
-    let used_slots = recorded_slots.into_iter().take(slots(&old.spec).count());
+    let resumes_after_gap = recorded_slots
+        .into_iter()
+        .take(slots(&old.spec).count())
+        .filter(|slot| *slot > replicas)
+        .any(|slot| has_own_copy(state, &placeholder(Some(old.id), &old.spec, slot)));
 
-    // Only the new spec names the anonymous volumes that a deploy has just adopted.
-    let specs = [old.spec.clone(), Arc::new(spec.clone())];
-    let has_data_after_gap = used_slots.filter(|slot| *slot > replicas).any(|slot| {
-        specs.iter().any(|spec| has_own_copy(state, &placeholder(Some(old.id), spec, slot)))
-    });
-
-    if runs_after_gap || has_data_after_gap {
+    if runs_after_gap || resumes_after_gap {
         return Err(Refusal::new(
             "members are numbered from 1, but the slots of the replicas have gaps",
-            "scale the service up until its highest slot equals the number of replicas",
+            "before you add x-members, scale the service up until its highest slot equals the \
+             number of replicas",
         ));
     }
     Ok(())
@@ -92,21 +93,16 @@ fn has_own_copy(state: &State, task: &Task) -> bool {
 }
 
 fn check_anonymous_volumes(state: &State, old: &Service, spec: &ServiceSpec) -> Result {
-    if volume_claims::has_claims(&old.spec) || image_volume::are_kept(&old.spec) {
-        return Ok(());
-    }
-
-    let running = state.tasks().of_service(old.id).filter(|task| task.is_runnable());
-    let is_on_engine =
-        running.filter_map(|task| task.node_id).any(|node| state.inventories().contains(node));
-
     // A deploy adopts anonymous volumes, and says so with the label.
     let is_decided = spec
         .task
         .container()
         .is_some_and(|container| container.labels.contains_key(image_volume::LABEL));
 
-    if is_on_engine && !is_decided {
+    if !is_decided
+        && !volume_claims::has_claims(&old.spec)
+        && may_have_anonymous_volumes(state, old)
+    {
         return Err(Refusal::new(
             "the replicas may have data in anonymous volumes, and would start empty",
             "add x-members in a deploy with swarmctl, which keeps those volumes; if there are \
@@ -114,4 +110,13 @@ fn check_anonymous_volumes(state: &State, old: &Service, spec: &ServiceSpec) -> 
         ));
     }
     Ok(())
+}
+
+/// Whether a task runs on a real engine, which makes the volumes of its image anonymous.
+fn may_have_anonymous_volumes(state: &State, service: &Service) -> bool {
+    let running = state.tasks().of_service(service.id).filter(|task| task.is_runnable());
+    let is_on_engine =
+        running.filter_map(|task| task.node_id).any(|node| state.inventories().contains(node));
+
+    is_on_engine && !image_volume::are_kept(&service.spec)
 }

@@ -21,6 +21,11 @@ fn lone_replica_in_second_slot() -> World {
     world
 }
 
+fn keep_image_volumes(spec: &mut ServiceSpec, are_kept: bool) {
+    let labels = &mut spec.task.container_mut().unwrap().labels;
+    labels.insert(image_volume::LABEL.to_owned(), are_kept.to_string());
+}
+
 impl World {
     fn slots(&self) -> Vec<u64> {
         running(self.state()).iter().map(|task| task.slot).collect()
@@ -55,10 +60,7 @@ impl World {
     }
 
     fn add_image_volume(&mut self) {
-        self.deploy(|spec| {
-            let labels = &mut spec.task.container_mut().unwrap().labels;
-            labels.insert(image_volume::LABEL.to_owned(), "true".to_owned());
-        });
+        self.deploy(|spec| keep_image_volumes(spec, true));
 
         let node = self.nodes()[0];
         let report = pb::ReportVolumesRequest {
@@ -89,6 +91,20 @@ fn a_replica_with_data_joins_only_after_the_gap_below_its_slot_is_filled() {
             assert_eq!(world.nodes()[1], home);
         }
     }
+}
+
+#[test]
+fn a_gap_is_refused_before_a_deploy_adopts_anonymous_volumes() {
+    let mut world = lone_replica_in_second_slot();
+    let mut join = |adopts_volumes| {
+        world.update(|spec| {
+            spec.options.members = "true".parse().ok();
+            keep_image_volumes(spec, adopts_volumes);
+        })
+    };
+
+    assert_has(join(true).unwrap_err(), "the slots of the replicas have gaps");
+    join(false).unwrap();
 }
 
 #[test]

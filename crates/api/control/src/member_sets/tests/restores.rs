@@ -33,9 +33,9 @@ impl World {
         Ok(id)
     }
 
-    fn pin_empty(&mut self, slot: u64, to: NodeId) -> Result<(), String> {
+    fn pin_empty(&mut self, volume: &str, slot: u64, to: NodeId) -> Result<(), String> {
         let request = pb::PinVolumeRequest {
-            name: "db-data".to_owned(),
+            name: volume.to_owned(),
             slot,
             node_id: to.to_string(),
             allow_empty: true,
@@ -119,7 +119,7 @@ fn a_member_stays_off_its_copy_while_that_is_restored_for_another_slot() {
     world.run();
 
     // A slot that the service no longer has may be pinned anywhere, as a recovery requires.
-    world.pin_empty(2, home).unwrap();
+    world.pin_empty("db-data", 2, home).unwrap();
     let restore = world.restore("db-data", 2, home).unwrap();
     world.set_phase(restore, Phase::Stopping);
     world.run();
@@ -148,7 +148,10 @@ fn a_pin_and_a_recovery_avoid_the_node_on_which_another_slot_is_being_restored()
     let spare = world.spare_node();
     world.restore("db-data", 4, spare).unwrap();
 
-    assert_has(world.pin_empty(1, spare).unwrap_err(), "is receiving the copy of replica 4");
+    assert_has(
+        world.pin_empty("db-data", 1, spare).unwrap_err(),
+        "is receiving the copy of replica 4",
+    );
 
     world.edit_home(3, |node| node.status.state = NodeState::Down);
     let request = pb::RecoveryRequest {
@@ -164,8 +167,8 @@ fn a_pin_and_a_recovery_avoid_the_node_on_which_another_slot_is_being_restored()
 #[test]
 fn only_one_member_starts_on_a_copy_that_two_slots_had_claimed_before() {
     let mut world = World::with([]);
-    world.pin_empty(1, node(1)).unwrap();
-    world.pin_empty(2, node(1)).unwrap();
+    world.pin_empty("db-data", 1, node(1)).unwrap();
+    world.pin_empty("db-data", 2, node(1)).unwrap();
 
     world.create(spec("db", 2, "true")).unwrap();
     world.run();
@@ -174,7 +177,33 @@ fn only_one_member_starts_on_a_copy_that_two_slots_had_claimed_before() {
     assert_has(errors, "another member has the same copy");
     assert_has(world.warnings(), "volume pin db-data NODE --slot 2 --allow-empty");
 
-    world.pin_empty(2, node(2)).unwrap();
+    world.pin_empty("db-data", 2, node(2)).unwrap();
     world.run();
     assert_eq!(world.nodes(), [node(1), node(2)]);
+}
+
+#[test]
+fn a_member_that_shares_two_copies_is_restored_without_a_move() {
+    let mut world = with_target([]);
+    for volume in ["db-data", "db-log"] {
+        world.pin_empty(volume, 1, node(1)).unwrap();
+        world.pin_empty(volume, 2, node(1)).unwrap();
+    }
+
+    let mut with_log = spec("db", 2, "true");
+    let log = Mount {
+        source: "db-log".to_owned(),
+        target: "/log".to_owned(),
+        ..mount(&mut with_log).clone()
+    };
+    with_log.task.container_mut().unwrap().mounts.push(log);
+    world.create(with_log).unwrap();
+    world.run();
+
+    let restore = world.restore("db-data", 2, node(2)).unwrap();
+    world.set_phase(restore, Phase::Stopping);
+    world.run();
+
+    assert_eq!(world.operation(restore).phase, Phase::Swapping);
+    assert_eq!(world.nodes(), [node(1)]);
 }
