@@ -1,4 +1,4 @@
-//! What the commands say and do while a member of a set is away.
+//! What the commands say and do when a member joins a set, and while it is away.
 
 use std::time::Duration;
 
@@ -61,4 +61,28 @@ fn only_ignore_members_stops_a_second_member() -> Result<()> {
 
     swarmctl("node drain --ignore-members n2")?.ok()?;
     says("alert ls", "only 1 of 3 members of db are healthy")
+}
+
+/// A simulated node has no containers to inspect.
+#[test]
+fn a_deploy_warns_once_of_a_new_member_whose_volumes_it_cannot_inspect() -> Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 0)?;
+    let file = cluster.dir().join("stack.yaml").display().to_string();
+    let warns = |keys: &str| -> Result<bool> {
+        let policy = "deploy: {update_config: {monitor: 100ms}}";
+        std::fs::write(&file, format!("services: {{db: {{image: db, {policy}, {keys}}}}}"))?;
+
+        let output =
+            cluster.ctl(0, &["stack", "deploy", "--resolve-image=never", "-c", &file, "shop"])?;
+        let has_warning = output.err.contains("task shop_db.1 cannot be inspected");
+        output.ok()?;
+        cluster.wait_running(0, "shop_db", 1, PATIENCE)?;
+        Ok(has_warning)
+    };
+
+    assert!(!warns("")?);
+    assert!(warns("x-members: true")?);
+    assert!(!warns("x-members: true")?);
+    Ok(())
 }

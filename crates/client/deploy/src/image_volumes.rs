@@ -278,11 +278,16 @@ async fn find_unnamed_volumes(
     deployed: &Service,
     spec: &ServiceSpec,
 ) -> Result<Vec<UnnamedVolume>> {
-    let is_global = decode_declared(spec)?.mode.is_global();
+    let declared = decode_declared(spec)?;
+    let is_global = declared.mode.is_global();
+    let joins_set = is_member(spec) && !deployed.spec.as_ref().is_some_and(is_member);
 
     let mut found = Vec::new();
     for task in desired_tasks(client, deployed).await? {
         let Some(mounts) = anonymous_mounts(client, &task).await else {
+            if joins_set && !has_label(spec) && is_running(&task) {
+                warn_of_uninspected_task(&declared.annotations.name, task.slot);
+            }
             continue;
         };
         // The other tasks have the same image.
@@ -299,6 +304,17 @@ async fn find_unnamed_volumes(
         }
     }
     Ok(found)
+}
+
+fn is_running(task: &Task) -> bool {
+    task.status.iter().any(|status| status.state() == TaskState::Running)
+}
+
+fn warn_of_uninspected_task(service: &str, slot: u64) {
+    out::note(&format!(
+        "warning: task {service}.{slot} cannot be inspected; if its image declares a volume, it \
+         becomes a member without that data"
+    ));
 }
 
 /// Fails if the tasks of a service have data in volumes that their successors would not get. Only
@@ -320,8 +336,7 @@ pub async fn require_named_volumes(client: &Client, service: &Service) -> Result
     }
 
     let tasks = desired_tasks(client, service).await?;
-    let is_running = |task: &&Task| task.status.iter().any(|s| s.state() == TaskState::Running);
-    let Some(task) = tasks.iter().find(is_running) else {
+    let Some(task) = tasks.iter().find(|task| is_running(task)) else {
         return Ok(());
     };
 

@@ -249,9 +249,13 @@ impl Plan {
             self.pulled = crate::pulls::pending(client, &self.stack.name).await?;
             Box::pin(self.attach_seeds(Some(client), &volumes)).await?;
             self.continue_image_volumes(&volumes)?;
+        }
+
+        // This must still see the services that are about to be replaced.
+        Box::pin(self.find_image_volumes(client)).await?;
+        if is_compose {
             self.find_replaced();
         }
-        Box::pin(self.find_image_volumes(client)).await?;
 
         self.put_in_sequence();
         self.images = self.pin_images(client).await?;

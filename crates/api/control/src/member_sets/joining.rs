@@ -105,8 +105,8 @@ fn check_anonymous_volumes(state: &State, old: &Service, spec: &ServiceSpec) -> 
     {
         return Err(Refusal::new(
             "the replicas may have data in anonymous volumes, and would start empty",
-            "add x-members in a deploy with swarmctl, which keeps those volumes; if there are \
-             none, also set the container label swarm.volume.image=true",
+            "as an admin, add x-members in a deploy with swarmctl, which keeps those volumes; if \
+             there are none, also set the container label swarm.volume.image=true",
         ));
     }
     Ok(())
