@@ -178,6 +178,15 @@ BUGS = [
         "false",
     ),
     Bug("restore-replaces-member", OPERATIONS, "member_sets", "failure_reason", "None"),
+    Bug("shared-copy-moves", OPERATIONS, "member_sets", "is_shared_by_members", "false"),
+    Bug("stopped-gap-joins", CONTROL, "member_sets/joining", "has_own_copy", "false"),
+    Bug(
+        "anonymous-data-joins",
+        CONTROL,
+        "member_sets/joining",
+        "may_have_anonymous_volumes",
+        "false",
+    ),
 ]
 
 
