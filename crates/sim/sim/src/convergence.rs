@@ -36,8 +36,9 @@ const AWAKE: u64 = 60 * SEC;
 /// plus the time to replace other slots in between.
 const UPDATE_TIMEOUT: u64 = 1_900 * SEC;
 
-/// How long an update waits for a task that has a node, such as a pinned one whose node is lost.
-const PLACED_UPDATE_TIMEOUT: u64 = 3_600 * SEC;
+/// How long an update and then its rollback wait for a task that has a node, such as a pinned one
+/// whose node is lost.
+const PLACED_UPDATE_TIMEOUT: u64 = 2 * 3_600 * SEC;
 
 /// How often to compare the managers' states before failing. A rebalance may still be writing.
 const COMPARISONS_MAX: usize = 6;
