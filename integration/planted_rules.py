@@ -167,6 +167,7 @@ BUGS = [
     ),
     Bug("restore-node-taken", MEMBERS, "placement", "destinations", "vec![]"),
     Bug("member-finds-other-data", MEMBERS, "placement", "has_foreign_copy", "false"),
+    Bug("forgotten-copy-taken", MEMBERS, "placement", "may_have_forgotten_copy", "false"),
     Bug("member-starts-in-restore", CLAIMS, "member_copies", "is_held", "false"),
     Bug("members-share-copy", CLAIMS, "member_copies", "is_taken", "false"),
     Bug("restores-collide", OPERATIONS, "request", "check_no_other_copy", "Ok(())"),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cluster_state::State;
 use types::members::{SetId, member_name, slots};
-use types::{NodeId, Operation, Task};
+use types::{Inventory, NodeId, Operation, Task};
 use volume_claims::VolumeUse;
 
 use crate::set::{Member, Set};
@@ -79,6 +79,28 @@ pub fn has_foreign_copy(view: &State, task: &Task, node: NodeId) -> bool {
             });
             claim.node == node || was_here
         });
-        is_arriving || is_present
+        let is_forgotten =
+            inventory.is_some_and(|inventory| may_have_forgotten_copy(view, inventory, used));
+
+        is_arriving || is_present || is_forgotten
     })
+}
+
+/// Whether a node may have another member's copy without a claim. A restored cluster state lacks
+/// the claims that are newer than its backup, so only the node's records tell whose copy it is.
+fn may_have_forgotten_copy(view: &State, inventory: &Inventory, used: &VolumeUse<'_>) -> bool {
+    let has_outdated_report = view.recoveries() > 0 && inventory.generations.epoch != view.epoch();
+    if has_outdated_report {
+        return true;
+    }
+
+    // Replicas that once shared the only copy have each left a record.
+    let own = used.slot.and_then(|slot| inventory.generations.get(&used.volume, slot));
+    if used.is_sole && own.is_some_and(|record| record.is_current) {
+        return false;
+    }
+
+    let records = inventory.generations.of(&used.volume);
+    let newest = records.max_by_key(|(_, record)| (record.is_current, record.generation));
+    inventory.contains(&used.volume) && newest.is_some_and(|(slot, _)| Some(slot) != used.slot)
 }

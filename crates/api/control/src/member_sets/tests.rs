@@ -1,6 +1,7 @@
 //! Member sets on an in-memory cluster with all stages of the leader.
 
 mod data;
+mod forgotten_copies;
 mod joining;
 mod restores;
 mod turns;

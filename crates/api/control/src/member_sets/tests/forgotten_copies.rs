@@ -1,0 +1,65 @@
+//! A restored cluster state may lack the claims of a set whose data is still on the nodes.
+
+use types::Inventory;
+use types::generation::CopyRecord;
+
+use super::*;
+
+impl World {
+    /// Lets a node report a member's copy, and returns that node.
+    fn report_copy(&mut self, node_number: u128, slot: u64) -> NodeId {
+        let node = NodeId::from_u128(node_number).unwrap();
+        let record =
+            CopyRecord { generation: 1, holder: node, is_current: true, origin: "old".to_owned() };
+
+        let mut inventory = Inventory::clone(self.state().inventories().get(node).unwrap());
+        inventory.local.insert("db-data".to_owned());
+        inventory.generations.epoch = self.state().epoch();
+        inventory.generations.records.insert(("db-data".to_owned(), slot), record);
+        self.cluster.update(inventory).unwrap();
+        node
+    }
+}
+
+#[test]
+fn a_member_whose_data_is_gone_does_not_take_that_of_another() {
+    for [first_slot, second_slot] in [[1, 2], [3, 1], [2, 3]] {
+        let mut world = World::with([]);
+        let first = world.report_copy(1, first_slot);
+        let second = world.report_copy(2, second_slot);
+
+        world.create(spec("db", 3, "true")).unwrap();
+        world.run();
+
+        let node_of = |slot| world.state().claim("db-data", slot).unwrap().node;
+        assert_eq!([node_of(first_slot), node_of(second_slot)], [first, second]);
+        assert_eq!(world.distinct_nodes(), 3);
+    }
+}
+
+#[test]
+fn no_member_takes_a_node_before_it_has_reported_after_a_recovery() {
+    let mut world = World::with([]);
+    let recovered = Cluster { recoveries: 1, ..Cluster::clone(world.state().cluster().unwrap()) };
+    world.cluster.update(recovered).unwrap();
+
+    world.create(spec("db", 2, "true")).unwrap();
+    world.run();
+    assert_eq!(world.state().claims().iter().count(), 0);
+
+    let homes = [world.report_copy(4, 1), world.report_copy(3, 2)];
+    world.run();
+    assert_eq!(world.nodes(), homes);
+}
+
+#[test]
+fn a_single_member_returns_to_a_copy_that_it_once_shared() {
+    let mut world = World::with([]);
+    let home = world.report_copy(2, 1);
+    world.report_copy(2, 2);
+
+    world.create(spec("db", 1, "true")).unwrap();
+    world.run();
+
+    assert_eq!(world.nodes(), [home]);
+}
