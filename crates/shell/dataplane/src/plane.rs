@@ -101,8 +101,8 @@ impl LazyPlane {
         self.replication_link.set_peers(local_node, peers);
     }
 
-    /// Whether sockets can bind to this node's [`replication_address`](crate::mirror_address). The
-    /// peers may still be unreachable.
+    /// Whether sockets can bind to this node's [`crate::replication_address`]. The peers may still
+    /// be unreachable.
     pub fn has_replication_link(&self) -> bool {
         self.replication_link.is_up()
     }

@@ -1,7 +1,7 @@
 //! Builds the routing table for the proxy of each node.
 //!
 //! Every table lists the other proxies and the node's own tasks. That of an entry node also has the
-//! routes, as [`served`] adjusts them, and the certificates. The leader rebuilds each table
+//! routes, as `served` adjusts them, and the certificates. The leader rebuilds each table
 //! after each change for which [`is_affected_by`] holds. See `design/ingress.md`.
 
 use std::collections::BTreeMap;

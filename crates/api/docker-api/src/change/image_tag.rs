@@ -6,7 +6,7 @@
 //! | The same, if the lookup fails | The service's digest for this tag, or else the tag |
 //! | Changes anything else | Unchanged |
 //!
-//! [`plan`] decides, the server asks the registry, and [`pin`] stores the answer. [`show_as_sent`]
+//! [`plan`] decides, the server asks the registry, and [`pin`] stores the answer. `show_as_sent`
 //! hides the digest again. See [`types::pinned_tag`].
 
 use cluster_state::State;
