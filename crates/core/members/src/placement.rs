@@ -61,36 +61,37 @@ fn replaces_copy(operation: &Operation, used: &VolumeUse<'_>) -> bool {
     used.slot.is_some_and(|slot| operation.concerns_copy(&used.volume, slot))
 }
 
-/// Returns whether a new member would find another member's data on a node. Replicas use the same
+/// Returns whether a new member could find another member's data on a node. Replicas use the same
 /// volume name, and both a move and scaling down leave a copy behind. A restore may also be
 /// bringing the data of a replica that is not declared yet.
 pub fn has_foreign_copy(view: &State, task: &Task, node: NodeId) -> bool {
     let inventory = view.inventories().get(node);
+    let is_unknown = volume_claims::is_report_due(view, node);
+
     volume_claims::uses(view, task).iter().filter(|used| used.waits).any(|used| {
         let is_arriving = view
             .operations_arriving(&used.volume, node)
             .any(|operation| !replaces_copy(operation, used));
+        let is_claimed = view
+            .claims_of(&used.volume)
+            .any(|claim| claim.node == node && Some(claim.slot) != used.slot);
+        let is_recorded =
+            inventory.is_some_and(|inventory| records_foreign_copy(view, inventory, used));
 
-        let mut others = view.claims_of(&used.volume).filter(|c| Some(c.slot) != used.slot);
-        let is_present = others.any(|claim| {
-            let was_here = inventory.is_some_and(|inventory| {
-                inventory.contains(&claim.volume)
-                    && inventory.generations.get(&claim.volume, claim.slot).is_some()
-            });
-            claim.node == node || was_here
-        });
-        let is_forgotten =
-            inventory.is_some_and(|inventory| may_have_forgotten_copy(view, inventory, used));
-
-        is_arriving || is_present || is_forgotten
+        is_unknown || is_arriving || is_claimed || is_recorded
     })
 }
 
-/// Whether a node may have another member's copy without a claim. A restored cluster state lacks
-/// the claims that are newer than its backup, so only the node's records tell whose copy it is.
-fn may_have_forgotten_copy(view: &State, inventory: &Inventory, used: &VolumeUse<'_>) -> bool {
-    let has_outdated_report = view.recoveries() > 0 && inventory.generations.epoch != view.epoch();
-    if has_outdated_report {
+/// Whether the records of a node say that its copy may be another member's.
+fn records_foreign_copy(view: &State, inventory: &Inventory, used: &VolumeUse<'_>) -> bool {
+    if !inventory.contains(&used.volume) {
+        return false;
+    }
+
+    let records = || inventory.generations.of(&used.volume);
+    let is_left_behind = records()
+        .any(|(slot, _)| Some(slot) != used.slot && view.claim(&used.volume, slot).is_some());
+    if is_left_behind {
         return true;
     }
 
@@ -100,7 +101,7 @@ fn may_have_forgotten_copy(view: &State, inventory: &Inventory, used: &VolumeUse
         return false;
     }
 
-    let records = inventory.generations.of(&used.volume);
-    let newest = records.max_by_key(|(_, record)| (record.is_current, record.generation));
-    inventory.contains(&used.volume) && newest.is_some_and(|(slot, _)| Some(slot) != used.slot)
+    // A restored cluster state lacks the claims that are newer than its backup.
+    let newest = records().max_by_key(|(_, record)| (record.is_current, record.generation));
+    newest.is_some_and(|(slot, _)| Some(slot) != used.slot)
 }

@@ -158,9 +158,14 @@ impl NodeDescription {
     pub fn runs_host_processes(&self) -> bool {
         self.engine.version.contains("process")
     }
-}
 
-impl NodeDescription {
+    /// Returns whether the node is certain to report its volumes. A stock Docker Engine never does,
+    /// and an executor without an engine may have none.
+    pub fn reports_volumes(&self) -> bool {
+        let is_simulated = self.engine.version.starts_with(SIMULATED_ENGINE_PREFIX);
+        self.runs_swarmd() && !self.runs_host_processes() && !is_simulated
+    }
+
     /// Returns whether the node reports that it runs `swarmd` and not a stock Docker Engine.
     pub fn runs_swarmd(&self) -> bool {
         self.engine.labels.contains_key(OWN_AGENT_LABEL)
@@ -327,6 +332,9 @@ pub const NETWORK_PLUGIN: &str = "swarmd";
 /// Distinguishes `swarmd` nodes from stock Docker Engines, which can only be workers. It is both an
 /// engine label and a metadata key of certificate requests.
 pub const OWN_AGENT_LABEL: &str = "swarm.agent";
+
+/// The start of the engine version of a node that only simulates its tasks.
+pub const SIMULATED_ENGINE_PREFIX: &str = "sim-";
 
 /// The metadata key under which a manager sends its time, in Unix nanoseconds, with the root
 /// certificate. It lets a node detect clock skew before it joins.

@@ -43,7 +43,7 @@ pub use binding::{Binding, RequiredNodes, VolumeConflict, binding, holders};
 pub use copies::{FIRST_COPY, is_single_copy, separate_copies};
 pub use fence::{blocks_successor, must_exist, pinned_volume, stopping_writer};
 pub use generations::{
-    Data, GenerationKeeper, Obstacle, is_current_copy, next_generation, obstacle,
+    Data, GenerationKeeper, Obstacle, is_current_copy, is_report_due, next_generation, obstacle,
     pinned_generation, record_updates, start_obstacle,
 };
 pub use groups::{Group, Groups, single_namespace};

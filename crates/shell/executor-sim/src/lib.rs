@@ -20,7 +20,9 @@ use executor::{
     RunningCommand, Started, TaskRun,
 };
 use run_options::{EngineFacts, Offer};
-use types::node::{EngineDescription, NodeDescription, Platform, PluginDescription};
+use types::node::{
+    EngineDescription, NodeDescription, Platform, PluginDescription, SIMULATED_ENGINE_PREFIX,
+};
 use types::{Labels, NodeId, Resources, TaskId};
 
 pub use engine::SimEngine;
@@ -122,7 +124,7 @@ impl Executor for SimExecutor {
             platform: config.platform.clone(),
             resources: config.resources.clone(),
             engine: EngineDescription {
-                version: concat!("sim-", env!("CARGO_PKG_VERSION")).to_owned(),
+                version: [SIMULATED_ENGINE_PREFIX, env!("CARGO_PKG_VERSION")].concat(),
                 labels: config.labels.clone(),
                 plugins: vec![
                     PluginDescription::overlay_networks(),

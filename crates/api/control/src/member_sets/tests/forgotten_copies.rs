@@ -2,10 +2,23 @@
 
 use types::Inventory;
 use types::generation::CopyRecord;
+use types::node::OWN_AGENT_LABEL;
 
 use super::*;
 
 impl World {
+    /// Adds a node that has not reported its volumes.
+    fn join_without_report(&mut self, engine_version: &str, runs_swarmd: bool) -> NodeId {
+        let mut description = NodeDescription::default();
+        engine_version.clone_into(&mut description.engine.version);
+        if runs_swarmd {
+            description.engine.labels.insert(OWN_AGENT_LABEL.to_owned(), "0.5.0".to_owned());
+        }
+
+        self.cluster.act(Action::Create(ready_node(NodeId::MAX, description).into())).unwrap();
+        NodeId::MAX
+    }
+
     /// Lets a node report a member's copy, and returns that node.
     fn report_copy(&mut self, node_number: u128, slot: u64) -> NodeId {
         let node = NodeId::from_u128(node_number).unwrap();
@@ -50,6 +63,50 @@ fn no_member_takes_a_node_before_it_has_reported_after_a_recovery() {
     let homes = [world.report_copy(4, 1), world.report_copy(3, 2)];
     world.run();
     assert_eq!(world.nodes(), homes);
+}
+
+#[test]
+fn no_member_takes_a_node_whose_report_is_from_a_level_without_records() {
+    let mut world = World::with([]);
+    for stored in world.state().clone().inventories().iter() {
+        let mut inventory = Inventory::clone(stored);
+        inventory.generations.epoch = 0;
+        world.cluster.update(inventory).unwrap();
+    }
+
+    world.create(spec("db", 2, "true")).unwrap();
+    world.run();
+    assert_eq!(world.nodes(), []);
+
+    let homes = [world.report_copy(4, 1), world.report_copy(3, 2)];
+    world.run();
+    assert_eq!(world.nodes(), homes);
+}
+
+#[test]
+fn no_member_takes_a_new_node_before_its_first_report() {
+    let mut world = World::with([spec("db", 5, "true")]);
+
+    let node = world.join_without_report("28.0.0", true);
+    world.run();
+    assert!(!world.nodes().contains(&node));
+
+    let report = pb::ReportVolumesRequest::default();
+    world.cluster.write(|draft, _| crate::volume::report(draft, node, report)).unwrap();
+    world.run();
+    assert!(world.nodes().contains(&node));
+}
+
+#[test]
+fn a_member_does_not_wait_for_a_node_that_never_reports() {
+    for (engine_version, runs_swarmd) in [("28.0.0", false), ("sim-0.5.0", true)] {
+        let mut world = World::with([spec("db", 5, "true")]);
+
+        let node = world.join_without_report(engine_version, runs_swarmd);
+        world.run();
+
+        assert!(world.nodes().contains(&node), "{engine_version}");
+    }
 }
 
 #[test]
