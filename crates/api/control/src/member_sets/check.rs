@@ -258,7 +258,7 @@ fn shared_node_warning(state: &State, set: &Set<'_>, service: &Service) -> Optio
                 other.name,
                 member.name,
                 state.node_name(node),
-                effect_of_shared_node(state, member)
+                effect_of_shared_node(state, other, member)
             ));
         }
     }
@@ -266,8 +266,13 @@ fn shared_node_warning(state: &State, set: &Set<'_>, service: &Service) -> Optio
 }
 
 /// A move does not separate two members that share a copy, because it takes both claims along.
-fn effect_of_shared_node(state: &State, member: &Member<'_>) -> String {
-    match scheduler::pinning::binding(state, &member.placeholder()) {
+fn effect_of_shared_node(state: &State, first: &Member<'_>, second: &Member<'_>) -> String {
+    // The lower slot gets a shared copy, unless the higher one already uses it.
+    let is_used_by_second =
+        second.task.is_some_and(|task| task.is_active() && task.node_id == second.data_node(state));
+    let waiting = if is_used_by_second { first } else { second };
+
+    match scheduler::pinning::binding(state, &waiting.placeholder()) {
         Err(VolumeConflict::SharedCopy { volume, slot }) => {
             format!("only one of them starts; {}", hint::separate_copy(&volume, slot))
         }

@@ -183,6 +183,21 @@ fn only_one_member_starts_on_a_copy_that_two_slots_had_claimed_before() {
 }
 
 #[test]
+fn the_warning_for_a_shared_copy_names_the_member_that_waits() {
+    let mut world = World::with([spec("db", 2, "true")]);
+
+    // A claim follows its newest copy in this way after a restore of the cluster state.
+    let mut claim = types::Claim::clone(world.state().claim("db-data", 1).unwrap());
+    claim.node = world.homes[1];
+    world.cluster.update(claim).unwrap();
+    world.edit_home(1, |node| node.status.state = NodeState::Down);
+    world.run();
+
+    assert_eq!(world.nodes(), [world.homes[1]]);
+    assert_has(world.warnings(), "volume pin db-data NODE --slot 1 --allow-empty");
+}
+
+#[test]
 fn a_member_that_shares_two_copies_is_restored_without_a_move() {
     let mut world = with_target([]);
     for volume in ["db-data", "db-log"] {
