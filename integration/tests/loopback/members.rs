@@ -65,24 +65,32 @@ fn only_ignore_members_stops_a_second_member() -> Result<()> {
 
 /// A simulated node has no containers to inspect.
 #[test]
-fn a_deploy_warns_once_of_a_new_member_whose_volumes_it_cannot_inspect() -> Result<()> {
+fn a_deploy_refuses_a_new_member_whose_volumes_it_cannot_inspect() -> Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
     let file = cluster.dir().join("stack.yaml").display().to_string();
-    let warns = |keys: &str| -> Result<bool> {
+    let deploy = |keys: &str| {
         let policy = "deploy: {update_config: {monitor: 100ms}}";
         std::fs::write(&file, format!("services: {{db: {{image: db, {policy}, {keys}}}}}"))?;
 
-        let output =
-            cluster.ctl(0, &["stack", "deploy", "--resolve-image=never", "-c", &file, "shop"])?;
-        let has_warning = output.err.contains("task shop_db.1 cannot be inspected");
-        output.ok()?;
-        cluster.wait_running(0, "shop_db", 1, PATIENCE)?;
-        Ok(has_warning)
+        cluster.ctl(0, &["stack", "deploy", "--resolve-image=never", "-c", &file, "shop"])
     };
+    let is_member = || -> Result<bool> {
+        let service = cluster.ctl(0, &["service", "inspect", "shop_db"])?.ok()?;
+        Ok(service.contains("swarm.update.members"))
+    };
+    deploy("")?.ok()?;
+    cluster.wait_running(0, "shop_db", 1, PATIENCE)?;
 
-    assert!(!warns("")?);
-    assert!(warns("x-members: true")?);
-    assert!(!warns("x-members: true")?);
+    let refused = deploy("x-members: true")?;
+    assert!(refused.err.contains("task shop_db.1 cannot be inspected"), "{}", refused.err);
+    assert!(refused.ok().is_err());
+    assert!(!is_member()?);
+
+    deploy("x-members: true, labels: [swarm.volume.image=true]")?.ok()?;
+    assert!(is_member()?);
+
+    // Only the deploy that joins the set needs the label.
+    deploy("x-members: true")?.ok()?;
     Ok(())
 }

@@ -103,7 +103,7 @@ impl Plan {
     }
 
     /// Lets the anonymous volumes of a project continue with the data of its image volumes.
-    pub(crate) fn continue_image_volumes(&mut self, volumes: &Volumes) -> Result<()> {
+    pub(crate) fn map_mounts_to_image_volumes(&mut self, volumes: &Volumes) -> Result<()> {
         if self.level < IMAGE_VOLUMES {
             return Ok(());
         }
@@ -281,12 +281,14 @@ async fn find_unnamed_volumes(
     let declared = decode_declared(spec)?;
     let is_global = declared.mode.is_global();
     let joins_set = is_member(spec) && !deployed.spec.as_ref().is_some_and(is_member);
+    // With the label in the file, its author has decided about these volumes.
+    let must_inspect = joins_set && !has_label(spec);
 
     let mut found = Vec::new();
     for task in desired_tasks(client, deployed).await? {
         let Some(mounts) = anonymous_mounts(client, &task).await else {
-            if joins_set && !has_label(spec) && is_running(&task) {
-                warn_of_uninspected_task(&declared.annotations.name, task.slot);
+            if must_inspect && is_running(&task) {
+                return Err(uninspected_task(&declared.annotations.name, task.slot));
             }
             continue;
         };
@@ -310,11 +312,12 @@ fn is_running(task: &Task) -> bool {
     task.status.iter().any(|status| status.state() == TaskState::Running)
 }
 
-fn warn_of_uninspected_task(service: &str, slot: u64) {
-    out::note(&format!(
-        "warning: task {service}.{slot} cannot be inspected; if its image declares a volume, it \
-         becomes a member without that data"
-    ));
+fn uninspected_task(service: &str, slot: u64) -> CliError {
+    CliError::Failed(format!(
+        "task {service}.{slot} cannot be inspected, and would become a member without the data in \
+         its anonymous volumes; nothing was changed\nhint: deploy as an admin while its node is \
+         up; if it has no such volumes, add {LABEL}=true to the service's labels"
+    ))
 }
 
 /// Fails if the tasks of a service have data in volumes that their successors would not get. Only

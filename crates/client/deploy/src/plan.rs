@@ -230,7 +230,9 @@ impl Plan {
     /// image digests, and then validates it.
     async fn check(&mut self, client: &Client) -> Result<()> {
         let is_compose = self.options.dialect == Dialect::Compose;
-        if is_compose || self.stack.has_places() || self.prefers_addresses() || self.has_members() {
+        let depends_on_level =
+            is_compose || self.stack.has_places() || self.prefers_addresses() || self.has_members();
+        if depends_on_level {
             self.level = feature_level(client).await?;
         }
         self.drop_unsupported_addresses();
@@ -248,7 +250,7 @@ impl Plan {
         if is_compose {
             self.pulled = crate::pulls::pending(client, &self.stack.name).await?;
             Box::pin(self.attach_seeds(Some(client), &volumes)).await?;
-            self.continue_image_volumes(&volumes)?;
+            self.map_mounts_to_image_volumes(&volumes)?;
         }
 
         // This must still see the services that are about to be replaced.

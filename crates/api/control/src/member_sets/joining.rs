@@ -99,10 +99,7 @@ fn check_anonymous_volumes(state: &State, old: &Service, spec: &ServiceSpec) -> 
         .container()
         .is_some_and(|container| container.labels.contains_key(image_volume::LABEL));
 
-    if !is_decided
-        && !volume_claims::has_claims(&old.spec)
-        && may_have_anonymous_volumes(state, old)
-    {
+    if !is_decided && may_have_anonymous_volumes(state, old) {
         return Err(Refusal::new(
             "the replicas may have data in anonymous volumes, and would start empty",
             "as an admin, add x-members in a deploy with swarmctl, which keeps those volumes; if \

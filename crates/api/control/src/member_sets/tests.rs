@@ -75,6 +75,7 @@ fn spec(name: &str, replicas: u64, members: &str) -> ServiceSpec {
     };
     spec.options.members = members.parse().ok();
     set_image(&mut spec, "db:1");
+    keep_image_volumes(&mut spec, true);
 
     let labels = [(COPIES_LABEL.to_owned(), "one".to_owned())].into();
     spec.task.container_mut().unwrap().mounts.push(Mount {
@@ -89,6 +90,11 @@ fn spec(name: &str, replicas: u64, members: &str) -> ServiceSpec {
 
 fn set_image(spec: &mut ServiceSpec, image: &str) {
     image.clone_into(&mut spec.task.container_mut().unwrap().image);
+}
+
+fn keep_image_volumes(spec: &mut ServiceSpec, are_kept: bool) {
+    let labels = &mut spec.task.container_mut().unwrap().labels;
+    labels.insert(types::image_volume::LABEL.to_owned(), are_kept.to_string());
 }
 
 fn mount(spec: &mut ServiceSpec) -> &mut Mount {

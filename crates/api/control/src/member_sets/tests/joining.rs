@@ -7,7 +7,7 @@ use super::*;
 
 /// One replica without volumes, which scaling down has left in the second slot.
 fn lone_replica_in_second_slot() -> World {
-    let mut stateless = spec("db", 2, "");
+    let mut stateless = without_image_label(spec("db", 2, ""));
     stateless.task.container_mut().unwrap().mounts.clear();
     let mut world = World::with([stateless]);
 
@@ -21,9 +21,10 @@ fn lone_replica_in_second_slot() -> World {
     world
 }
 
-fn keep_image_volumes(spec: &mut ServiceSpec, are_kept: bool) {
-    let labels = &mut spec.task.container_mut().unwrap().labels;
-    labels.insert(image_volume::LABEL.to_owned(), are_kept.to_string());
+/// Removes the label for image volumes, which `service create` and `stack deploy` do not set.
+fn without_image_label(mut spec: ServiceSpec) -> ServiceSpec {
+    spec.task.container_mut().unwrap().labels.remove(image_volume::LABEL);
+    spec
 }
 
 impl World {
@@ -105,6 +106,16 @@ fn a_gap_is_refused_before_a_deploy_adopts_anonymous_volumes() {
 
     assert_has(join(true).unwrap_err(), "the slots of the replicas have gaps");
     join(false).unwrap();
+}
+
+#[test]
+fn a_named_volume_does_not_show_that_a_replica_has_no_anonymous_one() {
+    let mut world = World::with([without_image_label(spec("db", 1, ""))]);
+
+    assert_has(world.start_as_set().unwrap_err(), "may have data in anonymous volumes");
+
+    world.deploy(|old| *old = spec("db", 1, "true"));
+    assert_eq!(world.nodes(), world.homes);
 }
 
 #[test]
