@@ -166,7 +166,7 @@ BUGS = [
         "checks-end-any-release", CONTROL, "release/watch", "has_check_deadline", "true"
     ),
     Bug("restore-node-taken", MEMBERS, "placement", "destinations", "vec![]"),
-    Bug("member-finds-other-data", MEMBERS, "placement", "has_foreign_copy", "false"),
+    Bug("member-finds-other-data", MEMBERS, "placement", "may_have_foreign_copy", "false"),
     Bug("forgotten-copy-taken", MEMBERS, "placement", "records_foreign_copy", "false"),
     Bug("member-skips-report", CLAIMS, "generations", "is_report_due", "false"),
     Bug("member-starts-in-restore", CLAIMS, "member_copies", "is_held", "false"),

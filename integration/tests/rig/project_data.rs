@@ -60,6 +60,15 @@ impl Shop {
         Ok(output.err.clone() + &output.ok()?)
     }
 
+    /// Deploys [`COUNTS_STARTS`] as a stack, with `keys` in place of its volumes.
+    fn deploy_stack(&self, stack: &str, keys: &str) -> Result<Output> {
+        let services = COUNTS_STARTS.replace("volumes: []", keys);
+        self.write("compose.yaml", format!("{BASE}{services}\nvolumes: {{logs: }}"))?;
+
+        let file = self.dir.join("compose.yaml");
+        self.ctl(&format!("stack deploy --resolve-image=never -c {} {stack}", file.display()))
+    }
+
     fn docker(&self, host: usize, line: &str) -> Result<String> {
         let words: Vec<_> = line.split(' ').collect();
         self.cluster.rig()?.docker(host, &words)?.ok()
@@ -158,12 +167,7 @@ fn a_service_of_a_stack_keeps_its_image_volume_when_it_joins_a_set() -> Result<(
         return Ok(());
     };
     let shop = Shop::new(cluster, "")?;
-    let deploy = |stack: &str, keys: &str| {
-        let services = COUNTS_STARTS.replace("volumes: []", keys);
-        shop.write("compose.yaml", format!("{BASE}{services}\nvolumes: {{logs: }}"))?;
-        let file = shop.dir.join("compose.yaml");
-        shop.ctl(&format!("stack deploy --resolve-image=never -c {} {stack}", file.display()))?.ok()
-    };
+    let deploy = |stack: &str, keys: &str| shop.deploy_stack(stack, keys)?.ok();
 
     for (stack, volumes) in [("plain", "volumes: []"), ("named", "volumes: ['logs:/logs']")] {
         let service = format!("{stack}_db");
@@ -176,6 +180,41 @@ fn a_service_of_a_stack_keeps_its_image_volume_when_it_joins_a_set() -> Result<(
         has(&deploy(stack, &as_member)?, "unchanged service");
     }
     Ok(())
+}
+
+#[test]
+#[ignore = "soak: deploys two stacks several times"]
+fn no_service_joins_a_set_without_its_image_volume() -> Result<()> {
+    let Some(cluster) = cluster(1, 0)? else {
+        return Ok(());
+    };
+    let shop = Shop::new(cluster, "")?;
+    let is_refused = |output: Output, cause: &str| {
+        has(&output.err, cause);
+        assert!(output.ok().is_err());
+    };
+    shop.deploy_stack("shop", "volumes: ['logs:/logs']")?.ok()?;
+    shop.sees("shop_db", ROWS, "1\n")?;
+
+    is_refused(shop.ctl("service update --members=true shop_db")?, "in anonymous volumes");
+
+    let over_the_data = "x-members: true, volumes: ['logs:/logs', 'logs:/var/db']";
+    is_refused(shop.deploy_stack("shop", over_the_data)?, "the new mount at /var/db hides it");
+
+    let as_member = "x-members: true, volumes: ['logs:/logs']";
+    let leftover = types::image_volume::name("shop_db", 1, "/var/db");
+    let in_leftover = format!("run --rm --network=none -v {leftover}:/old {IMAGE}");
+    shop.docker(1, &format!("{in_leftover} touch /old/file"))?;
+    is_refused(shop.deploy_stack("shop", as_member)?, "both volumes have data");
+
+    shop.docker(1, &format!("{in_leftover} rm /old/file"))?;
+    shop.deploy_stack("shop", as_member)?.ok()?;
+    shop.sees("shop_db", ROWS, "2\n")?;
+
+    shop.deploy_stack("cache", "labels: [swarm.volume.image=false]")?.ok()?;
+    shop.sees("cache_db", ROWS, "1\n")?;
+    shop.deploy_stack("cache", "x-members: true")?.ok()?;
+    shop.sees("cache_db", ROWS, "2\n")
 }
 
 const FILES: &str = "services:

@@ -173,7 +173,7 @@ impl Plan {
         let name = &self.stack.services[index].name;
         let before = exact_match(resolve::service(client, name).await, name)?;
         let (action, spec) = self.decide(Some(client), index, before.as_ref()).await?;
-        Box::pin(self.name_image_volumes(client, name, &spec)).await;
+        Box::pin(self.name_image_volumes(client, name, &spec)).await?;
 
         let (verb, service) = match before {
             None => ("created", service::create(client, spec).await?),

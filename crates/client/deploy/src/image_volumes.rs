@@ -34,6 +34,8 @@ pub(crate) type Unnamed = BTreeMap<String, Vec<UnnamedVolume>>;
 pub(crate) struct UnnamedVolume {
     node_id: String,
     adoption: Adoption,
+    /// Whether the deploy fails if the volume cannot be adopted.
+    is_required: bool,
 }
 
 /// An anonymous volume in a container.
@@ -71,6 +73,12 @@ fn is_member(spec: &ServiceSpec) -> bool {
 
 fn has_label(spec: &ServiceSpec) -> bool {
     container(spec).is_some_and(|container| container.labels.contains_key(LABEL))
+}
+
+/// Whether deployed tasks may have anonymous volumes that the next spec is meant to keep.
+fn may_need_adoption(deployed: &ServiceSpec, next: &ServiceSpec) -> bool {
+    let has_opted_in_again = !wants_label(deployed) && wants_label(next);
+    !has_label(deployed) || has_opted_in_again
 }
 
 /// Lets an anonymous volume of the file continue with the data that the image's volume had at that
@@ -123,7 +131,7 @@ impl Plan {
             }
 
             if let Some(before) = self.services.get(&service.name)
-                && !before.spec.as_ref().is_some_and(has_label)
+                && before.spec.iter().all(|deployed| may_need_adoption(deployed, &service.spec))
             {
                 let found = Box::pin(find_unnamed_volumes(client, before, &service.spec)).await?;
                 self.unnamed.insert(service.name.clone(), found);
@@ -167,23 +175,27 @@ impl Plan {
         client: &Client,
         service: &str,
         spec: &ServiceSpec,
-    ) {
+    ) -> Result<()> {
         let unnamed = self.unnamed.get(service).map(Vec::as_slice).unwrap_or_default();
         if !unnamed.is_empty() && !has_label(spec) {
-            return out::note_with_hints(&format!(
+            out::note_with_hints(&format!(
                 "warning: service {service} has data in a volume that only its image declares, and \
                  loses it when a task is restarted\nhint: deploy with --force-recreate to keep it"
             ));
+            return Ok(());
         }
 
-        for UnnamedVolume { node_id, adoption } in unnamed {
-            if let Err(why) = Box::pin(adopt(client, &self.stack.name, node_id, adoption)).await {
-                out::note(&format!(
+        for UnnamedVolume { node_id, adoption, is_required } in unnamed {
+            match Box::pin(adopt(client, &self.stack.name, node_id, adoption)).await {
+                Ok(()) => {}
+                Err(why) if *is_required => return Err(refuse_join(service, &why.to_string())),
+                Err(why) => out::note(&format!(
                     "warning: service {service} may start without the data in its image's volume: \
                      {why}"
-                ));
+                )),
             }
         }
+        Ok(())
     }
 
     /// Says which services would lose the data in their image's volumes with a node.
@@ -279,16 +291,22 @@ async fn find_unnamed_volumes(
     spec: &ServiceSpec,
 ) -> Result<Vec<UnnamedVolume>> {
     let declared = decode_declared(spec)?;
+    let service = &declared.annotations.name;
     let is_global = declared.mode.is_global();
     let joins_set = is_member(spec) && !deployed.spec.as_ref().is_some_and(is_member);
     // With the label in the file, its author has decided about these volumes.
-    let must_inspect = joins_set && !has_label(spec);
+    let is_required = joins_set && !has_label(spec);
 
     let mut found = Vec::new();
     for task in desired_tasks(client, deployed).await? {
         let Some(mounts) = anonymous_mounts(client, &task).await else {
-            if must_inspect && is_running(&task) {
-                return Err(uninspected_task(&declared.annotations.name, task.slot));
+            if is_required && has_started(&task) {
+                let cause = format!(
+                    "task {service}.{} cannot be inspected, which needs an admin and a node that \
+                     runs swarmd",
+                    task.slot
+                );
+                return Err(refuse_join(service, &cause));
             }
             continue;
         };
@@ -301,7 +319,9 @@ async fn find_unnamed_volumes(
             if let Some(volume) = volume_at(spec, task.slot, &target) {
                 let adoption =
                     Adoption { volume, origin: Origin::Volume(name), is_pinned: !is_global };
-                found.push(UnnamedVolume { node_id: task.node_id.clone(), adoption });
+                found.push(UnnamedVolume { node_id: task.node_id.clone(), adoption, is_required });
+            } else if is_required {
+                return Err(refuse_join(service, &format!("the new mount at {target} hides it")));
             }
         }
     }
@@ -312,11 +332,15 @@ fn is_running(task: &Task) -> bool {
     task.status.iter().any(|status| status.state() == TaskState::Running)
 }
 
-fn uninspected_task(service: &str, slot: u64) -> CliError {
+/// Whether a task has a container. It may still be waiting for its health check.
+fn has_started(task: &Task) -> bool {
+    is_running(task) || task.status.iter().any(|status| status.state() == TaskState::Starting)
+}
+
+fn refuse_join(service: &str, cause: &str) -> CliError {
     CliError::Failed(format!(
-        "task {service}.{slot} cannot be inspected, and would become a member without the data in \
-         its anonymous volumes; nothing was changed\nhint: deploy as an admin while its node is \
-         up; if it has no such volumes, add {LABEL}=true to the service's labels"
+        "service {service} cannot join a set, because it could lose data in an anonymous volume: \
+         {cause}\nhint: if it needs no such data, add the container label {LABEL}=true"
     ))
 }
 

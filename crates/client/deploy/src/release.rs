@@ -140,7 +140,7 @@ impl Plan {
 
         for step in &steps {
             warn_of_failed_image(step, &history);
-            Box::pin(self.name_image_volumes(client, &step.name, &step.spec)).await;
+            Box::pin(self.name_image_volumes(client, &step.name, &step.spec)).await?;
         }
 
         let mut request = pb::StartReleaseRequest {

@@ -64,7 +64,7 @@ fn replaces_copy(operation: &Operation, used: &VolumeUse<'_>) -> bool {
 /// Returns whether a new member could find another member's data on a node. Replicas use the same
 /// volume name, and both a move and scaling down leave a copy behind. A restore may also be
 /// bringing the data of a replica that is not declared yet.
-pub fn has_foreign_copy(view: &State, task: &Task, node: NodeId) -> bool {
+pub fn may_have_foreign_copy(view: &State, task: &Task, node: NodeId) -> bool {
     let inventory = view.inventories().get(node);
     let is_unknown = volume_claims::is_report_due(view, node);
 

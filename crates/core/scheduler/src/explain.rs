@@ -369,7 +369,7 @@ impl<'a> Explainer<'a> {
         };
         if binding.common.as_ref().is_some_and(|common| !common.contains(&node.id)) {
             if types::members::is_member(&self.task.service_spec) {
-                return Some("it has another member of the set, or the data of one".to_owned());
+                return Some("it has another member of the set, or may have its data".to_owned());
             }
             return Some("it cannot run another service that shares the task's volumes".to_owned());
         }

@@ -41,7 +41,7 @@ pub(crate) fn restrict(
         node.effective_availability() == Availability::Active
             && !view.is_node_lost(node.id)
             && !occupied.contains(&node.id)
-            && !members::has_foreign_copy(view, task, node.id)
+            && !members::may_have_foreign_copy(view, task, node.id)
     });
     if nodes.is_empty() {
         return Err(VolumeConflict::NoNodeForMember(set.name.to_owned()));

@@ -159,11 +159,19 @@ impl NodeDescription {
         self.engine.version.contains("process")
     }
 
-    /// Returns whether the node is certain to report its volumes. A stock Docker Engine never does,
-    /// and an executor without an engine may have none.
+    /// Returns whether the node's tasks run on a Docker Engine. No other version is a number.
+    pub fn has_docker_engine(&self) -> bool {
+        self.engine.version.starts_with(|first: char| first.is_ascii_digit())
+    }
+
+    /// Returns whether the node is certain to report its volumes. Only `swarmd` does so.
     pub fn reports_volumes(&self) -> bool {
-        let is_simulated = self.engine.version.starts_with(SIMULATED_ENGINE_PREFIX);
-        self.runs_swarmd() && !self.runs_host_processes() && !is_simulated
+        let Some(version) = self.engine.labels.get(OWN_AGENT_LABEL) else {
+            return false;
+        };
+
+        let is_too_old = VERSIONS_WITHOUT_INVENTORY.iter().any(|old| version.starts_with(old));
+        self.has_docker_engine() && !is_too_old
     }
 
     /// Returns whether the node reports that it runs `swarmd` and not a stock Docker Engine.
@@ -333,8 +341,8 @@ pub const NETWORK_PLUGIN: &str = "swarmd";
 /// engine label and a metadata key of certificate requests.
 pub const OWN_AGENT_LABEL: &str = "swarm.agent";
 
-/// The start of the engine version of a node that only simulates its tasks.
-pub const SIMULATED_ENGINE_PREFIX: &str = "sim-";
+/// How [`OWN_AGENT_LABEL`]'s value begins in the releases that do not report their volumes.
+const VERSIONS_WITHOUT_INVENTORY: [&str; 2] = ["0.1.", "0.2."];
 
 /// The metadata key under which a manager sends its time, in Unix nanoseconds, with the root
 /// certificate. It lets a node detect clock skew before it joins.

@@ -85,7 +85,14 @@ impl VolumeConflict {
                 format!("no node can run all services that share a node with volume {volume:?}")
             }
             Self::NoNodeForMember(set) => {
-                format!("each member of {set} needs its own node, and none is free; add a node")
+                let mut nodes = view.nodes().iter().map(|node| node.id);
+                let awaited =
+                    nodes.find(|id| !view.is_node_lost(*id) && crate::is_report_due(view, *id));
+                let detail = match awaited {
+                    Some(id) => format!("node {} has not reported its volumes", view.node_name(id)),
+                    None => "add a node".to_owned(),
+                };
+                format!("each member of {set} needs its own node, and none is free; {detail}")
             }
             Self::SharedCopy { volume, .. } => {
                 format!("another member has the same copy of volume {volume:?}")

@@ -227,8 +227,7 @@ fn newer_copy<'a>(view: &'a State, claim: &Claim) -> Option<NewerCopy<'a>> {
     reported.max_by_key(|newer| (newer.record.generation, newer.record.is_current))
 }
 
-/// Whether a node has yet to report the records of its copies. It may be new to the cluster state,
-/// or its last report may be older than a recovery or than the feature level that has records.
+/// Whether a node has yet to report the records of its copies, for the first time or again.
 pub fn is_report_due(view: &State, node: NodeId) -> bool {
     if let Some(inventory) = view.inventories().get(node) {
         return is_stale(view, inventory);
@@ -238,7 +237,7 @@ pub fn is_report_due(view: &State, node: NodeId) -> bool {
     description.is_some_and(|description| description.reports_volumes())
 }
 
-/// Whether a node has not reported since the last recovery.
+/// Whether a report is older than the last recovery, or than the feature level that has records.
 fn is_stale(view: &State, inventory: &Inventory) -> bool {
     inventory.generations.epoch != view.epoch()
 }

@@ -20,9 +20,7 @@ use executor::{
     RunningCommand, Started, TaskRun,
 };
 use run_options::{EngineFacts, Offer};
-use types::node::{
-    EngineDescription, NodeDescription, Platform, PluginDescription, SIMULATED_ENGINE_PREFIX,
-};
+use types::node::{EngineDescription, NodeDescription, Platform, PluginDescription};
 use types::{Labels, NodeId, Resources, TaskId};
 
 pub use engine::SimEngine;
@@ -124,7 +122,7 @@ impl Executor for SimExecutor {
             platform: config.platform.clone(),
             resources: config.resources.clone(),
             engine: EngineDescription {
-                version: [SIMULATED_ENGINE_PREFIX, env!("CARGO_PKG_VERSION")].concat(),
+                version: concat!("sim-", env!("CARGO_PKG_VERSION")).to_owned(),
                 labels: config.labels.clone(),
                 plugins: vec![
                     PluginDescription::overlay_networks(),

@@ -154,18 +154,11 @@ impl World {
         let renew_at = self.renewal_time(node);
         let resources =
             Resources { nano_cpus: 4_000_000_000, memory_bytes: 8 << 30, generic: Vec::new() };
-
-        let mut engine = own_engine(self.traffic_keys.is_enabled);
-        if !self.copies.is_enabled {
-            // The leader must not wait for a report of volumes.
-            engine.version = types::node::SIMULATED_ENGINE_PREFIX.into();
-        }
-
         let description = NodeDescription {
             hostname: format!("a{at}"),
             platform: Platform { architecture: "amd64".into(), os: "linux".into() },
             resources,
-            engine,
+            engine: own_engine(self.traffic_keys.is_enabled),
             tls_info: self.identities.trust.as_ref().and_then(|t| t.report(node)),
             ..NodeDescription::default()
         };

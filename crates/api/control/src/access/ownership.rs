@@ -484,13 +484,12 @@ impl<'a> Authorizer<'a> {
 }
 
 /// Whether a node may have volumes that the cluster does not know. Only a Docker Engine has
-/// volumes, and only its version is a number.
+/// volumes.
 fn hides_volumes(state: &State, node: &types::Node) -> bool {
-    let mut versions = node.description.iter().map(|d| &d.engine.version);
     let is_complete = |inventory: &Arc<Inventory>| {
         inventory.local.len() + inventory.shared.len() < INVENTORY_NAMES_MAX
     };
-    versions.any(|version| version.starts_with(|c: char| c.is_ascii_digit()))
+    node.description.iter().any(|description| description.has_docker_engine())
         && !state.inventories().get(node.id).is_some_and(is_complete)
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster_state::State;
 use members::Set;
 use types::members::{SetId, member_name, slots};
-use types::{Refusal, Service, ServiceSpec, Task, TaskState, image_volume};
+use types::{Node, Refusal, Service, ServiceSpec, Task, TaskState, image_volume};
 
 use super::check::{placeholder, volumes};
 
@@ -103,7 +103,7 @@ fn check_anonymous_volumes(state: &State, old: &Service, spec: &ServiceSpec) -> 
         return Err(Refusal::new(
             "the replicas may have data in anonymous volumes, and would start empty",
             "as an admin, add x-members in a deploy with swarmctl, which keeps those volumes; if \
-             there are none, also set the container label swarm.volume.image=true",
+             there are none, repeat this with the container label swarm.volume.image=true",
         ));
     }
     Ok(())
@@ -111,9 +111,14 @@ fn check_anonymous_volumes(state: &State, old: &Service, spec: &ServiceSpec) -> 
 
 /// Whether a task runs on a real engine, which makes the volumes of its image anonymous.
 fn may_have_anonymous_volumes(state: &State, service: &Service) -> bool {
+    let has_engine = |node: &Node| {
+        state.inventories().contains(node.id)
+            || node.description.iter().any(|description| description.has_docker_engine())
+    };
+
     let running = state.tasks().of_service(service.id).filter(|task| task.is_runnable());
     let is_on_engine =
-        running.filter_map(|task| task.node_id).any(|node| state.inventories().contains(node));
+        running.filter_map(|task| state.nodes().get(task.node_id?)).any(|node| has_engine(node));
 
     is_on_engine && !image_volume::are_kept(&service.spec)
 }

@@ -8,11 +8,15 @@ use super::*;
 
 impl World {
     /// Adds a node that has not reported its volumes.
-    fn join_without_report(&mut self, engine_version: &str, runs_swarmd: bool) -> NodeId {
+    pub(super) fn join_without_report(
+        &mut self,
+        engine_version: &str,
+        swarmd_version: Option<&str>,
+    ) -> NodeId {
         let mut description = NodeDescription::default();
         engine_version.clone_into(&mut description.engine.version);
-        if runs_swarmd {
-            description.engine.labels.insert(OWN_AGENT_LABEL.to_owned(), "0.5.0".to_owned());
+        if let Some(version) = swarmd_version {
+            description.engine.labels.insert(OWN_AGENT_LABEL.to_owned(), version.to_owned());
         }
 
         self.cluster.act(Action::Create(ready_node(NodeId::MAX, description).into())).unwrap();
@@ -87,9 +91,11 @@ fn no_member_takes_a_node_whose_report_is_from_a_level_without_records() {
 fn no_member_takes_a_new_node_before_its_first_report() {
     let mut world = World::with([spec("db", 5, "true")]);
 
-    let node = world.join_without_report("28.0.0", true);
+    let node = world.join_without_report("28.0.0", Some("0.5.0"));
     world.run();
     assert!(!world.nodes().contains(&node));
+    let errors: String = world.state().tasks().iter().map(|task| &*task.status.err).collect();
+    assert_has(errors, "has not reported its volumes");
 
     let report = pb::ReportVolumesRequest::default();
     world.cluster.write(|draft, _| crate::volume::report(draft, node, report)).unwrap();
@@ -99,13 +105,15 @@ fn no_member_takes_a_new_node_before_its_first_report() {
 
 #[test]
 fn a_member_does_not_wait_for_a_node_that_never_reports() {
-    for (engine_version, runs_swarmd) in [("28.0.0", false), ("sim-0.5.0", true)] {
+    for (engine_version, swarmd_version) in
+        [("28.0.0", None), ("28.0.0", Some("0.2.0")), ("sim-0.5.0", Some("0.5.0"))]
+    {
         let mut world = World::with([spec("db", 5, "true")]);
 
-        let node = world.join_without_report(engine_version, runs_swarmd);
+        let node = world.join_without_report(engine_version, swarmd_version);
         world.run();
 
-        assert!(world.nodes().contains(&node), "{engine_version}");
+        assert!(world.nodes().contains(&node), "{engine_version} {swarmd_version:?}");
     }
 }
 

@@ -119,6 +119,18 @@ fn a_named_volume_does_not_show_that_a_replica_has_no_anonymous_one() {
 }
 
 #[test]
+fn a_replica_on_a_stock_engine_may_have_anonymous_volumes_too() {
+    let mut world = World::with([]);
+    let node = world.join_without_report("28.0.0", None);
+    let mut plain = without_image_label(spec("db", 1, ""));
+    plain.task.placement.get_or_insert_default().constraints = vec![format!("node.id=={node}")];
+    world.create(plain).unwrap();
+    world.run();
+
+    assert_has(world.start_as_set().unwrap_err(), "may have data in anonymous volumes");
+}
+
+#[test]
 fn a_stopped_replica_with_the_only_copy_becomes_the_first_member() {
     let mut world = lone_replica_in_second_slot();
     world.deploy(|old| *old = spec("db", 1, ""));
