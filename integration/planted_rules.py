@@ -26,6 +26,8 @@ TESTS = [
     "release::",
     "admission::",
     "access::tests::host_paths",
+    "member_sets::tests::forgotten_copies",
+    "member_sets::tests::joining",
     "member_sets::tests::restores",
 ]
 TIMEOUT_SECONDS = 900
