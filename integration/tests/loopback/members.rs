@@ -77,7 +77,7 @@ fn a_deploy_refuses_a_new_member_whose_volumes_it_cannot_inspect() -> Result<()>
     };
     let is_member = || -> Result<bool> {
         let service = cluster.ctl(0, &["service", "inspect", "shop_db"])?.ok()?;
-        Ok(service.contains("swarm.update.members"))
+        Ok(service.contains(r#""Members": "true""#))
     };
     deploy("")?.ok()?;
     cluster.wait_running(0, "shop_db", 1, PATIENCE)?;
