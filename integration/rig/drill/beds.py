@@ -109,8 +109,11 @@ class Machines(Bed):
             f"IdentityFile {self.disks}/key\nBatchMode yes\nKexAlgorithms curve25519-sha256\n"
             f"StrictHostKeyChecking accept-new\nUserKnownHostsFile {self.directory}/machines\n"
         )
+
+        # Otherwise each login starts a user manager, which takes five seconds of the only processor.
+        setup = "loginctl enable-linger root && systemctl start docker"
         for name in NAMES:
-            self.script("ssh", name.removeprefix("m"), "systemctl start docker")
+            self.script("ssh", name.removeprefix("m"), setup)
 
     def boot(self, name: str) -> None:
         self.script("boot", name.removeprefix("m"))
