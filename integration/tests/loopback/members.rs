@@ -69,8 +69,9 @@ fn a_deploy_refuses_a_new_member_whose_volumes_it_cannot_inspect() -> Result<()>
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
     let file = cluster.dir().join("stack.yaml").display().to_string();
-    let deploy = |keys: &str| {
-        let policy = "deploy: {update_config: {monitor: 100ms}}";
+    let deploy = |keys: &str, service_labels: &str| {
+        let policy =
+            format!("deploy: {{update_config: {{monitor: 100ms}}, labels: [{service_labels}]}}");
         std::fs::write(&file, format!("services: {{db: {{image: db, {policy}, {keys}}}}}"))?;
 
         cluster.ctl(0, &["stack", "deploy", "--resolve-image=never", "-c", &file, "shop"])
@@ -79,18 +80,28 @@ fn a_deploy_refuses_a_new_member_whose_volumes_it_cannot_inspect() -> Result<()>
         let service = cluster.ctl(0, &["service", "inspect", "shop_db"])?.ok()?;
         Ok(service.contains(r#""Members": "true""#))
     };
-    deploy("")?.ok()?;
+    deploy("", "")?.ok()?;
     cluster.wait_running(0, "shop_db", 1, PATIENCE)?;
 
-    let refused = deploy("x-members: true")?;
-    assert!(refused.err.contains("task shop_db.1 cannot be inspected"), "{}", refused.err);
-    assert!(refused.ok().is_err());
-    assert!(!is_member()?);
+    // Neither of these labels says that the data may be lost.
+    for (keys, service_labels) in [
+        ("x-members: true", ""),
+        ("x-members: true, labels: [swarm.volume.image=true]", ""),
+        ("x-members: true", "swarm.update.anonymous-volumes=checked"),
+    ] {
+        let refused = deploy(keys, service_labels)?;
+        assert!(refused.err.contains("task shop_db.1 cannot be inspected"), "{}", refused.err);
+        assert!(refused.ok().is_err());
+        assert!(!is_member()?);
+    }
 
-    deploy("x-members: true, labels: [swarm.volume.image=true]")?.ok()?;
+    deploy("x-members: true", "swarm.update.anonymous-volumes=allow-loss")?.ok()?;
     assert!(is_member()?);
 
-    // Only the deploy that joins the set needs the label.
-    deploy("x-members: true")?.ok()?;
+    // Only the deploy that joins the set needs the label, and removing it replaces no task.
+    let tasks = || cluster.ctl(0, &["service", "ps", "-q", "shop_db"])?.ok();
+    let before = tasks()?;
+    deploy("x-members: true", "")?.ok()?;
+    assert_eq!(tasks()?, before);
     Ok(())
 }

@@ -196,7 +196,10 @@ fn no_service_joins_a_set_without_its_image_volume() -> Result<()> {
     shop.deploy_stack("shop", "volumes: ['logs:/logs']")?.ok()?;
     shop.sees("shop_db", ROWS, "1\n")?;
 
-    is_refused(shop.ctl("service update --members=true shop_db")?, "in anonymous volumes");
+    for flags in ["", "--container-label-add=swarm.volume.image=true "] {
+        let update = shop.ctl(&format!("service update --members=true {flags}shop_db"))?;
+        is_refused(update, "in anonymous volumes");
+    }
 
     let over_the_data = "x-members: true, volumes: ['logs:/logs', 'logs:/var/db']";
     is_refused(shop.deploy_stack("shop", over_the_data)?, "the new mount at /var/db hides it");

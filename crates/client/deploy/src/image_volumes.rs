@@ -15,11 +15,14 @@ use manager_client::{list, node_engine, out};
 use types::container::{Mount, MountKind};
 use types::image_volume::{self, LABEL};
 use types::level::IMAGE_VOLUMES;
+use types::members::{self, Members};
 use wire::api::list_tasks_request::Filters;
-use wire::api::{ContainerSpec, Service, ServiceSpec, Task, TaskState};
+use wire::api::task_spec::Runtime;
+use wire::api::{ContainerSpec, Service, ServiceSpec, Task, TaskState, mount};
 use wire::swarm::v1::EngineRequest;
 
 use crate::adoption::{Adoption, Node, Origin, can_adopt, is_anonymous};
+use crate::joining;
 use crate::plan::{Plan, container, decode_declared, is_scheduled};
 use crate::preserve::normalized;
 use crate::volumes::Volumes;
@@ -28,21 +31,34 @@ use crate::volumes::Volumes;
 const SLOT: &str = "{{.Task.Slot}}";
 
 /// The anonymous volumes in the tasks of services that an earlier release deployed, by service.
-pub(crate) type Unnamed = BTreeMap<String, Vec<UnnamedVolume>>;
+pub(crate) type Unnamed = BTreeMap<String, UnnamedVolumes>;
+
+/// The anonymous volumes in the tasks of one service.
+pub(crate) struct UnnamedVolumes {
+    volumes: Vec<UnnamedVolume>,
+    /// Whether the deploy fails if one of them cannot be adopted.
+    must_be_kept: bool,
+}
 
 /// An anonymous volume on a node, and how it gets its name.
-pub(crate) struct UnnamedVolume {
+struct UnnamedVolume {
     node_id: String,
     adoption: Adoption,
-    /// Whether the deploy fails if the volume cannot be adopted.
-    is_required: bool,
+}
+
+/// What a node has told about the container of a task.
+pub(crate) struct InspectedTask {
+    pub(crate) slot: u64,
+    node_id: String,
+    /// Its anonymous volumes, or `None` if the node did not answer.
+    pub(crate) mounts: Option<Vec<AnonymousMount>>,
 }
 
 /// An anonymous volume in a container.
-struct AnonymousMount {
+pub(crate) struct AnonymousMount {
     /// The name that the engine has generated.
     name: String,
-    target: String,
+    pub(crate) target: String,
 }
 
 /// The volume that holds what Docker keeps in an anonymous volume at `target`, if there is one.
@@ -60,15 +76,15 @@ pub(crate) fn volume_at(spec: &ServiceSpec, slot: u64, target: &str) -> Option<S
 
 /// Whether `compose up` keeps the image volumes of a service. The runs of a scheduled job are like
 /// those of `docker compose run`, which start empty.
-fn wants_label(spec: &ServiceSpec) -> bool {
+pub(crate) fn wants_label(spec: &ServiceSpec) -> bool {
     let given = container(spec).and_then(|container| container.labels.get(LABEL));
     given.map_or(!is_scheduled(spec), |v| v == "true")
 }
 
-fn is_member(spec: &ServiceSpec) -> bool {
-    spec.annotations
-        .iter()
-        .any(|annotations| annotations.labels.contains_key(types::members::LABEL))
+pub(crate) fn is_member(spec: &ServiceSpec) -> bool {
+    let labels = spec.annotations.as_ref().map(|annotations| &annotations.labels);
+    let setting = labels.and_then(|labels| labels.get(members::LABEL));
+    setting.is_some_and(|text| Members::parse_setting(text) != Ok(None))
 }
 
 fn has_label(spec: &ServiceSpec) -> bool {
@@ -130,12 +146,24 @@ impl Plan {
                 continue;
             }
 
-            if let Some(before) = self.services.get(&service.name)
-                && before.spec.iter().all(|deployed| may_need_adoption(deployed, &service.spec))
-            {
-                let found = Box::pin(find_unnamed_volumes(client, before, &service.spec)).await?;
-                self.unnamed.insert(service.name.clone(), found);
+            let Some(before) = self.services.get(&service.name) else {
+                continue;
+            };
+            let next = &service.spec;
+            let must_be_kept =
+                before.spec.iter().all(|deployed| joining::must_keep_volumes(deployed, next));
+            let may_adopt = before.spec.iter().all(|deployed| may_need_adoption(deployed, next));
+            if !must_be_kept && !may_adopt {
+                continue;
             }
+
+            let tasks = Box::pin(inspect_tasks(client, before)).await?;
+            if must_be_kept {
+                joining::check(&service.name, next, &tasks)?;
+            }
+
+            let volumes = plan_adoptions(next, tasks)?;
+            self.unnamed.insert(service.name.clone(), UnnamedVolumes { volumes, must_be_kept });
         }
         Ok(())
     }
@@ -165,7 +193,7 @@ impl Plan {
 
     /// Returns whether [`Self::name_image_volumes`] moves data for this spec.
     pub(crate) fn adopts_volumes(&self, service: &str, spec: &ServiceSpec) -> bool {
-        has_label(spec) && self.unnamed.get(service).is_some_and(|volumes| !volumes.is_empty())
+        has_label(spec) && self.unnamed.get(service).is_some_and(|found| !found.volumes.is_empty())
     }
 
     /// Gives names to the anonymous volumes of a service's tasks, just before `spec` replaces them.
@@ -176,8 +204,10 @@ impl Plan {
         service: &str,
         spec: &ServiceSpec,
     ) -> Result<()> {
-        let unnamed = self.unnamed.get(service).map(Vec::as_slice).unwrap_or_default();
-        if !unnamed.is_empty() && !has_label(spec) {
+        let Some(UnnamedVolumes { volumes, must_be_kept }) = self.unnamed.get(service) else {
+            return Ok(());
+        };
+        if !volumes.is_empty() && !has_label(spec) {
             out::note_with_hints(&format!(
                 "warning: service {service} has data in a volume that only its image declares, and \
                  loses it when a task is restarted\nhint: deploy with --force-recreate to keep it"
@@ -185,10 +215,10 @@ impl Plan {
             return Ok(());
         }
 
-        for UnnamedVolume { node_id, adoption, is_required } in unnamed {
+        for UnnamedVolume { node_id, adoption } in volumes {
             match Box::pin(adopt(client, &self.stack.name, node_id, adoption)).await {
                 Ok(()) => {}
-                Err(why) if *is_required => return Err(refuse_join(service, &why.to_string())),
+                Err(why) if *must_be_kept => return Err(joining::failed_adoption(service, &why)),
                 Err(why) => out::note(&format!(
                     "warning: service {service} may start without the data in its image's volume: \
                      {why}"
@@ -274,58 +304,64 @@ fn data_loss_warnings(service: &compose::Service, volumes: &Volumes) -> Vec<Stri
     nodes_by_path.into_iter().map(warning).collect()
 }
 
-/// Lists the tasks of a service that are meant to run.
-async fn desired_tasks(client: &Client, service: &Service) -> Result<Vec<Task>> {
-    let filters = Filters {
+/// Selects the tasks of a service that are meant to run.
+fn desired_tasks(service: &Service) -> Filters {
+    Filters {
         service_ids: vec![service.id.clone()],
         desired_states: vec![TaskState::Running.into()],
         ..Filters::default()
-    };
-    list::tasks(client, &filters, true).await
+    }
 }
 
 /// Asks the nodes for the anonymous volumes of a service's tasks. Only an admin gets answers.
-async fn find_unnamed_volumes(
-    client: &Client,
-    deployed: &Service,
-    spec: &ServiceSpec,
-) -> Result<Vec<UnnamedVolume>> {
-    let declared = decode_declared(spec)?;
-    let service = &declared.annotations.name;
-    let is_global = declared.mode.is_global();
-    let joins_set = is_member(spec) && !deployed.spec.as_ref().is_some_and(is_member);
-    // With the label in the file, its author has decided about these volumes.
-    let is_required = joins_set && !has_label(spec);
+async fn inspect_tasks(client: &Client, service: &Service) -> Result<Vec<InspectedTask>> {
+    let mut inspected = Vec::new();
+    // During an update, the tasks have different specs.
+    let mut specs_without_volumes = Vec::new();
 
-    let mut found = Vec::new();
-    for task in desired_tasks(client, deployed).await? {
-        let Some(mounts) = anonymous_mounts(client, &task).await else {
-            if is_required && has_started(&task) {
-                let cause = format!(
-                    "task {service}.{} cannot be inspected, which needs an admin and a node that \
-                     runs swarmd",
-                    task.slot
-                );
-                return Err(refuse_join(service, &cause));
-            }
+    for task in list::tasks(client, &desired_tasks(service), false).await? {
+        if names_volumes(&task) || specs_without_volumes.contains(&task.spec) {
             continue;
-        };
-        // The other tasks have the same image.
-        if mounts.is_empty() {
-            break;
         }
 
-        for AnonymousMount { name, target } in mounts {
+        let mounts = anonymous_mounts(client, &task).await;
+        if mounts.as_ref().is_some_and(Vec::is_empty) {
+            specs_without_volumes.push(task.spec);
+        } else if mounts.is_some() || has_started(&task) {
+            inspected.push(InspectedTask { slot: task.slot, node_id: task.node_id, mounts });
+        }
+    }
+    Ok(inspected)
+}
+
+/// Whether the spec of a task gives a name to every volume with data.
+fn names_volumes(task: &Task) -> bool {
+    let runtime = task.spec.as_ref().and_then(|spec| spec.runtime.as_ref());
+    let Some(Runtime::Container(container)) = runtime else {
+        return false;
+    };
+
+    let keeps_image_volumes = container.labels.get(LABEL).is_some_and(|value| value == "true");
+    let has_unnamed_data = container.mounts.iter().any(|mount| {
+        mount.r#type() == mount::Type::Volume && mount.source.is_empty() && !mount.readonly
+    });
+    keeps_image_volumes && !has_unnamed_data
+}
+
+/// Returns the anonymous volumes that the tasks of `spec` would use, each with its new name.
+fn plan_adoptions(spec: &ServiceSpec, tasks: Vec<InspectedTask>) -> Result<Vec<UnnamedVolume>> {
+    let is_pinned = !decode_declared(spec)?.mode.is_global();
+
+    let mut volumes = Vec::new();
+    for task in tasks {
+        for AnonymousMount { name, target } in task.mounts.into_iter().flatten() {
             if let Some(volume) = volume_at(spec, task.slot, &target) {
-                let adoption =
-                    Adoption { volume, origin: Origin::Volume(name), is_pinned: !is_global };
-                found.push(UnnamedVolume { node_id: task.node_id.clone(), adoption, is_required });
-            } else if is_required {
-                return Err(refuse_join(service, &format!("the new mount at {target} hides it")));
+                let adoption = Adoption { volume, origin: Origin::Volume(name), is_pinned };
+                volumes.push(UnnamedVolume { node_id: task.node_id.clone(), adoption });
             }
         }
     }
-    Ok(found)
+    Ok(volumes)
 }
 
 fn is_running(task: &Task) -> bool {
@@ -335,13 +371,6 @@ fn is_running(task: &Task) -> bool {
 /// Whether a task has a container. It may still be waiting for its health check.
 fn has_started(task: &Task) -> bool {
     is_running(task) || task.status.iter().any(|status| status.state() == TaskState::Starting)
-}
-
-fn refuse_join(service: &str, cause: &str) -> CliError {
-    CliError::Failed(format!(
-        "service {service} cannot join a set, because it could lose data in an anonymous volume: \
-         {cause}\nhint: if it needs no such data, add the container label {LABEL}=true"
-    ))
 }
 
 /// Fails if the tasks of a service have data in volumes that their successors would not get. Only
@@ -362,7 +391,7 @@ pub async fn require_named_volumes(client: &Client, service: &Service) -> Result
         return Ok(());
     }
 
-    let tasks = desired_tasks(client, service).await?;
+    let tasks = list::tasks(client, &desired_tasks(service), true).await?;
     let Some(task) = tasks.iter().find(|task| is_running(task)) else {
         return Ok(());
     };

@@ -13,6 +13,7 @@ mod former_images;
 mod host_paths;
 mod identity;
 mod image_volumes;
+mod joining;
 mod one_off;
 mod order;
 mod places;

@@ -362,6 +362,7 @@ impl Plan {
         }
         self.set_identity(service, deployed, &mut spec)?;
         self.label_image_volumes(deployed, &mut spec, false)?;
+        crate::joining::mark_as_checked(&mut spec);
         if self.options.dialect == Dialect::Compose
             && let Some(sources) = self.stack.sources_label(&service.spec)
         {

@@ -85,6 +85,7 @@ pub(crate) fn defer_new_labels(before: &ServiceSpec, spec: &mut ServiceSpec) {
             spec.annotations.get_or_insert_default().labels.remove(key);
         }
     }
+    crate::joining::defer_mark(before, spec);
 }
 
 /// Copies the routes that the leader derived from Traefik's labels, so that their absence from the

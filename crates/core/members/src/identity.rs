@@ -31,8 +31,9 @@ pub fn add_identity(view: &State, assignment: &mut Arc<Task>) {
     let is_host_process = description.is_some_and(|facts| facts.runs_host_processes());
 
     let spec = Arc::make_mut(&mut Arc::make_mut(assignment).service_spec);
-    // An older node would not know the setting.
+    // An older node would not know these settings.
     spec.options.members = None;
+    spec.options.anonymous_volumes = None;
     let Some(container) = spec.task.container_mut() else {
         return;
     };

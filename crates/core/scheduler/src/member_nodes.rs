@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use cluster_state::State;
 use types::members::SetId;
 use types::{Availability, Node, NodeId, Task};
-use volume_claims::{Binding, VolumeConflict};
+use volume_claims::{Binding, VolumeConflict, is_report_due};
 
 use crate::spread::{branch_path, spread_keys};
 
@@ -41,10 +41,12 @@ pub(crate) fn restrict(
         node.effective_availability() == Availability::Active
             && !view.is_node_lost(node.id)
             && !occupied.contains(&node.id)
-            && !members::may_have_foreign_copy(view, task, node.id)
     });
+
+    let awaited = nodes.iter().map(|node| node.id).find(|id| is_report_due(view, *id));
+    nodes.retain(|node| !members::may_have_foreign_copy(view, task, node.id));
     if nodes.is_empty() {
-        return Err(VolumeConflict::NoNodeForMember(set.name.to_owned()));
+        return Err(VolumeConflict::NoNodeForMember { set: set.name.to_owned(), awaited });
     }
 
     let free = nodes.iter().map(|node| node.id).collect();

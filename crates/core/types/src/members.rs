@@ -13,6 +13,9 @@ use crate::service::{ServiceMode, ServiceSpec};
 /// The service label that stores [`Members`].
 pub const LABEL: &str = "swarm.update.members";
 
+/// The service label that stores [`AnonymousVolumes`].
+pub const ANONYMOUS_VOLUMES_LABEL: &str = "swarm.update.anonymous-volumes";
+
 /// The container label with a member's name. The leader adds it to assignments, and a node keeps
 /// such a container running while its health check fails.
 pub const CONTAINER_LABEL: &str = "swarmd.member";
@@ -77,6 +80,35 @@ impl fmt::Display for Members {
             Self::Replicas => f.write_str("true"),
             Self::Named(name) => f.write_str(name),
         }
+    }
+}
+
+/// Why a running service may join a set although its tasks could have anonymous volumes. The leader
+/// cannot see those volumes, so it refuses a spec that gives no reason.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AnonymousVolumes {
+    /// A deploy has inspected the tasks, and has given their anonymous volumes names.
+    Checked,
+    /// The user accepts that the members start without the data in those volumes.
+    AllowLoss,
+}
+
+impl AnonymousVolumes {
+    /// Returns the value of the label.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Checked => "checked",
+            Self::AllowLoss => "allow-loss",
+        }
+    }
+}
+
+impl FromStr for AnonymousVolumes {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let known = [Self::Checked, Self::AllowLoss].into_iter().find(|v| v.as_str() == text);
+        known.ok_or_else(|| format!("{text:?} is not allow-loss"))
     }
 }
 

@@ -126,6 +126,11 @@ impl Node {
         self.description.as_ref().map_or("", |d| &d.hostname)
     }
 
+    /// Returns whether the node has reported that a Docker Engine runs its tasks.
+    pub fn has_docker_engine(&self) -> bool {
+        self.description.as_deref().is_some_and(NodeDescription::has_docker_engine)
+    }
+
     /// Whether tasks may be placed on it.
     pub fn accepts_tasks(&self) -> bool {
         self.status.state == NodeState::Ready

@@ -41,6 +41,8 @@ pub struct ServiceOptions {
     pub depends_on: Vec<Dependency>,
     /// The set whose members the replicas are.
     pub members: Option<crate::members::Members>,
+    /// Lets running replicas join a set although they may have anonymous volumes.
+    pub anonymous_volumes: Option<crate::members::AnonymousVolumes>,
     /// When the service's job is run; `None` is once for each version of the service.
     pub schedule: Option<Schedule>,
     /// Whether tasks move to nodes that joined later.

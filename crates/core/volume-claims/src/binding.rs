@@ -52,7 +52,12 @@ pub enum VolumeConflict {
     /// This replicated volume is not ready for tasks.
     Replicating(String),
     /// Every available node has another member of this set, or the data of one.
-    NoNodeForMember(String),
+    NoNodeForMember {
+        /// Name of the set.
+        set: String,
+        /// A node that may be free, but has not reported its volumes.
+        awaited: Option<NodeId>,
+    },
     /// Another member of the task's set has the same copy of a volume.
     SharedCopy {
         /// Name of the volume.
@@ -69,7 +74,7 @@ impl VolumeConflict {
             Self::Split(_, required) | Self::Ambiguous(required) => &required.volume,
             Self::NotFound(volume) | Self::Held(volume) | Self::SharedCopy { volume, .. } => volume,
             Self::NoCommonNode(volume) | Self::Replicating(volume) => volume,
-            Self::NoNodeForMember(set) => set,
+            Self::NoNodeForMember { set, .. } => set,
         }
     }
 
@@ -84,11 +89,8 @@ impl VolumeConflict {
             Self::NoCommonNode(volume) => {
                 format!("no node can run all services that share a node with volume {volume:?}")
             }
-            Self::NoNodeForMember(set) => {
-                let mut nodes = view.nodes().iter().map(|node| node.id);
-                let awaited =
-                    nodes.find(|id| !view.is_node_lost(*id) && crate::is_report_due(view, *id));
-                let detail = match awaited {
+            Self::NoNodeForMember { set, awaited } => {
+                let detail = match *awaited {
                     Some(id) => format!("node {} has not reported its volumes", view.node_name(id)),
                     None => "add a node".to_owned(),
                 };

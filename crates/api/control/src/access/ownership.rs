@@ -489,8 +489,7 @@ fn hides_volumes(state: &State, node: &types::Node) -> bool {
     let is_complete = |inventory: &Arc<Inventory>| {
         inventory.local.len() + inventory.shared.len() < INVENTORY_NAMES_MAX
     };
-    node.description.iter().any(|description| description.has_docker_engine())
-        && !state.inventories().get(node.id).is_some_and(is_complete)
+    node.has_docker_engine() && !state.inventories().get(node.id).is_some_and(is_complete)
 }
 
 /// Refuses a stack whose objects the deployers of another could have created in advance.

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::State;
 use members::Set;
-use types::members::{SetId, member_name, slots};
-use types::{Node, Refusal, Service, ServiceSpec, Task, TaskState, image_volume};
+use types::container::{Mount, MountKind};
+use types::members::{ANONYMOUS_VOLUMES_LABEL, SetId, member_name, slots};
+use types::{Refusal, Service, ServiceSpec, Task, TaskState, image_volume};
+use volume_claims::continuity::mounts_of;
 
 use super::check::{placeholder, volumes};
 
@@ -92,33 +94,51 @@ fn has_own_copy(state: &State, task: &Task) -> bool {
         .any(|used| used.claim(state).is_some())
 }
 
+/// Refuses a join that could drop anonymous volumes. The label that keeps the volumes of the image
+/// is not enough, because it applies only to new tasks.
 fn check_anonymous_volumes(state: &State, old: &Service, spec: &ServiceSpec) -> Result {
-    // A deploy adopts anonymous volumes, and says so with the label.
-    let is_decided = spec
-        .task
-        .container()
-        .is_some_and(|container| container.labels.contains_key(image_volume::LABEL));
-
-    if !is_decided && may_have_anonymous_volumes(state, old) {
-        return Err(Refusal::new(
-            "the replicas may have data in anonymous volumes, and would start empty",
-            "as an admin, add x-members in a deploy with swarmctl, which keeps those volumes; if \
-             there are none, repeat this with the container label swarm.volume.image=true",
-        ));
+    if !may_have_anonymous_volumes(state, old) {
+        return Ok(());
     }
-    Ok(())
+
+    let label = spec.task.container().and_then(|c| c.labels.get(image_volume::LABEL));
+    match label.map(String::as_str) {
+        Some("false") => Ok(()),
+        None | Some("true") if spec.options.anonymous_volumes.is_some() => Ok(()),
+        None | Some("true") => Err(Refusal::new(
+            "the replicas may have data in anonymous volumes, and would start empty",
+            format!(
+                "to keep that data, add x-members in a deploy with swarmctl, as an admin; if you \
+                 do not need it, repeat this with \
+                 --label-add {ANONYMOUS_VOLUMES_LABEL}=allow-loss, or with that label in \
+                 deploy.labels"
+            ),
+        )),
+        Some(other) => Err(Refusal::new(
+            format!("the members would lose the volumes of their image with the value {other:?}"),
+            format!("set the container label {} to true or false", image_volume::LABEL),
+        )),
+    }
 }
 
-/// Whether a task runs on a real engine, which makes the volumes of its image anonymous.
+/// Whether a task may have anonymous volumes. Its own spec counts, because an update that is under
+/// way has not replaced all tasks.
 fn may_have_anonymous_volumes(state: &State, service: &Service) -> bool {
-    let has_engine = |node: &Node| {
-        state.inventories().contains(node.id)
-            || node.description.iter().any(|description| description.has_docker_engine())
+    let is_on_engine = |task: &Task| {
+        let node = task.node_id.and_then(|id| state.nodes().get(id));
+        node.is_some_and(|node| node.has_docker_engine() || state.inventories().contains(node.id))
     };
 
-    let running = state.tasks().of_service(service.id).filter(|task| task.is_runnable());
-    let is_on_engine =
-        running.filter_map(|task| state.nodes().get(task.node_id?)).any(|node| has_engine(node));
+    state
+        .tasks()
+        .of_service(service.id)
+        .any(|task| task.is_runnable() && is_on_engine(task) && !names_volumes(&task.service_spec))
+}
 
-    is_on_engine && !image_volume::are_kept(&service.spec)
+/// Whether every volume of a task with this spec has a name.
+fn names_volumes(spec: &ServiceSpec) -> bool {
+    let is_unnamed = |mount: &Mount| mount.kind == MountKind::Volume && mount.source.is_empty();
+    let has_unnamed_data = mounts_of(spec).iter().any(|mount| is_unnamed(mount) && !mount.readonly);
+
+    image_volume::are_kept(spec) && !has_unnamed_data
 }

@@ -69,7 +69,7 @@ fn cause_of_wait(state: &State, task: &Task) -> Option<CauseOfWait> {
             let hint = remedy_for_required_node(state, &required);
             Some(CauseOfWait { volume: required.volume, hint })
         }
-        Err(VolumeConflict::NoNodeForMember(_)) => None,
+        Err(VolumeConflict::NoNodeForMember { .. }) => None,
         Err(conflict) => Some(CauseOfWait {
             volume: conflict.volume().to_owned(),
             hint: on_conflict(state, &conflict),
@@ -144,7 +144,7 @@ pub(super) fn on_conflict(state: &State, conflict: &VolumeConflict) -> String {
             .unwrap_or_else(|| format!("copy the data of both volumes to one node and run {pin}")),
         VolumeConflict::Ambiguous(_) => format!("select the copy to use with {pin}"),
         VolumeConflict::NoCommonNode(_) => "let one node satisfy all of these services".to_owned(),
-        VolumeConflict::NoNodeForMember(_) => "add a node, or run fewer members".to_owned(),
+        VolumeConflict::NoNodeForMember { .. } => "add a node, or run fewer members".to_owned(),
         VolumeConflict::Held(_) => "wait for the restore or the move to end".to_owned(),
         VolumeConflict::SharedCopy { slot, .. } => hint::separate_copy(volume, *slot),
         VolumeConflict::Replicating(_) => super::replication::remedy(state, volume),

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use docker_cli::out::{human, object, pretty};
 use serde_json::{Value, json};
+use types::members::{ANONYMOUS_VOLUMES_LABEL, AnonymousVolumes};
 use types::naming::STACK_LABEL;
 use types::route::LABEL_PREFIX;
 
@@ -233,6 +234,8 @@ impl Reader {
         });
         match known {
             _ if BOOKKEEPING.contains(&label) => {}
+            _ if label == ANONYMOUS_VOLUMES_LABEL
+                && value == AnonymousVolumes::Checked.as_str() => {}
             // The leader derives such a route from Traefik's labels, which are shown themselves.
             _ if label.starts_with(LABEL_PREFIX) && value.contains(",router=") => {}
             _ if label.starts_with(LABEL_PREFIX) => self.add("x-routes", value),

@@ -132,6 +132,7 @@ impl Gen {
             canary: self.number_u32(),
             error_margin: self.pick(&[0, 5]),
             members: self.pick(&["", "true", "etcd"]).parse().ok(),
+            anonymous_volumes: self.pick(&["", "checked", "allow-loss"]).parse().ok(),
             autoscale: self.pick(&["", "min=0,max=3,cpu=0.5"]).parse().ok(),
             stopped: self.maybe(|g| types::options::Stopped {
                 grace_period: g.maybe(|g| Duration::from_millis(g.number_u32().into())),

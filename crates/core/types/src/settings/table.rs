@@ -10,6 +10,7 @@
 use super::parse;
 use super::row::InspectValue::{Duration, List, NonZero, Number, Object, Text};
 use super::row::{Access, Carrier, Codec, Field, InspectFields, Level, Setting};
+use crate::members::AnonymousVolumes;
 use crate::options::{Rebalancing, Schedule};
 use crate::service::LOCALHOST_PORT;
 use crate::{backup, claim, level, port_scope, route, seed, waiting_labels};
@@ -258,6 +259,20 @@ pub static SETTINGS: &[Setting] = &[
             parse: |o, text| crate::members::Members::parse_setting(text).map(|v| o.members = v),
             format: |o| optional(o.members.as_ref()),
             inspect: |o| ("Members", Text(optional(o.members.as_ref()))),
+        }),
+    },
+    Setting {
+        key: crate::members::ANONYMOUS_VOLUMES_LABEL,
+        carrier: Carrier::ServiceLabel,
+        level: Level::UnreadableBelow(level::MEMBERS, "a set of members"),
+        role: Access::Deployer,
+        codec: Codec::Service(Field {
+            parse: |o, text| text.parse().map(|v| o.anonymous_volumes = Some(v)),
+            format: |o| optional(o.anonymous_volumes.map(AnonymousVolumes::as_str)),
+            inspect: |o| {
+                let value = o.anonymous_volumes.map(AnonymousVolumes::as_str);
+                ("AnonymousVolumes", Text(optional(value)))
+            },
         }),
     },
     // Parsed by `OneOff::of`. It only delays or removes the service that has it.

@@ -22,6 +22,7 @@ fn service_options_round_trip_and_preserve_user_labels() {
         affinities: vec!["service==web".into(), "image!=~/db.*/".into()],
         depends_on: vec!["db".parse().unwrap(), "migrate:completed".parse().unwrap()],
         members: "etcd".parse().ok(),
+        anonymous_volumes: "allow-loss".parse().ok(),
         schedule: Some(Schedule {
             time_zone: "Europe/Berlin".into(),
             concurrency: Concurrency::Allow,
@@ -61,6 +62,7 @@ fn label_errors_name_the_key_and_valid_values() {
         ("swarm.depends-on", "db:up", "healthy, started, completed"),
         ("swarm.schedule.history", "3", "no such option"),
         ("swarm.update.progress-deadline", "soon", "milliseconds"),
+        ("swarm.update.anonymous-volumes", "true", "is not allow-loss"),
         ("swarm.stratgy", "spread", "no such option"),
     ];
     for (key, value, words) in cases {
@@ -108,6 +110,8 @@ fn released_service_labels_keep_their_format_level_and_role() {
         ("swarm.schedule.deadline", "5ms", Some(3), Some(3), false),
         ("swarm.update.first-start-deadline", "0ms", Some(5), Some(5), false),
         ("swarm.update.snapshot", "false", Some(5), Some(5), false),
+        ("swarm.update.anonymous-volumes", "allow-loss", Some(5), Some(5), false),
+        ("swarm.update.anonymous-volumes", "checked", Some(5), Some(5), false),
         ("swarm.update.canary", "1", Some(3), Some(3), false),
         ("swarm.update.rollback-on-errors", "5%", Some(3), Some(3), false),
         ("swarm.strategy.autoscale", "min=0,max=1", Some(3), Some(3), false),

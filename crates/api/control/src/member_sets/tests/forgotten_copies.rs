@@ -104,6 +104,21 @@ fn no_member_takes_a_new_node_before_its_first_report() {
 }
 
 #[test]
+fn a_waiting_member_does_not_name_a_node_that_could_not_take_it() {
+    let mut world = World::with([]);
+    let unsuitable = world.join_without_report("28.0.0", Some("0.5.0"));
+    let mut five = spec("db", 5, "true");
+    five.task.placement.get_or_insert_default().constraints =
+        vec![format!("node.id!={unsuitable}")];
+
+    world.create(five).unwrap();
+    world.run();
+
+    let errors: String = world.state().tasks().iter().map(|task| &*task.status.err).collect();
+    assert_has(errors, "none is free; add a node");
+}
+
+#[test]
 fn a_member_does_not_wait_for_a_node_that_never_reports() {
     for (engine_version, swarmd_version) in
         [("28.0.0", None), ("28.0.0", Some("0.2.0")), ("sim-0.5.0", Some("0.5.0"))]

@@ -1,5 +1,6 @@
 //! Replicas keep their data when their service joins or leaves a set.
 
+use types::members::AnonymousVolumes;
 use types::options::Stopped;
 use types::{NodeState, image_volume};
 
@@ -25,6 +26,13 @@ fn lone_replica_in_second_slot() -> World {
 fn without_image_label(mut spec: ServiceSpec) -> ServiceSpec {
     spec.task.container_mut().unwrap().labels.remove(image_volume::LABEL);
     spec
+}
+
+/// A set of one member, with the label that keeps the volumes of its image.
+fn joining_spec(anonymous_volumes: Option<AnonymousVolumes>) -> ServiceSpec {
+    let mut member = spec("db", 1, "true");
+    member.options.anonymous_volumes = anonymous_volumes;
+    member
 }
 
 impl World {
@@ -114,8 +122,58 @@ fn a_named_volume_does_not_show_that_a_replica_has_no_anonymous_one() {
 
     assert_has(world.start_as_set().unwrap_err(), "may have data in anonymous volumes");
 
-    world.deploy(|old| *old = spec("db", 1, "true"));
+    world.deploy(|old| *old = joining_spec(Some(AnonymousVolumes::Checked)));
     assert_eq!(world.nodes(), world.homes);
+}
+
+#[test]
+fn the_label_that_keeps_image_volumes_does_not_give_up_anonymous_ones() {
+    let mut opted_out = spec("db", 1, "");
+    keep_image_volumes(&mut opted_out, false);
+
+    for running in [without_image_label(spec("db", 1, "")), opted_out] {
+        let mut world = World::with([running]);
+
+        let refusal = world.update(|old| *old = joining_spec(None)).unwrap_err();
+        assert_has(refusal, "--label-add swarm.update.anonymous-volumes=allow-loss");
+
+        world.update(|old| *old = joining_spec(Some(AnonymousVolumes::AllowLoss))).unwrap();
+    }
+}
+
+#[test]
+fn a_mistyped_label_does_not_give_up_anonymous_volumes() {
+    let mut world = World::with([without_image_label(spec("db", 1, ""))]);
+    let mut mistyped = joining_spec(None);
+    let labels = &mut mistyped.task.container_mut().unwrap().labels;
+    labels.insert(image_volume::LABEL.to_owned(), "True".to_owned());
+
+    let refusal = world.update(|old| *old = mistyped.clone()).unwrap_err();
+
+    assert_has(refusal, "to true or false");
+}
+
+#[test]
+fn a_task_that_an_update_has_not_replaced_may_have_anonymous_volumes() {
+    let mut world = World::with([without_image_label(spec("db", 1, ""))]);
+    world.update(|spec| keep_image_volumes(spec, true)).unwrap();
+
+    assert_has(world.start_as_set().unwrap_err(), "may have data in anonymous volumes");
+
+    world.run();
+    world.start_as_set().unwrap();
+}
+
+#[test]
+fn a_mount_without_a_name_is_an_anonymous_volume_despite_the_label() {
+    let mut unnamed = spec("db", 1, "");
+    let scratch = Mount { kind: MountKind::Volume, target: "/rows".to_owned(), ..Mount::default() };
+    unnamed.task.container_mut().unwrap().mounts.push(scratch);
+    let mut world = World::with([unnamed]);
+
+    let refusal = world.update(|old| *old = joining_spec(None)).unwrap_err();
+
+    assert_has(refusal, "may have data in anonymous volumes");
 }
 
 #[test]
