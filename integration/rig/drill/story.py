@@ -29,7 +29,7 @@ class Drill:
 
 def lost_no_request(visit: Visit) -> str:
     require(not visit.errors, f"{len(visit.errors)} requests failed: {visit.errors[:10]}")
-    return f"none of {len(visit.writes)} requests failed"
+    return f"none of {len(visit.writes)} requests failed; the slowest took {visit.slowest():.0f} s"
 
 
 def compose(drill: Drill) -> str:

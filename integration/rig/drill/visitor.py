@@ -50,6 +50,10 @@ class Visit:
         now = time.time_ns()
         wait("the site to take writes", lambda: len(self.since(now)) >= 6)
 
+    def slowest(self) -> float:
+        """The longest time that an acknowledged write took, in seconds."""
+        return max(write.acknowledged - write.sent for write in self.writes) / 1e9
+
     def outage(self) -> float:
         """The longest time without an acknowledged write, in seconds."""
         times = [self.began, *(write.acknowledged for write in self.writes)]
