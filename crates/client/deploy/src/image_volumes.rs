@@ -5,32 +5,29 @@
 //! runs without the label, its anonymous volumes are found while planning, and adopted under their
 //! new names just before its tasks are replaced. See `design/volumes.md`.
 
+pub(crate) mod inspect;
+pub(crate) mod spec;
+
 use std::collections::BTreeMap;
 
 use compose::Dialect;
 use docker_cli::spec::build::container_mut;
-use manager_client::client::{Client, call};
+use manager_client::client::Client;
 use manager_client::error::{CliError, Result};
-use manager_client::{list, node_engine, out};
-use types::container::{Mount, MountKind};
+use manager_client::{list, out};
 use types::image_volume::{self, LABEL};
 use types::level::IMAGE_VOLUMES;
-use types::members::{self, Members};
-use wire::api::list_tasks_request::Filters;
-use wire::api::task_spec::Runtime;
-use wire::api::{ContainerSpec, Service, ServiceSpec, Task, TaskState, mount};
-use wire::swarm::v1::EngineRequest;
+use wire::api::{ContainerSpec, ServiceSpec};
 
-use crate::adoption::{Adoption, Node, Origin, can_adopt, is_anonymous};
+use self::inspect::{AnonymousMount, InspectedTask, inspect_tasks, list_tasks_meant_to_run};
+use self::spec::{SLOT, has_label, is_member, volume_at, wants_label};
+use crate::adoption::{Adoption, Node, Origin, can_adopt};
 use crate::joining;
-use crate::plan::{Plan, container, decode_declared, is_scheduled};
+use crate::plan::{Plan, container, decode_declared};
 use crate::preserve::normalized;
 use crate::volumes::Volumes;
 
-/// Stands for the slot in the name of an anonymous volume.
-const SLOT: &str = "{{.Task.Slot}}";
-
-/// The anonymous volumes in the tasks of services that an earlier release deployed, by service.
+/// The anonymous volumes in the tasks of deployed services, by service.
 pub(crate) type Unnamed = BTreeMap<String, UnnamedVolumes>;
 
 /// The anonymous volumes in the tasks of one service.
@@ -44,51 +41,6 @@ pub(crate) struct UnnamedVolumes {
 struct UnnamedVolume {
     node_id: String,
     adoption: Adoption,
-}
-
-/// What a node has told about the container of a task.
-pub(crate) struct InspectedTask {
-    pub(crate) slot: u64,
-    node_id: String,
-    /// Its anonymous volumes, or `None` if the node did not answer.
-    pub(crate) mounts: Option<Vec<AnonymousMount>>,
-}
-
-/// An anonymous volume in a container.
-pub(crate) struct AnonymousMount {
-    /// The name that the engine has generated.
-    name: String,
-    pub(crate) target: String,
-}
-
-/// The volume that holds what Docker keeps in an anonymous volume at `target`, if there is one.
-pub(crate) fn volume_at(spec: &ServiceSpec, slot: u64, target: &str) -> Option<String> {
-    let name = &spec.annotations.as_ref()?.name;
-    let container = container(spec)?;
-
-    match container.mounts.iter().find(|mount| mount.target == target) {
-        Some(mount) => {
-            mount.source.contains(SLOT).then(|| mount.source.replace(SLOT, &slot.to_string()))
-        }
-        None => wants_label(spec).then(|| image_volume::name(name, slot, target)),
-    }
-}
-
-/// Whether `compose up` keeps the image volumes of a service. The runs of a scheduled job are like
-/// those of `docker compose run`, which start empty.
-pub(crate) fn wants_label(spec: &ServiceSpec) -> bool {
-    let given = container(spec).and_then(|container| container.labels.get(LABEL));
-    given.map_or(!is_scheduled(spec), |v| v == "true")
-}
-
-pub(crate) fn is_member(spec: &ServiceSpec) -> bool {
-    let labels = spec.annotations.as_ref().map(|annotations| &annotations.labels);
-    let setting = labels.and_then(|labels| labels.get(members::LABEL));
-    setting.is_some_and(|text| Members::parse_setting(text) != Ok(None))
-}
-
-fn has_label(spec: &ServiceSpec) -> bool {
-    container(spec).is_some_and(|container| container.labels.contains_key(LABEL))
 }
 
 /// Whether deployed tasks may have anonymous volumes that the next spec is meant to keep.
@@ -157,7 +109,11 @@ impl Plan {
                 continue;
             }
 
-            let tasks = Box::pin(inspect_tasks(client, before)).await?;
+            // Specs make the list large. Only a join needs them, to pass over the tasks that a
+            // deployer cannot inspect, but that have no anonymous volumes.
+            let is_summary = !must_be_kept;
+            let listed = list_tasks_meant_to_run(client, before, is_summary).await?;
+            let tasks = Box::pin(inspect_tasks(client, listed)).await;
             if must_be_kept {
                 joining::check(&service.name, next, &tasks)?;
             }
@@ -304,50 +260,6 @@ fn data_loss_warnings(service: &compose::Service, volumes: &Volumes) -> Vec<Stri
     nodes_by_path.into_iter().map(warning).collect()
 }
 
-/// Selects the tasks of a service that are meant to run.
-fn desired_tasks(service: &Service) -> Filters {
-    Filters {
-        service_ids: vec![service.id.clone()],
-        desired_states: vec![TaskState::Running.into()],
-        ..Filters::default()
-    }
-}
-
-/// Asks the nodes for the anonymous volumes of a service's tasks. Only an admin gets answers.
-async fn inspect_tasks(client: &Client, service: &Service) -> Result<Vec<InspectedTask>> {
-    let mut inspected = Vec::new();
-    // During an update, the tasks have different specs.
-    let mut specs_without_volumes = Vec::new();
-
-    for task in list::tasks(client, &desired_tasks(service), false).await? {
-        if names_volumes(&task) || specs_without_volumes.contains(&task.spec) {
-            continue;
-        }
-
-        let mounts = anonymous_mounts(client, &task).await;
-        if mounts.as_ref().is_some_and(Vec::is_empty) {
-            specs_without_volumes.push(task.spec);
-        } else if mounts.is_some() || has_started(&task) {
-            inspected.push(InspectedTask { slot: task.slot, node_id: task.node_id, mounts });
-        }
-    }
-    Ok(inspected)
-}
-
-/// Whether the spec of a task gives a name to every volume with data.
-fn names_volumes(task: &Task) -> bool {
-    let runtime = task.spec.as_ref().and_then(|spec| spec.runtime.as_ref());
-    let Some(Runtime::Container(container)) = runtime else {
-        return false;
-    };
-
-    let keeps_image_volumes = container.labels.get(LABEL).is_some_and(|value| value == "true");
-    let has_unnamed_data = container.mounts.iter().any(|mount| {
-        mount.r#type() == mount::Type::Volume && mount.source.is_empty() && !mount.readonly
-    });
-    keeps_image_volumes && !has_unnamed_data
-}
-
 /// Returns the anonymous volumes that the tasks of `spec` would use, each with its new name.
 fn plan_adoptions(spec: &ServiceSpec, tasks: Vec<InspectedTask>) -> Result<Vec<UnnamedVolume>> {
     let is_pinned = !decode_declared(spec)?.mode.is_global();
@@ -362,70 +274,4 @@ fn plan_adoptions(spec: &ServiceSpec, tasks: Vec<InspectedTask>) -> Result<Vec<U
         }
     }
     Ok(volumes)
-}
-
-fn is_running(task: &Task) -> bool {
-    task.status.iter().any(|status| status.state() == TaskState::Running)
-}
-
-/// Whether a task has a container. It may still be waiting for its health check.
-fn has_started(task: &Task) -> bool {
-    is_running(task) || task.status.iter().any(|status| status.state() == TaskState::Starting)
-}
-
-/// Fails if the tasks of a service have data in volumes that their successors would not get. Only
-/// an admin can ask the nodes, so other users get a warning instead.
-///
-/// # Errors
-/// If there is such a volume, or a request fails.
-pub async fn require_named_volumes(client: &Client, service: &Service) -> Result<()> {
-    let Some(spec) = service.spec.as_ref().and_then(normalized) else {
-        return Ok(());
-    };
-
-    let is_unnamed = |mount: &Mount| mount.kind == MountKind::Volume && mount.source.is_empty();
-    let is_safe = |container: &types::ContainerSpec| {
-        container.labels.contains_key(LABEL) && !container.mounts.iter().any(is_unnamed)
-    };
-    if spec.mode.is_job() || spec.task.container().is_none_or(is_safe) {
-        return Ok(());
-    }
-
-    let tasks = list::tasks(client, &desired_tasks(service), true).await?;
-    let Some(task) = tasks.iter().find(|task| is_running(task)) else {
-        return Ok(());
-    };
-
-    let name = &spec.annotations.name;
-    match anonymous_mounts(client, task).await.as_deref() {
-        Some([]) => {}
-        Some([AnonymousMount { target, .. }, ..]) => {
-            return Err(CliError::Failed(format!(
-                "service {name} would lose its data in {target}, which is in a volume without a \
-                 name; nothing was changed\nhint: deploy the service with --force-recreate once, \
-                 which keeps that data from feature level {IMAGE_VOLUMES} on"
-            )));
-        }
-        None => out::note(&format!(
-            "warning: if the image of service {name} declares a volume, its next task starts \
-             without that data"
-        )),
-    }
-    Ok(())
-}
-
-/// Returns the anonymous volumes in a task's container, or `None` if its node does not tell.
-async fn anonymous_mounts(client: &Client, task: &Task) -> Option<Vec<AnonymousMount>> {
-    let request =
-        EngineRequest { task_id: task.id.clone(), ..node_engine::request("", "GET", "json") };
-    let sent = node_engine::send(client, request, None);
-    let container = call("inspect the task", sent).await.ok()?.json();
-
-    let anonymous = |mount: &serde_json::Value| {
-        let name = mount["Name"].as_str().filter(|name| is_anonymous(name))?;
-        let target = mount["Destination"].as_str()?;
-        Some(AnonymousMount { name: name.to_owned(), target: target.to_owned() })
-    };
-    let mounts = container["Mounts"].as_array()?.iter();
-    Some(mounts.filter_map(anonymous).collect())
 }

@@ -7,7 +7,8 @@ use manager_client::error::{CliError, Result};
 use types::members::{ANONYMOUS_VOLUMES_LABEL, AnonymousVolumes};
 use wire::api::ServiceSpec;
 
-use crate::image_volumes::{InspectedTask, is_member, volume_at, wants_label};
+use crate::image_volumes::inspect::InspectedTask;
+use crate::image_volumes::spec::{is_member, volume_at, wants_label};
 
 /// Whether the deploy must fail unless it keeps every anonymous volume of the deployed tasks.
 pub(crate) fn must_keep_volumes(deployed: &ServiceSpec, next: &ServiceSpec) -> bool {
@@ -36,8 +37,8 @@ pub(crate) fn check(service: &str, spec: &ServiceSpec, tasks: &[InspectedTask]) 
     Ok(())
 }
 
-/// Tells the leader that a deploy has written this spec. Every spec of a member gets the label, so
-/// that the next deploy finds no change, and a rollback can return to the set.
+/// Tells the leader that a deploy has written this spec. The label stays after the join, so that
+/// the next deploy finds no change, and a rollback can return to the set. See also [`defer_mark`].
 pub(crate) fn mark_as_checked(spec: &mut ServiceSpec) {
     if is_member(spec) && wants_label(spec) {
         let labels = &mut spec.annotations.get_or_insert_default().labels;
@@ -58,7 +59,7 @@ pub(crate) fn defer_mark(deployed: &ServiceSpec, spec: &mut ServiceSpec) {
 
 /// The error for a volume that could not be given its name.
 pub(crate) fn failed_adoption(service: &str, cause: &CliError) -> CliError {
-    refusal(service, &cause.to_string(), "remove that cause and deploy again")
+    refusal(service, &cause.to_string(), "correct this error on the task's node and deploy again")
 }
 
 fn setting(spec: &ServiceSpec) -> Option<AnonymousVolumes> {

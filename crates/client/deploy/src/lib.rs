@@ -34,7 +34,7 @@ mod volumes;
 
 pub use diff::spec_changes;
 pub use former_images::former_images;
-pub use image_volumes::require_named_volumes;
+pub use image_volumes::inspect::require_named_volumes;
 pub use one_off::{OneOffOptions, one_offs};
 pub use plan::{Options, Plan};
 pub use preserve::names_same_image;

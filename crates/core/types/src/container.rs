@@ -180,6 +180,18 @@ pub struct Mount {
     pub tmpfs: Option<TmpfsOptions>,
 }
 
+impl Mount {
+    /// Returns whether the engine creates a new volume for this mount in each container.
+    pub fn is_anonymous_volume(&self) -> bool {
+        self.kind == MountKind::Volume && self.source.is_empty()
+    }
+
+    /// Returns whether a task can write data here that the next task does not get.
+    pub fn is_writable_anonymous_volume(&self) -> bool {
+        self.is_anonymous_volume() && !self.readonly
+    }
+}
+
 /// Kind of mount source.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum MountKind {

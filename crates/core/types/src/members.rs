@@ -108,7 +108,7 @@ impl FromStr for AnonymousVolumes {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let known = [Self::Checked, Self::AllowLoss].into_iter().find(|v| v.as_str() == text);
-        known.ok_or_else(|| format!("{text:?} is not allow-loss"))
+        known.ok_or_else(|| format!("the only value that you can set is allow-loss, not {text:?}"))
     }
 }
 

@@ -8,7 +8,7 @@ use types::network_identity::Setting;
 use types::service::{
     EndpointSpec, FailureAction, Protocol, PublishMode, ResolutionMode, UpdateConfig, UpdateOrder,
 };
-use types::{ServiceMode, ServiceSpec};
+use types::{ServiceMode, ServiceSpec, image_volume};
 
 use crate::names::check_name;
 use crate::placement::check_placement_options;
@@ -110,6 +110,18 @@ pub fn service_warnings(spec: &ServiceSpec) -> Vec<Problem> {
                 && !exceeds(reserved.memory_bytes, limits.memory_bytes),
             "task.resources.reservations",
             "more is reserved than the limits let the task use",
+        );
+    }
+
+    // Release 0.4.0 accepts any value, so this cannot be an error.
+    if let Some(value) = spec.task.container().and_then(image_volume::unknown_value) {
+        check.fail(
+            "task.container.labels",
+            format_args!(
+                "{}={value:?} counts as false, so each new task starts without the data in the \
+                 volumes of its image; use true or false",
+                image_volume::LABEL
+            ),
         );
     }
 

@@ -415,6 +415,17 @@ fn start_first_with_a_fixed_host_port_is_warned_about() {
 }
 
 #[test]
+fn a_mistyped_label_for_image_volumes_is_warned_about() {
+    for (value, count) in [("true", 0), ("false", 0), ("True", 1), ("yes", 1), ("", 1)] {
+        let mut spec = ports(Vec::new());
+        let labels = &mut spec.task.container_mut().unwrap().labels;
+        labels.insert(types::image_volume::LABEL.to_owned(), value.to_owned());
+
+        assert_eq!(service_warnings(&spec).len(), count, "{value:?}");
+    }
+}
+
+#[test]
 fn every_problem_is_reported_not_only_the_first() {
     let mut spec = container(|c| {
         c.image.clear();

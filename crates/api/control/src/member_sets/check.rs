@@ -91,7 +91,7 @@ fn check_mounts(spec: &ServiceSpec) -> Result {
     }
 
     for mount in mounts_of(spec).iter().filter(|mount| mount.kind == MountKind::Volume) {
-        if mount.source.is_empty() && !mount.readonly {
+        if mount.is_writable_anonymous_volume() {
             return Err(Refusal::new(
                 format!("each new task would get an empty anonymous volume at {}", mount.target),
                 "give the volume a name; each member gets its own copy",

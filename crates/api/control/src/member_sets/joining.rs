@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::State;
 use members::Set;
-use types::container::{Mount, MountKind};
+use types::container::Mount;
 use types::members::{ANONYMOUS_VOLUMES_LABEL, SetId, member_name, slots};
 use types::{Refusal, Service, ServiceSpec, Task, TaskState, image_volume};
 use volume_claims::continuity::mounts_of;
@@ -132,13 +132,11 @@ fn may_have_anonymous_volumes(state: &State, service: &Service) -> bool {
     state
         .tasks()
         .of_service(service.id)
-        .any(|task| task.is_runnable() && is_on_engine(task) && !names_volumes(&task.service_spec))
+        .filter(|task| task.is_runnable() && is_on_engine(task))
+        .any(|task| !has_only_named_volumes(&task.service_spec))
 }
 
-/// Whether every volume of a task with this spec has a name.
-fn names_volumes(spec: &ServiceSpec) -> bool {
-    let is_unnamed = |mount: &Mount| mount.kind == MountKind::Volume && mount.source.is_empty();
-    let has_unnamed_data = mounts_of(spec).iter().any(|mount| is_unnamed(mount) && !mount.readonly);
-
-    image_volume::are_kept(spec) && !has_unnamed_data
+/// Whether every writable volume of a task with this spec has a name.
+fn has_only_named_volumes(spec: &ServiceSpec) -> bool {
+    image_volume::are_kept(spec) && !mounts_of(spec).iter().any(Mount::is_writable_anonymous_volume)
 }

@@ -232,10 +232,11 @@ impl Reader {
             let rest = label.strip_prefix(known)?;
             (rest.is_empty() || known.ends_with('.')).then(|| format!("{key}{rest}"))
         });
+        let is_mark_of_deploy =
+            label == ANONYMOUS_VOLUMES_LABEL && value == AnonymousVolumes::Checked.as_str();
+
         match known {
-            _ if BOOKKEEPING.contains(&label) => {}
-            _ if label == ANONYMOUS_VOLUMES_LABEL
-                && value == AnonymousVolumes::Checked.as_str() => {}
+            _ if BOOKKEEPING.contains(&label) || is_mark_of_deploy => {}
             // The leader derives such a route from Traefik's labels, which are shown themselves.
             _ if label.starts_with(LABEL_PREFIX) && value.contains(",router=") => {}
             _ if label.starts_with(LABEL_PREFIX) => self.add("x-routes", value),

@@ -10,7 +10,7 @@ use types::seed::{DIRECTORY_LABEL, FILE};
 use types::{Labels, ServiceSpec};
 
 use crate::adoption::{Adoption, Origin, is_anonymous};
-use crate::image_volumes::volume_at;
+use crate::image_volumes::spec::volume_at;
 use crate::plan::decode_declared;
 
 /// A container of Docker Compose.

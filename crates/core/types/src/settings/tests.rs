@@ -62,7 +62,7 @@ fn label_errors_name_the_key_and_valid_values() {
         ("swarm.depends-on", "db:up", "healthy, started, completed"),
         ("swarm.schedule.history", "3", "no such option"),
         ("swarm.update.progress-deadline", "soon", "milliseconds"),
-        ("swarm.update.anonymous-volumes", "true", "is not allow-loss"),
+        ("swarm.update.anonymous-volumes", "true", "you can set is allow-loss"),
         ("swarm.stratgy", "spread", "no such option"),
     ];
     for (key, value, words) in cases {

@@ -51,6 +51,12 @@ pub fn are_kept_by(container: &ContainerSpec) -> bool {
     container.labels.get(LABEL).is_some_and(|v| v == "true")
 }
 
+/// Returns the value of the label if it is neither `true` nor `false`. It counts as `false`.
+pub fn unknown_value(container: &ContainerSpec) -> Option<&str> {
+    let value = container.labels.get(LABEL)?;
+    value.parse::<bool>().is_err().then_some(value)
+}
+
 /// The start of the names of all image volumes of a service. A service's name has no dot.
 pub fn service_prefix(service: &str) -> String {
     format!("{service}.")
