@@ -1,4 +1,4 @@
-"""An S3 bucket beside the machines, served by SeaweedFS."""
+"""An S3 bucket beside the machines."""
 
 import json
 import subprocess
@@ -19,10 +19,13 @@ def stores_objects(outside: list[str], url: str) -> bool:
 
 
 @contextmanager
-def bucket(outside: list[str], address: str, directory: Path) -> Iterator[list[str]]:
+def bucket(
+    outside: list[str], address: str, directory: Path, script: str = "weed.sh"
+) -> Iterator[list[str]]:
     """Yields the arguments that `backup target add` takes after the name.
 
-    `outside` runs a command in the network namespace that has `address`.
+    `outside` runs a command in the network namespace that has `address`. `script` is the script of
+    the rig that runs the server.
     """
     url = f"http://{address}:8333/backups"
     directory.mkdir(exist_ok=True)
@@ -30,7 +33,7 @@ def bucket(outside: list[str], address: str, directory: Path) -> Iterator[list[s
                 "actions": ["Admin", "Read", "List", "Tagging", "Write"]}
     (directory / "s3.json").write_text(json.dumps({"identities": [identity]}))
     (directory / "keys").write_text("AWS_ACCESS_KEY_ID=test\nAWS_SECRET_ACCESS_KEY=s3cret\n")
-    words = [*outside, str(HERE.parent / "weed.sh"), address]
+    words = [*outside, str(HERE.parent / script), address]
     with open(directory / "log", "ab") as log:
         server = subprocess.Popen(words, env=ENV, cwd=directory, stdout=log, stderr=log)
     try:

@@ -18,6 +18,9 @@ class Bed(ABC):
     namespace: str
     directory: Path
     replicates: bool
+    # How many seconds pass on the machines in one real second.
+    pace: float = 1
+    s3_script = "weed.sh"
 
     def __init__(self, programs: Path) -> None:
         self.programs = programs
@@ -37,6 +40,10 @@ class Bed(ABC):
     def remove(self) -> None:
         self.script("down")
         shutil.rmtree(self.directory, ignore_errors=True)
+
+    def on_their_clock(self) -> list[str]:
+        """The words that run a command with the machines' time of day."""
+        return []
 
     def cut_power(self, name: str) -> None:
         self.script("kill", name.removeprefix("m"))
@@ -95,11 +102,18 @@ class Machines(Bed):
     disks = Path("/var/tmp/swarmd-full-machines")
     directory = disks / "drill"
     replicates = True
+    # At full speed, the periodic work of three idle machines would take most of two cores.
+    pace = 0.5
+    s3_script = "s3-any-clock.sh"
 
     def script(self, *words: str) -> str:
         return run("env", "MACHINES_KIND=full", f"MACHINES_DIR={self.disks}",
                    f"MACHINES_NETNS={self.namespace}", "MACHINES_MEMORY=1536",
-                   str(RIG / "machines.sh"), *words, limit=3600)
+                   f"MACHINES_PACE={self.pace}", str(RIG / "machines.sh"), *words, limit=3600)
+
+    def on_their_clock(self) -> list[str]:
+        offset = f"-{self.script('lag')}"
+        return ["env", "NO_FAKE_STAT=1", "faketime", "-m", "--exclude-monotonic", "-f", offset]
 
     def start(self) -> None:
         if not (self.disks / "base.raw").exists():

@@ -5,7 +5,8 @@ A client writes rows and uploads files throughout. After each step, the site mus
 that it has acknowledged; only `node recover` may lose those since the backup. A run that fails
 leaves its machines on, and --from continues it. The next run removes them.
 
-It needs root, curl, restic, weed and docker-compose-5, and what hosts.sh or machines.sh needs.
+It needs root, curl, restic and docker-compose-5. On hosts, it also needs weed and what hosts.sh
+needs. With --replicated, it needs faketime, nginx, rclone and what machines.sh needs.
 """
 
 import argparse
@@ -65,7 +66,8 @@ def main() -> None:
         del names[: names.index(options.first)]
     else:
         parser.error(f"the steps are: {', '.join(names)}")
-    with bucket(bed.outside, bed.address("254"), bed.directory / "s3") as location:
+
+    with bucket(bed.outside, bed.address("254"), bed.directory / "s3", bed.s3_script) as location:
         play(Drill(bed, User(bed), Visitor(bed), location), names)
     bed.remove()
 

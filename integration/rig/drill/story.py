@@ -168,9 +168,8 @@ def power_cut(name: str, drill: Drill) -> str:
         if waits:
             recover(drill, name, visit, prediction)
         visit.await_writes()
-        back = time.time_ns()
     lost = visitor.check(restored_from=backed_up if waits else None)
-    visitor.await_background_work(since=back)
+    visitor.await_background_work()
     how = f"after `node recover`, without {lost} writes since the backup" if waits else "by itself"
     return f"back {how}; outage {visit.outage():.0f} s; {bring_back(name, drill)}"
 

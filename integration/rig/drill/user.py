@@ -23,7 +23,8 @@ class User:
         setup = (f"export PATH={self.bed.directory}/programs:$PATH DOCKER_HOST=ssh://root@m1;"
                  f" cd {self.project}")
         return attempt(*self.bed.outside, SSHD, "client", str(self.bed.directory),
-                       "bash", "-ec", f"{setup}; {line}", limit=COMMAND_SECONDS)
+                       *self.bed.on_their_clock(), "bash", "-ec", f"{setup}; {line}",
+                       limit=COMMAND_SECONDS)
 
     def type(self, line: str, status: int = 0) -> str:
         """Runs a command that belongs to the story, and prints it with its output."""

@@ -14,7 +14,7 @@ from beds import Bed
 
 HOST = "photos.internal"
 FLOATING = "50"
-# A request that is sent to a machine without power gets no answer.
+# These limits are in the machines' time. A request to a machine without power gets no answer.
 CONNECT_SECONDS = 3
 REQUEST_SECONDS = 30
 
@@ -39,6 +39,7 @@ class Write:
 class Visit:
     """The requests during one step of the drill."""
 
+    pace: float
     began: int = field(default_factory=time.time_ns)
     writes: list[Write] = field(default_factory=list)
     errors: list[str] = field(default_factory=list)
@@ -51,13 +52,14 @@ class Visit:
         wait("the site to take writes", lambda: len(self.since(now)) >= 6)
 
     def slowest(self) -> float:
-        """The longest time that an acknowledged write took, in seconds."""
-        return max(write.acknowledged - write.sent for write in self.writes) / 1e9
+        """The longest time that an acknowledged write took, in the machines' seconds."""
+        return max(write.acknowledged - write.sent for write in self.writes) / 1e9 * self.pace
 
     def outage(self) -> float:
-        """The longest time without an acknowledged write, in seconds."""
+        """The longest time without an acknowledged write, in the machines' seconds."""
         times = [self.began, *(write.acknowledged for write in self.writes)]
-        return max(later - earlier for earlier, later in itertools.pairwise(times)) / 1e9
+        longest = max(later - earlier for earlier, later in itertools.pairwise(times))
+        return longest / 1e9 * self.pace
 
 
 @dataclass
@@ -77,9 +79,8 @@ class Contents:
     def is_processed(self, write: Write) -> bool:
         return f"photo {write.sent} {checksum(write.sent)}" in self.lines
 
-    def has_report_since(self, moment: int) -> bool:
-        reports = [line.split()[1] for line in self.lines if line.startswith("report ")]
-        return any(int(seconds) * 1e9 > moment for seconds in reports)
+    def reports(self) -> set[str]:
+        return {line for line in self.lines if line.startswith("report ")}
 
 
 class Visitor:
@@ -103,7 +104,8 @@ class Visitor:
                     "--resolve", f"{HOST}:443:{self.bed.address(FLOATING)}"]
         body = {"order": ["-d", ""], "upload": ["-d", photo(number)]}.get(action, [])
         done = attempt(*self.bed.outside, "curl", "-fsS", "--noproxy", "*", "-b", "session=1",
-                       "--connect-timeout", str(CONNECT_SECONDS), "-m", str(REQUEST_SECONDS),
+                       "--connect-timeout", str(CONNECT_SECONDS / self.bed.pace),
+                       "-m", str(REQUEST_SECONDS / self.bed.pace),
                        f"{site[0]}/cgi-bin/site/{action}?{number}", *site[1:], *body)
         require(done.returncode == 0 and done.stdout.startswith("release "), done.stderr.strip())
         return done.stdout.splitlines()
@@ -127,7 +129,7 @@ class Visitor:
         # An emulated machine needs most of a second for a request.
         pause = 2 if self.bed.replicates else 0.2
         for action in itertools.cycle(["order", "upload"]):
-            if ending.wait(pause):
+            if ending.wait(pause / self.bed.pace):
                 return
             sent = time.time_ns()
             try:
@@ -140,7 +142,7 @@ class Visitor:
     @contextmanager
     def visiting(self) -> Iterator[Visit]:
         """Writes from before the block until the site takes writes after it."""
-        visit, ending = Visit(), threading.Event()
+        visit, ending = Visit(self.bed.pace), threading.Event()
         writer = threading.Thread(target=self.write, args=(visit, ending))
         writer.start()
         try:
@@ -163,8 +165,9 @@ class Visitor:
         self.save()
         return len(lost)
 
-    def await_background_work(self, since: int) -> None:
+    def await_background_work(self) -> None:
         """The worker must process the last upload, and the scheduled job must run again."""
+        earlier_reports = self.contents().reports()
         last = next(write for write in reversed(self.ledger) if write.action == "upload")
         wait("the worker", lambda: self.contents().is_processed(last), 5)
-        wait("the scheduled job", lambda: self.contents().has_report_since(since), 10)
+        wait("the scheduled job", lambda: self.contents().reports() - earlier_reports, 10)
