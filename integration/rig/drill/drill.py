@@ -46,6 +46,8 @@ def play(drill: Drill, names: list[str]) -> None:
         drill.user.explain_failure()
         raise
     print("== summary", *results, f"The site has {len(drill.visitor.ledger)} writes.", sep="\n")
+    if drill.bed.pace != 1:
+        print(f"Outages and requests are timed by the machines' clocks, at pace {drill.bed.pace}.")
 
 
 def main() -> None:

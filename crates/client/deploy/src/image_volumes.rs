@@ -112,7 +112,7 @@ impl Plan {
             // Specs make the list large. Only a join needs them, to pass over the tasks that a
             // deployer cannot inspect, but that have no anonymous volumes.
             let is_summary = !must_be_kept;
-            let listed = list_tasks_meant_to_run(client, before, is_summary).await?;
+            let listed = Box::pin(list_tasks_meant_to_run(client, before, is_summary)).await?;
             let tasks = Box::pin(inspect_tasks(client, listed)).await;
             if must_be_kept {
                 joining::check(&service.name, next, &tasks)?;

@@ -49,13 +49,14 @@ pub(super) async fn inspect_tasks(client: &Client, tasks: Vec<Task>) -> Vec<Insp
     let mut versions_without_volumes = Vec::new();
 
     for task in tasks {
-        if has_only_named_volumes(&task) || versions_without_volumes.contains(&task.spec_version) {
+        let is_known = task.spec_version.is_some_and(|v| versions_without_volumes.contains(&v));
+        if is_known || has_only_named_volumes(&task) {
             continue;
         }
 
         let mounts = anonymous_mounts(client, &task).await;
         if mounts.as_ref().is_some_and(Vec::is_empty) {
-            versions_without_volumes.push(task.spec_version);
+            versions_without_volumes.extend(task.spec_version);
         } else if mounts.is_some() || has_started(&task) {
             inspected.push(InspectedTask { slot: task.slot, node_id: task.node_id, mounts });
         }
