@@ -54,6 +54,11 @@ class Manager:
             daemon = subprocess.Popen(words, env=ENV, stdin=DEVNULL, stdout=log, stderr=log)
         self.pid_file.write_text(str(daemon.pid))
 
+        # During an exec, the command line is empty, and `is_on` would take the manager for off.
+        line, program = Path(f"/proc/{daemon.pid}/cmdline"), str(self.programs / "swarmd")
+        wait(f"the start of {self.name}",
+             lambda: daemon.poll() is not None or line.read_text().startswith(program), 0.05)
+
     def boot(self) -> None:
         if not self.is_on():
             self.start("run")
