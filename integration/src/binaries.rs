@@ -107,6 +107,10 @@ fn build() -> anyhow::Result<PathBuf> {
     // built a second time. The features of dev-dependencies count only if a test is named.
     let mut build = cargo_build(&workspace(), target_dir);
     build.args(["--workspace", "--test=skipped", "--profile", profile]);
+    if profile == "dev" {
+        // Debug builds leave out jemalloc.
+        build.arg("--no-default-features");
+    }
     run(&mut build).context("build swarmd and swarmctl")?;
     Ok(profile_dir.to_owned())
 }

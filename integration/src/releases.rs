@@ -39,8 +39,11 @@ impl Release {
     /// The release that introduced feature level 4.
     pub const V0_4_0: Self = Self { version: "0.4.0", level: 4, commit: "6b5d0bb8" };
 
+    /// The release that introduced feature level 5.
+    pub const V0_5_0: Self = Self { version: "0.5.0", level: 5, commit: "de36341b" };
+
     /// The latest release whose version is lower than this build's.
-    pub const LAST: Self = Self::V0_4_0;
+    pub const LAST: Self = Self::V0_5_0;
 
     /// The directory with the state that it stored, which is part of the repository.
     pub fn fixture(self) -> PathBuf {

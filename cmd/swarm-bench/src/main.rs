@@ -31,6 +31,7 @@ mod writes;
 use clap::{Parser, Subcommand, ValueEnum};
 
 /// The same allocator as in `swarmd`, whose components are measured in this process.
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

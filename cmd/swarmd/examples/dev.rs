@@ -13,6 +13,7 @@ use anyhow::{Context, ensure};
 fn main() -> anyhow::Result<()> {
     let mut build = Command::new(env!("CARGO"));
     build.args(["build", "--workspace", "--example=dev", "--bin=swarmd", "--bin=swarmctl"]);
+    build.arg("--no-default-features");
 
     // Cargo has set these for this program. Build scripts that watch them would run again.
     for (name, _) in env::vars_os() {

@@ -44,6 +44,7 @@ use cli::{Cli, Command, Common, NodeArgs};
 use crate::start_options::StartOptions;
 
 /// jemalloc returns freed memory to the kernel. Its settings are in `.cargo/config.toml`.
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

@@ -185,7 +185,7 @@ pub const VALIDATION_TIMES: u32 = 5;
 pub const ADMISSION: u32 = 5;
 
 /// The newest level that this program knows. New clusters begin with it.
-pub const NEWEST: u32 = ADMISSION;
+pub const NEWEST: u32 = 6;
 
 /// The cluster label that holds the [`LevelPolicy`]. It is set while managers at level 1 still run,
 /// so it avoids the prefix `swarm.`, under which they reject unknown keys.

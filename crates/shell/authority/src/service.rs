@@ -128,7 +128,6 @@ impl<H: Host> Authority<H> {
     }
 }
 
-#[tonic::async_trait]
 impl<H: Host> rpc::v1::authority_server::Authority for Authority<H> {
     async fn come_back(
         &self,

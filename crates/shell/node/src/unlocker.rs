@@ -66,7 +66,6 @@ impl Unlocker {
     }
 }
 
-#[tonic::async_trait]
 impl rpc::v1::lock_server::Lock for LockApi {
     async fn unlock(
         &self,

@@ -15,7 +15,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tokio_stream::{Stream, StreamExt};
 use tonic::transport::{Channel, Endpoint, Server};
-use tonic::{Request, Response, Status, Streaming, async_trait};
+use tonic::{Request, Response, Status, Streaming};
 use types::{NodeId, Task, TaskId, TaskState, TaskStatus};
 use wire::api::{self, assignment::Item, assignment_change::AssignmentAction};
 
@@ -173,7 +173,6 @@ fn stream<T: Send + 'static>() -> (Sender<T>, Response<Stream_<T>>) {
     (sender, Response::new(stream))
 }
 
-#[async_trait]
 impl Dispatcher for Manager {
     type SessionStream = Stream_<api::SessionMessage>;
     type TasksStream = Stream_<api::TasksMessage>;
@@ -273,7 +272,6 @@ impl Dispatcher for Manager {
     }
 }
 
-#[async_trait]
 impl LogBroker for Manager {
     type ListenSubscriptionsStream = Stream_<api::SubscriptionMessage>;
 

@@ -105,7 +105,6 @@ impl History {
     }
 }
 
-#[tonic::async_trait]
 impl rpc::v1::history_server::History for History {
     type ReadLogsStream = LineStream;
     type SearchLogsStream = LineStream;

@@ -126,7 +126,6 @@ fn start_of(batch: &Batch) -> Result<Timestamp, Status> {
     start.map(Timestamp).map_err(to_status)
 }
 
-#[tonic::async_trait]
 impl rpc::v1::log_keeper_server::LogKeeper for History {
     async fn list_keepers(&self, _: Request<pb::ListLogKeepersRequest>) -> Reply<pb::LogRetention> {
         if self.store.state().cluster().is_none() {

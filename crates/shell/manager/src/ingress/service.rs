@@ -101,7 +101,6 @@ async fn stream_tables(
     }
 }
 
-#[tonic::async_trait]
 impl rpc::v1::ingress_server::Ingress for IngressApi {
     type ListRoutesStream = BoxStream<pb::RouteStatus>;
     type WatchStream = ReceiverStream<Result<pb::ProxyTable, Status>>;

@@ -152,7 +152,6 @@ fn with_hint(webhook: &Webhook, error: DeliveryError) -> String {
     }
 }
 
-#[tonic::async_trait]
 impl rpc::v1::alerts_server::Alerts for Alerts {
     async fn list_problems(
         &self,

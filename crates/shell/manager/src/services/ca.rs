@@ -83,7 +83,6 @@ fn read_availability(given: api::node_spec::Availability) -> Availability {
     }
 }
 
-#[tonic::async_trait]
 impl rpc::api::ca_server::Ca for CaApi {
     async fn get_root_ca_certificate(
         &self,
@@ -109,7 +108,6 @@ impl rpc::api::ca_server::Ca for CaApi {
     }
 }
 
-#[tonic::async_trait]
 impl rpc::api::node_ca_server::NodeCa for CaApi {
     async fn issue_node_certificate(
         &self,

@@ -212,7 +212,6 @@ async fn watch_removal(
     }
 }
 
-#[tonic::async_trait]
 impl rpc::v1::cluster_server::Cluster for ClusterApi {
     async fn status(
         &self,

@@ -131,7 +131,6 @@ pub(crate) fn check_filter(filter: &pb::EventFilter) -> Result<(), Status> {
     Ok(())
 }
 
-#[tonic::async_trait]
 impl rpc::v1::events_server::Events for EventsApi {
     type WatchStream = ReceiverStream<Result<pb::EventBatch, Status>>;
 

@@ -216,7 +216,6 @@ async fn relay_output(
     }
 }
 
-#[tonic::async_trait]
 impl rpc::v1::exec_server::Exec for ExecBroker {
     type RunStream = ReceiverStream<Result<pb::ExecOutput, Status>>;
     type ListenStream = ReceiverStream<Result<pb::ExecOffer, Status>>;

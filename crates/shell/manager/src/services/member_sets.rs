@@ -10,7 +10,6 @@ use crate::services::control_api::ControlApi;
 /// Serves `swarm.v1.MemberSets`.
 pub(crate) struct MemberSetsApi(pub(crate) ControlApi);
 
-#[tonic::async_trait]
 impl rpc::v1::member_sets_server::MemberSets for MemberSetsApi {
     async fn list_drain_waits(
         &self,

@@ -93,7 +93,6 @@ fn to_proto(member: &Member) -> api::RaftMember {
     }
 }
 
-#[tonic::async_trait]
 impl rpc::api::raft_membership_server::RaftMembership for MembershipApi {
     async fn join(
         &self,
@@ -169,7 +168,6 @@ fn with_host(addr: &str, from: Option<SocketAddr>) -> String {
     }
 }
 
-#[tonic::async_trait]
 impl rpc::api::health_server::Health for MembershipApi {
     async fn check(
         &self,

@@ -179,7 +179,6 @@ async fn stream_updates(
     }
 }
 
-#[tonic::async_trait]
 impl rpc::v1::networks_server::Networks for NetworksApi {
     type WatchStream = ReceiverStream<Result<pb::NetworkNews, Status>>;
 

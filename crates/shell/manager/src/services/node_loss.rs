@@ -52,7 +52,6 @@ impl NodeLossApi {
     }
 }
 
-#[tonic::async_trait]
 impl rpc::v1::node_loss_server::NodeLoss for NodeLossApi {
     async fn what_if(&self, request: Request<pb::WhatIfRequest>) -> Reply<pb::WhatIfResponse> {
         let state = self.control.read().await?;

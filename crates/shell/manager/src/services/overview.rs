@@ -15,7 +15,6 @@ pub(crate) struct OverviewApi {
     pub(crate) masks: Masks,
 }
 
-#[tonic::async_trait]
 impl rpc::v1::overview_server::Overview for OverviewApi {
     async fn get(
         &self,

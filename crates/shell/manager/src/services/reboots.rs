@@ -31,7 +31,6 @@ impl RebootsApi {
     }
 }
 
-#[tonic::async_trait]
 impl rpc::v1::reboots_server::Reboots for RebootsApi {
     async fn get(&self, _: Request<pb::GetRebootsRequest>) -> Reply<pb::RebootStatus> {
         let state = self.control.read().await?;

@@ -40,7 +40,6 @@ fn caller(state: &State, local_user: &str) -> Result<Caller, Status> {
     })
 }
 
-#[tonic::async_trait]
 impl rpc::v1::releases_server::Releases for ReleasesApi {
     type WatchStream = ReceiverStream<Result<pb::Release, Status>>;
 

@@ -90,7 +90,6 @@ pub(crate) struct ScalingApi {
     pub(crate) scaling: Arc<Scaling>,
 }
 
-#[tonic::async_trait]
 impl rpc::v1::scaling_server::Scaling for ScalingApi {
     type ListAutoscalersStream = BoxStream<pb::AutoscalerStatus>;
 

@@ -41,7 +41,6 @@ pub(crate) struct UsageApi {
     pub(crate) store: Arc<ReplicatedStore>,
 }
 
-#[tonic::async_trait]
 impl rpc::v1::usage_server::Usage for UsageApi {
     async fn report(
         &self,

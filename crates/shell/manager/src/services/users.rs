@@ -16,7 +16,6 @@ pub(crate) struct UsersApi {
     pub(crate) control: ControlApi,
 }
 
-#[tonic::async_trait]
 impl rpc::v1::users_server::Users for UsersApi {
     async fn add(&self, request: Request<pb::AddUserRequest>) -> Reply<pb::UserSummary> {
         let add = |draft: &mut _| users::add(draft, request.get_ref(), &mut SystemEntropy);

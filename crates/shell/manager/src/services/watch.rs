@@ -72,7 +72,6 @@ async fn relay(
     }
 }
 
-#[tonic::async_trait]
 impl rpc::api::watch_server::Watch for WatchApi {
     type WatchStream = ReceiverStream<Result<api::WatchMessage, Status>>;
 

@@ -74,7 +74,6 @@ async fn stream_orders(
     }
 }
 
-#[tonic::async_trait]
 impl rpc::v1::backups_server::Backups for BackupsApi {
     type ListOperationsStream = BoxStream<pb::OperationStatus>;
     type ListHealthStream = BoxStream<pb::BackupHealth>;

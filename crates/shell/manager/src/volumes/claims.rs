@@ -42,7 +42,6 @@ impl VolumesApi {
     }
 }
 
-#[tonic::async_trait]
 impl rpc::v1::volumes_server::Volumes for VolumesApi {
     type ListStream = BoxStream<pb::LocalVolume>;
 

@@ -63,7 +63,6 @@ async fn stream_orders(
     }
 }
 
-#[tonic::async_trait]
 impl rpc::v1::mirrors_server::Mirrors for ReplicationApi {
     type WatchStream = ReceiverStream<Result<pb::MirrorOrders, Status>>;
 

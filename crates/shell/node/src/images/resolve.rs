@@ -22,7 +22,6 @@ impl Images {
     }
 }
 
-#[tonic::async_trait]
 impl rpc::v1::images_server::Images for Images {
     async fn resolve(
         &self,

@@ -191,7 +191,6 @@ impl agent::Examiner for Doctor {
     }
 }
 
-#[tonic::async_trait]
 impl rpc::v1::doctor_server::Doctor for Doctor {
     async fn survey(
         &self,

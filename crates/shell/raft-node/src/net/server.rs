@@ -176,7 +176,6 @@ impl RaftService {
     }
 }
 
-#[tonic::async_trait]
 impl RaftTransport for RaftService {
     async fn identify(
         &self,

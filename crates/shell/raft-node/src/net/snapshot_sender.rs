@@ -179,7 +179,6 @@ mod tests {
         streams: AtomicU32,
     }
 
-    #[tonic::async_trait]
     impl RaftTransport for FlakyPeer {
         async fn identify(
             &self,

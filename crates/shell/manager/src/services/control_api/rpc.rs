@@ -42,7 +42,6 @@ fn redacted_secret(secret: &Secret) -> api::Secret {
     wire::convert::secret_without_data(secret)
 }
 
-#[tonic::async_trait]
 impl Control for ControlApi {
     async fn get_node(&self, request: Request<api::GetNodeRequest>) -> Reply<api::GetNodeResponse> {
         let request = request.into_inner();

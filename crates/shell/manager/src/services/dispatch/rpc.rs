@@ -110,7 +110,6 @@ fn dedup_ports(ports: &mut Vec<PortConfig>) {
     });
 }
 
-#[tonic::async_trait]
 impl Dispatcher for DispatchApi {
     type SessionStream = BoxStream<'static, Result<api::SessionMessage, Status>>;
 

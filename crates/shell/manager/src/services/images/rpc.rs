@@ -24,7 +24,6 @@ fn parse_push_manifest(request: Request<pb::ImageManifest>) -> Result<Manifest, 
     Ok(manifest)
 }
 
-#[tonic::async_trait]
 impl rpc::v1::image_store_server::ImageStore for ImageStore {
     type ReadStream = BoxStream<pb::BlobChunk>;
 

@@ -12,7 +12,6 @@ use super::{Event, LINES_QUEUE, LogBroker, deliver};
 use crate::services::control_api::access::principal;
 use crate::services::control_api::status::OrStatus;
 
-#[tonic::async_trait]
 impl rpc::api::logs_server::Logs for LogBroker {
     type SubscribeLogsStream = ReceiverStream<Result<pb::SubscribeLogsMessage, Status>>;
 
@@ -59,7 +58,6 @@ fn check_selector(
     Ok(())
 }
 
-#[tonic::async_trait]
 impl rpc::api::log_broker_server::LogBroker for LogBroker {
     type ListenSubscriptionsStream = ReceiverStream<Result<pb::SubscriptionMessage, Status>>;
 
