@@ -13,7 +13,7 @@ use std::pin::Pin;
 
 use tonic::{Response, Status};
 
-pub use client::{Call, Transport};
+pub use client::{Call, ResponseBody, Transport};
 
 /// The future of a call whose response is an `M`.
 pub type Reply<'a, M> = Pin<Box<dyn Future<Output = Result<Response<M>, Status>> + Send + 'a>>;

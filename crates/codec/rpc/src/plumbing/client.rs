@@ -8,17 +8,22 @@ use tokio_stream::{Stream, StreamExt};
 pub(crate) use tonic::Streaming;
 use tonic::body::Body;
 use tonic::client::{Grpc, GrpcService};
-use tonic::codegen::StdError;
 use tonic::codegen::http::uri::PathAndQuery;
+use tonic::codegen::{Body as HttpBody, StdError};
 use tonic::{Request, Response, Status};
 
 pub(crate) use super::Reply;
 use super::codec::{AnyStream, Codec, Decode, Encode, Outgoing};
 
 /// Carries the HTTP requests of a client: a channel, or a service in the same process.
-pub trait Transport: GrpcService<Body, ResponseBody = Body, Future: Send> + Send {}
+pub trait Transport: GrpcService<Body, ResponseBody: ResponseBody, Future: Send> + Send {}
 
-impl<T: GrpcService<Body, ResponseBody = Body, Future: Send> + Send> Transport for T {}
+impl<T: GrpcService<Body, ResponseBody: ResponseBody, Future: Send> + Send> Transport for T {}
+
+/// The body of the responses of a [`Transport`].
+pub trait ResponseBody: HttpBody<Data = Bytes, Error: Into<StdError>> + Send + 'static {}
+
+impl<T: HttpBody<Data = Bytes, Error: Into<StdError>> + Send + 'static> ResponseBody for T {}
 
 /// The future of a call with a single response.
 #[must_use = "a call is sent only when it is awaited"]
