@@ -164,7 +164,7 @@ async fn list_problems(client: &Client, args: &ListArgs) -> Result<()> {
 
     let to_row = |problem: pb::Problem| {
         row([
-            ("ID", control::monitoring::problems::key(&problem)),
+            ("ID", monitoring::problems::key(&problem)),
             ("Severity", if problem.critical { "critical" } else { "warning" }.to_owned()),
             ("Kind", problem.kind),
             ("Object", problem.object_name),

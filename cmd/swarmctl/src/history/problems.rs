@@ -69,7 +69,7 @@ fn to_row(past: PastProblem) -> Row {
     }
 
     row(json!({
-        "ID": control::monitoring::problems::key(&problem),
+        "ID": monitoring::problems::key(&problem),
         "Started": moment(past.started_ns),
         "Ended": if past.is_open { String::new() } else { moment(past.seen_ns) },
         "Duration": duration,

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use control::monitoring::observed;
+use monitoring::observed;
 use tokio::time::{Instant, sleep};
 use types::level;
 use types::user_port::{self, UserPort};

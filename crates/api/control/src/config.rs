@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use cluster_state::{Draft, Key, Record, State};
+use ingress_rules::route_files::services_naming;
 use types::route::middleware::ERROR_PAGE;
 use types::{Config, ConfigId, ConfigSpec, Entropy, Meta};
 use wire::api;
@@ -10,7 +11,6 @@ use wire::api;
 use crate::crud;
 use crate::error::ControlError;
 use crate::filter::CommonFilters;
-use crate::ingress::route_files::services_naming;
 
 type Result<T> = std::result::Result<T, ControlError>;
 
@@ -42,7 +42,7 @@ pub fn update(draft: &mut Draft, id: &str, version: u64, spec: ConfigSpec) -> Re
     )?;
     config.meta.version = version;
     config.spec.annotations = spec.annotations;
-    if crate::access::is_redundant_update(draft.state(), &**old, &config) {
+    if privileges::files::is_redundant_update(draft.state(), &**old, &config) {
         return Ok(old.clone());
     }
     crud::update(draft, config, State::configs)

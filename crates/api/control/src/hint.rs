@@ -31,7 +31,7 @@ pub(crate) fn node(state: &State, id: NodeId) -> String {
 }
 
 /// The command that recovers the volumes of a lost node.
-pub(crate) fn recover(state: &State, lost: NodeId) -> String {
+pub fn recover(state: &State, lost: NodeId) -> String {
     let host = node(state, lost);
     format!("`swarmctl node recover {host}`")
 }
@@ -57,7 +57,7 @@ pub(crate) fn separate_copy(volume: &str, slot: u64) -> String {
 }
 
 /// The commands that remove a node that is down.
-pub(crate) fn remove_node(state: &State, id: NodeId) -> String {
+pub fn remove_node(state: &State, id: NodeId) -> String {
     let name = node(state, id);
     match state.nodes().get(id).map(|node| node.role) {
         Some(NodeRole::Manager) => {
@@ -68,11 +68,11 @@ pub(crate) fn remove_node(state: &State, id: NodeId) -> String {
 }
 
 /// How to see why the tasks of a service fail after they have started.
-pub(crate) fn logs(service: &str) -> String {
+pub fn logs(service: &str) -> String {
     format!("`swarmctl service logs --tail 20 {service}` shows the output of the service")
 }
 
 /// How to see why the tasks of a service do not start.
-pub(crate) fn explain(name: &str) -> String {
+pub fn explain(name: &str) -> String {
     format!("`swarmctl task explain {name}` shows the cause")
 }

@@ -4,13 +4,14 @@
 //! are deleted only by name.
 
 pub mod content;
+mod hidden_login;
 pub mod newer;
-pub mod registry_login;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster_state::{Action, Draft, Key, Kind, State};
+use control_base::lookup::image_named;
 use types::image::{
     self, Blob, DOCUMENT_BYTES_MAX, IMAGES_MAX, ImageKind, LAYER_BYTES_MAX, LAYERS_MAX, Manifest,
 };
@@ -18,6 +19,7 @@ use types::level::STORED_IMAGES;
 use types::{Cluster, ContainerSpec, Entropy, ImageId, Meta, NodeId, ServiceSpec, StoredImage};
 use wire::swarm::v1 as pb;
 
+pub use self::hidden_login::restore_login;
 use crate::crud;
 use crate::error::ControlError;
 
@@ -66,7 +68,7 @@ fn images_of_releases(state: &State) -> BTreeSet<&str> {
 }
 
 /// Refuses a spec that names a stored image that does not exist.
-pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<()> {
+pub fn check(state: &State, spec: &ServiceSpec) -> Result<()> {
     let image = spec.task.container().map_or("", |container| container.image.as_str());
     let mut stored = state.stored_images().iter();
     if !image::is_stored(image) || stored.any(|known| known.reference() == image) {
@@ -98,27 +100,12 @@ pub fn check_manifest(state: &State, manifest: &Manifest) -> Result<()> {
         || layers.iter().any(|layer| layer.size_bytes > LAYER_BYTES_MAX)
     {
         "the configuration or a layer of the image is too large".to_owned()
-    } else if state.stored_images().len() >= IMAGES_MAX && named(state, name).is_none() {
+    } else if state.stored_images().len() >= IMAGES_MAX && image_named(state, name).is_none() {
         format!("the cluster stores {IMAGES_MAX} images, which is the limit\nhint: prune them")
     } else {
         return Ok(());
     };
     Err(ControlError::Argument(why))
-}
-
-/// Finds a pushed image by name. With a digest, it also finds an untagged one.
-pub fn named<'a>(state: &'a State, name: &str) -> Option<&'a Arc<StoredImage>> {
-    let wanted = image::qualified(name);
-    let digest = name.split_once('@').map(|(_, digest)| digest);
-    state.stored_images().iter().find(|image| {
-        let has_version = match digest {
-            Some(digest) => digest.parse() == Ok(image.manifest.config.digest),
-            None => image.kind == ImageKind::Tagged,
-        };
-        has_version
-            && image.kind != ImageKind::Copy
-            && image::qualified(&image.manifest.name) == wanted
-    })
 }
 
 /// Records an image whose blobs are stored, and deletes those that it makes superfluous.
@@ -141,7 +128,7 @@ pub fn commit(
     let reference = new.reference();
 
     if kind == ImageKind::Tagged
-        && let Some(old) = named(&state, &new.manifest.name)
+        && let Some(old) = image_named(&state, &new.manifest.name)
         && old.reference() != reference
     {
         untag(draft, old)?;
@@ -231,7 +218,7 @@ pub fn remove(
 
 /// Finds an image by name, or by a unique ID prefix.
 fn select<'a>(state: &'a State, name: &str) -> Result<&'a Arc<StoredImage>> {
-    if let Some(image) = named(state, name) {
+    if let Some(image) = image_named(state, name) {
         return Ok(image);
     }
 

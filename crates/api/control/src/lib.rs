@@ -19,29 +19,23 @@
 //!
 //! [`crud`], [`filter`] and [`watch`] apply to all kinds of object.
 
-pub mod access;
-pub mod admission;
 pub mod ca;
 pub mod cluster;
 pub mod config;
 pub mod crud;
-pub mod error;
 pub mod explain;
 pub mod extension;
 pub mod filter;
 pub mod full_disk;
-mod hint;
+pub mod hint;
 pub mod image;
 pub mod ingress;
 pub mod member_sets;
-pub mod monitoring;
 pub mod network;
 pub mod node;
 pub mod node_loss;
 mod one_off;
-pub mod reboot;
 pub mod recovery;
-pub mod release;
 pub mod secret;
 pub mod service;
 pub mod task;
@@ -49,7 +43,7 @@ pub mod task_files;
 pub mod volume;
 pub mod watch;
 
-pub use error::ControlError;
+pub use control_base::{ControlError, error};
 pub use leadership::member::{self, Member};
 
 /// Maximum size of a response. Our clients accept this much; SwarmKit's accept 4 MiB by default.

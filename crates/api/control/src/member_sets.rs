@@ -100,7 +100,7 @@ pub fn drain_waits(
 }
 
 /// Returns why members keep running on a node, if it is drained.
-pub(crate) fn waits_of_drain(state: &State, node: &Node, now: Timestamp) -> Vec<Wait> {
+pub fn waits_of_drain(state: &State, node: &Node, now: Timestamp) -> Vec<Wait> {
     if node.spec.availability != Availability::Drain {
         return Vec::new();
     }
@@ -118,7 +118,7 @@ pub(crate) fn wait_of_operation(state: &State, operation: &Operation) -> Option<
 }
 
 /// Describes the first member of a set that is away until something is repaired.
-pub(crate) fn first_fault(state: &State, set: &Set<'_>, now: Timestamp) -> Option<String> {
+pub fn first_fault(state: &State, set: &Set<'_>, now: Timestamp) -> Option<String> {
     set.members.iter().find_map(|member| match member.health(state, now) {
         Health::Away(members::Fault::Stopped) | Health::Healthy | Health::Changing(_) => None,
         health @ Health::Away(_) => Some(member.describe(state, health)),

@@ -94,7 +94,7 @@ pub fn restored(
     // The same goes for a release, whose next step may be a migration.
     for release in backup.releases().iter().filter(|r| r.is_active()) {
         let why = "the cluster state was restored from a backup";
-        crate::release::interrupt(&mut draft, release.stack(), why)?;
+        control_base::release_record::interrupt(&mut draft, release.stack(), why)?;
     }
 
     if drill.is_some() {

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use cluster_state::{Draft, Key, Record, State};
+use ingress_rules::route_files::services_naming;
 use types::route::middleware::USERS_SECRET;
 use types::{Entropy, Meta, Secret, SecretId, SecretSpec};
 
 use crate::crud;
 use crate::error::ControlError;
-use crate::ingress::route_files::services_naming;
 
 type Result<T> = std::result::Result<T, ControlError>;
 
@@ -20,7 +20,7 @@ pub fn create(
 ) -> Result<Arc<Secret>> {
     validate::counts(&spec, None)?;
     validate::secret(&spec)?;
-    crate::ingress::check_new_secret(draft.state(), &spec.annotations.name)?;
+    ingress_rules::certificate_secrets::check_new_secret(draft.state(), &spec.annotations.name)?;
     let id = SecretId::random(entropy);
     let id = crud::id_neighborhood(draft, State::secrets).map_or(id, |place| id.near(place));
     let secret = Secret { id, meta: Meta::default(), spec, internal: false };
@@ -44,7 +44,7 @@ pub fn update(draft: &mut Draft, id: &str, version: u64, spec: SecretSpec) -> Re
     )?;
     secret.meta.version = version;
     secret.spec.annotations = spec.annotations;
-    if crate::access::is_redundant_update(draft.state(), &**old, &secret) {
+    if privileges::files::is_redundant_update(draft.state(), &**old, &secret) {
         return Ok(old.clone());
     }
     crud::update(draft, secret, State::secrets)
@@ -55,11 +55,12 @@ pub fn remove(draft: &mut Draft, id: &str) -> Result<()> {
     let secret = crud::find(draft.state().secrets(), id)?.clone();
     let users = crud::names(draft.state().services_using_secret(secret.id));
     crud::check_unused("secret", secret.name(), &users)?;
-    let users = crud::names(crate::ingress::users(draft.state(), secret.name()));
+    let users =
+        crud::names(ingress_rules::certificate_secrets::users(draft.state(), secret.name()));
     crud::check_unused("secret", secret.name(), &users)?;
     let users = crud::names(services_naming(draft.state(), USERS_SECRET, secret.name()));
     crud::check_unused("secret", secret.name(), &users)?;
-    crate::ingress::console::check_removal(draft.state(), secret.name())?;
-    crate::ingress::credentials::check_removal(draft.state(), secret.name())?;
+    ingress_rules::console::check_removal(draft.state(), secret.name())?;
+    ingress_rules::credentials::check_removal(draft.state(), secret.name())?;
     crud::remove(draft, Key::Secret(secret.id))
 }

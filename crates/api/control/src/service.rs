@@ -3,7 +3,6 @@
 pub mod check;
 mod given_spec;
 pub mod leases;
-mod lookup;
 pub mod plan;
 pub mod progress;
 pub mod rebalance;
@@ -14,8 +13,13 @@ pub mod scaling;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use admission::traefik;
+use admission::{Author, Review, left_data};
 use cluster_state::{Draft, Key, State};
 use constraint::affinity;
+use control_base::registry_login;
+use ingress_rules::auth_service::bindings;
+use ingress_rules::task_routes;
 use types::defaults;
 use types::level::{SPREAD_OVER_NODES, STANDALONE_CONTAINERS};
 use types::service::{JobStatus, UpdateState, UpdateStatus};
@@ -26,15 +30,10 @@ use volume_claims::continuity::mounts_of;
 use wire::api;
 
 pub use self::given_spec::spec;
-pub(crate) use self::lookup::service_named;
-pub(crate) use self::restore::restore;
-use crate::admission::{self, Author, Review, left_data};
+pub use self::restore::restore;
 use crate::crud;
 use crate::error::ControlError;
 use crate::filter::{CommonFilters, any, runtime_name};
-use crate::image::registry_login;
-use crate::ingress::auth_service::bindings;
-use crate::ingress::{task_routes, traefik};
 use crate::volume;
 
 type Result<T> = std::result::Result<T, ControlError>;
@@ -77,7 +76,7 @@ fn create_in_mode(
     validate::service_policies(draft.state(), None, &spec)?;
     volume::check(draft.state(), None, &spec, mode)?;
     crate::image::check(draft.state(), &spec)?;
-    crate::ingress::check(draft.state(), None, &spec)?;
+    admission::routes::check(draft.state(), None, &spec)?;
     scaling::check(&spec)?;
     warn(draft.state(), None, &spec);
 
@@ -242,7 +241,7 @@ fn check_update(state: &State, old: &Service, spec: &ServiceSpec) -> Result<()> 
     validate::service_refs(state, Some(old.id), spec)?;
     volume::check(state, Some(old), spec, volume::CheckMode::Online)?;
     crate::image::check(state, spec)?;
-    crate::ingress::check(state, Some(old.id), spec)?;
+    admission::routes::check(state, Some(old.id), spec)?;
     scaling::check(spec)?;
     Ok(validate::service_policies(state, Some(old), spec)?)
 }
@@ -283,15 +282,15 @@ fn check_level(state: &State, spec: &ServiceSpec) -> Result<()> {
 }
 
 /// Returns warnings for settings that are valid but probably unintended.
-pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<String> {
+pub fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<String> {
     let general = validate::service_warnings(spec)
         .into_iter()
         .chain(validate::capacity_warnings(state, id, spec))
         .map(|problem| problem.to_string())
-        .chain(crate::ingress::warnings(state, id, spec))
+        .chain(admission::routes::warnings(state, id, spec))
         .chain(scaling::warning(spec))
-        .chain(crate::access::warnings(state, spec))
-        .chain(crate::access::shared_network::warning(state, spec));
+        .chain(access::warnings(state, spec))
+        .chain(privileges::shared_network::warning(state, spec));
 
     let problems = general.chain(escaped::originals(spec).map(|name| {
         format!(
@@ -328,7 +327,7 @@ fn roll_back(state: &State, service: &mut Service, now: Timestamp) -> Result<()>
             service.spec.annotations.name
         ))
     })?;
-    crate::ingress::check(state, Some(service.id), &previous)?;
+    admission::routes::check(state, Some(service.id), &previous)?;
 
     let replaced_version = service.spec_version;
     let replaced = service.spec.clone();
@@ -453,7 +452,7 @@ impl TaskCounts {
     }
 
     /// The counts of a service before any task is added.
-    pub(crate) fn without_tasks(service: &Service) -> Self {
+    pub fn without_tasks(service: &Service) -> Self {
         let desired = match service.spec.mode {
             _ if service.spec.options.stopped.is_some() => 0,
             ServiceMode::Replicated { replicas } => replicas,
@@ -464,7 +463,7 @@ impl TaskCounts {
     }
 
     /// Counts one task of the service.
-    pub(crate) fn add(&mut self, state: &State, service: &Service, task: &Task) {
+    pub fn add(&mut self, state: &State, service: &Service, task: &Task) {
         let mode = service.spec.mode;
         if mode.is_job() && task.job_iteration != service.job_status.map(|j| j.iteration) {
             return;

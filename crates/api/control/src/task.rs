@@ -7,7 +7,8 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cluster_state::{Action, Draft, Key, Kind, State};
+use cluster_state::{Action, Draft, Key, State};
+use control_base::lookup::find_task;
 use orchestrator::TaskInspector;
 use prost::Message;
 use types::naming::task_name;
@@ -20,15 +21,9 @@ use crate::filter::{Prefixes, any, runtime_name};
 
 type Result<T> = std::result::Result<T, ControlError>;
 
-/// A task by id.
-pub fn find<'a>(state: &'a State, id: &str) -> Result<&'a Arc<Task>> {
-    let key = crud::parse_id::<Task>(id)?;
-    state.tasks().get(key).ok_or_else(|| ControlError::not_found(Kind::Task, id))
-}
-
 /// Removes a task. Its node stops it, and the orchestrator replaces it.
 pub fn remove(draft: &mut Draft, id: &str) -> Result<()> {
-    let id = find(draft.state(), id)?.id;
+    let id = find_task(draft.state(), id)?.id;
     crud::run(draft, Action::Remove(Key::Task(id)))
 }
 

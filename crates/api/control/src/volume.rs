@@ -7,7 +7,7 @@
 pub mod backup;
 mod check;
 mod copies;
-pub(crate) mod databases;
+pub mod databases;
 pub mod deletion;
 pub mod generations;
 mod groups;
@@ -27,7 +27,7 @@ use volume_claims::FIRST_COPY;
 use wire::swarm::v1 as pb;
 
 pub(crate) use self::check::{check, check_node_removal, warnings};
-pub(crate) use self::copies::path_problems;
+pub use self::copies::path_problems;
 pub(crate) use self::groups::first_nodes;
 pub use self::list::list;
 use self::list::{Users, short_name};

@@ -232,7 +232,7 @@ fn first_replica(tasks: &[api::Task]) -> Option<&api::Task> {
 fn follow_data(job: &mut ServiceSpec, volumes: &Volumes, tasks: &[api::Task]) {
     // A login that the user may not read cannot be copied, but the service's node has the image.
     let needs_same_node =
-        mounts(job).next().is_some() || control::image::registry_login::is_hidden(job);
+        mounts(job).next().is_some() || control_base::registry_login::is_hidden(job);
     if !needs_same_node {
         return;
     }

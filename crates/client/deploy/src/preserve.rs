@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::hash::Hash;
 
 use compose::{EXTERNAL_LABEL, IMAGE_LABEL, PLATFORM_LABEL, STACK_LABEL};
-use control::image::registry_login;
+use control_base::registry_login;
 use docker_cli::spec::build::container_mut;
 use manager_client::error::Result;
 use types::naming::RESOLVE_STARTING_LABEL;

@@ -7,16 +7,17 @@ mod lines;
 mod renames;
 mod revision;
 
-use control::release::{encoded_bytes, is_same};
 use manager_client::client::{Client, call, retry_on_conflict};
 use manager_client::error::Result;
 use manager_client::out;
 use manager_client::resolve::Named;
 use manager_client::wait::WaitArgs;
+use releases::is_same;
 use types::level::RELEASES;
 use types::release::RELEASE_BYTES_MAX;
 use wire::api::update_status::UpdateState;
 use wire::api::{Service, ServiceSpec};
+use wire::encoded_bytes;
 use wire::swarm::v1::{
     self as pb, ListReleasesRequest, Release, ReleaseServiceState, ReleaseState,
 };

@@ -16,12 +16,15 @@ pub mod reason;
 mod record;
 mod route_interval;
 pub mod snapshot;
+mod spec_size;
 pub mod state_backup;
 #[cfg(test)]
 pub mod testgen;
 
 #[cfg(test)]
 mod tests;
+
+pub use spec_size::encoded_bytes;
 
 pub use docker::swarmkit::v1 as api;
 pub use log_cursor::LogCursor;

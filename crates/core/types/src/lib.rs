@@ -10,6 +10,7 @@ pub mod autoscale;
 pub mod cluster;
 pub mod config;
 pub mod container;
+pub mod convert_error;
 pub mod csi;
 pub mod data_path;
 pub mod defaults;

@@ -3,12 +3,12 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use control::monitoring::webhook::DeliveryError;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
 use http::request::Builder;
 use http::uri::{Authority, Uri};
 use http::{Method, Request};
 use https_client::Client;
+use monitoring::webhook::DeliveryError;
 use tokio::time::{Instant, timeout_at};
 
 /// The timeout of a delivery. It is shorter than the timeout of `swarmctl`, so that a webhook test

@@ -21,7 +21,7 @@ mod threads;
 
 use std::sync::Arc;
 
-use control::monitoring::history::settings;
+use monitoring::history::settings;
 use replicated_store::ReplicatedStore;
 use replicated_store::quorum::Quorum;
 use tonic::{Response, Status};

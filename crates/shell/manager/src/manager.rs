@@ -428,7 +428,7 @@ impl Manager {
             one_offs: services.exec.one_offs(),
             scaling: services.scaling.clone(),
             usage: services.usage.clone(),
-            stages: Arc::new(control::release::stages),
+            stages: Arc::new(releases::stages),
             threads: config.environment.threads,
             own: config.node_id,
             advertise_addr: config.advertise_addr.clone(),

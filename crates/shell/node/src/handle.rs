@@ -92,7 +92,7 @@ impl LocalManager {
     /// Like [`Self::authenticate`], but returns the protobuf summary.
     pub fn user(&self, login: Login) -> Option<UserSummary> {
         let user = self.authenticate(login)?;
-        Some(control::access::users::summary(&user))
+        Some(access::users::summary(&user))
     }
 
     /// Waits until a credential is no longer valid. Expiry is checked every `period`.
@@ -110,7 +110,7 @@ impl LocalManager {
     /// The host under which the web console is published.
     pub fn console_host(&self) -> Option<String> {
         let state = self.store.state();
-        control::ingress::console::published(&state).map(|console| console.host.clone())
+        ingress_rules::console::published(&state).map(|console| console.host.clone())
     }
 
     /// Waits until the web console is published.

@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
+use access::{Principal, masked_commit};
 use cluster_state::{Commit, Resume, State};
 use control::ControlError;
-use control::access::{Principal, masked_commit};
 use manager::clock;
 use manager::control_api::access::Masks;
 use manager::{Cursor, FeedItem, ReplicatedStore};
@@ -64,7 +64,7 @@ impl Reader {
     /// Puts the stored registry login back into an update that was built from the masked state.
     /// The request is then for the leader only, and must not be shown to the peer.
     pub fn restore_registry_login(&self, request: &mut wire::api::UpdateServiceRequest) {
-        control::image::registry_login::restore(&self.store.state(), request);
+        control::image::restore_login(&self.store.state(), request);
     }
 
     /// Returns the store itself, if nothing is hidden from the peer.

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use control::Member;
 use futures_util::future::join_all;
+use leadership::member::Member;
 use tonic::{Code, Status};
 use transport::Dialer;
 use wire::swarm::v1::StatusResponse;

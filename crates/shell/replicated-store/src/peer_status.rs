@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use control::Member;
 use futures_util::future::join_all;
+use leadership::member::Member;
 use tonic::Status;
 use tonic::transport::Channel;
 use transport::Dialer;

@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::pin::Pin;
 
-use control::Member;
+use leadership::member::Member;
 use types::NodeId;
 
 /// A future that a trait object returns.

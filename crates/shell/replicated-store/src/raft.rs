@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{ChangeRefused, RaftId, Rejected, Role};
+use leadership::member::Member;
 use raft_node::{ChangeError, Handle, ProposeError, Status};
 use types::{Entropy, NodeId};
 
@@ -13,7 +14,6 @@ use crate::health;
 use crate::quorum::{BoxFuture, Quorum, RaftStatus};
 use crate::replicated::{Leadership, Log, Proposal, ProposeFailure};
 use crate::report::{ManagerReport, ManagerReports};
-use control::Member;
 
 /// The timeout of a leadership transfer: a few election timeouts.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);

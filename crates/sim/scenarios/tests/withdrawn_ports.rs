@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use control::access::users;
+use access::users;
 use control::service::{self, ServiceUpdate};
 use scenarios::{World, new_world};
 use test_cluster::status_report;

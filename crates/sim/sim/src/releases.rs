@@ -1,9 +1,9 @@
 //! The releases of one stack: a database, its migration, a web server and a worker.
 
+use access::Principal;
 use cluster_state::{Diff, Draft, State};
-use control::access::Principal;
-use control::release::{self, Caller};
 use invariants::{Verdict, Violation};
+use releases::Caller;
 use types::container::{Mount, MountKind};
 use types::naming::STACK_LABEL;
 use types::options::{Dependency, DependencyCondition};
@@ -104,13 +104,13 @@ fn deploy(draft: &mut Draft, step: &Step, rng: &mut Rng) -> Edited {
         }),
         ..<_>::default()
     };
-    release::start(draft, &request, &caller(), rng).map(drop)
+    releases::start(draft, &request, &caller(), rng).map(drop)
 }
 
 fn roll_back(draft: &mut Draft, with_data: bool, rng: &mut Rng) -> Edited {
     let request =
         pb::RollbackReleaseRequest { stack: STACK.to_owned(), with_data, ..<_>::default() };
-    release::roll_back(draft, &request, &caller(), rng).map(drop)
+    releases::roll_back(draft, &request, &caller(), rng).map(drop)
 }
 
 /// Returns whether a release is under way that must end. An update with the failure action

@@ -3,6 +3,8 @@
 //! A test of one stage or rule uses this crate. A test that needs the leader's whole pipeline uses
 //! `test-cluster`. All functions panic on invalid input, which fails the test.
 
+pub mod mounts;
+
 use cluster_state::{Action, Commit, Draft, Object, State, Step, Transaction};
 use types::{NodeId, Timestamp};
 

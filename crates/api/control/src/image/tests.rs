@@ -72,7 +72,7 @@ fn a_push_moves_the_name_and_keeps_only_what_runs_or_can_be_rolled_back_to() {
     let mut store = Store::at(NEWEST);
     for version in 1..=4 {
         let reference = store.push("web:latest", version).unwrap();
-        let found = named(store.0.state(), "docker.io/library/web").unwrap();
+        let found = image_named(store.0.state(), "docker.io/library/web").unwrap();
         assert_eq!(found.reference(), reference);
         store.deploy(&reference).unwrap();
     }
@@ -80,7 +80,7 @@ fn a_push_moves_the_name_and_keeps_only_what_runs_or_can_be_rolled_back_to() {
     assert_eq!(prune(&mut store.0, true).unwrap().reclaimed_bytes, 2 + 102);
     assert_eq!(store.versions(), [3, 4].into());
     let again = store.push("web:latest", 3).unwrap();
-    assert_eq!(named(store.0.state(), "web").unwrap().reference(), again);
+    assert_eq!(image_named(store.0.state(), "web").unwrap().reference(), again);
     assert_eq!(store.0.state().stored_images().len(), 2);
 }
 
@@ -93,7 +93,7 @@ fn an_image_in_use_can_lose_its_name_but_not_its_data() {
     let refused = store.remove("web:1", false).unwrap_err().to_string();
     assert!(refused.starts_with("service web uses it"), "{refused}");
     assert_eq!(store.remove("web:1", true).unwrap().untagged, ["web:1"]);
-    assert!(named(store.0.state(), "web:1").is_none());
+    assert!(image_named(store.0.state(), "web:1").is_none());
     assert!(store.remove("0101", true).is_err());
     assert!(prune(&mut store.0, false).unwrap().deleted.is_empty());
     store.remove("0202", false).unwrap();
@@ -134,7 +134,7 @@ fn pinned_registry_images_are_copied_while_the_policy_is_on() {
     let copy = manifest(&pinned, 1);
     commit(&mut store.0, copy, ImageKind::Copy, &mut store.1).unwrap();
     assert!(copies_due(store.0.state()).is_empty());
-    assert!(named(store.0.state(), "redis:7").is_none());
+    assert!(image_named(store.0.state(), "redis:7").is_none());
     set_policy(&mut store.0, false).unwrap();
     assert!(store.versions().is_empty() && copies_due(store.0.state()).is_empty());
 }

@@ -10,6 +10,7 @@ use std::net::IpAddr;
 use cluster_state::{Action, Draft, State};
 use ingress_entry::eligibility::{PUBLIC_ADDRESS_LABEL, parse_public_addresses, public_addresses};
 use ingress_entry::floating;
+use ingress_rules::credentials;
 use types::ingress::Ingress;
 use types::ingress::address::{
     ADDRESSES_MAX, AddressReport, FloatingAddress, Phase, Provider, ProviderKind, Routing,
@@ -18,7 +19,7 @@ use types::level::FLOATING_ADDRESSES;
 use types::{Node, NodeSpec, Timestamp};
 use wire::swarm::v1 as pb;
 
-use super::{Result, credentials, invalid, printable};
+use super::{Result, invalid, printable};
 use crate::crud;
 use crate::error::ControlError;
 

@@ -8,6 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use cluster_state::{Action, Draft, State};
 use ingress_entry::records::{self, Report};
+use ingress_rules::credentials;
 use types::Timestamp;
 use types::ingress::Ingress;
 use types::ingress::dns::{Provider, Zone, ZoneAccess};
@@ -15,7 +16,7 @@ use types::level::DNS_ZONES;
 use types::route::Route;
 use wire::swarm::v1 as pb;
 
-use super::{Result, credentials, invalid};
+use super::{Result, invalid};
 use crate::crud;
 use crate::error::ControlError;
 
@@ -183,7 +184,7 @@ pub fn set(
     crud::run(draft, Action::Update(ingress.into()))?;
 
     store_routed_names(draft, now)?;
-    super::certificates::retry_now(draft)?;
+    ingress_rules::certificates::retry_now(draft)?;
     Ok(pb::SetDnsZoneResponse { zone: name })
 }
 
@@ -231,7 +232,7 @@ pub fn adopt(draft: &mut Draft, host: &str, now: Timestamp) -> Result<()> {
     }
 
     crud::run(draft, Action::Update(ingress.into()))?;
-    super::certificates::retry_now(draft)
+    ingress_rules::certificates::retry_now(draft)
 }
 
 fn edit_managed_zones(draft: &mut Draft, edit: impl FnMut(&mut Zone)) -> Result<()> {
@@ -290,7 +291,7 @@ pub(super) fn status(state: &State) -> Vec<pb::DnsZone> {
 
 /// Returns the first problem of each zone that has one. A name with foreign records is not a
 /// problem, because an operator may point it elsewhere on purpose.
-pub(crate) fn problems(state: &State) -> impl Iterator<Item = (&str, String)> {
+pub fn problems(state: &State) -> impl Iterator<Item = (&str, String)> {
     let ingress = state.enabled_ingress();
     let zones = ingress.into_iter().flat_map(|row| &row.dns_zones);
     zones.filter_map(move |zone| {

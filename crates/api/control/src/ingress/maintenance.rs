@@ -1,34 +1,21 @@
-//! Puts stacks into maintenance, in which their routes answer with a notice and their tasks run on.
+//! Handles the request that begins or ends the maintenance of a stack.
 
 use std::collections::BTreeSet;
 
-use cluster_state::{Action, Diff, Draft, State};
+use cluster_state::{Action, Draft};
 use ingress_entry::eligibility::is_entry;
-use ingress_routes::middleware::MAINTENANCE;
 use ingress_routes::network;
+use ingress_rules::maintenance::routed_services;
+use types::NodeId;
 use types::ingress::{Ingress, Maintenance};
-use types::naming::STACK_LABEL;
-use types::route::middleware::MiddlewareKey;
-use types::{NodeId, Service};
 use wire::swarm::v1 as pb;
 
 use super::{Result, invalid};
-use crate::access::Principal;
 use crate::crud;
 use crate::error::ControlError;
 
 const MESSAGE_CHARS_MAX: usize = 500;
 const NETWORKS_MAX: usize = 32;
-
-pub(super) fn stack_of(service: &Service) -> Option<&str> {
-    service.spec.annotations.labels.get(STACK_LABEL).map(String::as_str)
-}
-
-fn routed_services<'a>(state: &'a State, stack: &'a str) -> impl Iterator<Item = &'a Service> {
-    state.services().iter().map(|service| &**service).filter(move |service| {
-        stack_of(service) == Some(stack) && !service.spec.options.routes.is_empty()
-    })
-}
 
 /// Begins, changes or ends the maintenance of a stack. `disconnected` lists the nodes that receive
 /// no routing table at the moment.
@@ -81,40 +68,4 @@ fn read_notice(request: &pb::SetMaintenanceRequest) -> Result<Maintenance> {
         return invalid(format!("{text:?} is not an address or a CIDR network"));
     }
     Ok(Maintenance { message, allowed })
-}
-
-/// Lets a deployer change nothing of the ingress but the maintenance of their own stacks.
-pub(crate) fn authorize(state: &State, principal: &Principal, diff: &Diff<Ingress>) -> Result<()> {
-    let refusal = || ControlError::Forbidden("only an admin may change the ingress".to_owned());
-    let (old, new) = diff.old.as_deref().zip(diff.new.as_deref()).ok_or_else(refusal)?;
-    if *new != (Ingress { meta: new.meta, maintenance: new.maintenance.clone(), ..old.clone() }) {
-        return Err(refusal());
-    }
-
-    for stack in old.maintenance.keys().chain(new.maintenance.keys()) {
-        if old.maintenance.get(stack) != new.maintenance.get(stack) {
-            principal.require_stack(state, stack)?;
-            routed_services(state, stack)
-                .try_for_each(|service| principal.require_service(state, service))?;
-        }
-    }
-    Ok(())
-}
-
-/// Returns the maintenance of a service's stack.
-pub(crate) fn of_service<'a>(state: &'a State, service: &Service) -> Option<&'a Maintenance> {
-    state.ingress()?.maintenance.get(stack_of(service)?)
-}
-
-/// Returns the keys that go in front of the middleware of a service's routes.
-pub(super) fn keys(state: &State, service: &Service) -> Vec<MiddlewareKey> {
-    let Some(Maintenance { message, allowed }) = of_service(state, service) else {
-        return Vec::new();
-    };
-
-    let mut keys = vec![(MAINTENANCE.to_owned(), message.clone())];
-    if !allowed.is_empty() {
-        keys.push((format!("{MAINTENANCE}.allow"), allowed.join(" ")));
-    }
-    keys
 }

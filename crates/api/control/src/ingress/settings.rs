@@ -1,14 +1,16 @@
 //! Enables and disables the ingress, and checks its settings.
 
+use admission::{routes, traefik};
 use cluster_state::{Action, Draft, State};
 use ingress_routes::network;
+use ingress_rules::traefik_specs::has_traefik_labels;
+use ingress_rules::{certificates, credentials};
 use types::ingress::{Attempts, Ingress, IngressSettings};
 use types::level::{DNS_ZONES, INGRESS, MIDDLEWARE};
 use types::service::Protocol;
 use types::{Entropy, IngressId, Meta, SecretBytes, ServiceSpec};
 
-use super::traefik_specs::has_traefik_labels;
-use super::{Result, certificates, credentials, invalid, routes, traefik};
+use super::{Result, invalid};
 use crate::crud;
 use crate::error::ControlError;
 

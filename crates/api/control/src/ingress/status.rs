@@ -3,22 +3,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use admission::routes;
+use admission::routes::older_entry_node;
+use admission::traefik;
 use autoscale::{ResponseCounts, RouteResponses};
 use cluster_state::State;
 use ingress_entry::eligibility::is_entry;
 use ingress_routes::Cause;
+use ingress_rules::auth_service::{Resolver, Scope};
+use ingress_rules::certificate_secrets::{Untimely, examine_secret};
+use ingress_rules::certificates::{Wish, row, source, wishes};
+use ingress_rules::table::serving;
+use ingress_rules::{all_routes, console, hosts, maintenance, route_files};
 use types::ingress::{Attempts, IngressSettings, IssuedCertificate, PLUGIN_KIND};
 use types::route::middleware::URL;
 use types::route::{ANY_HOST, Route};
 use types::{Node, NodeState, Service, ServiceId, Timestamp};
 use wire::swarm::v1 as pb;
 
-use super::auth_service::{Resolver, Scope};
-use super::certificates::{Wish, row, source, wishes};
-use super::routes::{self, older_entry_node};
-use super::table::serving;
-use super::traefik;
-use super::{Untimely, all_routes, console, dns, examine_secret, hosts, maintenance, route_files};
+use super::dns;
 
 /// A certificate from a secret is reported when it expires this soon.
 const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 24 * 60 * 60);
@@ -169,7 +172,7 @@ impl<'a> Hosts<'a> {
             now,
             secrets: hosts(state),
             wishes: wishes(state),
-            without_https: super::plain_hosts(state),
+            without_https: ingress_rules::plain_hosts(state),
         }
     }
 

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use ingress_routes::network::parse as network;
+use ingress_rules::certificates::failed;
 use types::Timestamp;
 use types::ingress::{Attempts, IssuedCertificate};
 
-use super::certificates::failed;
 use super::status::problem;
 
 #[test]

@@ -7,7 +7,7 @@
 //! `dry_run` computes the state after a loss, with the failovers that `replication` predicts.
 //! `services` compares it with the state before, and `summary` ranks and describes the result.
 
-pub(crate) mod dry_run;
+pub mod dry_run;
 mod replication;
 mod services;
 mod summary;
@@ -16,6 +16,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::State;
+use control_base::stacks::stack_label;
 use types::image::{Blob, ImageKind};
 use types::{Node, NodeId, ServiceId, Timestamp};
 use volume_operations::Copies;
@@ -28,7 +29,6 @@ use self::services::Comparison;
 use super::held_volume;
 use crate::error::ControlError;
 use crate::ingress::address::status as address;
-use crate::monitoring::overview::stack;
 use crate::{Member, crud};
 
 /// The work of one request, in objects that are indexed or changed.
@@ -241,7 +241,7 @@ impl Forecast<'_> {
 
     fn is_in_stack(&self, service: &str) -> bool {
         let mut found = self.before.services().by_name(service);
-        found.any(|service| stack(&service.spec) == self.stack)
+        found.any(|service| stack_label(&service.spec) == self.stack)
     }
 }
 
@@ -277,7 +277,7 @@ fn failed_routes(
     let impacts: BTreeMap<_, _> =
         services.iter().map(|impact| (impact.name.as_str(), impact)).collect();
     let mut failures = Vec::new();
-    for (service, route) in crate::ingress::all_routes(state) {
+    for (service, route) in ingress_rules::all_routes(state) {
         let name = &service.spec.annotations.name;
         let failure = |cause: Cause, dependency: &str| pb::RouteFailure {
             route: route.address(),

@@ -8,6 +8,8 @@ mod offline;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use access::Principal;
+use admission::{Author, Review};
 use cluster_state::{Draft, Record, State, Table};
 use prost::Message;
 use types::entropy::SeededEntropy;
@@ -15,8 +17,6 @@ use types::{ConfigSpec, NetworkSpec, NodeId, SecretSpec, ServiceId, ServiceSpec,
 use wire::swarm::v1::proposed_change::Change;
 use wire::{api, swarm::v1 as pb};
 
-use crate::access::{self, Principal};
-use crate::admission::{self, Author, Review};
 use crate::error::ControlError;
 use crate::{config, crud, network, secret, service, volume};
 
@@ -210,7 +210,7 @@ impl Checker {
     fn check_routes(&mut self) {
         let state = self.draft.state();
         for (id, router) in
-            crate::ingress::traefik::closed_by_files(&self.initial, state, &self.services)
+            admission::traefik::closed_by_files(&self.initial, state, &self.services)
         {
             let name = state.services().get(id).map_or("", |service| service.name());
             push_message(
@@ -220,8 +220,8 @@ impl Checker {
             );
         }
 
-        let mut refused = crate::ingress::traefik::refusals(state);
-        let deploy = crate::ingress::auth_service::check::Deploy::new(&self.initial, state);
+        let mut refused = admission::traefik::refusals(state);
+        let deploy = ingress_rules::auth_service::check::Deploy::new(&self.initial, state);
         for service in self.services.iter().flat_map(|id| state.services().get(*id)) {
             let subject = format!("service {}", service.spec.annotations.name);
             let refusals = refused.remove(&service.id).unwrap_or_default();
@@ -229,9 +229,9 @@ impl Checker {
                 push_message(&mut self.answer.refusals, &subject, &text);
             }
 
-            let missing = crate::ingress::missing(state, Some(service.id), &service.spec);
+            let missing = admission::routes::missing(state, Some(service.id), &service.spec);
             let undelivered =
-                crate::ingress::delivery::warnings(state, &service.spec, &self.disconnected_nodes);
+                ingress_rules::delivery::warnings(state, &service.spec, &self.disconnected_nodes);
             let of_set = crate::member_sets::check::warnings(state, service);
             for text in missing.into_iter().chain(undelivered).chain(of_set) {
                 push_message(&mut self.answer.warnings, &subject, &text);

@@ -6,14 +6,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use access::Principal;
+use admission::{Consequence, Review};
 use cluster_state::{Draft, State};
 use scheduler::Simulation;
 use types::entropy::SeededEntropy;
 use types::{Node, NodeId, Service, ServiceId, ServiceSpec, TaskId, Timestamp};
 use wire::{api, swarm::v1 as pb};
 
-use crate::access::{self, Principal};
-use crate::admission::{self, Consequence, Review};
 use crate::error::ControlError;
 use crate::{crud, service};
 
@@ -76,7 +76,7 @@ pub fn of(
         warnings: service::warnings(state, old.map(|service| service.id), &new),
         ..Default::default()
     };
-    let missing = crate::ingress::missing(state, old.map(|service| service.id), &new);
+    let missing = admission::routes::missing(state, old.map(|service| service.id), &new);
     reply.warnings.extend(missing);
     reply.warnings.extend(admission::sentences(&consequences));
 
@@ -238,12 +238,12 @@ pub fn hostname(state: &State, id: NodeId) -> String {
 
 #[cfg(test)]
 mod tests {
+    use test_state::state_with;
     use types::node::{NodeDescription, NodeStatus};
     use types::service::{EndpointSpec, PortConfig, PublishMode, UpdateConfig, UpdateOrder};
     use types::{Annotations, ContainerSpec, NodeSpec, NodeState, Runtime, ServiceMode};
 
     use super::*;
-    use test_state::state_with;
 
     fn node(n: u128) -> Node {
         Node {

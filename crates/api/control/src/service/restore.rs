@@ -1,19 +1,19 @@
 //! Returns a service to a spec from one of its stack's releases.
 
+use admission::Author;
 use cluster_state::Draft;
+use control_base::registry_login;
 use types::service::{UpdateState, UpdateStatus};
 use types::{Service, ServiceSpec, Timestamp, UpdateOrigin};
 use volume_claims::continuity::keep_image_volumes;
 
 use super::{Result, check_update, scaling};
-use crate::admission::{self, Author};
-use crate::image::registry_login;
 
 /// Starts a rollback to `spec`, which follows the rollback policy and has no canaries.
 ///
 /// After a failure, the rollback target becomes `spec` too. A script that answers a failed deploy
 /// with `service rollback` then stays on the good version.
-pub(crate) fn restore(
+pub fn restore(
     draft: &mut Draft,
     old: &Service,
     mut spec: ServiceSpec,
@@ -34,7 +34,7 @@ pub(crate) fn restore(
         // node may have reported an image volume since.
         keep_image_volumes(draft.state(), &old.spec, &mut spec, Author::ROLLBACK);
     }
-    crate::ingress::traefik::derive(draft.state(), Some(old), &mut spec)?;
+    admission::traefik::derive(draft.state(), Some(old), &mut spec)?;
     check_update(draft.state(), old, &spec)?;
 
     let mut service = old.clone();

@@ -8,8 +8,8 @@ use types::level::STANDALONE_CONTAINERS;
 use types::{Annotations, Entropy, Labels, ServiceSpec, Task, TaskId};
 use wire::swarm::v1 as pb;
 
+use crate::crud;
 use crate::error::ControlError;
-use crate::{crud, task};
 
 type Result<T> = std::result::Result<T, ControlError>;
 
@@ -73,7 +73,7 @@ pub fn rename(draft: &mut Draft, request: &pb::RenameContainerRequest) -> Result
 fn find<'a>(state: &'a State, id: &str) -> Result<&'a Arc<Task>> {
     let of_service =
         || ControlError::Argument(format!("task {id} does not belong to a standalone container"));
-    let task = task::find(state, id)?;
+    let task = control_base::lookup::find_task(state, id)?;
     task.is_standalone().then_some(task).ok_or_else(of_service)
 }
 
@@ -117,12 +117,12 @@ fn mark_replaced(task: &Task) -> Task {
 
 #[cfg(test)]
 mod tests {
+    use test_state::state_with;
     use types::entropy::SeededEntropy;
     use types::{Cluster, ClusterId, Resources, Timestamp};
 
     use super::*;
     use crate::task::TaskFilter;
-    use test_state::state_with;
 
     fn draft(feature_level: u32) -> Draft {
         let cluster = Cluster { feature_level, ..Cluster::new(ClusterId::MIN, <_>::default()) };

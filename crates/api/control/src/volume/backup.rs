@@ -39,7 +39,8 @@ const VOLUMES_MAX: usize = 32;
 
 type Result<T> = std::result::Result<T, ControlError>;
 
-pub(crate) fn refused(Refusal { cause, hint }: Refusal) -> ControlError {
+/// Returns the error for an operation that the rules refuse.
+pub fn refused(Refusal { cause, hint }: Refusal) -> ControlError {
     ControlError::Precondition(format!("{cause}\nhint: {hint}"))
 }
 

@@ -162,7 +162,7 @@ pub(super) fn path_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
 
 /// Returns a problem for each service that can leave the data of a host path behind, or has already
 /// done so, with the name of the service.
-pub(crate) fn path_problems(state: &State) -> Vec<(&str, pb::VolumeProblem)> {
+pub fn path_problems(state: &State) -> Vec<(&str, pb::VolumeProblem)> {
     let mut by_service = Vec::new();
     for spec in state.services().iter().map(|service| &service.spec) {
         let mut mounts = volume_claims::unpinned_mounts(spec).peekable();

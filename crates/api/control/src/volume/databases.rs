@@ -51,7 +51,7 @@ fn run_same_server(left: &ServiceSpec, right: &ServiceSpec) -> bool {
 
 /// Suggests `x-members` when a deploy makes peers of services with separate data. Only the first
 /// of them gets the hint, and later deploys do not repeat it.
-pub(crate) fn members_hint(before: &State, after: &State, spec: &ServiceSpec) -> Option<String> {
+pub fn members_hint(before: &State, after: &State, spec: &ServiceSpec) -> Option<String> {
     if written_mounts(spec).next().is_none()
         || types::members::is_member(spec)
         || !peers::of(before, spec).is_empty()

@@ -319,7 +319,7 @@ mod tests {
             // The node was upgraded under a task that has bound the path directly.
             let mut spec = types::ServiceSpec::default();
             spec.task.container_mut().unwrap().mounts =
-                vec![crate::admission::tests::volume(volume, &[])];
+                vec![test_state::mounts::volume(volume, &[])];
             let mut task =
                 Task { node_id: Some(NodeId::MIN), ..Task::new(types::TaskId::MIN, spec) };
             task.status.state = TaskState::Running;

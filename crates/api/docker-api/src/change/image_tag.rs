@@ -10,7 +10,7 @@
 //! hides the digest again. See [`types::pinned_tag`].
 
 use cluster_state::State;
-use control::image::registry_login;
+use control_base::registry_login;
 use run_options::RunOptions;
 use types::{Service, pinned_tag};
 use wire::api::{self, task_spec::Runtime};
@@ -49,7 +49,7 @@ pub fn plan(state: &State, old: Option<&Service>, spec: &mut api::ServiceSpec) -
     }
 
     // An image that was pushed to the cluster takes the place of the registry's.
-    if control::image::named(state, tag).is_some() {
+    if control_base::lookup::image_named(state, tag).is_some() {
         return None;
     }
 

@@ -227,7 +227,7 @@ async fn error_with_advice(client: &Client, service: &ReleaseService) -> String 
     let ReleaseService { name, error, .. } = service;
     match snapshot::failure(client, name).await {
         Some(why) => why,
-        None if error.starts_with(control::release::CRASH_LOOP) => {
+        None if error.starts_with(releases::CRASH_LOOP) => {
             format!("{error}; {}", crash_loop_advice(name))
         }
         None => error.clone(),

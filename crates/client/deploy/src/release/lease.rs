@@ -3,10 +3,10 @@
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
-use control::release::LEASE_TIME;
 use manager_client::client::{Client, call};
 use manager_client::error::{CliError, Result};
 use manager_client::out;
+use releases::LEASE_TIME;
 use tokio::time::{Instant, sleep, timeout};
 use wire::swarm::v1::{ReleaseLeaseRequest, ReleaseLeaseResponse};
 

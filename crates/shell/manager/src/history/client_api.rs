@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use access::mask_event;
 use cluster_state::Record;
-use control::access::mask_event;
-use control::monitoring::history::traffic::Sums;
-use control::monitoring::history::{episodes, set_retention, stack_of};
-use control::monitoring::{events, problems};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use log_store::{GapReason, Kind, Pattern, Query, Source};
+use monitoring::history::traffic::Sums;
+use monitoring::history::{episodes, set_retention, stack_of};
+use monitoring::{events, problems};
 use replicated_store::clock;
 use rpc::api::logs_server::Logs;
 use rpc::v1::log_keeper_client::LogKeeperClient;

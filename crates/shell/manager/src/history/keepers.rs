@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{Change, Draft, State};
-use control::monitoring::history::keepers::{KeeperChoice, appoint};
-use control::monitoring::history::settings;
+use monitoring::history::keepers::{KeeperChoice, appoint};
+use monitoring::history::settings;
 use replicated_store::ReplicatedStore;
 use replicated_store::quorum::Quorum;
 use tokio::time::Instant;

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use cluster_state::State;
-use control::monitoring::history::episodes::Tracker;
-use control::monitoring::history::service_of;
-use control::monitoring::problems;
 use log_store::chunk::Builder;
 use log_store::{Batch, Error, Kind, Source, Store};
+use monitoring::history::episodes::Tracker;
+use monitoring::history::service_of;
+use monitoring::problems;
 use prost::Message;
 use replicated_store::clock;
 use tokio::time::{Instant, sleep};
@@ -61,7 +61,7 @@ impl History {
                 continue;
             }
             let is_current = self.retention().has_quorum;
-            let settings = control::monitoring::history::settings(&self.store.state());
+            let settings = monitoring::history::settings(&self.store.state());
             if settings.is_enabled() {
                 let may_expire = is_current && Instant::now() >= expires_from;
                 let not_before = if may_expire { now.minus(settings.age) } else { Timestamp::ZERO };

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use control::monitoring::history::{readable_owners, settings};
 use futures_util::future::join_all;
 use log_store::{Coverage, Kind, Page, Query, Source, merge};
+use monitoring::history::{readable_owners, settings};
 use prost::Message;
 use replicated_store::clock;
 use replicated_store::offload::blocking_if_large;

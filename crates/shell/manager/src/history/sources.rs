@@ -2,8 +2,8 @@
 //! the description decides who may read the lines.
 
 use cluster_state::{Record, State};
-use control::monitoring::history::{owner_of, owner_of_stack, release_of, stack_of};
 use log_store::{Kind, Source};
+use monitoring::history::{owner_of, owner_of_stack, release_of, stack_of};
 use types::{Service, Task, Timestamp};
 
 /// Describes a task as the source of the lines that it wrote at some time.

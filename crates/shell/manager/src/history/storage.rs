@@ -9,9 +9,9 @@ use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cluster_state::State;
-use control::monitoring::history::{damaged_problem, not_kept_problem};
 use disk_storage::KeyStore;
 use log_store::{Error, Kind, Limits, Page, Query, Store};
+use monitoring::history::{damaged_problem, not_kept_problem};
 use replicated_store::offload::blocking;
 use seal::Key;
 use tokio::sync::{Mutex, Semaphore};
@@ -134,7 +134,7 @@ impl Storage {
         }
 
         let error = health.write_error.as_ref().unwrap_or(&health.status.error);
-        let keepers = control::monitoring::history::settings(state).keepers;
+        let keepers = monitoring::history::settings(state).keepers;
         if !error.is_empty() && keepers.contains(&manager) {
             problems.push(not_kept_problem(state, manager, error));
         }

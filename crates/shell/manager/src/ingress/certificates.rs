@@ -1,5 +1,5 @@
 //! The leader's controller for route certificates. The rules are in
-//! `control::ingress::certificates`.
+//! `ingress_rules::certificates`.
 //!
 //! The rules give each host its next [`Step`], and a [`Job`] performs it:
 //!
@@ -16,8 +16,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{Action, Change, Draft, State};
-use control::ingress::certificates::{self as rules, Step};
-use control::ingress::credentials;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -25,6 +23,9 @@ use ingress_acme::local::Root;
 use ingress_acme::{Account, Error, ExternalAccount, Order, Validation, renewal_window};
 use ingress_dns::challenge::Target;
 use ingress_routes::certificate::{PRIVATE_DOMAINS, inspect};
+use ingress_rules::certificates as rules;
+use ingress_rules::certificates::Step;
+use ingress_rules::credentials;
 use replicated_store::ReplicatedStore;
 use replicated_store::clock;
 use replicated_store::entropy::SystemEntropy;

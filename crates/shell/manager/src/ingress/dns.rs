@@ -9,10 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{Change, Draft, State};
-use control::ingress::{credentials, dns as rules};
+use control::ingress::dns as rules;
 use futures_util::future::join_all;
 use ingress_dns::{Client, Error, run_pass};
 use ingress_entry::records::{self, Goal, Keeper, Outcome, Pass, Report};
+use ingress_rules::credentials;
 use replicated_store::{ReplicatedStore, clock};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

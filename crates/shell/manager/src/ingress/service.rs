@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{Change, Draft, State};
-use control::ingress::{self, address, status, table};
+use control::ingress;
+use control::ingress::{address, status};
+use ingress_rules::table;
 use replicated_store::clock;
 use replicated_store::entropy::SystemEntropy;
 use replicated_store::offload::blocking_if_large;
@@ -20,8 +22,9 @@ use wire::swarm::v1 as pb;
 
 use super::certificates::external_account;
 use super::dns;
+use crate::services::control_api::ControlApi;
+use crate::services::control_api::access::principal;
 use crate::services::control_api::status::error_status;
-use crate::services::control_api::{ControlApi, access};
 use crate::services::scaling::{Scaling, ScalingApi};
 
 /// Changes within this interval are sent as one routing table.
@@ -123,7 +126,7 @@ impl rpc::v1::ingress_server::Ingress for IngressApi {
         }
 
         let enable = move |draft: &mut Draft| {
-            let kept = ingress::has_traefik_labels(draft.state());
+            let kept = ingress_rules::traefik_specs::has_traefik_labels(draft.state());
             settings.has_traefik_labels = request.traefik_labels.unwrap_or(kept);
             ingress::enable(draft, settings, &mut SystemEntropy)
         };
@@ -144,7 +147,10 @@ impl rpc::v1::ingress_server::Ingress for IngressApi {
         request: Request<pb::PublishConsoleRequest>,
     ) -> Reply<pb::PublishConsoleResponse> {
         let console = request.into_inner().console.map(Into::into);
-        let publish = |draft: &mut _| ingress::console::publish(draft, console);
+        let publish = |draft: &mut _| {
+            let url = ingress_rules::console::publish(draft, console)?;
+            Ok(pb::PublishConsoleResponse { url })
+        };
         self.control.edit(publish).await
     }
 
@@ -210,7 +216,7 @@ impl rpc::v1::ingress_server::Ingress for IngressApi {
     ) -> Reply<pb::SetMaintenanceResponse> {
         let request = request.into_inner();
         let state = self.control.read_unmasked().await?;
-        access::principal(&state)?.require_stack(&state, &request.stack).map_err(error_status)?;
+        principal(&state)?.require_stack(&state, &request.stack).map_err(error_status)?;
 
         let disconnected = self.control.table_watchers.disconnected(&state);
         let set = |draft: &mut _| ingress::maintenance::set(draft, &request, &disconnected);
@@ -231,7 +237,7 @@ impl rpc::v1::ingress_server::Ingress for IngressApi {
         let mut routes = blocking_if_large(state.tasks().len(), || {
             status::routes(&state, clock::now(), traffic)
         });
-        control::access::mask_routes(&state, &access::principal(&state)?, &mut routes);
+        access::mask_routes(&state, &principal(&state)?, &mut routes);
         Ok(Response::new(Box::pin(tokio_stream::iter(routes.into_iter().map(Ok)))))
     }
 

@@ -1,10 +1,9 @@
-//! Advances the reboot queue, as [`control::reboot`] decides.
+//! Advances the reboot queue, as [`reboots`] decides.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{Change, Draft, State};
-use control::reboot;
 use replicated_store::quorum::Quorum;
 use replicated_store::{ReplicatedStore, clock};
 
@@ -23,12 +22,12 @@ impl Controller for RebootQueue {
 
     async fn reconcile(&mut self, store: &Arc<ReplicatedStore>, state: Arc<State>) -> Next {
         let is_cluster = |change: &Change| matches!(change, Change::Cluster(_));
-        if reboot::is_idle(&state) {
+        if reboots::is_idle(&state) {
             return Next::IDLE.or_change(is_cluster);
         }
 
         // Most passes change nothing, and need not take the store's lock to find that out.
-        let advance = |draft: &mut Draft| reboot::advance(draft, &self.quorum.members());
+        let advance = |draft: &mut Draft| reboots::advance(draft, &self.quorum.members());
         let is_due = {
             let mut trial = Draft::new(&state, clock::now());
             advance(&mut trial).is_err() || !trial.is_empty()
@@ -38,7 +37,7 @@ impl Controller for RebootQueue {
                 tracing::warn!(%error, "cannot advance the reboot queue");
                 return Next::RETRY;
             }
-        } else if reboot::must_transfer_leadership(&state, &self.quorum.members())
+        } else if reboots::must_transfer_leadership(&state, &self.quorum.members())
             && let Err(error) = self.quorum.transfer(None).await
         {
             tracing::warn!(%error, "cannot transfer leadership before a reboot");

@@ -1,10 +1,10 @@
-//! Deletes what [`control::release::retention`] selects.
+//! Deletes what [`releases::retention`] selects.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{Change, State};
-use control::release::retention;
+use releases::retention;
 use replicated_store::ReplicatedStore;
 
 use crate::controller::{Controller, Next};

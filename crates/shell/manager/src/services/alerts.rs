@@ -1,6 +1,6 @@
 //! Serves `swarm.v1.Alerts`, and notifies webhooks when the list of problems changes.
 //!
-//! Problems are computed on demand. [`control::monitoring::notifier`] decides when a report is due,
+//! Problems are computed on demand. [`monitoring::notifier`] decides when a report is due,
 //! `delivery` runs that for each webhook, and `channels` sends the reports.
 
 mod channels;
@@ -12,10 +12,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use control::image::newer::ImageChecks;
-use control::monitoring::counters::Counters;
-use control::monitoring::notifier::{PROBLEMS_MAX, Report};
-use control::monitoring::problems::{self, Managers};
-use control::monitoring::webhook::{self, DeliveryError, Failures};
+use monitoring::counters::Counters;
+use monitoring::notifier::{PROBLEMS_MAX, Report};
+use monitoring::problems;
+use monitoring::problems::Managers;
+use monitoring::webhook;
+use monitoring::webhook::{DeliveryError, Failures};
 use replicated_store::clock;
 use replicated_store::entropy::SystemEntropy;
 use replicated_store::offload::blocking_if_large;

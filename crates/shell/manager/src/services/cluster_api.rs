@@ -5,6 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{Draft, State};
+use control::Member;
+use control::crud;
+use control::recovery::has_quorum;
+use control::service::progress::Progress;
+use control::service::rebalance::{self, RebalanceOptions};
+use control::service::removal::Removal;
+use control::task::standalone;
 use replicated_store::entropy::SystemEntropy;
 use replicated_store::health::Problem;
 use replicated_store::offload::blocking_if_large;
@@ -24,13 +31,6 @@ use crate::services::control_api::{ControlApi, access};
 use crate::services::dry_runs::{self, DryRuns};
 use crate::services::observations::Observations;
 use crate::{feature_level, state_backup};
-use control::Member;
-use control::crud;
-use control::recovery::has_quorum;
-use control::service::progress::Progress;
-use control::service::rebalance::{self, RebalanceOptions};
-use control::service::removal::Removal;
-use control::task::standalone;
 
 /// The number of messages that are buffered for a slow reader.
 const QUEUE: usize = 4;
@@ -359,7 +359,7 @@ impl rpc::v1::cluster_server::Cluster for ClusterApi {
     ) -> Result<Response<pb::ExplainResponse>, Status> {
         let request = request.into_inner();
         let state = self.control.read().await?;
-        let task = control::task::find(&state, &request.task_id).or_status()?;
+        let task = control_base::lookup::find_task(&state, &request.task_id).or_status()?;
         Ok(Response::new(control::explain::of(
             &state,
             task,

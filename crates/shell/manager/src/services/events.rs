@@ -1,11 +1,11 @@
-//! Serves `swarm.v1.Events`. The rules are in `control::monitoring::events`.
+//! Serves `swarm.v1.Events`. The rules are in `monitoring::events`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use access::{Principal, mask_event};
 use cluster_state::Resume;
-use control::access::{Principal, mask_event};
-use control::monitoring::events::EventLog;
+use monitoring::events::EventLog;
 use replicated_store::ReplicatedStore;
 use replicated_store::offload::blocking_if_large;
 use tokio::sync::{mpsc, watch};

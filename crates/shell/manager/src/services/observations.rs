@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
-use control::monitoring::clock_jumps::ClockJumps;
-use control::monitoring::observed;
+use monitoring::clock_jumps::ClockJumps;
+use monitoring::observed;
 use replicated_store::ReplicatedStore;
 use types::NodeId;
 use wire::swarm::v1 as pb;

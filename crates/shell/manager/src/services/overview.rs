@@ -1,4 +1,4 @@
-//! Serves `swarm.v1.Overview`. The rules are in `control::monitoring::overview`.
+//! Serves `swarm.v1.Overview`. The rules are in `monitoring::overview`.
 
 use std::sync::Arc;
 
@@ -24,8 +24,7 @@ impl rpc::v1::overview_server::Overview for OverviewApi {
         let state = self.masks.visible(unmasked.clone(), principal(&unmasked)?);
 
         let rows = state.tasks().len() + state.services().len();
-        let read =
-            || control::monitoring::overview::get(&state, request.get_ref(), crate::clock::now());
+        let read = || monitoring::overview::get(&state, request.get_ref(), crate::clock::now());
         Ok(Response::new(blocking_if_large(rows, read)))
     }
 }

@@ -1,8 +1,7 @@
-//! Serves `swarm.v1.Reboots`. The rules are in `control::reboot`.
+//! Serves `swarm.v1.Reboots`. The rules are in `reboots`.
 
 use cluster_state::Draft;
 use control::error::ControlError;
-use control::reboot;
 use replicated_store::clock;
 use replicated_store::offload::blocking;
 use tonic::{Request, Response, Status};
@@ -26,7 +25,7 @@ impl RebootsApi {
         &self,
         edit: impl FnOnce(&mut Draft) -> Result<(), ControlError> + Clone,
     ) -> Reply<pb::RebootStatus> {
-        let edit = |draft: &mut Draft| edit(draft).map(|()| reboot::status(draft.state()));
+        let edit = |draft: &mut Draft| edit(draft).map(|()| reboots::status(draft.state()));
         self.control.edit(edit).await
     }
 }
@@ -34,7 +33,7 @@ impl RebootsApi {
 impl rpc::v1::reboots_server::Reboots for RebootsApi {
     async fn get(&self, _: Request<pb::GetRebootsRequest>) -> Reply<pb::RebootStatus> {
         let state = self.control.read().await?;
-        Ok(Response::new(reboot::status(&state)))
+        Ok(Response::new(reboots::status(&state)))
     }
 
     async fn plan(&self, request: Request<pb::RebootRequest>) -> Reply<pb::RebootPlan> {
@@ -43,17 +42,17 @@ impl rpc::v1::reboots_server::Reboots for RebootsApi {
 
         // An idle cluster's time is that of its last change.
         let present = Draft::new(&state, clock::now());
-        let plan = blocking(|| reboot::plan(present.state(), request.get_ref(), &members));
+        let plan = blocking(|| reboots::plan(present.state(), request.get_ref(), &members));
         Ok(Response::new(plan.or_status()?))
     }
 
     async fn start(&self, request: Request<pb::RebootRequest>) -> Reply<pb::RebootStatus> {
         let members = self.control.quorum.members();
-        self.change(|draft| reboot::start(draft, request.get_ref(), &members)).await
+        self.change(|draft| reboots::start(draft, request.get_ref(), &members)).await
     }
 
     async fn cancel(&self, _: Request<pb::CancelRebootsRequest>) -> Reply<pb::RebootStatus> {
-        self.change(reboot::cancel).await
+        self.change(reboots::cancel).await
     }
 
     async fn set_window(
@@ -61,7 +60,7 @@ impl rpc::v1::reboots_server::Reboots for RebootsApi {
         request: Request<pb::SetRebootWindowRequest>,
     ) -> Reply<pb::SetRebootWindowResponse> {
         let members = self.control.quorum.members();
-        let set = |draft: &mut Draft| reboot::set_window(draft, request.get_ref(), &members);
+        let set = |draft: &mut Draft| reboots::set_window(draft, request.get_ref(), &members);
         Ok(self.control.edit(set).await?.map(|changed| pb::SetRebootWindowResponse { changed }))
     }
 
@@ -69,7 +68,7 @@ impl rpc::v1::reboots_server::Reboots for RebootsApi {
         &self,
         request: Request<pb::ReportPatchRequest>,
     ) -> Reply<pb::RebootStatus> {
-        self.change(|draft| reboot::report_patch(draft, request.get_ref())).await
+        self.change(|draft| reboots::report_patch(draft, request.get_ref())).await
     }
 
     async fn report(&self, request: Request<pb::RebootReport>) -> Reply<pb::RebootOrder> {
@@ -77,10 +76,10 @@ impl rpc::v1::reboots_server::Reboots for RebootsApi {
         let report = Report::from(request.into_inner());
 
         let mut state = self.control.read().await?;
-        if reboot::is_news(&state, node, &report) {
-            self.control.edit(|draft| reboot::report(draft, node, &report)).await?;
+        if reboots::is_news(&state, node, &report) {
+            self.control.edit(|draft| reboots::report(draft, node, &report)).await?;
             state = self.control.read().await?;
         }
-        Ok(Response::new(reboot::order(&state, node)))
+        Ok(Response::new(reboots::order(&state, node)))
     }
 }

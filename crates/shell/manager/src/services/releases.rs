@@ -1,9 +1,9 @@
-//! Serves `swarm.v1.Releases`. The rules are in `control::release`.
+//! Serves `swarm.v1.Releases`. The rules are in `releases`.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
 use cluster_state::{Change, Draft, State};
-use control::release::{self, Caller, Leases};
+use releases::{Caller, Leases};
 use replicated_store::entropy::SystemEntropy;
 use replicated_store::offload::blocking;
 use replicated_store::{ReplicatedStore, clock};
@@ -48,7 +48,7 @@ impl rpc::v1::releases_server::Releases for ReleasesApi {
         request: Request<pb::ListReleasesRequest>,
     ) -> Reply<pb::ListReleasesResponse> {
         let state = self.control.read().await?;
-        let releases = release::list(&state, &request.get_ref().stack);
+        let releases = releases::list(&state, &request.get_ref().stack);
         Ok(Response::new(pb::ListReleasesResponse { releases }))
     }
 
@@ -68,7 +68,7 @@ impl rpc::v1::releases_server::Releases for ReleasesApi {
             let mut next = Some(first);
             while let Some(state) = next {
                 let state = masks.visible(state, principal.clone());
-                let message = release::get(&state, &stack, number).or_status();
+                let message = releases::get(&state, &stack, number).or_status();
                 // A stalled client must not keep an old state in memory.
                 drop(state);
 
@@ -91,14 +91,14 @@ impl rpc::v1::releases_server::Releases for ReleasesApi {
         request: Request<pb::CompareReleasesRequest>,
     ) -> Reply<pb::CompareReleasesResponse> {
         let state = self.control.read().await?;
-        let differences = release::compare(&state, request.get_ref());
+        let differences = releases::compare(&state, request.get_ref());
         Ok(Response::new(differences.or_status()?))
     }
 
     async fn start(&self, request: Request<pb::StartReleaseRequest>) -> Reply<pb::Release> {
         let request = request.get_ref();
         let caller = caller(&self.store.state(), &request.local_user)?;
-        let start = |draft: &mut _| release::start(draft, request, &caller, &mut SystemEntropy);
+        let start = |draft: &mut _| releases::start(draft, request, &caller, &mut SystemEntropy);
         self.control.edit(start).await
     }
 
@@ -109,7 +109,7 @@ impl rpc::v1::releases_server::Releases for ReleasesApi {
         let request = request.get_ref();
         let caller = caller(&self.store.state(), &request.local_user)?;
         let roll_back =
-            |draft: &mut _| release::roll_back(draft, request, &caller, &mut SystemEntropy);
+            |draft: &mut _| releases::roll_back(draft, request, &caller, &mut SystemEntropy);
         if !request.dry_run {
             return self.control.edit(roll_back).await;
         }

@@ -1,8 +1,8 @@
-//! Serves `swarm.v1.Usage`. The rules are in `control::monitoring::usage`.
+//! Serves `swarm.v1.Usage`. The rules are in `monitoring::usage`.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use control::monitoring::usage::{Reading, Usage};
+use monitoring::usage::{Reading, Usage};
 use replicated_store::ReplicatedStore;
 use replicated_store::offload::blocking_if_large;
 use tokio::time::Instant;

@@ -1,6 +1,6 @@
-//! Serves `swarm.v1.Users`. The rules are in `control::access::users`.
+//! Serves `swarm.v1.Users`. The rules are in `access::users`.
 
-use control::access::{logins, users};
+use access::{logins, users};
 use replicated_store::clock;
 use replicated_store::entropy::SystemEntropy;
 use tonic::{Request, Response, Status};

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use agent::Processes;
-use control::monitoring::usage::{History, PERIOD, Reading, SERIES_MAX};
+use kernel::{Cgroup, Counters};
+use monitoring::usage::{History, PERIOD, Reading, SERIES_MAX};
 use rpc::v1::usage_client::UsageClient;
 use tokio::sync::watch;
 use tonic::transport::Channel;
@@ -19,7 +20,6 @@ use wire::swarm::v1::UsageReport;
 
 use super::doctor;
 use crate::config::NodeConfig;
-use kernel::{Cgroup, Counters};
 
 /// The time between two measurements of the disk, each of which asks the engine for its directory.
 const DISK_PERIOD: Duration = Duration::from_secs(60);

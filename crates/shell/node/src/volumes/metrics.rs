@@ -11,7 +11,7 @@ pub(crate) fn render(out: &mut String, state: &State) {
 }
 
 fn render_replication(out: &mut String, state: &State) {
-    let volumes = control::monitoring::replication::figures(state);
+    let volumes = monitoring::replication::figures(state);
     let label = |volume: &str| format!("{{volume=\"{volume}\"}}");
 
     let states = volumes.iter().map(|figures| {

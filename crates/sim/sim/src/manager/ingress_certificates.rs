@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use cluster_state::Draft;
 use control::ControlError;
-use control::ingress::certificates::{self as rules, Step};
+use ingress_rules::certificates as rules;
+use ingress_rules::certificates::Step;
 use invariants::Violation;
 use types::ingress::{Ingress, IssuedCertificate};
 use types::{SecretBytes, Timestamp};

@@ -120,7 +120,7 @@ impl World {
             autoscaler: <_>::default(),
             down_nodes: <_>::default(),
             shortening: <_>::default(),
-            pipeline: Pipeline::new(Arc::new(control::release::stages), state, now),
+            pipeline: Pipeline::new(Arc::new(releases::stages), state, now),
             wake_at: Some(Timestamp::ZERO),
             busy: false,
             due: None,

@@ -1,7 +1,7 @@
 //! Drives the reboot queue as the manager's shell does, and reboots the machines that it orders to.
 
 use cluster_state::{Action, Draft, State};
-use control::{Member, crud, reboot};
+use control::{Member, crud};
 use types::reboot::Report;
 use types::{Node, NodeState};
 use wire::swarm::v1::{RebootOptions, RebootRequest};
@@ -23,13 +23,13 @@ impl World {
         };
         let request =
             RebootRequest { all: true, options: Some(options), ..RebootRequest::default() };
-        self.edit(at, |draft| reboot::start(draft, &request, &members));
+        self.edit(at, |draft| reboots::start(draft, &request, &members));
     }
 
     /// Runs one pass of the controller, and of the nodes that are connected to this manager.
     pub(crate) fn drive_reboots(&mut self, at: usize) {
         let leader = self.process(at).filter(|process| process.leadership.is_some());
-        let busy = leader.filter(|process| !reboot::is_idle(&process.state));
+        let busy = leader.filter(|process| !reboots::is_idle(&process.state));
         let Some(committed) = busy.map(|process| State::clone(&process.state)) else {
             return;
         };
@@ -42,12 +42,12 @@ impl World {
             })
             .collect();
         self.advance_reboots(at, &connected, &members);
-        if reboot::must_transfer_leadership(&committed, &members) {
+        if reboots::must_transfer_leadership(&committed, &members) {
             self.transfer(at);
         }
 
         for agent in connected {
-            if reboot::order(&committed, self.agents[agent].node).boot_id == self.boot_id(agent) {
+            if reboots::order(&committed, self.agents[agent].node).boot_id == self.boot_id(agent) {
                 self.agents[agent].ordered_reboots += 1;
                 self.mark("node rebooted in its turn");
                 let downtime = self.rng.between(2 * SEC, 20 * SEC);
@@ -67,19 +67,19 @@ impl World {
         for agent in connected {
             let node = self.agents[*agent].node;
             let report = Report { boot_id: self.boot_id(*agent), ..Report::default() };
-            if reboot::is_news(draft.state(), node, &report) {
-                let _repeated_if_refused = reboot::report(&mut draft, node, &report);
+            if reboots::is_news(draft.state(), node, &report) {
+                let _repeated_if_refused = reboots::report(&mut draft, node, &report);
             }
         }
 
         // The operator gives up on the queue when the faults end, so that the cluster can converge.
         if self.healed {
-            let _repeated_if_refused = reboot::cancel(&mut draft);
+            let _repeated_if_refused = reboots::cancel(&mut draft);
         }
         let is_done = if self.bug == Some(Bug::RebootBlindly) {
             advance_blindly(&mut draft, members).is_some()
         } else {
-            reboot::advance(&mut draft, members).is_ok()
+            reboots::advance(&mut draft, members).is_ok()
         };
         if is_done && !draft.is_empty() {
             self.accept(at, draft, Waiter::Pipeline);
@@ -97,7 +97,7 @@ fn advance_blindly(draft: &mut Draft, members: &[Member]) -> Option<()> {
         node.status.state = NodeState::Ready;
         crud::run(&mut imagined, Action::Update(node.into())).ok()?;
     }
-    reboot::advance(&mut imagined, members).ok()?;
+    reboots::advance(&mut imagined, members).ok()?;
 
     for node in real.nodes().iter() {
         let reboot = imagined.state().nodes().get(node.id)?.reboot.clone();

@@ -117,7 +117,7 @@ fn encryption_starts_when_all_nodes_that_are_up_reach_each_other() {
 impl World {
     /// The kinds of the encryption problems, and the nodes that may send cleartext.
     fn doubts(&self) -> (Vec<String>, Vec<String>) {
-        let all = crate::monitoring::problems::list(&self.state, &<_>::default(), self.now);
+        let all = monitoring::problems::list(&self.state, &<_>::default(), self.now);
         let kinds = all.into_iter().map(|problem| problem.kind);
         let nodes = status(&self.state).nodes.into_iter();
         let nodes = nodes.filter(|node| node.may_send_cleartext);

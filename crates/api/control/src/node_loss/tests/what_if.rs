@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use access::{Principal, masked};
 use types::image::{Blob, ImageKind, Manifest};
 use types::ingress::Ingress;
 use types::options::Dependency;
@@ -11,7 +12,6 @@ use wire::swarm::v1::service_impact::Outcome;
 
 use super::*;
 use crate::Member;
-use crate::access::{Principal, masked};
 use crate::node_loss::what_if::{Managers, predict, predict_within};
 
 /// Managers on the first nodes.

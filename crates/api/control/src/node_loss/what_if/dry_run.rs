@@ -21,7 +21,7 @@ const SKIPPED: [StageKind; 4] = [
 
 /// The work that remains for a request, in objects that are indexed or changed.
 #[derive(Debug)]
-pub(crate) struct Budget(pub(crate) usize);
+pub struct Budget(pub usize);
 
 impl Budget {
     /// Deducts `work`. If less remains, empties the budget and returns `None`.
@@ -76,7 +76,7 @@ pub(super) fn with_node_down(
 }
 
 /// Returns the state once nothing is left to do, or `None` if the budget is used up first.
-pub(crate) fn settle(state: State, now: Timestamp, budget: &mut Budget) -> Option<State> {
+pub fn settle(state: State, now: Timestamp, budget: &mut Budget) -> Option<State> {
     if state.tasks().len() > budget.0 {
         return None;
     }

@@ -5,8 +5,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use control::monitoring::webhook::DeliveryError;
 use http::Method;
+use monitoring::webhook::DeliveryError;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 use types::ingress::address::Provider;

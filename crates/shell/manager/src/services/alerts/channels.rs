@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use control::monitoring::webhook::DeliveryError;
 use http::header::CONTENT_TYPE;
 use http::{Method, Request};
+use monitoring::webhook::DeliveryError;
 use serde_json::json;
 use types::webhook::{Channel, Webhook};
 use wire::swarm::v1 as pb;

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use cluster_state::Draft;
 use control::ControlError;
-use control::monitoring::notifier::{Notifier, PROBLEMS_MAX, Report, Role};
-use control::monitoring::webhook::{self, Failures};
+use monitoring::notifier::{Notifier, PROBLEMS_MAX, Report, Role};
+use monitoring::webhook;
+use monitoring::webhook::Failures;
 use replicated_store::clock::MonotonicClock;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};

@@ -3,7 +3,6 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use control::monitoring::webhook::DeliveryError;
 use http::uri::Authority;
 use lettre::message::header::ContentType;
 use lettre::message::{Mailbox, MessageBuilder};
@@ -11,6 +10,7 @@ use lettre::transport::smtp::authentication::Credentials;
 use lettre::transport::smtp::extension::ClientId;
 use lettre::transport::smtp::{self, AsyncSmtpTransportBuilder};
 use lettre::{AsyncSmtpTransport, AsyncTransport, Tokio1Executor};
+use monitoring::webhook::DeliveryError;
 use replicated_store::entropy::SystemEntropy;
 use types::Entropy;
 use types::webhook::Email;

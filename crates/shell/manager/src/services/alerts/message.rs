@@ -1,8 +1,8 @@
 //! The forms in which people and programs read a report.
 
 use cluster_state::State;
-use control::monitoring::notifier::Report;
-use control::monitoring::problems;
+use monitoring::notifier::Report;
+use monitoring::problems;
 use serde_json::{Value, json};
 use types::NodeId;
 use wire::swarm::v1::Problem;

@@ -5,9 +5,9 @@
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use access::{EditOutcome, Masked, Principal, Replay};
 use cluster_state::{Draft, State};
 use control::ControlError;
-use control::access::{self, EditOutcome, Masked, Principal, Replay};
 use replicated_store::clock;
 use replicated_store::offload::blocking_if_large;
 use tonic::Status;

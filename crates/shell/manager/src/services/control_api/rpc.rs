@@ -3,19 +3,18 @@
 //! Writes take their timestamps from the draft. The pipeline compares them with the leadership's
 //! clock, which may differ from the wall clock.
 
+use access::Principal;
+use admission::Author;
 use cluster_state::Draft;
+use control::filter::CommonFilters;
+use control::{
+    ControlError, cluster, config, crud, extension, network, node, secret, service, task,
+};
 use replicated_store::entropy::SystemEntropy;
 use rpc::api::control_server::Control;
 use tonic::{Request, Response, Status};
 use types::{Annotations, Secret};
 use wire::api;
-
-use control::access::Principal;
-use control::admission::{self, Author};
-use control::filter::CommonFilters;
-use control::{
-    ControlError, cluster, config, crud, extension, network, node, secret, service, task,
-};
 
 use super::status::{OrStatus, error_status};
 use super::{ControlApi, check_size};
@@ -113,7 +112,8 @@ impl Control for ControlApi {
     async fn get_task(&self, request: Request<api::GetTaskRequest>) -> Reply<api::GetTaskResponse> {
         let request = request.into_inner();
         self.view_at_most(1, |state| {
-            let found = task::for_clients(state, task::find(state, &request.task_id)?);
+            let found =
+                task::for_clients(state, control_base::lookup::find_task(state, &request.task_id)?);
             Ok(api::GetTaskResponse { task: Some((&**found).into()) })
         })
         .await
@@ -172,7 +172,11 @@ impl Control for ControlApi {
             let now = draft.state().time();
             let before = draft.state().clone();
             let created = service::create(draft, spec, now, &mut SystemEntropy)?;
-            control::ingress::check_new_service(&before, draft.state(), &created)?;
+            ingress_rules::auth_service::check::check_new_service(
+                &before,
+                draft.state(),
+                &created,
+            )?;
             Ok(api::CreateServiceResponse { service: Some(service::to_api(&created)) })
         })
         .await

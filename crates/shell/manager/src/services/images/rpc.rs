@@ -53,7 +53,7 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
 
     async fn commit(&self, request: Request<pb::ImageManifest>) -> Reply<pb::CommitImageResponse> {
         let reference = self.finish_push(parse_push_manifest(request)?, ImageKind::Tagged).await?;
-        let is_name_exposed = control::access::is_name_exposed(&self.store.state(), &reference);
+        let is_name_exposed = privileges::images::is_name_exposed(&self.store.state(), &reference);
         Ok(Response::new(pb::CommitImageResponse { reference, is_name_exposed }))
     }
 
@@ -97,11 +97,16 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
     async fn find(&self, request: Request<pb::FindImageRequest>) -> Reply<pb::FindImageResponse> {
         let state = self.control.read().await?;
         let found =
-            image::named(&state, &request.get_ref().name).map(|image| pb::FindImageResponse {
-                reference: image.reference(),
-                os: image.manifest.platform.os.clone(),
-                architecture: image.manifest.platform.architecture.clone(),
-                is_name_exposed: control::access::is_name_exposed(&state, &image.reference()),
+            control_base::lookup::image_named(&state, &request.get_ref().name).map(|image| {
+                pb::FindImageResponse {
+                    reference: image.reference(),
+                    os: image.manifest.platform.os.clone(),
+                    architecture: image.manifest.platform.architecture.clone(),
+                    is_name_exposed: privileges::images::is_name_exposed(
+                        &state,
+                        &image.reference(),
+                    ),
+                }
             });
         Ok(Response::new(found.unwrap_or_default()))
     }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use access::Principal;
 use cluster_state::State;
-use control::access::Principal;
 use control::service::TaskCounts;
 use ingress_routes::rule::hide_keys;
 use manager::alerts::Alerts;

@@ -1,0 +1,371 @@
+//! The problems of a cluster: one list for the console, the metrics and webhooks.
+
+use std::time::Duration;
+
+use cluster_state::State;
+use control::ca::certificate::REFUSED_AS_EXPIRED;
+use control::hint;
+use control::network::data_path::may_send_cleartext;
+use control::service::TaskCounts;
+use leadership::member::Member;
+use types::data_path::TrafficEncryption;
+use types::replication::ReplicationState;
+use types::service::{CanaryPhase, UpdateState};
+use types::{NodeId, NodeState, Service, Timestamp, disk_status};
+use wire::swarm::v1::{self as pb, Problem};
+
+use super::census::{Census, ServiceTasks};
+pub use super::problem::key;
+use super::problem::problem;
+
+/// An update that has run this long is reported.
+const UPDATE_TIME_MAX: Duration = Duration::from_secs(30 * 60);
+
+/// The hint for problems that `swarmctl doctor` can diagnose.
+const DOCTOR: &str = "`swarmctl doctor` examines the nodes and suggests a fix";
+
+/// The managers as one of them sees them.
+#[derive(Debug, Clone, Default)]
+pub struct Managers {
+    /// The raft members. `reachable` is from this manager's point of view.
+    pub members: Vec<Member>,
+    /// Whether a majority follows a leader.
+    pub has_quorum: bool,
+    /// The problems that managers report about themselves.
+    pub problems: Vec<(NodeId, pb::ManagerProblem)>,
+    /// The problems that managers have [observed](super::observed).
+    pub observed: Vec<Problem>,
+}
+
+impl Managers {
+    /// How many more managers may fail before writes stop.
+    pub fn margin(&self) -> usize {
+        let voters = || self.members.iter().filter(|member| member.voter);
+        let there = voters().filter(|member| member.reachable).count();
+        there.saturating_sub(voters().count() / 2 + 1) * usize::from(self.has_quorum)
+    }
+}
+
+/// All problems, the critical ones first. None quotes a task's output.
+/// [`access::Principal::may_see_problem`] decides who sees which.
+pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> {
+    let mut problems = of_managers(state, managers);
+    problems.extend(managers.observed.iter().cloned());
+    problems.extend(of_nodes(state));
+    problems.extend(of_encryption(state));
+    problems.retain(|problem| !reboots::is_expected(state, problem));
+    problems.extend(reboots::problems(state, now));
+    problems.extend(of_secrets(state));
+    problems.extend(of_webhooks(state));
+    problems.extend(of_disks(state));
+    problems.extend(super::credentials::problems(state, now));
+    problems.extend(super::deploys::problems(state, now));
+    for tasks in Census::of(state).services.values() {
+        problems.extend(of_service(tasks, now));
+        problems.extend(super::jobs::problem_of(state, tasks.service, now));
+    }
+    problems.extend(super::member_sets::problems(state, now));
+    problems.extend(of_data(state, now));
+    problems.extend(of_ingress(state, now));
+    problems.extend(of_addresses(state));
+    problems.extend(super::downgrades::problems(state, now));
+    let violations = access::violations::list(state).into_iter();
+    problems.extend(violations.map(|found| problem(found.kind, false, found.object, &found.text)));
+
+    problems.sort_by_cached_key(|problem| (!problem.critical, key(problem)));
+    problems.dedup_by_key(|problem| key(problem));
+    super::causes::link(state, &mut problems);
+    problems
+}
+
+/// The hint for a node that does not answer.
+fn unreachable_node_hint(state: &State, node: NodeId) -> String {
+    let (name, mut steps) = (state.node_name(node), hint::remove_node(state, node));
+    if state.claims().iter().any(|c| c.node == node && c.pinned) {
+        steps = format!("{}, and then {steps}", hint::recover(state, node));
+    }
+    format!("`swarmd status` on {name} says why it is away; if it is gone for good, run {steps}")
+}
+
+fn of_managers(state: &State, managers: &Managers) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    if !managers.has_quorum {
+        let text = "the cluster has no quorum, so nothing can change and no task is replaced\n\
+                    hint: start the managers that are down; `swarmctl cluster status` lists them";
+        problems.push(problem("no-quorum", true, ("cluster", ""), text));
+    }
+    for member in managers.members.iter().filter(|m| !m.reachable) {
+        let (name, margin) = (state.node_name(member.node_id), managers.margin());
+        let hint = unreachable_node_hint(state, member.node_id);
+        let text = format!("manager {name} is unreachable; {margin} more may fail\nhint: {hint}");
+        problems.push(problem("manager-unreachable", margin == 0, ("node", &name), &text));
+    }
+    for (node, reported) in &managers.problems {
+        let name = state.node_name(*node);
+        let text = format!("manager {name}: {}\nhint: {DOCTOR}", reported.message);
+        problems.push(problem(&reported.kind, true, ("node", &name), &text));
+    }
+    problems
+}
+
+fn of_nodes(state: &State) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for node in state.nodes().iter() {
+        let name = state.node_name(node.id);
+        let mut add =
+            |kind, text: String| problems.push(problem(kind, false, ("node", &name), &text));
+        if node.status.state == NodeState::Down {
+            let hint = unreachable_node_hint(state, node.id);
+            let why = match node.status.message.as_str() {
+                REFUSED_AS_EXPIRED => format!(": {REFUSED_AS_EXPIRED}"),
+                _ => String::new(),
+            };
+            add("node-down", format!("node {name} is down{why}\nhint: {hint}"));
+        } else if let Some(trouble) = types::network_status::problem(node) {
+            add(
+                "node-network",
+                format!("node {name} has a network problem: {trouble}\nhint: {DOCTOR}"),
+            );
+        }
+    }
+    problems
+}
+
+fn of_disks(state: &State) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for node in state.nodes().iter().filter(|node| node.status.state != NodeState::Down) {
+        let name = state.node_name(node.id);
+
+        if state.has_full_disk(node) {
+            let mut parts = vec![format!("the disk of node {name} is almost full")];
+            parts.extend(disk_status::system_shortages(node).map(str::to_owned));
+            let text = format!("{}\nhint: {DOCTOR}", parts.join("; "));
+            problems.push(problem("node-disk-full", false, ("node", &name), &text));
+        }
+
+        if let Some(shortages) = disk_status::mount_shortages(node) {
+            let text = format!(
+                "a disk that tasks write to on node {name} is almost full; {shortages}\n\
+                 hint: delete files there, or enlarge the disk"
+            );
+            problems.push(problem("mount-full", false, ("node", &name), &text));
+        }
+    }
+    problems
+}
+
+fn of_encryption(state: &State) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    let mode = state.cluster().map(|cluster| cluster.traffic_encryption);
+    if mode == Some(TrafficEncryption::Preparing) {
+        let text = format!(
+            "traffic is not encrypted yet: not all nodes reach each other through WireGuard\n\
+             hint: {DOCTOR}"
+        );
+        problems.push(problem("encryption-pending", false, ("cluster", ""), &text));
+    }
+
+    let nodes = state.nodes().iter();
+    for node in nodes.filter(|node| may_send_cleartext(state, node)) {
+        let name = state.node_name(node.id);
+        let text = format!(
+            "node {name} has not confirmed that traffic is encrypted, so its containers may still \
+             send cleartext\nhint: start swarmd on {name}, or turn the machine off and remove the \
+             node"
+        );
+        problems.push(problem("node-unencrypted", false, ("node", &name), &text));
+    }
+    problems
+}
+
+/// Reports the secrets with a driver that earlier releases accepted.
+fn of_secrets(state: &State) -> impl Iterator<Item = Problem> {
+    let secrets = state.secrets().iter();
+    secrets.filter(|s| s.spec.driver.is_some()).map(|secret| {
+        let name = &secret.spec.annotations.name;
+        let text = format!(
+            "secret {name} has a driver, which is not supported, so tasks get an empty file\n\
+             hint: create a secret from a file, move the services to it, and remove {name}"
+        );
+        problem("secret-driver", false, ("secret", name), &text)
+    })
+}
+
+fn of_webhooks(state: &State) -> impl Iterator<Item = Problem> {
+    let webhooks = state.webhooks().iter();
+    webhooks.filter(|webhook| webhook.is_failing).map(|webhook| {
+        let name = &webhook.annotations.name;
+        let text = format!(
+            "deliveries to webhook {name} fail\nhint: `swarmctl alert webhook ls` shows the cause"
+        );
+        problem("webhook-failing", false, ("webhook", name), &text)
+    })
+}
+
+fn of_service(tasks: &ServiceTasks<'_>, now: Timestamp) -> Vec<Problem> {
+    let service = tasks.service;
+    let name = &service.spec.annotations.name;
+    let mut problems = Vec::new();
+    let mut add = |kind, critical, what: String| {
+        let explain = hint::explain(name);
+        let hint = match kind {
+            "crash-loop" => hint::logs(name),
+            "update-paused" => format!("{explain}, and {}", hint::logs(name)),
+            _ => explain,
+        };
+        let text = format!("service {name} {what}\nhint: {hint}");
+        problems.push(problem(kind, critical, ("service", name), &text));
+    };
+
+    let TaskCounts { desired, running, .. } = tasks.counts;
+    if !service.spec.mode.is_job() && running < desired {
+        add("replicas-missing", running == 0, format!("runs {running} of {desired} tasks"));
+    }
+
+    if super::crashes::is_looping(tasks, now) {
+        add("crash-loop", false, "has tasks that keep failing".to_owned());
+    }
+
+    match service.update_status.as_ref().map(|status| status.state) {
+        Some(UpdateState::Paused | UpdateState::RollbackPaused) => {
+            add("update-paused", false, "has a paused update".to_owned());
+        }
+        _ if working_since(service).is_some_and(|at| now.since(at) > UPDATE_TIME_MAX) => {
+            add("update-stuck", false, "has been updating for over 30 minutes".to_owned());
+        }
+        _ => {}
+    }
+    problems
+}
+
+/// Returns since when an update has been replacing tasks, or `None` if it is not. A canary's wait
+/// for promotion does not count. The time of a promotion is not stored, so the time of the
+/// service's last change is used for it.
+fn working_since(service: &Service) -> Option<Timestamp> {
+    let status = service.update_status.as_ref()?;
+    match (status.state, status.canary) {
+        (UpdateState::Updating, CanaryPhase::Held) => None,
+        (UpdateState::Updating, CanaryPhase::Promoted) => Some(service.meta.updated_at),
+        (UpdateState::Updating | UpdateState::RollbackStarted, _) => Some(status.started_at),
+        _ => None,
+    }
+}
+
+fn of_data(state: &State, now: Timestamp) -> Vec<Problem> {
+    let request = pb::ListLocalVolumesRequest { problems_only: true, ..<_>::default() };
+    let mut problems = Vec::new();
+    for volume in control::volume::list(state, &request) {
+        let is_unavailable =
+            (volume.mirror.iter()).any(|group| group.state == ReplicationState::Unavailable.name());
+        problems.extend(volume.problems.iter().map(|found| {
+            let kind = format!("volume-{}", found.kind);
+            let is_critical =
+                found.kind == "missing" || (found.kind == "replication" && is_unavailable);
+            Problem {
+                hint: found.hint.clone(),
+                ..problem(&kind, is_critical, ("volume", &volume.name), &found.message)
+            }
+        }));
+    }
+
+    for (service, found) in control::volume::path_problems(state) {
+        let kind = format!("volume-{}", found.kind);
+        problems.push(Problem {
+            hint: found.hint,
+            ..problem(&kind, false, ("service", service), &found.message)
+        });
+    }
+
+    for health in
+        control::volume::backup::health(state, now).iter().filter(|h| !h.problem.is_empty())
+    {
+        let volume = Some(health.volume.as_str()).filter(|name| !name.is_empty());
+        let name = format!("{}/{}", health.target, volume.unwrap_or("cluster"));
+        // Omit the cause, which may quote a dump command's output. Viewers must not see that.
+        let what = health.message.split(':').next().unwrap_or_default();
+        let text = format!("{what}\nhint: `swarmctl cluster status` shows the cause");
+        problems.push(problem(
+            &format!("backup-{}", health.problem),
+            false,
+            ("backup", &name),
+            &text,
+        ));
+    }
+    problems
+}
+
+fn of_addresses(state: &State) -> impl Iterator<Item = Problem> {
+    use control::ingress::address::status::list;
+    use types::ingress::address::Health;
+    let troubled = list(state).into_iter().filter(|a| !a.problem.is_empty());
+    troubled.map(|found| {
+        let (address, why, hint) = (&found.address, &found.problem, &found.hint);
+        let text = format!("floating address {address}: {why}\nhint: {hint}");
+        let is_outage = Health::from_name(&found.state) == Some(Health::Unavailable);
+        problem("floating-address", is_outage, ("address", address), &text)
+    })
+}
+
+fn of_ingress(state: &State, now: Timestamp) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for proxy in control::ingress::status::ingress(state).nodes {
+        if proxy.state == "failing" {
+            let text = format!(
+                "the proxy of node {}: {}\nhint: `swarmctl ingress status` shows every proxy",
+                proxy.node,
+                proxy.problems.join("; ")
+            );
+            problems.push(problem("proxy-failing", proxy.entry, ("node", &proxy.node), &text));
+        }
+    }
+
+    for (zone, why) in control::ingress::dns::problems(state) {
+        let text =
+            format!("DNS zone {zone}: {why}\nhint: `swarmctl ingress dns ls` shows every name");
+        problems.push(problem("dns-zone", false, ("dns", zone), &text));
+    }
+
+    for mut route in control::ingress::status::routes(state, now, |_, _| <_>::default()) {
+        if !route.problem.is_empty() {
+            // All users can read problems.
+            route.route = ingress_routes::rule::hide_keys(&route.route);
+            route.problem = ingress_rules::rule_keys::hide_in_problem(&route.problem);
+            let is_expired = (1..=now.0).contains(&route.not_after_ns);
+            let text = format!(
+                "route {}: {}\nhint: `swarmctl route ls` shows the certificate of every route",
+                route.route, route.problem
+            );
+            problems.push(problem("route-certificate", is_expired, ("route", &route.route), &text));
+        }
+    }
+    problems
+}
+
+#[cfg(test)]
+mod tests {
+    use types::service::UpdateStatus;
+    use types::{ServiceId, ServiceSpec};
+
+    use super::*;
+
+    #[test]
+    fn the_time_in_which_a_canary_waits_does_not_make_its_update_stuck() {
+        let minute = |minutes: u64| Timestamp::from_secs(60 * minutes);
+        let is_stuck = |canary, now| {
+            let mut service = Service::new(ServiceId::MIN, ServiceSpec::default());
+            service.meta.updated_at = minute(100);
+            service.update_status = Some(UpdateStatus {
+                state: UpdateState::Updating,
+                started_at: minute(1),
+                canary,
+                ..UpdateStatus::default()
+            });
+            let found = of_service(&ServiceTasks::new(&service), minute(now));
+            found.iter().any(|problem| problem.kind == "update-stuck")
+        };
+        assert!(is_stuck(CanaryPhase::Starting, 101));
+        assert!(!is_stuck(CanaryPhase::Held, 10_000));
+        assert!(!is_stuck(CanaryPhase::Promoted, 129));
+        assert!(is_stuck(CanaryPhase::Promoted, 131));
+    }
+}

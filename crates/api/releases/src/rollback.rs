@@ -1,0 +1,264 @@
+//! A rollback that a user asks for. It is a new release with the specs of an earlier one.
+
+use std::sync::Arc;
+
+use cluster_state::{Draft, State};
+use control::service::scaling::keep_replicas;
+use control_base::error::ControlError;
+use control_base::lookup::service_named;
+use control_base::registry_login;
+use types::release::{Member, MemberAction, MemberState, Origin, Release, ReleaseState};
+use types::{Entropy, ServiceSpec};
+use wire::swarm::v1 as pb;
+
+use super::consequences::admit_restored;
+use super::snapshots::restore;
+use super::stack::{current_members, new_member};
+use super::start::{self, Caller, Recorded};
+use super::{Result, data, find, image_of, is_same, last_good};
+
+/// Starts a rollback. For a dry run, the caller drops the draft.
+///
+/// # Errors
+/// If the release is not kept or did not succeed, or something that it needs is gone.
+pub fn roll_back(
+    draft: &mut Draft,
+    request: &pb::RollbackReleaseRequest,
+    caller: &Caller,
+    entropy: &mut dyn Entropy,
+) -> Result<pb::RollbackReleaseResponse> {
+    let state = draft.state().clone();
+    let stack = request.stack.as_str();
+    let mut release = start::new_release(&state, stack, caller, entropy)?;
+    if request.previewed != 0 && request.previewed != release.number {
+        let text = format!("stack {stack} has had another release in the meantime");
+        return Err(ControlError::Outdated(text));
+    }
+
+    let nothing = |why: String| pb::RollbackReleaseResponse { release: None, warnings: vec![why] };
+    let newest = find(&state, stack, release.number - 1)?;
+    let target = match request.number {
+        0 if request.with_data => default_target(&state, newest)?,
+        // A script may answer a failed deploy with a rollback, which must not go further back.
+        0 if matches!(newest.state, ReleaseState::RolledBack) => {
+            return Ok(nothing(format!(
+                "release {} has already been rolled back; to go further back, name a release",
+                newest.number
+            )));
+        }
+        0 => {
+            let target = default_target(&state, newest)?;
+            refuse_downgrade(newest, target)?;
+            target
+        }
+        number => find(&state, stack, number)?,
+    };
+    let number = target.number;
+    if let Some(why) = obstacle(&state, target) {
+        let text = format!("release {number} cannot be restored: {why}");
+        return Err(ControlError::Precondition(text));
+    }
+    release.origin = Origin::Rollback(number);
+    release.revision.clone_from(&target.revision);
+    release.members = members(&state, target, release.is_confined)?;
+    let is_waiting = |member: &Member| member.state == MemberState::Waiting;
+    if target.id == newest.id && !release.members.iter().any(is_waiting) {
+        return Ok(nothing(format!("the stack already runs release {number}")));
+    }
+
+    let mut restored = restore::Restored::default();
+    if request.with_data {
+        restored = restore::start(draft, &mut release, target, entropy)?;
+    }
+    let changed = release.members.iter().filter(|member| {
+        is_waiting(member) && !restore::writes_to(&state, member, &restored.volumes)
+    });
+    let mut warnings: Vec<_> = changed.filter_map(|member| data_warning(&state, member)).collect();
+    if request.with_data {
+        warnings.extend(restore::remaining_data(&state, &release, &restored.volumes));
+        warnings.extend(restored.warnings);
+    }
+
+    // Clients print both the warnings and the notes.
+    let Recorded { release, consequences } = start::record(draft, release, target, entropy)?;
+    warnings.extend(consequences.into_iter().filter(|text| !release.notes.contains(text)));
+    Ok(pb::RollbackReleaseResponse { warnings, release: Some(release) })
+}
+
+/// Keeps a script that answers every failed deploy with a rollback from making the downgrade that
+/// the automatic rollback has avoided.
+fn refuse_downgrade(newest: &Release, target: &Release) -> Result<()> {
+    let is_kept = |member: &&Member| member.state == MemberState::KeptForData;
+    let Some(kept) = newest.members.iter().find(is_kept) else {
+        return Ok(());
+    };
+
+    Err(ControlError::Precondition(format!(
+        "the rollback of release {} has kept service {}, because an earlier image may damage the \
+         upgraded data\nhint: to return anyway, name release {}",
+        newest.number, kept.name, target.number
+    )))
+}
+
+/// Returns the last good release before the one that the stack runs. Repeated rollbacks go further
+/// back each time.
+fn default_target<'a>(state: &'a State, newest: &Release) -> Result<&'a Arc<Release>> {
+    let stack = newest.stack();
+    let mut below = newest.number;
+    match (newest.state, newest.origin) {
+        (ReleaseState::Deployed, _) if has_drifted(state, newest) => below += 1,
+        (ReleaseState::Deployed, _) => {
+            while let Ok(Origin::Rollback(to)) =
+                find(state, stack, below).map(|release| release.origin)
+            {
+                below = to;
+            }
+        }
+        // A rollback that has not succeeded is tried again.
+        (_, Origin::Rollback(to)) => return find(state, stack, to),
+        _ => {}
+    }
+
+    let target = state
+        .releases_of(stack)
+        .into_iter()
+        .find(|release| release.number < below && release.state == ReleaseState::Deployed);
+    target.ok_or_else(|| {
+        ControlError::Precondition(format!(
+            "stack {stack} has no successful release before release {below}"
+        ))
+    })
+}
+
+/// Returns whether a service runs something else than in its release, as after `service update` or
+/// a deploy by an older client.
+fn has_drifted(state: &State, release: &Release) -> bool {
+    let mut members = release.members.iter().filter(|member| !member.runs_once);
+    members.any(|member| {
+        let both = service_named(state, &member.name).zip(member.spec.as_ref());
+        both.is_some_and(|(service, spec)| {
+            let mut spec = ServiceSpec::clone(spec);
+            // A restart changes nothing that a rollback could undo.
+            spec.task.force_update = service.spec.task.force_update;
+            orchestrator::replaces_tasks(&spec, &service.spec)
+        })
+    })
+}
+
+/// Returns why a stack cannot return to a release.
+pub(super) fn obstacle(state: &State, release: &Release) -> Option<String> {
+    if release.state != ReleaseState::Deployed {
+        let good =
+            last_good(state, release.stack()).map(|good| format!("; release {} did", good.number));
+        return Some(format!("it did not succeed{}", good.unwrap_or_default()));
+    }
+    let mut members = release.members.iter().filter(|member| !member.runs_once);
+    members.find_map(|member| {
+        let spec = member.spec.as_ref()?;
+        let why = match control::image::check(state, spec) {
+            Ok(()) => orchestrator::removed_dependency(state, spec)?,
+            Err(_) => format!("image {} was removed from the cluster", image_of(spec)),
+        };
+        Some(format!("{why}, and service {} needs it", member.name))
+    })
+}
+
+fn members(state: &State, target: &Release, is_confined: bool) -> Result<Vec<Member>> {
+    let mut current = current_members(state, target.stack());
+    let mut members = Vec::new();
+    for wanted in &target.members {
+        let Some(spec) = &wanted.spec else { continue };
+        let admitted = admit_restored(state, target, spec);
+        let member = restored(state, target, wanted, admitted, current.remove(&wanted.name));
+        // The spec would show the deployer what an admin has kept from them.
+        if is_confined && !wanted.is_owned && member.state != MemberState::Unchanged {
+            return Err(ControlError::Forbidden(format!(
+                "service {:?} did not belong to your stack in release {}, so only an admin may \
+                 return to it",
+                wanted.name, target.number
+            )));
+        }
+        members.push(member);
+    }
+
+    let releases = state.releases_of(target.stack());
+    for mut member in current.into_values() {
+        let is_deployed_in = |release: &&Arc<Release>| {
+            let known = release.member(&member.name);
+            release.number > target.number && known.is_some_and(|m| m.action != MemberAction::Keep)
+        };
+
+        // A service that no release has deployed is not the stack's to remove.
+        if releases.iter().any(is_deployed_in) {
+            if member.runs_once {
+                member.state = MemberState::KeptJob;
+            } else {
+                member.action = MemberAction::Remove;
+                member.state = MemberState::Waiting;
+                member.before = member.spec.take();
+            }
+        }
+        members.push(member);
+    }
+    Ok(members)
+}
+
+/// Returns the member that gives a service the spec that it had in an earlier release.
+fn restored(
+    state: &State,
+    target: &Release,
+    wanted: &Member,
+    mut spec: ServiceSpec,
+    current: Option<Member>,
+) -> Member {
+    let service = service_named(state, &wanted.name);
+    keep_replicas(service.map(|service| &*service.spec), &mut spec);
+    // A rollback neither stops nor starts a service, unless an earlier attempt has stopped it.
+    if let Some(service) = service
+        && !restore::has_left_stopped(state, target.stack(), &wanted.name)
+    {
+        spec.options.stopped = service.spec.options.stopped;
+    }
+
+    let is_settled = service.is_some_and(|service| {
+        let update = service.update_status.as_ref();
+        is_same(&service.spec, &spec) && update.is_none_or(|status| status.state.is_over())
+    });
+    if is_settled && let Some(current) = current {
+        return current;
+    }
+
+    if let Some(container) = spec.task.container_mut() {
+        let stored = service.and_then(|service| service.spec.task.container());
+        container.pull_options = stored.and_then(|stored| stored.pull_options.clone());
+    }
+
+    let (action, progress) = match service {
+        Some(_) if wanted.runs_once => (MemberAction::Keep, MemberState::KeptJob),
+        None if wanted.runs_once => (MemberAction::Remove, MemberState::KeptJob),
+        Some(_) => (MemberAction::Update, MemberState::Waiting),
+        None => (MemberAction::Create, MemberState::Waiting),
+    };
+    Member {
+        // The placeholder keeps the current login only if it is for the image's registry.
+        spec: Some(registry_login::hidden(&Arc::new(spec))),
+        action,
+        state: progress,
+        is_owned: wanted.is_owned,
+        runs_once: wanted.runs_once,
+        ..new_member(&wanted.name)
+    }
+}
+
+fn data_warning(state: &State, member: &Member) -> Option<String> {
+    let service = service_named(state, &member.name)?;
+    let spec = member.spec.as_ref()?;
+    let is_downgrade = image_of(&service.spec) != image_of(spec);
+    (is_downgrade && data::has_data(state, &service.spec)).then(|| {
+        format!(
+            "service {} returns to an earlier image, and its volumes stay as the later one has \
+             written them",
+            member.name
+        )
+    })
+}

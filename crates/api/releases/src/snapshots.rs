@@ -1,0 +1,152 @@
+//! Takes local snapshots before a release starts another image on a service's data.
+//!
+//! [`start`] creates the operations together with the release. All changes then wait while the
+//! nodes copy files. Afterwards, one upgraded service of each snapshot is updated first, so that
+//! the data is captured between the end of its old task and the start of its new one, and has all
+//! that the old one has acknowledged. The other changes follow the capture.
+//!
+//! A snapshot that fails holds nothing back. See `design/snapshots.md`.
+
+mod choice;
+mod other_releases;
+pub(super) mod restore;
+mod scope;
+pub(super) mod summary;
+
+use std::collections::BTreeSet;
+
+use cluster_state::{Action, Draft, State};
+use control_base::crud;
+use control_base::lookup::service_named;
+use types::local_snapshot::{self, LocalSnapshot};
+use types::operation::{OperationKind, OperationOutcome, Phase};
+use types::release::{Member, MemberState, Release};
+use types::{Entropy, Meta, NodeId, Operation, OperationId};
+use volume_claims::continuity::mounts_of;
+use volume_operations::snapshots::Snapshot;
+
+use super::Result;
+
+/// Starts the snapshots that a release needs.
+pub(super) fn start(draft: &mut Draft, release: &Release, entropy: &mut dyn Entropy) -> Result<()> {
+    let state = draft.state().clone();
+    // A rollback with data keeps what it replaces anyway.
+    if state.feature_level() < types::level::LOCAL_SNAPSHOTS
+        || restore::is_with_data(&state, release)
+    {
+        return Ok(());
+    }
+
+    for scope in scope::of_release(&state, release) {
+        for (node, volumes) in scope.volumes_by_node(&state) {
+            let Some((volume, slot)) = volumes.first_key_value() else { continue };
+            let mut operation = Operation {
+                id: OperationId::random(entropy),
+                meta: Meta::default(),
+                volume: volume.clone(),
+                slot: *slot,
+                node,
+                target: String::new(),
+                work: OperationKind::LocalSnapshot(LocalSnapshot {
+                    release: release.id,
+                    images: scope.images.clone(),
+                    volumes,
+                    captured_at: None,
+                }),
+                phase: Phase::Assigned,
+                outcome: OperationOutcome::default(),
+            };
+
+            if let Some(why) = scope.obstacle.clone().or_else(|| node_obstacle(&state, node)) {
+                operation.phase = Phase::Failed;
+                operation.outcome.message = why;
+            }
+            crud::run(draft, Action::Create(operation.into()))?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns why a node cannot take snapshots.
+fn node_obstacle(state: &State, node: NodeId) -> Option<String> {
+    let is_supported =
+        state.nodes().get(node).is_some_and(|node| local_snapshot::is_supported(node));
+    let name = state.node_name(node);
+    (!is_supported).then(|| {
+        format!("node {name} needs swarmd 0.5.0, and a local Docker Engine that runs as root")
+    })
+}
+
+/// Returns whether a node still works on a snapshot of the release.
+pub(super) fn are_under_way(state: &State, release: &Release) -> bool {
+    state
+        .operations()
+        .iter()
+        .any(|operation| operation.is_active() && operation.release() == Some(release.id))
+}
+
+/// Returns the indexes of the only members that may change now, or `None` if no snapshot restricts
+/// that. `held` has the members that wait for other reasons.
+///
+/// A snapshot is captured at once if none of its services can go first, as when the release begins
+/// with a migration.
+pub(super) fn advance(
+    draft: &mut Draft,
+    release: &Release,
+    held: &BTreeSet<usize>,
+) -> Option<BTreeSet<usize>> {
+    let state = draft.state().clone();
+    let mut pending = Snapshot::of_release(&state, release.id);
+    pending.retain(Snapshot::is_pending);
+    if pending.is_empty() {
+        return None;
+    }
+
+    let mut first_members = BTreeSet::new();
+    for snapshot in pending.iter().filter(|snapshot| snapshot.is_in(Phase::Stopping)) {
+        let is_upgrading = |member: &Member| {
+            member.state == MemberState::Deploying
+                && member.spec.iter().any(|spec| snapshot.predates(spec))
+        };
+        if release.members.iter().any(is_upgrading) {
+            continue;
+        }
+
+        let mut due = (0..release.members.len()).filter(|index| !held.contains(index));
+        if let Some(index) =
+            due.find(|index| can_go_first(&state, release, &release.members[*index], snapshot))
+        {
+            first_members.insert(index);
+        } else {
+            let _planned_again_if_dropped = draft.add(snapshot.capture());
+        }
+    }
+    Some(first_members)
+}
+
+/// Whether the new tasks of a member would wait for the capture, and for no other change.
+fn can_go_first(
+    state: &State,
+    release: &Release,
+    member: &Member,
+    snapshot: &Snapshot<'_>,
+) -> bool {
+    let (Some(spec), Some(service)) = (&member.spec, service_named(state, &member.name)) else {
+        return false;
+    };
+    let awaits_dependency = scope::with_dependencies(release, member)
+        .iter()
+        .any(|other| other.name != member.name && other.state == MemberState::Waiting);
+
+    // A new port or route may have to be freed first, and a changed mount may need a conversion.
+    let keeps_resources = mounts_of(spec) == mounts_of(&service.spec)
+        && spec.endpoint == service.spec.endpoint
+        && spec.options.routes == service.spec.options.routes;
+
+    member.state == MemberState::Waiting
+        && snapshot.predates(spec)
+        && keeps_resources
+        && !awaits_dependency
+        && volume_claims::may_have_claims(spec)
+        && !scope::written_volumes(state, spec).is_empty()
+}

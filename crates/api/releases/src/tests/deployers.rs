@@ -1,0 +1,199 @@
+//! A release gives a deployer nothing that they could not have without it.
+
+use access::{masked, users};
+use types::container::PullOptions;
+use types::ingress::IngressSettings;
+use types::service::{EndpointSpec, PortConfig};
+
+use super::*;
+
+fn deployer() -> Principal {
+    Principal::Confined(["shop".to_owned()].into())
+}
+
+fn with_password(mut spec: ServiceSpec, password: &str) -> ServiceSpec {
+    let container = spec.task.container_mut().unwrap();
+    container.env = vec![format!("PASSWORD={password}")];
+    let registry_auth = format!("login-{password}");
+    container.pull_options = Some(PullOptions { registry_auth });
+    spec
+}
+
+impl Shop {
+    pub(super) fn add_deployer(&mut self) {
+        let user = pb::AddUserRequest {
+            name: "ci".to_owned(),
+            role: "deployer".to_owned(),
+            stacks: vec!["shop".to_owned()],
+            ..<_>::default()
+        };
+        (self.edit(&ADMIN, |draft, entropy| users::add(draft, &user, entropy))).unwrap();
+    }
+
+    fn grant(&mut self, edit: impl FnOnce(&mut pb::GrantRequest)) {
+        let mut request = pb::GrantRequest { stack: "shop".to_owned(), ..<_>::default() };
+        edit(&mut request);
+        (self.edit(&ADMIN, |draft, _| users::grant(draft, &request))).unwrap();
+    }
+
+    pub(super) fn deploy_as_deployer(&mut self, specs: &[ServiceSpec]) -> Result<pb::Release> {
+        self.send(&deployer(), &self.request(specs))?;
+        Ok(self.finish())
+    }
+
+    /// Returns all that a principal can read of the releases.
+    fn readable(&self, who: &Principal) -> String {
+        let visible = masked(&self.0.state, who);
+        let specs = visible.releases().iter().flat_map(|release| release.specs());
+        let containers = specs.filter_map(|spec| spec.task.container());
+        let words = containers.flat_map(|container| {
+            let login = container.pull_options.iter().map(|o| o.registry_auth.clone());
+            container.env.iter().cloned().chain(login)
+        });
+        let errors = list(&visible, "shop").into_iter().map(|r| r.failure);
+        words.chain(errors).collect::<Vec<_>>().join(" ")
+    }
+}
+
+#[test]
+fn a_deployer_releases_and_rolls_back_only_their_own_stack() {
+    let mut shop = Shop::new();
+    shop.add_deployer();
+    for image in ["app:1", "app:2", "broken"] {
+        shop.deploy_as_deployer(&[spec("web", image)]).unwrap();
+    }
+    assert_eq!(shop.image("web"), "app:2");
+    shop.roll_back(&deployer(), 1).unwrap();
+    shop.finish();
+    assert_eq!(shop.image("web"), "app:1");
+
+    let other = Principal::Confined(["blog".to_owned()].into());
+    let request = shop.request(&[spec("web", "app:9")]);
+    for refused in [shop.send(&other, &request).err(), shop.roll_back(&other, 2).err()] {
+        assert!(matches!(refused, Some(ControlError::Forbidden(_))), "{refused:?}");
+    }
+}
+
+#[test]
+fn a_deployer_cannot_return_to_a_privileged_spec() {
+    let mut shop = Shop::new();
+    shop.add_deployer();
+    let mut privileged = spec("web", "app:1");
+    privileged.task.container_mut().unwrap().mounts.push(Mount {
+        kind: MountKind::Bind,
+        source: "/".to_owned(),
+        target: "/host".to_owned(),
+        readonly: true,
+        ..Mount::default()
+    });
+    shop.deploy(&[privileged.clone()]);
+    // The admin's next update pauses, so an automatic rollback would return to the first spec.
+    let mut request = shop.request(&[spec("web", "broken")]);
+    request.policy = None;
+    shop.send(&ADMIN, &request).unwrap();
+    shop.finish();
+
+    for refused in
+        [shop.roll_back(&deployer(), 1).err(), shop.deploy_as_deployer(&[privileged]).err()]
+    {
+        assert!(matches!(refused, Some(ControlError::Forbidden(_))), "{refused:?}");
+    }
+    let mut again = spec("web", "broken");
+    again.task.force_update = 1;
+    let release = shop.deploy_as_deployer(&[again]).unwrap();
+    assert_eq!(state_of(&release, "web"), MemberState::RollbackFailed);
+    assert_eq!(release.outcome, "failed");
+    assert_eq!(shop.service("web").unwrap().spec.task.container().unwrap().mounts, []);
+}
+
+#[test]
+fn specs_from_before_the_adoption_and_logins_stay_hidden() {
+    let mut shop = Shop::new();
+    shop.deploy(&[with_password(spec("web", "app:1"), "admins")]);
+    shop.deploy(&[spec("web", "app:2")]);
+    shop.add_deployer();
+    shop.grant(|request| request.adopt = true);
+    let own = with_password(spec("web", "app:3"), "own");
+    shop.send(&deployer(), &shop.request(&[own])).unwrap();
+    let seen = shop.readable(&deployer());
+    assert!(seen.contains("PASSWORD=own"), "{seen}");
+    assert!(!seen.contains("admins") && !seen.contains("login-"), "{seen}");
+    shop.finish();
+
+    let refused = shop.roll_back(&deployer(), 1).unwrap_err().to_string();
+    assert!(refused.contains("only an admin may return to it"), "{refused}");
+    shop.deploy(&[spec("web", "broken")]);
+    let seen = shop.readable(&Principal::Confined(<_>::default()));
+    assert!(!seen.contains("own") && !seen.contains("admins"), "{seen}");
+    assert!(seen.contains("service shop_web: <hidden>"), "{seen}");
+    assert!(!shop.readable(&ADMIN).contains("login-"), "the history keeps no login");
+}
+
+#[test]
+fn no_rollback_restores_a_withdrawn_port() {
+    let mut shop = Shop::new();
+    shop.add_deployer();
+    shop.grant(|request| request.add_ports = vec![8080]);
+    let mut published = spec("web", "app:1");
+    published.endpoint = Some(EndpointSpec {
+        ports: vec![PortConfig {
+            target_port: 80,
+            published_port: 8080,
+            publish_mode: types::service::PublishMode::Host,
+            ..<_>::default()
+        }],
+        ..<_>::default()
+    });
+    shop.deploy_as_deployer(&[published]).unwrap();
+    shop.start(&[spec("web", "broken")]);
+    shop.0.run(SECOND / 2).unwrap();
+    shop.grant(|request| request.remove_ports = vec![8080]);
+    assert_eq!(shop.finish().failure, "a host or port was withdrawn");
+    shop.roll_back(&deployer(), 1).unwrap();
+    shop.finish();
+    assert_eq!(shop.image("web"), "app:1");
+    assert_eq!(shop.service("web").unwrap().spec.endpoint.as_ref().unwrap().ports, []);
+}
+
+#[test]
+fn an_admins_rollback_does_not_restore_a_withdrawn_host() {
+    let mut shop = Shop::new();
+    shop.add_deployer();
+    shop.grant(|request| request.add_hosts = vec!["a.test".into(), "b.test".into()]);
+    let mut routed = spec("web", "app:1");
+    routed.mode = types::ServiceMode::Replicated { replicas: 0 };
+    for name in ["a", "b"] {
+        routed.options.routes.insert(name.into(), format!("{name}.test:80").parse().unwrap());
+    }
+    shop.deploy(&[routed]);
+    shop.deploy(&[spec("web", "app:2")]);
+
+    shop.grant(|request| request.remove_hosts = vec!["b.test".into()]);
+    shop.roll_back(&ADMIN, 1).unwrap();
+    shop.finish();
+
+    let web = shop.service("web").unwrap();
+    assert_eq!(Vec::from_iter(web.spec.options.routes.keys()), ["a"]);
+}
+
+#[test]
+fn no_namesake_answers_for_a_login_service_that_the_release_has_yet_to_create() {
+    let mut shop = Shop::new();
+    let settings = IngressSettings { http_port: 80, https_port: 443, ..Default::default() };
+    shop.edit(&ADMIN, |draft, entropy| control::ingress::enable(draft, settings, entropy)).unwrap();
+    let namesake = ServiceSpec { annotations: Annotations::named("auth"), ..spec("auth", "app:1") };
+    shop.edit(&ADMIN, |draft, entropy| {
+        control::service::create(draft, namesake, Timestamp::ZERO, entropy)
+    })
+    .unwrap();
+
+    let mut web = spec("web", "app:1");
+    let route = "a.test:80,forward-auth=http://auth/".parse().unwrap();
+    web.options.routes.insert("site".to_owned(), route);
+    shop.deploy(&[migration("schema:1")]);
+    shop.start(&[web, migration("schema:2"), migrated(spec("auth", "app:1"))]);
+    shop.0.run_until(|state: &State| service_named(state, "shop_web").is_some()).unwrap();
+
+    assert!(shop.service("auth").is_none());
+    assert_eq!(shop.service("web").unwrap().guards.bindings["auth"].service, "shop_auth");
+}

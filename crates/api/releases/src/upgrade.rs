@@ -1,0 +1,162 @@
+//! What a rollback does with an upgrade: another image that has started on a service's own data.
+//!
+//! The earlier image may not be able to read what the new one has written, so the service keeps its
+//! container.
+
+use std::sync::Arc;
+
+use cluster_state::State;
+use control_base::lookup::service_named;
+use types::release::{Member, MemberState, Release};
+use types::{Service, ServiceSpec, Task, TaskState, defaults, first_start};
+use volume_claims::upgrades::{
+    changes_image_on_data, is_upgrade, was_killed, writes, written_places,
+};
+
+use super::data::tasks_on_image;
+use super::image_of;
+
+/// The start of the labels from which the leader derives routes.
+const TRAEFIK_PREFIX: &str = "traefik.";
+
+/// How far the upgrade of a member has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Upgrade {
+    /// There is none, no task has run, or the new image has failed in a way that can be undone.
+    None,
+    /// The new image may be converting the data now.
+    Starting,
+    /// The new image has run on the data, or has left it partly converted.
+    Happened,
+}
+
+impl Upgrade {
+    /// `has_converged` says whether the service has converged at some time during the release.
+    pub(super) fn of(
+        state: &State,
+        release: &Release,
+        member: &Member,
+        service: &Service,
+        has_converged: bool,
+    ) -> Self {
+        let changes_image = match &member.before {
+            Some(before) => changes_image_on_data(state, before, &service.spec),
+            None => is_upgrade(state, release, member),
+        };
+        if !changes_image {
+            return Self::None;
+        }
+        if member.state != MemberState::Deploying && may_be_half_converted(state, service) {
+            return Self::Happened;
+        }
+
+        let has_worked =
+            (has_converged && has_run(state, service)) || runs_steadily(state, service);
+        if has_worked {
+            let is_undone = shares_data_with_failed_twin(state, release, service);
+            return if is_undone { Self::None } else { Self::Happened };
+        }
+
+        let may_have_started = tasks_on_image(state, service)
+            .any(|task| task.node_id.is_some() && task.desired_state >= TaskState::Running);
+        if member.state == MemberState::Deploying && may_have_started {
+            Self::Starting
+        } else {
+            Self::None
+        }
+    }
+}
+
+/// Returns whether the first start of the service's image is still under way, or was stopped after
+/// it may have changed the data. An image that exits by itself has refused the data.
+pub(super) fn may_be_half_converted(state: &State, service: &Service) -> bool {
+    if first_start::deadline(&service.spec).is_zero() {
+        return false;
+    }
+
+    let tasks = || tasks_on_image(state, service);
+    let is_on_first_attempt = tasks().any(|task| task.status.state == TaskState::Starting)
+        && !tasks().any(|task| task.status.has_failed());
+    is_on_first_attempt || was_killed(state, service)
+}
+
+/// Whether a task with the current image has run. Convergence does not prove that: a scheduled job,
+/// or a service without replicas, converges without running anything.
+fn has_run(state: &State, service: &Service) -> bool {
+    let is_job = service.spec.mode.is_job();
+    tasks_on_image(state, service).any(|task| {
+        task.status.state >= TaskState::Running && !(is_job && task.status.has_failed())
+    })
+}
+
+/// Returns whether a task with the service's current image has run for the monitor period.
+fn runs_steadily(state: &State, service: &Service) -> bool {
+    let monitor = service.spec.update.and_then(|policy| policy.monitor);
+    let since = state.time().minus(monitor.unwrap_or(defaults::UPDATE_MONITOR));
+    let is_steady =
+        |task: &Arc<Task>| task.status.state == TaskState::Running && task.meta.updated_at <= since;
+    tasks_on_image(state, service).any(is_steady)
+}
+
+/// Returns whether all data of a service is also written by failed services with the same image
+/// that are rolled back. A web server and its worker return together.
+fn shares_data_with_failed_twin(state: &State, release: &Release, service: &Service) -> bool {
+    let spec = &service.spec;
+    let is_undone = |other: &&Member| {
+        other.name != spec.annotations.name
+            && !other.error.is_empty()
+            && !other.runs_once
+            && other.state != MemberState::KeptForData
+            && !service_named(state, &other.name).is_some_and(|twin| {
+                image_of(&twin.spec) == image_of(spec) && may_be_half_converted(state, twin)
+            })
+    };
+    let twins: Vec<_> = release
+        .members
+        .iter()
+        .filter(is_undone)
+        .filter_map(|other| other.spec.as_deref())
+        .filter(|other| image_of(other) == image_of(spec))
+        .collect();
+
+    !volume_claims::has_image_volumes(state, spec)
+        && written_places(spec).iter().all(|place| twins.iter().any(|twin| writes(twin, place)))
+}
+
+/// Returns the spec of an upgraded service with the ports, routes and networks through which the
+/// old version of the application reaches it.
+pub(super) fn reachable_as_before(upgraded: &ServiceSpec, before: &ServiceSpec) -> ServiceSpec {
+    let mut spec = upgraded.clone();
+    spec.endpoint.clone_from(&before.endpoint);
+
+    // Autoscaling and the rollback on errors count the requests of the routes.
+    if spec.options.routes != before.options.routes {
+        spec.options.routes.clone_from(&before.options.routes);
+        spec.options.autoscale = before.options.autoscale;
+        spec.options.error_margin = before.options.error_margin;
+    }
+    restore_route_labels(&mut spec.annotations.labels, &before.annotations.labels);
+    if let (Some(container), Some(old)) = (spec.task.container_mut(), before.task.container()) {
+        restore_route_labels(&mut container.labels, &old.labels);
+    }
+
+    // The new networks and aliases stay, because the new container may need them.
+    for old in &before.task.networks {
+        let Some(network) = spec.task.networks.iter_mut().find(|new| new.target == old.target)
+        else {
+            spec.task.networks.push(old.clone());
+            continue;
+        };
+        for alias in &old.aliases {
+            if !network.aliases.contains(alias) {
+                network.aliases.push(alias.clone());
+            }
+        }
+    }
+    spec
+}
+
+fn restore_route_labels(labels: &mut types::Labels, before: &types::Labels) {
+    labels.retain(|key, _| !key.starts_with(TRAEFIK_PREFIX));
+    labels.extend(before.clone().into_iter().filter(|(key, _)| key.starts_with(TRAEFIK_PREFIX)));
+}

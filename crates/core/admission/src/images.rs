@@ -1,0 +1,37 @@
+//! Finds the changes that start an earlier image on data that a later one has written.
+
+use cluster_state::State;
+use control_base::lookup::service_named;
+use types::service::{FailureAction, UpdateState};
+use volume_claims::databases::is_database;
+use volume_claims::upgrades::{changes_image_on_data, image_of, is_older_version};
+
+use super::{Effect, ServiceChange, former_writers};
+
+/// Returns the downgrade that a change makes, or that its failure would make.
+pub(super) fn downgrade(
+    before: &State,
+    after: &State,
+    change: &ServiceChange<'_>,
+) -> Option<Effect> {
+    let new = change.new.filter(|spec| !spec.mode.is_job())?;
+    let Some(old) = change.old else {
+        return former_writers::had_later_image(after, new).then_some(Effect::ImageDowngraded);
+    };
+    if !changes_image_on_data(before, old, new) {
+        return None;
+    }
+
+    let update = service_named(after, change.name)?.update_status.as_ref();
+    let is_rollback = update.is_some_and(|status| status.state == UpdateState::RollbackStarted);
+    if is_older_version(image_of(new), image_of(old))
+        || (is_rollback && !is_older_version(image_of(old), image_of(new)))
+    {
+        return Some(Effect::ImageDowngraded);
+    }
+
+    // Panels give every service this action, and most applications never convert their files.
+    let rolls_back =
+        new.update.is_some_and(|policy| policy.failure_action == FailureAction::Rollback);
+    (rolls_back && is_database(old)).then_some(Effect::FailureActionDowngrades)
+}

@@ -1,0 +1,189 @@
+//! The check that every change of a service passes, whichever command or client it comes from.
+//!
+//! ```text
+//! wanted spec ──admit──> stored spec ──review──> consequences
+//! ```
+//!
+//! [`admit`] puts back the data and the protection that a spec lacks only because of its
+//! [`Author`]. [`review`] compares the application before and after all changes, and returns each
+//! [`Consequence`] for its data and its logins. Both are pure. An entrance wraps its edits in a
+//! [`Review`], and shows the answer. See `design/admission.md`.
+
+mod consequence;
+mod data;
+pub mod former_writers;
+mod images;
+pub mod left_data;
+mod logins;
+pub mod returned_data;
+pub mod routes;
+#[cfg(test)]
+mod tests;
+pub mod traefik;
+pub mod writers;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cluster_state::{Change, Draft, Record, State};
+use control_base::error::ControlError;
+use control_base::lookup::service_named;
+use types::ServiceSpec;
+use types::container::Mount;
+use volume_claims::continuity;
+pub use volume_claims::continuity::{Author, Protection};
+
+pub use self::consequence::{Consequence, Data, Effect, sentences};
+
+type Result<T> = std::result::Result<T, ControlError>;
+
+fn invalid<T>(text: String) -> Result<T> {
+    Err(ControlError::Argument(text))
+}
+
+const REFUSAL_HINTS_MAX: usize = 6;
+
+/// What happens to one service.
+#[derive(Debug, Clone, Copy)]
+pub struct ServiceChange<'a> {
+    /// The name of the service.
+    pub name: &'a str,
+    /// Its spec before the change, unless it is new.
+    pub old: Option<&'a ServiceSpec>,
+    /// The spec that was asked for, if that is known.
+    pub wanted: Option<&'a ServiceSpec>,
+    /// Its spec after the change, unless it is removed.
+    pub new: Option<&'a ServiceSpec>,
+}
+
+/// Returns the spec that a service gets if `author` asks to replace `current` with `wanted`.
+pub fn admit(
+    state: &State,
+    current: &ServiceSpec,
+    mut wanted: ServiceSpec,
+    author: Author<'_>,
+) -> ServiceSpec {
+    let admitted = continuity::admit(state, current, wanted.clone(), author);
+    if admitted == wanted || !privileges::escalation::gains_privilege(state, current, &admitted) {
+        return admitted;
+    }
+
+    // A deployer's mounts and dump commands must not pass into a container with an admin's rights.
+    continuity::keep_image_volumes(state, current, &mut wanted, author);
+    wanted
+}
+
+/// Returns the consequences of the changes that lead from one state to the other, losses first.
+pub fn review(before: &State, after: &State, changes: &[ServiceChange<'_>]) -> Vec<Consequence> {
+    let mut consequences = Vec::new();
+    for change in changes {
+        let mut effects = data::left(before, after, change);
+        effects.extend(data::unprotected(after, change));
+        effects.extend(images::downgrade(before, after, change));
+        effects.extend(logins::weakened(before, after, change));
+        effects.extend(data::kept(before, change));
+
+        for effect in effects {
+            let consequence = Consequence { service: change.name.to_owned(), effect };
+            if !consequences.contains(&consequence) {
+                consequences.push(consequence);
+            }
+        }
+    }
+
+    consequences.sort_by_key(|consequence| !consequence.effect.is_loss());
+    consequences
+}
+
+/// Returns the spec that a service gets if it is rolled back from `current` to `wanted`.
+pub fn restored(state: &State, current: &ServiceSpec, wanted: &ServiceSpec) -> ServiceSpec {
+    let returned = crate::returned_data::returned_mounts(state, current);
+    admit(state, current, wanted.clone(), Author::Rollback { returned: &returned })
+}
+
+/// Adds the kept protection to the refusal of an amended spec. It may be the cause, and the user
+/// cannot find it in their file.
+pub fn explain_refusal(
+    error: ControlError,
+    wanted: &[Mount],
+    admitted: &ServiceSpec,
+) -> ControlError {
+    let ControlError::Precondition(text) = error else {
+        return error;
+    };
+
+    let hints = data::data_mounts(Some(admitted))
+        .flat_map(|mount| data::kept_protection(wanted, mount))
+        .take(REFUSAL_HINTS_MAX)
+        .map(|effect| format!("\nhint: {effect}"));
+    ControlError::Precondition(std::iter::once(text).chain(hints).collect())
+}
+
+/// Reviews the edits that a draft gets between [`Self::begin`] and [`Self::finish`].
+pub struct Review {
+    before: State,
+    first_change: usize,
+    /// The specs that were asked for, by the names of their services.
+    wanted: BTreeMap<String, ServiceSpec>,
+}
+
+impl Review {
+    /// Starts from the draft as it is now.
+    pub fn begin(draft: &Draft) -> Self {
+        Self {
+            before: draft.state().clone(),
+            first_change: draft.changes().len(),
+            wanted: BTreeMap::new(),
+        }
+    }
+
+    /// Notes the spec that was asked for, so that the answer can say what the service has kept.
+    pub fn note_wanted(&mut self, spec: &ServiceSpec) {
+        self.wanted.insert(spec.annotations.name.clone(), spec.clone());
+    }
+
+    /// Returns the consequences of the edits.
+    pub fn finish(&self, draft: &Draft) -> Vec<Consequence> {
+        review(&self.before, draft.state(), &self.changes(draft))
+    }
+
+    /// Like [`Self::finish`], for the dry run of an earlier client, which may send its specs in a
+    /// release or as updates. Returns only the consequences that follow in both cases.
+    pub fn finish_for_unknown_author(&self, draft: &Draft) -> Vec<Consequence> {
+        let mut if_updated = Vec::new();
+        for change in self.changes(draft) {
+            let admitted = change.old.zip(change.new).map(|(old, new)| {
+                let mut sent = new.clone();
+                sent.task.clone_from(&change.wanted.unwrap_or(new).task);
+                let author = Author::of_earlier_client(old, &sent);
+                admit(&self.before, old, sent, author)
+            });
+            let update = ServiceChange { new: admitted.as_ref().or(change.new), ..change };
+            if_updated.extend(review(&self.before, draft.state(), &[update]));
+        }
+
+        let mut consequences = self.finish(draft);
+        consequences.retain(|consequence| if_updated.contains(consequence));
+        consequences
+    }
+
+    fn changes<'a>(&'a self, draft: &'a Draft) -> Vec<ServiceChange<'a>> {
+        let mut names: BTreeSet<&str> = self.wanted.keys().map(String::as_str).collect();
+        for change in &draft.changes()[self.first_change..] {
+            if let Change::Service(diff) = change {
+                names.insert(diff.latest().name());
+            }
+        }
+
+        let to_change = |name| ServiceChange {
+            name,
+            old: spec_named(&self.before, name),
+            wanted: self.wanted.get(name),
+            new: spec_named(draft.state(), name),
+        };
+        names.into_iter().map(to_change).collect()
+    }
+}
+
+fn spec_named<'a>(state: &'a State, name: &str) -> Option<&'a ServiceSpec> {
+    service_named(state, name).map(|service| &*service.spec)
+}

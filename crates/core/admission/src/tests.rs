@@ -1,0 +1,259 @@
+//! Tests of the pure rules. `releases::tests::kept_data` has those that need tasks and claims.
+
+use test_state::mounts::{bind, from_compose, project_volume, volume};
+use types::backup::label::TARGET as BACKUP_LABEL;
+use types::claim::{COPIES_LABEL, EXCLUSIVE_LABEL, PIN_LABEL};
+use types::container::{ConfigReference, ConfigTarget, FileTarget, Mount, SecretReference};
+use types::seed;
+use types::{
+    Annotations, ClusterId, ConfigId, SecretId, Service, ServiceId, Timestamp, host_path,
+    image_volume,
+};
+use volume_claims::continuity::mounts_of;
+
+use super::*;
+
+const PROTECTED: [(&str, &str); 3] =
+    [(BACKUP_LABEL, "offsite"), (EXCLUSIVE_LABEL, "true"), (COPIES_LABEL, "one")];
+
+fn service(name: &str, mounts: impl Into<Vec<Mount>>) -> ServiceSpec {
+    let mut spec = ServiceSpec { annotations: Annotations::named(name), ..ServiceSpec::default() };
+    spec.task.container_mut().unwrap().mounts = mounts.into();
+    spec
+}
+
+fn db(mount: Mount) -> ServiceSpec {
+    service("db", [mount])
+}
+
+fn admitted(current: &ServiceSpec, wanted: ServiceSpec, author: Author<'_>) -> ServiceSpec {
+    let state = State::default();
+    let result = admit(&state, current, wanted, author);
+    assert_eq!(admit(&state, current, result.clone(), author), result);
+    result
+}
+
+fn state_of(specs: &[ServiceSpec]) -> State {
+    let services = specs.iter().zip(1..).map(|(spec, number)| {
+        Service::new(ServiceId::from_u128(number).unwrap(), spec.clone()).into()
+    });
+    let cluster = test_cluster::cluster_object(ClusterId::MIN).into();
+    test_state::state_with(Timestamp::ZERO, std::iter::once(cluster).chain(services))
+}
+
+/// Returns the answer for a change from one application to another.
+fn answer(old: &[ServiceSpec], new: &[ServiceSpec]) -> String {
+    let before = state_of(old);
+    let after = state_of(new);
+    let changes: Vec<_> = old
+        .iter()
+        .chain(new)
+        .map(|spec| spec.annotations.name.as_str())
+        .map(|name| ServiceChange {
+            name,
+            old: spec_named(&before, name),
+            wanted: None,
+            new: spec_named(&after, name),
+        })
+        .collect();
+
+    sentences(&review(&before, &after, &changes)).join("\n")
+}
+
+#[test]
+fn only_a_full_client_ends_protection_by_leaving_it_out() {
+    let current = db(volume("data", &PROTECTED));
+    let bare = db(volume("data", &[]));
+
+    assert_eq!(admitted(&current, bare.clone(), Author::LimitedClient), current);
+    assert_eq!(admitted(&current, bare.clone(), Author::ROLLBACK), current);
+    assert_eq!(admitted(&current, bare.clone(), Author::FullClient), bare);
+}
+
+#[test]
+fn any_client_can_turn_protection_off_but_a_rollback_cannot() {
+    let current = db(volume("data", &PROTECTED));
+    let off =
+        db(volume("data", &[(BACKUP_LABEL, ""), (EXCLUSIVE_LABEL, "false"), (PIN_LABEL, "false")]));
+
+    assert_eq!(admitted(&current, off.clone(), Author::LimitedClient), off);
+    assert_eq!(admitted(&current, off.clone(), Author::ROLLBACK), current);
+    assert_eq!(
+        answer(&[current], &[off]),
+        "service db: volume data loses its backup schedule\n\
+         service db: volume data loses its limit of one writer\n\
+         service db: volume data loses its pinning"
+    );
+}
+
+#[test]
+fn protection_follows_the_data_and_not_the_target() {
+    let current = db(volume("data", &PROTECTED));
+    let moved = |labels| Mount { target: "/old".to_owned(), ..volume("data", labels) };
+    let wanted = service("db", [volume("other", &[]), moved(&[])]);
+
+    let result = admitted(&current, wanted, Author::LimitedClient);
+    assert_eq!(mounts_of(&result), [volume("other", &[]), moved(&PROTECTED)]);
+}
+
+#[test]
+fn a_pinned_host_path_does_not_become_a_plain_bind_mount() {
+    let labels = [(COPIES_LABEL, "one"), (host_path::LABEL, "bind")];
+    let mut pinned = volume(&host_path::volume_name("/srv/db"), &labels);
+    let driver = pinned.volume.as_mut().unwrap().driver.get_or_insert_default();
+    driver.options = host_path::driver_options("/srv/db");
+    let current = db(pinned);
+
+    for author in [Author::LimitedClient, Author::ROLLBACK] {
+        assert_eq!(admitted(&current, db(bind("/srv/db/")), author), current);
+    }
+    assert_eq!(
+        answer(&[current], &[db(bind("/srv/db"))]),
+        "service db: host path /srv/db loses its pinning"
+    );
+}
+
+#[test]
+fn a_project_path_keeps_its_volume_and_seed_if_a_client_chooses_another() {
+    let seeded = |mount: Mount| {
+        let file = Some(FileTarget::named(seed::target(&mount.source, 0)));
+        let secret =
+            SecretReference { secret_id: SecretId::MIN, secret_name: mount.source.clone(), file };
+        let mut spec = db(mount);
+        spec.task.container_mut().unwrap().secrets.push(secret);
+        spec
+    };
+    let current = seeded(project_volume("data/db", ""));
+
+    let same_path = seeded(project_volume("data", "db"));
+    assert_eq!(admitted(&current, same_path, Author::FullClient), current);
+    let other_path = seeded(project_volume("data", "db2"));
+    assert_eq!(admitted(&current, other_path.clone(), Author::FullClient), other_path);
+}
+
+#[test]
+fn another_command_that_deploys_the_same_file_changes_no_mount() {
+    let mut with_config = service("db", []);
+    with_config.task.container_mut().unwrap().configs.push(ConfigReference {
+        config_id: ConfigId::MIN,
+        config_name: "file".to_owned(),
+        target: ConfigTarget::File(FileTarget::named("/data")),
+    });
+    let anonymous = volume("db-{{.Task.Slot}}", &[]);
+    let of_image = volume(&image_volume::name("db", "{{.Task.Slot}}", "/data"), &[]);
+
+    for (mount, wanted) in [
+        (project_volume("data", "db"), db(bind("/home/ci/shop/data/db"))),
+        (project_volume("app.db", seed::FILE), with_config),
+        (anonymous.clone(), db(volume("", &[]))),
+        (of_image, db(anonymous)),
+    ] {
+        let current = from_compose(db(mount));
+        assert_eq!(admitted(&current, wanted.clone(), Author::LimitedClient), current);
+        assert_eq!(
+            mounts_of(&admitted(&current, wanted.clone(), Author::FullClient))[0].source,
+            mounts_of(&current)[0].source
+        );
+
+        // An edit of the stored spec means what it says.
+        let edited = from_compose(wanted);
+        assert_eq!(admitted(&current, edited.clone(), Author::LimitedClient), edited);
+    }
+}
+
+#[test]
+fn data_is_named_if_its_path_gets_other_data_or_nobody_mounts_it() {
+    let old = [db(volume("data", &[]))];
+    let other_user = service("postgres", [volume("data", &[])]);
+
+    assert_eq!(
+        answer(&old, &[db(bind("/srv/db")), other_user.clone()]),
+        "service db: /data changes to host path /srv/db; its data stays behind in volume data"
+    );
+    assert_eq!(
+        answer(&old, &[]),
+        "service db: /data is no longer mounted; its data stays behind in volume data"
+    );
+    assert_eq!(answer(&old, &[other_user]), "");
+    assert_eq!(answer(&[db(bind("/var/run/docker.sock"))], &[]), "");
+}
+
+#[test]
+fn a_weakened_login_is_reported_wherever_its_requests_go() {
+    let routed = |name: &str, route: &str| {
+        let mut spec = service(name, []);
+        spec.options.routes.insert("main".to_owned(), route.parse().unwrap());
+        spec
+    };
+    let site = routed("site", "a.test:80");
+    let admin = routed("admin", "a.test/admin:80,allow=10.0.0.0/8");
+    let old = [site.clone(), admin.clone()];
+
+    let opened = "route a.test/admin is no longer protected by allow";
+    for (new, expected) in [
+        (vec![routed("admin", "a.test/admin:80")], opened),
+        (vec![routed("renamed", "a.test/admin:80")], opened),
+        (vec![site], opened),
+        (vec![admin, routed("api", "a.test/admin/api:80")], "a.test/admin/api is no longer"),
+        (vec![routed("admin", "b.test:80")], "b.test is no longer"),
+        (
+            vec![routed("admin", "a.test/admin:80,allow=0.0.0.0/0")],
+            "different settings for its allow",
+        ),
+    ] {
+        let text = answer(&old, &new);
+        assert!(text.contains(expected) && text.lines().count() == 1, "{expected}: {text}");
+    }
+
+    assert_eq!(answer(&old, &[]), "");
+    assert_eq!(answer(&old[..1], &old), "");
+    assert_eq!(answer(&old, &[routed("renamed", "a.test/admin:80,allow=10.0.0.0/8")]), "");
+}
+
+#[test]
+fn a_kept_mount_gets_the_backups_that_the_same_deploy_turns_on() {
+    let backed_up = |mut mount: Mount| {
+        let labels = &mut mount.volume.as_mut().unwrap().labels;
+        labels.insert(BACKUP_LABEL.to_owned(), "offsite".to_owned());
+        db(mount)
+    };
+    let current = db(project_volume("data/db", ""));
+
+    for author in [Author::FullClient, Author::LimitedClient] {
+        let result = admitted(&current, backed_up(project_volume("data", "db")), author);
+        assert_eq!(result, backed_up(project_volume("data/db", "")));
+    }
+}
+
+#[test]
+fn an_earlier_client_is_limited_only_if_its_deploy_loses_newer_labels() {
+    let plain = |labels: &[(&str, &str)]| db(volume("data", labels));
+    let of_stack = |labels: &[(&str, &str)]| {
+        let mut spec = plain(labels);
+        spec.annotations.labels.insert(types::naming::STACK_LABEL.to_owned(), "shop".to_owned());
+        spec
+    };
+
+    for (current, wanted, expected) in [
+        (plain(&PROTECTED), plain(&[]), Author::FullClient),
+        (of_stack(&PROTECTED[..2]), of_stack(&[]), Author::FullClient),
+        (from_compose(of_stack(&PROTECTED)), from_compose(of_stack(&[])), Author::FullClient),
+        (from_compose(of_stack(&[])), of_stack(&[]), Author::LimitedClient),
+        (of_stack(&PROTECTED), of_stack(&[]), Author::LimitedClient),
+    ] {
+        assert_eq!(Author::of_earlier_client(&current, &wanted), expected, "{current:?}");
+    }
+}
+
+#[test]
+fn a_client_that_does_not_know_the_chosen_host_name_keeps_it() {
+    let mut bare = db(volume("data", &[]));
+    bare.task.networks.push(types::network::NetworkAttachmentConfig::default());
+    let mut current = bare.clone();
+    current.annotations.labels.insert(types::network_identity::LABEL.into(), "hostname".into());
+    current.task.container_mut().unwrap().hostname = "shop-db-1".to_owned();
+    assert_eq!(admitted(&current, bare.clone(), Author::LimitedClient), current);
+
+    bare.task.container_mut().unwrap().hostname = "main".to_owned();
+    assert_eq!(admitted(&current, bare.clone(), Author::FullClient).task, bare.task);
+}
