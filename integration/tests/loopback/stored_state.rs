@@ -58,6 +58,7 @@ fn a_cluster_of_0_2_0_restarts() -> Result<()> {
 }
 
 #[test]
+#[ignore = "soak: the gate opens the agents of the first and the last release"]
 fn an_agent_of_0_2_0_keeps_its_tasks_and_logs() -> Result<()> {
     opens(Release::V0_2_0, "agent")
 }
@@ -84,6 +85,7 @@ fn a_cluster_of_0_3_0_restarts() -> Result<()> {
 }
 
 #[test]
+#[ignore = "soak: the gate opens the agents of the first and the last release"]
 fn an_agent_of_0_3_0_keeps_its_tasks_and_logs() -> Result<()> {
     opens(Release::V0_3_0, "agent")
 }
@@ -117,6 +119,7 @@ fn a_cluster_of_0_4_0_restarts() -> Result<()> {
 }
 
 #[test]
+#[ignore = "soak: the gate opens the agents of the first and the last release"]
 fn an_agent_of_0_4_0_keeps_its_tasks_and_logs() -> Result<()> {
     opens(Release::V0_4_0, "agent")
 }
@@ -140,6 +143,55 @@ fn a_site_of_0_4_0_keeps_its_volumes_routes_and_users() -> Result<()> {
 }
 
 #[test]
+#[ignore = "soak: the gate opens the projects of the last release"]
 fn projects_of_0_4_0_keep_their_releases_middleware_and_credentials() -> Result<()> {
     opens_in_namespace(Release::V0_4_0, "app")
+}
+
+#[test]
+fn a_manager_of_0_5_0_opens_before_and_after_the_level_rises() -> Result<()> {
+    opens(Release::V0_5_0, "alone")
+}
+
+#[test]
+#[ignore = "soak: compares the state of three managers; the gate opens one of them"]
+fn a_cluster_of_0_5_0_restarts() -> Result<()> {
+    opens(Release::V0_5_0, "all")
+}
+
+#[test]
+fn an_agent_of_0_5_0_keeps_its_tasks_and_logs() -> Result<()> {
+    opens(Release::V0_5_0, "agent")
+}
+
+#[test]
+#[ignore = "soak: the gate restores the backup of the site"]
+fn backups_of_0_5_0_are_restored() -> Result<()> {
+    opens(Release::V0_5_0, "backup")
+}
+
+#[test]
+#[ignore = "soak: the gate unlocks the managers of 0.2.0"]
+fn locked_managers_of_0_5_0_finish_the_rotation_of_their_root() -> Result<()> {
+    opens(Release::V0_5_0, "locked")
+}
+
+#[test]
+#[ignore = "soak: the gate opens the site of 0.3.0"]
+fn a_site_of_0_5_0_keeps_its_volumes_routes_and_users() -> Result<()> {
+    opens_in_namespace(Release::V0_5_0, "site")
+}
+
+#[test]
+fn projects_of_0_5_0_keep_their_releases_middleware_and_credentials() -> Result<()> {
+    opens_in_namespace(Release::V0_5_0, "app")
+}
+
+#[test]
+fn a_manager_of_0_5_0_keeps_its_history_snapshots_and_receivers() -> Result<()> {
+    if !test_skip::require(Command::new("faketime").output().is_ok(), "needs faketime") {
+        return Ok(());
+    }
+
+    opens_in_namespace(Release::V0_5_0, "ops")
 }

@@ -117,12 +117,13 @@ fn managers_of_0_2_0_are_replaced_one_at_a_time_leader_first() -> anyhow::Result
 }
 
 #[test]
+#[ignore = "soak: the gate replaces older and newer managers in this order"]
 fn managers_of_0_3_0_are_replaced_one_at_a_time_leader_last() -> anyhow::Result<()> {
     upgrade(Release::V0_3_0, LEADER_LAST)
 }
 
 #[test]
-#[ignore = "soak: the gate tries one order for each release"]
+#[ignore = "soak: the gate replaces older and newer managers in this order"]
 fn managers_of_0_3_0_are_replaced_one_at_a_time_leader_first() -> anyhow::Result<()> {
     upgrade(Release::V0_3_0, LEADER_FIRST)
 }
@@ -136,6 +137,17 @@ fn managers_of_0_4_0_are_replaced_one_at_a_time_leader_last() -> anyhow::Result<
 #[test]
 fn managers_of_0_4_0_are_replaced_one_at_a_time_leader_first() -> anyhow::Result<()> {
     upgrade(Release::V0_4_0, LEADER_FIRST)
+}
+
+#[test]
+fn managers_of_0_5_0_are_replaced_one_at_a_time_leader_last() -> anyhow::Result<()> {
+    upgrade(Release::V0_5_0, LEADER_LAST)
+}
+
+#[test]
+#[ignore = "soak: the gate tries one order for each release"]
+fn managers_of_0_5_0_are_replaced_one_at_a_time_leader_first() -> anyhow::Result<()> {
+    upgrade(Release::V0_5_0, LEADER_FIRST)
 }
 
 /// Begins and ends with the feature level held at `level`.
@@ -248,6 +260,7 @@ fn a_downgrade_to_0_2_0_works_until_the_level_rises_and_is_refused_then() -> any
 }
 
 #[test]
+#[ignore = "soak: the gate downgrades to older and newer releases"]
 fn a_downgrade_to_0_3_0_works_until_the_level_rises() -> anyhow::Result<()> {
     downgrade(Release::V0_3_0)
 }
@@ -255,6 +268,11 @@ fn a_downgrade_to_0_3_0_works_until_the_level_rises() -> anyhow::Result<()> {
 #[test]
 fn a_downgrade_to_0_4_0_works_until_the_level_rises() -> anyhow::Result<()> {
     downgrade(Release::V0_4_0)
+}
+
+#[test]
+fn a_downgrade_to_0_5_0_works_until_the_level_rises() -> anyhow::Result<()> {
+    downgrade(Release::V0_5_0)
 }
 
 #[test]
