@@ -12,10 +12,6 @@ use crate::waiting::wait_for;
 
 const S3_PORT: u16 = 8333;
 
-const S3_IDENTITIES: &str = r#"{"identities": [{"name": "test",
-    "credentials": [{"accessKey": "test", "secretKey": "s3cret"}],
-    "actions": ["Admin", "Read", "List", "Tagging", "Write"]}]}"#;
-
 /// Returns the path of a program, or reports the test as skipped and returns `None`.
 ///
 /// # Errors
@@ -54,7 +50,6 @@ impl S3Server {
     /// If the server does not start.
     pub fn start(rig: &Rig, dir: &Path) -> anyhow::Result<Self> {
         std::fs::create_dir(dir)?;
-        std::fs::write(dir.join("s3.json"), S3_IDENTITIES)?;
         let (address, log) = (rig.client_address(), File::create(dir.join("log"))?);
         let mut command = rig.script();
         command.args(["client", SERVER, &address]).current_dir(dir);

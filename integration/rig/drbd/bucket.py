@@ -1,6 +1,5 @@
 """An S3 bucket beside the machines."""
 
-import json
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -29,9 +28,6 @@ def bucket(
     """
     url = f"http://{address}:8333/backups"
     directory.mkdir(exist_ok=True)
-    identity = {"name": "test", "credentials": [{"accessKey": "test", "secretKey": "s3cret"}],
-                "actions": ["Admin", "Read", "List", "Tagging", "Write"]}
-    (directory / "s3.json").write_text(json.dumps({"identities": [identity]}))
     (directory / "keys").write_text("AWS_ACCESS_KEY_ID=test\nAWS_SECRET_ACCESS_KEY=s3cret\n")
     words = [*outside, str(HERE.parent / script), address]
     with open(directory / "log", "ab") as log:
