@@ -26,6 +26,7 @@ mod process;
 mod reboots;
 mod releases;
 mod rig;
+mod targets;
 mod waiting;
 
 pub use backup::{S3Server, program_or_skip};
@@ -39,4 +40,5 @@ pub use loopback::{TaskProcess, loopback_dir};
 pub use process::{cpu_secs, peak_resident_bytes, resident_bytes, signal};
 pub use releases::Release;
 pub use rig::{Engine, Rig, rig_or_skip, rig_with_or_skip};
+pub use targets::report_missed_target;
 pub use waiting::wait_for;

@@ -7,6 +7,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
+use crate::soak::{MISSED_TARGET, ONLY_TARGETS_MISSED};
+
 /// The page that holds the baseline counts.
 const BASELINE: &str = "design/instruction-counts.md";
 
@@ -55,14 +57,12 @@ const PROGRAMS: [Program; 2] = [
     },
 ];
 
-/// Runs the task. Fails if a path exceeds its baseline by more than the tolerance.
+/// Runs the task. A path that exceeds its baseline by more than the tolerance is a missed target.
 pub(crate) fn run() -> ExitCode {
     match count_all() {
         Ok(table) => {
             print!("{table}");
-            let regressions = compare(&table);
-            regressions.iter().for_each(|line| eprintln!("{line}"));
-            if regressions.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+            ExitCode::from(compare(&table, &fs::read_to_string(BASELINE).unwrap_or_default()))
         }
         Err(why) => {
             eprintln!("{why}");
@@ -141,24 +141,27 @@ fn instructions(counted: &str, path: &str) -> u64 {
     digits.and_then(|digits| digits.parse().ok()).unwrap_or(0)
 }
 
-/// Returns a message for each regression and each missing baseline.
-fn compare(table: &str) -> Vec<String> {
-    let baseline = fs::read_to_string(BASELINE).unwrap_or_default();
-    let mut regressions = Vec::new();
+/// Prints each regression and each missing baseline, and returns the exit code.
+fn compare(table: &str, baseline: &str) -> u8 {
+    let mut lacks_baseline = false;
+    let mut exit_code = 0;
     for (shape, now) in rows(table) {
-        let Some((_, then)) = rows(&baseline).find(|(known, _)| *known == shape) else {
-            regressions.push(format!("{shape}: not on record in {BASELINE}, add the row above"));
+        let Some((_, then)) = rows(baseline).find(|(known, _)| *known == shape) else {
+            eprintln!("{shape}: not on record in {BASELINE}, add the row above");
+            lacks_baseline = true;
             continue;
         };
         for ((column, now), then) in (1..).zip(now).zip(then) {
             if now * 100 > then * (100 + TOLERANCE_PERCENT) {
-                regressions.push(format!(
-                    "{shape}, column {column}: {now} thousand instructions, {then} on record"
-                ));
+                eprintln!(
+                    "{MISSED_TARGET}{shape}, column {column}: \
+                     {now} thousand instructions, {then} on record"
+                );
+                exit_code = ONLY_TARGETS_MISSED;
             }
         }
     }
-    regressions
+    if lacks_baseline { 1 } else { exit_code }
 }
 
 /// Parses table rows into a scenario and its counts.
@@ -182,6 +185,14 @@ mod tests {
                     5,143,799 (33.33%)  ???:hot_paths::path_plan [x]";
         assert_eq!(instructions(text, "plan"), 5_143_799);
         assert_eq!(instructions(text, "apply"), 0);
+    }
+
+    #[test]
+    fn a_regression_is_a_missed_target_and_a_missing_baseline_is_a_failure() {
+        let baseline = "| 1 × 2, a | 100 |";
+        assert_eq!(compare("| 1 × 2, a | 110 |", baseline), 0);
+        assert_eq!(compare("| 1 × 2, a | 111 |", baseline), ONLY_TARGETS_MISSED);
+        assert_eq!(compare("| 1 × 2, b | 1 |\n| 1 × 2, a | 111 |", baseline), 1);
     }
 
     #[test]

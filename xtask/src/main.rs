@@ -56,7 +56,8 @@ fn main() -> ExitCode {
                  | bench [--list] [--only NAME] [--programs DIR] [--rounds N] [--quick] \
                  | package [--programs DIR] [--profile dist|release] [--out DIR] \
                  [--format deb|rpm|tar] \
-                 | soak [--list] [--changed] [--force] [--lanes N] [--only AREA] \
+                 | soak [--list] [--check] [--emulated] [--changed] [--force] [--lanes N] \
+                 [--only AREA] [--filter TEXT] \
                  | torture [--minutes N] [--seed S] [--ground loopback|hosts] [--faults-secs N]"
             );
             ExitCode::from(2)

@@ -1,165 +1,205 @@
-//! `cargo xtask soak`: runs the checks that are too slow for `.ci/run`, and records each area that
-//! passes. See `design/testing.md`.
+//! `cargo xtask soak`: runs the checks that are too slow for `.ci/run`, and records each result.
+//!
+//! An *area* ([`areas`]) is a group of *jobs* ([`jobs`]), each of which is one test or one command.
+//! The [`record`] has the last result of every job, with the fingerprint of its sources
+//! ([`inputs`]). From those, [`plan`] finds the jobs that are due, and [`lanes`] runs them. See
+//! `design/testing.md`.
 
 mod areas;
+mod checkout;
 mod inputs;
+mod jobs;
 mod lanes;
+mod options;
+mod plan;
 mod record;
-mod steps;
 mod suites;
+mod summary;
+mod test_file;
+#[cfg(test)]
+mod tests;
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::time::{Duration, Instant};
+use std::path::Path;
+use std::sync::{Mutex, PoisonError};
+use std::time::Instant;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 
-use self::areas::{AREAS, Area};
-use self::inputs::Sources;
-use self::record::{Record, Status};
-use self::suites::Suite;
+use self::areas::Area;
+use self::checkout::{Checkout, WorkingTree};
+use self::inputs::{Fingerprint, Sources};
+use self::jobs::Job;
+pub(crate) use self::jobs::{MISSED_TARGET, ONLY_TARGETS_MISSED};
+use self::options::{Mode, Options};
+use self::record::{Entry, Record, Stamp};
 pub(crate) use self::suites::check_ignore;
-use crate::workspace::{root, target_dir};
 
-const USAGE: &str =
-    "usage: cargo xtask soak [--list] [--changed] [--force] [--lanes 1..9] [--only AREA]...";
-
-const RECORD_DIR: &str = "integration/soak-record";
-
-/// An area that takes longer, builds aside, should be split.
-const AREA_TIME_MAX: Duration = Duration::from_secs(30 * 60);
-
-struct Options {
-    list: bool,
-    /// An area runs if its status is this one or a worse one.
-    run_from: Status,
-    lanes: usize,
-    areas: Vec<&'static Area>,
+/// A job that is due.
+struct Due {
+    job: Job,
+    /// The sources under which its result is recorded, if it is.
+    sources: Option<Fingerprint>,
 }
 
-/// The result of one area.
-struct Outcome {
-    area: &'static str,
-    /// Without the builds.
-    took: Duration,
-    failures: Vec<String>,
-}
-
-/// Runs the areas that the arguments select. A failure does not stop the other areas.
+/// Runs the jobs that the arguments select. A failure does not stop the other jobs.
 pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
-    let Options { list, run_from, lanes, mut areas } = parse(args)?;
-    let (sources, record) = (Sources::read()?, Record::new(root().join(RECORD_DIR)));
-    areas.retain(|area| {
-        let status = record.status(area.name, &sources.fingerprint(area));
-        println!("{:<18}{:<9}{}", area.name, status.name(), area.about);
-        status >= run_from
-    });
-    if list || areas.is_empty() {
-        return Ok(());
+    soak(&Options::parse(args)?, &WorkingTree)
+}
+
+fn soak(options: &Options, checkout: &impl Checkout) -> anyhow::Result<()> {
+    let began = Instant::now();
+    let _lock = (options.mode == Mode::Run).then(|| Lock::take(&checkout.logs())).transpose()?;
+    let sources = checkout.sources()?;
+    let mut record = Record::load(checkout.record())?;
+
+    let mut due_areas = Vec::new();
+    for &area in &options.areas {
+        let status = plan::area_status(area, &record, &sources);
+        println!("{}", summary::area_line(area, status));
+        if options.is_due(area, status) {
+            due_areas.push(area);
+        }
     }
-    let suites = steps::build(&areas)?;
-    let built = Sources::read()?;
-    let outcomes = lanes::run(&areas, lanes, |area, lane| {
-        let (mut outcome, fingerprint) = (run_area(area, lane, &suites), sources.fingerprint(area));
-        let saved = if !outcome.failures.is_empty() {
-            record.save(area.name, None)
-        } else if fingerprint != built.fingerprint(area)
-            || std::env::var_os("RIG_ENGINES").is_some()
-        {
-            println!("{}: not recorded: RIG_ENGINES is set, or files changed", area.name);
-            Ok(())
-        } else {
-            record.save(area.name, Some(&fingerprint))
-        };
-        outcome.failures.extend(saved.err().map(|error| format!("save the record: {error}")));
-        outcome
-    });
-    print!("\n{}", summary(&outcomes));
-    let failed = outcomes.iter().filter(|o| !o.failures.is_empty()).count();
-    ensure!(failed == 0, "{failed} of {} areas failed", outcomes.len());
+
+    let mut failures = Vec::new();
+    if options.mode == Mode::Run && !due_areas.is_empty() {
+        let queue = prepare(&due_areas, options, checkout, &sources, &mut record)?;
+        failures = run_queue(&queue, options.lanes, checkout, &mut record)?;
+        println!("\nThis run took {}, with its builds.", record::format_time(began.elapsed()));
+    }
+
+    if options.mode != Mode::List {
+        print!("\n{}", summary::results(&options.areas, &record));
+    }
+    ensure!(failures.is_empty(), "these tests failed:\n{}", failures.join("\n"));
+
+    if options.is_release_check() {
+        plan::check_release(&options.areas, &record, &sources)?;
+        println!("The record is complete for these sources.");
+    }
     Ok(())
 }
 
-fn parse(args: &[String]) -> anyhow::Result<Options> {
-    let (mut list, mut run_from, mut lanes, mut only) = (false, Status::Stale, 2, Vec::new());
-    let mut args = args.iter();
-    while let Some(arg) = args.next() {
-        match arg.as_str() {
-            "--list" => list = true,
-            "--changed" => run_from = Status::Changed,
-            "--force" => run_from = Status::Passed,
-            "--lanes" => lanes = args.next().context(USAGE)?.parse().context(USAGE)?,
-            "--only" => only.push(areas::named(args.next().context(USAGE)?)?.name),
-            _ => bail!("unknown option {arg}\n{USAGE}"),
-        }
+/// Keeps a second soak from using the same lanes and overwriting the record.
+struct Lock(File);
+
+impl Lock {
+    fn take(logs: &Path) -> anyhow::Result<Self> {
+        fs::create_dir_all(logs).with_context(|| format!("create {}", logs.display()))?;
+        let file = File::create(logs.join("lock"))?;
+        file.try_lock().context("another soak is running in this checkout")?;
+        Ok(Self(file))
     }
-    ensure!((1..=9).contains(&lanes), USAGE);
-    let areas = AREAS.iter().filter(|area| only.is_empty() || only.contains(&area.name)).collect();
-    Ok(Options { list, run_from, lanes, areas })
 }
 
-fn run_area(area: &Area, lane: usize, suites: &[Suite]) -> Outcome {
-    let (logs, start) = (target_dir().join("soak"), Instant::now());
-    let path = logs.join(area.name).with_extension("log");
-    println!("{}: started in lane {lane}; see {}", area.name, path.display());
-    let failures = match fs::create_dir_all(logs).and_then(|()| File::create(&path)) {
-        Ok(log) => steps::run(area, lane, suites, &log),
-        Err(error) => vec![format!("create {}: {error}", path.display())],
+impl Drop for Lock {
+    fn drop(&mut self) {
+        // Closing is not enough while a child that is being started has a copy of the descriptor.
+        let _ends_with_the_process = self.0.unlock();
+    }
+}
+
+/// Finds the jobs that are due and builds what they need, so that no build competes with a test.
+/// Returns them in the order in which they start.
+fn prepare(
+    areas: &[&'static Area],
+    options: &Options,
+    checkout: &impl Checkout,
+    sources: &Sources,
+    record: &mut Record,
+) -> anyhow::Result<Vec<Due>> {
+    let targets: BTreeSet<_> = areas.iter().flat_map(|area| area.test_targets()).collect();
+    let suites = if targets.is_empty() { Vec::new() } else { checkout.suites(&targets)? };
+
+    let mut jobs = Vec::new();
+    for area in areas {
+        let of_area = jobs::of_area(area, &suites)?;
+        record.set_jobs(area.name, of_area.iter().map(|job| job.name.as_str()));
+        jobs.extend(of_area);
+    }
+    jobs.retain(|job| {
+        let status = plan::job_status(job.area, &job.name, record, sources);
+        job.name.contains(&options.filter) && options.is_due(job.area, status)
+    });
+    plan::sort_longest_first(&mut jobs, record);
+
+    let builds: BTreeSet<_> = jobs.iter().flat_map(|job| job.area.builds).collect();
+    builds.into_iter().try_for_each(|line| checkout.build(line))?;
+
+    // If a file has changed meanwhile, it is unknown which version was built.
+    let built = checkout.sources()?;
+    for area in areas {
+        let listing = sources.listing(area);
+        if listing == built.listing(area) {
+            record.set_listing(area.name, listing);
+        }
+    }
+    record.save()?;
+
+    let overridden = checkout.overriding_variable();
+    if let Some(variable) = overridden {
+        println!("no result is recorded, because {variable} is set");
+    }
+    let to_due = |job: Job| {
+        let fingerprint = sources.fingerprint(job.area, &job.name);
+        let is_unchanged = fingerprint == built.fingerprint(job.area, &job.name);
+        if !is_unchanged {
+            println!("{}: not recorded, because its files changed during the builds", job.name);
+        }
+        Due { job, sources: (is_unchanged && overridden.is_none()).then_some(fingerprint) }
     };
-    println!("{}: ended with {} failed steps", area.name, failures.len());
-    Outcome { area: area.name, took: start.elapsed(), failures }
+    Ok(jobs.into_iter().map(to_due).collect())
 }
 
-fn summary(outcomes: &[Outcome]) -> String {
-    let mut lines = vec![format!("{:<18}{:<8}{:>7}", "area", "result", "time")];
-    for outcome in outcomes {
-        let result = match outcome.failures[..] {
-            [] => "ok",
-            _ => "FAILED",
-        };
-        let secs = outcome.took.as_secs();
-        let time = format!("{}:{:02}", secs / 60, secs % 60);
-        lines.push(format!("{:<18}{result:<8}{time:>7}", outcome.area));
-        lines.extend(outcome.failures.iter().map(|why| format!("  {why}")));
-        if outcome.took > AREA_TIME_MAX {
-            lines.push("  took more than 30 minutes; split this area".to_owned());
-        }
-    }
-    lines.join("\n") + "\n"
+/// Runs the jobs, and saves the record after each, so that an interruption loses only those that
+/// are running. Returns the failures.
+fn run_queue(
+    queue: &[Due],
+    lanes: usize,
+    checkout: &impl Checkout,
+    record: &mut Record,
+) -> anyhow::Result<Vec<String>> {
+    let (logs, stamp) = (checkout.logs(), checkout.stamp()?);
+    println!("\n{} tests are due; their logs are in {}", queue.len(), logs.display());
+
+    let record = Mutex::new(record);
+    let runs_alone = |due: &Due| due.job.area.runs_alone();
+    let failures = lanes::run(queue, lanes, runs_alone, |due, lane| {
+        run_job(due, lane, &logs, &stamp, &record).err()
+    });
+
+    Ok(failures.iter().flatten().map(|error| format!("  {error:#}")).collect())
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+fn run_job(
+    Due { job, sources }: &Due,
+    lane: usize,
+    logs: &Path,
+    stamp: &Stamp,
+    record: &Mutex<&mut Record>,
+) -> anyhow::Result<()> {
+    let log = job.log_path(logs);
+    println!("lane {lane}  started          {}", job.name);
+    let began = Instant::now();
+    let result = job.run(lane, &log);
+    let took = began.elapsed();
 
-    fn selected(line: &str) -> anyhow::Result<Vec<&'static str>> {
-        let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
-        Ok(parse(&args)?.areas.iter().map(|area| area.name).collect())
+    let passed = result.is_ok();
+    let verdict = if passed { "passed" } else { "FAILED" };
+    println!("lane {lane}  {verdict} {:>8}  {}", record::format_time(took), job.name);
+
+    let missed_targets = jobs::missed_targets(&log);
+    for target in &missed_targets {
+        println!("lane {lane}  missed target: {target}");
     }
 
-    #[test]
-    fn all_areas_run_unless_some_are_named() {
-        assert_eq!(selected("").unwrap().len(), AREAS.len());
-        assert_eq!(selected("--only rig --only sim").unwrap(), ["rig", "sim"]);
-        for wrong in ["--only", "--only rigg", "rig", "--lanes 0", "--lanes 10"] {
-            assert!(selected(wrong).is_err(), "{wrong}");
-        }
+    if let Some(sources) = sources.clone() {
+        let entry = Entry { passed, took, stamp: stamp.clone(), sources, missed_targets };
+        let mut record = record.lock().unwrap_or_else(PoisonError::into_inner);
+        record.set_result(job.area.name, &job.name, entry);
+        record.save()?;
     }
-
-    #[test]
-    fn the_summary_has_result_and_time_of_each_area() {
-        let outcome = |area, secs, failures: &[&str]| Outcome {
-            area,
-            took: Duration::from_secs(secs),
-            failures: failures.iter().map(ToString::to_string).collect(),
-        };
-        let outcomes = [outcome("sim", 65, &[]), outcome("rig", 1801, &["why"])];
-        let expected = [
-            "area              result     time",
-            "sim               ok         1:05",
-            "rig               FAILED    30:01",
-            "  why",
-            "  took more than 30 minutes; split this area",
-        ];
-        assert_eq!(summary(&outcomes).lines().collect::<Vec<_>>(), expected);
-    }
+    result.with_context(|| format!("{} (see {})", job.name, log.display()))
 }

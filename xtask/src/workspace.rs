@@ -8,6 +8,7 @@ use anyhow::{Context, ensure};
 use serde_json::Value;
 
 /// One crate of the workspace.
+#[derive(Clone)]
 pub(crate) struct Package {
     /// Its directory, relative to the root.
     pub(crate) dir: PathBuf,
@@ -16,6 +17,7 @@ pub(crate) struct Package {
 }
 
 /// All crates, by name.
+#[derive(Clone)]
 pub(crate) struct Workspace(pub(crate) BTreeMap<String, Package>);
 
 impl Workspace {

@@ -3,7 +3,8 @@
 //! Every deploy has a new image, file and secret. The managers run simulated tasks, and one worker
 //! runs processes, whose logs are kept. `SWARM_YEAR_DEPLOYS` sets another number of deploys.
 //!
-//! A run is long, so it continues after a step has failed, and fails at its end.
+//! A run is long, so it continues after a step has failed, and fails at its end. The time for
+//! the deploys and the growth of memory are targets: missing one is reported, and is not a failure.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,7 +12,7 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use integration::{Cluster, Role};
+use integration::{Cluster, Role, report_missed_target};
 
 use crate::advice::ingress::sh;
 use crate::alert_failures::{FAILS, create_job};
@@ -41,6 +42,8 @@ const RAFT_KIB_MAX: u64 = 96 << 10;
 
 /// The limit of the kept logs, and as much for their write-ahead logs.
 const HISTORY_KIB_MAX: u64 = 8 << 10;
+
+const MEMORY: &str = "private memory in KiB";
 
 const ON_MANAGERS: &str = "--constraint=node.role==manager";
 
@@ -147,7 +150,14 @@ impl Year {
 
     fn deploy_until(&mut self, count: u64) -> Result<()> {
         while self.deploys < count {
-            ensure!(self.began.elapsed() < DEPLOYING_TIME_MAX, "no time left to reach {count}");
+            // The checks of behavior need the early deploys, however long those take.
+            if self.deploys >= EARLY_DEPLOYS && self.began.elapsed() >= DEPLOYING_TIME_MAX {
+                report_missed_target(&format!(
+                    "time ran out at {} of {count} deploys",
+                    self.deploys
+                ));
+                break;
+            }
             self.deploy("")?.ok()?;
         }
         Ok(())
@@ -231,7 +241,7 @@ impl Year {
     fn sample(&self, node: usize, lowest: &mut Figures) -> Result<()> {
         let pid = self.cluster.pid(node)?;
         for (name, script) in [
-            ("private memory in KiB", format!("sed -n s/RssAnon://p /proc/{pid}/status")),
+            (MEMORY, format!("sed -n s/RssAnon://p /proc/{pid}/status")),
             ("descriptors", format!("ls /proc/{pid}/fd | wc -l")),
         ] {
             let sample = self.number(&script)?;
@@ -314,8 +324,16 @@ fn resources_level_off_and_every_failure_is_reported_and_found_afterwards() -> R
     year.step("logs", |year| year.check_output("logs --grep memory crashes", "out of memory"));
 
     for (name, figure) in late {
-        if figure * 10 > early[name] * 12 {
-            year.failed_steps.push(format!("{name}: from {} to {figure}", early[name]));
+        if figure * 10 <= early[name] * 12 {
+            continue;
+        }
+
+        // Memory depends on the allocator, whereas more descriptors or state are a leak.
+        let growth = format!("{name}: from {} to {figure}, more than 1.2 times", early[name]);
+        if name == MEMORY {
+            report_missed_target(&growth);
+        } else {
+            year.failed_steps.push(growth);
         }
     }
     ensure!(year.failed_steps.is_empty(), "{}", year.failed_steps.join("\n"));

@@ -1,11 +1,15 @@
 //! The areas of the soak, and the area that each test belongs to.
 
-use std::path::Path;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context;
 
 use super::suites::{Suite, Test, Tier};
+use crate::workspace::target_dir;
+
+/// The path of this file.
+pub(super) const SOURCE: &str = "xtask/src/soak/areas.rs";
 
 /// A part of the soak that can run alone.
 pub(super) struct Area {
@@ -15,37 +19,67 @@ pub(super) struct Area {
     pub(super) covers: &'static str,
     /// The crates and paths that it runs. It also depends on the dependencies of those crates.
     pub(super) runs: &'static str,
+    /// The cargo commands that must run before any job starts, apart from the debug build.
+    pub(super) builds: &'static [&'static str],
     pub(super) steps: &'static [Step],
+    pub(super) schedule: Schedule,
+}
+
+/// When the jobs of an area run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Schedule {
+    /// In any lane.
+    Shared,
+    /// In any lane. Its jobs take many minutes, so they start early even before they are timed.
+    Long,
+    /// Last and one at a time, because they need an idle machine or take all processors.
+    Alone,
+    /// One at a time in the second run, which is due only if what they cover has changed.
+    Emulated,
 }
 
 impl Area {
-    /// Whether it needs an idle machine, or would take all processors from the other lanes.
     pub(super) fn runs_alone(&self) -> bool {
-        [
-            "loopback",
-            "machines",
-            "reboots",
-            "drbd",
-            "replication",
-            "replication-life",
-            "drill-replicated",
-            "requests",
-            "torture",
-            "sim",
-            "planted-bugs",
-            "planted-rules",
-        ]
-        .contains(&self.name)
+        matches!(self.schedule, Schedule::Alone | Schedule::Emulated)
+    }
+
+    pub(super) fn is_emulated(&self) -> bool {
+        self.schedule == Schedule::Emulated
+    }
+
+    /// The time that is assumed for a job that has not passed yet.
+    pub(super) fn estimated_job_time(&self) -> Duration {
+        Duration::from_secs(if self.schedule == Schedule::Long { 20 * 60 } else { 60 })
+    }
+
+    /// Whether its command runs the unit tests of the crates in [`Self::runs`].
+    pub(super) fn runs_unit_tests(&self) -> bool {
+        self.steps.contains(&PLANT_RULES)
+    }
+
+    /// The options of cargo that build its test programs.
+    pub(super) fn test_targets(&self) -> Vec<&'static str> {
+        let target = |step: &Step| match step {
+            Step::Tests(target) => Some(*target),
+            Step::OnEngines(..) => Some(RIG),
+            _ => None,
+        };
+        self.steps.iter().filter_map(target).collect()
+    }
+
+    /// The directory of the `swarmd` and `swarmctl` that it runs.
+    pub(super) fn programs(&self) -> PathBuf {
+        target_dir().join(if self.builds == PROGRAMS { "release" } else { "debug" })
     }
 }
 
 /// One step of an area.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
-    /// A cargo command that runs before any area starts.
-    Build(&'static str),
     /// A program in the target directory, with its arguments.
     Program(&'static str),
+    /// Such a program that has an exit code of its own for missed targets.
+    Measure(&'static str),
     /// A cargo command that must succeed.
     Cargo(&'static str),
     /// A run of the simulator, which gets a first seed that no earlier soak had.
@@ -54,10 +88,25 @@ pub(super) enum Step {
     Script(&'static str),
     /// A script of the repository, which gets no arguments.
     PlainScript(&'static str),
-    /// The tests that [`of_test`] assigns to the area.
-    Tests,
+    /// The tests that [`of_test`] assigns to the area, and the option of cargo that builds them.
+    Tests(&'static str),
     /// The rig's tests of these modules once more, with this value of `RIG_ENGINES`.
     OnEngines(&'static str, &'static [&'static str]),
+}
+
+impl Step {
+    /// Its command, unless it runs tests.
+    pub(super) fn command_line(self) -> Option<&'static str> {
+        match self {
+            Self::Program(line)
+            | Self::Measure(line)
+            | Self::Cargo(line)
+            | Self::FreshSeeds(line)
+            | Self::Script(line)
+            | Self::PlainScript(line) => Some(line),
+            Self::Tests(_) | Self::OnEngines(..) => None,
+        }
+    }
 }
 
 /// Modules of the rig's tests that are in `rig-networks`.
@@ -134,62 +183,82 @@ const MIXED_ENGINE_MODULES: [&str; 4] = ["cluster_view", "exec", "overlay", "run
 /// What the names of the tests in the area `requests` contain.
 const REQUESTS_TEST: &str = "::none_of_100_000_requests_fails";
 
-const BUILD_SIMULATOR: Step = Step::Build("build --locked --profile=sim -p swarm-sim");
+/// One command builds both, because `growth` alone would get dependencies with other features.
+const BUILD_SIMULATOR: &str = "build --locked --profile=sim -p swarm-sim -p growth";
 
-/// All real clusters run this build, which is the one that the README describes.
-const BUILD_PROGRAMS: Step = Step::Build("build --locked --release -p swarmd -p swarmctl");
+/// All real clusters run this build, which is the one that the README describes. Unlike the debug
+/// build, it has the default features, and so the allocator that tests of memory assume.
+const PROGRAMS: &[&str] = &["build --locked --release -p swarmd -p swarmctl"];
 
-const CLUSTER_TESTS: &[Step] = &[BUILD_PROGRAMS, Step::Tests];
+const RIG: &str = "--test=rig";
+const RIG_TESTS: &[Step] = &[Step::Tests(RIG)];
+const LOOPBACK_TESTS: &[Step] = &[Step::Tests("--test=loopback")];
+const PLANT_RULES: Step = Step::PlainScript("integration/planted_rules.py");
+
 const CLUSTERS: &str = "swarmd swarmctl integration packaging";
 const REPLICATION: &str = "replication replication-lifecycle replicated-volume drbd dataplane \
-                           crates/api/control/src/volume integration/rig";
-const DRILL: &str = "deploy provision ingress-entry volume-operations replication \
-                     crates/api/control/src/node_loss integration/apps integration/rig";
-const EVERYTHING: &str = "crates cmd integration xtask";
+                           volume-claims volume-operations volume-runner \
+                           crates/api/control/src/volume crates/shell/manager/src/volumes \
+                           crates/shell/node/src/volumes crates/shell/executor-docker/src/volumes \
+                           integration/rig/drbd integration/rig/machines.sh \
+                           integration/rig/small-init.sh integration/rig/weed.sh";
 
-/// All areas, in the order in which they start.
+/// All areas.
 pub(super) const AREAS: &[Area] = &[
     Area {
         name: "crates",
         about: "slow tests that belong to no other area",
-        covers: "crates cmd",
-        runs: EVERYTHING,
-        steps: CLUSTER_TESTS,
+        // Each of these tests covers its own crate.
+        covers: "",
+        runs: "",
+        builds: &[],
+        steps: &[Step::Tests("--all-targets")],
+        schedule: Schedule::Shared,
     },
     Area {
         name: "loopback",
         about: "all tests of real processes on loopback",
         covers: "crates/core crates/api crates/client crates/shell swarmd swarmctl",
         runs: CLUSTERS,
-        steps: CLUSTER_TESTS,
+        builds: PROGRAMS,
+        steps: LOOPBACK_TESTS,
+        schedule: Schedule::Shared,
     },
     Area {
         name: "year",
         about: "a thousand deploys with failures: resources level off, and each is reported",
         covers: "control manager replicated-store",
         runs: CLUSTERS,
-        steps: CLUSTER_TESTS,
+        builds: PROGRAMS,
+        steps: LOOPBACK_TESTS,
+        schedule: Schedule::Long,
     },
     Area {
         name: "upgrades",
         about: "upgrades from each release, and its stored state",
         covers: "wire rpc seal disk-storage cluster-state types integration/fixtures",
         runs: CLUSTERS,
-        steps: CLUSTER_TESTS,
+        builds: PROGRAMS,
+        steps: LOOPBACK_TESTS,
+        schedule: Schedule::Shared,
     },
     Area {
         name: "histories",
         about: "generated histories of a compose project, on loopback and on real engines",
         covers: "compose deploy control volume-claims allocator orchestrator",
         runs: CLUSTERS,
-        steps: CLUSTER_TESTS,
+        builds: PROGRAMS,
+        steps: &[Step::Tests("--test=histories")],
+        schedule: Schedule::Long,
     },
     Area {
         name: "rig",
         about: "tests on hosts with their own Docker Engines",
         covers: "agent executor executor-docker task-lifecycle integration/rig",
         runs: CLUSTERS,
-        steps: CLUSTER_TESTS,
+        builds: PROGRAMS,
+        steps: RIG_TESTS,
+        schedule: Schedule::Shared,
     },
     Area {
         name: "rig-networks",
@@ -197,21 +266,27 @@ pub(super) const AREAS: &[Area] = &[
         covers: "dataplane overlay ingress-routes ingress-proxy ingress-acme executor-docker \
                  traefik-labels",
         runs: CLUSTERS,
-        steps: CLUSTER_TESTS,
+        builds: PROGRAMS,
+        steps: RIG_TESTS,
+        schedule: Schedule::Shared,
     },
     Area {
         name: "rig-entry",
         about: "floating addresses and DNS records, on hosts",
         covers: "ingress-entry ingress-dns ingress-acme",
         runs: CLUSTERS,
-        steps: CLUSTER_TESTS,
+        builds: PROGRAMS,
+        steps: RIG_TESTS,
+        schedule: Schedule::Shared,
     },
     Area {
         name: "rig-docker",
         about: "the Engine API and stock engines, on hosts",
         covers: "docker-server docker-api docker-json swarm-import",
         runs: CLUSTERS,
-        steps: CLUSTER_TESTS,
+        builds: PROGRAMS,
+        steps: RIG_TESTS,
+        schedule: Schedule::Shared,
     },
     Area {
         name: "rig-compose",
@@ -219,7 +294,9 @@ pub(super) const AREAS: &[Area] = &[
         covers: "compose deploy run-options executor-docker image-archive registry-auth policy \
                  crates/api/control/src/access integration/apps",
         runs: CLUSTERS,
-        steps: CLUSTER_TESTS,
+        builds: PROGRAMS,
+        steps: RIG_TESTS,
+        schedule: Schedule::Shared,
     },
     Area {
         name: "rig-data",
@@ -227,21 +304,27 @@ pub(super) const AREAS: &[Area] = &[
         covers: "volume-claims volume-runner sandbox compose deploy crates/api/control/src/volume \
                  replicated-volume crates/shell/executor-docker/src/volumes",
         runs: CLUSTERS,
-        steps: CLUSTER_TESTS,
+        builds: PROGRAMS,
+        steps: RIG_TESTS,
+        schedule: Schedule::Shared,
     },
     Area {
         name: "rig-recipes",
         about: "the manual's clustered databases, through maintenance and power cuts",
         covers: "members docs/recipes",
         runs: CLUSTERS,
-        steps: CLUSTER_TESTS,
+        builds: PROGRAMS,
+        steps: RIG_TESTS,
+        schedule: Schedule::Shared,
     },
     Area {
         name: "rig-undo",
         about: "upgrades of PostgreSQL and MariaDB, their snapshots and their undo, on hosts",
         covers: "volume-operations volume-runner crates/api/control/src/release",
         runs: CLUSTERS,
-        steps: CLUSTER_TESTS,
+        builds: PROGRAMS,
+        steps: RIG_TESTS,
+        schedule: Schedule::Shared,
     },
     Area {
         name: "rig-backups",
@@ -249,142 +332,187 @@ pub(super) const AREAS: &[Area] = &[
         covers: "volume-claims volume-operations volume-runner sandbox web-console \
                  crates/api/control/src/volume crates/api/control/src/node_loss",
         runs: CLUSTERS,
-        steps: CLUSTER_TESTS,
+        builds: PROGRAMS,
+        steps: RIG_TESTS,
+        schedule: Schedule::Shared,
     },
     Area {
         name: "rig-machines",
         about: "setting up machines over SSH, and the tutorial",
         covers: "provision packaging docs/tutorial.md docs/guides/restore-one-file.md",
         runs: CLUSTERS,
-        steps: CLUSTER_TESTS,
+        builds: PROGRAMS,
+        steps: RIG_TESTS,
+        schedule: Schedule::Shared,
     },
     Area {
         name: "drill",
         about: "an application from Docker Compose to the loss of each machine, on hosts",
-        covers: DRILL,
+        covers: "deploy provision ingress-entry volume-operations replication \
+                 crates/api/control/src/node_loss integration/apps integration/rig/drill \
+                 integration/rig/drbd/bed.py integration/rig/drbd/bucket.py \
+                 integration/tests/rig/postgres-image.sh integration/rig/sshd.sh \
+                 integration/rig/hosts.sh integration/rig/weed.sh",
         runs: CLUSTERS,
-        steps: &[BUILD_PROGRAMS, Step::Script("integration/rig/drill/drill.py")],
+        builds: PROGRAMS,
+        steps: &[Step::Script("integration/rig/drill/drill.py")],
+        schedule: Schedule::Long,
     },
     Area {
         name: "rig-engines",
         about: "some tests on hosts again, with an older engine and mixed ones",
         covers: "executor-docker docker-server",
         runs: CLUSTERS,
+        builds: PROGRAMS,
         steps: &[
-            BUILD_PROGRAMS,
             Step::OnEngines("system", &OLD_ENGINE_MODULES),
             Step::OnEngines("28-containerd,system,28", &MIXED_ENGINE_MODULES),
         ],
+        schedule: Schedule::Shared,
     },
     Area {
         name: "machines",
         about: "two emulated machines with systemd, through an upgrade and a reboot",
-        covers: "packaging provision dataplane swarmd integration/rig",
+        covers: "packaging provision dataplane swarmd integration/rig/cluster.sh \
+                 integration/rig/machines.sh integration/rig/sshd.sh",
         runs: CLUSTERS,
-        steps: &[BUILD_PROGRAMS, Step::Script("integration/rig/cluster.sh")],
+        builds: PROGRAMS,
+        steps: &[Step::Script("integration/rig/cluster.sh")],
+        schedule: Schedule::Emulated,
     },
     Area {
         name: "reboots",
         about: "three emulated machines, created by a driver, and rebooted and patched in turn",
-        covers: "provision crates/api/control/src/reboot integration/rig",
+        covers: "provision crates/api/control/src/reboot crates/shell/node/src/reboot.rs \
+                 crates/shell/manager/src/leader/reboots.rs integration/rig/reboots.sh \
+                 integration/rig/machines.sh integration/rig/sshd.sh \
+                 integration/rig/swarmctl-driver-qemu",
         runs: CLUSTERS,
-        steps: &[BUILD_PROGRAMS, Step::Script("integration/rig/reboots.sh")],
+        builds: PROGRAMS,
+        steps: &[Step::Script("integration/rig/reboots.sh")],
+        schedule: Schedule::Emulated,
     },
     Area {
         name: "drbd",
         about: "what replicated volumes assume about DRBD, on emulated machines",
-        covers: "integration/rig",
-        runs: "integration/rig",
+        covers: "integration/rig/drbd integration/rig/machines.sh integration/rig/small-init.sh",
+        runs: "",
+        builds: &[],
         steps: &[Step::PlainScript("integration/rig/drbd/suite.py")],
+        schedule: Schedule::Emulated,
     },
     Area {
         name: "replication",
         about: "a replicated volume through power cuts and partitions, on emulated machines",
         covers: REPLICATION,
         runs: CLUSTERS,
-        steps: &[BUILD_PROGRAMS, Step::Script("integration/rig/drbd/cluster.py")],
+        builds: PROGRAMS,
+        steps: &[Step::Script("integration/rig/drbd/cluster.py")],
+        schedule: Schedule::Emulated,
     },
     Area {
         name: "replication-life",
         about: "a replicated volume from its conversion to its removal, on emulated machines",
         covers: REPLICATION,
         runs: CLUSTERS,
-        steps: &[BUILD_PROGRAMS, Step::Script("integration/rig/drbd/life.py")],
+        builds: PROGRAMS,
+        steps: &[Step::Script("integration/rig/drbd/life.py")],
+        schedule: Schedule::Emulated,
     },
     Area {
         name: "drill-replicated",
         about: "the drill with replicated volumes, on emulated machines with systemd",
-        covers: DRILL,
+        covers: "deploy provision ingress-entry volume-operations replication \
+                 crates/api/control/src/node_loss integration/apps integration/rig/drill \
+                 integration/rig/drbd/bed.py integration/rig/drbd/bucket.py \
+                 integration/tests/rig/postgres-image.sh integration/rig/sshd.sh \
+                 integration/rig/machines.sh integration/rig/s3-any-clock.sh \
+                 replication-lifecycle replicated-volume drbd",
         runs: CLUSTERS,
-        steps: &[BUILD_PROGRAMS, Step::Script("integration/rig/drill/drill.py --replicated")],
+        builds: PROGRAMS,
+        steps: &[Step::Script("integration/rig/drill/drill.py --replicated")],
+        schedule: Schedule::Emulated,
     },
     Area {
         name: "requests",
         about: "100,000 requests while tasks are replaced",
         covers: "dataplane ingress-proxy",
         runs: CLUSTERS,
-        steps: CLUSTER_TESTS,
+        builds: PROGRAMS,
+        steps: RIG_TESTS,
+        schedule: Schedule::Alone,
     },
     Area {
         name: "shell-sim",
         about: "managers over a simulated network, with planted bugs",
         covers: "shell-sim manager replicated-store transport agent",
         runs: "shell-sim",
-        steps: &[Step::Tests],
+        builds: &[],
+        steps: &[Step::Tests("--test=seeds")],
+        schedule: Schedule::Long,
     },
     Area {
         name: "torture",
         about: "random faults on real clusters",
         covers: "torture raft-node disk-storage replicated-store manager",
         runs: "torture swarmd swarmctl",
-        steps: CLUSTER_TESTS,
+        builds: PROGRAMS,
+        steps: &[Step::Tests("--test=smoke")],
+        schedule: Schedule::Alone,
     },
     Area {
         name: "sim",
         about: "500 fixed and 600 fresh seeds of the simulator, and its determinism",
         covers: "crates/core control sim invariants swarm-sim",
         runs: "swarm-sim",
+        builds: &[BUILD_SIMULATOR],
         steps: &[
-            BUILD_SIMULATOR,
             Step::Program("sim/swarm-sim --twice --seed 1 --seeds 3"),
             Step::Program("sim/swarm-sim --seeds 500 --ticks 10000"),
             Step::FreshSeeds("sim/swarm-sim --seeds 100 --ticks 10000"),
             Step::FreshSeeds("sim/swarm-sim --volumes --seeds 500 --ticks 5000"),
         ],
+        schedule: Schedule::Alone,
     },
     Area {
         name: "planted-bugs",
         about: "the simulator must find the bugs that are planted in it",
         covers: "sim invariants leadership swarm-sim",
         runs: "swarm-sim",
-        steps: &[BUILD_SIMULATOR, Step::Program("sim/swarm-sim --bugs")],
+        builds: &[BUILD_SIMULATOR],
+        steps: &[Step::Program("sim/swarm-sim --bugs")],
+        schedule: Schedule::Alone,
     },
     Area {
         name: "planted-rules",
         about: "unit tests must notice when a rule that protects data is turned off",
         covers: "control volume-claims volume-operations allocator integration/planted_rules.py",
         runs: "control",
-        steps: &[Step::PlainScript("integration/planted_rules.py")],
+        builds: &[],
+        steps: &[PLANT_RULES],
+        schedule: Schedule::Alone,
     },
     Area {
         name: "instructions",
         about: "instruction counts of the leader's work and of hot paths",
         covers: "scheduler orchestrator cluster-state growth",
         runs: "growth scheduler orchestrator xtask",
-        steps: &[
-            Step::Build("build --locked --profile=sim -p growth"),
-            Step::Build("build --locked --profile=dist -p scheduler --example hot_paths"),
-            Step::Build("build --locked --profile=dist -p orchestrator --example slot_paths"),
-            Step::Program("sim/growth"),
-            Step::Cargo("xtask callgrind"),
+        builds: &[
+            BUILD_SIMULATOR,
+            "build --locked --profile=dist -p scheduler --example hot_paths",
+            "build --locked --profile=dist -p orchestrator --example slot_paths",
         ],
+        steps: &[Step::Measure("sim/growth"), Step::Measure("debug/xtask callgrind")],
+        schedule: Schedule::Long,
     },
     Area {
         name: "rustdoc",
         about: "the documentation of the crates builds without warnings",
         covers: "crates",
-        runs: EVERYTHING,
-        steps: &[Step::Cargo("doc --locked --workspace --no-deps --lib")],
+        runs: "crates cmd integration shell-sim torture xtask",
+        builds: &[],
+        steps: &[Step::Cargo("doc --locked --workspace --no-default-features --no-deps --lib")],
+        schedule: Schedule::Long,
     },
 ];
 
@@ -416,19 +544,30 @@ pub(super) fn of_test(suite: &Suite, test: &Test) -> Option<&'static str> {
         ("integration", "rig") if ["provision", "tutorial"].contains(&module) => "rig-machines",
         ("integration", "rig") => "rig",
         _ if test.tier == Tier::Gate => return None,
-        ("shell-sim", _) => "shell-sim",
-        ("torture", _) => "torture",
+        ("shell-sim", "seeds") => "shell-sim",
+        ("torture", "smoke") => "torture",
         _ => "crates",
     })
 }
 
-/// The area of the tests in a file below `integration/tests`.
-pub(super) fn of_file(file: &Path) -> Option<&'static str> {
-    let (target, rest) = file.to_str()?.strip_prefix("integration/tests/")?.split_once('/')?;
-    let suite =
-        Suite { package: "integration".to_owned(), target: target.to_owned(), ..Suite::default() };
-    let name = rest.split(['/', '.']).next()?.to_owned();
-    of_test(&suite, &Test { name, tier: Tier::Soak })
+/// Whether a file may define a test of an area.
+pub(super) fn may_have_tests(area: &Area, file: &str) -> bool {
+    let Some(stem) = file.strip_suffix(".rs") else { return false };
+
+    let (package, target, module) = match stem.split('/').collect::<Vec<_>>()[..] {
+        ["integration", "tests", target, module, ..] => ("integration", target, module),
+        ["integration", package, "tests", target, ..] => (package, target, ""),
+        _ => ("", "", ""),
+    };
+    let suite = Suite { package: package.into(), target: target.into(), ..Suite::default() };
+    let test = Test { name: module.to_owned(), tier: Tier::Soak };
+
+    let is_in_its_program = area.test_targets().contains(&format!("--test={target}").as_str());
+    let is_on_other_engines =
+        |step: &Step| matches!(step, Step::OnEngines(_, modules) if modules.contains(&module));
+    let is_selected_otherwise =
+        module == "main" || area.name == "requests" || area.steps.iter().any(is_on_other_engines);
+    of_test(&suite, &test) == Some(area.name) || (is_in_its_program && is_selected_otherwise)
 }
 
 /// Whether a test is one of the rig in one of these modules, and needs no input from outside.
@@ -475,11 +614,41 @@ mod tests {
             ("integration", "rig", REQUESTS_TEST, "requests"),
             ("shell-sim", "seeds", "a", "shell-sim"),
             ("torture", "smoke", "a", "torture"),
+            ("torture", "torture", "a", "crates"),
         ] {
             assert_eq!(area(package, target, name, Tier::Soak), Some(expected));
-            assert!(named(expected).unwrap().steps.contains(&Step::Tests));
+            let built = named(expected).unwrap().test_targets();
+            assert!(built == ["--all-targets"] || built == [format!("--test={target}")], "{name}");
             assert_eq!(area(package, target, name, Tier::Manual), None);
         }
+    }
+
+    #[test]
+    fn an_area_knows_the_files_that_may_add_a_test_to_it() {
+        let areas_of = |file| -> Vec<_> {
+            AREAS.iter().filter(|area| may_have_tests(area, file)).map(|area| area.name).collect()
+        };
+        assert_eq!(areas_of("integration/tests/rig/moves.rs"), ["rig-data", "requests"]);
+        assert_eq!(
+            areas_of("integration/tests/rig/exec/a.rs"),
+            ["rig-docker", "rig-engines", "requests"]
+        );
+        assert_eq!(
+            areas_of("integration/tests/loopback/main.rs"),
+            ["loopback", "year", "upgrades"]
+        );
+        assert_eq!(areas_of("integration/torture/tests/smoke.rs"), ["torture"]);
+        assert_eq!(areas_of("integration/tests/new.rs"), ["crates"]);
+        assert_eq!(areas_of("crates/core/types/src/lib.rs"), ["crates"]);
+        assert!(areas_of("integration/tests/rig/versions.py").is_empty());
+    }
+
+    #[test]
+    fn real_clusters_run_optimized_programs_with_their_allocator() {
+        for area in AREAS.iter().filter(|area| area.runs.contains("swarmd")) {
+            assert!(area.programs().ends_with("release"), "{}", area.name);
+        }
+        assert!(!PROGRAMS[0].contains("features"));
     }
 
     #[test]

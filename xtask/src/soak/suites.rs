@@ -1,5 +1,6 @@
 //! The test programs of the workspace and the tier of each test, as the programs report them.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -11,9 +12,6 @@ const SOAK: &str = "soak: ";
 
 /// How it begins if the test needs something that only a person can supply.
 const MANUAL: &str = "needs ";
-
-/// Tests of real processes mostly wait, so more of them run at once than there are cores.
-const LOOPBACK_THREADS: &str = "--test-threads=4";
 
 /// What runs a test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,19 +56,25 @@ impl Suite {
     }
 
     pub(super) fn title(&self) -> String {
-        format!("{} ({})", self.package, self.target)
+        format!("{}/{}", self.package, self.target)
     }
 
-    /// The command that runs exactly these tests, ignored or not.
-    pub(super) fn command(&self, tests: &[&Test]) -> Command {
+    pub(super) fn without_tests(&self) -> Self {
+        Self {
+            package: self.package.clone(),
+            target: self.target.clone(),
+            tests: Vec::new(),
+            program: self.program.clone(),
+            dir: self.dir.clone(),
+        }
+    }
+
+    /// The command that runs exactly this test, ignored or not.
+    pub(super) fn command(&self, test: &str) -> Command {
         let mut command = Command::new(&self.program);
         command.current_dir(&self.dir);
         command.env("CARGO_MANIFEST_DIR", &self.dir);
-        if self.target == "loopback" {
-            command.arg(LOOPBACK_THREADS);
-        }
-        command.args(["--include-ignored", "--exact"]);
-        command.args(tests.iter().map(|test| &test.name));
+        command.args(["--include-ignored", "--nocapture", "--exact", test]);
         command
     }
 
@@ -98,10 +102,12 @@ impl Suite {
     }
 }
 
-/// Builds all programs and tests, and asks each test program for its tests.
-pub(super) fn build() -> anyhow::Result<Vec<Suite>> {
+/// Builds the targets that these options select, and asks each test program for its tests.
+pub(super) fn build(targets: &BTreeSet<&str>) -> anyhow::Result<Vec<Suite>> {
+    // With these options, it is the debug build of daily work and of the gate.
     let built = crate::workspace::cargo()
-        .args(["build", "--workspace", "--all-targets", "--locked"])
+        .args(["build", "--workspace", "--no-default-features", "--locked"])
+        .args(targets)
         .arg("--message-format=json-render-diagnostics")
         .stderr(Stdio::inherit())
         .output()
@@ -162,7 +168,7 @@ mod tests {
         let example =
             Test { name: "soak::suites::tests::the_soak_sets_ci".to_owned(), tier: Tier::Soak };
         assert!(slow.contains(&&example) && !gate.is_empty(), "{tests:?}");
-        let done = suite.command(&[&example]).env("CI", "true").output();
+        let done = suite.command(&example.name).env("CI", "true").output();
         let said = String::from_utf8(done.unwrap().stdout).unwrap();
         assert!(said.contains("1 passed; 0 failed; 0 ignored"), "{said}");
     }

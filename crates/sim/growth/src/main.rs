@@ -18,6 +18,9 @@ const SIZE_DEFAULT: u64 = 500;
 /// trees in the cluster state add up to a third, whereas a full scan multiplies the cost.
 const GROWTH_MAX: f64 = 1.5;
 
+/// The exit code that the soak reports as a missed target, and not as a failure.
+const ONLY_TARGETS_MISSED: u8 = 3;
+
 /// The argument that this program passes to the copy of itself that runs under callgrind.
 const COUNTED: &str = "--counted";
 
@@ -38,14 +41,20 @@ fn main() -> anyhow::Result<ExitCode> {
 fn compare(size: u64) -> anyhow::Result<ExitCode> {
     let (small, large) = (count(size)?, count(size * 10)?);
     println!("{:<44}{size:>10}{:>10}  growth", "instructions", size * 10);
-    let mut holds = true;
+    let mut missed = Vec::new();
     for ((name, small), (_, large)) in small.iter().zip(&large) {
         let growth = *large as f64 / *small as f64;
-        let verdict = if growth <= GROWTH_MAX { "" } else { "  FAILS" };
-        println!("{name:<44}{small:>10}{large:>10}{growth:>8.2}{verdict}");
-        holds &= verdict.is_empty();
+        println!("{name:<44}{small:>10}{large:>10}{growth:>8.2}");
+        ensure!(growth.is_finite(), "{name}: no instructions were counted");
+        if growth > GROWTH_MAX {
+            missed.push(format!("{name}: grows {growth:.2} times, more than {GROWTH_MAX}"));
+        }
     }
-    Ok(ExitCode::from(u8::from(!holds)))
+
+    for target in &missed {
+        println!("MISSED TARGET: {target}");
+    }
+    Ok(if missed.is_empty() { ExitCode::SUCCESS } else { ONLY_TARGETS_MISSED.into() })
 }
 
 /// Returns each case's name and its instructions per unit.

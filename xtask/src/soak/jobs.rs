@@ -1,0 +1,249 @@
+//! Turns the steps of an area into jobs, and runs them. A job is one test or one command.
+//!
+//! The name of a test's job is `PACKAGE/TARGET TEST`, to which `on ENGINES` may be added. That of a
+//! command is `$ COMMAND`.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, ensure};
+
+use super::areas::{self, Area, Step};
+use super::suites::{Suite, Test};
+use crate::workspace::{cargo, root, target_dir};
+
+/// What a job prints before a target of speed or memory that it has missed.
+pub(crate) const MISSED_TARGET: &str = "MISSED TARGET: ";
+
+/// The exit code of a [`Step::Measure`] whose only findings are missed targets.
+pub(crate) const ONLY_TARGETS_MISSED: u8 = 3;
+
+/// What a test program prints if it has found the one test, and that has passed.
+const ONE_TEST_PASSED: &str = "test result: ok. 1 passed;";
+
+pub(super) struct Job {
+    pub(super) area: &'static Area,
+    pub(super) name: String,
+    step: Step,
+    /// The test, if the step runs tests.
+    test: Option<SuiteTest>,
+}
+
+struct SuiteTest {
+    suite: Suite,
+    name: String,
+}
+
+/// The test that a job runs, as its name says.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct TestId<'a> {
+    pub(super) package: &'a str,
+    pub(super) target: &'a str,
+    /// The name of the test, with its modules.
+    pub(super) path: &'a str,
+}
+
+impl<'a> TestId<'a> {
+    /// Returns `None` for the job of a command.
+    pub(super) fn of_job(name: &'a str) -> Option<Self> {
+        let mut words = name.split(' ');
+        let (package, target) = words.next()?.split_once('/')?;
+        Some(Self { package, target, path: words.next()? })
+    }
+}
+
+/// Returns all jobs of an area.
+pub(super) fn of_area(area: &'static Area, suites: &[Suite]) -> anyhow::Result<Vec<Job>> {
+    let mut jobs = Vec::new();
+    for &step in area.steps {
+        if let Some(line) = step.command_line() {
+            jobs.push(Job { area, name: format!("$ {line}"), step, test: None });
+            continue;
+        }
+
+        let tests = suites.iter().flat_map(|suite| {
+            suite.tests.iter().filter_map(move |test| test_job(area, step, suite, test))
+        });
+        let count_before = jobs.len();
+        jobs.extend(tests);
+        ensure!(jobs.len() > count_before, "no test is in the area {}", area.name);
+    }
+    Ok(jobs)
+}
+
+/// Returns the job for a test, if the step runs it.
+fn test_job(area: &'static Area, step: Step, suite: &Suite, test: &Test) -> Option<Job> {
+    let mut name = format!("{} {}", suite.title(), test.name);
+    let is_selected = if let Step::OnEngines(engines, modules) = step {
+        name += &format!(" on {engines}");
+        areas::is_rig_test_of(modules, suite, test)
+    } else {
+        areas::of_test(suite, test) == Some(area.name)
+    };
+    if !is_selected {
+        return None;
+    }
+
+    let test = SuiteTest { suite: suite.without_tests(), name: test.name.clone() };
+    Some(Job { area, name, step, test: Some(test) })
+}
+
+impl Job {
+    /// Returns the path of the file that gets its output.
+    pub(super) fn log_path(&self, logs: &Path) -> PathBuf {
+        let words = self.name.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+        let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
+        logs.join(self.area.name).join(words.join("-") + ".log")
+    }
+
+    /// Runs the job, and fails if it does.
+    pub(super) fn run(&self, lane: usize, log_path: &Path) -> anyhow::Result<()> {
+        let mut command = self.command();
+        // With CI set, a test that cannot run on this machine fails instead of being skipped.
+        command.env("CI", "true").env("RIG_LANE", lane.to_string());
+        command.env("SWARM_BIN_DIR", self.area.programs());
+
+        fs::create_dir_all(log_path.parent().context("find the directory of the log")?)?;
+        let mut log = File::create(log_path)?;
+        writeln!(log, "== {command:?}")?;
+        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        let status = command.status()?;
+
+        let has_only_missed_targets = matches!(self.step, Step::Measure(_))
+            && status.code() == Some(ONLY_TARGETS_MISSED.into());
+        ensure!(status.success() || has_only_missed_targets, status);
+
+        // A test program also succeeds if another build has replaced it with one without the test.
+        if self.test.is_some() {
+            ensure!(read_log(log_path).contains(ONE_TEST_PASSED), "the test did not run");
+        }
+        Ok(())
+    }
+
+    fn command(&self) -> Command {
+        if let Some(SuiteTest { suite, name }) = &self.test {
+            let mut command = suite.command(name);
+            if let Step::OnEngines(engines, _) = self.step {
+                command.env("RIG_ENGINES", engines);
+            }
+            return command;
+        }
+
+        let line = self.step.command_line().unwrap_or_default();
+        let mut command = match self.step {
+            Step::Cargo(_) => cargo_command(line),
+            Step::Script(_) | Step::PlainScript(_) => program_in(&root(), line),
+            _ => program_in(&target_dir(), line),
+        };
+        match self.step {
+            Step::Script(_) => command.arg(self.area.programs()),
+            Step::FreshSeeds(_) => command.arg("--seed").arg(areas::fresh_seed().to_string()),
+            _ => &mut command,
+        };
+        command
+    }
+}
+
+fn cargo_command(line: &str) -> Command {
+    let mut command = cargo();
+    command.args(line.split(' ')).env("RUSTDOCFLAGS", "-D warnings");
+    command
+}
+
+/// Returns the command for a line whose first word is a path below `dir`.
+fn program_in(dir: &Path, line: &str) -> Command {
+    let mut words = line.split(' ');
+    let mut command = Command::new(dir.join(words.next().unwrap_or_default()));
+    command.args(words).current_dir(root());
+    command
+}
+
+/// Returns the targets that a job has reported as missed.
+pub(super) fn missed_targets(log_path: &Path) -> Vec<String> {
+    let log = read_log(log_path);
+    let targets = log.lines().filter_map(|line| line.split_once(MISSED_TARGET));
+    targets.map(|(_, target)| target.trim().to_owned()).collect()
+}
+
+fn read_log(path: &Path) -> String {
+    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::areas::{AREAS, named};
+    use super::*;
+    use crate::soak::suites::Tier;
+
+    fn rig_suite(names: &[&str]) -> Suite {
+        let test = |name: &&str| Test { name: (*name).to_owned(), tier: Tier::Soak };
+        Suite {
+            package: "integration".to_owned(),
+            target: "rig".to_owned(),
+            tests: names.iter().map(test).collect(),
+            ..Suite::default()
+        }
+    }
+
+    #[test]
+    fn a_step_on_other_engines_names_them_and_leaves_out_the_long_tests_of_requests() {
+        let suite =
+            rig_suite(&["overlay::a", "overlay::none_of_100_000_requests_fails", "power::a"]);
+        let jobs = of_area(named("rig-engines").unwrap(), &[suite]).unwrap();
+
+        let names: Vec<_> = jobs.iter().map(|job| job.name.as_str()).collect();
+        let expected = ["system", "28-containerd,system,28"]
+            .map(|engines| format!("integration/rig overlay::a on {engines}"));
+        assert_eq!(names, expected);
+        assert_eq!(TestId::of_job(names[0]).unwrap().path, "overlay::a");
+
+        let engines = ("RIG_ENGINES".as_ref(), Some("system".as_ref()));
+        assert!(jobs[0].command().get_envs().any(|variable| variable == engines));
+    }
+
+    #[test]
+    fn an_area_without_tests_is_an_error() {
+        let error = of_area(named("rig-data").unwrap(), &[rig_suite(&["power::a"])]).err().unwrap();
+        assert_eq!(error.to_string(), "no test is in the area rig-data");
+    }
+
+    #[test]
+    fn commands_have_their_own_logs_and_are_not_taken_for_tests() {
+        for area in AREAS.iter().filter(|area| area.test_targets().is_empty()) {
+            let jobs = of_area(area, &[]).unwrap();
+            let logs: BTreeSet<_> = jobs.iter().map(|job| job.log_path(Path::new(""))).collect();
+            assert_eq!(logs.len(), area.steps.len(), "{}", area.name);
+            assert!(jobs.iter().all(|job| TestId::of_job(&job.name).is_none()), "{}", area.name);
+        }
+    }
+
+    #[test]
+    fn only_a_measurement_may_end_with_the_code_for_missed_targets() {
+        let dir = tempfile::tempdir().unwrap();
+        let passes = |step| {
+            let job = Job { area: &AREAS[0], name: String::new(), step, test: None };
+            job.run(1, &dir.path().join("log")).is_ok()
+        };
+
+        // The shell splits words at tabs too.
+        assert!(passes(Step::Measure("/bin/sh -c exit\t3")));
+        assert!(!passes(Step::Measure("/bin/sh -c exit\t1")));
+        assert!(!passes(Step::Program("/bin/sh -c exit\t3")));
+        assert!(!passes(Step::Cargo("--no-such-flag")));
+        assert!(passes(Step::Cargo("--version")));
+    }
+
+    #[test]
+    fn other_crates_report_missed_targets_in_the_same_words() {
+        let source = |path| fs::read_to_string(root().join(path)).unwrap();
+        assert!(source("integration/src/targets.rs").contains(MISSED_TARGET));
+
+        let growth = source("crates/sim/growth/src/main.rs");
+        assert!(growth.contains(MISSED_TARGET));
+        assert!(growth.contains(&format!("ONLY_TARGETS_MISSED: u8 = {ONLY_TARGETS_MISSED};")));
+    }
+}
