@@ -15,21 +15,30 @@ from pathlib import Path
 from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parent.parent
+TARGET = ROOT / "target"
+ACCESS = "crates/api/access"
+ADMISSION = "crates/core/admission"
 ALLOCATOR = "crates/core/allocator"
 CLAIMS = "crates/core/volume-claims"
 CONTROL = "crates/api/control"
 MEMBERS = "crates/core/members"
+MONITORING = "crates/api/monitoring"
 OPERATIONS = "crates/core/volume-operations"
+RELEASES = "crates/api/releases"
 TYPES = "crates/core/types"
 
-TESTS = [
-    "release::",
-    "admission::",
-    "access::tests::host_paths",
-    "member_sets::tests::forgotten_copies",
-    "member_sets::tests::joining",
-    "member_sets::tests::restores",
-]
+# The test programs, quickest first, with the filters of their tests. No filter selects all.
+TESTS: dict[str, list[str]] = {
+    "admission": [],
+    "deployers": ["host_paths::"],
+    "control": [
+        "member_sets::tests::forgotten_copies",
+        "member_sets::tests::joining",
+        "member_sets::tests::restores",
+    ],
+    "releases": [],
+}
+TEST_TARGETS = ["admission", "-pcontrol", "-preleases", "-paccess", "--test=deployers"]
 TIMEOUT_SECONDS = 900
 
 
@@ -54,60 +63,60 @@ BUGS = [
     Bug("conversion-downgraded", CLAIMS, "upgrades", "was_killed", "false"),
     Bug("upgrade-is-undone", CLAIMS, "upgrades", "changes_image_on_data", "false"),
     Bug("peer-starts-empty", CLAIMS, "image", "is_awaited_by_peers", "false"),
-    Bug("left-data-unnamed", CONTROL, "admission/data", "left", "vec![]"),
+    Bug("left-data-unnamed", ADMISSION, "data", "left", "vec![]"),
     Bug(
         "left-data-no-problem",
-        CONTROL,
-        "admission/left_data",
+        ADMISSION,
+        "left_data",
         "changed_claims",
         "vec![]",
     ),
-    Bug("protection-ends-silently", CONTROL, "admission/data", "unprotected", "vec![]"),
-    Bug("login-ends-silently", CONTROL, "admission/logins", "weakened", "vec![]"),
-    Bug("second-writer", CONTROL, "admission/writers", "conflicts", "vec![]"),
-    Bug("image-forgotten", CONTROL, "admission/former_writers", "describe", "None"),
-    Bug("downgrade-unannounced", CONTROL, "admission/images", "downgrade", "None"),
+    Bug("protection-ends-silently", ADMISSION, "data", "unprotected", "vec![]"),
+    Bug("login-ends-silently", ADMISSION, "logins", "weakened", "vec![]"),
+    Bug("second-writer", ADMISSION, "writers", "conflicts", "vec![]"),
+    Bug("image-forgotten", ADMISSION, "former_writers", "describe", "None"),
+    Bug("downgrade-unannounced", ADMISSION, "images", "downgrade", "None"),
     Bug(
         "downgrade-no-problem",
-        CONTROL,
-        "monitoring/downgrades",
+        MONITORING,
+        "downgrades",
         "is_downgraded",
         "false",
     ),
     Bug(
         "handover-unprotected",
-        CONTROL,
-        "release/returned_data",
+        ADMISSION,
+        "returned_data",
         "take_over_protection",
         "",
     ),
     Bug(
         "ports-stay",
-        CONTROL,
-        "release/upgrade",
+        RELEASES,
+        "upgrade",
         "reachable_as_before",
         "upgraded.clone()",
     ),
-    Bug("dependency-removed", CONTROL, "release/undo/plan", "keep_dependencies", ""),
-    Bug("failed-job-retries", CONTROL, "release/jobs", "cancel_unfinished", "false"),
-    Bug("rollback-unordered", CONTROL, "release/order", "held", "Default::default()"),
+    Bug("dependency-removed", RELEASES, "undo/plan", "keep_dependencies", ""),
+    Bug("failed-job-retries", RELEASES, "jobs", "cancel_unfinished", "false"),
+    Bug("rollback-unordered", RELEASES, "order", "held", "Default::default()"),
     Bug(
-        "false-success", CONTROL, "release/undo", "outcome", "ReleaseState::RolledBack"
+        "false-success", RELEASES, "undo", "outcome", "ReleaseState::RolledBack"
     ),
-    Bug("script-downgrades", CONTROL, "release/rollback", "refuse_downgrade", "Ok(())"),
+    Bug("script-downgrades", RELEASES, "rollback", "refuse_downgrade", "Ok(())"),
     Bug(
-        "deployer-blocked", CONTROL, "access/unchanged", "is_unchanged_service", "false"
+        "deployer-blocked", ACCESS, "unchanged", "is_unchanged_service", "false"
     ),
     Bug("failed-job-blocks", ALLOCATOR, "start_order", "will_never_run", "false"),
-    Bug("no-snapshot", CONTROL, "release/snapshots/scope", "needs_snapshot", "false"),
+    Bug("no-snapshot", RELEASES, "snapshots/scope", "needs_snapshot", "false"),
     Bug(
         "dependency-not-captured",
-        CONTROL,
-        "release/snapshots/scope",
+        RELEASES,
+        "snapshots/scope",
         "with_dependencies",
         "vec![first]",
     ),
-    Bug("change-before-snapshot", CONTROL, "release/snapshots", "advance", "None"),
+    Bug("change-before-snapshot", RELEASES, "snapshots", "advance", "None"),
     Bug("start-before-snapshot", OPERATIONS, "snapshots", "holds_start", "false"),
     Bug(
         "snapshot-dies-with-project",
@@ -118,54 +127,54 @@ BUGS = [
     ),
     Bug(
         "undo-without-snapshot",
-        CONTROL,
-        "release/snapshots/choice",
+        RELEASES,
+        "snapshots/choice",
         "check_coverage",
         "Ok(())",
     ),
     Bug(
         "undo-of-failed-snapshot",
-        CONTROL,
-        "release/snapshots/choice",
+        RELEASES,
+        "snapshots/choice",
         "check_complete",
         "Ok(())",
     ),
     Bug(
         "undo-of-members",
-        CONTROL,
-        "release/snapshots/scope",
+        RELEASES,
+        "snapshots/scope",
         "self_replicating",
         "None",
     ),
-    Bug("undo-repeats", CONTROL, "release/snapshots/choice", "is_obsolete", "false"),
+    Bug("undo-repeats", RELEASES, "snapshots/choice", "is_obsolete", "false"),
     Bug("undo-after-move", OPERATIONS, "snapshots/restore", "check_location", "Ok(())"),
     Bug(
         "deploy-during-undo",
-        CONTROL,
-        "release/snapshots/restore",
+        RELEASES,
+        "snapshots/restore",
         "check_not_replacing",
         "Ok(())",
     ),
     Bug(
         "remaining-data-unnamed",
-        CONTROL,
-        "release/snapshots/restore",
+        RELEASES,
+        "snapshots/restore",
         "remaining_data",
         "None",
     ),
     Bug(
         "first-start-key-ignored", TYPES, "first_start", "deadline", "DEADLINE_DEFAULT"
     ),
-    Bug("failing-checks-wait", CONTROL, "release/checks", "time_allowed", "None"),
+    Bug("failing-checks-wait", RELEASES, "checks", "time_allowed", "None"),
     Bug(
         "start-period-ignored",
-        CONTROL,
-        "release/checks",
+        RELEASES,
+        "checks",
         "time_allowed",
         "Some(FAILING_TIME_MAX)",
     ),
     Bug(
-        "checks-end-any-release", CONTROL, "release/watch", "has_check_deadline", "true"
+        "checks-end-any-release", RELEASES, "watch", "has_check_deadline", "true"
     ),
     Bug("restore-node-taken", MEMBERS, "placement", "destinations", "vec![]"),
     Bug("member-finds-other-data", MEMBERS, "placement", "may_have_foreign_copy", "false"),
@@ -210,19 +219,32 @@ def plant(sources: Path, bug: Bug) -> None:
     path.write_text(text)
 
 
-def build(sources: Path) -> str:
-    """Returns the path of the test program."""
-    command = ["cargo", "test", "--locked", "-p", "control", "--lib", "--no-run"]
-    command += ["--target-dir", "../target", "--message-format=json-render-diagnostics"]
-    # Clippy forbids environment variables in the core.
-    variables = {**os.environ, "RUSTC_WORKSPACE_WRAPPER": ""}
-    output = subprocess.check_output(command, cwd=sources, env=variables, text=True)
-    programs = [json.loads(line).get("executable") for line in output.splitlines()]
-    return str(next(filter(None, programs)))
+def separate_from_daily_build(sources: Path) -> None:
+    """Gives the copy's crates a profile of their own, and with it other file names.
+
+    Cargo identifies a crate by its path within the workspace. Without this, the crates with bugs
+    would replace the real ones in the target directory, whose third-party crates they reuse.
+    """
+    command = ["cargo", "metadata", "--format-version=1", "--no-deps", "--locked"]
+    metadata = json.loads(subprocess.check_output(command, cwd=sources))
+    names = [package["name"] for package in metadata["packages"]]
+    with open(sources / "Cargo.toml", "a") as manifest:
+        manifest.writelines(f"\n[profile.dev.package.{name}]\ncodegen-units = 255\n" for name in names)
 
 
-def first_failed_test(program: str, bug_name: str) -> str | None:
-    command = ["timeout", str(TIMEOUT_SECONDS), program, *TESTS]
+def build(sources: Path) -> dict[str, str]:
+    """Returns the paths of the test programs, by their names."""
+    command = ["cargo", "unit", *TEST_TARGETS, "--locked", "--no-run"]
+    command += ["--target-dir", str(TARGET), "--message-format=json-render-diagnostics"]
+    output = subprocess.check_output(command, cwd=sources, text=True)
+
+    messages = [json.loads(line) for line in output.splitlines()]
+    built = [message for message in messages if message.get("executable")]
+    return {message["target"]["name"]: message["executable"] for message in built}
+
+
+def first_failure_in(program: str, filters: list[str], bug_name: str) -> str | None:
+    command = ["timeout", str(TIMEOUT_SECONDS), program, *filters]
     variables = {**os.environ, "PLANTED_BUG": bug_name}
     with subprocess.Popen(
         command, env=variables, stdout=subprocess.PIPE, text=True
@@ -237,13 +259,20 @@ def first_failed_test(program: str, bug_name: str) -> str | None:
     return None
 
 
-def check(program: str) -> None:
-    if failed := first_failed_test(program, ""):
+def first_failed_test(programs: dict[str, str], bug_name: str) -> str | None:
+    for name, filters in TESTS.items():
+        if failed := first_failure_in(programs[name], filters, bug_name):
+            return f"{name}: {failed}"
+    return None
+
+
+def check(programs: dict[str, str]) -> None:
+    if failed := first_failed_test(programs, ""):
         sys.exit(f"{failed} fails without a bug")
 
     missed = []
     for bug in BUGS:
-        if failed := first_failed_test(program, bug.name):
+        if failed := first_failed_test(programs, bug.name):
             print(f"{bug.name}: found by {failed}", flush=True)
         else:
             missed.append(bug.name)
@@ -252,7 +281,7 @@ def check(program: str) -> None:
 
 
 def main() -> None:
-    sources = ROOT / "target" / "planted-rules" / "sources"
+    sources = TARGET / "planted-rules" / "sources"
     shutil.rmtree(sources, ignore_errors=True)
     shutil.copytree(
         ROOT,
@@ -265,6 +294,7 @@ def main() -> None:
 
     for bug in BUGS:
         plant(sources, bug)
+    separate_from_daily_build(sources)
     check(build(sources))
 
 

@@ -227,7 +227,7 @@ pub(super) const AREAS: &[Area] = &[
     Area {
         name: "year",
         about: "a thousand deploys with failures: resources level off, and each is reported",
-        covers: "control manager replicated-store",
+        covers: "control releases monitoring manager replicated-store",
         runs: CLUSTERS,
         builds: PROGRAMS,
         steps: LOOPBACK_TESTS,
@@ -245,7 +245,8 @@ pub(super) const AREAS: &[Area] = &[
     Area {
         name: "histories",
         about: "generated histories of a compose project, on loopback and on real engines",
-        covers: "compose deploy control volume-claims allocator orchestrator",
+        covers: "compose deploy control control-base admission releases access volume-claims \
+                 allocator orchestrator",
         runs: CLUSTERS,
         builds: PROGRAMS,
         steps: &[Step::Tests("--test=histories")],
@@ -264,7 +265,7 @@ pub(super) const AREAS: &[Area] = &[
         name: "rig-networks",
         about: "networks and the ingress, on hosts",
         covers: "dataplane overlay ingress-routes ingress-proxy ingress-acme executor-docker \
-                 traefik-labels",
+                 traefik-labels ingress-rules",
         runs: CLUSTERS,
         builds: PROGRAMS,
         steps: RIG_TESTS,
@@ -273,7 +274,7 @@ pub(super) const AREAS: &[Area] = &[
     Area {
         name: "rig-entry",
         about: "floating addresses and DNS records, on hosts",
-        covers: "ingress-entry ingress-dns ingress-acme",
+        covers: "ingress-entry ingress-rules ingress-dns ingress-acme",
         runs: CLUSTERS,
         builds: PROGRAMS,
         steps: RIG_TESTS,
@@ -292,7 +293,7 @@ pub(super) const AREAS: &[Area] = &[
         name: "rig-compose",
         about: "compose projects, images and users, on hosts",
         covers: "compose deploy run-options executor-docker image-archive registry-auth policy \
-                 crates/api/control/src/access integration/apps",
+                 access privileges releases admission integration/apps",
         runs: CLUSTERS,
         builds: PROGRAMS,
         steps: RIG_TESTS,
@@ -302,7 +303,7 @@ pub(super) const AREAS: &[Area] = &[
         name: "rig-data",
         about: "volumes, host paths, project data and moves, on hosts",
         covers: "volume-claims volume-runner sandbox compose deploy crates/api/control/src/volume \
-                 replicated-volume crates/shell/executor-docker/src/volumes",
+                 admission replicated-volume crates/shell/executor-docker/src/volumes",
         runs: CLUSTERS,
         builds: PROGRAMS,
         steps: RIG_TESTS,
@@ -320,7 +321,7 @@ pub(super) const AREAS: &[Area] = &[
     Area {
         name: "rig-undo",
         about: "upgrades of PostgreSQL and MariaDB, their snapshots and their undo, on hosts",
-        covers: "volume-operations volume-runner crates/api/control/src/release",
+        covers: "volume-operations volume-runner releases",
         runs: CLUSTERS,
         builds: PROGRAMS,
         steps: RIG_TESTS,
@@ -348,7 +349,7 @@ pub(super) const AREAS: &[Area] = &[
     Area {
         name: "drill",
         about: "an application from Docker Compose to the loss of each machine, on hosts",
-        covers: "deploy provision ingress-entry volume-operations replication \
+        covers: "deploy releases provision ingress-entry volume-operations replication \
                  crates/api/control/src/node_loss integration/apps integration/rig/drill \
                  integration/rig/drbd/bed.py integration/rig/drbd/bucket.py \
                  integration/tests/rig/postgres-image.sh integration/rig/sshd.sh \
@@ -383,7 +384,7 @@ pub(super) const AREAS: &[Area] = &[
     Area {
         name: "reboots",
         about: "three emulated machines, created by a driver, and rebooted and patched in turn",
-        covers: "provision crates/api/control/src/reboot crates/shell/node/src/reboot.rs \
+        covers: "provision reboots crates/shell/node/src/reboot.rs \
                  crates/shell/manager/src/leader/reboots.rs integration/rig/reboots.sh \
                  integration/rig/machines.sh integration/rig/sshd.sh \
                  integration/rig/swarmctl-driver-qemu",
@@ -422,7 +423,7 @@ pub(super) const AREAS: &[Area] = &[
     Area {
         name: "drill-replicated",
         about: "the drill with replicated volumes, on emulated machines with systemd",
-        covers: "deploy provision ingress-entry volume-operations replication \
+        covers: "deploy releases provision ingress-entry volume-operations replication \
                  crates/api/control/src/node_loss integration/apps integration/rig/drill \
                  integration/rig/drbd/bed.py integration/rig/drbd/bucket.py \
                  integration/tests/rig/postgres-image.sh integration/rig/sshd.sh \
@@ -463,7 +464,7 @@ pub(super) const AREAS: &[Area] = &[
     Area {
         name: "sim",
         about: "500 fixed and 600 fresh seeds of the simulator, and its determinism",
-        covers: "crates/core control sim invariants swarm-sim",
+        covers: "crates/core control access reboots releases sim invariants swarm-sim",
         runs: "swarm-sim",
         builds: &[BUILD_SIMULATOR],
         steps: &[
@@ -486,8 +487,9 @@ pub(super) const AREAS: &[Area] = &[
     Area {
         name: "planted-rules",
         about: "unit tests must notice when a rule that protects data is turned off",
-        covers: "control volume-claims volume-operations allocator integration/planted_rules.py",
-        runs: "control",
+        covers: "control admission releases access monitoring members volume-claims \
+                 volume-operations allocator integration/planted_rules.py",
+        runs: "control admission releases access",
         builds: &[],
         steps: &[PLANT_RULES],
         schedule: Schedule::Alone,
