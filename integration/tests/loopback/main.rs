@@ -57,6 +57,7 @@ mod reboots;
 mod recovery;
 mod redeploys;
 mod refusals;
+mod refused_rollbacks;
 mod releases;
 mod replication;
 mod reserved_names;

@@ -76,3 +76,8 @@ pub fn logs(service: &str) -> String {
 pub fn explain(name: &str) -> String {
     format!("`swarmctl task explain {name}` shows the cause")
 }
+
+/// How to see why a service cannot be rolled back.
+pub fn roll_back(name: &str) -> String {
+    format!("`swarmctl service rollback {name}` names the obstacle, or succeeds once it is gone")
+}

@@ -38,6 +38,7 @@ mod one_off;
 pub mod recovery;
 pub mod secret;
 pub mod service;
+pub mod stages;
 pub mod task;
 pub mod task_files;
 pub mod volume;

@@ -1,36 +1,32 @@
 //! Creates, updates, lists and removes services.
 
 pub mod check;
+mod checks;
 mod given_spec;
 pub mod leases;
 pub mod plan;
 pub mod progress;
 pub mod rebalance;
 pub mod removal;
-mod restore;
+pub mod rollback;
 pub mod scaling;
+mod storing;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use admission::traefik;
-use admission::{Author, Review, left_data};
+use admission::{Author, Review};
 use cluster_state::{Draft, Key, State};
-use constraint::affinity;
 use control_base::registry_login;
-use ingress_rules::auth_service::bindings;
-use ingress_rules::task_routes;
 use types::defaults;
-use types::level::{SPREAD_OVER_NODES, STANDALONE_CONTAINERS};
-use types::service::{JobStatus, UpdateState, UpdateStatus};
+use types::route::Route;
+use types::service::UpdateState;
 use types::settings::escaped;
-use types::task::PlacementPreference::Spread;
 use types::{Entropy, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskState, Timestamp};
-use volume_claims::continuity::mounts_of;
 use wire::api;
 
 pub use self::given_spec::spec;
-pub use self::restore::restore;
+use self::storing::Entrance;
 use crate::crud;
 use crate::error::ControlError;
 use crate::filter::{CommonFilters, any, runtime_name};
@@ -60,38 +56,14 @@ pub fn create(
 
 fn create_in_mode(
     draft: &mut Draft,
-    mut spec: ServiceSpec,
+    spec: ServiceSpec,
     mode: volume::CheckMode,
     now: Timestamp,
     entropy: &mut dyn Entropy,
 ) -> Result<Arc<Service>> {
-    scaling::keep_replicas(None, &mut spec);
-    registry_login::resolve(None, &mut spec);
-    validate::counts(&spec, None)?;
-    traefik::derive(draft.state(), None, &mut spec)?;
-
-    validate::service(&spec)?;
-    check_level(draft.state(), &spec)?;
-    validate::service_refs(draft.state(), None, &spec)?;
-    validate::service_policies(draft.state(), None, &spec)?;
-    volume::check(draft.state(), None, &spec, mode)?;
-    crate::image::check(draft.state(), &spec)?;
-    admission::routes::check(draft.state(), None, &spec)?;
-    scaling::check(&spec)?;
-    warn(draft.state(), None, &spec);
-
-    let job = JobStatus { iteration: 0, last_execution: now };
-    let id = ServiceId::random(entropy);
-    let id = crud::id_neighborhood(draft, State::services).map_or(id, |place| id.near(place));
-    let service =
-        Service { job_status: spec.mode.is_job().then_some(job), ..Service::new(id, spec) };
-
-    let before = draft.state().clone();
-    let created = crud::create(draft, service, State::services)?;
-    bindings::follow(draft, &before, created.id)?;
-    traefik::follow(draft, &before, created.id)?;
-    left_data::record(draft, None, Some(&created.spec))?;
-    Ok(created)
+    let admitted = storing::admit(draft.state(), Entrance::Create(mode), spec)?;
+    warn(draft.state(), None, admitted.spec());
+    storing::create(draft, admitted, now, entropy)
 }
 
 /// A request to update or roll back a service.
@@ -181,104 +153,35 @@ fn revise_or_refresh(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
 
 fn apply_update(
     draft: &mut Draft,
-    mut update: ServiceUpdate,
+    update: ServiceUpdate,
     now: Timestamp,
     revise: fn(&mut Service, ServiceSpec, Timestamp),
 ) -> Result<Arc<Service>> {
-    let old = crud::find(draft.state().services(), &update.id)?.clone();
-    let mut service = Service::clone(&old);
-    service.meta.version = update.version;
+    let stored = crud::find(draft.state().services(), &update.id)?.clone();
+    // The draft rejects the change if the caller has read another version.
+    let mut old = Service::clone(&stored);
+    old.meta.version = update.version;
+    if update.rollback {
+        return rollback::on_request(draft, &old, now);
+    }
+
+    let entrance = Entrance::Update(&stored, update.author);
+    let admitted = storing::admit(draft.state(), entrance, update.spec)?;
+    warn(draft.state(), Some(old.id), admitted.spec());
 
     // The transaction's time identifies the update. The clock may be behind the cluster state.
     let transaction_time = draft.state().time();
-    if update.rollback {
-        roll_back(draft.state(), &mut service, transaction_time)?;
-    } else {
-        scaling::keep_replicas(Some(&old.spec), &mut update.spec);
-        registry_login::resolve(Some(&old), &mut update.spec);
-        escaped::keep(&old.spec, &mut update.spec);
-
-        // The limits come first, because admission compares every mount with every other.
-        validate::counts(&update.spec, Some(&old.spec))?;
-        let wanted_mounts = mounts_of(&update.spec).to_vec();
-        update.spec = admission::admit(draft.state(), &old.spec, update.spec, update.author);
-        traefik::derive(draft.state(), Some(&old), &mut update.spec)?;
-
-        check_update(draft.state(), &old, &update.spec)
-            .map_err(|error| admission::explain_refusal(error, &wanted_mounts, &update.spec))?;
-        volume::replication::check_size(draft.state(), &old, &update.spec)?;
-        warn(draft.state(), Some(old.id), &update.spec);
-        revise(&mut service, update.spec, transaction_time);
-    }
-
-    service.job_status = orchestrator::job_after_update(&old, &service.spec, now);
-    crate::one_off::check_update(&old, &service)?;
-    store(draft, service)
+    storing::replace(draft, &old, admitted, now, |service, spec| {
+        revise(service, spec, transaction_time);
+    })
 }
 
-/// Stores an updated service, and the routes of other services that depend on its labels.
-fn store(draft: &mut Draft, mut service: Service) -> Result<Arc<Service>> {
-    let before = draft.state().clone();
-    traefik::refresh(&before, &mut service);
-    task_routes::remember(&before, &mut service);
-    let updated = crud::update(draft, service, State::services)?;
-    task_routes::write_into_tasks(draft, &before, &updated)?;
-    bindings::follow(draft, &before, updated.id)?;
-    traefik::follow(draft, &before, updated.id)?;
-
-    let old_spec = before.services().get(updated.id).map(|old| &*old.spec);
-    left_data::record(draft, old_spec, Some(&updated.spec))?;
-    Ok(updated)
-}
-
-fn check_update(state: &State, old: &Service, spec: &ServiceSpec) -> Result<()> {
-    validate::counts(spec, Some(&old.spec))?;
-    validate::service(spec)?;
-    check_level(state, spec)?;
-    // SwarmKit's clients expect this error code for a change of an immutable field.
-    validate::service_update(&old.spec, spec)
-        .map_err(|e| ControlError::Unsupported(e.to_string()))?;
-    validate::service_refs(state, Some(old.id), spec)?;
-    volume::check(state, Some(old), spec, volume::CheckMode::Online)?;
-    crate::image::check(state, spec)?;
-    admission::routes::check(state, Some(old.id), spec)?;
-    scaling::check(spec)?;
-    Ok(validate::service_policies(state, Some(old), spec)?)
-}
-
-/// Rejects settings that an older manager would misinterpret if it became the leader.
-fn check_level(state: &State, spec: &ServiceSpec) -> Result<()> {
-    if let Some(what) = validate::lenient_part(spec) {
-        crud::require_level(state, types::level::LENIENT_SPECS, what)?;
-    }
-
-    let generic = spec.task.reservations().map_or(&[][..], |r| &r.generic);
-    if types::resources::required_by_kind(generic).len() < generic.len() {
-        let what = "reserving a kind of generic resource twice";
-        crud::require_level(state, types::level::REPEATED_RESOURCES, what)?;
-    }
-
-    let mut affinities =
-        spec.options.affinities.iter().filter_map(|text| affinity::parse(text).ok());
-    if affinities.any(|affinity| matches!(affinity.key(), affinity::Key::ContainerLabel(_))) {
-        let what = "an affinity to labels of containers";
-        crud::require_level(state, STANDALONE_CONTAINERS, what)?;
-    }
-
-    let mut preferences = spec.task.placement.iter().flat_map(|p| &p.preferences);
-    if preferences.any(|Spread { descriptor }| !descriptor.to_lowercase().contains(".labels.")) {
-        crud::require_level(state, SPREAD_OVER_NODES, "spreading over nodes")?;
-    }
-
-    if types::shared_network::Role::of(spec).is_some() {
-        let what = "a shared network namespace";
-        crud::require_level(state, types::level::SHARED_NETWORKS, what)?;
-    }
-
-    for (level, feature) in types::settings::required_levels(spec) {
-        crud::require_level(state, level, feature)?;
-    }
-    Ok(())
+/// Changes only the routes of a service, and keeps its update status and its rollback target.
+pub fn set_routes(draft: &mut Draft, old: &Service, routes: BTreeMap<String, Route>) -> Result<()> {
+    let mut spec = ServiceSpec::clone(&old.spec);
+    spec.options.routes = routes;
+    let admitted = storing::admit(draft.state(), Entrance::Routes(old), spec)?;
+    storing::replace_routes(draft, old, admitted)
 }
 
 /// Returns warnings for settings that are valid but probably unintended.
@@ -311,51 +214,12 @@ fn warn(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) {
     }
 }
 
-fn roll_back(state: &State, service: &mut Service, now: Timestamp) -> Result<()> {
-    let (Some(previous), Some(_)) = (service.previous_spec.clone(), service.previous_spec_version)
-    else {
-        return Err(ControlError::Precondition(format!(
-            "service {} does not have a previous spec",
-            service.spec.annotations.name
-        )));
-    };
-    // Objects that the previous spec refers to may have been removed, and its ports taken.
-    validate::service_refs(state, Some(service.id), &previous).map_err(|e| {
-        ControlError::Precondition(format!(
-            "service {} cannot go back to its previous spec: {e}; make what it needs again, or \
-             update the service instead",
-            service.spec.annotations.name
-        ))
-    })?;
-    admission::routes::check(state, Some(service.id), &previous)?;
-
-    let replaced_version = service.spec_version;
-    let replaced = service.spec.clone();
-    let wanted = ServiceSpec::clone(&previous);
-    let admitted = admission::admit(state, &service.spec, wanted, Author::ROLLBACK);
-    orchestrator::return_to_previous(state, service, admitted);
-
-    service.previous_spec = Some(replaced);
-    service.previous_spec_version = Some(replaced_version);
-    service.update_status = Some(UpdateStatus {
-        state: UpdateState::RollbackStarted,
-        started_at: now,
-        completed_at: Timestamp::ZERO,
-        message: "manually requested rollback".into(),
-        stated_origin: Some(types::UpdateOrigin::Asked),
-        canary: <_>::default(),
-    });
-    Ok(())
-}
-
 /// Removes a service. The orchestrator then removes its tasks.
 pub fn remove(draft: &mut Draft, id: &str) -> Result<()> {
     let id = crud::find(draft.state().services(), id)?.id;
     let before = draft.state().clone();
     crud::remove(draft, Key::Service(id))?;
-    bindings::follow(draft, &before, id)?;
-    left_data::record(draft, before.services().get(id).map(|old| &*old.spec), None)?;
-    traefik::follow(draft, &before, id)
+    storing::follow(draft, &before, id)
 }
 
 /// A service, with documented defaults filled in if asked for.
@@ -481,6 +345,7 @@ impl TaskCounts {
 mod tests {
     use types::container::{ConfigReference, ConfigTarget, FileTarget};
     use types::entropy::SeededEntropy;
+    use types::service::UpdateStatus;
     use types::{Annotations, ConfigSpec, ContainerSpec, Runtime};
 
     use super::*;

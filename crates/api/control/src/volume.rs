@@ -42,6 +42,9 @@ type Result<T> = std::result::Result<T, ControlError>;
 pub(crate) enum CheckMode {
     /// A real cluster. What the state lacks does not exist.
     Online,
+    /// A real cluster, in which a service returns to its previous spec. A backup target or a node
+    /// that is missing puts no data at risk, so it does not hold the rollback back.
+    Rollback,
     /// A cluster that a dry run has not reached. Its nodes and backup targets are unknown.
     Offline,
 }

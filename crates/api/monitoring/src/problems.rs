@@ -6,7 +6,7 @@ use cluster_state::State;
 use control::ca::certificate::REFUSED_AS_EXPIRED;
 use control::hint;
 use control::network::data_path::may_send_cleartext;
-use control::service::TaskCounts;
+use control::service::{TaskCounts, rollback};
 use leadership::member::Member;
 use types::data_path::TrafficEncryption;
 use types::replication::ReplicationState;
@@ -61,7 +61,7 @@ pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> 
     problems.extend(super::credentials::problems(state, now));
     problems.extend(super::deploys::problems(state, now));
     for tasks in Census::of(state).services.values() {
-        problems.extend(of_service(tasks, now));
+        problems.extend(of_service(state, tasks, now));
         problems.extend(super::jobs::problem_of(state, tasks.service, now));
     }
     problems.extend(super::member_sets::problems(state, now));
@@ -202,7 +202,7 @@ fn of_webhooks(state: &State) -> impl Iterator<Item = Problem> {
     })
 }
 
-fn of_service(tasks: &ServiceTasks<'_>, now: Timestamp) -> Vec<Problem> {
+fn of_service(state: &State, tasks: &ServiceTasks<'_>, now: Timestamp) -> Vec<Problem> {
     let service = tasks.service;
     let name = &service.spec.annotations.name;
     let mut problems = Vec::new();
@@ -210,6 +210,7 @@ fn of_service(tasks: &ServiceTasks<'_>, now: Timestamp) -> Vec<Problem> {
         let explain = hint::explain(name);
         let hint = match kind {
             "crash-loop" => hint::logs(name),
+            "rollback-refused" => hint::roll_back(name),
             "update-paused" => format!("{explain}, and {}", hint::logs(name)),
             _ => explain,
         };
@@ -226,7 +227,8 @@ fn of_service(tasks: &ServiceTasks<'_>, now: Timestamp) -> Vec<Problem> {
         add("crash-loop", false, "has tasks that keep failing".to_owned());
     }
 
-    match service.update_status.as_ref().map(|status| status.state) {
+    let update_state = service.update_status.as_ref().map(|status| status.state);
+    match update_state {
         Some(UpdateState::Paused | UpdateState::RollbackPaused) => {
             add("update-paused", false, "has a paused update".to_owned());
         }
@@ -234,6 +236,12 @@ fn of_service(tasks: &ServiceTasks<'_>, now: Timestamp) -> Vec<Problem> {
             add("update-stuck", false, "has been updating for over 30 minutes".to_owned());
         }
         _ => {}
+    }
+
+    if update_state == Some(UpdateState::Paused)
+        && let Some(why) = rollback::obstacle(state, service)
+    {
+        add("rollback-refused", false, format!("cannot be rolled back, because {why}"));
     }
     problems
 }
@@ -360,7 +368,7 @@ mod tests {
                 canary,
                 ..UpdateStatus::default()
             });
-            let found = of_service(&ServiceTasks::new(&service), minute(now));
+            let found = of_service(&State::default(), &ServiceTasks::new(&service), minute(now));
             found.iter().any(|problem| problem.kind == "update-stuck")
         };
         assert!(is_stuck(CanaryPhase::Starting, 101));

@@ -6,10 +6,9 @@
 use std::sync::Arc;
 
 use access::{EditOutcome, Principal};
-use cluster_state::{Draft, Kind, State};
+use cluster_state::{Draft, Kind};
 use control::service;
-use control::service::ServiceUpdate;
-use control_base::crud;
+use control::service::{ServiceUpdate, rollback};
 use control_base::error::ControlError;
 use control_base::lookup::service_named;
 use types::entropy::SeededEntropy;
@@ -186,9 +185,9 @@ fn run(
         }
         (Edit::Cancel(spec), Some(old)) => {
             let message = format!("run cancelled by the rollback in release {}", release.number);
-            service::restore(draft, &old, stopped(spec), (UpdateOrigin::Failure, &message))
+            rollback::restore(draft, &old, stopped(spec), UpdateOrigin::Failure, &message)
         }
-        (Edit::Routes(routes), Some(old)) => set_routes(draft, &old, routes),
+        (Edit::Routes(routes), Some(old)) => service::set_routes(draft, &old, routes.clone()),
         (Edit::Deploy(spec) | Edit::Restore(spec, _), None) => {
             service::create(draft, ServiceSpec::clone(spec), now, entropy).map(drop)
         }
@@ -208,7 +207,7 @@ fn run(
                 }
                 _ => format!("rollback of the stack in release {number}"),
             };
-            service::restore(draft, &old, ServiceSpec::clone(spec), (*origin, &message))
+            rollback::restore(draft, &old, ServiceSpec::clone(spec), *origin, &message)
         }
     }
 }
@@ -217,15 +216,4 @@ fn stopped(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = spec.clone();
     spec.options.stopped = Some(Stopped::default());
     spec
-}
-
-fn set_routes(draft: &mut Draft, old: &Service, routes: &Routes) -> Result<()> {
-    let mut service = old.clone();
-    Arc::make_mut(&mut service.spec).options.routes.clone_from(routes);
-    service.spec_version = old.next_spec_version();
-
-    let before = draft.state().clone();
-    admission::routes::check(&before, Some(old.id), &service.spec)?;
-    crud::update(draft, service, State::services)?;
-    admission::traefik::follow(draft, &before, old.id)
 }

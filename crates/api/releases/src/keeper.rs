@@ -29,7 +29,7 @@ use super::{forward, undo};
 /// Creates all stages of a leader. The releases come first, so that the orchestrator acts on their
 /// changes in the same pass.
 pub fn stages(view: &State, now: Timestamp) -> Vec<Box<dyn Stage>> {
-    let mut stages = leadership::stages::create(view, now);
+    let mut stages = control::stages::create(view, now);
     stages.insert(0, Box::new(ReleaseKeeper::new(view)));
     stages
 }

@@ -55,7 +55,7 @@ pub fn is_watched(service: &Service) -> bool {
 
 impl ServiceChange {
     /// The step that makes the change. It is dropped if the service has changed meanwhile.
-    pub fn step(&self, state: &State) -> Option<Step> {
+    pub fn step(&self, state: &State, roll_back: orchestrator::RollBack) -> Option<Step> {
         match &self.change {
             ChangeKind::Scale(decision) => {
                 let mut service = Service::clone(&self.service);
@@ -63,7 +63,7 @@ impl ServiceChange {
                 Some(Step::unguarded(Action::Update(service.into())))
             }
             ChangeKind::RollBack(why) => {
-                orchestrator::abort(state, &self.service, state.time(), why)
+                orchestrator::abort(state, &self.service, state.time(), why, roll_back)
             }
         }
     }

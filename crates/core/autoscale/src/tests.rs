@@ -13,6 +13,18 @@ use types::{
 
 use crate::{ChangeKind, Controller, Decision, NodeTraffic, PERIOD, RouteTraffic};
 
+/// Rolls back without the checks of the control API.
+fn roll_back(failed: orchestrator::FailedUpdate<'_>) -> Result<Vec<Action>, &'static str> {
+    let mut service = failed.service.clone();
+    let previous = service.previous_spec.as_deref().ok_or("no previous spec")?.clone();
+
+    orchestrator::return_to_previous(failed.view, &mut service, previous);
+    service.previous_spec = None;
+    service.previous_spec_version = None;
+    service.update_status = Some(failed.status);
+    Ok(vec![Action::Update(service.into())])
+}
+
 const NODE: NodeId = NodeId::MIN;
 const WEB: ServiceId = ServiceId::MIN;
 
@@ -96,7 +108,7 @@ impl World {
             }
             let cpu = self.cpu;
             for order in self.controller.plan(&self.state, self.now, &|_| cpu) {
-                self.write(order.step(&self.state).unwrap());
+                self.write(order.step(&self.state, roll_back).unwrap());
                 if let ChangeKind::Scale(decision) = order.change {
                     self.decisions.push(decision);
                 }

@@ -2,7 +2,7 @@
 
 use allocator::Allocator;
 use cluster_state::{Change, Plan, State};
-use orchestrator::{Enforcer, Orchestrator, Reaper, Rebalancer};
+use orchestrator::{Enforcer, Orchestrator, Reaper, Rebalancer, RollBack};
 use replication::ReplicationKeeper;
 use scheduler::Scheduler;
 use types::{Entropy, Timestamp};
@@ -14,7 +14,7 @@ use crate::reserved_names::NameEscaper;
 /// Identifies a stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StageKind {
-    /// Carries out releases. It needs the rules of the control API, so `control` adds it.
+    /// Carries out releases. It needs the rules of the control API, so `releases` adds it.
     ReleaseKeeper,
     /// Escapes the labels and port names that a service had before they were reserved.
     NameEscaper,
@@ -108,7 +108,17 @@ stage!(Scheduler, entropy);
 stage!(Reaper);
 
 /// Creates the stages of the core. Each sees the changes of the earlier stages in the same pass.
+/// They pause a failed update, because only the control API can check its rollback.
 pub fn create(view: &State, now: Timestamp) -> Vec<Box<dyn Stage>> {
+    create_with(view, now, None)
+}
+
+/// Like [`create`], with a way to roll back failed updates.
+pub fn create_with(
+    view: &State,
+    now: Timestamp,
+    roll_back: Option<RollBack>,
+) -> Vec<Box<dyn Stage>> {
     vec![
         Box::new(NameEscaper::new(view)),
         Box::new(ClaimKeeper::new(view, now)),
@@ -116,7 +126,7 @@ pub fn create(view: &State, now: Timestamp) -> Vec<Box<dyn Stage>> {
         Box::new(ReplicationKeeper::new(view, now)),
         Box::new(BackupController::new(view, now)),
         Box::new(Enforcer::new(view, now)),
-        Box::new(Orchestrator::new(view, now)),
+        Box::new(Orchestrator::new(view, now).with_rollback(roll_back)),
         Box::new(Rebalancer::new(view, now)),
         Box::new(Allocator::new(view, now)),
         Box::new(Scheduler::new(view, now)),

@@ -21,6 +21,7 @@ use types::{
 };
 
 use crate::budget::{Budget, Guarded};
+use crate::failure_action::{self, RollBack};
 use crate::job_deadline::Deadline;
 use crate::job_schedule::{self, RunState};
 use crate::member_turns;
@@ -93,6 +94,7 @@ pub struct Orchestrator {
     last_reconciled: Option<ServiceId>,
     /// Whether the first plan is still to come.
     is_first_plan: bool,
+    roll_back: Option<RollBack>,
 }
 
 /// Tasks by service, each with its slot number.
@@ -107,6 +109,12 @@ impl Orchestrator {
             is_first_plan: true,
             ..Self::default()
         }
+    }
+
+    /// Sets how failed updates are rolled back. Without a way, they are paused.
+    #[must_use]
+    pub fn with_rollback(self, roll_back: Option<RollBack>) -> Self {
+        Self { roll_back, ..self }
     }
 
     /// Marks the slots that a change affects.
@@ -157,7 +165,8 @@ impl Orchestrator {
         }
 
         let scanned_tasks = self.initial_scan(view);
-        let mut work = Work { view, now, entropy, budget: Budget::new(), scanned_tasks };
+        let mut work =
+            Work { view, now, entropy, budget: Budget::new(), scanned_tasks, failed_updates: BTreeSet::new() };
         while let Some(id) = self.next_service() {
             if work.budget.is_spent() {
                 break;
@@ -166,6 +175,12 @@ impl Orchestrator {
             if let Some(dirty) = self.dirty.remove(&id) {
                 self.reconcile_service(id, dirty, &mut work);
             }
+        }
+
+        // A rollback may have to wait, or be dropped for another object that it changes. Marked any
+        // earlier, its service would be reconciled again and again within this plan.
+        for service in &work.failed_updates {
+            self.mark_service(*service);
         }
 
         let mut plan = work.budget.into_plan();
@@ -524,6 +539,16 @@ impl Orchestrator {
             work.budget.push(step);
         }
 
+        if let Some(reason) = update_plan.rollback_reason {
+            // Each rollback is checked against the result of the last, so a plan has only one.
+            if work.failed_updates.is_empty() {
+                let step =
+                    failure_action::roll_back_or_pause(service_view, &reason, self.roll_back);
+                work.budget.push(step);
+            }
+            work.failed_updates.insert(service_view.service.id);
+        }
+
         for key in update_plan.unplaced {
             if work.budget.is_spent() {
                 return self.mark_service(service_view.service.id);
@@ -551,6 +576,8 @@ struct Work<'a> {
     entropy: &'a mut dyn Entropy,
     budget: Budget,
     scanned_tasks: TasksByService<'a>,
+    /// The services whose updates are to be rolled back.
+    failed_updates: BTreeSet<ServiceId>,
 }
 
 impl Work<'_> {

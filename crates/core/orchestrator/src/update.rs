@@ -17,17 +17,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::{State, Step};
+use cluster_state::Step;
 use types::message::{
-    due_to_task, quote_status, rollback_completed, update_paused, update_rolled_back,
+    due_to_task, quote_status, rollback_completed,
 };
 use types::service::{CanaryPhase, FailureAction, UpdateConfig, UpdateState, UpdateStatus};
 use types::{Entropy, Service, SlotKey, Task, TaskId, TaskState, Timestamp, UpdateOrigin};
-use volume_claims::continuity::{Author, admit};
 
 use crate::budget::ACTIONS_PER_PLAN_MAX;
 use crate::canary;
 use crate::dependencies;
+use crate::failure_action;
 use crate::job_schedule::{self, RunState};
 use crate::policies::{canary_limit, monitored, placed_deadline};
 use crate::restart::wait_max;
@@ -133,7 +133,7 @@ fn advance(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> UpdatePlan
 
     let config = service_view.update_config();
     if let Some(reason) = failure_reason(service_view, slot_index, &config) {
-        return apply_failure_action(service_view, config.failure_action, &reason);
+        return failure_action::plan(service_view, config.failure_action, reason);
     }
     let limit = canary_limit(service_view.service);
     if limit.is_none() && !slot_index.has_outdated() && !slot_index.has_deferred() {
@@ -267,61 +267,6 @@ fn format_duration(time: Duration) -> String {
         secs @ ..120 => format!("{secs} seconds"),
         secs => format!("{} minutes", secs / 60),
     }
-}
-
-/// Returns the step that rolls back the running update, or pauses it if it cannot be rolled back.
-/// `reason` completes the message "update rolled back".
-pub fn abort(view: &State, service: &Arc<Service>, now: Timestamp, reason: &str) -> Option<Step> {
-    let service_view = ServiceView::new(view, service, now);
-    if service_view.update_state() != UpdateState::Updating {
-        return None;
-    }
-    apply_failure_action(&service_view, FailureAction::Rollback, reason).status
-}
-
-/// Carries out the failure action.
-fn apply_failure_action(
-    service_view: &ServiceView<'_>,
-    action: FailureAction,
-    reason: &str,
-) -> UpdatePlan {
-    let pause = |state, message| {
-        let mut service = Service::clone(service_view.service);
-        let status = service.update_status.get_or_insert_default();
-        status.state = state;
-        status.message = message;
-        UpdatePlan::status(service)
-    };
-
-    if service_view.update_state() == UpdateState::RollbackStarted {
-        return pause(UpdateState::RollbackPaused, format!("rollback paused {reason}"));
-    }
-    if action != FailureAction::Rollback {
-        return pause(UpdateState::Paused, update_paused(reason));
-    }
-    let Some(previous_spec) = &service_view.service.previous_spec else {
-        let message = update_paused(&format!("{reason}; there is no previous spec to go to"));
-        return pause(UpdateState::Paused, message);
-    };
-    if let Some(why) = dependencies::removed(service_view.view, previous_spec) {
-        let message = update_paused(&format!("{reason}; it cannot be rolled back: {why}"));
-        return pause(UpdateState::Paused, message);
-    }
-
-    let mut service = Service::clone(service_view.service);
-    let wanted = types::ServiceSpec::clone(previous_spec);
-    let admitted = admit(service_view.view, &service.spec, wanted, Author::ROLLBACK);
-    crate::return_to_previous(service_view.view, &mut service, admitted);
-    service.previous_spec_version = None;
-    service.previous_spec = None;
-
-    let status = service.update_status.get_or_insert_default();
-    status.state = UpdateState::RollbackStarted;
-    status.started_at = service_view.next_update().started_at();
-    status.stated_origin = Some(UpdateOrigin::Failure);
-    // At feature level 1, only this message records the origin.
-    status.message = update_rolled_back(reason);
-    UpdatePlan::status(service)
 }
 
 /// Completes the update once the last new task has passed its monitor period.

@@ -6,8 +6,10 @@ use types::{Service, SlotKey, Timestamp};
 /// The next changes of an update.
 #[derive(Debug, Default)]
 pub(crate) struct UpdatePlan {
-    /// The service with its new update status (and, for a rollback, its previous spec).
+    /// The service with its new update status.
     pub(crate) status: Option<Step>,
+    /// Why the update is to be rolled back, if it is.
+    pub(crate) rollback_reason: Option<String>,
     /// Slots to empty, because their tasks are unschedulable.
     pub(crate) unplaced: Vec<SlotKey>,
     /// Slots to update.

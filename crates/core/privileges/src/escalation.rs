@@ -12,6 +12,7 @@ use control_base::stacks::{is_within, owner, services_of};
 use types::access::Stack;
 use types::image;
 use types::naming::STACK_LABEL;
+use types::service::UpdateState;
 use types::{Service, ServiceSpec};
 
 use super::files::{self, File};
@@ -128,19 +129,18 @@ pub fn violation(state: &State, spec: &ServiceSpec) -> Option<String> {
 /// Rejects an admin's spec that would newly run a deployer's content with privileges.
 pub fn check(state: &State, old: Option<&Service>, service: &Service) -> Result<()> {
     let new = &*service.spec;
-    let is_rollback = |old: &Service| {
-        old.previous_spec_version == Some(service.spec_version)
-            && old.previous_spec.as_deref() == Some(new)
-    };
-    if old.is_some_and(is_rollback) {
+    let restored = old.and_then(|old| rollback_target(old, service));
+    if restored == Some(new) {
         return Ok(());
     }
 
-    // Content that the service already runs with privileges is not checked again.
-    let kept = old.map_or(Vec::new(), |old| deployer_content(state, &old.spec));
+    // Content that the service runs with privileges, or returns to, is not checked again.
+    let earlier_specs: Vec<_> = old.map(|old| &*old.spec).into_iter().chain(restored).collect();
     for Content { stack, kind, name, id } in deployer_content(state, new) {
-        let is_kept = kept.iter().any(|kept| kept.kind == kind && kept.id == id)
-            && old.is_some_and(|old| privilege(state, stack, &old.spec).is_some());
+        let is_kept = earlier_specs.iter().any(|earlier| {
+            deployer_content(state, earlier).iter().any(|kept| kept.kind == kind && kept.id == id)
+                && privilege(state, stack, earlier).is_some()
+        });
         if !is_kept && let Some(why) = privilege(state, stack, new) {
             return Err(ControlError::Precondition(format!(
                 "{kind} {name:?} may come from a deployer of stack {}, and service {:?} has \
@@ -153,6 +153,15 @@ pub fn check(state: &State, old: Option<&Service>, service: &Service) -> Result<
     }
 
     old.map_or(Ok(()), |old| check_kept_image(state, old, new))
+}
+
+/// Returns the previous spec of `old`, if the change to `new` begins a rollback. The spec version
+/// does not tell, because a rollback that keeps data or renames members gets a new one.
+fn rollback_target<'a>(old: &'a Service, new: &Service) -> Option<&'a ServiceSpec> {
+    let status = new.update_status.as_ref()?;
+    let begins = status.state == UpdateState::RollbackStarted
+        && (old.update_status != new.update_status || old.spec_version != new.spec_version);
+    if begins { old.previous_spec.as_deref() } else { None }
 }
 
 /// Rejects privileges for an image that a deployer has put in the place of the file's image.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Result;
 use cluster_state::{Action, Commit, CommittedState, Draft, State};
 use control::network;
-use leadership::{LeaderState, Leadership, Limits, Pipeline, stages};
+use leadership::{LeaderState, Leadership, Limits, Pipeline};
 use overlay::Registry;
 use test_cluster::{Leader, TestCluster, cluster_object, overlay_engine, ready_node};
 use types::network::{IpamConfig, IpamOptions};
@@ -59,7 +59,7 @@ impl CountedLeader {
         let encode = wire::log::encode_transaction;
         Self {
             proposals: LeaderState::new(LEADERSHIP, state.clone(), now, encode, Limits::default()),
-            pipeline: Pipeline::new(Arc::new(stages::create), state.clone(), now),
+            pipeline: Pipeline::new(Arc::new(control::stages::create), state.clone(), now),
             registry: Registry::new(state),
         }
     }

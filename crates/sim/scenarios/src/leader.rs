@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{Action, Commit, Resume, State, Step};
-use leadership::{Pipeline, stages};
+use leadership::Pipeline;
 use test_cluster::{Leader, TestCluster, cluster_object};
 use types::entropy::SeededEntropy;
 use types::{ClusterId, ServiceId, TaskState, Timestamp};
@@ -81,7 +81,7 @@ impl Leader for ScriptLeader {
 }
 
 fn pipeline(state: &State, now: Timestamp) -> Pipeline {
-    Pipeline::new(Arc::new(stages::create), state.clone(), now)
+    Pipeline::new(Arc::new(control::stages::create), state.clone(), now)
 }
 
 fn running(state: &State, service: ServiceId) -> usize {

@@ -129,6 +129,28 @@ fn a_rollback_restores_privileges_only_with_the_admins_digest() {
 }
 
 #[test]
+fn an_admins_rollback_is_exempt_also_if_it_gets_a_new_spec_version() {
+    let mut world = World::new();
+    let running = world.push(&ADMIN, IMAGE, 1).unwrap();
+    let mut member = privileged(&running);
+    member.options.members = "agents".parse().ok();
+    member.mode = ServiceMode::Replicated { replicas: 1 };
+    label(&mut member, types::image_volume::LABEL, "false");
+    world.create(&ADMIN, member).unwrap();
+    let own = |o: &mut Owned| _ = o.images.insert("swarmd.internal/shop-agent".into());
+    world.edit(&ADMIN, |d, _| record(d, "shop", own)).unwrap();
+
+    // Scaling during the update renames the members of the previous spec too.
+    world.update(&ADMIN, AGENT, |spec| container_mut(spec).image = "busybox".into()).unwrap();
+    let scale = |spec: &mut ServiceSpec| spec.mode = ServiceMode::Replicated { replicas: 3 };
+    let scaled = world.update(&ADMIN, AGENT, scale).unwrap();
+
+    let restored = world.roll_back(&ADMIN, AGENT).unwrap();
+    assert_ne!(Some(restored.spec_version), scaled.previous_spec_version);
+    assert_eq!(restored.spec.task.container().unwrap().image, running);
+}
+
+#[test]
 fn a_deployer_who_is_added_later_does_not_get_the_image() {
     let mut world = World::new();
     let mut spec = privileged(&world.push(&ADMIN, "agent:1", 1).unwrap());

@@ -30,7 +30,7 @@ pub(crate) fn check(
     if is_member(spec) {
         check_mode(state, spec)?;
         check_mounts(spec)?;
-        if mode == CheckMode::Online && !state.pins_volumes() {
+        if mode != CheckMode::Offline && !state.pins_volumes() {
             return Err(Refusal::new(
                 "members must wait for their volumes, but this cluster does not pin volumes",
                 "run `swarmctl cluster update --volumes pin`",

@@ -5,7 +5,7 @@ mod check;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
-mod world;
+pub(crate) mod world;
 
 use cluster_state::{Draft, State, Step};
 use replication::Refusal;

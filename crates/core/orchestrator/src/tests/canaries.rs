@@ -7,6 +7,7 @@ use types::level::SCALING;
 use types::service::{UpdateConfig, UpdateOrder, UpdateState};
 use types::{Service, ServiceMode};
 
+use super::fixture::stages::roll_back;
 use super::fixture::{Behaviour, Cluster, replicated, set_image};
 use crate::{abort, promote, rescale};
 
@@ -79,7 +80,7 @@ fn unpromoted_canary_is_not_a_rollback_target() {
         let mut c = held_canary(order);
         c.update(|spec| set_image(spec, "v3"));
         assert_eq!(versions(&mut c), [3, 0, 2]);
-        let step = abort(&c.state, c.get(), c.now, "because of errors").unwrap();
+        let step = abort(&c.state, c.get(), c.now, "because of errors", roll_back).unwrap();
         c.apply(vec![step]);
         assert_eq!(versions(&mut c), [5, 0, 0]);
         assert!(c.update_message().ends_with("rolled back because of errors"));

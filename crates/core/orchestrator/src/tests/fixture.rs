@@ -2,7 +2,7 @@
 
 mod monitor;
 mod placer;
-mod stages;
+pub(crate) mod stages;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
@@ -188,7 +188,7 @@ impl Cluster {
 
     /// All stages start again from the state, as they do on a new leader.
     pub(super) fn change_leader(&mut self) {
-        self.leader.orchestrator = Orchestrator::new(&self.state, self.now);
+        self.leader.orchestrator = stages::orchestrator(&self.state, self.now);
         self.leader.reaper = Reaper::new(&self.state, self.now);
         self.leader.enforcer = Enforcer::new(&self.state, self.now);
     }

@@ -28,7 +28,8 @@ impl Autoscaler {
     /// Writes one change to a service. If the write fails, the next pass decides again.
     async fn execute(&self, store: &ReplicatedStore, order: ServiceChange) {
         let edit = |draft: &mut Draft| {
-            let step = order.step(draft.state()).ok_or(())?;
+            let step =
+                order.step(draft.state(), control::service::rollback::after_failure).ok_or(())?;
             draft.add(step).map_err(drop)
         };
         if store.write(edit).await.is_err() {

@@ -53,7 +53,7 @@ pub(in crate::volume) fn check(state: &State, task: &Task, mode: CheckMode) -> R
 
     match mode {
         CheckMode::Online => check_cluster(state, task, &volumes),
-        CheckMode::Offline => Ok(()),
+        CheckMode::Rollback | CheckMode::Offline => Ok(()),
     }
 }
 

@@ -29,7 +29,7 @@ pub(super) fn id(number: u128) -> NodeId {
 }
 
 /// A service with one task. Each volume is `NAME`, or `NAME=SIZE` for a replicated one.
-pub(super) fn spec(name: &str, volumes: &[&str]) -> ServiceSpec {
+pub(crate) fn spec(name: &str, volumes: &[&str]) -> ServiceSpec {
     let mount = |text: &&str| {
         let (name, size) = text.split_once('=').unwrap_or((text, ""));
         let label = (!size.is_empty()).then(|| (REPLICATED_LABEL.to_owned(), size.to_owned()));
@@ -58,8 +58,8 @@ pub(super) fn spec(name: &str, volumes: &[&str]) -> ServiceSpec {
 }
 
 /// The managers `n1` to `n3`, with 100 GiB of free space each.
-pub(super) struct World {
-    pub(super) state: State,
+pub(crate) struct World {
+    pub(crate) state: State,
     /// Whether a primary has yet to see the end of a resync that has ended on its standby.
     pub(super) is_primary_late: bool,
     /// Whether a primary has yet to mount the file system.
@@ -69,7 +69,7 @@ pub(super) struct World {
 }
 
 impl World {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let now = Timestamp::from_secs(1_800_000_000);
         let mut cluster = Cluster::new(ClusterId::MIN, <_>::default());
         (cluster.feature_level, cluster.volume_policy) = (types::level::NEWEST, VolumePolicy::Pin);
@@ -120,7 +120,7 @@ impl World {
     }
 
     /// Lets the nodes that are up follow their orders for a simulated half minute.
-    pub(super) fn run(&mut self) {
+    pub(crate) fn run(&mut self) {
         for _ in 0..15 {
             self.step();
         }
@@ -192,7 +192,7 @@ impl World {
     }
 
     /// Creates or updates a service.
-    pub(super) fn deploy(&mut self, spec: ServiceSpec) -> Result<(), String> {
+    pub(crate) fn deploy(&mut self, spec: ServiceSpec) -> Result<(), String> {
         let (now, name) = (self.now, &spec.annotations.name);
         let old = self.state.services().by_name(name).next().cloned();
         let deployed = self.edit(|draft, entropy| match old {
