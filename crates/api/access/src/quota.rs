@@ -97,11 +97,8 @@ fn task_count(state: &State, spec: &ServiceSpec) -> u64 {
         }
         // Nodes that are down or drained count, because they return without a write to the stack.
         ServiceMode::Global | ServiceMode::GlobalJob => {
-            let placement = spec.task.placement.as_ref();
             let nodes = state.nodes().iter();
-            let fitting = nodes.filter(|node| {
-                placement.is_none_or(|p| constraint::check_all(&p.constraints, node))
-            });
+            let fitting = nodes.filter(|node| constraint::constraints_hold(node, &spec.task));
             fitting.count() as u64
         }
     }

@@ -194,7 +194,9 @@ fn task_summary(state: &State, task: &Task, restarts: u32) -> pb::TaskSummary {
     let service = task.service_id.and_then(|id| state.services().get(id));
     let is_replaced = |service: &Arc<Service>| {
         let update = service.update_status.as_ref();
-        update.is_some_and(|update| !update.state.is_over()) && service.spec.task != *task.spec()
+        let node = task.node_id.and_then(|id| state.nodes().get(id));
+        update.is_some_and(|update| !update.state.is_over())
+            && spec_diff::is_outdated(task, service, node.map(AsRef::as_ref))
     };
     let node = task.node_id;
 

@@ -12,4 +12,4 @@ pub mod images;
 mod node;
 
 pub use expression::{Operator, ParseError};
-pub use node::{Constraint, Key, Value, check_all, matches, parse, parse_all};
+pub use node::{Constraint, Key, Value, check_all, constraints_hold, matches, parse, parse_all};

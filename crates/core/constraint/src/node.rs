@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use types::{Node, Subnet};
+use types::{Node, Subnet, TaskSpec};
 
 use crate::expression::{
     self, Expression, ExpressionKey, LabelKeys, Operator, ParseError, Pattern, Problem,
@@ -89,6 +89,11 @@ pub fn check_all(texts: &[String], node: &Node) -> bool {
     texts.iter().all(|text| {
         parse(text).is_ok_and(|constraint| constraint.is_soft() || matches(&constraint, node))
     })
+}
+
+/// Whether a node satisfies the hard constraints of a task's spec.
+pub fn constraints_hold(node: &Node, spec: &TaskSpec) -> bool {
+    spec.placement.as_ref().is_none_or(|placement| check_all(&placement.constraints, node))
 }
 
 impl ExpressionKey for Key {

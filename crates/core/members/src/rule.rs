@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use cluster_state::{Guard, State};
 use types::service::UpdateState;
-use types::{NodeId, Service, Task, TaskState, Timestamp};
+use types::{Node, NodeId, Service, Task, TaskState, Timestamp};
 
 use crate::health::{Fault, Health, Transition};
 use crate::overrides::Override;
@@ -95,6 +95,7 @@ pub fn may_stop(
         .map(|other| Peer {
             member: other,
             health: other.health(view, now),
+            node: other.task.and_then(|task| view.nodes().get(task.node_id?)).map(AsRef::as_ref),
             shares_update: are_updated_together(member.service, other.service),
         })
         .collect();
@@ -107,7 +108,7 @@ pub fn may_stop(
     let awaited = (peers.iter().filter(|peer| case.waits_for(peer, now)))
         .min_by_key(|peer| !matches!(peer.health, Health::Away(_)));
     match awaited {
-        None => Ok(Permit { guards: peers.iter().flat_map(|peer| peer.guards(view)).collect() }),
+        None => Ok(Permit { guards: peers.iter().flat_map(Peer::guards).collect() }),
         Some(peer) => Err(Wait {
             member: member.name.clone(),
             health: peer.health,
@@ -200,6 +201,8 @@ impl Case {
 struct Peer<'a> {
     member: &'a Member<'a>,
     health: Health,
+    /// The node of its task.
+    node: Option<&'a Node>,
     /// Whether the deploy that replaces the task also changes this member.
     shares_update: bool,
 }
@@ -230,22 +233,14 @@ impl Peer<'_> {
 
     /// Returns whether an update has yet to replace its task.
     fn is_outdated(&self) -> bool {
-        let current = &self.member.service.spec.task;
-        self.member.task.is_some_and(|task| {
-            let runtime = volume_claims::without_backups(&task.spec().runtime);
-            task.spec().force_update != current.force_update
-                || task.spec().resources != current.resources
-                || runtime != volume_claims::without_backups(&current.runtime)
-        })
+        let service = self.member.service;
+        self.member.task.is_some_and(|task| spec_diff::is_outdated(task, service, self.node))
     }
 
-    fn guards(&self, view: &State) -> Vec<Guard> {
-        let task = self.member.task;
-        let node = task.and_then(|task| view.nodes().get(task.node_id?));
-
+    fn guards(&self) -> Vec<Guard> {
         let mut guards = vec![Guard::service(self.member.service)];
-        guards.extend(task.map(|task| Guard::task(task)));
-        guards.extend(node.map(|node| Guard::node(node)));
+        guards.extend(self.member.task.map(|task| Guard::task(task)));
+        guards.extend(self.node.map(Guard::node));
         guards
     }
 }

@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use cluster_state::{Action, Change, Diff, Guard, Plan, State, Step};
 use members::Purpose;
+use spec_diff::Difference;
 use types::service::UpdateState;
 use types::task::{EVICTED, TaskStatus};
 use types::{
@@ -32,7 +33,6 @@ use crate::node_fit;
 use crate::service_view::ServiceView;
 use crate::shared_networks::{SEPARATED, SharedNetworks};
 use crate::slot::age;
-use crate::spec_diff::Difference;
 
 /// The stage that evicts tasks from nodes that no longer fit them.
 #[derive(Debug, Default)]

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use calendar::Calendar;
 use cluster_state::{Action, Step};
+use spec_diff::{changes_only_backups, only_stops_or_starts};
 use types::options::{Concurrency, MissedRuns, Schedule};
 use types::service::JobStatus;
 use types::{Service, ServiceMode, ServiceSpec, Task, TaskState, Timestamp};
@@ -20,7 +21,6 @@ use crate::policies::{iteration, retention, runs_beside_others, runs_overlap, sc
 use crate::service_view::ServiceView;
 use crate::slot::{Slot, retries_with_current_spec};
 use crate::slot_index::SlotIndex;
-use crate::spec_diff::{changes_only_backups, only_stops_or_starts};
 use crate::update_plan::UpdatePlan;
 
 /// A run that would start more than this after its due time counts as missed. A leader change takes
@@ -245,4 +245,47 @@ fn handled_until(service: &Service) -> Timestamp {
 pub(crate) fn close_run(service_view: &ServiceView<'_>) -> impl Iterator<Item = Step> {
     let open = tasks_of_run(service_view).filter(|task| is_of_open_run(task));
     open.map(|task| Step::unguarded(Action::Desire { task: task.id, state: TaskState::Shutdown }))
+}
+
+#[cfg(test)]
+mod tests {
+    use types::backup::label as backup;
+    use types::container::{Mount, MountKind, VolumeOptions};
+    use types::{ContainerSpec, Runtime, ServiceId, ServiceMode};
+
+    use super::*;
+
+    fn spec(image: &str, labels: &[(&str, &str)]) -> ServiceSpec {
+        let label = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
+        let mount = Mount {
+            kind: MountKind::Volume,
+            source: "data".to_owned(),
+            volume: (!labels.is_empty()).then(|| VolumeOptions {
+                labels: labels.iter().map(label).collect(),
+                ..<_>::default()
+            }),
+            ..Mount::default()
+        };
+        let container =
+            ContainerSpec { image: image.to_owned(), mounts: vec![mount], ..<_>::default() };
+        let mut spec = ServiceSpec::default();
+        spec.task.runtime = Runtime::Container(container.into());
+        spec
+    }
+
+    #[test]
+    fn backup_settings_rerun_no_job() {
+        let job =
+            |image, labels| ServiceSpec { mode: ServiceMode::GlobalJob, ..spec(image, labels) };
+        let mut service = Service::new(ServiceId::MIN, job("db", &[]));
+        service.job_status = Some(<_>::default());
+        let run = |spec| {
+            let status = job_after_update(&service, &spec, Timestamp::ZERO);
+            status.unwrap().iteration
+        };
+        let labels = [(backup::TARGET, "offsite")];
+        assert_eq!(run(job("db", &labels)), 0);
+        assert_eq!(run(job("db:2", &labels)), 1);
+        assert_eq!(run(job("db", &[])), 1);
+    }
 }

@@ -54,7 +54,6 @@ mod slot_reconciler;
 mod slot_step;
 mod slot_summary;
 mod spec_change;
-mod spec_diff;
 mod spec_version;
 mod standby;
 mod update;

@@ -1,14 +1,8 @@
 //! The node checks that the orchestrator needs. The scheduler applies all other filters.
 
+pub(crate) use constraint::constraints_hold;
 use types::node::Membership;
 use types::{Availability, Node, NodeState, TaskSpec};
-
-/// Whether the node satisfies all placement constraints. An invalid constraint never matches, but
-/// validation rejects those.
-pub(crate) fn constraints_hold(node: &Node, spec: &TaskSpec) -> bool {
-    let placement = spec.placement.as_ref();
-    placement.is_none_or(|placement| constraint::check_all(&placement.constraints, node))
-}
 
 /// Whether a global service keeps a task on this node.
 pub(crate) fn keeps_task(node: &Node, spec: &TaskSpec) -> bool {

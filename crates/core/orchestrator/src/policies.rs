@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use cluster_state::State;
+use spec_diff::Difference;
 use types::defaults::{TASK_HISTORY_RETENTION_LIMIT, UPDATE_MONITOR};
 use types::options::{Concurrency, Schedule};
 use types::service::{CanaryPhase, FailureAction, UpdateConfig, UpdateState};
 use types::{Service, ServiceSpec, Task, TaskState};
-
-use crate::spec_diff::Difference;
 
 /// The schedule of a job.
 pub(crate) fn schedule(service: &Service) -> Option<&Schedule> {

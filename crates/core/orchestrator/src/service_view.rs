@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cluster_state::State;
+use spec_diff::Difference;
 use types::level::KEPT_TASKS;
 use types::service::{UpdateConfig, UpdateOrder, UpdateState};
 use types::{Availability, Node, NodeState, Service, ServiceMode, Task, TaskState, Timestamp};
@@ -12,7 +13,6 @@ use types::{Availability, Node, NodeState, Service, ServiceMode, Task, TaskState
 use crate::node_fit;
 use crate::policies::iteration;
 use crate::spec_change::is_resumed;
-use crate::spec_diff::Difference;
 use crate::update_number::UpdateNumber;
 
 /// One service, in one version of the cluster state, at one time.
@@ -102,29 +102,7 @@ impl<'a> ServiceView<'a> {
     }
 
     fn is_outdated_on(&self, task: &Task, node: Option<&Node>) -> bool {
-        let difference = self.difference(task);
-        difference.outdates(task, self.is_misplaced(difference, node))
-    }
-
-    /// Whether the placement no longer allows the task's node. A change to a paused node does not
-    /// misplace its tasks; only a service update does.
-    fn is_misplaced(&self, difference: Difference, node: Option<&Node>) -> bool {
-        let spec = &self.service.spec;
-        if !difference.misplaces(node, spec) {
-            return false;
-        }
-        let Some(node) = node else {
-            return true;
-        };
-        if node.spec.availability != Availability::Pause || !self.is_update_over() {
-            return true;
-        }
-
-        let node_changed_last = node.meta.version > self.service.meta.version;
-        let previous_spec = self.service.previous_spec.as_ref();
-        let placement_changed =
-            previous_spec.is_none_or(|previous| previous.task.placement != spec.task.placement);
-        placement_changed && !node_changed_last
+        self.difference(task).outdates(task, self.service, node)
     }
 
     /// Whether no update is under way or paused.

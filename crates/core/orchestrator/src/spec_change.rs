@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use cluster_state::State;
+use spec_diff::{Difference, only_stops_or_starts};
 use types::service::{CanaryPhase, UpdateState, UpdateStatus};
 use types::{Service, ServiceMode, ServiceSpec, Timestamp, UpdateOrigin};
 
 use crate::policies::canary_limit;
-use crate::spec_diff::{Difference, only_stops_or_starts};
 
 enum UpdateEffect {
     /// A new update starts, and the current spec becomes the rollback target.

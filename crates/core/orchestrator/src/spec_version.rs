@@ -4,9 +4,8 @@
 //! differed from the service's spec, each new task would be outdated, and be replaced without end.
 
 use cluster_state::State;
+use spec_diff::Difference;
 use types::{Service, ServiceSpec};
-
-use crate::spec_diff::Difference;
 
 /// Returns the version for a rollback to `spec`, which is that of the previous spec if it fits.
 pub fn restored_spec_version(view: &State, service: &Service, spec: &ServiceSpec) -> u64 {

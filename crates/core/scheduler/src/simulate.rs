@@ -12,8 +12,8 @@ use types::entropy::SeededEntropy;
 use types::node::Membership;
 use types::service::{Endpoint, UpdateOrder};
 use types::{
-    Availability, Node, NodeId, NodeState, Runtime, Service, ServiceId, ServiceMode, ServiceSpec,
-    Task, TaskId, TaskSpec, TaskState, Timestamp,
+    Availability, Node, NodeId, NodeState, Service, ServiceId, ServiceMode, ServiceSpec, Task,
+    TaskId, TaskSpec, TaskState, Timestamp,
 };
 
 use crate::{Scheduler, in_place};
@@ -443,7 +443,7 @@ impl Difference {
         node: Option<NodeId>,
         task: &Arc<Task>,
     ) {
-        if is_current(state, task, &service.spec) {
+        if is_current(state, task, service) {
             self.kept += 1;
         } else {
             self.wanted.push(PlannedTask { slot, node, replaces: Some(task.id) });
@@ -462,44 +462,12 @@ fn is_eligible(node: &Node, spec: &TaskSpec) -> bool {
 
 /// Whether a task needs no replacement: its spec differs at most in a placement that its node
 /// satisfies, and that node is neither down nor drained.
-fn is_current(state: &State, task: &Task, new: &ServiceSpec) -> bool {
-    let old = &task.service_spec;
-    let endpoint = |spec: &ServiceSpec| spec.endpoint.clone().unwrap_or_default();
-    let runs_the_same = !new.mode.is_job()
-        && endpoint(old) == endpoint(new)
-        && old.networks == new.networks
-        && without_soft_fields(&old.task) == without_soft_fields(&new.task);
-    if !runs_the_same {
-        return false;
-    }
-
-    let has_same_placement = old.task.placement == new.task.placement;
-    let Some(node_id) = task.node_id else {
-        return has_same_placement;
+fn is_current(state: &State, task: &Task, service: &Service) -> bool {
+    let node = task.node_id.and_then(|id| state.nodes().get(id)).map(AsRef::as_ref);
+    let is_available = |node: &Node| {
+        node.status.state != NodeState::Down && node.effective_availability() != Availability::Drain
     };
-    let Some(node) = state.nodes().get(node_id) else {
-        return false;
-    };
-    if node.status.state == NodeState::Down || node.effective_availability() == Availability::Drain
-    {
-        return false;
-    }
-
-    has_same_placement
-        || new
-            .task
-            .placement
-            .as_ref()
-            .is_none_or(|placement| constraint::check_all(&placement.constraints, node))
-}
-
-/// Clears the fields that can change without replacing a task.
-fn without_soft_fields(spec: &TaskSpec) -> TaskSpec {
-    let mut spec = spec.clone();
-    spec.placement = None;
-    spec.runtime = volume_claims::without_backups(&spec.runtime);
-    if let Runtime::Container(container) = &mut spec.runtime {
-        container.pull_options = None;
-    }
-    spec
+    !service.spec.mode.is_job()
+        && !spec_diff::is_outdated(task, service, node)
+        && (task.node_id.is_none() || node.is_some_and(is_available))
 }

@@ -149,7 +149,7 @@ fn has(node: &Node, prerequisite: Prerequisite<'_>) -> bool {
 }
 
 fn is_allowed(node: &Node, spec: &ServiceSpec) -> bool {
-    spec.task.placement.iter().all(|placement| constraint::check_all(&placement.constraints, node))
+    constraint::constraints_hold(node, &spec.task)
 }
 
 fn check_some_node_fits(check: &mut Check, view: &State, spec: &ServiceSpec, network: &Network) {

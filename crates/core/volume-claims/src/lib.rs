@@ -17,7 +17,6 @@
 //! Nothing here copies or deletes data.
 
 mod assignment;
-mod backup_labels;
 mod binding;
 pub mod continuity;
 mod copies;
@@ -38,7 +37,6 @@ pub mod upgrades;
 mod tests;
 
 pub use assignment::claim_step;
-pub use backup_labels::without_backups;
 pub use binding::{Binding, RequiredNodes, VolumeConflict, binding, holders};
 pub use copies::{FIRST_COPY, is_single_copy, separate_copies};
 pub use fence::{blocks_successor, must_exist, pinned_volume, stopping_writer};

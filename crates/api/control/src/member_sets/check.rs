@@ -296,10 +296,8 @@ fn size_warnings(state: &State, set: &Set<'_>) -> Vec<String> {
     }
 
     let nodes = state.nodes().iter().filter(|node| {
-        set.members.iter().any(|member| {
-            let placement = member.service.spec.task.placement.as_ref();
-            placement.is_none_or(|placement| constraint::check_all(&placement.constraints, node))
-        })
+        let mut specs = set.members.iter().map(|member| &member.service.spec.task);
+        specs.any(|spec| constraint::constraints_hold(node, spec))
     });
     let nodes = nodes.count();
     if nodes < count && !state.nodes().is_empty() {

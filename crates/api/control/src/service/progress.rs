@@ -393,11 +393,10 @@ impl<'a> Summary<'a> {
 
 /// Returns whether a node is eligible for a task of a global service.
 fn is_eligible_for_global(node: &Node, service: &Service) -> bool {
-    let placement = service.spec.task.placement.as_ref();
     node.status.state == NodeState::Ready
         && node.effective_availability() == Availability::Active
         && node.spec.membership == Membership::Accepted
-        && placement.is_none_or(|p| constraint::check_all(&p.constraints, node))
+        && constraint::constraints_hold(node, &service.spec.task)
 }
 
 /// Returns what blocks a task, or an empty string.

@@ -132,10 +132,8 @@ pub(super) fn split(state: &State, volume: &str, users: &Users) -> Option<pb::Vo
 
 /// Whether a spec's constraints allow more than one node.
 fn allows_several_nodes(state: &State, spec: &ServiceSpec) -> bool {
-    let placement = spec.task.placement.as_ref();
-    let mut allowed = state.nodes().iter().filter(|node| {
-        placement.is_none_or(|placement| constraint::check_all(&placement.constraints, node))
-    });
+    let nodes = state.nodes().iter();
+    let mut allowed = nodes.filter(|node| constraint::constraints_hold(node, &spec.task));
     allowed.nth(1).is_some()
 }
 

@@ -72,8 +72,7 @@ pub(super) fn has_paths(specs: &[ServiceSpec]) -> bool {
 }
 
 fn may_run(spec: &ServiceSpec, node: &Node) -> bool {
-    let mut placement = spec.task.placement.iter();
-    node.accepts_tasks() && placement.all(|p| constraint::check_all(&p.constraints, node))
+    node.accepts_tasks() && constraint::constraints_hold(node, &spec.task)
 }
 
 fn describe_nodes(nodes: &[&Node]) -> String {

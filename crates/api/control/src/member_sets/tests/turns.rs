@@ -177,6 +177,43 @@ fn a_deploy_repairs_a_set_without_a_majority_one_running_member_at_a_time() {
 }
 
 #[test]
+fn every_change_that_replaces_tasks_repairs_members_that_never_become_ready() {
+    let repairs: [fn(&mut ServiceSpec); 5] = [
+        |spec| spec.task.container_mut().unwrap().env.push("A=1".into()),
+        |spec| spec.task.restart = Some(<_>::default()),
+        |spec| {
+            spec.task.log_driver = Some(types::Driver { name: "local".into(), ..<_>::default() })
+        },
+        |spec| spec.options.members = "pg".parse().ok(),
+        |spec| {
+            let port = PortConfig { target_port: 80, ..PortConfig::default() };
+            spec.endpoint = Some(EndpointSpec { ports: vec![port], ..EndpointSpec::default() });
+        },
+    ];
+
+    for (index, repair) in repairs.into_iter().enumerate() {
+        let mut world = World::with([]);
+        let timing = world.cluster.agents.timing;
+        world.cluster.agents.timing.start = 3600 * SECOND;
+        world.create(spec("db", 3, "true")).unwrap();
+        world.run();
+        let stuck: Vec<_> = world.state().tasks().iter().cloned().collect();
+        for task in &stuck {
+            let report = status_report(task, TaskState::Starting, None, world.cluster.now);
+            world.cluster.act(report).unwrap();
+        }
+
+        world.update(repair).unwrap();
+        world.cluster.agents.timing = timing;
+        world.run();
+
+        let is_left = |task: &Arc<Task>| world.state().tasks().get(task.id).unwrap().is_runnable();
+        assert_eq!(stuck.len(), 3);
+        assert!(!stuck.iter().any(is_left), "repair {index}");
+    }
+}
+
+#[test]
 fn a_repair_waits_for_a_member_whose_predecessor_has_held_its_port() {
     let port = PortConfig {
         target_port: 80,

@@ -1,16 +1,21 @@
-//! Compares a task's spec with its service's current spec.
+//! Decides whether a task must be replaced, by comparing its spec with that of its service.
+//!
+//! This is the only such comparison. [`replaces_tasks`] answers for two specs, and [`is_outdated`]
+//! for one task, whose node and progress matter too. `docs/reference/updates.md` states the result
+//! for users, and must change with it.
 
-use types::container::PullOptions;
+#[cfg(test)]
+mod tests;
+
+use types::backup::label as backup;
+use types::container::{PullOptions, VolumeOptions};
 use types::members::{is_member, member_name};
-use types::{Node, Runtime, ServiceSpec, Task, TaskSpec, TaskState};
-use volume_claims::without_backups;
-
-use crate::node_fit;
+use types::{Availability, Node, Runtime, Service, ServiceSpec, Task, TaskSpec, TaskState};
 
 /// How a task's spec differs from the current one. The replica count, update policies, the
 /// service's name and labels, and the backup settings of volumes are ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Difference {
+pub enum Difference {
     /// A difference that does not always require replacing a running task.
     Soft {
         /// The placement differs. A task may stay if the new one allows its node.
@@ -26,11 +31,10 @@ pub(crate) enum Difference {
 
 impl Difference {
     /// No difference at all.
-    pub(crate) const NONE: Self =
-        Self::Soft { placement: false, credentials: false, preferences: false };
+    pub const NONE: Self = Self::Soft { placement: false, credentials: false, preferences: false };
 
     /// Compares two specs of a service.
-    pub(crate) fn between(old: &ServiceSpec, new: &ServiceSpec) -> Self {
+    pub fn between(old: &ServiceSpec, new: &ServiceSpec) -> Self {
         let endpoint = |spec: &ServiceSpec| spec.endpoint.clone().unwrap_or_default();
         if endpoint(old) != endpoint(new)
             || old.networks != new.networks
@@ -78,19 +82,43 @@ impl Difference {
         }
     }
 
-    /// Whether a task with this difference must be replaced.
-    pub(crate) fn outdates(self, task: &Task, misplaced: bool) -> bool {
+    /// Whether a task with this difference from its service must be replaced. `node` is the task's.
+    pub fn outdates(self, task: &Task, service: &Service, node: Option<&Node>) -> bool {
         let Self::Soft { placement, credentials, preferences } = self else {
             return true;
         };
         let has_image = (TaskState::Ready..=TaskState::Complete).contains(&task.status.state);
         let is_unassigned = task.status.state < TaskState::Assigned;
-        misplaced || (credentials && !has_image) || ((placement || preferences) && is_unassigned)
+        self.must_leave(node, service)
+            || (credentials && !has_image)
+            || ((placement || preferences) && is_unassigned)
+    }
+
+    /// Whether the placement no longer allows the task's node. A change to a paused node does not
+    /// misplace its tasks; only a service update does.
+    fn must_leave(self, node: Option<&Node>, service: &Service) -> bool {
+        let spec = &service.spec;
+        if !self.misplaces(node, spec) {
+            return false;
+        }
+        let Some(node) = node else {
+            return true;
+        };
+        let is_updating = service.update_status.iter().any(|status| !status.state.is_over());
+        if node.spec.availability != Availability::Pause || is_updating {
+            return true;
+        }
+
+        let node_changed_last = node.meta.version > service.meta.version;
+        let previous_spec = service.previous_spec.as_ref();
+        let placement_changed =
+            previous_spec.is_none_or(|previous| previous.task.placement != spec.task.placement);
+        placement_changed && !node_changed_last
     }
 
     /// Whether this difference justifies recreating a task that would not restart: the new task
     /// runs something else, or may now be able to pull its image.
-    pub(crate) fn revives(self, task: &Task) -> bool {
+    pub fn revives(self, task: &Task) -> bool {
         let Self::Soft { credentials, .. } = self else {
             return true;
         };
@@ -98,10 +126,16 @@ impl Difference {
     }
 
     /// Whether only the placement requires a replacement, because it no longer allows the node.
-    pub(crate) fn misplaces(self, node: Option<&Node>, new: &ServiceSpec) -> bool {
-        let fits = || node.is_some_and(|node| node_fit::constraints_hold(node, &new.task));
+    pub fn misplaces(self, node: Option<&Node>, new: &ServiceSpec) -> bool {
+        let fits = || node.is_some_and(|node| constraint::constraints_hold(node, &new.task));
         matches!(self, Self::Soft { placement: true, .. }) && !fits()
     }
+}
+
+/// Whether an update must replace a task of a service. `node` is the task's. To ask about many
+/// tasks, compute one [`Difference`] for each spec version instead.
+pub fn is_outdated(task: &Task, service: &Service, node: Option<&Node>) -> bool {
+    Difference::between(&task.service_spec, &service.spec).outdates(task, service, node)
 }
 
 /// Whether an update from one spec to the other replaces every task.
@@ -110,7 +144,7 @@ pub fn replaces_tasks(old: &ServiceSpec, new: &ServiceSpec) -> bool {
 }
 
 /// Whether two specs of a service differ, and only in the backup settings of their volumes.
-pub(crate) fn changes_only_backups(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+pub fn changes_only_backups(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     if old.task.runtime == new.task.runtime || !runs_the_same(&old.task.runtime, &new.task.runtime)
     {
         return false;
@@ -122,7 +156,7 @@ pub(crate) fn changes_only_backups(old: &ServiceSpec, new: &ServiceSpec) -> bool
 }
 
 /// Whether two specs of a service differ, and only in whether the service is stopped.
-pub(crate) fn only_stops_or_starts(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+pub fn only_stops_or_starts(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     if old.options.stopped == new.options.stopped {
         return false;
     }
@@ -142,6 +176,20 @@ fn runs_the_same(old: &Runtime, new: &Runtime) -> bool {
     old == new || without_backups(old) == without_backups(new)
 }
 
+/// The runtime without backup labels. The leader reads those from the service, never from a task.
+fn without_backups(runtime: &Runtime) -> Runtime {
+    let mut copy = runtime.clone();
+    if let Runtime::Container(container) = &mut copy {
+        for mount in &mut container.mounts {
+            if let Some(volume) = &mut mount.volume {
+                volume.labels.retain(|key, _| !backup::ALL.contains(&key.as_str()));
+            }
+            mount.volume.take_if(|volume| *volume == VolumeOptions::default());
+        }
+    }
+    copy
+}
+
 /// The runtime without pull credentials and backup labels.
 fn without_credentials(runtime: &Runtime) -> Runtime {
     let mut copy = without_backups(runtime);
@@ -149,61 +197,4 @@ fn without_credentials(runtime: &Runtime) -> Runtime {
         container.pull_options = None::<PullOptions>;
     }
     copy
-}
-
-#[cfg(test)]
-mod tests {
-    use types::backup::label as backup;
-    use types::container::{Mount, MountKind, VolumeOptions};
-    use types::{ContainerSpec, Service, ServiceId, ServiceMode, Timestamp};
-
-    use super::*;
-
-    fn spec(image: &str, labels: &[(&str, &str)]) -> ServiceSpec {
-        let label = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
-        let mount = Mount {
-            kind: MountKind::Volume,
-            source: "data".to_owned(),
-            volume: (!labels.is_empty()).then(|| VolumeOptions {
-                labels: labels.iter().map(label).collect(),
-                ..<_>::default()
-            }),
-            ..Mount::default()
-        };
-        let container =
-            ContainerSpec { image: image.to_owned(), mounts: vec![mount], ..<_>::default() };
-        let mut spec = ServiceSpec::default();
-        spec.task.runtime = Runtime::Container(container.into());
-        spec
-    }
-
-    #[test]
-    fn backup_settings_replace_no_task() {
-        let (target, hourly) = ((backup::TARGET, "offsite"), (backup::CRON, "@hourly"));
-        let specs = [&[][..], &[target], &[target, hourly]].map(|labels| spec("db", labels));
-        for old in &specs {
-            for new in &specs {
-                assert_eq!(Difference::between(old, new), Difference::NONE);
-            }
-            for new in [spec("db:2", &[target]), spec("db", &[target, ("a", "b")])] {
-                assert_eq!(Difference::between(old, &new), Difference::Hard);
-            }
-        }
-    }
-
-    #[test]
-    fn backup_settings_rerun_no_job() {
-        let job =
-            |image, labels| ServiceSpec { mode: ServiceMode::GlobalJob, ..spec(image, labels) };
-        let mut service = Service::new(ServiceId::MIN, job("db", &[]));
-        service.job_status = Some(<_>::default());
-        let run = |spec| {
-            let status = crate::job_schedule::job_after_update(&service, &spec, Timestamp::ZERO);
-            status.unwrap().iteration
-        };
-        let labels = [(backup::TARGET, "offsite")];
-        assert_eq!(run(job("db", &labels)), 0);
-        assert_eq!(run(job("db:2", &labels)), 1);
-        assert_eq!(run(job("db", &[])), 1);
-    }
 }
