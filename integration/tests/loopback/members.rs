@@ -63,6 +63,28 @@ fn only_ignore_members_stops_a_second_member() -> Result<()> {
     says("alert ls", "only 1 of 3 members of db are healthy")
 }
 
+#[test]
+fn a_dry_run_counts_the_members_that_naming_their_set_replaces() -> Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 2)?;
+    let swarmctl = |line: &str| cluster.ctl(0, &line.split(' ').collect::<Vec<_>>())?.ok();
+    swarmctl(
+        "service create -d --name db --replicas 3 --members true --update-monitor 100ms \
+         --container-label swarm.volume.image=true --mount src=data,dst=/data --no-resolve-image db",
+    )?;
+    let before = cluster.wait_running(0, "db", 3, PATIENCE)?;
+
+    let plan = swarmctl("service update --dry-run --members pg db")?;
+    ensure!(plan.contains("Tasks: 3 replaced\n") && !plan.contains("Would wait"), "{plan}");
+
+    swarmctl("service update -d --members pg db")?;
+    cluster.wait("three new members", PATIENCE, |cluster| {
+        let mut tasks = cluster.list_tasks(0, "db")?;
+        tasks.retain(|task| task.is_running() && before.iter().all(|old| old.id != task.id));
+        Ok((tasks.len() == 3).then_some(()))
+    })
+}
+
 /// A simulated node has no containers to inspect.
 #[test]
 fn a_deploy_refuses_a_new_member_whose_volumes_it_cannot_inspect() -> Result<()> {

@@ -6,10 +6,9 @@
 use std::collections::BTreeSet;
 
 use cluster_state::{Action, Draft, State};
-use control::node_loss::what_if::dry_run;
-use control::node_loss::what_if::dry_run::Budget;
 use control_base::crud;
 use control_base::error::ControlError;
+use dry_run::Budget;
 use leadership::member::Member;
 use leadership::member::member_of;
 use types::level::REBOOTS;

@@ -34,6 +34,7 @@ mod canary;
 mod dependencies;
 mod enforcer;
 mod evacuation;
+mod in_place;
 mod inspector;
 mod job_deadline;
 mod job_schedule;

@@ -1,10 +1,10 @@
 //! Stop-first updates to a different image. The new task is prepared, which pulls the image, before
 //! the old one is stopped. Until then it is a standby; see [`cluster_state::State::predecessor`].
 
-use scheduler::in_place;
 use types::service::PublishMode;
 use types::{Availability, NodeId, NodeState, Resources, ServiceSpec, Task, TaskReason, TaskState};
 
+use crate::in_place;
 use crate::node_fit;
 use crate::service_view::ServiceView;
 use crate::slot::Slot;

@@ -1,8 +1,8 @@
 //! Places tasks on nodes: filters, ranking, explanation.
 //!
 //! [`Scheduler`] is the leader's stage between PENDING and ASSIGNED. It maintains an index of nodes
-//! and pending tasks, and [`Scheduler::plan`] returns assignments. [`simulate`] performs a dry run
-//! of a service spec, [`explain`] reports why a task fits or not, and [`rebalance`] proposes moves.
+//! and pending tasks, and [`Scheduler::plan`] returns assignments. [`explain`] reports why a task
+//! fits or not, and [`rebalance`] proposes moves.
 //!
 //! This crate reads no clock, does no I/O, and never modifies the cluster state. See
 //! `design/scheduling.md`.
@@ -24,7 +24,6 @@ mod failures;
 mod filter;
 mod full_disks;
 pub mod groups;
-pub mod in_place;
 mod index;
 mod member_nodes;
 mod pinned_tasks;
@@ -37,7 +36,6 @@ pub mod rebalance;
 mod requirements;
 mod resolved_affinities;
 mod scheduler;
-mod simulate;
 mod spread;
 mod usage;
 
@@ -47,4 +45,3 @@ mod tests;
 pub use failures::Failures;
 pub use filter::{FILTERS, Filter};
 pub use scheduler::{REASON_INTERVAL, STEPS_MAX, Scheduler};
-pub use simulate::{SimulatedTask, Simulation, simulate, simulate_until};

@@ -11,7 +11,6 @@ mod ranking;
 mod rebalancing;
 mod reference;
 mod run_options;
-mod simulating;
 mod strategies;
 mod upgrading;
 mod waiting;

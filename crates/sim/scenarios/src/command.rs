@@ -258,7 +258,7 @@ fn plan(world: &World, name: &str, words: &[String]) -> Outcome {
         service::create(&mut draft, builder.spec, world.now, &mut entropy)
     };
     let planned = drafted.map_err(|e| e.to_string())?;
-    Ok(show::simulation(world, &planned.spec))
+    show::prediction(world, &planned)
 }
 
 fn kill(world: &mut World, name: &str) -> Outcome {

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dry_run::Outcome as TaskOutcome;
 use scheduler::rebalance::{RebalancePlan, SkipReason};
-use scheduler::simulate;
-use types::{Node, NodeId, ServiceSpec, SlotKey, Task, TaskState};
+use types::{Node, NodeId, Service, SlotKey, Task, TaskState};
 
 use crate::World;
 
@@ -161,27 +161,29 @@ pub(crate) fn next_run(world: &World, service: &str) -> Outcome {
     Ok(next.map_or_else(|| "never".to_owned(), |at| at.to_string()))
 }
 
-/// Prints the scheduler's dry run of a spec.
-pub(crate) fn simulation(world: &World, spec: &ServiceSpec) -> String {
-    let seen = simulate(&world.state, spec, world.now);
-    let replaced = seen.outcomes.iter().filter(|o| o.replaces.is_some()).count();
+/// Prints the dry run of storing a service.
+pub(crate) fn prediction(world: &World, service: &Service) -> Outcome {
+    let seen = dry_run::predict(&world.state, service, world.now, &|| false);
+    let seen = seen.map_err(|error| error.to_string())?;
+    let replaced = seen.tasks.iter().filter(|task| task.replaces.is_some()).count();
     let mut text = format!(
         "{} new, {replaced} replaced, {} kept, {} stopped\n",
-        seen.outcomes.len() - replaced,
+        seen.tasks.len() - replaced,
         seen.kept,
-        seen.surplus
+        seen.stopped
     );
-    for outcome in &seen.outcomes {
-        let place = match outcome.node {
-            Some(node) => format!("on {}", hostname(world, node)),
-            None => format!("waits: {}", outcome.reason),
+    for task in &seen.tasks {
+        let place = match &task.outcome {
+            TaskOutcome::Placed(node) => format!("on {}", hostname(world, *node)),
+            TaskOutcome::Waits(reason) => format!("waits: {reason}"),
+            TaskOutcome::Unknown => "is not predicted".to_owned(),
         };
-        text.push_str(&format!("{}.{} {place}\n", spec.annotations.name, outcome.slot));
+        text.push_str(&format!("{}.{} {place}\n", service.name(), task.slot.number()));
     }
-    for task in seen.displaced.iter().filter_map(|id| world.state.tasks().get(*id)) {
+    for task in seen.preempted.iter().filter_map(|id| world.state.tasks().get(*id)) {
         text.push_str(&format!("{} displaced\n", name(world, task)));
     }
-    text
+    Ok(text)
 }
 
 /// Prints the moves of a rebalance plan and the services that it skips, each with the reason.

@@ -7,6 +7,7 @@ mod what_if;
 use std::sync::Arc;
 
 use cluster_state::{Action, Draft, Object, State};
+use dry_run::Budget;
 use test_state::node_id as id;
 use types::claim::VolumePolicy;
 use types::container::{Mount, MountKind};
@@ -21,7 +22,6 @@ use volume_operations::BackupController;
 use wire::swarm::v1 as pb;
 use wire::swarm::v1::OperationPhase;
 
-use super::what_if::dry_run::{self, Budget};
 use crate::error::ControlError;
 use crate::{crud, volume};
 

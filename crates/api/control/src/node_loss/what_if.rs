@@ -4,12 +4,12 @@
 //! prediction follows every rule of the orchestrator and the scheduler. The work is bounded by a
 //! budget, and the nodes that hold data are examined first.
 //!
-//! `dry_run` computes the state after a loss, with the failovers that `replication` predicts.
-//! `services` compares it with the state before, and `summary` ranks and describes the result.
+//! `start` marks the node as down, `replication` predicts its failovers, and `dry_run` does the
+//! rest. `services` compares the result with the state before, and `summary` ranks and describes it.
 
-pub mod dry_run;
 mod replication;
 mod services;
+mod start;
 mod summary;
 
 use std::cmp::Reverse;
@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::State;
 use control_base::stacks::stack_label;
+use dry_run::Budget;
 use types::image::{Blob, ImageKind};
 use types::{Node, NodeId, ServiceId, Timestamp};
 use volume_operations::Copies;
@@ -24,7 +25,6 @@ use wire::swarm::v1 as pb;
 use wire::swarm::v1::node_impact::Quorum;
 use wire::swarm::v1::route_failure::Cause;
 
-use self::dry_run::Budget;
 use self::services::Comparison;
 use super::held_volume;
 use crate::error::ControlError;
@@ -74,8 +74,8 @@ pub(super) fn predict_within(
     };
 
     let mut budget = Budget(work);
-    let sleeping = dry_run::sleeping_services(state);
-    let awake = dry_run::wake(state, &sleeping, now);
+    let sleeping = start::sleeping_services(state);
+    let awake = start::wake(state, &sleeping, now);
     // Work that is under way is finished first, so that it is not taken for an effect of the loss.
     let before = dry_run::settle(awake, now, &mut budget).ok_or_else(too_large)?;
     let forecast = Forecast {
@@ -154,7 +154,7 @@ impl Forecast<'_> {
         let has_leader = quorum != Quorum::Lost;
 
         // Let the cluster react to the loss. Without a leader, it does not.
-        let down = dry_run::with_node_down(before, node.id, self.now, budget)?;
+        let down = start::with_node_down(before, node.id, self.now, budget)?;
         let effects = replication::effects(before, node.id, has_leader);
         let failed_over = replication::fail_over(down, &effects, self.now);
         let after =

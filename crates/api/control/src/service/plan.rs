@@ -1,7 +1,7 @@
 //! The dry run of creating or updating a service.
 //!
-//! The same function drafts the real change, so a dry run fails with the same errors. The scheduler
-//! then places the tasks on a copy of the cluster state, and the draft is discarded.
+//! The same function drafts the real change, so a dry run fails with the same errors. The leader's
+//! stages then carry it out on a copy of the cluster state, and the draft is discarded.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use access::Principal;
 use admission::{Consequence, Review};
 use cluster_state::{Draft, State};
-use scheduler::Simulation;
+use dry_run::{DryRunError, Outcome, Prediction};
 use types::entropy::SeededEntropy;
 use types::{Node, NodeId, Service, ServiceId, ServiceSpec, TaskId, Timestamp};
 use wire::{api, swarm::v1 as pb};
@@ -62,9 +62,13 @@ pub fn of(
     now: Timestamp,
     is_canceled: &dyn Fn() -> bool,
 ) -> Result<pb::PlanServiceResponse, ControlError> {
-    let Drafted { old, new, impossible, consequences } = draft(state, change, principal, now)?;
-    let simulation = scheduler::simulate_until(state, &new, now, is_canceled)
-        .ok_or_else(|| ControlError::Unavailable("the dry run was canceled".to_owned()))?;
+    let Drafted { old, service, impossible, consequences } = draft(state, change, principal, now)?;
+    let prediction =
+        dry_run::predict(state, &service, now, is_canceled).map_err(|error| match error {
+            DryRunError::Canceled => ControlError::Unavailable(error.to_string()),
+            DryRunError::Rejected(_) => ControlError::Precondition(error.to_string()),
+        })?;
+    let new = &service.spec;
 
     let mut reply = pb::PlanServiceResponse {
         service_id: old.map(|service| service.id.to_string()).unwrap_or_default(),
@@ -73,16 +77,16 @@ pub fn of(
         old_spec: old.map(|service| api::ServiceSpec::from(service.spec.as_ref())),
         new_spec: Some(api::ServiceSpec::from(new.as_ref())),
         impossible,
-        warnings: service::warnings(state, old.map(|service| service.id), &new),
+        warnings: service::warnings(state, old.map(|service| service.id), new),
         ..Default::default()
     };
-    let missing = admission::routes::missing(state, old.map(|service| service.id), &new);
+    let missing = admission::routes::missing(state, old.map(|service| service.id), new);
     reply.warnings.extend(missing);
     reply.warnings.extend(admission::sentences(&consequences));
 
-    add_task_counts(&mut reply, &simulation);
-    add_node_rows(&mut reply, state, old.map(|service| service.id), &simulation);
-    add_displaced_tasks(&mut reply, state, &simulation.displaced);
+    add_task_counts(&mut reply, &prediction);
+    add_node_rows(&mut reply, state, old.map(|service| service.id), &prediction);
+    add_displaced_tasks(&mut reply, state, &prediction.preempted);
     Ok(reply)
 }
 
@@ -90,8 +94,8 @@ pub fn of(
 struct Drafted<'a> {
     /// The service before the change.
     old: Option<&'a Service>,
-    /// The spec after the change.
-    new: Arc<ServiceSpec>,
+    /// The service after the change.
+    service: Arc<Service>,
     /// Why the nodes can never run the spec. The real change would be rejected for these reasons.
     impossible: Vec<String>,
     consequences: Vec<Consequence>,
@@ -134,7 +138,7 @@ fn draft<'a>(
     match drafted {
         Ok(service) => access::authorize(&mut draft, state, 0, principal).map(|()| Drafted {
             old,
-            new: service.spec.clone(),
+            service,
             impossible: Vec::new(),
             consequences: review.finish(&draft),
         }),
@@ -143,7 +147,8 @@ fn draft<'a>(
                 return Err(refusal);
             }
             let impossible = only_impossible(state, old.map(|old| old.id), &spec).ok_or(refusal)?;
-            Ok(Drafted { old, new: Arc::new(spec), impossible, consequences: Vec::new() })
+            let service = Arc::new(dry_run::with_spec(state, old, spec, now));
+            Ok(Drafted { old, service, impossible, consequences: Vec::new() })
         }
     }
 }
@@ -161,21 +166,26 @@ fn only_impossible(
     (is_valid && !problems.is_empty()).then(|| texts.collect())
 }
 
-fn add_task_counts(reply: &mut pb::PlanServiceResponse, simulation: &Simulation) {
-    let replaced = simulation.outcomes.iter().filter(|o| o.replaces.is_some());
-    reply.tasks_replaced = replaced.count() as u64;
-    let placed = simulation.outcomes.len();
-    let left_off = simulation.left_off;
-    reply.tasks_created = (placed + left_off) as u64 - reply.tasks_replaced;
-    reply.warnings.extend(
-        (left_off > 0)
-            .then(|| format!("the dry run places only {placed} tasks, and leaves out {left_off}")),
-    );
-    reply.tasks_kept = simulation.kept as u64;
-    reply.tasks_stopped = simulation.surplus as u64;
+fn add_task_counts(reply: &mut pb::PlanServiceResponse, prediction: &Prediction) {
+    let tasks = &prediction.tasks;
+    let total = tasks.len() as u64 + prediction.left_off;
+    reply.tasks_replaced = tasks.iter().filter(|task| task.replaces.is_some()).count() as u64;
+    reply.tasks_created = total - reply.tasks_replaced;
+    reply.tasks_kept = prediction.kept;
+    reply.tasks_stopped = prediction.stopped;
+
+    let placed = tasks.iter().filter(|task| task.outcome != Outcome::Unknown).count() as u64;
+    if placed < total {
+        let left_off = total - placed;
+        let warning = format!("the dry run places only {placed} tasks, and leaves out {left_off}");
+        reply.warnings.push(warning);
+    }
+
     let mut waiting: BTreeMap<&str, u64> = BTreeMap::new();
-    for outcome in simulation.outcomes.iter().filter(|o| o.node.is_none()) {
-        *waiting.entry(&outcome.reason).or_default() += 1;
+    for task in tasks {
+        if let Outcome::Waits(reason) = &task.outcome {
+            *waiting.entry(reason).or_default() += 1;
+        }
     }
     let waits = waiting
         .into_iter()
@@ -187,7 +197,7 @@ fn add_node_rows(
     reply: &mut pb::PlanServiceResponse,
     state: &State,
     existing_service: Option<ServiceId>,
-    simulation: &Simulation,
+    prediction: &Prediction,
 ) {
     let mut nodes: BTreeMap<NodeId, pb::PlannedNode> = BTreeMap::new();
     let present = existing_service.into_iter().flat_map(|id| state.tasks().of_service(id));
@@ -197,12 +207,12 @@ fn add_node_rows(
         }
     }
 
-    for outcome in &simulation.outcomes {
-        let replaced = outcome.replaces.and_then(|id| state.tasks().get(id)?.node_id);
+    for task in &prediction.tasks {
+        let replaced = task.replaces.and_then(|id| state.tasks().get(id)?.node_id);
         if let Some(node) = replaced {
             nodes.entry(node).or_default().tasks_replaced += 1;
         }
-        if let Some(node) = outcome.node {
+        if let Outcome::Placed(node) = task.outcome {
             nodes.entry(node).or_default().tasks_new += 1;
         }
     }

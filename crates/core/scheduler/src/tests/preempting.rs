@@ -12,7 +12,7 @@ use types::{Availability, ClusterSpec, Service, ServiceMode, ServiceSpec, TaskId
 
 use crate::preempt::{AWAITING_VICTIMS, PREEMPTIONS_MAX};
 use crate::tests::fixtures::*;
-use crate::{Scheduler, explain, simulate};
+use crate::{Scheduler, explain};
 
 fn preempting(nodes: u64) -> World {
     let mut world = World::with((1..=nodes).map(node));
@@ -485,21 +485,6 @@ fn spares_affinity_targets() {
     }));
     world.pending(2, 1);
     world.settle();
-    assert!(displaced(&world).is_empty());
-}
-
-#[test]
-fn dry_run_lists_victims() {
-    let mut world = preempting(1);
-    of_priority(&mut world, 1, 0, 4);
-    let low = running(&mut world, 1, 1);
-    let urgent = service(2, |s| {
-        reserve(s, CPU, 0);
-        s.options.priority = 1;
-    });
-    let simulation = simulate(&world.state, &urgent.spec, world.now);
-    assert_eq!(simulation.displaced, low);
-    assert_eq!(simulation.outcomes[0].reason, AWAITING_VICTIMS);
     assert!(displaced(&world).is_empty());
 }
 

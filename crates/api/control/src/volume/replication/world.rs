@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{Action, Draft, State};
+use dry_run::{Budget, settle};
 use types::claim::VolumePolicy;
 use types::container::{Mount, MountKind, VolumeOptions};
 use types::entropy::SeededEntropy;
@@ -18,7 +19,6 @@ use types::{
 use wire::swarm::v1 as pb;
 
 use crate::error::ControlError;
-use crate::node_loss::what_if::dry_run::{Budget, settle};
 use crate::service::{self, ServiceUpdate};
 use crate::{crud, volume};
 

@@ -1,11 +1,10 @@
-//! Decides whether an image update keeps a task on its node. The orchestrator and dry runs share
-//! this logic.
+//! Decides whether an image update keeps a task on its node.
 
 use types::ServiceSpec;
 
 /// Whether the replacement for a task of spec `old` should stay on the same node under spec `new`.
 /// Returns `false` if the update changes how nodes are chosen, or if volumes decide the node.
-pub fn keeps_node(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+pub(crate) fn keeps_node(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     let preferences = |spec: &ServiceSpec| {
         let placement = spec.task.placement.as_ref();
         placement.map(|placement| placement.preferences.clone()).unwrap_or_default()
@@ -24,7 +23,7 @@ pub fn keeps_node(old: &ServiceSpec, new: &ServiceSpec) -> bool {
 
 /// Whether an update from spec `old` to spec `new` pulls the new image before it stops the old
 /// task. `level` is the cluster's feature level.
-pub fn pulls_first(level: u32, old: &ServiceSpec, new: &ServiceSpec) -> bool {
+pub(crate) fn pulls_first(level: u32, old: &ServiceSpec, new: &ServiceSpec) -> bool {
     fn image(spec: &ServiceSpec) -> Option<&str> {
         spec.task.container().map(|container| &*container.image)
     }

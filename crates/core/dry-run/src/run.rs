@@ -1,17 +1,13 @@
-//! Runs the leader's stages on a private copy of the cluster state, with nodes that start and stop
-//! every task at once. No time passes, so no schedule or deadline takes effect.
+//! Runs the leader's stages, and stands in for the nodes.
 
 use std::collections::BTreeSet;
 
-use cluster_state::{Action, Change, Draft, State, Step};
+use cluster_state::{Action, Change, Draft, State, Step, StepError};
 use leadership::stages::{self, Stage, StageKind};
 use types::entropy::SeededEntropy;
-use types::{
-    Node, NodeId, NodeState, Service, ServiceId, ServiceMode, Task, TaskId, TaskState, TaskStatus,
-    Timestamp,
-};
+use types::{Entropy, Task, TaskId, TaskState, TaskStatus, Timestamp};
 
-/// The stages whose work does not follow from the loss of a node, or needs reports on its disks.
+/// The stages whose work does not follow from the change, or needs reports on the nodes' disks.
 const SKIPPED: [StageKind; 4] = [
     StageKind::ReplicationKeeper,
     StageKind::BackupController,
@@ -25,54 +21,11 @@ pub struct Budget(pub usize);
 
 impl Budget {
     /// Deducts `work`. If less remains, empties the budget and returns `None`.
-    fn spend(&mut self, work: usize) -> Option<()> {
+    pub fn spend(&mut self, work: usize) -> Option<()> {
         let left = self.0.checked_sub(work);
         self.0 = left.unwrap_or(0);
         left.map(drop)
     }
-}
-
-/// Returns the services that have scaled to zero, and that the next request would start.
-pub(super) fn sleeping_services(state: &State) -> BTreeSet<ServiceId> {
-    let sleeping = state.services().iter().filter(|service| {
-        let options = &service.spec.options;
-        service.spec.mode == ServiceMode::Replicated { replicas: 0 }
-            && options.autoscale.is_some()
-            && options.stopped.is_none()
-    });
-    sleeping.map(|service| service.id).collect()
-}
-
-/// Returns the state in which each of these services has one replica.
-pub(super) fn wake(state: &State, services: &BTreeSet<ServiceId>, now: Timestamp) -> State {
-    if services.is_empty() {
-        return state.clone();
-    }
-
-    let mut draft = Draft::new(state, now);
-    for service in services.iter().filter_map(|id| state.services().get(*id)) {
-        let mut service = Service::clone(service);
-        orchestrator::rescale(&mut service, 1);
-        let _dropped_if_rejected = draft.add(Step::unguarded(Action::Update(service.into())));
-    }
-    draft.finish().2
-}
-
-/// Returns the state just after a node has gone down. The budget is charged for indexing it.
-pub(super) fn with_node_down(
-    state: &State,
-    node: NodeId,
-    now: Timestamp,
-    budget: &mut Budget,
-) -> Option<State> {
-    budget.spend(state.tasks().len() + state.services().len() + state.nodes().len())?;
-
-    let mut down = Node::clone(state.nodes().get(node)?);
-    down.status.state = NodeState::Down;
-    let mut draft = Draft::new(state, now);
-    let step = Step::unguarded(Action::Update(down.into()));
-    draft.add(step).ok()?;
-    Some(draft.finish().2)
 }
 
 /// Returns the state once nothing is left to do, or `None` if the budget is used up first.
@@ -80,43 +33,61 @@ pub fn settle(state: State, now: Timestamp, budget: &mut Budget) -> Option<State
     if state.tasks().len() > budget.0 {
         return None;
     }
-    let mut run = DryRun::new(state, now);
+
+    // A run that continues from another one must not draw the same IDs.
+    let entropy = SeededEntropy::new(state.version());
+    let mut run = Run::new(state, now, Box::new(entropy));
     while run.pass(budget)? {}
     Some(run.state)
 }
 
-struct DryRun {
+/// The stages, with their private copy of the cluster state.
+pub(crate) struct Run {
     state: State,
     stages: Vec<Box<dyn Stage>>,
     /// The tasks on which their nodes may have something to report.
     changed: BTreeSet<TaskId>,
-    entropy: SeededEntropy,
+    entropy: Box<dyn Entropy>,
     now: Timestamp,
 }
 
-impl DryRun {
-    fn new(state: State, now: Timestamp) -> Self {
+impl Run {
+    pub(crate) fn new(state: State, now: Timestamp, entropy: Box<dyn Entropy>) -> Self {
         let now = now.max(state.time());
         let mut stages = stages::create(&state, now);
         stages.retain(|stage| !SKIPPED.contains(&stage.kind()));
 
         let unsettled = state.tasks().iter().filter(|t| next_state(t).is_some());
-        Self {
-            changed: unsettled.map(|task| task.id).collect(),
-            // A run that continues from another one must not draw the same IDs.
-            entropy: SeededEntropy::new(state.version()),
-            stages,
-            state,
-            now,
+        Self { changed: unsettled.map(|task| task.id).collect(), entropy, stages, state, now }
+    }
+
+    pub(crate) fn state(&self) -> &State {
+        &self.state
+    }
+
+    /// Applies a change, as the control API does.
+    pub(crate) fn write(&mut self, action: Action) -> Result<(), StepError> {
+        let mut draft = Draft::new(&self.state, self.now);
+        draft.add(Step::unguarded(action))?;
+        self.commit(draft);
+        Ok(())
+    }
+
+    /// Gives one stage a turn. If the budget is used up, the next pass says so.
+    pub(crate) fn plan_only(&mut self, kind: StageKind, budget: &mut Budget) {
+        if let Some(stage) = self.stages.iter_mut().find(|stage| stage.kind() == kind) {
+            let plan = stage.plan(&self.state, self.now, &mut *self.entropy);
+            self.apply(plan.steps, budget);
         }
     }
 
-    /// Gives each stage and the nodes one turn. Returns whether another pass is needed.
-    fn pass(&mut self, budget: &mut Budget) -> Option<bool> {
+    /// Gives each stage and the nodes one turn. Returns whether another pass is needed, or `None`
+    /// if the budget is used up.
+    pub(crate) fn pass(&mut self, budget: &mut Budget) -> Option<bool> {
         let version = self.state.version();
         let mut has_more = false;
         for index in 0..self.stages.len() {
-            let plan = self.stages[index].plan(&self.state, self.now, &mut self.entropy);
+            let plan = self.stages[index].plan(&self.state, self.now, &mut *self.entropy);
             has_more |= plan.wake_at.is_some_and(|wake_at| wake_at <= self.now);
             self.apply(plan.steps, budget)?;
         }
@@ -155,10 +126,13 @@ impl DryRun {
         for step in steps {
             let _dropped_if_rejected = draft.add(step);
         }
-        if draft.is_empty() {
-            return Some(());
+        if !draft.is_empty() {
+            self.commit(draft);
         }
+        Some(())
+    }
 
+    fn commit(&mut self, draft: Draft) {
         let (_, commit, state) = draft.finish();
         self.now = state.time();
         self.state = state;
@@ -170,7 +144,6 @@ impl DryRun {
                 self.changed.insert(diff.latest().id);
             }
         }
-        Some(())
     }
 }
 

@@ -1,0 +1,257 @@
+//! A dry run predicts what the pipeline then does.
+//!
+//! The pipeline keeps the service's delay and monitor period, and its nodes take time for each
+//! step. Its stages have also seen the cluster's whole history.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::select;
+use proptest::test_runner::RngSeed;
+use types::claim::VolumePolicy;
+use types::service::UpdateOrder;
+use types::{Availability, NodeState, SlotKey, TaskId, TaskState};
+
+use super::*;
+
+/// A change of a spec.
+#[derive(Debug, Clone, Copy)]
+enum Edit {
+    Replicas(u64),
+    Image,
+    Variable,
+    Force,
+    Label,
+    Login,
+    RestartPolicy,
+    Port,
+    Volume,
+    Cpus(i64),
+    Constraint(&'static str),
+    OnePerNode,
+    Priority,
+    Members(&'static str),
+    StartFirst,
+    Parallelism(u64),
+    Delay,
+    Canary,
+    StopOrStart,
+}
+
+impl Edit {
+    fn any() -> impl Strategy<Value = Self> {
+        use Edit::*;
+        select(vec![
+            Replicas(1),
+            Replicas(2),
+            Replicas(5),
+            Image,
+            Image,
+            Variable,
+            Force,
+            Label,
+            Login,
+            RestartPolicy,
+            Port,
+            Volume,
+            Cpus(1),
+            Cpus(3),
+            Constraint("node.hostname!=n1"),
+            Constraint("node.hostname==n2"),
+            OnePerNode,
+            Priority,
+            Members("true"),
+            Members("pg"),
+            StartFirst,
+            Parallelism(0),
+            Parallelism(2),
+            Delay,
+            Canary,
+            StopOrStart,
+        ])
+    }
+
+    fn apply(self, spec: &mut ServiceSpec) {
+        let is_replicated = matches!(spec.mode, ServiceMode::Replicated { .. });
+        match self {
+            Self::Replicas(_) | Self::Members(_) | Self::Canary | Self::OnePerNode
+                if !is_replicated => {}
+            Self::Replicas(replicas) => spec.mode = ServiceMode::Replicated { replicas },
+            Self::Image => container(spec).image.push('1'),
+            Self::Variable => container(spec).env.push("A=1".to_owned()),
+            Self::Force => spec.task.force_update += 1,
+            Self::Label => spec.annotations.labels.extend([("a".into(), "b".into())]),
+            Self::Login => container(spec).pull_options = Some(<_>::default()),
+            Self::RestartPolicy => spec.task.restart = Some(<_>::default()),
+            Self::Port => publish(spec),
+            Self::Volume => mount(spec, "data{{.Task.Slot}}"),
+            Self::Cpus(cpus) => reserve(spec, cpus),
+            Self::Constraint(text) => constrain(spec, text),
+            Self::OnePerNode => spec.task.placement.get_or_insert_default().max_replicas = 1,
+            Self::Priority => spec.options.priority += 1,
+            Self::Members(set) => spec.options.members = set.parse().ok(),
+            Self::StartFirst => policy(spec).order = UpdateOrder::StartFirst,
+            Self::Parallelism(count) => policy(spec).parallelism = count,
+            Self::Delay => policy(spec).delay = 20 * SECOND,
+            Self::Canary => spec.options.canary = 1,
+            Self::StopOrStart => {
+                spec.options.stopped = spec.options.stopped.is_none().then(<_>::default);
+            }
+        }
+    }
+}
+
+/// What happens to the cluster before a change.
+#[derive(Debug, Clone, Copy)]
+enum Event {
+    Nothing,
+    Join,
+    Set(u128, Availability),
+    Down(u128),
+}
+
+impl Event {
+    fn any() -> impl Strategy<Value = Self> {
+        let availability = select(vec![Availability::Pause, Availability::Drain]);
+        prop_oneof![
+            4 => Just(Self::Nothing),
+            1 => Just(Self::Join),
+            2 => (1..=3u128, availability).prop_map(|(node, value)| Self::Set(node, value)),
+            1 => (1..=3u128).prop_map(Self::Down),
+        ]
+    }
+
+    fn apply(self, world: &mut World) {
+        match self {
+            Self::Nothing => {}
+            Self::Join => world.join(world.state().nodes().len() as u128 + 1),
+            Self::Set(node, value) => world.edit_node(node, |node| node.spec.availability = value),
+            Self::Down(node) => world.edit_node(node, |node| node.status.state = NodeState::Down),
+        }
+        world.run();
+    }
+}
+
+fn mode() -> impl Strategy<Value = ServiceMode> {
+    prop_oneof![
+        6 => Just(ServiceMode::Replicated { replicas: 3 }),
+        2 => Just(ServiceMode::Global),
+        1 => Just(ServiceMode::ReplicatedJob { max_concurrent: 2, total_completions: 3 }),
+    ]
+}
+
+/// What a change has done, in the terms of a prediction.
+#[derive(Debug, PartialEq, Eq)]
+struct Effects {
+    /// The slots with a new task that has a node.
+    placed: BTreeMap<SlotKey, NodeId>,
+    /// The earlier tasks in those slots.
+    replaced: BTreeSet<TaskId>,
+    /// The number of slots that still have their task, and do not wait for another.
+    kept: u64,
+    /// The number of slots that have lost their task.
+    stopped: u64,
+    preempted: Vec<TaskId>,
+}
+
+impl Effects {
+    fn predicted(prediction: &Prediction) -> Self {
+        let mut effects = Self {
+            placed: BTreeMap::new(),
+            replaced: BTreeSet::new(),
+            kept: prediction.kept,
+            stopped: prediction.stopped,
+            preempted: prediction.preempted.clone(),
+        };
+        for task in &prediction.tasks {
+            assert_ne!(task.outcome, Outcome::Unknown);
+            if let Outcome::Placed(node) = task.outcome {
+                effects.placed.insert(task.slot, node);
+                effects.replaced.extend(task.replaces);
+            }
+        }
+        effects
+    }
+
+    /// Deploys a spec. The slots in `waiting` are known not to be settled.
+    fn observed(world: &mut World, spec: &ServiceSpec, waiting: &BTreeSet<SlotKey>) -> Self {
+        let old = world.tasks("app");
+        let others = world.tasks("batch");
+        world.deploy(spec);
+        let current = world.tasks("app");
+
+        let has = |tasks: &[Arc<Task>], task: &Task| tasks.iter().any(|other| other.id == task.id);
+        let slots = |tasks: &[Arc<Task>]| -> BTreeSet<SlotKey> {
+            tasks.iter().map(|task| SlotKey::of(task)).collect()
+        };
+        let (survivors, created): (Vec<_>, Vec<_>) =
+            current.iter().cloned().partition(|task| has(&old, task));
+        let placed: BTreeMap<_, _> = (created.iter())
+            .filter(|task| task.status.state >= TaskState::Assigned)
+            .map(|task| (SlotKey::of(task), task.node_id.unwrap()))
+            .collect();
+        for task in created.iter().filter(|task| task.status.state < TaskState::Assigned) {
+            assert!(waiting.contains(&SlotKey::of(task)), "slot {} waits", task.slot);
+        }
+
+        let newest_old = |slot: &SlotKey| {
+            let in_slot = old.iter().filter(|task| SlotKey::of(task) == *slot);
+            in_slot.max_by_key(|task| task.meta.created_at).map(|task| task.id)
+        };
+        let remaining_others = world.tasks("batch");
+        let preempted = others.iter().filter(|task| !has(&remaining_others, task));
+        Self {
+            replaced: placed.keys().filter_map(newest_old).collect(),
+            placed,
+            kept: slots(&survivors).difference(waiting).count() as u64,
+            stopped: slots(&old).difference(&slots(&current)).count() as u64,
+            preempted: preempted.map(|task| task.id).collect::<BTreeSet<_>>().into_iter().collect(),
+        }
+    }
+}
+
+/// Three nodes, on which a service of the lowest priority uses some of the capacity.
+fn shared_cluster(preempts: bool) -> World {
+    let mut world = World::with_nodes(3);
+    world.edit_cluster(|cluster| {
+        cluster.volume_policy = VolumePolicy::Pin;
+        cluster.spec.options.preemption = preempts;
+    });
+
+    let mut batch = spec("batch", 2);
+    reserve(&mut batch, 2);
+    world.deploy(&batch);
+    world
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        rng_seed: RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
+
+    #[test]
+    fn a_dry_run_predicts_what_the_pipeline_then_does(
+        mode in mode(),
+        preempts in any::<bool>(),
+        changes in vec((Event::any(), vec(Edit::any(), 1..4)), 2..5),
+    ) {
+        let mut world = shared_cluster(preempts);
+        let mut app = ServiceSpec { mode, ..spec("app", 1) };
+
+        for (event, edits) in changes {
+            event.apply(&mut world);
+            edits.iter().for_each(|edit| edit.apply(&mut app));
+
+            let prediction = world.predict(&app);
+            let waiting = (prediction.tasks.iter())
+                .filter(|task| matches!(task.outcome, Outcome::Waits(_)))
+                .map(|task| task.slot)
+                .collect();
+            let observed = Effects::observed(&mut world, &app, &waiting);
+            prop_assert_eq!(Effects::predicted(&prediction), observed, "{:?}", prediction);
+        }
+    }
+}
