@@ -23,7 +23,7 @@ pub mod server_url;
 mod table;
 
 pub use cause::Cause;
-pub use matcher::{Matcher, Miss, wildcard_of};
+pub use matcher::{Matcher, Miss, Rank, wildcard_of};
 pub use path_map::Overlap;
 pub use pattern::{Pattern, TooLong};
 pub use request::{Headers, Request};

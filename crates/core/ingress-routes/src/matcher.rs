@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use types::route::ANY_HOST;
 
 use self::bypass::Routed;
+pub use self::precedence::Rank;
 use self::precedence::{Host, Hosts};
 use crate::pattern::TooLong;
 use crate::readings::Fit;

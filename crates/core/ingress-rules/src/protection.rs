@@ -6,9 +6,7 @@
 //! *covers* another if it has every kind of protection that the other has. Otherwise the other is
 //! *stricter*.
 
-use std::cmp::Reverse;
-
-use ingress_routes::{path, wildcard_of};
+use ingress_routes::{Rank, path, wildcard_of};
 use types::route::middleware::{MiddlewareKey, kind};
 use types::route::{ANY_HOST, Route, Scheme};
 
@@ -62,7 +60,7 @@ pub(super) fn add_missing(route: &mut Route, other: &Route) {
 
 /// Returns whether a route may get requests that would otherwise go to `other`.
 pub(super) fn takes_from(route: &Route, other: &Route) -> bool {
-    route.host == other.host && paths_overlap(route, other) && rank(route) > rank(other)
+    route.host == other.host && paths_overlap(route, other) && Rank::of(route) > Rank::of(other)
 }
 
 pub(super) fn has_login(route: &Route) -> bool {
@@ -92,34 +90,48 @@ impl Transition<'_> {
     }
 
     /// Returns whether `route` gets only requests that `predecessor` got, with its protection.
+    ///
+    /// In these examples, the task was deployed with an open `a.test`, which is the predecessor,
+    /// and with a login on `a.test/admin`. The tests below run them.
+    ///
+    /// | `route` | Also served | Result | Reason |
+    /// |---|---|---|---|
+    /// | `a.test` | `a.test/admin` with a login | yes | The login still takes its requests |
+    /// | `a.test` | nothing | no | Requests for `/admin` would arrive without a login |
+    /// | `a.test` | `a.test/admin`, open | no | The same, through the other route |
+    /// | `a.test/shop` | nothing | yes | It gets no request for `/admin` |
+    /// | `a.test/shop`, stripped | nothing | no | `/shop/admin` would arrive as `/admin` |
+    /// | `a.test/admin/api` | `a.test/admin` with a login | no | Its longer path outranks the login |
+    /// | `b.test` | `b.test/admin` with a login | yes | The login has moved with the host |
     fn continues(&self, route: &Route, predecessor: &Route) -> bool {
         if !predecessor.has_tasks() || !covers(route, predecessor) || !includes(predecessor, route)
         {
             return false;
         }
 
-        // The stricter routes that took requests from the predecessor must still take them.
-        self.stricter_than(route).filter(|stricter| paths_overlap(stricter, route)).all(
-            |stricter| {
-                let mut successors = self.served.iter().filter(|served| {
-                    served.path == stricter.path
-                        && served.rule == stricter.rule
-                        && covers(served, stricter)
-                });
-                if stricter.host == predecessor.host {
-                    rank(stricter) <= rank(predecessor)
-                        || successors
-                            .any(|next| next.host == route.host && rank(next) > rank(route))
-                } else {
-                    // Between a wildcard and a named host, priorities may decide.
-                    !hosts_overlap(&stricter.host, &route.host)
-                        || (route.priority <= predecessor.priority
-                            && successors.any(|next| {
-                                next.host == stricter.host && next.priority >= stricter.priority
-                            }))
-                }
-            },
-        )
+        self.stricter_than(route)
+            .filter(|stricter| paths_overlap(stricter, route))
+            .all(|stricter| self.keeps_its_requests(stricter, route, predecessor))
+    }
+
+    /// Returns whether the requests that `stricter` took from `predecessor` stay away from `route`.
+    fn keeps_its_requests(&self, stricter: &Route, route: &Route, predecessor: &Route) -> bool {
+        let mut successors = self.served.iter().filter(|served| {
+            served.path == stricter.path && served.rule == stricter.rule && covers(served, stricter)
+        });
+
+        if stricter.host == predecessor.host {
+            let took_none = Rank::of(stricter) <= Rank::of(predecessor);
+            return took_none
+                || successors
+                    .any(|next| next.host == route.host && Rank::of(next) > Rank::of(route));
+        }
+
+        // Between a wildcard and a named host, priorities may decide.
+        !hosts_overlap(&stricter.host, &route.host)
+            || (route.priority <= predecessor.priority
+                && successors
+                    .any(|next| next.host == stricter.host && next.priority >= stricter.priority))
     }
 }
 
@@ -145,8 +157,52 @@ fn hosts_overlap(first: &str, second: &str) -> bool {
     stands_for(first, second) || stands_for(second, first)
 }
 
-/// Orders the routes of one host as [`ingress_routes::Matcher`] does. The greatest is tried first.
-fn rank(route: &Route) -> impl Ord {
-    let rule = route.rule.as_deref();
-    (route.path.len(), route.priority.unwrap_or(0), rule.map(str::len), Reverse(rule))
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn open(address: &str) -> Route {
+        format!("{address}:80").parse().unwrap()
+    }
+
+    fn with_login(address: &str) -> Route {
+        let login = ("forward-auth".to_owned(), "http://auth".to_owned());
+        Route { middlewares: vec![login], ..open(address) }
+    }
+
+    /// Returns whether `route` continues an open `a.test`, beside which `stricter` was deployed.
+    fn continues(stricter: &Route, route: &Route, also_served: Option<&Route>) -> bool {
+        let predecessor = open("a.test");
+        let served = also_served.into_iter().chain([route]).collect();
+        Transition { old: vec![&predecessor, stricter], served }.continues(route, &predecessor)
+    }
+
+    #[test]
+    fn the_examples_of_continues_hold() {
+        let admin = with_login("a.test/admin");
+        for (route, also_served, expected) in [
+            (open("a.test"), Some(admin.clone()), true),
+            (open("a.test"), None, false),
+            (open("a.test"), Some(open("a.test/admin")), false),
+            (open("a.test/shop"), None, true),
+            (Route { strip: true, ..open("a.test/shop") }, None, false),
+            (open("a.test/admin/api"), Some(admin.clone()), false),
+            (open("b.test"), Some(with_login("b.test/admin")), true),
+        ] {
+            let result = continues(&admin, &route, also_served.as_ref());
+            assert_eq!(result, expected, "{route:?} beside {also_served:?}");
+        }
+    }
+
+    #[test]
+    fn a_higher_priority_must_not_take_the_requests_of_a_login() {
+        let site = open("a.test");
+        let raised = Route { priority: Some(9), ..open("a.test") };
+        for host in ["a.test", "*.test"] {
+            let rule = Some("Method(`POST`)".to_owned());
+            let login = Route { rule, priority: Some(5), ..with_login(host) };
+            assert!(continues(&login, &site, Some(&login)), "{host}");
+            assert!(!continues(&login, &raised, Some(&login)), "{host}");
+        }
+    }
 }

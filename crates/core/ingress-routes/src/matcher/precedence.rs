@@ -77,11 +77,36 @@ pub(super) fn search<'a, T>(
     Ok(hits)
 }
 
-fn rank(route: &Route) -> impl Ord + use<> {
-    let rule = route.options.rule.clone();
-    let priority = route.options.priority.unwrap_or(0);
-    let precedence = (route.path.len(), priority, rule.as_ref().map(String::len));
-    (Reverse(precedence), route.path.clone(), rule)
+/// The place of a route among those of its host. The greatest is tried first: the longest path,
+/// then the highest priority, then the longest rule. The alphabet decides the rest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Rank<'a> {
+    path_length: usize,
+    priority: i64,
+    rule_length: Option<usize>,
+    path: Reverse<&'a str>,
+    rule: Reverse<Option<&'a str>>,
+}
+
+impl<'a> Rank<'a> {
+    /// Returns the rank of a route as its service declares it.
+    pub fn of(route: &'a types::route::Route) -> Self {
+        Self::new(&route.path, route.priority, route.rule.as_deref())
+    }
+
+    fn in_table(route: &'a Route) -> Self {
+        Self::new(&route.path, route.options.priority, route.options.rule.as_deref())
+    }
+
+    fn new(path: &'a str, priority: Option<i64>, rule: Option<&'a str>) -> Self {
+        Self {
+            path_length: path.len(),
+            priority: priority.unwrap_or(0),
+            rule_length: rule.map(str::len),
+            path: Reverse(path),
+            rule: Reverse(rule),
+        }
+    }
 }
 
 impl<T> Host<T> {
@@ -89,11 +114,14 @@ impl<T> Host<T> {
         // In this order, the routes of a group that serve one scheme are neighbors.
         let schemes = [Scheme::Https, Scheme::Both, Scheme::Http];
         let position = |route: &Route| schemes.iter().position(|s| *s == route.options.scheme);
-        routes.sort_by_cached_key(|(route, _)| (rank(route), position(route)));
+        routes.sort_by(|(first, _), (second, _)| {
+            let highest_first = Rank::in_table(second).cmp(&Rank::in_table(first));
+            highest_first.then_with(|| position(first).cmp(&position(second)))
+        });
 
         let mut groups = Vec::new();
         let mut maps = Vec::new();
-        for members in routes.chunk_by(|a, b| rank(&a.0) == rank(&b.0)) {
+        for members in routes.chunk_by(|a, b| Rank::in_table(&a.0) == Rank::in_table(&b.0)) {
             let (first, _) = &members[0];
             let group = Group {
                 range: maps.len()..maps.len() + members.len(),
