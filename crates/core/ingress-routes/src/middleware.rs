@@ -15,6 +15,7 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use types::route::middleware::{ERROR_PAGE, MiddlewareKey, URL};
+use types::size::{GIB, Size};
 
 pub use self::auth::{BasicAuth, ForwardAuth, HashKind, read_users};
 pub use self::headers::{Cors, Header};
@@ -198,17 +199,10 @@ fn duration(text: &str) -> Option<Duration> {
     seconds.or_else(millis).or_else(|| types::route::seconds(text))
 }
 
+/// Reads a whole number with a unit up to `g`. The proxies of 0.5.0 understand no other size.
 fn size(text: &str) -> Result<u64> {
-    let lower = text.to_ascii_lowercase();
-    let digits = lower.trim_end_matches(|c: char| !c.is_ascii_digit());
-    let unit = match lower[digits.len()..].trim() {
-        "" | "b" => Some(1),
-        "k" | "kb" | "kib" => Some(1 << 10),
-        "m" | "mb" | "mib" => Some(1 << 20),
-        "g" | "gb" | "gib" => Some(1 << 30),
-        _ => None,
-    };
-    let bytes = unit.and_then(|unit| digits.parse::<u64>().ok()?.checked_mul(unit));
+    let size = Size::parse(text.strip_prefix('+').unwrap_or(text));
+    let bytes = size.filter(|size| size.unit() <= GIB).and_then(Size::whole_bytes);
     bytes.ok_or_else(|| format!("{text:?} is not a size such as 10m"))
 }
 

@@ -48,6 +48,7 @@ pub mod secret;
 pub mod service;
 pub mod settings;
 pub mod shared_network;
+pub mod size;
 pub mod slot;
 pub mod standalone;
 pub mod static_address;

@@ -12,6 +12,7 @@ use nix::sys::signal::Signal;
 use nix::unistd::setsid;
 use serde::{Deserialize, Serialize};
 use types::container::Isolation;
+use types::size::Size;
 use types::{ContainerSpec, defaults};
 
 use crate::user::{self, Identity};
@@ -344,17 +345,11 @@ fn log_limits(run: &TaskRun) -> Result<(u64, u64), ExecError> {
     ))
 }
 
-/// Parses a size such as `10m`. The suffixes are powers of 1024.
+/// Parses a size such as `10m`. Stored specs may also have a plus sign, or more than one `b`.
 fn bytes_of(text: &str) -> Option<u64> {
-    let lower = text.to_ascii_lowercase();
-    let number = lower.trim_end_matches('b');
-    let (digits, shift) = match number.chars().last()? {
-        'k' => (&number[..number.len() - 1], 10),
-        'm' => (&number[..number.len() - 1], 20),
-        'g' => (&number[..number.len() - 1], 30),
-        _ => (number, 0),
-    };
-    digits.parse::<u64>().ok()?.checked_shl(shift)
+    let text = text.strip_prefix('+').unwrap_or(text);
+    let size = Size::parse(text).or_else(|| Size::parse(text.trim_end_matches(['b', 'B'])))?;
+    Some(size.whole_bytes().unwrap_or(size.bytes() as u64))
 }
 
 #[cfg(test)]
@@ -420,6 +415,9 @@ mod tests {
         };
         let sized = with("json-file", "max-size", "2m").unwrap();
         assert_eq!((sized.log_file_bytes_max, sized.log_files_max), (2 << 20, LOG_FILES_MAX));
+        for text in ["1536k", "+1536KB", "1536kbb", "1572864", "1.5MiB"] {
+            assert_eq!(bytes_of(text), Some(1536 << 10), "{text}");
+        }
         assert_eq!(with("local", "max-file", "9").unwrap().log_files_max, 9);
         for refused in [with("syslog", "a", "b"), with("", "max-size", "lots")] {
             assert!(!refusal(refused).is_empty());

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use types::size::Size;
+
 type Result<T> = std::result::Result<T, String>;
 
 /// Nanoseconds in one unit of Go's durations; longer names first.
@@ -64,22 +66,11 @@ pub fn duration_with_days(text: &str) -> Result<Duration> {
 /// If it is malformed or exceeds 8 EiB.
 pub fn size(text: &str) -> Result<i64> {
     const EXPECTED: &str = "expected a size such as 512m, 1.5GiB or a number of bytes";
-    let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-    let number: f64 = text[..digits].parse().map_err(|_| EXPECTED)?;
 
-    let unit = text[digits..].trim().to_ascii_lowercase();
-    let unit = unit.strip_suffix('b').unwrap_or(&unit);
-    let power = match unit.strip_suffix('i').unwrap_or(unit) {
-        "" if unit.is_empty() => 0,
-        "k" => 1,
-        "m" => 2,
-        "g" => 3,
-        "t" => 4,
-        "p" => 5,
-        _ => return Err(EXPECTED.into()),
-    };
-
-    let bytes = number * 1024_f64.powi(power);
+    // Flags also take the units of Kubernetes, such as `Gi`.
+    let text = text.trim_end();
+    let suffix = if text.ends_with(['i', 'I']) { "B" } else { "" };
+    let bytes = Size::parse(&format!("{text}{suffix}")).ok_or(EXPECTED)?.bytes();
     if bytes >= i64::MAX as f64 {
         return Err("a size cannot exceed 8 EiB".into());
     }
@@ -145,7 +136,10 @@ mod tests {
         assert_eq!(size("512m"), Ok(512 << 20));
         assert_eq!(size("1.5GiB"), Ok(3 << 29));
         assert_eq!(size("2 kb"), Ok(2048));
-        for bad in ["", "m", "1x", "-1", "1ib", "99999999999p", "1.2.3"] {
+        assert_eq!(size("2Gi "), Ok(2 << 30));
+        assert_eq!(size(".5p"), Ok(1 << 49));
+        assert_eq!(size("1.9"), Ok(1));
+        for bad in ["", "m", "1x", "-1", "1i", "1ib", "99999999999p", "1.2.3"] {
             assert!(size(bad).is_err(), "{bad}");
         }
     }

@@ -19,6 +19,16 @@ fn only(keys: &str) -> Middleware {
 }
 
 #[test]
+fn sizes_have_the_spellings_that_every_release_reads() {
+    for text in ["2097152", "2097152b", "2048K", "2m", "+2m", "2 MB", "2MiB "] {
+        assert_eq!(size(text), Ok(2 << 20), "{text}");
+    }
+    for text in ["1.5m", "1t", "2Mi", " 2m", "17179869184g"] {
+        assert!(size(text).is_err(), "{text}");
+    }
+}
+
+#[test]
 fn errors_name_the_key_and_the_cause() {
     let costly = format!("basic-auth=a:$2y$31${}", "x".repeat(53));
     for (keys, cause) in [

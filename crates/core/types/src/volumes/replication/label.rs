@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use crate::container::Mount;
+use crate::size::{MIB, Size, TIB, UNITS};
 
 /// Volume label: a [`Replication`].
 pub const REPLICATED_LABEL: &str = "swarm.volume.replicated";
@@ -12,15 +13,11 @@ pub const REPLICATED_LABEL: &str = "swarm.volume.replicated";
 /// group. A deploy sets it, so that the order in which services are created does not matter.
 pub const REPLICATED_WITH_LABEL: &str = "swarm.volume.replicated-with";
 
-const MIB: u64 = 1 << 20;
-
 /// Minimum size of a replicated volume in bytes.
 pub const SIZE_MIN: u64 = 64 * MIB;
 
 /// Maximum size of a group in bytes. DRBD's bitmap for this size takes 128 MiB of memory.
-pub const SIZE_MAX: u64 = 4 << 40;
-
-const UNITS: [(char, u64); 4] = [('t', 1 << 40), ('g', 1 << 30), ('m', MIB), ('k', 1 << 10)];
+pub const SIZE_MAX: u64 = 4 * TIB;
 
 /// What a mount says about replication. A mount that says nothing leaves the volume as it is, so
 /// that a rollback never removes a copy.
@@ -43,26 +40,15 @@ impl FromStr for Replication {
             return Ok(Self::Off);
         }
 
-        let is_numeric = |c: char| c.is_ascii_digit() || c == '.';
-        let (number, suffix) = text.split_at(text.find(|c| !is_numeric(c)).unwrap_or(text.len()));
-        let number: f64 = number.parse().map_err(|_| EXPECTED)?;
-        let unit = unit(suffix.trim_start()).ok_or(EXPECTED)?;
+        let size = Size::parse(&text).filter(|size| size.unit() <= TIB).ok_or(EXPECTED)?;
 
         // The cast saturates, and every size within the limits is exact.
-        match (number * unit as f64).ceil() as u64 {
+        match size.bytes().ceil() as u64 {
             ..SIZE_MIN => Err("the size must be at least 64M"),
             size @ ..=SIZE_MAX => Ok(Self::Size(size.next_multiple_of(MIB))),
             _ => Err("the size must be at most 4T"),
         }
     }
-}
-
-fn unit(suffix: &str) -> Option<u64> {
-    let scaled = |(letter, bytes): &(char, u64)| {
-        matches!(suffix.strip_prefix(*letter)?, "" | "b" | "ib").then_some(*bytes)
-    };
-    let plain = matches!(suffix, "" | "b").then_some(1);
-    plain.or_else(|| UNITS.iter().find_map(scaled))
 }
 
 impl fmt::Display for Replication {
@@ -114,7 +100,7 @@ mod tests {
     #[test]
     fn names_the_cause_of_a_refusal() {
         let cause = |text: &str| text.parse::<Replication>().unwrap_err();
-        for text in ["", "true", "G", "-1G", "1.2.3G", "20Gi", "20X", "1e9", "２0G"] {
+        for text in ["", "true", "G", "-1G", "1.2.3G", "20Gi", "20X", "0.001P", "1e9", "２0G"] {
             assert!(cause(text).starts_with("expected"), "{text}");
         }
         assert!(cause("20").contains("at least"));
