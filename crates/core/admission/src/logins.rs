@@ -4,13 +4,14 @@
 //! another service, if a wider route takes over, or if a new route covers a part of its path.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
 use cluster_state::State;
+use ingress_routes::rule::host_matches;
+use ingress_routes::{Rank, path};
 use ingress_rules::route_files::mounted_secret;
 use types::ServiceSpec;
+use types::route::Route;
 use types::route::middleware::{self, MiddlewareKey, USERS_SECRET};
-use types::route::{ANY_HOST, Route};
 
 use super::{Effect, ServiceChange};
 
@@ -68,20 +69,16 @@ fn routes_of(spec: Option<&ServiceSpec>) -> BTreeMap<&String, &Route> {
 
 /// Returns the most specific route that takes the requests for the address of `requests`.
 fn serving<'a>(state: &'a State, requests: &Route) -> Option<&'a Route> {
-    let wildcard = requests.host.split_once('.').map(|(_, domain)| format!("*.{domain}"));
     let matches_address = |route: &&Route| {
-        let has_host = route.host == requests.host
-            || route.host == ANY_HOST
-            || Some(&route.host) == wildcard.as_ref();
-        has_host
-            && Path::new(&requests.path).starts_with(&route.path)
+        host_matches(&route.host, &requests.host)
+            && path::below(&route.path, &requests.path).is_some()
             && route.scheme.overlaps(requests.scheme)
             && (route.rule.is_none() || route.rule == requests.rule)
     };
-    let precedence = |route: &&Route| {
+    let precedence = |route: &&'a Route| {
         let is_exact_host = route.host == requests.host;
         let is_same_address = route.collides_with(requests);
-        (is_same_address, is_exact_host, route.host.len(), route.path.len(), route.priority)
+        (is_same_address, is_exact_host, route.host.len(), Rank::of(route))
     };
 
     state
@@ -116,4 +113,25 @@ fn compare(old: &Route, new: &Route, requests: &Route) -> Vec<Effect> {
 
 fn settings<'a>(route: &'a Route, kind: &str) -> Vec<&'a MiddlewareKey> {
     route.protections().filter(|(key, _)| middleware::kind(key) == kind).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use types::{Service, ServiceId, Timestamp};
+
+    use super::*;
+
+    #[test]
+    fn a_route_without_a_priority_outranks_one_with_a_negative_priority() {
+        let site: Route = "a.test:80".parse().unwrap();
+        let rule = Some("Method(`POST`)".to_owned());
+        let last_resort = Route { rule, priority: Some(-1), ..site.clone() };
+        let requests = Route { path: "/shop".to_owned(), ..last_resort.clone() };
+
+        let mut spec = ServiceSpec::default();
+        spec.options.routes = [("site".into(), site.clone()), ("rest".into(), last_resort)].into();
+        let service = Service::new(ServiceId::MIN, spec);
+        let state = test_state::state_with(Timestamp::ZERO, [service.into()]);
+        assert_eq!(serving(&state, &requests), Some(&site));
+    }
 }

@@ -69,7 +69,8 @@ impl Text {
     }
 }
 
-fn host_matches(wanted: &str, host: &str) -> bool {
+/// Returns whether `wanted` is a host itself, its wildcard, or `*` for any host.
+pub fn host_matches(wanted: &str, host: &str) -> bool {
     let parent = host.split_once('.').map(|(_, parent)| parent);
     wanted == host || wanted == "*" || wanted.strip_prefix("*.").is_some_and(|p| Some(p) == parent)
 }

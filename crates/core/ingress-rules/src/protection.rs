@@ -6,9 +6,10 @@
 //! *covers* another if it has every kind of protection that the other has. Otherwise the other is
 //! *stricter*.
 
-use ingress_routes::{Rank, path, wildcard_of};
+use ingress_routes::rule::host_matches;
+use ingress_routes::{Rank, path};
 use types::route::middleware::{MiddlewareKey, kind};
-use types::route::{ANY_HOST, Route, Scheme};
+use types::route::{Route, Scheme};
 
 const LOGINS: &[&str] = &["basic-auth", "forward-auth"];
 const REWRITES: &[&str] = &["add-prefix", "rewrite", "strip-prefix", "strip-regex"];
@@ -151,10 +152,7 @@ fn paths_overlap(first: &Route, second: &Route) -> bool {
 }
 
 fn hosts_overlap(first: &str, second: &str) -> bool {
-    let stands_for = |pattern: &str, host: &str| {
-        pattern == ANY_HOST || wildcard_of(host).is_some_and(|wildcard| wildcard == pattern)
-    };
-    stands_for(first, second) || stands_for(second, first)
+    host_matches(first, second) || host_matches(second, first)
 }
 
 #[cfg(test)]
