@@ -11,7 +11,7 @@ use control_base::stacks::services_of;
 use types::access::{Quota, Stack};
 use types::options::Concurrency;
 use types::service::{FailureAction, UpdateState};
-use types::{Resources, Service, ServiceMode, ServiceSpec};
+use types::{Resources, Service, ServiceSpec};
 
 use super::{Principal, Result};
 
@@ -88,20 +88,11 @@ struct TaskGroup {
 
 /// Returns the most tasks that a spec has at a time.
 fn task_count(state: &State, spec: &ServiceSpec) -> u64 {
-    match spec.mode {
-        ServiceMode::Replicated { replicas } => {
-            spec.options.autoscale.map_or(replicas, |policy| policy.max)
-        }
-        ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
-            max_concurrent.min(total_completions)
-        }
+    spec.concurrent_tasks_max().unwrap_or_else(|| {
         // Nodes that are down or drained count, because they return without a write to the stack.
-        ServiceMode::Global | ServiceMode::GlobalJob => {
-            let nodes = state.nodes().iter();
-            let fitting = nodes.filter(|node| constraint::constraints_hold(node, &spec.task));
-            fitting.count() as u64
-        }
-    }
+        let nodes = state.nodes().iter();
+        nodes.filter(|node| constraint::constraints_hold(node, &spec.task)).count() as u64
+    })
 }
 
 /// Returns the number and the size of the tasks that the leader may still create from the previous

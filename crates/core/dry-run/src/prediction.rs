@@ -7,7 +7,7 @@ use cluster_state::State;
 use orchestrator::TaskInspector;
 use types::service::UpdateState;
 use types::task::Eviction;
-use types::{NodeId, Service, ServiceId, ServiceMode, SlotKey, Task, TaskId, TaskState};
+use types::{NodeId, Service, ServiceId, SlotKey, Task, TaskId, TaskState};
 
 /// What would happen to the tasks of a service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -114,17 +114,15 @@ impl Prediction {
 
     /// Counts the slots that the run has not come to fill or to empty.
     fn count_the_rest(&mut self, service: &Service) {
-        let wanted = match service.spec.mode {
-            _ if service.spec.options.stopped.is_some() => 0,
-            ServiceMode::Replicated { replicas } => replicas,
-            ServiceMode::ReplicatedJob { max_concurrent, total_completions }
-                if !self.tasks.is_empty() =>
-            {
-                max_concurrent.min(total_completions)
-            }
-            // No run of the job starts, or the service has at most one slot for each node.
-            _ => return,
+        let spec = &service.spec;
+        let is_stopped = spec.options.stopped.is_some();
+        let Some(wanted) = (if is_stopped { Some(0) } else { spec.mode.concurrent_tasks() }) else {
+            return;
         };
+        if spec.mode.is_job() && self.tasks.is_empty() && !is_stopped {
+            // The change starts no run.
+            return;
+        }
 
         let filled = self.kept + self.tasks.len() as u64;
         self.left_off = wanted.saturating_sub(filled);

@@ -33,6 +33,14 @@ pub struct ServiceSpec {
 }
 
 impl ServiceSpec {
+    /// Like [`ServiceMode::concurrent_tasks`], once the autoscaler has added all that it may.
+    pub fn concurrent_tasks_max(&self) -> Option<u64> {
+        match (self.mode, self.options.autoscale) {
+            (ServiceMode::Replicated { .. }, Some(autoscale)) => Some(autoscale.max),
+            (mode, _) => mode.concurrent_tasks(),
+        }
+    }
+
     /// The networks that its tasks are attached to.
     pub fn attachments(&self) -> &[NetworkAttachmentConfig] {
         match self.task.networks.as_slice() {
@@ -77,6 +85,17 @@ impl ServiceMode {
     /// Whether each node is a slot.
     pub fn is_global(self) -> bool {
         matches!(self, Self::Global | Self::GlobalJob)
+    }
+
+    /// How many tasks are meant to run at a time; `None` if the nodes decide that.
+    pub fn concurrent_tasks(self) -> Option<u64> {
+        match self {
+            Self::Replicated { replicas } => Some(replicas),
+            Self::ReplicatedJob { max_concurrent, total_completions } => {
+                Some(max_concurrent.min(total_completions))
+            }
+            Self::Global | Self::GlobalJob => None,
+        }
     }
 
     /// Name as users write it.

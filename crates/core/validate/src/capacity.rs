@@ -87,13 +87,7 @@ pub fn capacity_warnings(view: &State, id: Option<ServiceId>, spec: &ServiceSpec
     }
 
     let capacities = capacities(view, id, spec);
-    let wanted = match spec.mode {
-        ServiceMode::Replicated { replicas } => replicas,
-        ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
-            max_concurrent.min(total_completions)
-        }
-        ServiceMode::Global | ServiceMode::GlobalJob => 0,
-    };
+    let wanted = spec.mode.concurrent_tasks().unwrap_or(0);
     let capacity = total(&capacities);
 
     if wanted > 0 && capacities.is_empty() && !view.nodes().is_empty() {

@@ -91,15 +91,7 @@ fn check_exclusive(spec: &ServiceSpec, volume: &VolumeUse<'_>) -> Result<()> {
         );
     }
 
-    let concurrent = match spec.mode {
-        ServiceMode::Replicated { replicas } => {
-            spec.options.autoscale.map_or(replicas, |autoscale| autoscale.max)
-        }
-        ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
-            max_concurrent.min(total_completions)
-        }
-        ServiceMode::Global | ServiceMode::GlobalJob => 1,
-    };
+    let concurrent = spec.concurrent_tasks_max().unwrap_or(1);
     if concurrent > 1 && !volume.is_per_slot {
         return refuse(
             &cause(&format!("{concurrent} replicas would write to it")),
