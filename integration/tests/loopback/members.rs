@@ -64,6 +64,32 @@ fn only_ignore_members_stops_a_second_member() -> Result<()> {
 }
 
 #[test]
+fn adding_a_network_repairs_members_that_never_become_ready() -> Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 2)?;
+    let swarmctl = |line: &str| cluster.ctl(0, &line.split(' ').collect::<Vec<_>>())?.ok();
+    let starting = |cluster: &Cluster| -> Result<Vec<TaskRow>> {
+        let mut tasks = cluster.list_tasks(0, "db")?;
+        tasks.retain(|task| task.state == "starting");
+        Ok(tasks)
+    };
+    swarmctl("network create -d overlay backend")?;
+    swarmctl(
+        "service create -d --name db --replicas 3 --members true \
+         --container-label sim.start-delay-ms=3600000 --no-resolve-image db",
+    )?;
+    let stuck = cluster.wait("three starting members", PATIENCE, |cluster| {
+        Ok(Some(starting(cluster)?).filter(|tasks| tasks.len() == 3))
+    })?;
+
+    swarmctl("service update -d --network-add backend db")?;
+    cluster.wait("a new member", PATIENCE, |cluster| {
+        let is_new = |task: &TaskRow| stuck.iter().all(|old| old.id != task.id);
+        Ok(starting(cluster)?.iter().any(is_new).then_some(()))
+    })
+}
+
+#[test]
 fn a_dry_run_counts_the_members_that_naming_their_set_replaces() -> Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 2)?;
