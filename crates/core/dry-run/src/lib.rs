@@ -1,8 +1,8 @@
 //! Predicts what the leader would do, by running its stages on a private copy of the cluster state.
 //!
-//! The nodes of that copy start and stop every task at once. No time passes, so no schedule or
-//! deadline takes effect. This crate has no rule of its own about which task is replaced or where
-//! one is placed.
+//! The nodes of that copy start and stop every task at once. Hardly any time passes, so no deadline
+//! takes effect. This crate has no rule of its own about which task is replaced or where one is
+//! placed.
 //!
 //! - [`predict`]: what happens to the tasks of a service that is created or updated.
 //! - [`settle`]: the cluster state once nothing is left to do, for example after a node is lost.

@@ -1,6 +1,7 @@
 //! Runs the leader's stages, and stands in for the nodes.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use cluster_state::{Action, Change, Draft, State, Step, StepError};
 use leadership::stages::{self, Stage, StageKind};
@@ -63,6 +64,10 @@ impl Run {
 
     pub(crate) fn state(&self) -> &State {
         &self.state
+    }
+
+    pub(crate) fn wait(&mut self, time: Duration) {
+        self.now = self.now.plus(time);
     }
 
     /// Applies a change, as the control API does.

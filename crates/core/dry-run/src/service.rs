@@ -6,7 +6,9 @@ use std::time::Duration;
 use cluster_state::{Action, State, StepError};
 use leadership::stages::StageKind;
 use types::entropy::SeededEntropy;
-use types::{Entropy, Service, ServiceId, ServiceMode, ServiceSpec, SlotKey, Timestamp};
+use types::members::is_member;
+use types::service::JobStatus;
+use types::{Entropy, Service, ServiceId, ServiceMode, ServiceSpec, SlotKey, Task, Timestamp};
 
 use crate::prediction::{Prediction, RunEnd};
 use crate::run::{Budget, Run};
@@ -22,6 +24,10 @@ const NEW_TASKS_MAX: u64 = 10_000;
 
 /// The work of one dry run. It suffices to replace [`NEW_TASKS_MAX`] tasks and to create as many.
 const WORK_MAX: usize = 200_000;
+
+/// How long the stages take to refresh the reason of a pending task, to count a pending member as
+/// away, or to trust a member that has just started.
+const SHORT_WAIT: Duration = Duration::from_secs(5);
 
 /// Why a dry run has no result.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -44,10 +50,8 @@ pub fn with_spec(
 ) -> Service {
     let Some(old) = old else {
         let id = ServiceId::random(&mut AscendingIds::after(state));
-        let job_status = spec
-            .mode
-            .is_job()
-            .then(|| types::service::JobStatus { iteration: 0, last_execution: now });
+        let job_status =
+            spec.mode.is_job().then(|| JobStatus { iteration: 0, last_execution: now });
         return Service { job_status, ..Service::new(id, spec) };
     };
 
@@ -91,20 +95,47 @@ pub(crate) fn predict_within(
         None => Action::Create(shortened.into()),
     })?;
 
-    let mut end = RunEnd::Interrupted;
+    let end = match carry_out(&mut run, service, &mut budget, is_canceled)? {
+        RunEnd::Settled if is_capped => RunEnd::Capped,
+        end => end,
+    };
+    Ok(Prediction::of(&before, run.state(), service, end))
+}
+
+/// Runs the stages until they have nothing more to do, even after a short wait.
+fn carry_out(
+    run: &mut Run,
+    service: &Service,
+    budget: &mut Budget,
+    is_canceled: &dyn Fn() -> bool,
+) -> Result<RunEnd, DryRunError> {
+    let mut tasks_at_last_wait = None;
     for _ in 0..PASSES_MAX {
         if is_canceled() {
             return Err(DryRunError::Canceled);
         }
-        match run.pass(&mut budget) {
+        match run.pass(budget) {
             Some(true) => continue,
-            Some(false) if is_capped => end = RunEnd::Capped,
-            Some(false) => end = RunEnd::Settled,
-            None => {}
+            Some(false) => {}
+            None => break,
         }
-        break;
+
+        // No record is deleted, so their number shows whether the last wait has led anywhere.
+        let tasks = Some(run.state().tasks().of_service(service.id).count());
+        if tasks == tasks_at_last_wait || !may_change_soon(run.state(), service) {
+            return Ok(RunEnd::Settled);
+        }
+        tasks_at_last_wait = tasks;
+        run.wait(SHORT_WAIT);
     }
-    Ok(Prediction::of(&before, run.state(), service, end))
+    Ok(RunEnd::Interrupted)
+}
+
+/// Whether [`SHORT_WAIT`] may change the prediction. For a job, it could start or end a run.
+fn may_change_soon(state: &State, service: &Service) -> bool {
+    let mut tasks = state.tasks().of_service(service.id);
+    let is_pending = |task: &Arc<Task>| task.is_runnable() && !task.is_active();
+    !service.spec.mode.is_job() && (is_member(&service.spec) || tasks.any(is_pending))
 }
 
 /// Returns the service with an update that needs no time, and with a bounded amount of work. None
@@ -123,6 +154,10 @@ fn shortened(state: &State, service: &Service) -> Service {
         if policy.parallelism > 0 {
             policy.parallelism = policy.parallelism.max(slot_count.div_ceil(BATCHES_MAX));
         }
+    }
+    if let Some(deadline) = &mut spec.options.progress_deadline {
+        // Zero disables it. The default is longer than all waits of a dry run together.
+        *deadline = Duration::ZERO;
     }
 
     match &mut spec.mode {

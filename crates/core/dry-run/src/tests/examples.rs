@@ -212,9 +212,11 @@ fn naming_a_set_replaces_its_members() {
 
 #[test]
 fn members_wait_for_one_that_is_away() {
-    let (mut world, db) = renamed_set();
+    let (mut world, mut db) = renamed_set();
+    world.deploy(&db);
     world.edit_node(3, |node| node.spec.availability = Availability::Drain);
     world.run();
+    db.task.force_update = 1;
 
     let prediction = world.predict(&db);
     assert_eq!((replaced(&prediction), prediction.kept), (3, 0));

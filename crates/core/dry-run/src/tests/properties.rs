@@ -174,8 +174,8 @@ impl Effects {
         effects
     }
 
-    /// Deploys a spec. The slots in `waiting` are known not to be settled.
-    fn observed(world: &mut World, spec: &ServiceSpec, waiting: &BTreeSet<SlotKey>) -> Self {
+    /// Deploys a spec. `waiting` has the slots that are predicted to wait, with the reasons.
+    fn observed(world: &mut World, spec: &ServiceSpec, waiting: &BTreeMap<SlotKey, &str>) -> Self {
         let old = world.tasks("app");
         let others = world.tasks("batch");
         world.deploy(spec);
@@ -192,7 +192,12 @@ impl Effects {
             .map(|task| (SlotKey::of(task), task.node_id.unwrap()))
             .collect();
         for task in created.iter().filter(|task| task.status.state < TaskState::Assigned) {
-            assert!(waiting.contains(&SlotKey::of(task)), "slot {} waits", task.slot);
+            let reason = waiting.get(&SlotKey::of(task)).expect("a pending task is predicted");
+            assert!(
+                spec.mode.is_job() || **reason == *task.status.err,
+                "{reason}: {:?}",
+                task.status.err
+            );
         }
 
         let newest_old = |slot: &SlotKey| {
@@ -204,7 +209,8 @@ impl Effects {
         Self {
             replaced: placed.keys().filter_map(newest_old).collect(),
             placed,
-            kept: slots(&survivors).difference(waiting).count() as u64,
+            kept: slots(&survivors).iter().filter(|slot| !waiting.contains_key(slot)).count()
+                as u64,
             stopped: slots(&old).difference(&slots(&current)).count() as u64,
             preempted: preempted.map(|task| task.id).collect::<BTreeSet<_>>().into_iter().collect(),
         }
@@ -247,8 +253,10 @@ proptest! {
 
             let prediction = world.predict(&app);
             let waiting = (prediction.tasks.iter())
-                .filter(|task| matches!(task.outcome, Outcome::Waits(_)))
-                .map(|task| task.slot)
+                .filter_map(|task| match &task.outcome {
+                    Outcome::Waits(reason) => Some((task.slot, reason.as_str())),
+                    _ => None,
+                })
                 .collect();
             let observed = Effects::observed(&mut world, &app, &waiting);
             prop_assert_eq!(Effects::predicted(&prediction), observed, "{:?}", prediction);
