@@ -96,7 +96,8 @@ fn a_dry_run_counts_the_members_that_naming_their_set_replaces() -> Result<()> {
     let swarmctl = |line: &str| cluster.ctl(0, &line.split(' ').collect::<Vec<_>>())?.ok();
     swarmctl(
         "service create -d --name db --replicas 3 --members true --update-monitor 100ms \
-         --container-label swarm.volume.image=true --mount src=data,dst=/data --no-resolve-image db",
+         --container-label swarm.volume.image=true --mount src=data,dst=/data \
+         --no-resolve-image db",
     )?;
     let before = cluster.wait_running(0, "db", 3, PATIENCE)?;
 

@@ -9,6 +9,8 @@ use types::service::UpdateState;
 use types::task::Eviction;
 use types::{NodeId, Service, ServiceId, SlotKey, Task, TaskId, TaskState};
 
+use crate::run::Run;
+
 /// What would happen to the tasks of a service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Prediction {
@@ -70,7 +72,8 @@ struct SlotChange<'a> {
 
 impl Prediction {
     /// `wanted` is the service as the caller has given it.
-    pub(crate) fn of(before: &State, after: &State, wanted: &Service, end: RunEnd) -> Self {
+    pub(crate) fn of(before: &State, run: &Run, wanted: &Service, end: RunEnd) -> Self {
+        let after = run.state();
         let mut prediction =
             Self { preempted: preempted(before, after, wanted.id), ..Self::default() };
         let Some(service) = after.services().get(wanted.id) else {
@@ -81,7 +84,7 @@ impl Prediction {
         let survivors: Vec<_> = slots.values().filter_map(|change| change.survivor).collect();
         let inspector = TaskInspector::new(after, service, &survivors);
         let not_reached = match end {
-            RunEnd::Settled | RunEnd::Capped => Outcome::Waits(update_obstacle(after, service)),
+            RunEnd::Settled | RunEnd::Capped => Outcome::Waits(update_obstacle(run, service)),
             RunEnd::Interrupted => Outcome::Unknown,
         };
 
@@ -174,7 +177,7 @@ fn slot_changes<'a>(
 }
 
 /// Describes why an update that has come to rest does not replace its remaining tasks.
-fn update_obstacle(state: &State, service: &Arc<Service>) -> String {
+fn update_obstacle(run: &Run, service: &Arc<Service>) -> String {
     let update = service.update_status.as_ref().map(|status| status.state);
     if matches!(update, Some(UpdateState::Paused | UpdateState::RollbackPaused)) {
         return "the update is paused".to_owned();
@@ -183,7 +186,7 @@ fn update_obstacle(state: &State, service: &Arc<Service>) -> String {
         return "the update waits for its canary to be promoted".to_owned();
     }
 
-    let wait = orchestrator::update_wait(state, service, state.time());
+    let wait = orchestrator::update_wait(run.state(), service, run.now());
     format!("the update {}", wait.as_deref().unwrap_or("waits for an earlier task to start"))
 }
 

@@ -66,6 +66,10 @@ impl Run {
         &self.state
     }
 
+    pub(crate) fn now(&self) -> Timestamp {
+        self.now
+    }
+
     pub(crate) fn wait(&mut self, time: Duration) {
         self.now = self.now.plus(time);
     }

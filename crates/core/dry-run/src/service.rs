@@ -99,7 +99,7 @@ pub(crate) fn predict_within(
         RunEnd::Settled if is_capped => RunEnd::Capped,
         end => end,
     };
-    Ok(Prediction::of(&before, run.state(), service, end))
+    Ok(Prediction::of(&before, &run, service, end))
 }
 
 /// Runs the stages until they have nothing more to do, even after a short wait.

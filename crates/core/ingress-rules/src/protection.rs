@@ -102,7 +102,7 @@ impl Transition<'_> {
     /// | `a.test` | `a.test/admin`, open | no | The same, through the other route |
     /// | `a.test/shop` | nothing | yes | It gets no request for `/admin` |
     /// | `a.test/shop`, stripped | nothing | no | `/shop/admin` would arrive as `/admin` |
-    /// | `a.test/admin/api` | `a.test/admin` with a login | no | Its longer path outranks the login |
+    /// | `a.test/admin/api` | `a.test/admin` with a login | no | Its longer path wins |
     /// | `b.test` | `b.test/admin` with a login | yes | The login has moved with the host |
     fn continues(&self, route: &Route, predecessor: &Route) -> bool {
         if !predecessor.has_tasks() || !covers(route, predecessor) || !includes(predecessor, route)

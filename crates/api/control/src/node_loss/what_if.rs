@@ -5,7 +5,7 @@
 //! budget, and the nodes that hold data are examined first.
 //!
 //! `start` marks the node as down, `replication` predicts its failovers, and `dry_run` does the
-//! rest. `services` compares the result with the state before, and `summary` ranks and describes it.
+//! rest. `services` compares the result with the state before. `summary` ranks and describes it.
 
 mod replication;
 mod services;

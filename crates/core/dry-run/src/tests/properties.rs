@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
-use proptest::test_runner::RngSeed;
 use types::claim::VolumePolicy;
 use types::service::UpdateOrder;
 use types::{Availability, NodeState, SlotKey, TaskId, TaskState};
@@ -141,6 +140,16 @@ fn mode() -> impl Strategy<Value = ServiceMode> {
     ]
 }
 
+/// Returns the slots whose task has no node, and is replaced only if it still has none when the
+/// update reaches it. The speed of the nodes decides that race, so these slots count as kept.
+fn racing_slots(world: &World, spec: &ServiceSpec) -> BTreeSet<SlotKey> {
+    let mut tasks = world.tasks("app");
+    tasks.retain(|task| {
+        !task.is_active() && !orchestrator::replaces_tasks(&task.service_spec, spec)
+    });
+    tasks.iter().map(|task| SlotKey::of(task)).collect()
+}
+
 /// What a change has done, in the terms of a prediction.
 #[derive(Debug, PartialEq, Eq)]
 struct Effects {
@@ -156,7 +165,7 @@ struct Effects {
 }
 
 impl Effects {
-    fn predicted(prediction: &Prediction) -> Self {
+    fn predicted(prediction: &Prediction, racing: &BTreeSet<SlotKey>) -> Self {
         let mut effects = Self {
             placed: BTreeMap::new(),
             replaced: BTreeSet::new(),
@@ -166,7 +175,9 @@ impl Effects {
         };
         for task in &prediction.tasks {
             assert_ne!(task.outcome, Outcome::Unknown);
-            if let Outcome::Placed(node) = task.outcome {
+            if racing.contains(&task.slot) {
+                effects.kept += 1;
+            } else if let Outcome::Placed(node) = task.outcome {
                 effects.placed.insert(task.slot, node);
                 effects.replaced.extend(task.replaces);
             }
@@ -177,6 +188,7 @@ impl Effects {
     /// Deploys a spec. `waiting` has the slots that are predicted to wait, with the reasons.
     fn observed(world: &mut World, spec: &ServiceSpec, waiting: &BTreeMap<SlotKey, &str>) -> Self {
         let old = world.tasks("app");
+        let racing = racing_slots(world, spec);
         let others = world.tasks("batch");
         world.deploy(spec);
         let current = world.tasks("app");
@@ -185,8 +197,10 @@ impl Effects {
         let slots = |tasks: &[Arc<Task>]| -> BTreeSet<SlotKey> {
             tasks.iter().map(|task| SlotKey::of(task)).collect()
         };
+        let (raced, decided): (Vec<_>, Vec<_>) =
+            current.iter().cloned().partition(|task| racing.contains(&SlotKey::of(task)));
         let (survivors, created): (Vec<_>, Vec<_>) =
-            current.iter().cloned().partition(|task| has(&old, task));
+            decided.into_iter().partition(|task| has(&old, task));
         let placed: BTreeMap<_, _> = (created.iter())
             .filter(|task| task.status.state >= TaskState::Assigned)
             .map(|task| (SlotKey::of(task), task.node_id.unwrap()))
@@ -204,13 +218,13 @@ impl Effects {
             let in_slot = old.iter().filter(|task| SlotKey::of(task) == *slot);
             in_slot.max_by_key(|task| task.meta.created_at).map(|task| task.id)
         };
+        let untouched = slots(&survivors).into_iter().filter(|slot| !waiting.contains_key(slot));
         let remaining_others = world.tasks("batch");
         let preempted = others.iter().filter(|task| !has(&remaining_others, task));
         Self {
             replaced: placed.keys().filter_map(newest_old).collect(),
             placed,
-            kept: slots(&survivors).iter().filter(|slot| !waiting.contains_key(slot)).count()
-                as u64,
+            kept: (untouched.count() + slots(&raced).len()) as u64,
             stopped: slots(&old).difference(&slots(&current)).count() as u64,
             preempted: preempted.map(|task| task.id).collect::<BTreeSet<_>>().into_iter().collect(),
         }
@@ -233,7 +247,6 @@ fn shared_cluster(preempts: bool) -> World {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        rng_seed: RngSeed::Fixed(1),
         failure_persistence: None,
         ..ProptestConfig::default()
     })]
@@ -258,8 +271,9 @@ proptest! {
                     _ => None,
                 })
                 .collect();
+            let predicted = Effects::predicted(&prediction, &racing_slots(&world, &app));
             let observed = Effects::observed(&mut world, &app, &waiting);
-            prop_assert_eq!(Effects::predicted(&prediction), observed, "{:?}", prediction);
+            prop_assert_eq!(predicted, observed, "{:?}", prediction);
         }
     }
 }

@@ -17,7 +17,7 @@ pub const REPLICATED_WITH_LABEL: &str = "swarm.volume.replicated-with";
 pub const SIZE_MIN: u64 = 64 * MIB;
 
 /// Maximum size of a group in bytes. DRBD's bitmap for this size takes 128 MiB of memory.
-pub const SIZE_MAX: u64 = 4 * TIB;
+pub const SIZE_MAX: u64 = 4 << 40;
 
 /// What a mount says about replication. A mount that says nothing leaves the volume as it is, so
 /// that a rollback never removes a copy.
