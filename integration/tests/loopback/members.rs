@@ -63,6 +63,55 @@ fn only_ignore_members_stops_a_second_member() -> Result<()> {
     says("alert ls", "only 1 of 3 members of db are healthy")
 }
 
+#[test]
+fn adding_a_network_repairs_members_that_never_become_ready() -> Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 2)?;
+    let swarmctl = |line: &str| cluster.ctl(0, &line.split(' ').collect::<Vec<_>>())?.ok();
+    let starting = |cluster: &Cluster| -> Result<Vec<TaskRow>> {
+        let mut tasks = cluster.list_tasks(0, "db")?;
+        tasks.retain(|task| task.state == "starting");
+        Ok(tasks)
+    };
+    swarmctl("network create -d overlay backend")?;
+    swarmctl(
+        "service create -d --name db --replicas 3 --members true \
+         --container-label sim.start-delay-ms=3600000 --no-resolve-image db",
+    )?;
+    let stuck = cluster.wait("three starting members", PATIENCE, |cluster| {
+        Ok(Some(starting(cluster)?).filter(|tasks| tasks.len() == 3))
+    })?;
+
+    swarmctl("service update -d --network-add backend db")?;
+    cluster.wait("a new member", PATIENCE, |cluster| {
+        let is_new = |task: &TaskRow| stuck.iter().all(|old| old.id != task.id);
+        Ok(starting(cluster)?.iter().any(is_new).then_some(()))
+    })
+}
+
+#[test]
+fn a_dry_run_counts_the_members_that_naming_their_set_replaces() -> Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 2)?;
+    let swarmctl = |line: &str| cluster.ctl(0, &line.split(' ').collect::<Vec<_>>())?.ok();
+    swarmctl(
+        "service create -d --name db --replicas 3 --members true --update-monitor 100ms \
+         --container-label swarm.volume.image=true --mount src=data,dst=/data \
+         --no-resolve-image db",
+    )?;
+    let before = cluster.wait_running(0, "db", 3, PATIENCE)?;
+
+    let plan = swarmctl("service update --dry-run --members pg db")?;
+    ensure!(plan.contains("Tasks: 3 replaced\n") && !plan.contains("Would wait"), "{plan}");
+
+    swarmctl("service update -d --members pg db")?;
+    cluster.wait("three new members", PATIENCE, |cluster| {
+        let mut tasks = cluster.list_tasks(0, "db")?;
+        tasks.retain(|task| task.is_running() && before.iter().all(|old| old.id != task.id));
+        Ok((tasks.len() == 3).then_some(()))
+    })
+}
+
 /// A simulated node has no containers to inspect.
 #[test]
 fn a_deploy_refuses_a_new_member_whose_volumes_it_cannot_inspect() -> Result<()> {
