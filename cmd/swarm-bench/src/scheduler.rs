@@ -310,7 +310,7 @@ pub(crate) fn node(id: NodeId, n: u64, has_plugin: bool) -> Node {
         },
         engine: EngineDescription {
             version: "29.1.0".into(),
-            plugins,
+            plugins: plugins.into_iter().collect(),
             ..EngineDescription::default()
         },
         ..NodeDescription::default()
@@ -324,7 +324,7 @@ pub(crate) fn node(id: NodeId, n: u64, has_plugin: bool) -> Node {
 
 fn has_plugin(node: &Node) -> bool {
     let described = node.description.as_ref();
-    described.is_some_and(|d| d.engine.plugins.iter().any(|p| p.name == PLUGIN))
+    described.is_some_and(|d| d.engine.plugins.drivers("Network").any(|name| name == PLUGIN))
 }
 
 fn network(id: NetworkId) -> Network {

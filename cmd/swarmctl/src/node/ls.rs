@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use serde_json::json;
+use types::conditions::NodeConditions;
 use wire::api::raft_member_status::Reachability;
 use wire::api::{self, Node, NodeRole};
 use wire::swarm::v1::EncryptionStatus;
@@ -150,7 +151,7 @@ fn row(node: &Node, local_node_id: &str) -> Row {
         "EngineVersion".into(),
         engine.map_or("", |engine| engine.engine_version.as_str()).into(),
     );
-    let agent = engine.map(|engine| match engine.labels.get(types::node::OWN_AGENT_LABEL) {
+    let agent = engine.map(|engine| match NodeConditions::of(&engine.labels).agent_version() {
         Some(version) => format!("swarmd {version}"),
         None => "dockerd".to_owned(),
     });

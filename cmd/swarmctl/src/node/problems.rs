@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use types::network_status::PROBLEM_LABEL;
+use types::conditions::{EngineLabel, NodeConditions};
 use wire::api::{self, Node};
 
 use crate::client::Client;
@@ -20,7 +20,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) fn network_problem(node: &Node) -> Option<&str> {
     let is_up = node.status.as_ref()?.state() != api::node_status::State::Down;
     let labels = &node.description.as_ref()?.engine.as_ref()?.labels;
-    if is_up { labels.get(PROBLEM_LABEL).map(String::as_str) } else { None }
+    if is_up { NodeConditions::of(labels).network_problem() } else { None }
 }
 
 /// Warns about the network problems of these nodes.
@@ -49,7 +49,7 @@ pub(crate) fn warn_of_disks(names: &[String]) {
 /// Warns about the network problems of all nodes, unless the leader is slow to respond.
 pub(crate) async fn warn_of_all(client: &Client) {
     let filters = api::list_nodes_request::Filters {
-        labels: [(PROBLEM_LABEL.to_owned(), String::new())].into(),
+        labels: [(EngineLabel::NetworkProblem.key().to_owned(), String::new())].into(),
         ..Default::default()
     };
     let request = api::ListNodesRequest { filters: Some(filters) };

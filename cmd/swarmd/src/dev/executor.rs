@@ -11,9 +11,9 @@ use executor::{
     RunningCommand, Started, TaskContainer, TaskRun,
 };
 use executor_process::ProcessExecutor;
-use types::node::{NodeDescription, PluginDescription};
+use types::node::NodeDescription;
 use types::service::Protocol;
-use types::{ContainerSpec, NodeId, Runtime, Task, TaskId};
+use types::{Capability, ContainerSpec, NodeId, Runtime, Task, TaskId};
 
 /// Wraps the process executor, and adapts each task to what that can run.
 pub(crate) struct DevExecutor {
@@ -101,8 +101,7 @@ impl Executor for DevExecutor {
     fn describe(&self) -> BoxFuture<'_, Result<NodeDescription, ExecError>> {
         Box::pin(async {
             let mut description = self.inner.describe().await?;
-            let plugins = &mut description.engine.plugins;
-            plugins.push(PluginDescription::overlay_networks());
+            description.engine.plugins.push(Capability::OverlayNetworks);
             Ok(description)
         })
     }

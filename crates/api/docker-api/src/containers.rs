@@ -15,7 +15,6 @@ use docker_json::names;
 use http::{Method, StatusCode};
 use serde_json::Value;
 use types::naming::task_name;
-use types::node::OWN_AGENT_LABEL;
 use types::task::RestartCondition;
 use types::{Node, NodeId, NodeState, Task, TaskState};
 
@@ -141,8 +140,7 @@ pub fn reachable(state: &State, node: Option<NodeId>) -> Result<&str> {
     let gone = || ApiError::unavailable("the node of this container was removed");
     let node = node.and_then(|id| state.nodes().get(id)).ok_or_else(gone)?;
     let name = node.name();
-    let description = node.description.as_ref();
-    let runs = match description.and_then(|d| d.engine.labels.get(OWN_AGENT_LABEL)) {
+    let runs = match node.conditions().agent_version() {
         _ if node.status.state == NodeState::Down => {
             return Err(ApiError::unavailable(format!("node {name} is down")));
         }

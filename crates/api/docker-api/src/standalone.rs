@@ -17,9 +17,10 @@ use docker_json::names;
 use docker_json::read::Json;
 use serde_json::{Value, json};
 use types::network::{NODE_NETWORKS, NetworkAttachmentConfig};
-use types::node::PluginDescription;
 use types::task::Placement;
-use types::{Labels, Node, NodeId, NodeState, ServiceSpec, Task, TaskId, Timestamp, standalone};
+use types::{
+    Capability, Labels, Node, NodeId, NodeState, ServiceSpec, Task, TaskId, Timestamp, standalone,
+};
 use wire::api;
 use wire::swarm::v1 as pb;
 
@@ -226,10 +227,7 @@ pub(crate) fn nodes(state: &State) -> BTreeSet<NodeId> {
 
 /// Returns the nodes that accept engine requests from managers, including those that are down.
 pub fn engines(state: &State) -> impl Iterator<Item = &Arc<Node>> {
-    let plugin = standalone::plugin();
-    let lists = move |plugins: &[PluginDescription]| plugins.contains(&plugin);
-    let nodes = state.nodes().iter();
-    nodes.filter(move |node| (node.description.as_ref()).is_some_and(|d| lists(&d.engine.plugins)))
+    state.nodes().iter().filter(|node| node.has(Capability::Standalone))
 }
 
 /// Returns whether a node exists and is not known to be down.

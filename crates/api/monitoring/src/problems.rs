@@ -11,7 +11,7 @@ use leadership::member::Member;
 use types::data_path::TrafficEncryption;
 use types::replication::ReplicationState;
 use types::service::{CanaryPhase, UpdateState};
-use types::{NodeId, NodeState, Service, Timestamp, disk_status};
+use types::{NodeId, NodeState, Service, Timestamp};
 use wire::swarm::v1::{self as pb, Problem};
 
 use super::census::{Census, ServiceTasks};
@@ -121,7 +121,7 @@ fn of_nodes(state: &State) -> Vec<Problem> {
                 _ => String::new(),
             };
             add("node-down", format!("node {name} is down{why}\nhint: {hint}"));
-        } else if let Some(trouble) = types::network_status::problem(node) {
+        } else if let Some(trouble) = node.conditions().network_problem() {
             add(
                 "node-network",
                 format!("node {name} has a network problem: {trouble}\nhint: {DOCTOR}"),
@@ -138,12 +138,12 @@ fn of_disks(state: &State) -> Vec<Problem> {
 
         if state.has_full_disk(node) {
             let mut parts = vec![format!("the disk of node {name} is almost full")];
-            parts.extend(disk_status::system_shortages(node).map(str::to_owned));
+            parts.extend(node.conditions().system_shortages().map(str::to_owned));
             let text = format!("{}\nhint: {DOCTOR}", parts.join("; "));
             problems.push(problem("node-disk-full", false, ("node", &name), &text));
         }
 
-        if let Some(shortages) = disk_status::mount_shortages(node) {
+        if let Some(shortages) = node.conditions().mount_shortages() {
             let text = format!(
                 "a disk that tasks write to on node {name} is almost full; {shortages}\n\
                  hint: delete files there, or enlarge the disk"

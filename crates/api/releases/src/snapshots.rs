@@ -18,10 +18,10 @@ use std::collections::BTreeSet;
 use cluster_state::{Action, Draft, State};
 use control_base::crud;
 use control_base::lookup::service_named;
-use types::local_snapshot::{self, LocalSnapshot};
+use types::local_snapshot::LocalSnapshot;
 use types::operation::{OperationKind, OperationOutcome, Phase};
 use types::release::{Member, MemberState, Release};
-use types::{Entropy, Meta, NodeId, Operation, OperationId};
+use types::{Capability, Entropy, Meta, NodeId, Operation, OperationId};
 use volume_claims::continuity::mounts_of;
 use volume_operations::snapshots::Snapshot;
 
@@ -70,7 +70,7 @@ pub(super) fn start(draft: &mut Draft, release: &Release, entropy: &mut dyn Entr
 /// Returns why a node cannot take snapshots.
 fn node_obstacle(state: &State, node: NodeId) -> Option<String> {
     let is_supported =
-        state.nodes().get(node).is_some_and(|node| local_snapshot::is_supported(node));
+        state.nodes().get(node).is_some_and(|node| node.has(Capability::LocalSnapshots));
     let name = state.node_name(node);
     (!is_supported).then(|| {
         format!("node {name} needs swarmd 0.5.0, and a local Docker Engine that runs as root")

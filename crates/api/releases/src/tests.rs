@@ -28,7 +28,9 @@ use types::naming::STACK_LABEL;
 use types::options::{Dependency, DependencyCondition};
 use types::release::MemberState;
 use types::task::{RestartCondition, RestartPolicy};
-use types::{Annotations, ClusterId, NodeId, Service, ServiceMode, TaskState, Timestamp};
+use types::{
+    Annotations, Capability, ClusterId, NodeId, Service, ServiceMode, TaskState, Timestamp,
+};
 use wire::swarm::v1 as pb;
 
 use super::*;
@@ -123,7 +125,7 @@ impl Shop {
             cluster.agents.set_behaviour(image, Behaviour::Completes);
         }
         let mut description = types::node::NodeDescription::default();
-        description.engine.plugins.extend([types::image::plugin(), types::ingress::plugin()]);
+        description.engine.plugins.extend([Capability::StoredImages, Capability::Routes]);
         let node = ready_node(NodeId::MIN, description);
         for object in [cluster_object(ClusterId::MIN).into(), node.into()] {
             cluster.act(Action::Create(object)).unwrap();

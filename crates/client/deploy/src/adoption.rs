@@ -12,7 +12,7 @@ use manager_client::node_engine::{self, EngineResponse};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
-use types::Labels;
+use types::{Capability, Labels};
 use wire::swarm::v1::{Header, PinVolumeRequest, ReleaseVolumeRequest};
 
 /// Volume label: where an adopted volume has its data from.
@@ -84,8 +84,7 @@ pub(crate) fn is_refusal(error: &CliError) -> bool {
 
 /// Whether a node can give a volume data that is already on its disk.
 pub(crate) fn can_adopt(node: &types::Node) -> bool {
-    let mut plugins = node.description.iter().flat_map(|d| &d.engine.plugins);
-    plugins.any(|plugin| *plugin == types::seed::stored_plugin())
+    node.has(Capability::StoredContent)
 }
 
 impl<'a> Node<'a> {

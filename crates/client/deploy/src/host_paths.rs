@@ -18,7 +18,7 @@ use manager_client::{list, node_engine, out};
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 use types::host_path::probe::{self, Content};
-use types::{Node, NodeId, NodeState, host_path};
+use types::{Capability, Node, NodeId, NodeState};
 
 pub(crate) use self::survey::Record;
 use self::survey::{Answers, Survey};
@@ -81,7 +81,7 @@ async fn probe_node(
     paths: &[&str],
 ) -> (NodeId, BTreeMap<String, Content>) {
     let mut answers = BTreeMap::new();
-    if node.status.state == NodeState::Down || !host_path::is_supported(node) {
+    if node.status.state == NodeState::Down || !node.has(Capability::HostPaths) {
         return (node.id, answers);
     }
 

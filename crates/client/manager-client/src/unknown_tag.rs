@@ -1,6 +1,7 @@
 //! Refuses an image that no task could run, before anything is changed.
 
-use types::node::{IMAGES_LABEL, OWN_AGENT_LABEL, UNKNOWN_TAG};
+use types::conditions::NodeConditions;
+use types::node::UNKNOWN_TAG;
 use wire::api::Node;
 
 use crate::client::Client;
@@ -28,12 +29,10 @@ pub(crate) async fn check(client: &Client, image: &str, why: &CliError) -> Resul
 /// Returns whether a node is known to lack `image`. Stock engines do not report their images.
 fn lacks(node: &Node, image: &str) -> bool {
     let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
-    let Some(engine) = engine.filter(|e| e.labels.contains_key(OWN_AGENT_LABEL)) else {
-        return false;
-    };
-    let held = engine.labels.get(IMAGES_LABEL).into_iter();
-    let mut held = held.flat_map(|names| names.split(' '));
-    !held.any(|name| identity(name) == identity(image))
+    engine.map(|engine| NodeConditions::of(&engine.labels)).is_some_and(|conditions| {
+        conditions.agent_version().is_some()
+            && !conditions.images().any(|name| identity(name) == identity(image))
+    })
 }
 
 /// Returns the part that all spellings of an image reference share: the digest, or else the last
@@ -64,7 +63,7 @@ mod tests {
     #[test]
     fn only_a_node_that_reports_its_images_is_known_to_lack_one() {
         let held = "nginx:latest host:5000/app:1 redis@sha256:00";
-        let own = node(&[(OWN_AGENT_LABEL, "0.3.0"), (IMAGES_LABEL, held)]);
+        let own = node(&[("swarm.agent", "0.3.0"), ("swarm.images", held)]);
         for image in ["docker.io/library/nginx", "host:5000/app:1", "redis:7@sha256:00"] {
             assert!(!lacks(&own, image), "{image}");
         }

@@ -7,6 +7,7 @@ use manager_client::error::{CliError, Result};
 use manager_client::list;
 use manager_client::resolve::{self, Named};
 use tokio::time::{Instant, sleep};
+use types::conditions::NodeConditions;
 use wire::api::node_status::State;
 use wire::api::{self, Node, NodeSpec};
 use wire::swarm::v1::{StatusRequest, StatusResponse};
@@ -31,9 +32,9 @@ pub(crate) fn state(node: &Node) -> State {
 }
 
 /// The version of swarmd on a node; `None` for a stock Docker Engine.
-pub(crate) fn version(node: &Node) -> Option<&String> {
+pub(crate) fn version(node: &Node) -> Option<&str> {
     let engine = node.description.as_ref()?.engine.as_ref()?;
-    engine.labels.get(types::node::OWN_AGENT_LABEL)
+    NodeConditions::of(&engine.labels).agent_version()
 }
 
 /// The login that was used to add a node.

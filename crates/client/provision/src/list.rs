@@ -108,7 +108,7 @@ fn row(node: &Node, config: &Config) -> Row {
         ("Role", &docker_cli::show::node::role(node.role())),
         ("Status", status),
         ("Addr", node.status.as_ref().map_or("", |s| &s.addr)),
-        ("Version", cluster::version(node).map_or("", |v| v)),
+        ("Version", cluster::version(node).unwrap_or_default()),
         ("Login", login.as_deref().unwrap_or_default()),
     ];
     Row::from_iter(fields.map(|(key, value)| (key.to_owned(), value.into())))

@@ -7,10 +7,10 @@ use ingress_routes::{Overlap, middleware};
 use ingress_rules::auth_service::{Resolver, Scope};
 use ingress_rules::certificate_secrets::check_certificate;
 use ingress_rules::{all_routes, auth_service, console, route_files, server_urls};
-use types::ingress::{IngressSettings, middleware_plugin};
+use types::ingress::IngressSettings;
 use types::route::Route;
 use types::service::{PortConfig, Protocol, PublishMode};
-use types::{NodeState, ServiceId, ServiceSpec};
+use types::{Capability, NodeState, ServiceId, ServiceSpec};
 
 use super::{Result, invalid, traefik};
 
@@ -86,10 +86,9 @@ pub fn older_entry_node(state: &State) -> Option<String> {
     let ingress = state.enabled_ingress()?;
     let mut nodes = state.proxies().iter().flat_map(|p| state.nodes().get(p.id));
     let older = nodes.find(|node| {
-        let mut plugins = node.description.iter().flat_map(|d| &d.engine.plugins);
         node.status.state != NodeState::Down
             && is_entry(ingress, node)
-            && !plugins.any(|plugin| *plugin == middleware_plugin())
+            && !node.has(Capability::ExtendedRoutes)
     });
     older.map(|node| state.node_name(node.id))
 }

@@ -3,7 +3,6 @@
 
 use cluster_state::{Action, Object, State};
 use types::network::{INGRESS, IpamConfig, IpamOptions};
-use types::node::PluginDescription;
 use types::service::PublishMode;
 use types::{Annotations, Entropy, NetworkId, NetworkSpec, Node, Service};
 
@@ -44,7 +43,6 @@ pub(crate) fn create_network(view: &State, entropy: &mut dyn Entropy) -> Option<
 
 /// Whether a node supports the routing mesh and has no address in it yet.
 pub(crate) fn needs_address(node: &Node, mesh: NetworkId) -> bool {
-    let mut plugins = node.description.iter().flat_map(|description| &description.engine.plugins);
-    plugins.any(|plugin| *plugin == PluginDescription::overlay_networks())
+    node.carries_networks()
         && node.attachments.iter().all(|attachment| attachment.network.id != mesh)
 }

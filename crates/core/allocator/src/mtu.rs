@@ -4,7 +4,7 @@ use cluster_state::State;
 use types::data_path::TrafficEncryption;
 use types::mtu::{self, Encapsulation};
 use types::network::MTU_DEFAULT;
-use types::{NetworkSpec, dual_stack, network_status};
+use types::{NetworkSpec, dual_stack};
 
 /// Returns how the packets of a network travel between the nodes of this cluster.
 pub fn encapsulation(view: &State, spec: &NetworkSpec) -> Encapsulation {
@@ -29,7 +29,7 @@ pub(crate) fn reduced(view: &State, spec: &NetworkSpec) -> Option<u16> {
     let smallest_link = view
         .nodes()
         .iter()
-        .filter_map(|node| network_status::link_mtu(node))
+        .filter_map(|node| node.conditions().link_mtu())
         .fold(mtu::ETHERNET, u16::min);
     let fitting = encapsulation(view, spec).path_mtu(smallest_link);
     let usable = if spec.ipv6_enabled { fitting.max(dual_stack::MTU_MIN) } else { fitting };

@@ -6,7 +6,7 @@ use cluster_state::State;
 use types::dual_stack::{DualStack, MESH_PREFIX};
 use types::network::{IpFamily, IpamConfig, IpamOptions, MTU_OPTION, VNI_OPTION};
 use types::subnet::number;
-use types::{Driver, Entropy, Meta, Network, NetworkId, NetworkSpec, Subnet, network_status};
+use types::{Driver, Entropy, Meta, Network, NetworkId, NetworkSpec, Subnet};
 
 /// The default address pool, as in SwarmKit.
 pub const POOL_DEFAULT: &str = "10.0.0.0/8";
@@ -209,7 +209,7 @@ fn choose_ipv4(view: &State) -> Result<Subnet, SubnetError> {
 
     // Sort the routes and drop the nested ones, so that a binary search finds an overlap.
     let mut routes: Vec<_> =
-        view.nodes().iter().flat_map(|node| network_status::routes(node)).collect();
+        view.nodes().iter().flat_map(|node| node.conditions().routes()).collect();
     routes.sort_by_key(|route| (route.base(), route.prefix_len()));
     // A route that covers a whole pool does not help to choose among its subnets.
     routes.retain(|route| !parsed_pools().any(|pool| route.includes(pool)));

@@ -4,16 +4,13 @@
 //! have none.
 
 use types::Node;
-use types::node::IMAGES_LABEL;
 
 /// The default registry and repository prefixes, which engines omit.
 const IMPLIED: [&str; 3] = ["docker.io/library/", "docker.io/", "index.docker.io/"];
 
 /// Returns the images that a node reports, each with its tag or the digest that it was pulled by.
 pub fn held(node: &Node) -> impl Iterator<Item = &str> {
-    let described = node.description.as_deref();
-    let label = described.and_then(|d| d.engine.labels.get(IMAGES_LABEL));
-    label.map(String::as_str).unwrap_or_default().split(' ').filter(|i| !i.is_empty())
+    node.conditions().images()
 }
 
 /// The name without its tag and digest.

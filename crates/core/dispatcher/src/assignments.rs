@@ -11,9 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster_state::State;
-use types::claim::MUST_EXIST_LABEL;
+use types::assignment::Order;
 use types::task::{ResourceKind, Task};
-use types::{NodeId, TaskId, TaskState, Timestamp};
+use types::{Capability, NodeId, TaskId, TaskState, Timestamp};
 
 use crate::first_start::mark_first_start;
 use crate::input::{AssignmentChange, AssignmentKind, Assignments, Item, ItemId, StreamId};
@@ -220,18 +220,10 @@ impl AssignmentSet {
     }
 }
 
-/// Labels the mounts whose volumes the node must not create.
+/// Tells the node which volumes it must not create.
 fn mark_required_volumes(view: &State, task: &Task, sent: &mut Arc<Task>) {
-    let required = volume_claims::must_exist(view, task);
-    if required.is_empty() {
-        return;
-    }
-
-    let spec = Arc::make_mut(&mut Arc::make_mut(sent).service_spec);
-    let mounts = spec.task.container_mut().into_iter().flat_map(|c| &mut c.mounts);
-    for mount in mounts.filter(|mount| required.contains(&mount.source.as_str())) {
-        let labels = &mut mount.volume.get_or_insert_default().labels;
-        labels.insert(MUST_EXIST_LABEL.to_owned(), true.to_string());
+    for source in volume_claims::must_exist(view, task) {
+        Order::RequireVolume(source).add_to(sent);
     }
 }
 
@@ -244,7 +236,7 @@ fn restore_binds(view: &State, task: &Task, sent: &mut Arc<Task>) {
         return;
     }
     let node = task.node_id.and_then(|id| view.nodes().get(id));
-    if node.is_some_and(|node| types::host_path::is_supported(node)) {
+    if node.is_some_and(|node| node.has(Capability::HostPaths)) {
         return;
     }
 

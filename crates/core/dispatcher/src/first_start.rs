@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use cluster_state::State;
+use types::assignment::Order;
 use types::{Task, TaskState, first_start};
 
 /// Gives the assignment of a first start its deadline.
@@ -14,7 +15,6 @@ pub(crate) fn mark_first_start(view: &State, assignment: &mut Arc<Task>) {
     if assignment.status.state < TaskState::Running
         && volume_claims::upgrades::is_first_start(view, service)
     {
-        let spec = Arc::make_mut(&mut Arc::make_mut(assignment).service_spec);
-        first_start::mark(spec, first_start::deadline(&service.spec));
+        Order::FirstStart(first_start::deadline(&service.spec)).add_to(assignment);
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use cluster_state::State;
+use types::assignment::Order;
 use types::{ServiceId, SlotKey, Task, TaskState, pinned_tag};
 use volume_claims::upgrades::image_of;
 
@@ -20,7 +21,7 @@ pub(crate) fn mark_image_fallback(view: &State, assignment: &mut Arc<Task>) {
 
     let has_deployers = view.stacks().iter().any(|stack| stack.owned.services.contains(&service));
     if !has_deployers && !may_have_moved(view, service, assignment) {
-        pinned_tag::allow_fallback(Arc::make_mut(&mut Arc::make_mut(assignment).service_spec));
+        Order::AllowLocalImage.add_to(assignment);
     }
 }
 

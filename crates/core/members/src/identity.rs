@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use cluster_state::State;
 use template::spec::{TemplateContext, expand_text};
-use types::members::{CONTAINER_LABEL, SetId, member_name};
+use types::assignment::Order;
+use types::members::{SetId, member_name};
 use types::node::Platform;
 use types::{Task, image_volume};
 
@@ -30,6 +31,7 @@ pub fn add_identity(view: &State, assignment: &mut Arc<Task>) {
     let description = node.and_then(|node| node.description.as_ref());
     let is_host_process = description.is_some_and(|facts| facts.runs_host_processes());
 
+    Order::Member(&name).add_to(assignment);
     let spec = Arc::make_mut(&mut Arc::make_mut(assignment).service_spec);
     // An older node would not know these settings.
     spec.options.members = None;
@@ -44,7 +46,6 @@ pub fn add_identity(view: &State, assignment: &mut Arc<Task>) {
         }
     }
     container.labels.entry(image_volume::LABEL.to_owned()).or_insert_with(|| true.to_string());
-    container.labels.insert(CONTAINER_LABEL.to_owned(), name.clone());
     if container.hostname.is_empty() && !is_host_process {
         container.hostname = name;
     }

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use cluster_state::State;
-use types::{Node, NodeState, Task, TaskState, network_status};
+use types::{Node, NodeState, Task, TaskState};
 
 /// The default data path port, which is IANA's port for VXLAN.
 pub const VXLAN_PORT_DEFAULT: u16 = 4_789;
@@ -22,7 +22,7 @@ pub(crate) fn serves(task: &Task) -> bool {
 }
 
 pub(crate) fn answers_probes(node: &Node) -> bool {
-    node.status.state != NodeState::Down && network_status::answers_probes(node)
+    node.status.state != NodeState::Down && node.conditions().answers_probes()
 }
 
 /// Returns a node's data path address, if other nodes can reach it.

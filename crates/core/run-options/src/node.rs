@@ -8,22 +8,11 @@ use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use types::GenericResource;
-use types::node::{NodeDescription, PluginDescription};
+use types::capabilities::{Capability, Family, Plugin};
+use types::node::NodeDescription;
 
 use crate::gpus::{self, GPU_KIND, Gpus};
 use crate::options::{InvalidOption, RunOptions};
-
-/// Kinds of plugins.
-const FEATURE: &str = "Feature";
-const ALLOW: &str = "Allow";
-const RUNTIME: &str = "OCIRuntime";
-const DEVICE: &str = "Device";
-
-/// The feature that a node lists if it supports run options.
-const RUN_OPTIONS: &str = "run-options";
-
-/// The feature that a node lists if its tasks can share a network namespace.
-const SHARED_NETWORKS: &str = "shared-networks";
 
 /// A wildcard device for engines that support CDI but do not list their devices.
 const ANY_CDI_DEVICE: &str = "cdi";
@@ -93,15 +82,16 @@ pub struct Offer {
 impl Offer {
     /// Adds what the node has and allows to its description.
     pub fn describe(&self, engine: EngineFacts, node: &mut NodeDescription) {
-        let features = [RUN_OPTIONS, SHARED_NETWORKS];
-        let mut listed = BTreeSet::from(features.map(|name| plugin(FEATURE, name)));
-        listed.extend(self.allowed.iter().map(|permission| plugin(ALLOW, permission.name())));
-        listed.extend(engine.runtimes.iter().map(|name| plugin(RUNTIME, name)));
+        let named = |family, name: &str| Plugin::Named(family, name.to_owned());
+        let capabilities = [Capability::RunOptions, Capability::SharedNetworks];
+        let mut listed = BTreeSet::from(capabilities.map(Plugin::from));
+        listed.extend(self.allowed.iter().map(|allowed| named(Family::Permission, allowed.name())));
+        listed.extend(engine.runtimes.iter().map(|name| named(Family::OciRuntime, name)));
         match &engine.cdi_devices {
             Some(devices) if devices.len() <= CDI_DEVICES_MAX => {
-                listed.extend(devices.iter().map(|name| plugin(DEVICE, name)));
+                listed.extend(devices.iter().map(|name| named(Family::Device, name)));
             }
-            _ => listed.extend([plugin(DEVICE, ANY_CDI_DEVICE)]),
+            _ => listed.extend([named(Family::Device, ANY_CDI_DEVICE)]),
         }
 
         let resources = &mut node.resources.generic;
@@ -116,7 +106,7 @@ impl Offer {
         };
 
         if is_declared || !gpus.is_empty() {
-            listed.insert(plugin(DEVICE, GPU_KIND));
+            listed.insert(named(Family::Device, GPU_KIND));
         }
         if self.allowed.contains(&Permission::Devices) && !gpus.is_empty() {
             resources.retain(|resource| resource.kind() != GPU_KIND);
@@ -142,10 +132,6 @@ impl Offer {
             None => Ok(()),
         }
     }
-}
-
-fn plugin(kind: &str, name: &str) -> PluginDescription {
-    PluginDescription { kind: kind.to_owned(), name: name.to_owned() }
 }
 
 fn refusal<'a>(missing: impl Iterator<Item = &'a Permission>) -> Option<String> {
@@ -192,37 +178,36 @@ impl RunRequirements {
         if let Some(why) = &self.invalid {
             return Some(format!("cannot read the {why}"));
         }
-        if !lists(node, FEATURE, RUN_OPTIONS) {
+
+        let listed = &node.engine.plugins;
+        if !listed.has(Capability::RunOptions) {
             return Some("does not support run options".to_owned());
         }
-        if self.shares_network && !lists(node, FEATURE, SHARED_NETWORKS) {
+        if self.shares_network && !listed.has(Capability::SharedNetworks) {
             return Some("needs swarmd 0.4.0 to share a network namespace".to_owned());
         }
 
         // A name with a dot is a containerd shim. The engine runs any installed shim but does not
         // list shims, so they are assumed to exist.
-        let is_missing = |name: &&String| !lists(node, RUNTIME, name) && !name.contains('.');
+        let is_missing =
+            |name: &&String| !listed.has_named(Family::OciRuntime, name) && !name.contains('.');
         if let Some(runtime) = self.runtime.as_ref().filter(is_missing) {
             return Some(format!("has no runtime {runtime}"));
         }
-        if self.gpus.is_some() && !lists(node, DEVICE, GPU_KIND) {
+        if self.gpus.is_some() && !listed.has_named(Family::Device, GPU_KIND) {
             return Some("has no GPU".to_owned());
         }
 
-        let is_missing = |name: &&String| !lists(node, DEVICE, name);
+        let is_missing = |name: &&String| !listed.has_named(Family::Device, name);
         let device = self.cdi_devices.iter().find(is_missing)?;
-        (!lists(node, DEVICE, ANY_CDI_DEVICE)).then(|| format!("has no CDI device {device}"))
+        (!listed.has_named(Family::Device, ANY_CDI_DEVICE))
+            .then(|| format!("has no CDI device {device}"))
     }
 
     /// Describes the permissions that the node does not grant, in a phrase such as "runs swarmd
     /// without --allow devices".
     pub fn refused(&self, node: &NodeDescription) -> Option<String> {
-        let needed = self.permissions.iter();
-        refusal(needed.filter(|permission| !lists(node, ALLOW, permission.name())))
+        let is_allowed = |name| node.engine.plugins.has_named(Family::Permission, name);
+        refusal(self.permissions.iter().filter(|permission| !is_allowed(permission.name())))
     }
-}
-
-fn lists(node: &NodeDescription, kind: &str, name: &str) -> bool {
-    let mut plugins = node.engine.plugins.iter();
-    plugins.any(|plugin| plugin.kind == kind && plugin.name == name)
 }

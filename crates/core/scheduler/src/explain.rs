@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 
 use cluster_state::State;
 use constraint::{affinity, images};
-use types::network_status;
-use types::node::NETWORK_PLUGIN;
+use types::capabilities::{Capability, Plugin};
 use types::options::Strategy;
 use types::{Node, NodeId, Task, TaskId, TaskState, Timestamp};
 
@@ -20,7 +19,7 @@ use crate::filter::{self, Constraints, Counts, Filter, has_plugin};
 use crate::index::occupied;
 use crate::pinning;
 use crate::preempt;
-use crate::requirements::{Load, Plugin, Requirements};
+use crate::requirements::{Load, Requirements};
 use crate::spread::{Order, Rank, branch_path};
 use crate::usage::NodeUsage;
 
@@ -572,7 +571,7 @@ impl<'a> Explainer<'a> {
             return format!("cannot encrypt traffic, which needs {needs}");
         }
         if self.requirements.is_in_mesh && node.blocks_mesh() {
-            let why = network_status::problem(node).unwrap_or_default();
+            let why = node.conditions().network_problem().unwrap_or_default();
             return format!("cannot serve published ports: {why}");
         }
 
@@ -589,9 +588,8 @@ impl<'a> Explainer<'a> {
         let descriptions: Vec<String> = missing.iter().copied().map(describe_plugin).collect();
         let detail = format!("has no {}", descriptions.join(", "));
 
-        let lacks_networks =
-            missing.iter().any(|plugin| plugin.kind == "Network" && plugin.name == NETWORK_PLUGIN);
-        if lacks_networks && let Some(problem) = network_status::problem(node) {
+        let lacks_networks = missing.contains(&&Plugin::from(Capability::OverlayNetworks));
+        if lacks_networks && let Some(problem) = node.conditions().network_problem() {
             return format!("{detail}, it {problem}");
         }
         detail
@@ -678,38 +676,38 @@ impl<'a> Explainer<'a> {
 
 /// Describes a missing plugin. Ours stand for features of swarmd, which are named instead.
 fn describe_plugin(plugin: &Plugin) -> String {
-    if let Some(prerequisite) = types::local_network::Prerequisite::from_plugin(&plugin.name) {
+    if let Some(prerequisite) = types::local_network::Prerequisite::from_plugin(plugin) {
         return prerequisite.to_string();
     }
 
-    let feature = match (plugin.kind, plugin.name.as_str()) {
-        (types::ingress::PLUGIN_KIND, types::ingress::PLUGIN_NAME) => {
+    let feature = match plugin {
+        Plugin::Capability(Capability::Routes) => {
             "support for routes, which needs swarmd 0.3.0 on the machine of its tasks"
         }
-        (types::ingress::PLUGIN_KIND, _) => {
+        Plugin::Capability(Capability::ExtendedRoutes) => {
             "support for HTTPS to its tasks, which needs swarmd 0.4.0"
         }
-        (types::image::PLUGIN_KIND, _) => {
+        Plugin::Capability(Capability::StoredImages) => {
             "access to pushed images, which needs swarmd 0.3.0 with Docker"
         }
-        (types::seed::PLUGIN_KIND, types::seed::PLUGIN_NAME) => {
+        Plugin::Capability(Capability::SeededVolumes) => {
             "support for volumes with initial content, which needs swarmd 0.3.0 and a local \
              Docker Engine that is not rootless"
         }
-        (types::seed::PLUGIN_KIND, types::seed::STORED_PLUGIN_NAME) => {
+        Plugin::Capability(Capability::StoredContent) => {
             "support for large files of a project, which needs swarmd 0.4.0 and a local Docker \
              Engine that is not rootless"
         }
-        (_, types::one_off::PLUGIN_NAME) => {
+        Plugin::Capability(Capability::OneOffCommands) => {
             "support for one-off commands, which needs swarmd 0.4.0 with Docker"
         }
-        (_, types::dual_stack::PLUGIN) => {
+        Plugin::Capability(Capability::Ipv6) => {
             "support for IPv6, which needs swarmd 0.3.0 and a kernel with IPv6"
         }
-        (_, types::port_scope::PLUGIN) => {
+        Plugin::Capability(Capability::PortScopes) => {
             "support for ports with an address, interface or constraint, which needs swarmd 0.3.0"
         }
-        (kind, name) => return format!("{} plugin {name}", kind.to_lowercase()),
+        _ => return format!("{} plugin {}", plugin.kind().to_lowercase(), plugin.name()),
     };
     feature.to_owned()
 }

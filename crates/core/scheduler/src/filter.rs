@@ -6,10 +6,11 @@
 
 use constraint::Constraint;
 use constraint::affinity::{self, Affinity};
+use types::capabilities::{Capability, Plugin};
 use types::node::NodeDescription;
 use types::{Availability, Node, NodeState};
 
-use crate::requirements::{Plugin, Requirements, normalize_arch};
+use crate::requirements::{Requirements, normalize_arch};
 use crate::usage::NodeUsage;
 
 /// A filter. The variants are in evaluation order.
@@ -235,8 +236,7 @@ pub(crate) fn check_node(
         && let Some(missing) =
             requirements.plugins.iter().find(|plugin| !has_plugin(description, plugin))
     {
-        let is_for_network =
-            types::local_network::Prerequisite::from_plugin(&missing.name).is_some();
+        let is_for_network = types::local_network::Prerequisite::from_plugin(missing).is_some();
         return Some(if is_for_network { Filter::Networks } else { Filter::Plugins });
     }
     if lacks_encryption(requirements, node) || (requirements.is_in_mesh && node.blocks_mesh()) {
@@ -257,10 +257,9 @@ pub(crate) fn check_node(
 
 /// Whether a task's traffic must be encrypted, and the node cannot do that.
 pub(crate) fn lacks_encryption(requirements: &Requirements, node: &Node) -> bool {
-    let needs_plugin = |name: &str| requirements.plugins.iter().any(|plugin| plugin.name == name);
-    let node_must_encrypt =
-        node.data_path.must_encrypt && needs_plugin(types::node::NETWORK_PLUGIN);
-    (node_must_encrypt || needs_plugin(types::data_path::PLUGIN)) && !node.can_encrypt()
+    let needs = |capability: Capability| requirements.plugins.contains(&capability.into());
+    let node_must_encrypt = node.data_path.must_encrypt && needs(Capability::OverlayNetworks);
+    (node_must_encrypt || needs(Capability::Encryption)) && !node.can_encrypt()
 }
 
 /// Why a node cannot run a task with its run options.
@@ -314,17 +313,21 @@ fn matches_platform(requirements: &Requirements, description: &NodeDescription) 
 /// other plugins must be listed.
 pub(crate) fn has_plugin(description: &NodeDescription, wanted: &Plugin) -> bool {
     let engine = &description.engine;
-    let lists_nothing = engine.version.is_empty()
-        && engine.plugins.iter().all(|plugin| plugin.kind == types::ingress::PLUGIN_KIND);
-    if lists_nothing && matches!(wanted.kind, "Volume" | "Log") {
+    let Plugin::Other(wanted) = wanted else {
+        return engine.plugins.contains(wanted);
+    };
+
+    let lists_nothing =
+        engine.version.is_empty() && engine.plugins.iter().all(Plugin::is_from_ingress);
+    if lists_nothing && matches!(wanted.kind.as_str(), "Volume" | "Log") {
         return true;
     }
 
-    let mut of_kind = engine.plugins.iter().filter(|plugin| plugin.kind == wanted.kind).peekable();
-    if wanted.kind == "Log" && of_kind.peek().is_none() {
+    let mut drivers = engine.plugins.drivers(&wanted.kind).peekable();
+    if wanted.kind == "Log" && drivers.peek().is_none() {
         return true;
     }
-    of_kind.any(|plugin| same_plugin(&plugin.name, &wanted.name))
+    drivers.any(|driver| same_plugin(driver, &wanted.name))
 }
 
 /// Plugin names are image references whose missing tag is `latest`.

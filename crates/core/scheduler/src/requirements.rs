@@ -2,16 +2,16 @@
 
 use constraint::Key;
 use run_options::{Gpus, RunOptions, RunRequirements};
+use types::capabilities::{Capability, Plugin};
 use types::container::MountKind;
-use types::network_status::{SYSCTLS_OPTION, SYSCTLS_PLUGIN};
-use types::node::NETWORK_PLUGIN;
+use types::network::SYSCTLS_OPTION;
+use types::node::PluginDescription;
 pub(crate) use types::node::normalize_arch;
-use types::one_off::{self, OneOff};
+use types::one_off::OneOff;
 use types::options::{Concurrency, Strategy};
 use types::service::{PortConfig, Protocol, PublishMode};
 use types::task::RestartCondition;
-use types::{GenericResource, Task, TaskState, image, ingress, seed, standalone};
-use types::{dual_stack, port_scope, shared_network};
+use types::{GenericResource, Task, TaskState, image, seed, shared_network};
 
 use crate::spread::spread_keys;
 
@@ -32,7 +32,7 @@ pub(crate) struct Requirements {
     /// The reservations of generic resources, sorted by kind. Each must fit on its own, even if a
     /// kind is repeated.
     pub(crate) generic: Vec<(String, i64)>,
-    /// Plugins of the engine.
+    /// Plugins of the engine, and capabilities of the node.
     pub(crate) plugins: Vec<Plugin>,
     /// Whether the task publishes ports in the routing mesh.
     pub(crate) is_in_mesh: bool,
@@ -54,15 +54,6 @@ pub(crate) struct Requirements {
     pub(crate) cluster_volumes: bool,
     /// What its run options need, if it has any.
     pub(crate) run: Option<Box<RunRequirements>>,
-}
-
-/// A plugin that an engine must have.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Plugin {
-    /// Kind as engines report it: `Volume`, `Network` or `Log`; or our own, `Runtime` or `Image`.
-    pub(crate) kind: &'static str,
-    /// Name.
-    pub(crate) name: String,
 }
 
 impl Requirements {
@@ -223,10 +214,7 @@ fn declared_ports(task: &Task) -> &[PortConfig] {
 
 fn required_plugins(task: &Task, is_in_mesh: bool) -> Vec<Plugin> {
     let mut required = Vec::new();
-    let mut add = |kind, name: &str| {
-        let name = name.to_owned();
-        required.push(Plugin { kind, name });
-    };
+    let mut add = |plugin| required.push(plugin);
     add_container_plugins(task, &mut add);
     add_network_plugins(task, is_in_mesh, &mut add);
     required.sort_unstable();
@@ -234,25 +222,29 @@ fn required_plugins(task: &Task, is_in_mesh: bool) -> Vec<Plugin> {
     required
 }
 
-fn add_container_plugins(task: &Task, add: &mut impl FnMut(&'static str, &str)) {
+fn engine_driver(kind: &str, name: &str) -> Plugin {
+    Plugin::from(PluginDescription { kind: kind.to_owned(), name: name.to_owned() })
+}
+
+fn add_container_plugins(task: &Task, add: &mut impl FnMut(Plugin)) {
     if task.is_standalone() {
-        add(standalone::PLUGIN_KIND, standalone::KIND);
+        add(Capability::Standalone.into());
     }
     let log = task.log_driver.as_deref();
     if let Some(driver) = log.or(task.spec().log_driver.as_ref())
         && !matches!(driver.name.as_str(), "" | "none")
     {
-        add("Log", &driver.name);
+        add(engine_driver("Log", &driver.name));
     }
 
     let Some(container) = task.spec().container() else {
         return;
     };
     if OneOff::of(&task.service_spec) == Some(OneOff::Attached) {
-        add(standalone::PLUGIN_KIND, one_off::PLUGIN_NAME);
+        add(Capability::OneOffCommands.into());
     }
     if image::is_stored(&container.image) {
-        add(image::PLUGIN_KIND, image::PLUGIN_NAME);
+        add(Capability::StoredImages.into());
     }
 
     for mount in &container.mounts {
@@ -260,51 +252,51 @@ fn add_container_plugins(task: &Task, add: &mut impl FnMut(&'static str, &str)) 
             && mount.kind == MountKind::Volume
             && !matches!(driver.name.as_str(), "" | "local")
         {
-            add("Volume", &driver.name);
+            add(engine_driver("Volume", &driver.name));
         }
         if seed::parts(mount).is_some() {
-            add(seed::PLUGIN_KIND, seed::PLUGIN_NAME);
+            add(Capability::SeededVolumes.into());
         }
         if seed::is_stored(container, mount) {
-            add(seed::PLUGIN_KIND, seed::STORED_PLUGIN_NAME);
+            add(Capability::StoredContent.into());
         }
     }
 }
 
-fn add_network_plugins(task: &Task, is_in_mesh: bool, add: &mut impl FnMut(&'static str, &str)) {
+fn add_network_plugins(task: &Task, is_in_mesh: bool, add: &mut impl FnMut(Plugin)) {
     let spec = &task.service_spec;
     // A standalone container gets its addresses when it starts.
     let attaches = !spec.task.networks.is_empty() && task.is_standalone();
     if !task.networks.is_empty() || is_in_mesh || attaches {
-        add("Network", NETWORK_PLUGIN);
+        add(Capability::OverlayNetworks.into());
     }
     for attachment in task.networks.iter() {
         if let Some(prerequisite) = attachment.network.spec.prerequisite() {
-            add("Network", &prerequisite.plugin().name);
+            add(prerequisite.plugin());
             continue;
         }
         if attachment.network.spec.ipv6_enabled {
-            add("Network", dual_stack::PLUGIN);
+            add(Capability::Ipv6.into());
         }
         if attachment.network.spec.is_encrypted() {
-            add("Network", types::data_path::PLUGIN);
+            add(Capability::Encryption.into());
         }
     }
 
     let mut attachments = spec.attachments().iter();
     if attachments.any(|attachment| attachment.driver_attachment_opts.contains_key(SYSCTLS_OPTION))
     {
-        add("Network", SYSCTLS_PLUGIN);
+        add(Capability::InterfaceSysctls.into());
     }
     if declared_ports(task).iter().any(PortConfig::is_scoped) {
-        add("Network", port_scope::PLUGIN);
+        add(Capability::PortScopes.into());
     }
 
     if !spec.options.routes.is_empty() {
-        add(ingress::PLUGIN_KIND, ingress::PLUGIN_NAME);
+        add(Capability::Routes.into());
     }
     if spec.options.routes.values().any(|route| route.tls) {
-        add(ingress::PLUGIN_KIND, ingress::MIDDLEWARE_PLUGIN_NAME);
+        add(Capability::ExtendedRoutes.into());
     }
 }
 

@@ -2,19 +2,11 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::node::PluginDescription;
-use crate::{Node, NodeId, NodeState, Timestamp};
+use crate::{Capability, Node, NodeId, NodeState, Timestamp};
 
-/// The network plugin that a node lists while it can encrypt.
-pub const PLUGIN: &str = "swarmd-wireguard";
-
-/// What a node needs to list [`PLUGIN`].
+/// What a node needs to list [`Capability::Encryption`].
 pub const REQUIREMENTS: &str = "swarmd 0.3.0 with Docker, wireguard-tools, and wireguard-go if \
                                 the kernel has no WireGuard";
-
-/// The network plugin that a node lists while its engine's firewall drops what the routing mesh
-/// sends to its tasks.
-pub const MESH_BLOCKED_PLUGIN: &str = "swarmd-mesh-blocked";
 
 /// The maximum number of interfaces, and of addresses, that are stored per node.
 pub const LINKS_MAX: usize = 32;
@@ -103,16 +95,6 @@ pub struct TunnelReport {
     pub is_pending: bool,
 }
 
-/// See [`PLUGIN`].
-pub fn plugin() -> PluginDescription {
-    network_plugin(PLUGIN)
-}
-
-/// The entry by which a node lists a network plugin.
-pub fn network_plugin(name: &str) -> PluginDescription {
-    PluginDescription { name: name.to_owned(), ..PluginDescription::overlay_networks() }
-}
-
 /// The UDP port of WireGuard in a cluster with this data path port.
 pub fn wireguard_port(data_path_port: u16) -> u16 {
     data_path_port.saturating_add(1)
@@ -127,7 +109,7 @@ impl Node {
 
     /// Returns whether the node reports that it can encrypt traffic.
     pub fn can_encrypt(&self) -> bool {
-        self.lists(&plugin())
+        self.has(Capability::Encryption)
     }
 
     /// In a cluster that encrypts all traffic, returns whether this node may not know that. Its
@@ -143,17 +125,11 @@ impl Node {
 
     /// Returns whether the node reports that it can run tasks on overlay networks.
     pub fn carries_networks(&self) -> bool {
-        self.lists(&PluginDescription::overlay_networks())
+        self.has(Capability::OverlayNetworks)
     }
 
     /// Returns whether the node reports that the routing mesh cannot reach its tasks.
     pub fn blocks_mesh(&self) -> bool {
-        let mut plugins = self.description.iter().flat_map(|d| &d.engine.plugins);
-        plugins.any(|plugin| plugin.name == MESH_BLOCKED_PLUGIN)
-    }
-
-    fn lists(&self, plugin: &PluginDescription) -> bool {
-        let described = self.description.as_ref();
-        described.is_some_and(|d| d.engine.plugins.contains(plugin))
+        self.has(Capability::BlockedMesh)
     }
 }

@@ -8,9 +8,6 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use crate::subnet::number;
 use crate::{Network, Subnet, Task};
 
-/// The network plugin that a node lists if it can run tasks on dual-stack networks.
-pub const PLUGIN: &str = "swarmd-ipv6";
-
 /// The first address of the /96 in which nodes map the IPv4 addresses of the routing mesh.
 pub const MESH_PREFIX: Ipv6Addr = Ipv6Addr::new(0xfd53, 0x7700, 0x6d65, 0x7368, 0, 0, 0, 0);
 

@@ -6,16 +6,10 @@ use std::str::FromStr;
 
 use crate::id::ImageId;
 use crate::meta::Meta;
-use crate::node::{Platform, PluginDescription};
+use crate::node::Platform;
 
 /// The prefix of all references to stored images. It never resolves in public DNS.
 pub const PREFIX: &str = "swarmd.internal/";
-
-/// Kind of the plugin that a node lists if it can fetch stored images.
-pub const PLUGIN_KIND: &str = "Image";
-
-/// Name of that plugin.
-pub const PLUGIN_NAME: &str = "cluster-store";
 
 /// Cluster label: with `on`, a stored image is deleted with the last release that uses it.
 pub const PRUNE_LABEL: &str = "swarmd.prune-images";
@@ -157,11 +151,6 @@ impl StoredImage {
             ImageKind::Tagged | ImageKind::Untagged => self.manifest.reference(),
         }
     }
-}
-
-/// Returns the plugin that a node lists if it can fetch stored images.
-pub fn plugin() -> PluginDescription {
-    PluginDescription { kind: PLUGIN_KIND.to_owned(), name: PLUGIN_NAME.to_owned() }
 }
 
 /// Returns whether a reference points to an image that only the managers have.

@@ -10,29 +10,8 @@ use std::net::SocketAddr;
 
 use crate::id::{CertificateId, IngressId, NodeId};
 use crate::meta::{Annotations, Meta};
-use crate::node::PluginDescription;
 use crate::secret::SecretBytes;
 use crate::time::Timestamp;
-
-/// Kind of the plugin that a node lists if it can run tasks with routes.
-pub const PLUGIN_KIND: &str = "Ingress";
-
-/// The name of that plugin.
-pub const PLUGIN_NAME: &str = "routes";
-
-/// Returns the plugin that a node lists if it can run tasks with routes.
-pub fn plugin() -> PluginDescription {
-    PluginDescription { kind: PLUGIN_KIND.to_owned(), name: PLUGIN_NAME.to_owned() }
-}
-
-/// The name of the plugin that a node lists if its proxy knows the keys of
-/// [`route::Route::is_extended`].
-pub const MIDDLEWARE_PLUGIN_NAME: &str = "middleware";
-
-/// Returns the plugin with the name [`MIDDLEWARE_PLUGIN_NAME`].
-pub fn middleware_plugin() -> PluginDescription {
-    PluginDescription { name: MIDDLEWARE_PLUGIN_NAME.to_owned(), ..plugin() }
-}
 
 /// The ingress. A cluster has one from the first time that it is enabled.
 #[derive(Debug, Clone, PartialEq, Eq)]

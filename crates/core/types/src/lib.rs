@@ -5,16 +5,18 @@
 //! randomness, perform I/O or depend on protobuf.
 
 pub mod access;
+pub mod assignment;
 pub mod attachment;
 pub mod autoscale;
+pub mod capabilities;
 pub mod cluster;
+pub mod conditions;
 pub mod config;
 pub mod container;
 pub mod convert_error;
 pub mod csi;
 pub mod data_path;
 pub mod defaults;
-pub mod disk_status;
 pub mod dual_stack;
 pub mod entropy;
 mod extension;
@@ -33,7 +35,6 @@ pub mod mtu;
 pub mod naming;
 pub mod network;
 pub mod network_identity;
-pub mod network_status;
 pub mod node;
 pub mod one_off;
 pub mod options;
@@ -64,8 +65,10 @@ pub mod webhook;
 
 pub use attachment::Attachment;
 pub use backup::Target;
+pub use capabilities::Capability;
 pub use claim::{Claim, Inventory};
 pub use cluster::{Cluster, ClusterSpec};
+pub use conditions::EngineLabel;
 pub use config::{Config, ConfigSpec};
 pub use container::ContainerSpec;
 pub use csi::{Volume, VolumeSpec};

@@ -6,8 +6,8 @@
 
 use std::fmt;
 
+use crate::capabilities::{Capability, Family, Plugin};
 use crate::network::OVERLAY;
-use crate::node::PluginDescription;
 use crate::{Network, NetworkSpec, Node, Subnet};
 
 /// The driver whose networks stay within a node.
@@ -15,11 +15,6 @@ pub const BRIDGE: &str = "bridge";
 
 /// The driver option that names the node's interface on the LAN.
 pub const PARENT_OPTION: &str = "parent";
-
-const PLUGIN: &str = "swarmd-local-networks";
-const INTERFACE_PLUGIN: &str = "swarmd-interface/";
-const CONFIG_PLUGIN: &str = "swarmd-network-config/";
-const SUBNET_PLUGIN: &str = "swarmd-network-subnet/";
 
 /// Whether this is the name of a local driver.
 pub fn is_driver(name: &str) -> bool {
@@ -31,21 +26,20 @@ pub fn base_interface(parent: &str) -> &str {
     parent.split_once('.').map_or(parent, |(base, _)| base)
 }
 
-/// Returns the plugin by which a node reports a subnet of a config-only network.
-pub fn subnet_plugin(config: &str, subnet: &str) -> PluginDescription {
-    let name = format!("{SUBNET_PLUGIN}{config}/{subnet}");
-    PluginDescription { name, ..PluginDescription::overlay_networks() }
+/// Returns the entry by which a node reports a subnet of a config-only network.
+pub fn subnet_plugin(config: &str, subnet: &str) -> Plugin {
+    Plugin::Named(Family::NetworkSubnet, format!("{config}/{subnet}"))
 }
 
 /// Returns the subnets that a node has reported for a config-only network.
 pub fn reported_subnets(node: &Node, config: &str) -> Vec<Subnet> {
-    let prefix = subnet_plugin(config, "").name;
-    let plugins = node.description.iter().flat_map(|description| &description.engine.plugins);
-    plugins.filter_map(|plugin| plugin.name.strip_prefix(&prefix)?.parse().ok()).collect()
+    let prefix = format!("{config}/");
+    let names = node.description.iter().flat_map(|d| d.engine.plugins.names(Family::NetworkSubnet));
+    names.filter_map(|name| name.strip_prefix(&prefix)?.parse().ok()).collect()
 }
 
-/// What a node must have to run a task on a local network. Nodes list what they have as network
-/// plugins, by which the scheduler filters them.
+/// What a node must have to run a task on a local network. Nodes list what they have among their
+/// [capabilities](crate::capabilities), by which the scheduler filters them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Prerequisite<'a> {
     /// Support for local networks.
@@ -57,22 +51,23 @@ pub enum Prerequisite<'a> {
 }
 
 impl<'a> Prerequisite<'a> {
-    /// Returns the plugin that a node lists for it.
-    pub fn plugin(self) -> PluginDescription {
-        let name = match self {
-            Self::Support => PLUGIN.to_owned(),
-            Self::Interface(name) => format!("{INTERFACE_PLUGIN}{name}"),
-            Self::Config(name) => format!("{CONFIG_PLUGIN}{name}"),
-        };
-        PluginDescription { name, ..PluginDescription::overlay_networks() }
+    /// Returns the entry that a node lists for it.
+    pub fn plugin(self) -> Plugin {
+        match self {
+            Self::Support => Capability::LocalNetworks.into(),
+            Self::Interface(name) => Plugin::Named(Family::Interface, name.to_owned()),
+            Self::Config(name) => Plugin::Named(Family::NetworkConfig, name.to_owned()),
+        }
     }
 
     /// Reverses [`Self::plugin`].
-    pub fn from_plugin(name: &'a str) -> Option<Self> {
-        (name == PLUGIN)
-            .then_some(Self::Support)
-            .or_else(|| name.strip_prefix(INTERFACE_PLUGIN).map(Self::Interface))
-            .or_else(|| name.strip_prefix(CONFIG_PLUGIN).map(Self::Config))
+    pub fn from_plugin(plugin: &'a Plugin) -> Option<Self> {
+        match plugin {
+            Plugin::Capability(Capability::LocalNetworks) => Some(Self::Support),
+            Plugin::Named(Family::Interface, name) => Some(Self::Interface(name)),
+            Plugin::Named(Family::NetworkConfig, name) => Some(Self::Config(name)),
+            _ => None,
+        }
     }
 }
 

@@ -16,10 +16,6 @@ pub const LABEL: &str = "swarm.update.members";
 /// The service label that stores [`AnonymousVolumes`].
 pub const ANONYMOUS_VOLUMES_LABEL: &str = "swarm.update.anonymous-volumes";
 
-/// The container label with a member's name. The leader adds it to assignments, and a node keeps
-/// such a container running while its health check fails.
-pub const CONTAINER_LABEL: &str = "swarmd.member";
-
 /// The maximum number of members in one set.
 pub const MEMBERS_MAX: u64 = 50;
 

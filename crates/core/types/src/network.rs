@@ -24,6 +24,9 @@ pub const MTU_OPTION: &str = "com.docker.network.driver.mtu";
 /// Driver option that encrypts a network; Docker's name. As in Docker, any value turns it on.
 pub const ENCRYPTED_OPTION: &str = "encrypted";
 
+/// The only driver option of a task's network that has an effect: sysctls of its interface.
+pub const SYSCTLS_OPTION: &str = "com.docker.network.endpoint.sysctls";
+
 /// The default MTU: 1,500 bytes less 50 for VXLAN.
 pub const MTU_DEFAULT: u16 = 1_450;
 

@@ -3,6 +3,8 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use crate::capabilities::Capabilities;
+use crate::conditions::EngineLabel;
 use crate::data_path::DataPath;
 use crate::id::NodeId;
 use crate::meta::{Annotations, Labels, Meta};
@@ -171,7 +173,7 @@ impl NodeDescription {
 
     /// Returns whether the node is certain to report its volumes. Only `swarmd` does so.
     pub fn reports_volumes(&self) -> bool {
-        let Some(version) = self.engine.labels.get(OWN_AGENT_LABEL) else {
+        let Some(version) = self.engine.conditions().agent_version() else {
             return false;
         };
 
@@ -181,7 +183,7 @@ impl NodeDescription {
 
     /// Returns whether the node reports that it runs `swarmd` and not a stock Docker Engine.
     pub fn runs_swarmd(&self) -> bool {
-        self.engine.labels.contains_key(OWN_AGENT_LABEL)
+        self.engine.conditions().agent_version().is_some()
     }
 }
 
@@ -209,27 +211,19 @@ pub fn normalize_arch(arch: &str) -> String {
 pub struct EngineDescription {
     /// Version.
     pub version: String,
-    /// Labels of the engine.
+    /// The operator's labels of the engine, and our own, which [`Self::conditions`] reads.
     pub labels: Labels,
-    /// Its plugins.
-    pub plugins: Vec<PluginDescription>,
+    /// Its plugins, and what swarmd can do on its node.
+    pub plugins: Capabilities,
 }
 
-/// A plugin of an engine.
+/// An entry in an engine's list of plugins, as it is stored and sent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PluginDescription {
-    /// `Volume`, `Network`, `Log` or `Authorization`.
+    /// `Volume`, `Network`, `Log`, `Authorization`, or a kind of [our own](crate::capabilities).
     pub kind: String,
     /// Name.
     pub name: String,
-}
-
-impl PluginDescription {
-    /// Returns the plugin that attaches tasks to overlay networks and opens the ports of the
-    /// routing mesh. A node lists the plugin if it supports these features.
-    pub fn overlay_networks() -> Self {
-        Self { kind: "Network".to_owned(), name: NETWORK_PLUGIN.to_owned() }
-    }
 }
 
 /// The trust roots of a node and the issuer of its certificate.
@@ -339,12 +333,12 @@ pub enum IssuanceState {
     Rotate,
 }
 
-/// The name of [`PluginDescription::overlay_networks`], also used as the engine's driver name.
+/// The name of the engine's network driver for overlay networks.
 pub const NETWORK_PLUGIN: &str = "swarmd";
 
 /// Distinguishes `swarmd` nodes from stock Docker Engines, which can only be workers. It is both an
 /// engine label and a metadata key of certificate requests.
-pub const OWN_AGENT_LABEL: &str = "swarm.agent";
+pub const OWN_AGENT_LABEL: &str = EngineLabel::Agent.key();
 
 /// How [`OWN_AGENT_LABEL`]'s value begins in the releases that do not report their volumes.
 const VERSIONS_WITHOUT_INVENTORY: [&str; 2] = ["0.1.", "0.2."];
@@ -352,10 +346,6 @@ const VERSIONS_WITHOUT_INVENTORY: [&str; 2] = ["0.1.", "0.2."];
 /// The metadata key under which a manager sends its time, in Unix nanoseconds, with the root
 /// certificate. It lets a node detect clock skew before it joins.
 pub const MANAGER_TIME_KEY: &str = "swarm-time";
-
-/// The engine label with the reason why a node's executor is unavailable. Such a node reports to
-/// the leader without opening a session, and is listed as down with this reason.
-pub const EXECUTOR_PROBLEM_LABEL: &str = "swarm.executor-trouble";
 
 /// The text in an engine's error when the registry has the repository but not the tag.
 pub const UNKNOWN_TAG: &str = "manifest unknown";
@@ -369,13 +359,3 @@ pub const ABSENCE_OVER: &str = "absent.over";
 
 /// The prefix of the session ID of a node that leaves its cluster. Its machine number follows.
 pub const ABSENCE_LEFT: &str = "absent.left.";
-
-/// The engine label that lists a node's images, newest first and separated by spaces. Each has its
-/// tag or digest. [`IMAGES_MAX`] and [`IMAGES_BYTES_MAX`] limit the list.
-pub const IMAGES_LABEL: &str = "swarm.images";
-
-/// The maximum number of images that a node reports. Every manager stores them for every node.
-pub const IMAGES_MAX: usize = 32;
-
-/// The maximum size of [`IMAGES_LABEL`]'s value. For 100,000 nodes, this adds up to 200 MB.
-pub const IMAGES_BYTES_MAX: usize = 2 << 10;

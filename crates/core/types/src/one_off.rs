@@ -6,15 +6,10 @@
 use std::time::Duration;
 
 use crate::container::ContainerSpec;
-use crate::node::PluginDescription;
 use crate::service::ServiceSpec;
-use crate::standalone;
 
 /// The container label that marks a one-off service. Its value is a [`OneOff`].
 pub const LABEL: &str = "swarm.one-off";
-
-/// The name of the plugin that a node lists if it holds a task back until a client has attached.
-pub const PLUGIN_NAME: &str = "one-off";
 
 /// How long a one-off service outlives the last renewal by its client.
 pub const LEASE: Duration = Duration::from_secs(60);
@@ -51,9 +46,4 @@ impl OneOff {
         let mut all = [Self::Attached, Self::AutoRemove, Self::Kept].into_iter();
         all.find(|kind| kind.as_str() == value)
     }
-}
-
-/// Returns the plugin that a task of the kind [`OneOff::Attached`] needs.
-pub fn plugin() -> PluginDescription {
-    PluginDescription { kind: standalone::PLUGIN_KIND.to_owned(), name: PLUGIN_NAME.to_owned() }
 }

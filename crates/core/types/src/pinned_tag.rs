@@ -4,13 +4,11 @@
 //! The spec stores the digest, so that all nodes run one image. A service label remembers the name
 //! that the client sent. See `design/decisions/0400-pin-tags-in-the-engine-api.md`.
 
+use crate::assignment::AssignmentOptions;
 use crate::{Labels, ServiceSpec, Task};
 
 /// The service label with the name that the client sent, followed by `@` and the digest.
 pub const LABEL: &str = "swarmctl.pinned-tag";
-
-/// The service label that lets a node use its own copy of the tag. It exists only in assignments.
-const FALLBACK_LABEL: &str = "swarmd.local-image-fallback";
 
 /// Returns the value of [`LABEL`], or `None` unless `image` is `tag` with a digest.
 pub fn label_value(tag: &str, image: &str) -> Option<String> {
@@ -31,14 +29,9 @@ pub fn of(spec: &ServiceSpec) -> Option<&str> {
     sent_name(&spec.annotations.labels, &spec.task.container()?.image)
 }
 
-/// Marks the spec of an assignment, so that its node may fall back to its own copy of the tag.
-pub fn allow_fallback(spec: &mut ServiceSpec) {
-    spec.annotations.labels.insert(FALLBACK_LABEL.to_owned(), String::new());
-}
-
 /// Returns the tag that a node may run if it cannot pull the digest of an assigned task.
 pub fn fallback(task: &Task) -> Option<&str> {
-    if !task.service_annotations().labels.contains_key(FALLBACK_LABEL) {
+    if !AssignmentOptions::of(task).allows_local_image {
         return None;
     }
     of(&task.service_spec)

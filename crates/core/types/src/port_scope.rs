@@ -11,9 +11,6 @@ use crate::service::{LOCALHOST_PORT, PortConfig};
 /// The name prefix of a scoped port. A port on 127.0.0.1 of all nodes uses [`LOCALHOST_PORT`].
 pub const PREFIX: &str = "swarm.only:";
 
-/// The network plugin that a node lists if it supports scoped ports.
-pub const PLUGIN: &str = "swarmd-port-scopes";
-
 /// Longest name of a Linux interface.
 const INTERFACE_CHARS_MAX: usize = 15;
 

@@ -3,14 +3,10 @@
 //! Each has a task without a service, which holds its name, labels and resource reservation. The
 //! task counts as running while the container exists; clients start and stop the container.
 
-use crate::node::PluginDescription;
 use crate::task::{Runtime, Task};
 
-/// The runtime kind of such tasks, and the name of the plugin that nodes list to accept them.
+/// The runtime kind of such tasks.
 pub const KIND: &str = "standalone";
-
-/// Kind of that plugin.
-pub const PLUGIN_KIND: &str = "Runtime";
 
 /// Classic Swarm's container label for the task ID.
 pub const LABEL: &str = "com.docker.swarm.id";
@@ -33,11 +29,6 @@ pub fn image(runtime: &Runtime) -> Option<&str> {
         Runtime::Generic { kind, payload, .. } if kind == KIND => str::from_utf8(payload).ok(),
         _ => None,
     }
-}
-
-/// Returns the plugin that a node lists if it accepts standalone containers and engine requests.
-pub fn plugin() -> PluginDescription {
-    PluginDescription { kind: PLUGIN_KIND.to_owned(), name: KIND.to_owned() }
 }
 
 impl Task {

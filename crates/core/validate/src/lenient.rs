@@ -1,7 +1,7 @@
 //! Likely mistakes that Docker accepts. They are accepted here too, with a warning.
 
 use types::ServiceSpec;
-use types::network_status::SYSCTLS_OPTION;
+use types::network::SYSCTLS_OPTION;
 use types::task::PlacementPreference::Spread;
 
 use crate::problem::Check;

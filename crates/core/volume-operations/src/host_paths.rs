@@ -1,7 +1,7 @@
 //! Volumes that are host paths or memory, and the nodes that can work on them.
 
 use cluster_state::State;
-use types::{Labels, NodeId, Refusal, host_path};
+use types::{Capability, Labels, NodeId, Refusal, host_path};
 
 use crate::request::Result;
 
@@ -26,7 +26,7 @@ pub fn definition<'a>(view: &'a State, volume: &str) -> Option<&'a Labels> {
 /// # Errors
 /// If the volume has a definition, and the node runs an earlier release.
 pub fn check_node(view: &State, volume: &str, node: NodeId) -> Result<()> {
-    let is_supported = view.nodes().get(node).is_some_and(|node| host_path::is_supported(node));
+    let is_supported = view.nodes().get(node).is_some_and(|node| node.has(Capability::HostPaths));
     if is_supported || definition(view, volume).is_none() {
         return Ok(());
     }

@@ -9,6 +9,7 @@ use futures_util::FutureExt;
 use task_lifecycle::{Command, CommandOutcome, Ended, Failure, Run, Started};
 use tokio::sync::watch;
 use tonic::transport::Channel;
+use types::assignment::AssignmentOptions;
 use types::task::RestartCondition;
 use types::{Config, ConfigId, Secret, SecretId, Task, TaskId, TaskReason};
 
@@ -55,8 +56,7 @@ impl CommandSettings {
             drain,
             is_balanced: has_ports || !task.networks.is_empty(),
             reports_exit_early: gets_requests && !runs_once && !task.is_unmanaged(),
-            is_member: (task.spec().container())
-                .is_some_and(|spec| spec.labels.contains_key(types::members::CONTAINER_LABEL)),
+            is_member: AssignmentOptions::of(task).is_member,
             is_unhealthy: false,
         }
     }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use executor::{ExecError, Executor};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
-use types::NodeId;
-use types::node::{NodeDescription, OWN_AGENT_LABEL};
+use types::node::NodeDescription;
+use types::{EngineLabel, NodeId};
 
 use crate::limits::{ADOPT_TIMEOUT, DESCRIBE_PERIOD, DESCRIBE_TIMEOUT, EXECUTOR_OUTAGE_MAX};
 
@@ -106,9 +106,7 @@ pub(crate) fn amended(
     mut description: NodeDescription,
     amend: &(dyn Fn(&mut NodeDescription) + Send + Sync),
 ) -> NodeDescription {
-    let version = env!("CARGO_PKG_VERSION").to_owned();
-    let labels = &mut description.engine.labels;
-    labels.insert(OWN_AGENT_LABEL.to_owned(), version);
+    EngineLabel::Agent.set(&mut description.engine.labels, env!("CARGO_PKG_VERSION"));
     amend(&mut description);
     description
 }

@@ -12,7 +12,8 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
-use types::node::{EXECUTOR_PROBLEM_LABEL, NodeDescription};
+use types::EngineLabel;
+use types::node::NodeDescription;
 use wire::api;
 
 use crate::connect::{ConnectError, SessionFacts};
@@ -113,8 +114,7 @@ pub(crate) async fn report_unavailable(
     machine: Option<u64>,
     outage: &str,
 ) -> SessionError {
-    let labels = &mut description.engine.labels;
-    labels.insert(EXECUTOR_PROBLEM_LABEL.to_owned(), outage.to_owned());
+    EngineLabel::ExecutorProblem.set(&mut description.engine.labels, outage);
 
     let client = DispatcherClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
     match open_stream(client, &description, machine, String::new()).await {

@@ -16,7 +16,7 @@ use executor::{
 use executor_sim::{SimConfig, SimEngine, SimExecutor};
 use fake::{Manager, Plain, remove, update};
 use tonic::transport::Channel;
-use types::node::{EXECUTOR_PROBLEM_LABEL, NodeDescription, OWN_AGENT_LABEL};
+use types::node::{NodeDescription, OWN_AGENT_LABEL};
 use types::{NodeId, Task, TaskId, TaskState};
 use wire::api;
 
@@ -585,7 +585,7 @@ async fn a_node_that_is_down_for_its_executor_does_not_reconnect_for_each_heartb
 
 fn reported_outage(state: &fake::State) -> Option<String> {
     let engine = state.description.clone()?.engine?;
-    engine.labels.get(EXECUTOR_PROBLEM_LABEL).cloned()
+    engine.labels.get("swarm.executor-trouble").cloned()
 }
 
 #[tokio::test]

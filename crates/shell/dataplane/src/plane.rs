@@ -24,13 +24,13 @@ use tokio::sync::{OnceCell, watch};
 use tokio::time::{interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
-use types::data_path::{self, TunnelReport};
+use types::conditions::ROUTES_MAX;
+use types::data_path::TunnelReport;
 use types::entropy::SeededEntropy;
 use types::network::{IpamConfig, IpamOptions, OVERLAY, VNI_OPTION};
-use types::network_status::{PROBES_LABEL, ROUTES_LABEL, ROUTES_MAX, SYSCTLS_PLUGIN};
-use types::node::{EngineDescription, PluginDescription};
+use types::node::EngineDescription;
 use types::{
-    Driver, Meta, Network, NetworkId, NetworkSpec, NodeId, TaskId, dual_stack, port_scope,
+    Capability, Driver, EngineLabel, Meta, Network, NetworkId, NetworkSpec, NodeId, TaskId,
 };
 
 use crate::firewall::{self, Firewall};
@@ -214,21 +214,21 @@ impl Plane {
     pub fn describe(&self, engine: &mut EngineDescription, sets_sysctls: bool) {
         let routes: Vec<_> =
             host::routes().into_iter().take(ROUTES_MAX).map(|route| route.to_string()).collect();
-        engine.labels.insert(ROUTES_LABEL.into(), routes.join(" "));
-        engine.labels.insert(PROBES_LABEL.into(), "1".into());
+        EngineLabel::Routes.set(&mut engine.labels, routes.join(" "));
+        EngineLabel::AnswersProbes.set(&mut engine.labels, "1");
 
-        engine.plugins.push(PluginDescription::overlay_networks());
+        engine.plugins.push(Capability::OverlayNetworks);
         let blocks_mesh = self.problems.has(Topic::BlockedMesh);
         let features = [
-            (data_path::PLUGIN, self.wireguard.can_encrypt()),
-            (SYSCTLS_PLUGIN, sets_sysctls),
-            (dual_stack::PLUGIN, family::has_ipv6()),
-            (port_scope::PLUGIN, true),
-            (data_path::MESH_BLOCKED_PLUGIN, blocks_mesh),
+            (Capability::Encryption, self.wireguard.can_encrypt()),
+            (Capability::InterfaceSysctls, sets_sysctls),
+            (Capability::Ipv6, family::has_ipv6()),
+            (Capability::PortScopes, true),
+            (Capability::BlockedMesh, blocks_mesh),
         ];
-        for (name, is_present) in features {
+        for (capability, is_present) in features {
             if is_present {
-                engine.plugins.push(data_path::network_plugin(name));
+                engine.plugins.push(capability);
             }
         }
     }

@@ -2,8 +2,9 @@
 
 use bollard::models::{GenericResourcesInner, PluginsInfo, SystemInfo};
 use run_options::EngineFacts;
-use types::node::{EngineDescription, IMAGES_LABEL, NodeDescription, Platform, PluginDescription};
-use types::{GenericResource, Labels, Resources};
+use types::capabilities::Plugin;
+use types::node::{EngineDescription, NodeDescription, Platform, PluginDescription};
+use types::{Capability, EngineLabel, GenericResource, Labels, Resources};
 
 use crate::engine::ApiVersion;
 use crate::secret_files::IdOffset;
@@ -22,9 +23,12 @@ pub(crate) fn description(
 ) -> NodeDescription {
     let nano_cpus = nano_cpus(&info);
 
-    let cluster_driver = PluginDescription::overlay_networks();
-    let mut plugins = plugins(info.plugins.unwrap_or_default(), managed);
-    plugins.retain(|plugin| *plugin != cluster_driver);
+    let cluster_driver = Plugin::from(Capability::OverlayNetworks);
+    let plugins = plugins(info.plugins.unwrap_or_default(), managed)
+        .into_iter()
+        .map(Plugin::from)
+        .filter(|plugin| *plugin != cluster_driver)
+        .collect();
 
     let mut labels = labels(info.labels.unwrap_or_default());
     let facts = [
@@ -37,7 +41,7 @@ pub(crate) fn description(
         labels.entry(key.to_owned()).or_insert(value);
     }
     if !images.is_empty() {
-        labels.insert(IMAGES_LABEL.to_owned(), images);
+        EngineLabel::Images.set(&mut labels, images);
     }
 
     NodeDescription {
@@ -184,8 +188,8 @@ mod tests {
         assert_eq!(described.engine.labels["ssd"], "");
         assert_eq!(described.engine.labels["kernelversion"], "6.1.0");
         assert_eq!(described.engine.labels["storagedriver"], "mine");
-        assert_eq!(described.engine.labels[IMAGES_LABEL], "redis:7");
-        let names: Vec<_> = described.engine.plugins.iter().map(|p| p.name.as_str()).collect();
+        assert_eq!(described.engine.labels["swarm.images"], "redis:7");
+        let names: Vec<_> = described.engine.plugins.iter().map(Plugin::name).collect();
         assert_eq!(names, ["json-file", "local"]);
     }
 

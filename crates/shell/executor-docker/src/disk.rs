@@ -15,8 +15,7 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
-use types::Labels;
-use types::disk_status::{ENGINE_LABEL, MOUNTS_LABEL};
+use types::{EngineLabel, Labels};
 
 use crate::engine::Engine;
 use crate::image_gc::PulledImages;
@@ -69,8 +68,13 @@ impl DiskMonitor {
 
     /// Adds the full disks to the node's engine labels.
     pub(crate) fn describe(&self, labels: &mut Labels) {
-        for (key, paths) in [(ENGINE_LABEL, &self.engine_disks), (MOUNTS_LABEL, &self.mounts)] {
-            labels.extend(paths.borrow().describe().map(|text| (key.to_owned(), text)));
+        for (label, paths) in [
+            (EngineLabel::FullEngineDisks, &self.engine_disks),
+            (EngineLabel::FullMountDisks, &self.mounts),
+        ] {
+            if let Some(shortages) = paths.borrow().describe() {
+                label.set(labels, shortages);
+            }
         }
     }
 }

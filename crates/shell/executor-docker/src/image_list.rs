@@ -6,7 +6,7 @@ use bollard::models::ImageSummary;
 use bollard::query_parameters::ListImagesOptions;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
-use types::node::{IMAGES_BYTES_MAX, IMAGES_MAX};
+use types::conditions::{IMAGES_BYTES_MAX, IMAGES_MAX};
 
 use crate::engine::Engine;
 

@@ -95,7 +95,7 @@ impl Phase {
 /// Returns whether a container is a member of a set.
 pub(crate) fn is_set_member(inspect: &ContainerInspectResponse) -> bool {
     let labels = inspect.config.as_ref().and_then(|config| config.labels.as_ref());
-    labels.is_some_and(|labels| labels.contains_key(types::members::CONTAINER_LABEL))
+    labels.is_some_and(|labels| labels.contains_key(types::assignment::MEMBER_LABEL))
 }
 
 /// The task a container belongs to.

@@ -55,7 +55,7 @@ use run_options::Offer;
 use tokio_util::task::AbortOnDropHandle;
 use types::container::PullOptions;
 use types::node::NodeDescription;
-use types::{NodeId, TaskId};
+use types::{Capability, NodeId, TaskId};
 
 pub use engine::{ConnectError, unpause};
 pub use engine_client::{EngineAddress, LongQuery, query_of};
@@ -188,18 +188,20 @@ impl Executor for DockerExecutor {
             self.networks.describe(&self.engine, &mut description.engine, is_rootless);
             self.disk.describe(&mut description.engine.labels);
 
-            if self.is_local() && !is_rootless {
-                description.engine.plugins.extend(self.local_networks.plugins(&self.engine).await);
+            let controls_machine = self.is_local() && !is_rootless;
+            let plugins = &mut description.engine.plugins;
+            if controls_machine {
+                plugins.extend(self.local_networks.plugins(&self.engine).await);
             }
-            description.engine.plugins.push(types::standalone::plugin());
-            if self.is_local() && !is_rootless {
-                description.engine.plugins.push(types::seed::plugin());
-                description.engine.plugins.push(types::seed::stored_plugin());
-                description.engine.plugins.push(types::local_snapshot::plugin());
+            plugins.push(Capability::Standalone);
+            if controls_machine {
+                plugins.push(Capability::SeededVolumes);
+                plugins.push(Capability::StoredContent);
+                plugins.push(Capability::LocalSnapshots);
             }
-            description.engine.plugins.push(types::image::plugin());
-            description.engine.plugins.push(types::host_path::plugin());
-            description.engine.plugins.push(types::one_off::plugin());
+            plugins.push(Capability::StoredImages);
+            plugins.push(Capability::HostPaths);
+            plugins.push(Capability::OneOffCommands);
             Ok(description)
         })
     }

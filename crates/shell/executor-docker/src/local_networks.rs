@@ -12,8 +12,8 @@ use executor::ExecError;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 use types::Network;
+use types::capabilities::Plugin;
 use types::local_network::{PARENT_OPTION, Prerequisite, base_interface, subnet_plugin};
-use types::node::PluginDescription;
 
 use crate::engine::{Engine, is_not_found};
 use crate::image_list::REFRESH_TIMEOUT;
@@ -32,7 +32,7 @@ pub(crate) struct Prerequisites(Mutex<BTreeMap<String, Vec<String>>>);
 
 impl Prerequisites {
     /// Returns what this node has, as plugins for its description.
-    pub(crate) async fn plugins(&self, engine: &Engine) -> Vec<PluginDescription> {
+    pub(crate) async fn plugins(&self, engine: &Engine) -> Vec<Plugin> {
         let interfaces = interfaces();
         let mut configs = self.0.lock().await;
         let docker = engine.docker();

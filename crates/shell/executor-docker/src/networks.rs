@@ -16,9 +16,8 @@ use overlay::NodeNetworks;
 use tokio::sync::{Mutex, Notify, OwnedRwLockReadGuard, RwLock, watch};
 use tokio::time::{Instant, sleep_until};
 use types::network::{NetworkAttachment, ipv4_without_prefix};
-use types::network_status::PROBLEM_LABEL;
 use types::node::EngineDescription;
-use types::{Network, TaskId};
+use types::{EngineLabel, Network, TaskId};
 
 use crate::attach::Attachments;
 use crate::engine::{Engine, is_not_found};
@@ -129,7 +128,9 @@ impl Networks {
             }
         };
 
-        description.labels.extend(problem.map(|text| (PROBLEM_LABEL.to_owned(), text)));
+        if let Some(problem) = problem {
+            EngineLabel::NetworkProblem.set(&mut description.labels, problem);
+        }
     }
 
     /// Removes the networks of the cluster from engine and kernel.

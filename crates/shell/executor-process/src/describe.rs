@@ -5,6 +5,7 @@ use std::thread::available_parallelism;
 
 use executor::ExecError;
 use nix::unistd::gethostname;
+use types::capabilities::Capabilities;
 use types::node::{EngineDescription, NodeDescription, Platform};
 use types::{GenericResource, Labels, Resources};
 
@@ -31,7 +32,7 @@ pub(crate) fn description(generic: &[GenericResource]) -> Result<NodeDescription
         engine: EngineDescription {
             version: concat!("process-", env!("CARGO_PKG_VERSION")).to_owned(),
             labels: Labels::new(),
-            plugins: Vec::new(),
+            plugins: Capabilities::default(),
         },
         ..NodeDescription::default()
     })

@@ -20,8 +20,9 @@ use executor::{
     RunningCommand, Started, TaskRun,
 };
 use run_options::{EngineFacts, Offer};
-use types::node::{EngineDescription, NodeDescription, Platform, PluginDescription};
-use types::{Labels, NodeId, Resources, TaskId};
+use types::capabilities::Capabilities;
+use types::node::{EngineDescription, NodeDescription, Platform};
+use types::{Capability, Labels, NodeId, Resources, TaskId};
 
 pub use engine::SimEngine;
 pub use script::Script;
@@ -124,17 +125,17 @@ impl Executor for SimExecutor {
             engine: EngineDescription {
                 version: concat!("sim-", env!("CARGO_PKG_VERSION")).to_owned(),
                 labels: config.labels.clone(),
-                plugins: vec![
-                    PluginDescription::overlay_networks(),
-                    types::seed::plugin(),
-                    types::seed::stored_plugin(),
-                ],
+                plugins: Capabilities::from_iter([
+                    Capability::OverlayNetworks,
+                    Capability::SeededVolumes,
+                    Capability::StoredContent,
+                ]),
             },
             ..NodeDescription::default()
         };
 
         if self.volumes.is_some() {
-            description.engine.plugins.push(types::local_snapshot::plugin());
+            description.engine.plugins.push(Capability::LocalSnapshots);
         }
         if let Some(offer) = &config.offer {
             let engine =

@@ -63,7 +63,7 @@ impl FullPaths {
         }
     }
 
-    /// Returns the value for a label of [`types::disk_status`], or `None` if no disk is full.
+    /// Returns the value for a [`types::EngineLabel`] of disks, or `None` if no disk is full.
     pub fn describe(&self) -> Option<String> {
         let describe = |(path, shortage): (&PathBuf, &Shortage)| match shortage {
             Shortage::Space => format!("{:.200} is short of space", path.to_string_lossy()),

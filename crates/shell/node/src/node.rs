@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use transport::{Credentials, Leader, LocalListener};
 use types::node::{NodeDescription, TlsInfo};
-use types::{ClusterId, NodeId, NodeRole};
+use types::{Capability, ClusterId, EngineLabel, NodeId, NodeRole};
 
 use crate::addresses::Addresses;
 use crate::config::{NodeConfig, RestoreOptions, Start};
@@ -384,14 +384,11 @@ fn description_amender(
         if config.plane.get().is_some()
             && let Some(mtu) = data_path::link_mtu(data_path.as_deref(), &addresses)
         {
-            labels.insert(types::network_status::LINK_MTU_LABEL.into(), mtu.to_string());
+            EngineLabel::LinkMtu.set(labels, mtu.to_string());
         }
 
         if config.executor.is_local() {
-            description
-                .engine
-                .plugins
-                .extend([types::ingress::plugin(), types::ingress::middleware_plugin()]);
+            description.engine.plugins.extend([Capability::Routes, Capability::ExtendedRoutes]);
         }
         description.tls_info = stored_tls.borrow().clone();
     })

@@ -4,8 +4,7 @@ use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
 use executor::disk_space::FullPaths;
-use types::Labels;
-use types::disk_status::STATE_LABEL;
+use types::{EngineLabel, Labels};
 
 /// A tenth of this is twice the space at which the image store refuses pushes.
 const SIZE_MAX: u64 = 40 << 30;
@@ -19,6 +18,8 @@ impl StateDisk {
     pub(crate) fn describe(&self, state_dir: &Path, labels: &mut Labels) {
         let mut full = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         full.check([state_dir.to_owned()], SIZE_MAX);
-        labels.extend(full.describe().map(|text| (STATE_LABEL.to_owned(), text)));
+        if let Some(shortage) = full.describe() {
+            EngineLabel::FullStateDisk.set(labels, shortage);
+        }
     }
 }

@@ -14,8 +14,8 @@ use std::time::Duration;
 use backoff::Backoff;
 use dispatcher::{AssignmentChange, AssignmentKind, Assignments, Item, ItemId};
 use task_lifecycle::{Attempt, Change, Command, Effect, Input, StoredTask, Worker, Write};
-use types::node::{EngineDescription, NodeDescription, Platform, PluginDescription};
-use types::{Node, NodeId, Resources, TaskId, TaskState, TaskStatus};
+use types::node::{EngineDescription, NodeDescription, Platform};
+use types::{Capability, EngineLabel, Node, NodeId, Resources, TaskId, TaskState, TaskStatus};
 
 use crate::agent::engine::Container;
 use crate::bugs::Bug;
@@ -615,15 +615,14 @@ impl World {
 /// Returns the engine description that swarmd's agent reports.
 fn own_engine(can_encrypt: bool) -> EngineDescription {
     let mut engine = EngineDescription::default();
-    let label = types::node::OWN_AGENT_LABEL.into();
-    engine.labels.insert(label, "true".into());
+    EngineLabel::Agent.set(&mut engine.labels, "true");
     engine.plugins.extend([
-        PluginDescription::overlay_networks(),
-        types::ingress::plugin(),
-        types::ingress::middleware_plugin(),
-        types::local_snapshot::plugin(),
+        Capability::OverlayNetworks,
+        Capability::Routes,
+        Capability::ExtendedRoutes,
+        Capability::LocalSnapshots,
     ]);
-    engine.plugins.extend(can_encrypt.then(types::data_path::plugin));
+    engine.plugins.extend(can_encrypt.then_some(Capability::Encryption));
     engine
 }
 

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use cluster_state::Action;
-use types::node::{EngineDescription, NodeDescription, PluginDescription};
+use types::capabilities::Capabilities;
+use types::node::{EngineDescription, NodeDescription};
 use types::{
-    Annotations, Cluster, ClusterId, ClusterSpec, Node, NodeId, NodeSpec, NodeState, Task,
-    TaskState, TaskStatus, Timestamp,
+    Annotations, Capability, Cluster, ClusterId, ClusterSpec, Node, NodeId, NodeSpec, NodeState,
+    Task, TaskState, TaskStatus, Timestamp,
 };
 
 /// Returns a cluster object with the default task history and the newest feature level.
@@ -30,7 +31,7 @@ pub fn ready_node(id: NodeId, description: NodeDescription) -> Node {
 /// Describes an engine that supports overlay networks.
 pub fn overlay_engine() -> EngineDescription {
     EngineDescription {
-        plugins: vec![PluginDescription::overlay_networks()],
+        plugins: Capabilities::from_iter([Capability::OverlayNetworks]),
         ..EngineDescription::default()
     }
 }

@@ -10,7 +10,7 @@ use control::ingress;
 use control::service::check::Checker;
 use ingress_routes::{Matcher, Request, Target};
 use ingress_rules::auth_service;
-use types::{Node, NodeId, TaskState};
+use types::{Capability, Node, NodeId, TaskState};
 
 use super::middleware::{USER, traefik, with_labels};
 use super::*;
@@ -79,7 +79,7 @@ impl World {
         world.serve_labels();
 
         let mut description = types::node::NodeDescription::default();
-        description.engine.plugins.push(types::ingress::middleware_plugin());
+        description.engine.plugins.push(Capability::ExtendedRoutes);
         let mut node = Node::new(NodeId::MIN, Default::default());
         node.description = Some(Arc::new(description));
         world.store(Action::Create(node.into()));

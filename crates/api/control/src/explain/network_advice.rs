@@ -1,9 +1,8 @@
 //! Hints about a task's networks and published ports, for `task explain`.
 
 use cluster_state::State;
-use types::node::PluginDescription;
 use types::service::PublishMode;
-use types::{Node, NodeState, Task, network_status};
+use types::{Node, NodeState, Task};
 
 /// Maximum number of nodes that the hints name.
 const NODES_MAX: usize = 3;
@@ -20,14 +19,14 @@ pub(crate) fn hints(view: &State, task: &Task) -> Vec<String> {
 
     let is_relevant = |node: &Node| match task.node_id {
         Some(assigned) => node.id == assigned,
-        None => !carries_networks(node),
+        None => !node.carries_networks(),
     };
     let nodes = view
         .nodes()
         .iter()
         .filter(|node| node.status.state != NodeState::Down && is_relevant(node));
     let problems = nodes.filter_map(|node| {
-        let problem = network_status::problem(node)?;
+        let problem = node.conditions().network_problem()?;
         Some(format!("node {}: {problem}", node.hostname()))
     });
     let mut hints: Vec<_> = problems.take(NODES_MAX).collect();
@@ -40,9 +39,4 @@ pub(crate) fn hints(view: &State, task: &Task) -> Vec<String> {
         hints.push(hint.to_owned());
     }
     hints
-}
-
-fn carries_networks(node: &Node) -> bool {
-    let overlay_plugin = PluginDescription::overlay_networks();
-    node.description.iter().any(|d| d.engine.plugins.contains(&overlay_plugin))
 }

@@ -15,10 +15,10 @@ use ingress_rules::certificate_secrets::{Untimely, examine_secret};
 use ingress_rules::certificates::{Wish, row, source, wishes};
 use ingress_rules::table::serving;
 use ingress_rules::{all_routes, console, hosts, maintenance, route_files};
-use types::ingress::{Attempts, IngressSettings, IssuedCertificate, PLUGIN_KIND};
+use types::ingress::{Attempts, IngressSettings, IssuedCertificate};
 use types::route::middleware::URL;
 use types::route::{ANY_HOST, Route};
-use types::{Node, NodeState, Service, ServiceId, Timestamp};
+use types::{Capability, Node, NodeState, Service, ServiceId, Timestamp};
 use wire::swarm::v1 as pb;
 
 use super::dns;
@@ -34,11 +34,10 @@ fn node_state(state: &State, node: &Node) -> &'static str {
         return "down";
     }
 
-    let mut plugins = node.description.iter().flat_map(|description| &description.engine.plugins);
     match state.proxies().get(node.id) {
         Some(proxy) if proxy.problems.is_empty() => "ready",
         Some(_) => "failing",
-        None if plugins.any(|plugin| plugin.kind == PLUGIN_KIND) => "starting",
+        None if node.has(Capability::Routes) => "starting",
         None => "unsupported",
     }
 }

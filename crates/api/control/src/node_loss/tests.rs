@@ -11,12 +11,11 @@ use test_state::node_id as id;
 use types::claim::VolumePolicy;
 use types::container::{Mount, MountKind};
 use types::entropy::SeededEntropy;
-use types::node::{NodeDescription, PluginDescription};
+use types::node::NodeDescription;
 use types::{
-    Annotations, Cluster, ClusterId, ContainerSpec, Node, NodeState, Resources, Runtime, Service,
-    ServiceId, ServiceMode, ServiceSpec, Target, TargetId, TaskState, Timestamp,
+    Annotations, Capability, Cluster, ClusterId, ContainerSpec, Node, NodeState, Resources,
+    Runtime, Service, ServiceId, ServiceMode, ServiceSpec, Target, TargetId, TaskState, Timestamp,
 };
-use types::{host_path, ingress};
 use volume_operations::BackupController;
 use wire::swarm::v1 as pb;
 use wire::swarm::v1::OperationPhase;
@@ -133,13 +132,7 @@ impl World {
         let mut node = Node::new(id(number), <_>::default());
         let mut description = NodeDescription { hostname: hostname.to_owned(), ..<_>::default() };
         description.resources.memory_bytes = 4 * GIB;
-        let plugins = [
-            (ingress::PLUGIN_KIND, ingress::PLUGIN_NAME),
-            (host_path::PLUGIN_KIND, host_path::PLUGIN_NAME),
-        ];
-        let plugins = plugins
-            .map(|(kind, name)| PluginDescription { kind: kind.to_owned(), name: name.to_owned() });
-        description.engine.plugins = plugins.into();
+        description.engine.plugins.extend([Capability::Routes, Capability::HostPaths]);
         (node.status.state, node.description) = (NodeState::Ready, Some(Arc::new(description)));
         self.create(node);
         let report = pb::ReportVolumesRequest {

@@ -1,7 +1,7 @@
 //! The problems of volumes, with hints for fixing them.
 
 use cluster_state::State;
-use types::{Availability, Claim, NodeId, Task, TaskState};
+use types::{Availability, Capability, Claim, NodeId, Task, TaskState};
 use volume_claims::{RequiredNodes, VolumeConflict};
 use wire::swarm::v1 as pb;
 
@@ -162,7 +162,7 @@ pub(super) fn is_missing(state: &State, claim: &Claim) -> bool {
     // A node of an earlier release mounts a host path as a plain bind, and never reports it.
     let node = state.nodes().get(claim.node);
     let is_reportable = !types::host_path::is_derived_name(&claim.volume)
-        || node.is_some_and(|node| types::host_path::is_supported(node));
+        || node.is_some_and(|node| node.has(Capability::HostPaths));
     claim.created
         && state.replication_group_of(&claim.volume).is_none()
         && is_reportable
@@ -265,7 +265,8 @@ mod tests {
 
     use types::node::NodeDescription;
     use types::{
-        ClaimId, Inventory, Node, NodeId, NodeSpec, Task, TaskState, Timestamp, host_path,
+        Capability, ClaimId, Inventory, Node, NodeId, NodeSpec, Task, TaskState, Timestamp,
+        host_path,
     };
 
     use super::{Claim, is_missing, left_behind};
@@ -290,10 +291,10 @@ mod tests {
         for (volume, plugins, expected) in [
             ("data", vec![], true),
             (path.as_str(), vec![], false),
-            (path.as_str(), vec![host_path::plugin()], true),
+            (path.as_str(), vec![Capability::HostPaths], true),
         ] {
             let mut description = NodeDescription::default();
-            description.engine.plugins = plugins;
+            description.engine.plugins.extend(plugins);
             let mut node = Node::new(NodeId::MIN, NodeSpec::default());
             node.description = Some(Arc::new(description));
             let cluster = types::Cluster {

@@ -25,7 +25,7 @@ fn draft() -> Draft {
     for (hostname, version, state, container) in NODES {
         let mut description =
             NodeDescription { hostname: hostname.into(), ..NodeDescription::default() };
-        let label = version.map(|v| (OWN_AGENT_LABEL.into(), v.into()));
+        let label = version.map(|v| (types::EngineLabel::Agent.key().into(), v.into()));
         description.engine.labels.extend(label);
         let node = Node {
             description: Some(description.into()),

@@ -4,9 +4,9 @@ mod attempts;
 
 use control::volume::backup;
 use types::claim::VolumePolicy;
-use types::local_snapshot::{self, LIFETIME};
+use types::local_snapshot::LIFETIME;
 use types::operation::Phase;
-use types::{Claim, Node, Operation};
+use types::{Capability, Claim, Node, Operation};
 
 use super::*;
 
@@ -42,7 +42,7 @@ impl Shop {
     fn support_snapshots(&mut self) {
         let mut node = Node::clone(self.0.state.nodes().get(NodeId::MIN).unwrap());
         let description = Arc::make_mut(node.description.as_mut().unwrap());
-        description.engine.plugins.push(local_snapshot::plugin());
+        description.engine.plugins.push(Capability::LocalSnapshots);
         self.0.update(node).unwrap();
 
         let local = self.0.state.claims().iter().map(|claim| claim.volume.clone()).collect();

@@ -1,6 +1,7 @@
 //! A node as JSON.
 
 use serde_json::{Value, json};
+use types::capabilities::HIDDEN_KINDS;
 use wire::api::{
     ManagerStatus, Node, NodeDescription, NodeRole, NodeSpec, NodeStatus, NodeTlsInfo,
     PluginDescription,
@@ -30,18 +31,13 @@ fn spec(spec: &NodeSpec) -> Value {
         .done()
 }
 
-/// The plugin types with which a node advertises capabilities to the scheduler. They are not real
-/// engine plugins, so they are hidden from Docker clients.
-const CAPABILITY_KINDS: [&str; 6] =
-    ["Allow", "Device", "Feature", "Image", "Ingress", "OCIRuntime"];
-
 fn description(description: &NodeDescription) -> Value {
     let platform =
         description.platform.as_ref().map(|p| json!({"Architecture": p.architecture, "OS": p.os}));
     let plugin = |p: &PluginDescription| json!({"Type": p.r#type, "Name": p.name});
     let engine = description.engine.as_ref().map(|engine| {
         let mut plugins = engine.plugins.clone();
-        plugins.retain(|p| !CAPABILITY_KINDS.contains(&p.r#type.as_str()));
+        plugins.retain(|p| !HIDDEN_KINDS.contains(&p.r#type.as_str()));
         Fields::default()
             .with("EngineVersion", engine.engine_version.as_str())
             .unless_empty("Labels", texts(&engine.labels))

@@ -163,7 +163,7 @@ impl From<&EngineDescription> for api::EngineDescription {
         Self {
             engine_version: engine.version.clone(),
             labels: engine.labels.clone(),
-            plugins: engine.plugins.iter().cloned().map(plugin).collect(),
+            plugins: engine.plugins.iter().map(PluginDescription::from).map(plugin).collect(),
         }
     }
 }

@@ -11,6 +11,7 @@ mod workload;
 use std::sync::Arc;
 use std::time::Duration;
 
+use types::capabilities::Capabilities;
 use types::cluster::{
     CaConfig, EncryptionKey, ExternalCa, JoinTokens, RaftConfig, RootCa, RootRotation,
 };
@@ -439,7 +440,9 @@ impl Gen {
             engine: EngineDescription {
                 version: self.text(),
                 labels: self.labels(),
-                plugins: self.list(|g| PluginDescription { kind: g.text(), name: g.text() }),
+                plugins: Capabilities::from_iter(
+                    self.list(|g| PluginDescription { kind: g.text(), name: g.text() }),
+                ),
             },
             tls_info: self.maybe(|g| TlsInfo {
                 trust_root: g.bytes(),

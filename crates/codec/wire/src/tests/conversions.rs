@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 use prost::Message;
+use types::capabilities::{Capability, Family};
+use types::node::EngineDescription;
 use types::task::{Runtime, TaskSpec};
 use types::{ServiceMode, ServiceSpec, Task, naming};
 
@@ -210,4 +212,26 @@ fn a_task_read_from_the_wire_has_the_name_that_swarmkit_gives_it() {
     assert_eq!(name(&task), format!("web.4.{}", task.id));
     task.slot = 0;
     assert_eq!(name(&task), format!("web.{}.{}", task.node_id.unwrap(), task.id));
+}
+
+#[test]
+fn an_engine_keeps_the_bytes_of_its_plugins_and_labels_in_their_order() {
+    let bytes: &[u8] = b"\x0a\x0629.1.0\
+        \x12\x14\x0a\x0bswarm.agent\x12\x050.5.0\
+        \x12\x10\x0a\x0bswarm.later\x12\x01x\
+        \x12\x13\x0a\x0eswarm.link-mtu\x12\x01?\
+        \x1a\x11\x0a\x07Network\x12\x06swarmd\
+        \x1a\x10\x0a\x07Feature\x12\x05later\
+        \x1a\x10\x0a\x05Allow\x12\x07devices\
+        \x1a\x0f\x0a\x06Volume\x12\x05local\
+        \x1a\x20\x0a\x07Network\x12\x15swarmd-interface/eth0\
+        \x1a\x11\x0a\x07Network\x12\x06swarmd";
+
+    let engine = EngineDescription::from(api::EngineDescription::decode(bytes).unwrap());
+
+    assert!(engine.plugins.has(Capability::OverlayNetworks));
+    assert!(engine.plugins.has_named(Family::Permission, "devices"));
+    assert!(engine.plugins.has_named(Family::Interface, "eth0"));
+    assert_eq!(engine.conditions().agent_version(), Some("0.5.0"));
+    assert_eq!(api::EngineDescription::from(&engine).encode_to_vec(), bytes);
 }

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use cluster_state::{Action, Key, Object};
 use types::network::{IpamConfig, IpamOptions, NetworkAttachmentConfig};
-use types::node::{EngineDescription, NodeDescription, PluginDescription};
+use types::node::{EngineDescription, NodeDescription};
 use types::service::ResolutionMode;
 use types::{
-    Annotations, Network, NetworkSpec, Node, NodeId, NodeSpec, ServiceId, ServiceSpec, TaskId,
-    TaskState,
+    Annotations, Capability, Network, NetworkSpec, Node, NodeId, NodeSpec, ServiceId, ServiceSpec,
+    TaskId, TaskState,
 };
 
 use super::{Harness, spec};
@@ -170,13 +170,14 @@ fn networks_get_subnets_that_overlap_with_no_other_and_hold_no_node() {
 #[test]
 fn ingress_port_creates_network_and_node_addresses() {
     let mut harness = Harness::new();
-    let node = |n: u128, plugins: Vec<PluginDescription>| {
+    let node = |n: u128, capabilities: Vec<Capability>| {
         let mut node = Node::new(NodeId::from_u128(n).unwrap(), NodeSpec::default());
+        let plugins = capabilities.into_iter().collect();
         let engine = EngineDescription { plugins, ..EngineDescription::default() };
         node.description = Some(Arc::new(NodeDescription { engine, ..NodeDescription::default() }));
         Action::Create(Object::from(node))
     };
-    let able = || vec![PluginDescription::overlay_networks()];
+    let able = || vec![Capability::OverlayNetworks];
     harness.apply(vec![node(1, able()), node(2, Vec::new())]);
     harness.service("inner", vec![super::host_port(80, 0)]);
     harness.settle();
@@ -204,7 +205,7 @@ fn prefers_subnets_outside_node_routes() {
         ("10.0.0.0/9 10.128.0.0/9", "10.0.0.0/24"),
     ] {
         let mut description = NodeDescription::default();
-        let label = types::network_status::ROUTES_LABEL;
+        let label = types::EngineLabel::Routes.key();
         description.engine.labels.insert(label.into(), routes.into());
         let mut node = Node::new(NodeId::from_u128(1).unwrap(), NodeSpec::default());
         node.description = Some(Arc::new(description));
@@ -231,7 +232,7 @@ fn the_mtu_of_a_new_network_fits_the_smallest_link() {
         let mut harness = Harness::new();
         for (n, link) in (1..).zip(links) {
             let mut description = NodeDescription::default();
-            let label = types::network_status::LINK_MTU_LABEL;
+            let label = types::EngineLabel::LinkMtu.key();
             description.engine.labels.insert(label.into(), link.into());
             let mut node = Node::new(NodeId::from_u128(n).unwrap(), NodeSpec::default());
             node.description = Some(Arc::new(description));

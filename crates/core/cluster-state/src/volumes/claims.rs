@@ -86,7 +86,7 @@ impl State {
     /// Whether a disk that new tasks need is almost full on a node. Agents before 0.5.0 report that
     /// only in their inventory.
     pub fn has_full_disk(&self, node: &types::Node) -> bool {
-        types::disk_status::system_shortages(node).next().is_some()
+        node.conditions().system_shortages().next().is_some()
             || self.inventories().get(node.id).is_some_and(|inventory| inventory.is_disk_full)
     }
 }

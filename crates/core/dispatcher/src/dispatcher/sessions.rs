@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::State;
-use types::node::{EXECUTOR_PROBLEM_LABEL, NodeDescription};
+use types::node::NodeDescription;
 use types::{Entropy, NodeId, NodeRole, Timestamp};
 
 use super::{Context, Dispatcher, heartbeat_period, heartbeat_timeout};
@@ -375,8 +375,8 @@ impl Dispatcher {
 
 /// Returns the executor problem that a node reports, truncated for storage.
 fn executor_problem(open: &OpenSession) -> Option<String> {
-    let labels = &open.description.as_ref()?.engine.labels;
-    let mut text = labels.get(EXECUTOR_PROBLEM_LABEL)?.clone();
+    let conditions = open.description.as_ref()?.engine.conditions();
+    let mut text = conditions.executor_problem()?.to_owned();
     text.truncate(text.floor_char_boundary(PROBLEM_BYTES_MAX));
     Some(text)
 }

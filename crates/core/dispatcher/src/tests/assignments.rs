@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cluster_state::Action;
 use proptest::prelude::*;
-use types::{NodeState, TaskState};
+use types::{Capability, NodeState, TaskState};
 
 use super::rig::*;
 use crate::*;
@@ -297,10 +297,10 @@ fn a_node_without_host_paths_gets_the_bind_mount_that_one_stands_for() {
         ..Mount::default()
     };
     let bind = converted.original_bind().unwrap();
-    for (plugins, expected) in [(vec![], &bind), (vec![host_path::plugin()], &converted)] {
+    for (plugins, expected) in [(vec![], &bind), (vec![Capability::HostPaths], &converted)] {
         let (mut rig, node) = (Rig::new(1, NodeState::Unknown), node_id(0));
         let mut description = NodeDescription::default();
-        description.engine.plugins = plugins;
+        description.engine.plugins.extend(plugins);
         let opened = rig.open_as(node, "", description);
         rig.pass(secs(1));
         let stream = rig.assignments(node, &rig.session_of(opened).unwrap());

@@ -187,7 +187,7 @@ impl Rig {
     /// Opens a session that reports an executor problem.
     pub(super) fn report_problem(&mut self, node: NodeId, problem: &str) -> StreamId {
         let mut description = NodeDescription::default();
-        let label = types::node::EXECUTOR_PROBLEM_LABEL.to_owned();
+        let label = types::EngineLabel::ExecutorProblem.key().to_owned();
         description.engine.labels.insert(label, problem.to_owned());
         self.open_as(node, "", description)
     }

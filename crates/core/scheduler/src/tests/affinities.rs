@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use cluster_state::Action;
 use types::container::{Mount, MountKind};
-use types::node::IMAGES_LABEL;
 use types::options::Strategy;
 use types::service::Service;
 use types::task::PlacementPreference;
-use types::{Node, Runtime, ServiceSpec, TaskState};
+use types::{Capability, EngineLabel, Node, Runtime, ServiceSpec, TaskState};
 
 use crate::tests::fixtures::*;
 
@@ -32,7 +31,7 @@ fn node_with_images(n: u64, images: &str) -> Node {
     let mut node = node(n);
     let described = Arc::make_mut(node.description.as_mut().unwrap());
     let labels = &mut described.engine.labels;
-    labels.insert(IMAGES_LABEL.into(), images.into());
+    labels.insert(EngineLabel::Images.key().into(), images.into());
     node
 }
 
@@ -286,7 +285,7 @@ fn standalone_containers_need_plugin_and_obey_label_anti_affinity() {
     let takes = |n| {
         let mut node = node(n);
         let described = Arc::make_mut(node.description.as_mut().unwrap());
-        described.engine.plugins.push(types::standalone::plugin());
+        described.engine.plugins.push(Capability::Standalone);
         node
     };
     let mut world = World::with([node(1), takes(2), takes(3)]);

@@ -185,7 +185,7 @@ fn ranking_lists_branches_soft_expressions_weight_and_image() {
         let described = std::sync::Arc::make_mut(node.description.as_mut().unwrap());
         let labels = &mut described.engine.labels;
         if n == 3 {
-            labels.insert(types::node::IMAGES_LABEL.into(), "redis:7".into());
+            labels.insert(types::EngineLabel::Images.key().into(), "redis:7".into());
         }
         node
     };

@@ -226,7 +226,7 @@ fn a_node_that_rejected_a_task_comes_last_at_once() {
 fn set_disk_full(world: &mut World, node: u64, is_full: bool) {
     world.edit_node(node, |node| {
         let description = std::sync::Arc::make_mut(node.description.as_mut().unwrap());
-        let label = types::disk_status::ENGINE_LABEL;
+        let label = types::EngineLabel::FullEngineDisks.key();
         if is_full {
             description.engine.labels.insert(label.into(), "/ is short of space".into());
         } else {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use cluster_state::State;
 use constraint::affinity;
 use proptest::prelude::*;
-use types::node::IMAGES_LABEL;
+use types::EngineLabel;
 use types::options::Strategy as Ranking;
 use types::task::PlacementPreference;
 use types::{NodeId, Runtime, ServiceSpec, Task, TaskId, TaskState};
@@ -95,7 +95,7 @@ fn nodes(count: u64) -> impl Iterator<Item = types::Node> {
         described.resources.nano_cpus = (2 + n as i64 % 5) * CPU;
         if n % 3 == 0 {
             let labels = &mut described.engine.labels;
-            labels.insert(IMAGES_LABEL.into(), "redis:7 nginx:latest".into());
+            labels.insert(EngineLabel::Images.key().into(), "redis:7 nginx:latest".into());
         }
         node
     })
@@ -185,7 +185,7 @@ fn rank(state: &State, placed: &Assignments<'_>, task: &Task, node: &types::Node
     let label = &node.description.as_ref().unwrap().engine.labels;
     let image = &task.spec().container().unwrap().image;
     let held = match image.as_str() {
-        "redis:7" | "nginx" => label.contains_key(IMAGES_LABEL),
+        "redis:7" | "nginx" => label.contains_key(EngineLabel::Images.key()),
         _ => false,
     };
     (missed, order, !held)

@@ -356,7 +356,7 @@ pub static SETTINGS: &[Setting] = &[
     },
     // The leader adds this label to assignments.
     Setting {
-        key: claim::MUST_EXIST_LABEL,
+        key: crate::assignment::MUST_EXIST_LABEL,
         carrier: Carrier::VolumeLabel,
         level: Level::Custom(level::VOLUME_CLAIMS),
         role: Access::Admin(r#"the label "swarm.volume.must-exist""#),

@@ -24,9 +24,6 @@ pub const FIRST_NODE_LABEL: &str = "swarm.volume.first-node";
 /// Volume label: `true` if the volume is created outside the cluster.
 pub const EXTERNAL_LABEL: &str = "swarm.volume.external";
 
-/// Volume label that the leader adds to an assignment: the node must not create the volume.
-pub const MUST_EXIST_LABEL: &str = "swarm.volume.must-exist";
-
 /// Maximum number of volume names that a node reports.
 pub const INVENTORY_NAMES_MAX: usize = 4_096;
 

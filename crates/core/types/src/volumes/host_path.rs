@@ -7,19 +7,12 @@
 pub mod probe;
 
 use crate::Labels;
-use crate::claim::MUST_EXIST_LABEL;
+use crate::assignment::MUST_EXIST_LABEL;
 use crate::container::{BindOptions, Mount, MountKind, Propagation};
-use crate::node::{Node, PluginDescription};
 
 /// Volume label of a converted bind mount. The value is `bind`, followed by the mount's bind
 /// options. Spaces separate the words.
 pub const LABEL: &str = "swarm.volume.host-path";
-
-/// Kind of the plugin that a node lists if it treats host paths as volumes.
-pub const PLUGIN_KIND: &str = "Feature";
-
-/// Name of that plugin.
-pub const PLUGIN_NAME: &str = "host-path";
 
 const NAME_PREFIX: &str = "host-";
 
@@ -155,17 +148,6 @@ fn bind_options(label_value: &str) -> BindOptions {
         readonly_nonrecursive: has("ro-nonrecursive"),
         readonly_force_recursive: has("ro-recursive"),
     }
-}
-
-/// Returns the plugin that a node lists if it treats host paths as volumes.
-pub fn plugin() -> PluginDescription {
-    PluginDescription { kind: PLUGIN_KIND.to_owned(), name: PLUGIN_NAME.to_owned() }
-}
-
-/// Whether a node treats host paths as volumes. Stock engines and earlier releases do not.
-pub fn is_supported(node: &Node) -> bool {
-    let mut plugins = node.description.iter().flat_map(|d| &d.engine.plugins);
-    plugins.any(|plugin| plugin.kind == PLUGIN_KIND && plugin.name == PLUGIN_NAME)
 }
 
 impl Mount {

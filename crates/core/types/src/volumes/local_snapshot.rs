@@ -5,9 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::host_path::PLUGIN_KIND;
 use crate::id::{OperationId, ReleaseId};
-use crate::node::{Node, PluginDescription};
 use crate::time::Timestamp;
 
 /// How long a snapshot is kept.
@@ -34,14 +32,4 @@ pub struct SnapshotRestore {
     pub release: ReleaseId,
     /// The operation that took the snapshot.
     pub snapshot: OperationId,
-}
-
-/// The feature that a node reports if it can take local snapshots.
-pub fn plugin() -> PluginDescription {
-    PluginDescription { kind: PLUGIN_KIND.to_owned(), name: "local-snapshots".to_owned() }
-}
-
-/// Whether a node can take local snapshots.
-pub fn is_supported(node: &Node) -> bool {
-    node.description.iter().any(|description| description.engine.plugins.contains(&plugin()))
 }

@@ -8,7 +8,6 @@ use std::str::FromStr;
 
 use crate::container::{ContainerSpec, Mount};
 use crate::image::Blob;
-use crate::node::PluginDescription;
 use crate::secret::Secret;
 
 /// Volume label: the number of secrets that hold the archive. It is 0 for a stored archive.
@@ -35,16 +34,6 @@ pub const FILE: &str = "project-file";
 
 /// The maximum size of a stored archive.
 pub const STORED_BYTES_MAX: u64 = crate::image::LAYER_BYTES_MAX;
-
-/// Kind of the plugin that a node lists if it can seed volumes.
-pub const PLUGIN_KIND: &str = "Feature";
-
-/// Name of that plugin.
-pub const PLUGIN_NAME: &str = "volume-seed";
-
-/// Name of the plugin that a node lists if it can also fetch stored archives, and adopt data that
-/// is already on its disk.
-pub const STORED_PLUGIN_NAME: &str = "volume-content";
 
 /// Secrets with a target in this directory are not mounted into the container.
 const TARGET_DIR: &str = "/.swarm-seed/";
@@ -80,20 +69,6 @@ pub fn parts(mount: &Mount) -> Option<usize> {
 pub fn is_stored(container: &ContainerSpec, mount: &Mount) -> bool {
     let mut targets = container.secrets.iter().flat_map(|secret| &secret.file);
     parts(mount) == Some(0) && targets.any(|file| file.name == ticket_target(&mount.source))
-}
-
-/// Returns the plugin that a node lists if it can seed volumes.
-pub fn plugin() -> PluginDescription {
-    feature(PLUGIN_NAME)
-}
-
-/// Returns the plugin that a node lists if it can fetch stored archives.
-pub fn stored_plugin() -> PluginDescription {
-    feature(STORED_PLUGIN_NAME)
-}
-
-fn feature(name: &str) -> PluginDescription {
-    PluginDescription { kind: PLUGIN_KIND.to_owned(), name: name.to_owned() }
 }
 
 /// The value of [`BLOB_LABEL`] for a blob.

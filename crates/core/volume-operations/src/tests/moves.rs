@@ -1,5 +1,7 @@
 //! Moves from node 2 to node 3.
 
+use types::Capability;
+
 use super::*;
 
 impl World {
@@ -131,7 +133,7 @@ fn a_host_path_is_not_given_to_a_node_that_would_take_it_for_an_ordinary_volume(
         }
         let mut next = Node::clone(world.state.nodes().get(node(upgraded)).unwrap());
         let mut description = types::node::NodeDescription::default();
-        description.engine.plugins = vec![types::host_path::plugin()];
+        description.engine.plugins.push(Capability::HostPaths);
         next.description = Some(description.into());
         world.write(vec![Action::Update(next.into())]);
     }

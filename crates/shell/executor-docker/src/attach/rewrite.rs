@@ -10,7 +10,7 @@ use overlay::{attached_network_name, read_attached_network_name};
 use serde_json::{Map, Value, json};
 use types::Network;
 use types::network::NODE_NETWORKS;
-use types::network_status::SYSCTLS_OPTION;
+use types::network::SYSCTLS_OPTION;
 
 use super::AttachmentRequest;
 use super::task_networks::TaskNetworks;

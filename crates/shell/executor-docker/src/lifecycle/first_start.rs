@@ -11,9 +11,10 @@ use std::{fs, io};
 
 use bollard::models::ContainerInspectResponse;
 use executor::{ExecError, Exit, ExitCause, TaskRun};
+use types::TaskId;
+use types::assignment::AssignmentOptions;
 use types::host_path::is_system;
 use types::task::ContainerStatus;
-use types::{TaskId, first_start};
 
 use super::{Lifecycle, RECHECK_INTERVAL};
 use crate::time;
@@ -71,7 +72,7 @@ impl Lifecycle {
         grace: Duration,
     ) -> Result<Option<Duration>, ExecError> {
         let task = run.id();
-        let decision = match first_start::assigned_deadline(&run.task) {
+        let decision = match AssignmentOptions::of(&run.task).first_start {
             Some(deadline) => self.examine_first_start(task, container, deadline).await?,
             None if self.tasks.entry(task).observed().is_set_member => {
                 Decision::Wait(RECHECK_INTERVAL)
@@ -104,7 +105,7 @@ impl Lifecycle {
         let entry = self.tasks.entry(run.id());
         let is_repeated = std::mem::replace(&mut entry.observed().was_reported_started, true);
         let has_routes = !run.task.service_spec.options.routes.is_empty();
-        if !is_repeated || !has_routes || first_start::assigned_deadline(&run.task).is_none() {
+        if !is_repeated || !has_routes || AssignmentOptions::of(&run.task).first_start.is_none() {
             return Ok(false);
         }
 
@@ -140,7 +141,8 @@ impl Lifecycle {
 /// Corrects the engine's account of an exit. A first start keeps running while it is unhealthy, so
 /// that status does not mean that it was stopped.
 pub(super) fn without_health_status(run: &TaskRun, mut exit: Exit) -> Exit {
-    if exit.cause == ExitCause::Unhealthy && first_start::assigned_deadline(&run.task).is_some() {
+    if exit.cause == ExitCause::Unhealthy && AssignmentOptions::of(&run.task).first_start.is_some()
+    {
         exit.cause = ExitCause::Ended;
         exit.detail.clear();
     }

@@ -6,7 +6,7 @@ use bollard::models::{
 };
 use executor::ExecError;
 use types::ContainerSpec;
-use types::claim::MUST_EXIST_LABEL;
+use types::assignment::MUST_EXIST_LABEL;
 use types::container::{BindOptions, Mount, MountKind, Propagation, TmpfsOptions, VolumeOptions};
 
 use super::{map, some, text};

@@ -10,10 +10,10 @@ use dataplane::{ADDRESS_OPTION, IPV6_ADDRESS_OPTION, NETWORK_OPTION, TASK_OPTION
 use executor::{ExecError, TaskRun};
 use overlay::engine_network_name;
 use types::Network;
+use types::network::SYSCTLS_OPTION;
 use types::network::{
     NODE_NETWORKS, NetworkAttachment, NetworkAttachmentConfig, ipv4_without_prefix,
 };
-use types::network_status::SYSCTLS_OPTION;
 use types::service::{PortConfig, PublishMode};
 
 /// The ports of a task that its node publishes.

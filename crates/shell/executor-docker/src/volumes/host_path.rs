@@ -222,7 +222,7 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use types::Driver;
-    use types::claim::MUST_EXIST_LABEL;
+    use types::assignment::MUST_EXIST_LABEL;
     use types::container::{MountKind, VolumeOptions};
 
     use super::*;

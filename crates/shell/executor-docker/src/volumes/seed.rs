@@ -14,7 +14,7 @@ use tokio::sync::{OwnedMutexGuard, mpsc};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio_util::io::{StreamReader, SyncIoBridge};
 use types::SecretBytes;
-use types::claim::MUST_EXIST_LABEL;
+use types::assignment::MUST_EXIST_LABEL;
 use types::container::Mount;
 use types::seed::{self, DIRECTORY_LABEL, OWNER_LABEL, Owner, PARTS_LABEL, Ticket};
 

@@ -33,7 +33,6 @@ use support::{Relay, TestNode, docker, output, require_engine, shell};
 use types::container::{
     FileTarget, Healthcheck, Mount, MountKind, PullOptions, TmpfsOptions, Ulimit, VolumeOptions,
 };
-use types::node::PluginDescription;
 use types::service::{EndpointSpec, PortConfig, PublishMode};
 use types::{NodeId, Resources, SecretBytes, TaskId};
 
@@ -555,29 +554,24 @@ async fn drivers_of_enabled_plugins_are_offered() {
     });
     let executor = engine.executor(&node).await;
     let described = within(executor.describe()).await.unwrap();
-    let loki = PluginDescription { kind: "Log".into(), name: "loki:latest".into() };
     // The network plugins depend on the machine, not on the engine.
-    let is_own = |plugin: &PluginDescription| plugin.name.starts_with("swarmd");
-    let offered = described.engine.plugins.into_iter();
-    let offered: Vec<_> = offered.filter(|plugin| !is_own(plugin)).collect();
-    let [options, shared] = ["run-options", "shared-networks"]
-        .map(|name| PluginDescription { kind: "Feature".into(), name: name.into() });
-    let (standalone, seed) = (types::standalone::plugin(), types::seed::plugin());
-    let (stored, one_off) = (types::seed::stored_plugin(), types::one_off::plugin());
-    let (image, host_path) = (types::image::plugin(), types::host_path::plugin());
+    let offered: Vec<_> = (described.engine.plugins.iter())
+        .filter(|plugin| !plugin.name().starts_with("swarmd"))
+        .map(|plugin| format!("{} {}", plugin.kind(), plugin.name()))
+        .collect();
     assert_eq!(
         offered,
         [
-            loki,
-            options,
-            shared,
-            standalone,
-            seed,
-            stored,
-            types::local_snapshot::plugin(),
-            image,
-            host_path,
-            one_off
+            "Log loki:latest",
+            "Feature run-options",
+            "Feature shared-networks",
+            "Runtime standalone",
+            "Feature volume-seed",
+            "Feature volume-content",
+            "Feature local-snapshots",
+            "Image cluster-store",
+            "Feature host-path",
+            "Runtime one-off"
         ]
     );
 }

@@ -3,7 +3,6 @@
 use executor::{Executor, FileKind, TaskFile};
 use types::SecretBytes;
 use types::container::FileTarget;
-use types::network_status::PROBLEM_LABEL;
 
 use crate::stub::StubEngine;
 use crate::support::TestNode;
@@ -18,20 +17,12 @@ async fn reports_the_network_and_file_limitations_of_a_rootless_engine() {
     let node = TestNode::new();
     let executor = engine.executor(&node).await;
     let described = executor.describe().await.unwrap().engine;
-    let names: Vec<_> = described.plugins.iter().map(|p| &*p.name).collect();
-    let images = types::image::plugin();
+    let names: Vec<_> = described.plugins.iter().map(|plugin| plugin.name()).collect();
     assert_eq!(
         names,
-        [
-            "run-options",
-            "shared-networks",
-            types::standalone::KIND,
-            &images.name,
-            types::host_path::PLUGIN_NAME,
-            types::one_off::PLUGIN_NAME
-        ]
+        ["run-options", "shared-networks", "standalone", "cluster-store", "host-path", "one-off"]
     );
-    assert!(described.labels[PROBLEM_LABEL].contains("rootless"));
+    assert!(described.conditions().network_problem().unwrap().contains("rootless"));
 
     if nix::unistd::geteuid().is_root() {
         let mut run = node.run(|_| {});

@@ -17,7 +17,6 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 use transport::Credentials;
-use types::network_status::PROBLEM_LABEL;
 use types::node::NodeDescription;
 use wire::swarm::v1 as pb;
 
@@ -78,11 +77,11 @@ impl Doctor {
         let ((kernel, peers), encrypted_peers) = paths;
 
         let executor_error = described.as_ref().err().cloned().unwrap_or_default();
-        let mut description = described.unwrap_or_default();
+        let description = described.unwrap_or_default();
         let identity = self.credentials.identity();
         let current = self.credentials.current();
         let root_expires = current.node().roots.not_after();
-        let network_problem = description.engine.labels.remove(PROBLEM_LABEL);
+        let network_problem = description.engine.conditions().network_problem().map(str::to_owned);
 
         pb::Examination {
             hostname: self.config.hostname.clone().unwrap_or(description.hostname),

@@ -201,7 +201,7 @@ fn render_nodes_and_tasks(out: &mut String, state: &State) {
     gauge(out, "swarm_manager_nodes", help, states.map(count_nodes));
 
     let live_nodes = state.nodes().iter().filter(|node| node.status.state != NodeState::Down);
-    let unhealthy = live_nodes.filter_map(|node| types::network_status::problem(node)).count();
+    let unhealthy = live_nodes.filter_map(|node| node.conditions().network_problem()).count();
     let help = "Nodes that report a network problem; `swarmctl node ls` tells which.";
     single_gauge(out, "swarm_manager_nodes_network_trouble", help, unhealthy);
 

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use cluster_state::{Action, Object};
 use overlay::{KeyStep, NodeNetworks, NodeSubscription, Registry};
 use types::entropy::SeededEntropy;
-use types::node::{NodeDescription, PluginDescription};
-use types::{Annotations, ClusterId, ClusterSpec, Driver, Entropy, NetworkSpec, NodeSpec};
+use types::node::NodeDescription;
+use types::{
+    Annotations, Capability, ClusterId, ClusterSpec, Driver, Entropy, NetworkSpec, NodeSpec,
+};
 
 use super::*;
 
@@ -29,8 +31,8 @@ impl World {
         let node = |(n, can): (u8, &bool)| {
             let mut description = NodeDescription::default();
             let plugins = &mut description.engine.plugins;
-            plugins.push(PluginDescription::overlay_networks());
-            plugins.extend(can.then(types::data_path::plugin));
+            plugins.push(Capability::OverlayNetworks);
+            plugins.extend(can.then_some(Capability::Encryption));
             let mut node = Node::new(id(n), NodeSpec::default());
             (node.description, node.status.state) = (Some(Arc::new(description)), NodeState::Ready);
             Object::from(node)

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use access::{Principal, masked};
 use types::image::{Blob, ImageKind, Manifest};
-use types::ingress::Ingress;
+use types::ingress::{self, Ingress};
 use types::options::Dependency;
 use wire::swarm::v1::node_impact::Quorum;
 use wire::swarm::v1::route_failure::Cause;

@@ -7,7 +7,7 @@ use control::network::data_path::{is_disconnected, may_send_cleartext};
 use pki::NodeChain;
 use types::data_path::TrafficEncryption;
 use types::naming::task_name;
-use types::{Node, NodeState, Task, network_status};
+use types::{Node, NodeState, Task};
 use wire::swarm::v1 as pb;
 
 const TASKS_MAX: usize = 2_000;
@@ -66,14 +66,14 @@ fn survey_node(state: &State, node: &Node) -> pb::SurveyedNode {
             Some(_) => "kernel".to_owned(),
             None => String::new(),
         },
-        link_mtu: network_status::link_mtu(node).map_or(0, u32::from),
+        link_mtu: node.conditions().link_mtu().map_or(0, u32::from),
         may_send_cleartext: may_send_cleartext(state, node),
         is_disconnected: is_disconnected(node),
         proxy_addr: proxy_addr(state, node).unwrap_or_default(),
         is_stock_engine: description.is_some_and(|description| !description.runs_swarmd()),
-        answers_probes: network_status::answers_probes(node),
+        answers_probes: node.conditions().answers_probes(),
         engine_version: version.unwrap_or_default(),
-        network_problem: network_status::problem(node).unwrap_or_default().to_owned(),
+        network_problem: node.conditions().network_problem().unwrap_or_default().to_owned(),
         certificate_expires_ns: identity.map_or(0, |identity| identity.not_after.0),
         availability: node.spec.availability.name().to_owned(),
     }

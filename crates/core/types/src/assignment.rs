@@ -1,0 +1,145 @@
+//! What the leader tells an agent about a task, besides its spec.
+//!
+//! SwarmKit's assignment has no field for that, so each [`Order`] is a label in the copy of the
+//! spec that the agent receives. The leader never stores that copy. Stock engines ignore these
+//! labels, and so do the releases that do not know them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::Task;
+
+/// The service label of [`Order::FirstStart`], with the deadline in milliseconds.
+const FIRST_START_LABEL: &str = "swarmd.first-start";
+
+/// The service label of [`Order::AllowLocalImage`], with an empty value.
+const LOCAL_IMAGE_LABEL: &str = "swarmd.local-image-fallback";
+
+/// The container label of [`Order::Member`], with the name. The container has it too.
+pub const MEMBER_LABEL: &str = "swarmd.member";
+
+/// The volume label of [`Order::RequireVolume`], with the value `true`. Read it with
+/// [`Mount::must_exist`](crate::container::Mount::must_exist).
+pub const MUST_EXIST_LABEL: &str = "swarm.volume.must-exist";
+
+/// An order to the agent of a task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Order<'a> {
+    /// This is a [first start](crate::first_start), which may fail its checks for so long.
+    FirstStart(Duration),
+    /// The node may use its own copy of a [pinned tag](crate::pinned_tag) that it cannot pull.
+    AllowLocalImage,
+    /// The task is the member of a set with this name, and keeps running while it is unhealthy.
+    Member(&'a str),
+    /// The node must not create the volume of the mounts with this source.
+    RequireVolume(&'a str),
+}
+
+impl Order<'_> {
+    /// Writes the order into an assignment, which is copied first if it is shared.
+    pub fn add_to(self, assignment: &mut Arc<Task>) {
+        let spec = Arc::make_mut(&mut Arc::make_mut(assignment).service_spec);
+
+        match self {
+            Self::FirstStart(deadline) => {
+                let millis = deadline.as_millis().to_string();
+                spec.annotations.labels.insert(FIRST_START_LABEL.to_owned(), millis);
+            }
+            Self::AllowLocalImage => {
+                spec.annotations.labels.insert(LOCAL_IMAGE_LABEL.to_owned(), String::new());
+            }
+            Self::Member(name) => {
+                if let Some(container) = spec.task.container_mut() {
+                    container.labels.insert(MEMBER_LABEL.to_owned(), name.to_owned());
+                }
+            }
+            Self::RequireVolume(source) => {
+                let mounts = spec.task.container_mut().into_iter().flat_map(|c| &mut c.mounts);
+                for mount in mounts.filter(|mount| mount.source == source) {
+                    let labels = &mut mount.volume.get_or_insert_default().labels;
+                    labels.insert(MUST_EXIST_LABEL.to_owned(), true.to_string());
+                }
+            }
+        }
+    }
+}
+
+/// The orders that an agent has received for a task as a whole.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct AssignmentOptions {
+    /// See [`Order::FirstStart`]. An ordinary start has none.
+    pub first_start: Option<Duration>,
+    /// See [`Order::AllowLocalImage`].
+    pub allows_local_image: bool,
+    /// See [`Order::Member`].
+    pub is_member: bool,
+}
+
+impl AssignmentOptions {
+    /// Reads the orders in an assignment.
+    pub fn of(assignment: &Task) -> Self {
+        let labels = &assignment.service_annotations().labels;
+        let millis = labels.get(FIRST_START_LABEL).and_then(|text| text.parse().ok());
+        let container = assignment.spec().container();
+
+        Self {
+            first_start: millis.map(Duration::from_millis),
+            allows_local_image: labels.contains_key(LOCAL_IMAGE_LABEL),
+            is_member: container.is_some_and(|spec| spec.labels.contains_key(MEMBER_LABEL)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::container::{Mount, MountKind};
+    use crate::{ContainerSpec, Labels, Runtime, ServiceSpec, TaskId};
+
+    fn task_with_volumes(sources: [&str; 2]) -> Arc<Task> {
+        let mounts = sources.map(|source| Mount {
+            kind: MountKind::Volume,
+            source: source.to_owned(),
+            ..Mount::default()
+        });
+        let container = ContainerSpec { mounts: mounts.into(), ..ContainerSpec::default() };
+
+        let mut spec = ServiceSpec::default();
+        spec.task.runtime = Runtime::Container(container.into());
+        Arc::new(Task::new(TaskId::MIN, spec))
+    }
+
+    fn pairs(labels: &Labels) -> Vec<String> {
+        labels.iter().map(|(key, value)| format!("{key}={value}")).collect()
+    }
+
+    #[test]
+    fn each_order_is_its_released_label_in_a_copy_of_the_task() {
+        let stored = task_with_volumes(["data", "cache"]);
+        let deadline = Duration::from_secs(600);
+
+        let mut sent = stored.clone();
+        Order::FirstStart(deadline).add_to(&mut sent);
+        Order::AllowLocalImage.add_to(&mut sent);
+        Order::Member("db-2").add_to(&mut sent);
+        Order::RequireVolume("data").add_to(&mut sent);
+
+        assert_eq!(
+            pairs(&sent.service_annotations().labels),
+            ["swarmd.first-start=600000", "swarmd.local-image-fallback="]
+        );
+        let container = sent.spec().container().unwrap();
+        assert_eq!(pairs(&container.labels), ["swarmd.member=db-2"]);
+        let volume = container.mounts[0].volume.as_ref().unwrap();
+        assert_eq!(pairs(&volume.labels), ["swarm.volume.must-exist=true"]);
+        assert_eq!(container.mounts[1].volume, None);
+
+        let expected = AssignmentOptions {
+            first_start: Some(deadline),
+            allows_local_image: true,
+            is_member: true,
+        };
+        assert_eq!(AssignmentOptions::of(&sent), expected);
+        assert_eq!(AssignmentOptions::of(&stored), AssignmentOptions::default());
+    }
+}

@@ -1,0 +1,199 @@
+//! The state of a node, as it reports that in the labels of its engine.
+//!
+//! [`EngineLabel`] declares the labels, and [`NodeConditions`] reads them. They stay in one map
+//! with the operator's own labels, because constraints and filters match both by their keys.
+
+use crate::node::{EngineDescription, Node};
+use crate::{Labels, Subnet};
+
+/// The maximum number of images that a node reports. Every manager stores them for every node.
+pub const IMAGES_MAX: usize = 32;
+
+/// The maximum size of [`EngineLabel::Images`]. For 100,000 nodes, this adds up to 200 MB.
+pub const IMAGES_BYTES_MAX: usize = 2 << 10;
+
+/// The maximum number of routes that a node reports. Every manager stores them for every node.
+pub const ROUTES_MAX: usize = 32;
+
+/// An engine label that swarmd sets. Stock engines set none.
+///
+/// The value for a full disk names directories and what they lack, such as `/var/lib/docker is
+/// short of inodes`. It has no figures, so that the node's record changes only when a shortage
+/// begins or ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EngineLabel {
+    /// The version of swarmd.
+    Agent,
+    /// The node's images, newest first and separated by spaces. Each has its tag or digest.
+    Images,
+    /// The subnets that the machine has routes to, separated by spaces.
+    Routes,
+    /// The MTU of the link that carries the traffic of the node's tasks.
+    LinkMtu,
+    /// Present on nodes that answer probes of the UDP port between nodes.
+    AnswersProbes,
+    /// The node's current network problem and how to fix it.
+    NetworkProblem,
+    /// Why the node's executor is unavailable. Such a node reports to the leader without opening a
+    /// session, and is listed as down with this reason.
+    ExecutorProblem,
+    /// The almost full disks that hold images, containers and volumes.
+    FullEngineDisks,
+    /// The disk of the state directory, if it is almost full.
+    FullStateDisk,
+    /// The other almost full disks that tasks write to, through bind mounts or volumes.
+    FullMountDisks,
+}
+
+impl EngineLabel {
+    /// Returns the key of the label.
+    pub const fn key(self) -> &'static str {
+        match self {
+            Self::Agent => "swarm.agent",
+            Self::Images => "swarm.images",
+            Self::Routes => "swarm.routes",
+            Self::LinkMtu => "swarm.link-mtu",
+            Self::AnswersProbes => "swarm.network-probes",
+            Self::NetworkProblem => "swarm.network-trouble",
+            Self::ExecutorProblem => "swarm.executor-trouble",
+            Self::FullEngineDisks => "swarm.full-disk.engine",
+            Self::FullStateDisk => "swarm.full-disk.state",
+            Self::FullMountDisks => "swarm.full-disk.mounts",
+        }
+    }
+
+    /// Sets this label among those of an engine.
+    pub fn set(self, labels: &mut Labels, value: impl Into<String>) {
+        labels.insert(self.key().to_owned(), value.into());
+    }
+}
+
+/// What a node's [`EngineLabel`]s say. A malformed value counts as absent.
+#[derive(Debug, Clone, Copy)]
+pub struct NodeConditions<'a>(&'a Labels);
+
+impl<'a> NodeConditions<'a> {
+    /// Reads the labels of an engine.
+    pub fn of(engine_labels: &'a Labels) -> Self {
+        Self(engine_labels)
+    }
+
+    fn get(self, label: EngineLabel) -> Option<&'a str> {
+        self.0.get(label.key()).map(String::as_str)
+    }
+
+    /// Returns the version of swarmd, or `None` for a stock Docker Engine.
+    pub fn agent_version(self) -> Option<&'a str> {
+        self.get(EngineLabel::Agent)
+    }
+
+    /// See [`EngineLabel::Images`].
+    pub fn images(self) -> impl Iterator<Item = &'a str> {
+        let images = self.get(EngineLabel::Images).unwrap_or_default();
+        images.split(' ').filter(|image| !image.is_empty())
+    }
+
+    /// See [`EngineLabel::Routes`].
+    pub fn routes(self) -> impl Iterator<Item = Subnet> {
+        let routes = self.get(EngineLabel::Routes).unwrap_or_default();
+        routes.split(' ').take(ROUTES_MAX).filter_map(|text| text.parse().ok())
+    }
+
+    /// See [`EngineLabel::LinkMtu`]. Nodes before 0.4.0 report none.
+    pub fn link_mtu(self) -> Option<u16> {
+        self.get(EngineLabel::LinkMtu)?.parse().ok()
+    }
+
+    /// See [`EngineLabel::AnswersProbes`].
+    pub fn answers_probes(self) -> bool {
+        self.get(EngineLabel::AnswersProbes).is_some()
+    }
+
+    /// See [`EngineLabel::NetworkProblem`].
+    pub fn network_problem(self) -> Option<&'a str> {
+        self.get(EngineLabel::NetworkProblem)
+    }
+
+    /// See [`EngineLabel::ExecutorProblem`].
+    pub fn executor_problem(self) -> Option<&'a str> {
+        self.get(EngineLabel::ExecutorProblem)
+    }
+
+    /// Returns the shortages of the disks that every new task needs.
+    pub fn system_shortages(self) -> impl Iterator<Item = &'a str> {
+        let labels = [EngineLabel::FullEngineDisks, EngineLabel::FullStateDisk];
+        labels.into_iter().filter_map(move |label| self.get(label))
+    }
+
+    /// See [`EngineLabel::FullMountDisks`].
+    pub fn mount_shortages(self) -> Option<&'a str> {
+        self.get(EngineLabel::FullMountDisks)
+    }
+}
+
+impl EngineDescription {
+    /// Returns what the engine's labels say about its node.
+    pub fn conditions(&self) -> NodeConditions<'_> {
+        NodeConditions(&self.labels)
+    }
+}
+
+impl Node {
+    /// Returns what the node has reported about its state. That is nothing without a description.
+    pub fn conditions(&self) -> NodeConditions<'_> {
+        static NO_LABELS: Labels = Labels::new();
+
+        match &self.description {
+            Some(description) => description.engine.conditions(),
+            None => NodeConditions(&NO_LABELS),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn labels(pairs: &[(&str, &str)]) -> Labels {
+        pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+    }
+
+    #[test]
+    fn the_released_labels_are_read() {
+        let labels = labels(&[
+            ("swarm.agent", "0.5.0"),
+            ("swarm.images", "redis:7 nginx@sha256:01"),
+            ("swarm.routes", "10.0.0.0/8 172.17.0.0/16"),
+            ("swarm.link-mtu", "1420"),
+            ("swarm.network-probes", "1"),
+            ("swarm.network-trouble", "network"),
+            ("swarm.executor-trouble", "executor"),
+            ("swarm.full-disk.engine", "engine"),
+            ("swarm.full-disk.state", "state"),
+            ("swarm.full-disk.mounts", "mounts"),
+        ]);
+        let conditions = NodeConditions::of(&labels);
+
+        assert_eq!(conditions.agent_version(), Some("0.5.0"));
+        assert_eq!(conditions.images().collect::<Vec<_>>(), ["redis:7", "nginx@sha256:01"]);
+        let routes: Vec<_> = conditions.routes().map(|route| route.to_string()).collect();
+        assert_eq!(routes, ["10.0.0.0/8", "172.17.0.0/16"]);
+        assert_eq!(conditions.link_mtu(), Some(1420));
+        assert!(conditions.answers_probes());
+        assert_eq!(conditions.network_problem(), Some("network"));
+        assert_eq!(conditions.executor_problem(), Some("executor"));
+        assert_eq!(conditions.system_shortages().collect::<Vec<_>>(), ["engine", "state"]);
+        assert_eq!(conditions.mount_shortages(), Some("mounts"));
+    }
+
+    #[test]
+    fn a_malformed_value_counts_as_absent() {
+        let labels =
+            labels(&[("swarm.images", " "), ("swarm.routes", "x"), ("swarm.link-mtu", "70000")]);
+        let conditions = NodeConditions::of(&labels);
+
+        assert_eq!(conditions.images().count(), 0);
+        assert_eq!(conditions.routes().count(), 0);
+        assert_eq!(conditions.link_mtu(), None);
+    }
+}
