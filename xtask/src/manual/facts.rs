@@ -10,9 +10,10 @@ const LIMITS: &str = "docs/reference/limits.md";
 const EXIT_CODES: &str = "docs/reference/exit-codes.md";
 
 /// Keys that look like labels, but that users neither set nor need to read.
-const INTERNAL_KEYS: [&str; 9] = [
+const INTERNAL_KEYS: [&str; 10] = [
     "swarm.localhost",
     "swarm.only:",
+    "swarm.option.",
     "swarmd.endpoint",
     "swarmd.first-start",
     "swarmd.local-image-fallback",

@@ -99,6 +99,7 @@ mod tests {
             ("swarm.cronjob.schedule", true),
             ("swarm.autoscaler", true),
             ("swarm.router.rule", true),
+            ("swarm.option.later", true),
             ("escaped.other", true),
             ("swarm.stratgy", false),
             ("swarm.depends_on", false),

@@ -19,6 +19,10 @@ use crate::time::Timestamp;
 /// The key prefix that is reserved for options.
 pub const PREFIX: &str = "swarm.";
 
+/// The key prefix of the service options of later releases. See
+/// `design/decisions/0456-reserve-a-prefix-for-later-service-options.md`.
+pub const RESERVED_PREFIX: &str = "swarm.option.";
+
 /// The service label that stores [`Stopped`].
 pub const STOPPED_LABEL: &str = "swarm.update.stopped";
 

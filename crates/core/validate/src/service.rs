@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 use types::defaults::LISTEN_PORT;
 use types::network::NetworkAttachmentConfig;
 use types::network_identity::Setting;
+use types::options::RESERVED_PREFIX;
 use types::service::{
     EndpointSpec, FailureAction, Protocol, PublishMode, ResolutionMode, UpdateConfig, UpdateOrder,
 };
+use types::settings::escaped;
 use types::{ServiceMode, ServiceSpec, image_volume};
 
 use crate::names::check_name;
@@ -125,8 +127,24 @@ pub fn service_warnings(spec: &ServiceSpec) -> Vec<Problem> {
         );
     }
 
+    warn_of_reserved_labels(&mut check, spec);
     crate::lenient::warn(&mut check, spec);
     check.into_problems()
+}
+
+/// Releases up to 0.5.0 store these like the labels of other tools, so this cannot be an error.
+fn warn_of_reserved_labels(check: &mut Check, spec: &ServiceSpec) {
+    let stored = spec.annotations.labels.keys();
+    for key in stored.filter_map(|key| key.strip_prefix(escaped::PREFIX)) {
+        check.require(
+            !key.starts_with(RESERVED_PREFIX),
+            "annotations.labels",
+            format_args!(
+                "{key:?} has no effect in this release; keys that begin with {RESERVED_PREFIX:?} \
+                 are reserved for later ones"
+            ),
+        );
+    }
 }
 
 fn check_mode(check: &mut Check, spec: &ServiceSpec) {

@@ -312,6 +312,18 @@ fn suggests_constraint_keys_and_warns_about_likely_mistakes() {
 }
 
 #[test]
+fn a_label_with_the_reserved_prefix_is_accepted_with_a_warning() {
+    for (key, warnings) in [("escaped.swarm.option.later", 1), ("escaped.swarm.options", 0)] {
+        let mut spec = container(|_| {});
+        spec.annotations.labels.insert(key.to_owned(), String::new());
+
+        assert_eq!(service(&spec), Ok(()));
+        assert_eq!(crate::service_warnings(&spec).len(), warnings, "{key}");
+        assert_eq!(crate::lenient_part(&spec), None);
+    }
+}
+
+#[test]
 fn affinity_and_priority_errors_have_a_path_and_suggestion() {
     let options = |priority, affinities: &[&str]| {
         with(|s| {
