@@ -16,12 +16,12 @@ use types::operation::{Integrity, OperationOutcome};
 use wire::swarm::v1::BackupRequest;
 
 use crate::disk::{self, DATA};
-use crate::error::{Context, Result};
+use crate::error::{Context, Error, Result};
 use crate::job::Job;
 use crate::journal::Journal;
 use crate::moment::{self, Moment, Seat};
 use crate::queue::Resource;
-use crate::restic::{Damage, Reading, Restic, Tags};
+use crate::restic::{Damage, Directory, Files, Reading, Restic, Tags};
 use crate::retention::apply_retention;
 use crate::snapshot::Copier;
 use crate::verify::{self, DAMAGE_HINT};
@@ -58,7 +58,7 @@ pub(crate) async fn run(
     let restic = job.restic(journal)?;
     let source = job.source().await?;
     // If the repository has to be created although an earlier backup exists, it was lost.
-    let was_lost = restic.create(false).await? && job.order.has_predecessor;
+    let was_lost = restic.create(Directory::InUse).await? && job.order.has_predecessor;
 
     // Capture the data. A snapshot needs disk space for a copy, so it waits for its turn.
     let _space = match (&source, method) {
@@ -80,8 +80,9 @@ pub(crate) async fn run(
     };
     // The inodes and change times of a copy do not show whether the original has changed, and a
     // damaged repository may lack the data of files that have not.
-    let reads_all = *method != Method::Live || !matches!(checked, Ok(None));
-    let (snapshot_id, bytes) = restic.backup(&dir, tags, moment.time, reads_all).await?;
+    let can_skip = *method == Method::Live && matches!(checked, Ok(None));
+    let files = if can_skip { Files::Changed } else { Files::All };
+    let (snapshot_id, bytes) = restic.backup(&dir, tags, moment.time, files).await?;
 
     let mut outcome = OperationOutcome {
         paused_millis: u64::try_from(moment.paused.as_millis()).unwrap_or(u64::MAX),
@@ -241,7 +242,7 @@ async fn dump(
         .iter()
         .filter(|user| user.service_name.as_deref() == Some(service))
         .find_map(|user| user.task)
-        .ok_or_else(|| format!("no task of service {service} runs with the volume"))?;
+        .ok_or_else(|| Error::new(format!("no task of service {service} runs with the volume")))?;
 
     let command = ExecCommand {
         args: ["sh", "-c", line].map(str::to_owned).into(),
@@ -267,11 +268,11 @@ async fn store_dump(
     let limit = timeout.unwrap_or(DUMP_TIMEOUT_MAX);
     let stored = tokio::time::timeout(limit, store_output(running, service, dir)).await;
     stored.unwrap_or_else(|_| {
-        Err(format!(
-            "the dump command in service {service} did not end within {}s\nhint: correct the \
-             command, or raise its timeout",
+        Err(Error::new(format!(
+            "the dump command in service {service} did not end within {}s",
             limit.as_secs()
         ))
+        .hint("correct the command, or raise its timeout"))
     })
 }
 
@@ -285,7 +286,10 @@ async fn store_output(mut running: RunningCommand, service: &str, dir: &Path) ->
     let mut stderr = Vec::new();
     let code = loop {
         let output = running.output.recv().await;
-        match output.ok_or("the dump broke off")?.cannot("run the dump command")? {
+        match output
+            .ok_or_else(|| Error::new("the dump broke off"))?
+            .cannot("run the dump command")?
+        {
             CommandOutput::Data(Output::Stdout, data) => {
                 disk::ensure_free_space(dir, data.len() as u64).cannot("store the dump")?;
                 file.write_all(&data).await.cannot("store the dump")?;
@@ -308,13 +312,14 @@ async fn store_output(mut running: RunningCommand, service: &str, dir: &Path) ->
     };
     let errors = String::from_utf8_lossy(&stderr).split_whitespace().collect::<Vec<_>>().join(" ");
     let text = format!("the dump command in service {service} {fault}: {errors}");
-    Err(text.trim_end_matches([':', ' ']).to_owned())
+    Err(Error::new(text.trim_end_matches([':', ' '])))
 }
 
 /// Writes the cluster state to a file in `dir`. Only a manager is authorized to read it.
 async fn cluster_state(job: &Job, dir: &Path) -> Result<()> {
-    let failed =
-        |status: tonic::Status| format!("cannot read the cluster state: {}", status.message());
+    let failed = |status: tonic::Status| {
+        Error::new(format!("cannot read the cluster state: {}", status.message()))
+    };
     let mut client = ClusterClient::new(job.node.channel().await);
     let mut chunks = client.backup(BackupRequest {}).await.map_err(failed)?.into_inner();
 
@@ -322,7 +327,8 @@ async fn cluster_state(job: &Job, dir: &Path) -> Result<()> {
     while let Some(chunk) = chunks.message().await.map_err(failed)? {
         bytes.extend_from_slice(&chunk.data);
     }
-    wire::state_backup::verify_checksum(&bytes).ok_or("the cluster state broke off")?;
+    wire::state_backup::verify_checksum(&bytes)
+        .ok_or_else(|| Error::new("the cluster state broke off"))?;
 
     disk::create_private(dir)?;
     let path = dir.join(CLUSTER_FILE);
@@ -364,7 +370,7 @@ mod tests {
             ("rows", Some(2), "exited with code 2"),
             ("rows", None, "did not end within"),
         ] {
-            let error = stored(text, code).await.unwrap_err();
+            let error = stored(text, code).await.unwrap_err().to_string();
             assert!(error.contains(fault), "{error}");
         }
     }

@@ -6,6 +6,7 @@ use types::operation::{OperationKind, OperationOutcome, Phase};
 use crate::error::Result;
 use crate::job::Job;
 use crate::journal::Journal;
+use crate::restic::Directory;
 use crate::restore::Source;
 use crate::{backup, local_snapshot, moves, restore, verify};
 
@@ -42,10 +43,10 @@ pub(crate) async fn execute(job: Job) {
             tracing::info!(%id, kind, volume, "operation succeeded");
             job.report(Phase::Done, &outcome).await;
         }
-        Err(message) => {
-            tracing::warn!(%id, kind, volume, error = ?message, "operation failed");
+        Err(error) => {
+            tracing::warn!(%id, kind, volume, ?error, "operation failed");
             let outcome = OperationOutcome {
-                message: format!("node {}: {message}", job.order.hostname),
+                message: format!("node {}: {error}", job.order.hostname),
                 ..OperationOutcome::default()
             };
             job.report(Phase::Failed, &outcome).await;
@@ -69,7 +70,7 @@ async fn run(job: &Job, journal: &mut Journal) -> Result<OperationOutcome> {
     let mut outcome = OperationOutcome::default();
     match &job.operation.work {
         OperationKind::Check => {
-            if !job.restic(journal)?.create(true).await? {
+            if !job.restic(journal)?.create(Directory::MayBeNew).await? {
                 outcome.message = "the location already holds backups".to_owned();
             }
         }

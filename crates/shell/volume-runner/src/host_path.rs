@@ -24,7 +24,7 @@ pub(crate) use self::layout::{FILE_ENTRY, existing, remove_spare};
 use self::layout::{MountTable, resolve};
 pub(crate) use self::live::backup_targets;
 use crate::disk;
-use crate::error::{Context, Result};
+use crate::error::{Context, Error, Result};
 use crate::job::Job;
 use crate::volumes::LocalVolumes;
 
@@ -177,11 +177,11 @@ impl<'a> HostPaths<'a> {
         for inner in paths.filter(|inner| host_path::contains(declared, inner)) {
             let real = resolve(Path::new(inner))?;
             if !real.starts_with(&path) {
-                return Err(format!(
-                    "{inner} leads out of {declared} to {}\nhint: mount the target of the \
-                     symbolic link instead",
+                return Err(Error::new(format!(
+                    "{inner} leads out of {declared} to {}",
                     real.display()
-                ));
+                ))
+                .hint("mount the target of the symbolic link instead"));
             }
         }
         Ok(())
@@ -200,11 +200,11 @@ impl<'a> HostPaths<'a> {
         match self.declared_path(volume).map(Path::new) {
             declared if declared == recorded => Ok(true),
             None => Err(undeclared(volume)),
-            Some(declared) => Err(format!(
-                "volume {volume:?} is not the host path {} on this node\nhint: remove it from \
-                 this node, or correct the service",
+            Some(declared) => Err(Error::new(format!(
+                "volume {volume:?} is not the host path {} on this node",
                 declared.display()
-            )),
+            ))
+            .hint("remove it from this node, or correct the service")),
         }
     }
 
@@ -246,7 +246,7 @@ impl<'a> HostPaths<'a> {
         };
         let work = layout::work_directory(&path, &MountTable::read(self.mount_table)?)?;
         let dir = work.join(spare).join(disk::DATA);
-        let device = dir.to_str().ok_or("the host path is not valid UTF-8")?;
+        let device = dir.to_str().ok_or_else(|| Error::new("the host path is not valid UTF-8"))?;
         let options = host_path::driver_options(device);
         self.volumes.create_with_options(spare, &options).await?;
         disk::create_private(&dir).map(|()| dir)
@@ -272,9 +272,7 @@ impl<'a> HostPaths<'a> {
     }
 }
 
-fn undeclared(volume: &str) -> String {
-    format!(
-        "volume {volume:?} is a host path that no service mounts\nhint: deploy its project first, \
-         so that the cluster knows the path"
-    )
+fn undeclared(volume: &str) -> Error {
+    Error::new(format!("volume {volume:?} is a host path that no service mounts"))
+        .hint("deploy its project first, so that the cluster knows the path")
 }

@@ -12,7 +12,7 @@ use types::operation::{OperationOutcome, Phase};
 use types::{Operation, OperationId};
 use wire::swarm::v1::{OperationOrder, OperationPhase, ReportOperationRequest};
 
-use crate::error::{CANCELED, Result};
+use crate::error::{Error, Result};
 use crate::journal::Journal;
 use crate::moment::Seat;
 use crate::node::{Node, RETRY_DELAY};
@@ -58,7 +58,7 @@ impl Job {
         if volume.is_empty() {
             return Ok(None);
         }
-        let missing = || format!("volume {volume:?} does not exist\nhint: restore it");
+        let missing = || Error::new(format!("volume {volume:?} does not exist")).hint("restore it");
         self.host_paths().adopt(volume).await?;
         let found = self.node.volumes().directory(volume).await?;
         found.ok_or_else(missing).map(Some)
@@ -68,7 +68,7 @@ impl Job {
     pub(crate) async fn unless_canceled<T>(&self, work: impl Future<Output = T>) -> Result<T> {
         tokio::select! {
             biased;
-            () = self.cancel.cancelled() => Err(CANCELED.to_owned()),
+            () = self.cancel.cancelled() => Err(Error::canceled()),
             done = work => Ok(done),
         }
     }
@@ -77,7 +77,7 @@ impl Job {
     pub(crate) async fn await_swapping(&self) -> Result<()> {
         let mut phase = self.phase.clone();
         let allowed = async { phase.wait_for(|now| *now == Phase::Swapping).await.is_ok() };
-        if self.unless_canceled(allowed).await? { Ok(()) } else { Err(CANCELED.to_owned()) }
+        if self.unless_canceled(allowed).await? { Ok(()) } else { Err(Error::canceled()) }
     }
 
     /// The job's place in its group. A leader of 0.3.0 assigns none, so the job is then alone.

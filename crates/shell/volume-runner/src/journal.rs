@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use types::OperationId;
 
 use crate::disk;
-use crate::error::{CANCELED, Context, Result};
+use crate::error::{Context, Error, Result};
 use crate::volumes::LocalVolumes;
 
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -123,7 +123,7 @@ impl Journal {
         loop {
             match self.lock.try_lock() {
                 Err(TryLockError::WouldBlock) if cancel.is_cancelled() => {
-                    return Err(CANCELED.to_owned());
+                    return Err(Error::canceled());
                 }
                 Err(TryLockError::WouldBlock) => tokio::time::sleep(LOCK_RETRY_DELAY).await,
                 locked => return locked.cannot_at("lock", &self.path),
@@ -177,7 +177,7 @@ impl Journal {
             disk::remove(staging).await?;
         }
         if let Some(staging) = &self.record.group_staging {
-            replicated_volume::Programs::default().remove(staging).await?;
+            replicated_volume::Programs::default().remove(staging).await.map_err(Error::new)?;
         }
         for incoming in &self.record.incoming {
             incoming.clean_up(volumes).await?;

@@ -19,7 +19,7 @@ use types::operation::{OperationOutcome, Phase};
 
 use self::store::Record;
 use crate::disk::{self, DATA};
-use crate::error::{Context, Result};
+use crate::error::{Context, Error, Result};
 use crate::job::Job;
 use crate::journal::Journal;
 use crate::pause_guard::PauseGuard;
@@ -57,7 +57,7 @@ pub(crate) async fn take(
         if store.read(id).is_ok_and(|record| record.is_complete) {
             return Ok(job.operation.outcome.clone());
         }
-        return Err("it was interrupted by a restart of swarmd".to_owned());
+        return Err(Error::new("it was interrupted by a restart of swarmd"));
     }
 
     let copies = Box::pin(prepare(job, work)).await?;
@@ -112,7 +112,7 @@ async fn locate(job: &Job, volume: &str) -> Result<Location> {
     let host_paths = job.host_paths();
     host_paths.adopt(volume).await?;
     let Some(source) = job.node.volumes().directory(volume).await? else {
-        return Err(format!("volume {volume:?} does not exist"));
+        return Err(Error::new(format!("volume {volume:?} does not exist")));
     };
 
     // A snapshot that cannot be restored would only give false confidence.
@@ -133,10 +133,10 @@ fn check_size(copies: &[Precopy]) -> Result<()> {
         }
 
         if *bytes > COPY_BYTES_MAX {
-            return Err(format!(
+            return Err(Error::new(format!(
                 "copying {} GiB would take too long on a file system without reflinks",
                 *bytes >> 30
-            ));
+            )));
         }
         store::Space::of(pool)?.check(*bytes)?;
     }
@@ -176,7 +176,7 @@ async fn capture(
             .map_err(|error| describe(&error, "copying the latest changes", CAPTURE_LIMIT))?;
 
         if !writers(job, work).await?.is_empty() {
-            return Err("a container started during the snapshot".to_owned());
+            return Err(Error::new("a container started during the snapshot"));
         }
         await_other_nodes(job, outcome, deadline).await.map(|()| copies)
     };
@@ -223,7 +223,7 @@ async fn await_other_nodes(job: &Job, outcome: &OperationOutcome, deadline: Inst
     });
     match job.unless_canceled(timeout_at(deadline.into(), all_captured)).await? {
         Ok(true) => Ok(()),
-        _ => Err("the other nodes did not capture their volumes in time".to_owned()),
+        _ => Err(Error::new("the other nodes did not capture their volumes in time")),
     }
 }
 
@@ -241,7 +241,8 @@ pub(crate) async fn copy_back(job: &Job, snapshot: OperationId, staging: &Path) 
     let record = job.node.snapshots.read(snapshot).ok().filter(|record| record.is_complete);
     let source =
         record.and_then(|record| Some(record.directories.get(&job.operation.volume)?.join(DATA)));
-    let source = source.filter(|source| source.is_dir()).ok_or(store::MISSING)?;
+    let source =
+        source.filter(|source| source.is_dir()).ok_or_else(|| Error::new(store::MISSING))?;
 
     let copier =
         Copier { source, pool: staging.join(POOL), cancel: job.cancel.clone(), deadline: None };
@@ -273,11 +274,11 @@ async fn blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await?
 }
 
-fn describe(error: &io::Error, step: &str, limit: Duration) -> String {
+fn describe(error: &io::Error, step: &str, limit: Duration) -> Error {
     if error.kind() == ErrorKind::TimedOut {
-        format!("{step} took more than {} seconds", limit.as_secs())
+        Error::new(format!("{step} took more than {} seconds", limit.as_secs()))
     } else {
-        format!("{step} failed: {error}")
+        Error::new(format!("{step} failed: {error}"))
     }
 }
 
@@ -307,7 +308,9 @@ mod tests {
         copy.bytes = COPY_BYTES_MAX + 1;
         copy.has_reflinks = false;
 
-        assert!(check_size(&[copy]).unwrap_err().contains("50 GiB would take too long"));
+        assert!(
+            check_size(&[copy]).unwrap_err().to_string().contains("50 GiB would take too long")
+        );
     }
 
     #[tokio::test]
@@ -318,7 +321,8 @@ mod tests {
 
             let error = for_each_copy(copies, Some(Instant::now()), step).await.err().unwrap();
 
-            assert_eq!(describe(&error, "it", COPY_LIMIT), "it took more than 180 seconds");
+            let explained = describe(&error, "it", COPY_LIMIT).to_string();
+            assert_eq!(explained, "it took more than 180 seconds");
         }
     }
 }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::sync::{Mutex, oneshot, watch};
 use types::{OperationId, Timestamp};
 
-use crate::error::{CANCELED, Context, Result};
+use crate::error::{Context, Error, Result};
 use crate::job::Job;
 use crate::journal::Journal;
 use crate::pause_guard::PauseGuard;
@@ -101,7 +101,7 @@ pub(crate) async fn capture(
             let _it_may_have_left = part.done.send(result);
         }
     }
-    result.await.unwrap_or_else(|_| Err(CANCELED.to_owned()))
+    result.await.unwrap_or_else(|_| Err(Error::canceled()))
 }
 
 async fn capture_all(
@@ -179,18 +179,18 @@ async fn copy_paused(
 async fn confirm(volumes: LocalVolumes<'_>, part: &Part, copy: io::Result<()>) -> Result<()> {
     match copy {
         Err(error) if error.kind() == io::ErrorKind::TimedOut => {
-            return Err(format!(
-                "the snapshot needs a pause of more than {}s\nhint: raise max-pause, use a dump \
-                 command, or keep the volumes on XFS or Btrfs",
+            return Err(Error::new(format!(
+                "the snapshot needs a pause of more than {}s",
                 part.limit.as_secs()
-            ));
+            ))
+            .hint("raise max-pause, use a dump command, or keep the volumes on XFS or Btrfs"));
         }
         copied => copied.cannot("copy the volume")?,
     }
     if writers(volumes, &part.volume).await?.is_empty() {
         Ok(())
     } else {
-        Err("a container started during the snapshot\nhint: try again".to_owned())
+        Err(Error::new("a container started during the snapshot").hint("try again"))
     }
 }
 

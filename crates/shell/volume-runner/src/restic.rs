@@ -26,7 +26,7 @@ use wire::swarm::v1::OperationOrder;
 pub(crate) use self::check::{Damage, Reading};
 use self::diagnostics::Diagnostics;
 use crate::disk::DATA;
-use crate::error::{CANCELED, Context, Result};
+use crate::error::{Context, Error, Result};
 
 /// The first version whose exit codes tell a missing repository from an unreachable one.
 const VERSION_MIN: (u32, u32) = (0, 17);
@@ -73,6 +73,31 @@ pub(crate) struct Tags {
     pub(crate) is_dump: bool,
 }
 
+/// What the directory of a target must already hold.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Directory {
+    /// Nothing, because this is the test of a new target.
+    MayBeNew,
+    /// The repository of the cluster state, which shows that the right directory is mounted.
+    InUse,
+}
+
+/// Which files a backup reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Files {
+    All,
+    /// Those whose metadata differs from that in the previous snapshot.
+    Changed,
+}
+
+/// How long restic may keep trying.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Patience {
+    /// For [`PROBE_RETRIES_MAX`] retries, and at most for [`PROBE_TIMEOUT`].
+    Limited,
+    Unlimited,
+}
+
 struct Exit {
     /// The exit code, or `None` if the runner stopped restic.
     code: Option<i32>,
@@ -99,22 +124,22 @@ struct Summary {
 }
 
 impl Restic<'_> {
-    /// Checks the program and the location. Returns whether the repository exists. `is_check` is
-    /// set for the test of a target, whose directory need not hold a repository yet.
-    pub(crate) async fn probe(&self, is_check: bool) -> Result<bool> {
-        let version = self.run(self.command(&["version"]), true).await?.ok()?;
+    /// Checks the program and the location. Returns whether the repository exists.
+    pub(crate) async fn probe(&self, directory: Directory) -> Result<bool> {
+        let version =
+            self.run(self.command(&["version"]), Patience::Limited).await?.into_output()?;
         check_version(&String::from_utf8_lossy(&version))?;
-        check_directory(Path::new(&self.order.location), is_check)?;
+        check_directory(Path::new(&self.order.location), directory)?;
         let command = self.command(&["cat", "config", "--no-lock"]);
-        match self.run(command, true).await? {
+        match self.run(command, Patience::Limited).await? {
             exit if exit.code == Some(NO_REPOSITORY) => Ok(false),
-            exit => exit.ok().map(|_| true).cannot("open the repository"),
+            exit => exit.into_output().map(|_| true).cannot("open the repository"),
         }
     }
 
     /// Creates the repository unless it exists. Returns whether it is new.
-    pub(crate) async fn create(&self, is_check: bool) -> Result<bool> {
-        if self.probe(is_check).await? {
+    pub(crate) async fn create(&self, directory: Directory) -> Result<bool> {
+        if self.probe(directory).await? {
             return Ok(false);
         }
         // An interrupted `init` may leave a key without a configuration, which blocks later ones.
@@ -123,32 +148,31 @@ impl Restic<'_> {
             lock: self.lock.try_clone().cannot("start restic")?,
             cancel: &CancellationToken::new(),
         };
-        let exit = uninterrupted.run(self.command(&["init"]), true).await?;
-        exit.ok().map(|_| true).cannot("create the repository")
+        let exit = uninterrupted.run(self.command(&["init"]), Patience::Limited).await?;
+        exit.into_output().map(|_| true).cannot("create the repository")
     }
 
     /// All snapshots of a volume, oldest first. An empty name stands for the cluster's state.
     pub(crate) async fn snapshots(&self, volume: &str) -> Result<Vec<Snapshot>> {
-        if !self.probe(false).await? {
+        if !self.probe(Directory::InUse).await? {
             let location = &self.order.location;
-            return Err(match volume {
+            return Err(Error::new(match volume {
                 "" => format!("{location} holds no backup of the cluster"),
                 _ => format!("{location} {} {volume:?}", types::message::NO_REPOSITORY),
-            });
+            }));
         }
         let command = self.command(&["snapshots", "--json", "--no-lock"]);
-        let listed = self.run(command, true).await?.ok();
+        let listed = self.run(command, Patience::Limited).await?.into_output();
         read_snapshots(&listed.cannot("list the snapshots")?)
     }
 
     /// Stores the directory `_data` of `dir` as a snapshot of `time`. Returns its ID and size.
-    /// Without `reads_all`, restic skips the files that are as in the previous snapshot.
     pub(crate) async fn backup(
         &self,
         dir: &Path,
         tags: Tags,
         time: Timestamp,
-        reads_all: bool,
+        files: Files,
     ) -> Result<(String, u64)> {
         let mut names = vec![self.origin()];
         if tags.is_scheduled {
@@ -167,7 +191,7 @@ impl Restic<'_> {
             // The targets of a host path change, and must not select the previous snapshot.
             command.args(dir.join(DATA).is_symlink().then_some("--group-by=host"));
             command.args(&targets);
-            command.args(reads_all.then_some("--force")).current_dir(dir);
+            command.args((files == Files::All).then_some("--force")).current_dir(dir);
             command
         };
         let exit = self.run_locking(command).await?;
@@ -184,14 +208,14 @@ impl Restic<'_> {
             && (is_gone || exit.code == Some(INCOMPLETE))
         {
             let forget = || self.command(&["forget", &summary.snapshot_id]);
-            let forgotten = self.run_locking(forget).await.and_then(Exit::ok);
+            let forgotten = self.run_locking(forget).await.and_then(Exit::into_output);
             forgotten.cannot(&format!("remove the incomplete snapshot {}", summary.snapshot_id))?;
         }
 
-        exit.ok().cannot("upload")?;
+        exit.into_output().cannot("upload")?;
         match summary {
             Some(summary) if !is_gone => Ok((summary.snapshot_id, summary.total_bytes_processed)),
-            _ => Err("the files were removed during the upload".to_owned()),
+            _ => Err(Error::new("the files were removed during the upload")),
         }
     }
 
@@ -205,7 +229,7 @@ impl Restic<'_> {
             command.args(retention.rules().map(|(period, n)| format!("--keep-{period}={n}")));
             command
         };
-        self.run_locking(command).await?.ok().map(drop)
+        self.run_locking(command).await?.into_output().map(drop)
     }
 
     /// Restores a snapshot into an empty directory, and verifies the files. The repository is not
@@ -213,8 +237,8 @@ impl Restic<'_> {
     pub(crate) async fn restore(&self, snapshot: &str, into: &Path) -> Result<()> {
         let mut command = self.command(&["restore", "--no-lock", "--verify", "--sparse"]);
         command.arg("--target").arg(into).args(["--", snapshot]);
-        let exit = self.run_with(command, false, vec![into.to_owned()]).await?;
-        exit.ok().map(drop).cannot("download")
+        let exit = self.run_with(command, Patience::Unlimited, vec![into.to_owned()]).await?;
+        exit.into_output().map(drop).cannot("download")
     }
 
     fn origin(&self) -> String {
@@ -241,20 +265,19 @@ impl Restic<'_> {
 
     /// Runs a command that locks the repository. `unlock` removes only stale locks.
     async fn run_locking(&self, command: impl Fn() -> Command) -> Result<Exit> {
-        let exit = self.run(command(), false).await?;
+        let exit = self.run(command(), Patience::Unlimited).await?;
         if exit.code != Some(LOCKED) {
             return Ok(exit);
         }
-        self.run(self.command(&["unlock"]), true).await?.ok()?;
+        self.run(self.command(&["unlock"]), Patience::Limited).await?.into_output()?;
         let mut again = command();
         again.arg(RETRY_LOCK);
-        self.run(again, false).await
+        self.run(again, Patience::Unlimited).await
     }
 
-    /// Runs a command that may write to the repository. With `is_probe`, its time and its retries
-    /// are limited.
-    async fn run(&self, command: Command, is_probe: bool) -> Result<Exit> {
-        self.run_with(command, is_probe, self.repository_directories()).await
+    /// Runs a command that may write to the repository.
+    async fn run(&self, command: Command, patience: Patience) -> Result<Exit> {
+        self.run_with(command, patience, self.repository_directories()).await
     }
 
     fn repository_directories(&self) -> Vec<PathBuf> {
@@ -270,7 +293,7 @@ impl Restic<'_> {
     async fn run_with(
         &self,
         mut command: Command,
-        is_probe: bool,
+        patience: Patience,
         mut writable: Vec<PathBuf>,
     ) -> Result<Exit> {
         // restic builds its pack files in the temporary directory. Go treats an empty `TMPDIR` as
@@ -288,7 +311,7 @@ impl Restic<'_> {
             spawned => spawned.cannot("start restic")?,
         };
         let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) else {
-            return Err("cannot read the output of restic".to_owned());
+            return Err(Error::new("cannot read the output of restic"));
         };
 
         // Read both pipes until restic exits. A probe gives up early on an unreachable location.
@@ -296,7 +319,8 @@ impl Restic<'_> {
         let mut errors = Diagnostics::default();
         let gives_up = self.cancel.child_token();
         let mut stdout = stdout.take(OUTPUT_BYTES_MAX);
-        let retries_max = if is_probe { PROBE_RETRIES_MAX } else { usize::MAX };
+        let is_limited = patience == Patience::Limited;
+        let retries_max = if is_limited { PROBE_RETRIES_MAX } else { usize::MAX };
         let work = async {
             let errors = read_errors(stderr, &mut errors, retries_max, &gives_up);
             let _reported_by_the_status = tokio::join!(stdout.read_to_end(&mut output), errors);
@@ -305,14 +329,14 @@ impl Restic<'_> {
         let status = tokio::select! {
             status = work => Some(status.cannot("wait for restic")?),
             () = gives_up.cancelled() => None,
-            () = sleep(PROBE_TIMEOUT), if is_probe => None,
+            () = sleep(PROBE_TIMEOUT), if is_limited => None,
         };
 
         if status.is_none() {
             interrupt(child).await;
         }
         if self.cancel.is_cancelled() {
-            return Err(CANCELED.to_owned());
+            return Err(Error::canceled());
         }
 
         let code = status.map(|status| status.code().unwrap_or(-1));
@@ -321,20 +345,21 @@ impl Restic<'_> {
 }
 
 impl Exit {
-    /// The output, or why it failed.
-    fn ok(mut self) -> Result<Vec<u8>> {
+    /// Returns the output, or why restic has failed.
+    fn into_output(mut self) -> Result<Vec<u8>> {
         match (self.code, self.errors.lines.is_empty()) {
             (Some(0), _) => Ok(self.output),
-            (Some(WRONG_PASSWORD), _) => Err("it was created with a different password\n\
-                hint: add the target with its original password, using --password-file"
-                .to_owned()),
+            (Some(WRONG_PASSWORD), _) => {
+                Err(Error::new("it was created with a different password")
+                    .hint("add the target with its original password, using --password-file"))
+            }
             (Some(LOCKED), _) => Err(self.errors.lock()),
             (None, _) => {
-                Err((self.errors.lines.pop_back()).unwrap_or("restic timed out".to_owned()))
+                Err(Error::new(self.errors.lines.pop_back().unwrap_or("restic timed out".into())))
             }
-            (Some(-1), true) => Err("restic was killed by a signal".to_owned()),
-            (Some(code), true) => Err(format!("restic exited with code {code}")),
-            (Some(_), false) => Err(self.errors.text()),
+            (Some(-1), true) => Err(Error::new("restic was killed by a signal")),
+            (Some(code), true) => Err(Error::new(format!("restic exited with code {code}"))),
+            (Some(_), false) => Err(Error::new(self.errors.text())),
         }
     }
 }
@@ -371,9 +396,10 @@ async fn read_errors(
     }
 }
 
-fn install(problem: &str) -> String {
+fn install(problem: &str) -> Error {
     let (major, minor) = VERSION_MIN;
-    format!("restic {problem}\nhint: install restic {major}.{minor} or later on this node")
+    Error::new(format!("restic {problem}"))
+        .hint(format!("install restic {major}.{minor} or later on this node"))
 }
 
 fn check_version(output: &str) -> Result<()> {
@@ -387,17 +413,14 @@ fn check_version(output: &str) -> Result<()> {
 
 /// Checks that a target's shared directory is mounted on this node. Otherwise backups would be
 /// written to the local disk, and lost together with the node.
-fn check_directory(location: &Path, is_check: bool) -> Result<()> {
-    let (needed, fault) = if is_check {
-        (location.to_owned(), "does not exist")
-    } else {
-        (location.join(CLUSTER_REPOSITORY), "is not the target's directory")
+fn check_directory(location: &Path, directory: Directory) -> Result<()> {
+    let (needed, fault) = match directory {
+        Directory::MayBeNew => (location.to_owned(), "does not exist"),
+        Directory::InUse => (location.join(CLUSTER_REPOSITORY), "is not the target's directory"),
     };
     if location.is_absolute() && !needed.is_dir() {
-        Err(format!(
-            "{} {fault} on this node\nhint: mount the same shared directory there on every node",
-            location.display()
-        ))
+        Err(Error::new(format!("{} {fault} on this node", location.display()))
+            .hint("mount the same shared directory there on every node"))
     } else {
         Ok(())
     }
@@ -435,7 +458,7 @@ mod tests {
     #[test]
     fn an_old_restic_is_refused_with_its_version() {
         let old = check_version("restic 0.14.0 compiled with go1.19.8 on linux/amd64");
-        assert!(old.unwrap_err().contains("\"0.14.0\"\nhint: install restic 0.17"));
+        assert!(old.unwrap_err().to_string().contains("\"0.14.0\"\nhint: install restic 0.17"));
         assert!(check_version("restic 0.17.0-dev (compiled manually)").is_ok());
         assert!(check_version("restic 1.0.0").is_ok());
         assert!(check_version("").is_err());

@@ -15,7 +15,7 @@ use types::operation::{OperationOutcome, Phase, Restore};
 use types::{Operation, OperationId};
 
 use crate::disk::{self, DATA};
-use crate::error::{Context, Result};
+use crate::error::{Context, Error, Result};
 use crate::job::Job;
 use crate::journal::Journal;
 use crate::snapshot_choice::choose;
@@ -72,11 +72,11 @@ async fn download(job: &Job, journal: &mut Journal, restore: &Restore) -> Result
     let snapshots = restic.snapshots(&restore.source).await?;
     let snapshot = choose(snapshots, &restore.snapshot, &job.order.origin)?;
     if snapshot.is_dump && restore.source == job.operation.volume {
-        return Err(format!(
-            "snapshot {:.8} holds the output of a command, not the files of the volume\nhint: \
-             restore it into a new volume with --as, or select another one with --snapshot",
+        return Err(Error::new(format!(
+            "snapshot {:.8} holds the output of a command, not the files of the volume",
             snapshot.id
-        ));
+        ))
+        .hint("restore it into a new volume with --as, or select another one with --snapshot"));
     }
 
     let data = create_spare(job, journal).await?;
@@ -84,7 +84,7 @@ async fn download(job: &Job, journal: &mut Journal, restore: &Restore) -> Result
     crate::download::run(job, journal, &snapshot, &staging).await??;
     let restored = staging.join(DATA);
     if !restored.symlink_metadata().is_ok_and(|found| found.is_dir()) {
-        return Err(format!("snapshot {:.8} was not taken by swarmd", snapshot.id));
+        return Err(Error::new(format!("snapshot {:.8} was not taken by swarmd", snapshot.id)));
     }
 
     fill_spare(job, journal, &restored, &data).await?;
@@ -167,7 +167,7 @@ async fn exchange(job: &Job, journal: &mut Journal, spare: &str) -> Result<()> {
     let volume = &job.operation.volume;
     let Some(restored) = volumes.directory(spare).await?.filter(|dir| journal.is_restored(dir))
     else {
-        return Err(format!("the restored data is no longer in volume {spare:?}"));
+        return Err(Error::new(format!("the restored data is no longer in volume {spare:?}")));
     };
 
     job.host_paths().check_restore(volume).await?;
@@ -191,10 +191,8 @@ async fn await_release(job: &Job) -> Result<()> {
     let deadline = Instant::now() + RELEASE_TIMEOUT;
     while let Some(user) = job.node.volumes().users(&job.operation.volume).await?.pop() {
         if Instant::now() >= deadline {
-            return Err(format!(
-                "container {:.12} uses the volume\nhint: stop it, and restore again",
-                user.id
-            ));
+            return Err(Error::new(format!("container {:.12} uses the volume", user.id))
+                .hint("stop it, and restore again"));
         }
         job.unless_canceled(sleep(RELEASE_RETRY_DELAY)).await?;
     }

@@ -2,7 +2,7 @@
 
 use types::backup::{Retention, Snapshot};
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::restic::Restic;
 
@@ -26,10 +26,10 @@ fn check_not_emptied(all: &[Snapshot], origin: &str) -> Result<()> {
         snapshot.origin == origin && snapshot.is_scheduled && snapshot.bytes > 0
     };
     match all.iter().rfind(has_data) {
-        Some(last) => Err(format!(
+        Some(last) => Err(Error::new(format!(
             "the volume is empty, but snapshot {:.8} has {} bytes",
             last.id, last.bytes
-        )),
+        ))),
         None => Ok(()),
     }
 }
@@ -42,7 +42,7 @@ mod tests {
     #[test]
     fn retention_is_skipped_only_if_it_could_delete_data() {
         let check = |all: &[(&str, u64)]| check_not_emptied(&snapshots(all), "a");
-        assert!(check(&[("a", 9), ("a", 0)]).unwrap_err().contains("9 bytes"));
+        assert!(check(&[("a", 9), ("a", 0)]).unwrap_err().to_string().contains("9 bytes"));
         assert_eq!(check(&[("old", 9), ("a", 0), ("a", 0)]), Ok(()));
     }
 }

@@ -6,7 +6,7 @@
 use types::backup::Snapshot;
 use types::generation::{is_restored, is_same_claim};
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// Returns the snapshot whose ID begins with a prefix. For an empty prefix, returns the newest one
 /// that has the data of the origin `own`. `all` is ordered by time.
@@ -17,8 +17,8 @@ pub(crate) fn choose(all: Vec<Snapshot>, prefix: &str, own: &str) -> Result<Snap
     let mut found = all.into_iter().filter(|one| one.id.starts_with(prefix));
     match (found.next(), found.next()) {
         (Some(only), None) => Ok(only),
-        (None, _) => Err(format!("the repository has no snapshot {prefix}")),
-        _ => Err(format!("several snapshots begin with {prefix}")),
+        (None, _) => Err(Error::new(format!("the repository has no snapshot {prefix}"))),
+        _ => Err(Error::new(format!("several snapshots begin with {prefix}"))),
     }
 }
 
@@ -30,15 +30,19 @@ fn newest<'a>(snapshots: &'a [Snapshot], current_origin: &str) -> Result<&'a Sna
         let is_related = is_same_claim(&snapshot.origin, current_origin);
         (is_related, snapshot.bytes > 0, snapshot.origin == current_origin)
     };
-    let best = snapshots.iter().max_by_key(rank).ok_or("the repository has no snapshot")?;
+    let best = snapshots
+        .iter()
+        .max_by_key(rank)
+        .ok_or_else(|| Error::new("the repository has no snapshot"))?;
 
     match rival(snapshots, best, current_origin) {
         None => Ok(best),
-        Some(rival) => Err(format!(
-            "snapshot {:.8} ({} bytes) may not have the data, because snapshot {:.8} ({} bytes) is \
-             of another copy of the volume\nhint: select one with --snapshot",
+        Some(rival) => Err(Error::new(format!(
+            "snapshot {:.8} ({} bytes) may not have the data, because snapshot {:.8} ({} \
+             bytes) is of another copy of the volume",
             best.id, best.bytes, rival.id, rival.bytes
-        )),
+        ))
+        .hint("select one with --snapshot")),
     }
 }
 
@@ -94,14 +98,14 @@ pub(crate) mod tests {
     }
 
     fn is_refused(all: &[(&str, u64)], own: &str) -> bool {
-        chosen(all, own).is_err_and(|why| why.contains("select one with --snapshot"))
+        chosen(all, own).is_err_and(|why| why.to_string().contains("select one with --snapshot"))
     }
 
     #[test]
     fn the_newest_snapshot_of_the_volume_is_chosen_even_if_it_has_shrunk() {
         assert_eq!(chosen(&[("a", 9), ("a", 5)], "a").unwrap(), "1");
         assert_eq!(chosen(&[("a", 0), ("a", 0)], "a").unwrap(), "1");
-        assert!(chosen(&[], "a").unwrap_err().contains("no snapshot"));
+        assert!(chosen(&[], "a").unwrap_err().to_string().contains("no snapshot"));
     }
 
     #[test]
@@ -139,7 +143,7 @@ pub(crate) mod tests {
     fn a_prefix_selects_any_snapshot() {
         let all = || snapshots(&[("a", 9); 12]);
         assert_eq!(choose(all(), "11", "other").unwrap().id, "11");
-        assert!(choose(all(), "1", "a").unwrap_err().contains("several"));
-        assert!(choose(all(), "f", "a").unwrap_err().contains("no snapshot f"));
+        assert!(choose(all(), "1", "a").unwrap_err().to_string().contains("several"));
+        assert!(choose(all(), "f", "a").unwrap_err().to_string().contains("no snapshot f"));
     }
 }

@@ -7,10 +7,10 @@ use types::operation::{Integrity, OperationKind, OperationOutcome, Verify};
 use crate::backup::CLUSTER_FILE;
 use crate::disk::DATA;
 use crate::download;
-use crate::error::{Context, Result};
+use crate::error::{Context, Error, Result};
 use crate::job::Job;
 use crate::journal::Journal;
-use crate::restic::{Damage, Reading};
+use crate::restic::{Damage, Directory, Reading};
 use crate::snapshot_choice::choose;
 
 /// What to do about damage that swarmd has not caused.
@@ -37,7 +37,7 @@ pub(crate) fn has_failed(work: &OperationKind, outcome: &OperationOutcome) -> bo
 
 async fn check(job: &Job, journal: &Journal, part: u32) -> Result<OperationOutcome> {
     let restic = job.restic(journal)?;
-    if !restic.probe(false).await? {
+    if !restic.probe(Directory::InUse).await? {
         return Ok(damaged("its repository no longer exists"));
     }
     let Some(damage) = restic.check(Reading::Part(part)).await? else {
@@ -84,12 +84,12 @@ async fn trial(job: &Job, journal: &mut Journal, prefix: &str) -> Result<Operati
 
         let unrepaired = repair(job, journal, &damage).await.err();
         let id = snapshot.id;
-        let cause = unrepaired.unwrap_or(damage.finding);
+        let cause = unrepaired.map_or(damage.finding, |error| error.to_string());
         return Ok(damaged(&format!("snapshot {id:.8} cannot be restored: {cause}")));
     }
 
     check_content(&staging.join(DATA), volume.is_empty())
-        .map_err(|fault| format!("snapshot {:.8} {fault}", snapshot.id))?;
+        .map_err(|fault| Error::new(format!("snapshot {:.8} {fault}", snapshot.id)))?;
     Ok(OperationOutcome { snapshots: vec![snapshot], ..OperationOutcome::default() })
 }
 

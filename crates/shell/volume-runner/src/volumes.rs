@@ -7,7 +7,7 @@ use replicated_volume::ReplicatedVolume;
 use types::Labels;
 
 use crate::disk::DATA;
-use crate::error::{Context, Result};
+use crate::error::{Context, Error, Result};
 use crate::host_path;
 
 /// Wraps [`Volumes`] to return directories and error messages.
@@ -29,11 +29,11 @@ impl<'a> LocalVolumes<'a> {
     }
 
     pub(crate) async fn list(self) -> Result<Vec<Volume>> {
-        self.get()?.list().await.map_err(message)
+        self.get()?.list().await.map_err(from_executor)
     }
 
     pub(crate) async fn storage(self, name: &str) -> Result<Option<VolumeStorage>> {
-        let volume = self.get()?.inspect(name).await.map_err(message)?;
+        let volume = self.get()?.inspect(name).await.map_err(from_executor)?;
         Ok(volume.map(|volume| volume.storage))
     }
 
@@ -58,7 +58,7 @@ impl<'a> LocalVolumes<'a> {
 
     /// Creates a volume unless it exists, and returns its directory.
     pub(crate) async fn create(self, name: &str) -> Result<PathBuf> {
-        let volume = self.get()?.create(name).await.map_err(message)?;
+        let volume = self.get()?.create(name).await.map_err(from_executor)?;
         accessible_directory(name, volume.storage)
     }
 
@@ -66,7 +66,7 @@ impl<'a> LocalVolumes<'a> {
     /// process would not find where the engine does.
     pub(crate) async fn create_with_options(self, name: &str, options: &Labels) -> Result<()> {
         let created = self.get()?.create_with_options(name, options).await;
-        match created.map_err(message)?.storage.home() {
+        match created.map_err(from_executor)?.storage.home() {
             Some(home) if !home.is_dir() => Err(inaccessible(home)),
             _ => Ok(()),
         }
@@ -76,40 +76,38 @@ impl<'a> LocalVolumes<'a> {
         if let Some(VolumeStorage::HostPath { path, .. }) = self.storage(name).await? {
             host_path::remove_spare(&path).await?;
         }
-        self.get()?.remove(name).await.map_err(message)
+        self.get()?.remove(name).await.map_err(from_executor)
     }
 
     pub(crate) async fn users(self, name: &str) -> Result<Vec<VolumeUser>> {
-        self.get()?.users(name).await.map_err(message)
+        self.get()?.users(name).await.map_err(from_executor)
     }
 
     pub(crate) async fn pause(self, container: &str) -> Result<()> {
-        self.get()?.pause(container).await.map_err(message)
+        self.get()?.pause(container).await.map_err(from_executor)
     }
 
     pub(crate) async fn resume(self, container: &str) -> Result<()> {
-        self.get()?.resume(container).await.map_err(message)
+        self.get()?.resume(container).await.map_err(from_executor)
     }
 
     fn get(self) -> Result<&'a dyn Volumes> {
         match self {
             Self::Supported(volumes) => Ok(volumes),
-            Self::Unsupported { executor } => Err(format!(
+            Self::Unsupported { executor } => Err(Error::new(format!(
                 "cannot use the Docker Engine: the {executor} executor has no Docker Engine"
-            )),
+            ))),
         }
     }
 }
 
-fn message(error: ExecError) -> String {
-    error.to_string()
+fn from_executor(error: ExecError) -> Error {
+    Error::new(error.to_string())
 }
 
-fn inaccessible(path: &Path) -> String {
-    format!(
-        "cannot access {}\nhint: swarmd must run as root on the machine of its Docker Engine",
-        path.display()
-    )
+fn inaccessible(path: &Path) -> Error {
+    Error::new(format!("cannot access {}", path.display()))
+        .hint("swarmd must run as root on the machine of its Docker Engine")
 }
 
 fn replicated(data: &Path) -> Result<Option<ReplicatedVolume>> {
@@ -124,10 +122,10 @@ fn local_directory(name: &str, data: PathBuf) -> Result<PathBuf> {
     match replicated(&data)? {
         None => Ok(data),
         Some(volume) if volume.is_bound() => Ok(volume.group_data()),
-        Some(_) => Err(format!(
-            "replicated volume {name:?} is not mounted on this node\nhint: try again when its \
-             tasks run"
-        )),
+        Some(_) => {
+            Err(Error::new(format!("replicated volume {name:?} is not mounted on this node"))
+                .hint("try again when its tasks run"))
+        }
     }
 }
 
@@ -139,12 +137,13 @@ fn accessible_directory(name: &str, storage: VolumeStorage) -> Result<PathBuf> {
         VolumeStorage::Local(path) | VolumeStorage::HostPath { path, .. } => {
             Err(inaccessible(&path))
         }
-        VolumeStorage::Memory => Err(format!(
-            "volume {name:?} is a tmpfs, which keeps no data\nhint: use an ordinary volume"
-        )),
-        VolumeStorage::External => Err(format!(
-            "volume {name:?} belongs to a plugin or has driver options\nhint: back up such a \
-             volume where it is stored"
-        )),
+        VolumeStorage::Memory => {
+            Err(Error::new(format!("volume {name:?} is a tmpfs, which keeps no data"))
+                .hint("use an ordinary volume"))
+        }
+        VolumeStorage::External => {
+            Err(Error::new(format!("volume {name:?} belongs to a plugin or has driver options"))
+                .hint("back up such a volume where it is stored"))
+        }
     }
 }

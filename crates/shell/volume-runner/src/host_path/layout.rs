@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use types::host_path;
 
 use crate::disk::{self, DATA};
-use crate::error::{Context, Result};
+use crate::error::{Context, Error, Result};
 
 /// The name under which a host path that is a file is backed up and moved.
 pub(crate) const FILE_ENTRY: &str = ".swarmd-file";
@@ -53,10 +53,10 @@ impl MountTable {
     pub(super) fn check_none_below(&self, path: &Path) -> Result<()> {
         let prefix = Self::escape(path) + "/";
         match self.points().find(|point| point.starts_with(&prefix)) {
-            Some(point) => Err(format!(
-                "{} contains the mount point {point}\nhint: unmount it, or copy the data yourself",
-                path.display()
-            )),
+            Some(point) => {
+                Err(Error::new(format!("{} contains the mount point {point}", path.display()))
+                    .hint("unmount it, or copy the data yourself"))
+            }
             None => Ok(()),
         }
     }
@@ -74,11 +74,11 @@ pub(super) fn resolve(path: &Path) -> Result<PathBuf> {
     let is_system =
         host_path::is_system(&real.to_string_lossy()) && !real.starts_with(FORMER_STORAGE);
     if is_special || (is_system && !is_spare(&real)) {
-        return Err(format!(
+        return Err(Error::new(format!(
             "cannot use {}: {} is a socket, a device or a system path",
             path.display(),
             real.display()
-        ));
+        )));
     }
     Ok(real)
 }
@@ -113,10 +113,8 @@ pub(super) fn check_replaceable(path: &Path, mounts: &MountTable, is_known: bool
     }
 
     if mounts.is_mount_point(path) {
-        return Err(format!(
-            "{shown} is a mount point, so it cannot be replaced\nhint: keep the data in a \
-             directory below it, or copy the data yourself"
-        ));
+        return Err(Error::new(format!("{shown} is a mount point, so it cannot be replaced"))
+            .hint("keep the data in a directory below it, or copy the data yourself"));
     }
     mounts.check_none_below(path)?;
     if is_known || disk::is_empty(path) {
@@ -124,9 +122,8 @@ pub(super) fn check_replaceable(path: &Path, mounts: &MountTable, is_known: bool
     }
 
     let what = if path.is_dir() { "a directory that is not empty" } else { "a file" };
-    Err(format!(
-        "{shown} already exists, as {what}\nhint: move it out of the way, or select another node"
-    ))
+    Err(Error::new(format!("{shown} already exists, as {what}"))
+        .hint("move it out of the way, or select another node"))
 }
 
 /// Creates a missing path and its parents, with the mode that the engine would give them.
@@ -154,10 +151,8 @@ pub(super) fn work_directory(path: &Path, mounts: &MountTable) -> Result<PathBuf
     if found.is_dir() && is_ours && found.mode() & 0o077 == 0 {
         Ok(work)
     } else {
-        Err(format!(
-            "{} is not a private directory of swarmd\nhint: move it out of the way",
-            work.display()
-        ))
+        Err(Error::new(format!("{} is not a private directory of swarmd", work.display()))
+            .hint("move it out of the way"))
     }
 }
 

@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::disk::{self, DATA};
-use crate::error::{Context, Result};
+use crate::error::{Context, Error, Result};
 
 /// The maximum number of entries. Each snapshot lists them, and all snapshots are read at once.
 const ENTRIES_MAX: usize = 1_000;
@@ -38,12 +38,13 @@ pub(crate) fn backup_targets(dir: &Path) -> Result<Vec<PathBuf>> {
 
     match targets.len() {
         1..=ENTRIES_MAX => Ok(targets),
-        0 => Err("the files were removed before the upload".to_owned()),
-        _ => Err(format!(
-            "{} has more than {ENTRIES_MAX} entries at its top level, so it cannot be backed up \
-             live\nhint: use a snapshot, or move the entries into a subdirectory",
+        0 => Err(Error::new("the files were removed before the upload")),
+        _ => Err(Error::new(format!(
+            "{} has more than {ENTRIES_MAX} entries at its top level, so it cannot be backed \
+             up live",
             source.display()
-        )),
+        ))
+        .hint("use a snapshot, or move the entries into a subdirectory")),
     }
 }
 
@@ -62,6 +63,6 @@ mod tests {
         for name in 0..ENTRIES_MAX {
             std::fs::write(source.path().join(name.to_string()), "").unwrap();
         }
-        assert!(backup_targets(&dir).unwrap_err().contains("more than 1000"));
+        assert!(backup_targets(&dir).unwrap_err().to_string().contains("more than 1000"));
     }
 }

@@ -118,7 +118,7 @@ impl Volumes for Node {
 }
 
 fn assert_fails<T: std::fmt::Debug>(result: Result<T>, cause: &str) {
-    let error = result.unwrap_err();
+    let error = result.unwrap_err().to_string();
     assert!(error.contains(cause), "{error}");
 }
 

@@ -120,7 +120,7 @@ async fn a_move_removes_only_the_partial_copy_and_an_empty_volume_that_it_create
 async fn a_failed_resume_stays_in_the_journal_and_does_not_block_other_containers() {
     let volumes = FakeVolumes::new();
     let record = UndoRecord { paused: vec!["stuck".into(), "web".into()], ..UndoRecord::default() };
-    let error = volumes.recover(record).await.unwrap_err();
+    let error = volumes.recover(record).await.unwrap_err().to_string();
     assert_eq!(error, "cannot resume a container: busy");
     assert_eq!(*volumes.resumed.lock().unwrap(), ["web"]);
     assert_eq!(volumes.journal().record.paused, ["stuck", "web"]);

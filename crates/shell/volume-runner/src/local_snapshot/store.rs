@@ -18,7 +18,7 @@ use types::{Operation, OperationId};
 use wire::swarm::v1 as pb;
 
 use crate::disk::{self, DATA};
-use crate::error::{Context, Result};
+use crate::error::{Context, Error, Result};
 use crate::journal::Journal;
 use crate::node::Node;
 
@@ -79,10 +79,10 @@ impl Space {
 
         let [bytes, free, reserve] =
             [bytes, self.free, reserve].map(|count| count.div_ceil(1 << 20));
-        Err(format!(
-            "not enough disk space: it needs {bytes} MiB, and {reserve} MiB must stay free, but \
-             the disk has only {free} MiB left"
-        ))
+        Err(Error::new(format!(
+            "not enough disk space: it needs {bytes} MiB, and {reserve} MiB must stay free, \
+             but the disk has only {free} MiB left"
+        )))
     }
 }
 

@@ -15,7 +15,7 @@ use wire::swarm::v1::transfer_frame::Step;
 use super::link::{Connector, Link};
 use super::rsync;
 use crate::disk;
-use crate::error::{CANCELED, Context, Result};
+use crate::error::{Context, Error, Result};
 use crate::job::Job;
 use crate::journal::{IncomingVolume, Journal};
 
@@ -34,7 +34,7 @@ pub(crate) async fn run(
     // A move does not resume after a restart, because a power failure may have damaged files that
     // the source considers copied.
     if job.operation.phase != Phase::Assigned {
-        return Err("swarmd was restarted during the move".to_owned());
+        return Err(Error::new("swarmd was restarted during the move"));
     }
 
     rsync::check().await?;
@@ -78,7 +78,7 @@ async fn prepare(job: &Job, journal: &mut Journal, volume: &str) -> Result<PathB
     let index = journal.record.incoming.len();
     let spare = format!("{volume:.200}.before-{:.8}", job.operation.id);
     if journal.record.incoming.iter().any(|incoming| incoming.spare == spare) {
-        return Err("two volume names begin with the same 200 characters".to_owned());
+        return Err(Error::new("two volume names begin with the same 200 characters"));
     }
 
     let incoming = IncomingVolume {
@@ -98,10 +98,11 @@ async fn prepare(job: &Job, journal: &mut Journal, volume: &str) -> Result<PathB
 
 async fn check_unused(job: &Job, volume: &str) -> Result<()> {
     match job.node.volumes().users(volume).await?.pop() {
-        Some(user) => Err(format!(
-            "container {:.12} uses this node's own volume {volume:?}\nhint: stop it first",
+        Some(user) => Err(Error::new(format!(
+            "container {:.12} uses this node's own volume {volume:?}",
             user.id
-        )),
+        ))
+        .hint("stop it first")),
         None => Ok(()),
     }
 }
@@ -118,9 +119,9 @@ async fn serve(job: &Job, work: &Path, spares: &BTreeMap<&str, PathBuf>) -> Resu
 
         match request.step() {
             Step::Copy => {
-                let dir = spares
-                    .get(request.volume.as_str())
-                    .ok_or("the source sent a volume that is not being moved")?;
+                let dir = spares.get(request.volume.as_str()).ok_or_else(|| {
+                    Error::new("the source sent a volume that is not being moved")
+                })?;
                 if begun.insert(dir) {
                     disk::ensure_free_space(dir, request.size_bytes)
                         .cannot("receive the volume")?;
@@ -134,15 +135,15 @@ async fn serve(job: &Job, work: &Path, spares: &BTreeMap<&str, PathBuf>) -> Resu
                 link.next().await;
             }
             Step::Commit if begun.len() == spares.len() => break,
-            Step::Commit => return Err("the source did not send every volume".to_owned()),
-            Step::Unspecified => return Err("the source asked for an unknown step".to_owned()),
+            Step::Commit => return Err(Error::new("the source did not send every volume")),
+            Step::Unspecified => return Err(Error::new("the source asked for an unknown step")),
         }
     }
 
     // Only the leader can allow the exchange.
     let mut phase = job.phase.clone();
     if phase.wait_for(|current| *current == Phase::Swapping).await.is_err() {
-        return Err(CANCELED.to_owned());
+        return Err(Error::canceled());
     }
     sync(spares).await
 }
@@ -184,7 +185,7 @@ async fn exchange(job: &Job, journal: &mut Journal, index: usize) -> Result<Opti
     // A volume that was pruned and created again must not be mistaken for the complete copy.
     let Some(received) = volumes.directory(spare).await?.filter(|dir| incoming.is_received(dir))
     else {
-        return Err(format!("the received data is no longer in volume {spare:?}"));
+        return Err(Error::new(format!("the received data is no longer in volume {spare:?}")));
     };
 
     let host_paths = job.host_paths();
@@ -196,7 +197,7 @@ async fn exchange(job: &Job, journal: &mut Journal, index: usize) -> Result<Opti
     let destination = host_paths.create_destination(volume).await?;
     check_unused(job, volume).await?;
     if job.cancel.is_cancelled() {
-        return Err(CANCELED.to_owned());
+        return Err(Error::canceled());
     }
 
     disk::exchange_directories(&received, &destination)?;

@@ -9,7 +9,7 @@ use sandbox::{ProcessGroup, Writable};
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 
-use crate::error::{Context, Result};
+use crate::error::{Context, Error, Result};
 
 const VERSION_MIN: (u32, u32) = (3, 2);
 
@@ -101,9 +101,10 @@ pub(super) async fn check() -> Result<()> {
     check_version(&String::from_utf8_lossy(&output.stdout))
 }
 
-fn install(problem: &str) -> String {
+fn install(problem: &str) -> Error {
     let (major, minor) = VERSION_MIN;
-    format!("rsync {problem}\nhint: install rsync {major}.{minor} or later on this node")
+    Error::new(format!("rsync {problem}"))
+        .hint(format!("install rsync {major}.{minor} or later on this node"))
 }
 
 fn check_version(output: &str) -> Result<()> {
@@ -272,7 +273,8 @@ mod tests {
 
     #[test]
     fn an_old_rsync_is_refused_with_its_version() {
-        let old = check_version("rsync  version 3.1.2  protocol version 31").unwrap_err();
+        let old =
+            check_version("rsync  version 3.1.2  protocol version 31").unwrap_err().to_string();
         assert!(old.contains("\"3.1.2\"\nhint: install rsync 3.2"), "{old}");
         assert!(check_version("rsync  version v3.2.3  protocol version 31").is_ok());
         assert!(check_version("").is_err());

@@ -17,7 +17,7 @@ use super::changes::{self, Scan};
 use super::link::{Connector, Link};
 use super::rsync::{self, Scope};
 use crate::disk;
-use crate::error::{CANCELED, Context, Result};
+use crate::error::{Context, Error, Result};
 use crate::job::Job;
 use crate::node::RETRY_DELAY;
 
@@ -69,7 +69,7 @@ pub(crate) async fn clean_up(id: OperationId) -> Result<()> {
 /// Sends the volumes. Returns only on failure, because the destination reports a successful move.
 pub(crate) async fn run(job: &Job, moved: &Move) -> Result<Infallible> {
     if job.operation.phase > Phase::Running {
-        return Err("swarmd was restarted during the move".to_owned());
+        return Err(Error::new("swarmd was restarted during the move"));
     }
     rsync::check().await?;
     let work = work_directory(job.operation.id);
@@ -140,7 +140,7 @@ impl Sender<'_> {
     async fn wait_for_phase(&self, wanted: Phase) -> Result<()> {
         let mut phase = self.job.phase.clone();
         let is_reached = phase.wait_for(|now| *now >= wanted).await.is_ok();
-        is_reached.then_some(()).ok_or_else(|| CANCELED.to_owned())
+        is_reached.then_some(()).ok_or_else(Error::canceled)
     }
 
     /// Returns the directory of a volume, after checking that its only writers are tasks that will
@@ -151,12 +151,10 @@ impl Sender<'_> {
         let users = volumes.users(name).await?;
         let mut writers = users.iter().filter(|user| user.can_write);
         if let Some(user) = writers.find(|user| self.is_final || user.task.is_none()) {
-            return Err(format!(
-                "container {:.12} writes to volume {name:?}\nhint: stop it, and move again",
-                user.id
-            ));
+            return Err(Error::new(format!("container {:.12} writes to volume {name:?}", user.id))
+                .hint("stop it, and move again"));
         }
-        let missing = || format!("volume {name:?} does not exist\nhint: restore it");
+        let missing = || Error::new(format!("volume {name:?} does not exist")).hint("restore it");
         volumes.directory(name).await?.ok_or_else(missing)
     }
 
@@ -167,7 +165,7 @@ impl Sender<'_> {
         if volume.copied.as_ref().map(|then| then.fingerprint) == Some(now.fingerprint) {
             Ok(())
         } else {
-            Err(format!("volume {:?} changed after its tasks had stopped", volume.name))
+            Err(Error::new(format!("volume {:?} changed after its tasks had stopped", volume.name)))
         }
     }
 
@@ -223,7 +221,7 @@ impl Sender<'_> {
             sleep(RETRY_DELAY).await;
         }
 
-        Err(format!("cannot copy volume {:?}: {failure}", volume.name))
+        Err(Error::new(format!("cannot copy volume {:?}: {failure}", volume.name)))
     }
 
     /// Runs rsync. Returns its error message if it failed.
@@ -268,7 +266,7 @@ impl Sender<'_> {
                 return Ok(link);
             }
             if self.is_final && began.elapsed() > OUTAGE_MAX {
-                return Err("cannot reach the destination through the leader".to_owned());
+                return Err(Error::new("cannot reach the destination through the leader"));
             }
         }
     }

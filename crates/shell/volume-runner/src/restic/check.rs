@@ -7,7 +7,7 @@ use std::path::Path;
 
 use types::backup::CHECK_PARTS;
 
-use super::{RETRY_LOCK, Restic};
+use super::{Patience, RETRY_LOCK, Restic};
 use crate::disk;
 use crate::error::{Context, Result};
 
@@ -47,9 +47,9 @@ impl Restic<'_> {
                 Reading::Part(part) => Some(format!("--read-data-subset={part}/{CHECK_PARTS}")),
                 Reading::All => Some("--read-data".to_owned()),
             });
-            let exit = self.run_with(command, false, Vec::new()).await?;
+            let exit = self.run_with(command, Patience::Unlimited, Vec::new()).await?;
             if !exit.errors.has_damage {
-                return exit.ok().map(|_| None).cannot("check the repository");
+                return exit.into_output().map(|_| None).cannot("check the repository");
             }
 
             // Only reading all data finds every file that the fault has changed.
@@ -70,16 +70,16 @@ impl Restic<'_> {
     /// snapshot, because a later backup may store the missing data again.
     pub(crate) async fn repair(&self, damage: &Damage, scratch: &Path) -> Result<()> {
         let index = || self.command(&["repair", "index"]);
-        self.run_locking(index).await?.ok()?;
+        self.run_locking(index).await?.into_output()?;
         for packs in damage.corrupt_packs.chunks(PACKS_PER_REPAIR) {
             disk::create_private(scratch)?;
             let mut command = self.command(&["repair", "packs", RETRY_LOCK]);
             command.args(packs).current_dir(scratch);
             let mut writable = self.repository_directories();
             writable.push(scratch.to_owned());
-            let repaired = self.run_with(command, false, writable).await;
+            let repaired = self.run_with(command, Patience::Unlimited, writable).await;
             disk::remove(scratch).await?;
-            repaired?.ok()?;
+            repaired?.into_output()?;
         }
         Ok(())
     }
@@ -96,7 +96,7 @@ mod tests {
     use wire::swarm::v1::{OperationOrder, Repository};
 
     use super::*;
-    use crate::restic::Tags;
+    use crate::restic::{Directory, Files, Tags};
 
     const TAGS: Tags = Tags { is_scheduled: false, is_dump: false };
 
@@ -129,16 +129,16 @@ mod tests {
         let rows: String = (0..100_000).map(|row| format!("{row}\n")).collect();
         fs::create_dir(dir.join("_data")).unwrap();
         fs::write(dir.join("_data/rows"), &rows).unwrap();
-        restic.create(true).await.unwrap();
+        restic.create(Directory::MayBeNew).await.unwrap();
         let time = Timestamp(1_700_000_000_123_456_789);
-        restic.backup(dir, TAGS, time, true).await.unwrap();
+        restic.backup(dir, TAGS, time, Files::All).await.unwrap();
         assert_eq!(restic.snapshots("").await.unwrap()[0].time, time);
 
         let path = packs(&dir.join("cluster")).remove(pack);
         harm(&File::options().write(true).open(&path).unwrap(), &path);
         let damage = restic.check(reading).await.unwrap().unwrap();
         restic.repair(&damage, &dir.join("scratch")).await.unwrap();
-        let (id, _) = restic.backup(dir, TAGS, time, true).await.unwrap();
+        let (id, _) = restic.backup(dir, TAGS, time, Files::All).await.unwrap();
         fs::create_dir(dir.join("out")).unwrap();
         restic.restore(&id, &dir.join("out")).await.unwrap();
         assert!(fs::read_to_string(dir.join("out/_data/rows")).unwrap() == rows);

@@ -4,6 +4,8 @@ use std::collections::{BTreeSet, VecDeque};
 
 use serde_json::Value;
 
+use crate::error::Error;
+
 const LINES_MAX: usize = 4;
 const PACKS_MAX: usize = 10_000;
 const PACK_ID_LEN: usize = 64;
@@ -89,13 +91,12 @@ impl Diagnostics {
 
     /// Explains a lock that is not stale: restic cannot tell whether a process on another machine
     /// is alive, so it waits until that has not renewed its lock for 30 minutes.
-    pub(super) fn lock(&self) -> String {
+    pub(super) fn lock(&self) -> Error {
         let text = self.text();
         let holder = text.split_once(" by PID ").map(|(_, rest)| format!(" by process {rest}"));
-        format!(
-            "the repository is locked{}\nhint: try again when that restic has ended; if it was \
-             killed, its lock expires 30 minutes later",
-            holder.unwrap_or_default()
+        Error::new(format!("the repository is locked{}", holder.unwrap_or_default())).hint(
+            "try again when that restic has ended; if it was killed, its lock expires 30 minutes \
+             later",
         )
     }
 }
@@ -128,9 +129,9 @@ mod tests {
         let expected = "the repository is locked by process 7 on w2 by root (UID 0, GID 0); lock \
                         was created at 2026-01-01 10:00:00 (3s ago)\nhint: try again when that \
                         restic has ended; if it was killed, its lock expires 30 minutes later";
-        assert_eq!(read(&[&json.to_string()]).lock(), expected);
-        assert_eq!(read(&Vec::from_iter(message.lines())).lock(), expected);
-        assert!(read(&[]).lock().starts_with("the repository is locked\n"));
+        assert_eq!(read(&[&json.to_string()]).lock().to_string(), expected);
+        assert_eq!(read(&Vec::from_iter(message.lines())).lock().to_string(), expected);
+        assert!(read(&[]).lock().to_string().starts_with("the repository is locked\n"));
     }
 
     #[test]
@@ -190,7 +191,7 @@ mod tests {
             let mut pick = || fragments[dice.below(fragments.len() as u64) as usize];
             found.read(&(0..6).map(|_| pick()).collect::<String>());
             assert!(found.lines.len() <= LINES_MAX && !found.text().contains('\n'));
-            assert_eq!(found.lock().lines().count(), 2);
+            assert_eq!(found.lock().to_string().lines().count(), 2);
         }
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::STAGING;
 use crate::disk::{self, DATA};
-use crate::error::{Context, Result};
+use crate::error::{Context, Error, Result};
 use crate::job::Job;
 use crate::journal::Journal;
 
@@ -28,7 +28,7 @@ pub(super) async fn stage(
     let programs = Programs::default().canceled_by(job.cancel.clone());
     // A restore that was interrupted by a failover has left its files here.
     let all = volume.group_home.join(STAGING);
-    job.unless_canceled(programs.remove(&all)).await??;
+    job.unless_canceled(programs.remove(&all)).await?.map_err(Error::new)?;
     let dir = all.join(job.operation.id.to_string());
     let begun = journal.update(|record| {
         (record.group_staging, record.group_restored) = (Some(dir.clone()), None);
@@ -37,7 +37,7 @@ pub(super) async fn stage(
     let hint = "raise the replicated size of the volume, which must hold both its current and the \
                 restored data; or restore into a new volume with --as";
     let data = dir.join(DATA);
-    programs.copy(restored, &data, hint).await?;
+    programs.copy(restored, &data, hint).await.map_err(Error::new)?;
     journal.update(|record| record.group_restored = disk::inode(&data)).await
 }
 
@@ -46,7 +46,7 @@ pub(super) async fn await_bound(job: &Job) -> Result<ReplicatedVolume> {
     let name = &job.operation.volume;
     loop {
         let Some(volume) = job.node.volumes().replicated(name).await? else {
-            return Err(format!("volume {name:?} is no longer replicated"));
+            return Err(Error::new(format!("volume {name:?} is no longer replicated")));
         };
         if volume.is_bound() {
             return Ok(volume);
@@ -75,11 +75,14 @@ pub(super) async fn exchange(
         .as_ref()
         .map(|dir| dir.join(DATA))
         .filter(|dir| inode.is_some() && disk::inode(dir) == inode)
-        .ok_or("the restored data is no longer in the replicated volume")?;
+        .ok_or_else(|| Error::new("the restored data is no longer in the replicated volume"))?;
 
     let data = volume.group_data();
     let previous = journal.stage(spare.with_file_name(STAGING)).await?.join(DATA);
-    programs.copy(&data, &previous, "free space for the previous data").await?;
+    programs
+        .copy(&data, &previous, "free space for the previous data")
+        .await
+        .map_err(Error::new)?;
     disk::exchange_directories(&previous, spare)?;
     disk::sync_parents(previous, spare.to_owned()).await.cannot_at("sync", spare)?;
 
@@ -92,7 +95,8 @@ pub(super) async fn exchange(
 /// Makes the exchange durable on both nodes.
 pub(super) async fn commit(programs: &Programs, volume: &ReplicatedVolume) -> Result<()> {
     let synced = programs.sync(&volume.group_home).await;
-    synced.map_err(|why| format!("the volume has either its previous or its new data: {why}"))
+    synced
+        .map_err(|why| Error::new(why).within("the volume has either its previous or its new data"))
 }
 
 #[cfg(test)]
@@ -120,7 +124,7 @@ mod tests {
         let programs = Programs::default();
 
         let unfinished = exchange(&mut journal, &programs, &volume, &spare).await;
-        assert!(unfinished.unwrap_err().contains("no longer"));
+        assert!(unfinished.unwrap_err().to_string().contains("no longer"));
         journal.record.group_restored = disk::inode(&staged);
         let cancel = tokio_util::sync::CancellationToken::new();
         cancel.cancel();
