@@ -24,5 +24,5 @@ pub use load::{Dialect, Options, Overrides, Project};
 pub use spec::{
     Build, DIRECTORY_LABEL, EXTERNAL_LABEL, FILES_BYTES_MAX, File, FileKind, IMAGE_LABEL, Network,
     PLATFORM_LABEL, Pull, SOURCES_LABEL, STACK_LABEL, Seed, SeedSize, Service, Stack, VolumeName,
-    key_table,
+    extension_of_label, key_table,
 };

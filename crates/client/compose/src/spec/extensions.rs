@@ -1,5 +1,5 @@
-//! Warns of our own `x-` keys where they are misplaced or misspelled. The Compose specification
-//! lets a file have any such key anywhere, so nothing else would notice.
+//! Declares our own `x-` keys, and warns where they are misplaced or misspelled. The Compose
+//! specification lets a file have any such key anywhere, so nothing else would notice.
 
 use serde_json::Value;
 
@@ -16,28 +16,49 @@ const PORT: &str = "services.*.ports";
 const MOUNT: &str = "services.*.volumes";
 const VOLUME: &str = "volumes.*";
 
-const ON_VOLUME_OR_MOUNT: &str = "on a volume or a mount";
-const ON_VOLUME_MOUNT_OR_TOP: &str = "on a volume or a mount, or at the top level";
+/// Where a key is read.
+struct Place {
+    shapes: &'static [&'static str],
+    /// How to tell the user.
+    words: &'static str,
+    /// What precedes the key in a path that begins at its service, volume or port.
+    path: &'static str,
+}
 
-/// Each key, the mappings in which it is read, and how to tell the user.
-const KEYS: [(&str, &[&str], &str); 17] = [
-    ("x-backup", &[TOP, MOUNT, VOLUME], ON_VOLUME_MOUNT_OR_TOP),
-    ("x-canary", &[UPDATE], "in deploy.update_config"),
-    ("x-constraints", &[PORT], "on a port"),
-    ("x-copies", &[TOP, MOUNT, VOLUME], ON_VOLUME_MOUNT_OR_TOP),
-    ("x-exclusive", &[MOUNT, VOLUME], ON_VOLUME_OR_MOUNT),
-    ("x-first-start-deadline", &[UPDATE], "in deploy.update_config"),
-    ("x-interface", &[PORT], "on a port"),
-    ("x-keep-logs", &[SERVICE], "on a service"),
-    ("x-job-deadline", &[DEPLOY], "in deploy"),
-    ("x-members", &[SERVICE], "on a service"),
-    ("x-pin", &[MOUNT, VOLUME], ON_VOLUME_OR_MOUNT),
-    ("x-replicated", &[VOLUME], "on a volume"),
-    ("x-rollback-on-errors", &[UPDATE], "in deploy.update_config"),
-    ("x-routes", &[SERVICE], "on a service"),
-    ("x-scale", &[SERVICE], "on a service"),
-    ("x-snapshot", &[UPDATE], "in deploy.update_config"),
-    ("x-schedule", &[DEPLOY], "in deploy"),
+const ON_SERVICE: Place = Place { shapes: &[SERVICE], words: "on a service", path: "" };
+const IN_DEPLOY: Place = Place { shapes: &[DEPLOY], words: "in deploy", path: "deploy." };
+const IN_UPDATE: Place =
+    Place { shapes: &[UPDATE], words: "in deploy.update_config", path: "deploy.update_config." };
+const ON_PORT: Place = Place { shapes: &[PORT], words: "on a port", path: "" };
+const ON_VOLUME: Place = Place { shapes: &[VOLUME], words: "on a volume", path: "" };
+const ON_VOLUME_OR_MOUNT: Place =
+    Place { shapes: &[MOUNT, VOLUME], words: "on a volume or a mount", path: "" };
+const ON_VOLUME_MOUNT_OR_TOP: Place = Place {
+    shapes: &[TOP, MOUNT, VOLUME],
+    words: "on a volume or a mount, or at the top level",
+    path: "",
+};
+
+/// Each key, its place, and the labels that a deploy's diff shows under it. A label that ends with
+/// a dot is the prefix of those that store the key's fields.
+const KEYS: [(&str, Place, &[&str]); 17] = [
+    ("x-backup", ON_VOLUME_MOUNT_OR_TOP, &["swarm.volume.backup."]),
+    ("x-canary", IN_UPDATE, &["swarm.update.canary"]),
+    ("x-constraints", ON_PORT, &[]),
+    ("x-copies", ON_VOLUME_MOUNT_OR_TOP, &["swarm.volume.copies"]),
+    ("x-exclusive", ON_VOLUME_OR_MOUNT, &["swarm.volume.exclusive"]),
+    ("x-first-start-deadline", IN_UPDATE, &["swarm.update.first-start-deadline"]),
+    ("x-interface", ON_PORT, &[]),
+    ("x-keep-logs", ON_SERVICE, &[]),
+    ("x-job-deadline", IN_DEPLOY, &["swarm.schedule.deadline"]),
+    ("x-members", ON_SERVICE, &["swarm.update.members"]),
+    ("x-pin", ON_VOLUME_OR_MOUNT, &["swarm.volume.pin"]),
+    ("x-replicated", ON_VOLUME, &["swarm.volume.replicated"]),
+    ("x-rollback-on-errors", IN_UPDATE, &["swarm.update.rollback-on-errors"]),
+    ("x-routes", ON_SERVICE, &[]),
+    ("x-scale", ON_SERVICE, &["swarm.strategy.autoscale"]),
+    ("x-snapshot", IN_UPDATE, &["swarm.update.snapshot"]),
+    ("x-schedule", IN_DEPLOY, &["swarm.schedule", "swarm.schedule."]),
 ];
 
 /// Mappings whose keys are names that the user chooses.
@@ -58,6 +79,22 @@ const FREE_FORM: &str =
 /// The endings of plurals, nouns and verb forms.
 const ENDINGS: [&str; 13] =
     ["e", "s", "y", "ed", "es", "ys", "ied", "ies", "ing", "ion", "ned", "ning", "ying"];
+
+/// Returns the path of the `x-` key that a label stores, such as `deploy.x-schedule.timezone`.
+pub fn extension_of_label(label: &str) -> Option<String> {
+    if let Some((key, place, _)) = KEYS.iter().find(|(.., labels)| labels.contains(&label)) {
+        return Some(format!("{}{key}", place.path));
+    }
+
+    KEYS.iter().find_map(|(key, place, labels)| {
+        let prefix = labels.iter().find(|label| label.ends_with('.'))?;
+        let field = match label.strip_prefix(prefix)? {
+            "time-zone" => "timezone",
+            field => field,
+        };
+        Some(format!("{}{key}.{field}", place.path))
+    })
+}
 
 /// Checks all keys of a project.
 pub(super) fn check(context: &Context<'_>) {
@@ -97,13 +134,14 @@ fn warning(key: &str, value: &Value, shape: &str) -> Option<String> {
         return None;
     }
 
-    if let Some((_, shapes, place)) = KEYS.iter().find(|(name, ..)| *name == key) {
-        let warning = format!("the key has no effect here; it belongs {place}");
+    if let Some((_, Place { shapes, words, .. }, _)) = KEYS.iter().find(|(name, ..)| *name == key) {
+        let warning = format!("the key has no effect here; it belongs {words}");
         return (!shapes.contains(&shape)).then_some(warning);
     }
 
     let key = key.to_lowercase().replace('_', "-");
-    let (name, shapes, place) = KEYS.iter().find(|(name, ..)| is_similar(&key, name))?;
+    let (name, Place { shapes, words, .. }, _) =
+        KEYS.iter().find(|(name, ..)| is_similar(&key, name))?;
     if shapes.contains(&shape) {
         return Some(format!("unknown key; did you mean {name}?"));
     }
@@ -112,7 +150,7 @@ fn warning(key: &str, value: &Value, shape: &str) -> Option<String> {
     if name.len() <= "x-scale".len() {
         return None;
     }
-    Some(format!("unknown key; did you mean {name} {place}?"))
+    Some(format!("unknown key; did you mean {name} {words}?"))
 }
 
 /// Whether a key is another form of a name, or one typing error away from it, or two from a long
@@ -144,4 +182,34 @@ fn is_within(a: &[u8], b: &[u8], errors: u8) -> bool {
         let rest = a.get(i..).zip(b.get(j..));
         rest.is_some_and(|(a, b)| is_within(a, b, errors))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use types::settings::SETTINGS;
+
+    use super::*;
+
+    #[test]
+    fn every_label_in_the_table_is_a_setting() {
+        for label in KEYS.iter().flat_map(|(.., labels)| *labels) {
+            let is_known =
+                |key: &str| key == *label || label.ends_with('.') && key.starts_with(label);
+            assert!(SETTINGS.iter().any(|setting| is_known(setting.key)), "{label}");
+        }
+    }
+
+    #[test]
+    fn a_label_is_shown_under_its_own_key_or_as_a_field_of_one() {
+        for (label, expected) in [
+            ("swarm.update.canary", Some("deploy.update_config.x-canary")),
+            ("swarm.schedule", Some("deploy.x-schedule")),
+            ("swarm.schedule.deadline", Some("deploy.x-job-deadline")),
+            ("swarm.schedule.time-zone", Some("deploy.x-schedule.timezone")),
+            ("swarm.volume.backup.to", Some("x-backup.to")),
+            ("swarm.volume.replicated-with", None),
+        ] {
+            assert_eq!(extension_of_label(label).as_deref(), expected, "{label}");
+        }
+    }
 }

@@ -28,6 +28,7 @@ use wire::api::{NetworkSpec, ServiceSpec};
 
 pub use self::build::Build;
 use self::context::Context;
+pub use self::extensions::extension_of_label;
 pub use self::files::{File, FileKind};
 pub use self::keys::key_table;
 pub use self::volumes::VolumeName;

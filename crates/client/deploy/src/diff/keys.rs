@@ -73,28 +73,13 @@ const BOOKKEEPING: [&str; 5] = [
     types::image_volume::LABEL,
 ];
 
-/// The labels that store a key of their own. One that ends with a dot is a prefix, and the rest of
-/// the label is appended to the key. The first match wins.
+/// The labels that store a key of their own, except an `x-` key. One that ends with a dot is a
+/// prefix, and the rest of the label is appended to the key. The first match wins.
 #[rustfmt::skip]
 const LABELS: &[(&str, &str)] = &[
     ("swarm.depends-on", "depends_on"),
-    ("swarm.schedule", "deploy.x-schedule"),
-    ("swarm.schedule.deadline", "deploy.x-job-deadline"),
-    ("swarm.schedule.time-zone", "deploy.x-schedule.timezone"),
-    ("swarm.schedule.", "deploy.x-schedule."),
-    ("swarm.update.canary", "deploy.update_config.x-canary"),
-    ("swarm.update.first-start-deadline", "deploy.update_config.x-first-start-deadline"),
-    ("swarm.update.rollback-on-errors", "deploy.update_config.x-rollback-on-errors"),
-    ("swarm.update.snapshot", "deploy.update_config.x-snapshot"),
-    ("swarm.strategy.autoscale", "x-scale"),
-    (types::members::LABEL, "x-members"),
     ("swarm.volume.external", "external"),
-    ("swarm.volume.pin", "x-pin"),
-    ("swarm.volume.copies", "x-copies"),
-    ("swarm.volume.replicated", "x-replicated"),
     ("swarm.volume.replicated-with", "replicated-with"),
-    ("swarm.volume.exclusive", "x-exclusive"),
-    ("swarm.volume.backup.", "x-backup."),
     ("swarm.update.stopped", "stopped"),
     ("swarmd.run.network-mode", "network_mode"),
     ("swarmd.run.device", "devices"),
@@ -235,7 +220,7 @@ impl Reader {
         let is_mark_of_deploy =
             label == ANONYMOUS_VOLUMES_LABEL && value == AnonymousVolumes::Checked.as_str();
 
-        match known {
+        match known.or_else(|| compose::extension_of_label(label)) {
             _ if BOOKKEEPING.contains(&label) || is_mark_of_deploy => {}
             // The leader derives such a route from Traefik's labels, which are shown themselves.
             _ if label.starts_with(LABEL_PREFIX) && value.contains(",router=") => {}

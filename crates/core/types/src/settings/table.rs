@@ -378,7 +378,6 @@ pub static SETTINGS: &[Setting] = &[
         role: Access::Deployer,
         codec: Codec::Verbatim,
     },
-    // Safe for deployers, because the names of the volumes begin with that of the service.
     Setting {
         key: crate::kept_logs::LABEL,
         carrier: Carrier::ContainerLabel,
@@ -386,6 +385,7 @@ pub static SETTINGS: &[Setting] = &[
         role: Access::Deployer,
         codec: Codec::Verbatim,
     },
+    // Safe for deployers, because the names of the volumes begin with that of the service.
     Setting {
         key: crate::image_volume::LABEL,
         carrier: Carrier::ContainerLabel,
