@@ -19,7 +19,9 @@ use types::image_volume::{self, LABEL};
 use types::level::IMAGE_VOLUMES;
 use wire::api::{ContainerSpec, ServiceSpec};
 
-use self::inspect::{AnonymousMount, InspectedTask, inspect_tasks, list_tasks_meant_to_run};
+use self::inspect::{
+    AnonymousMount, Detail, InspectedTask, inspect_tasks, list_tasks_meant_to_run,
+};
 use self::spec::{SLOT, has_label, is_member, volume_at, wants_label};
 use crate::adoption::{Adoption, Node, Origin, can_adopt};
 use crate::joining;
@@ -111,8 +113,8 @@ impl Plan {
 
             // Specs make the list large. Only a join needs them, to pass over the tasks that a
             // deployer cannot inspect, but that have no anonymous volumes.
-            let is_summary = !must_be_kept;
-            let listed = Box::pin(list_tasks_meant_to_run(client, before, is_summary)).await?;
+            let detail = if must_be_kept { Detail::WithSpecs } else { Detail::Summary };
+            let listed = Box::pin(list_tasks_meant_to_run(client, before, detail)).await?;
             let tasks = Box::pin(inspect_tasks(client, listed)).await;
             if must_be_kept {
                 joining::check(&service.name, next, &tasks)?;

@@ -3,11 +3,12 @@
 use manager_client::client::{Client, call};
 use manager_client::error::{CliError, Result};
 use manager_client::{list, node_engine, out};
+use types::ContainerSpec;
 use types::container::Mount;
 use types::image_volume::{self, LABEL};
 use types::level::IMAGE_VOLUMES;
 use wire::api::list_tasks_request::Filters;
-use wire::api::{Service, Task, TaskState};
+use wire::api::{Service, Task, TaskState, Version};
 use wire::swarm::v1::EngineRequest;
 
 use crate::adoption::is_anonymous;
@@ -28,40 +29,66 @@ pub(crate) struct AnonymousMount {
     pub(crate) target: String,
 }
 
-/// Lists the tasks of a service that are meant to run. A summary has no specs.
+/// How much a list says about each task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Detail {
+    /// It leaves out the specs, which make it large. Without its spec, a task that has only named
+    /// volumes is inspected too. That costs a request, and finds nothing to adopt.
+    Summary,
+    WithSpecs,
+}
+
+/// Lists the tasks of a service that are meant to run.
 pub(super) async fn list_tasks_meant_to_run(
     client: &Client,
     service: &Service,
-    is_summary: bool,
+    detail: Detail,
 ) -> Result<Vec<Task>> {
     let filters = Filters {
         service_ids: vec![service.id.clone()],
         desired_states: vec![TaskState::Running.into()],
         ..Filters::default()
     };
-    list::tasks(client, &filters, is_summary).await
+    list::tasks(client, &filters, detail == Detail::Summary).await
 }
 
 /// Asks the nodes for the anonymous volumes of tasks. Only an admin gets answers.
 pub(super) async fn inspect_tasks(client: &Client, tasks: Vec<Task>) -> Vec<InspectedTask> {
-    let mut inspected = Vec::new();
-    // During an update, the tasks have different specs.
-    let mut versions_without_volumes = Vec::new();
-
+    let mut inspection = Inspection::default();
     for task in tasks {
-        let is_known = task.spec_version.is_some_and(|v| versions_without_volumes.contains(&v));
-        if is_known || has_only_named_volumes(&task) {
-            continue;
-        }
-
-        let mounts = anonymous_mounts(client, &task).await;
-        if mounts.as_ref().is_some_and(Vec::is_empty) {
-            versions_without_volumes.extend(task.spec_version);
-        } else if mounts.is_some() || has_started(&task) {
-            inspected.push(InspectedTask { slot: task.slot, node_id: task.node_id, mounts });
+        if inspection.must_ask_about(&task) {
+            let mounts = anonymous_mounts(client, &task).await;
+            inspection.record(task, mounts);
         }
     }
-    inspected
+    inspection.found
+}
+
+/// What the nodes have told about the tasks of one service so far.
+#[derive(Default)]
+struct Inspection {
+    /// The tasks that have anonymous volumes, or may have some.
+    found: Vec<InspectedTask>,
+    /// The specs of which a task has none. That says nothing about the tasks of another spec, which
+    /// run beside them in the middle of an update.
+    versions_without_volumes: Vec<Version>,
+}
+
+impl Inspection {
+    fn must_ask_about(&self, task: &Task) -> bool {
+        let has_sibling_without_volumes =
+            task.spec_version.is_some_and(|v| self.versions_without_volumes.contains(&v));
+        !has_sibling_without_volumes && !has_only_named_volumes(task)
+    }
+
+    /// `mounts` is `None` if the node did not answer.
+    fn record(&mut self, task: Task, mounts: Option<Vec<AnonymousMount>>) {
+        if mounts.as_ref().is_some_and(Vec::is_empty) {
+            self.versions_without_volumes.extend(task.spec_version);
+        } else if mounts.is_some() || has_started(&task) {
+            self.found.push(InspectedTask { slot: task.slot, node_id: task.node_id, mounts });
+        }
+    }
 }
 
 /// Whether the spec of a task shows that each of its writable volumes has a name.
@@ -93,15 +120,14 @@ pub async fn require_named_volumes(client: &Client, service: &Service) -> Result
         return Ok(());
     };
 
-    let is_safe = |container: &types::ContainerSpec| {
-        container.labels.contains_key(LABEL)
-            && !container.mounts.iter().any(Mount::is_anonymous_volume)
+    let Some(container) = spec.task.container() else {
+        return Ok(());
     };
-    if spec.mode.is_job() || spec.task.container().is_none_or(is_safe) {
+    if spec.mode.is_job() || has_decided_on_volumes(container) {
         return Ok(());
     }
 
-    let tasks = list_tasks_meant_to_run(client, service, true).await?;
+    let tasks = list_tasks_meant_to_run(client, service, Detail::Summary).await?;
     let Some(task) = tasks.iter().find(|task| is_running(task)) else {
         return Ok(());
     };
@@ -112,8 +138,9 @@ pub async fn require_named_volumes(client: &Client, service: &Service) -> Result
         Some([AnonymousMount { target, .. }, ..]) => {
             return Err(CliError::Failed(format!(
                 "service {name} would lose its data in {target}, which is in a volume without a \
-                 name; nothing was changed\nhint: deploy the service with --force-recreate once, \
-                 which keeps that data from feature level {IMAGE_VOLUMES} on"
+                 name; nothing was changed\nhint: {}, which keeps that data from feature level \
+                 {IMAGE_VOLUMES} on",
+                remedy(container)
             )));
         }
         None => out::note(&format!(
@@ -122,6 +149,21 @@ pub async fn require_named_volumes(client: &Client, service: &Service) -> Result
         )),
     }
     Ok(())
+}
+
+/// Whether a container gives all its volumes names, or its author has turned that off on purpose.
+fn has_decided_on_volumes(container: &ContainerSpec) -> bool {
+    container.labels.contains_key(LABEL)
+        && image_volume::unknown_value(container).is_none()
+        && !container.mounts.iter().any(Mount::is_anonymous_volume)
+}
+
+/// Says how to give names to the anonymous volumes of a container.
+fn remedy(container: &ContainerSpec) -> String {
+    match image_volume::unknown_value(container) {
+        Some(value) => format!("change {LABEL} from {value:?} to true and deploy the service"),
+        None => "deploy the service with --force-recreate once".to_owned(),
+    }
 }
 
 /// Returns the anonymous volumes in a task's container, or `None` if its node does not tell.
@@ -143,16 +185,16 @@ async fn anonymous_mounts(client: &Client, task: &Task) -> Option<Vec<AnonymousM
 #[cfg(test)]
 mod tests {
     use wire::api::task_spec::Runtime;
-    use wire::api::{self, ContainerSpec, TaskSpec, mount};
+    use wire::api::{self, TaskSpec, mount};
 
     use super::*;
 
     fn task(label: Option<&str>, mounts: &[api::Mount]) -> Task {
-        let container = ContainerSpec {
+        let container = api::ContainerSpec {
             image: "redis".to_owned(),
             labels: label.map(|value| (LABEL.to_owned(), value.to_owned())).into_iter().collect(),
             mounts: mounts.to_vec(),
-            ..ContainerSpec::default()
+            ..api::ContainerSpec::default()
         };
         let spec = TaskSpec { runtime: Some(Runtime::Container(container)), ..TaskSpec::default() };
         Task { spec: Some(spec), ..Task::default() }
@@ -176,5 +218,83 @@ mod tests {
         assert!(!has_only_named_volumes(&task(Some("True"), &[])));
         assert!(!has_only_named_volumes(&task(None, &[volume("data")])));
         assert!(!has_only_named_volumes(&Task::default()));
+    }
+
+    fn container(label: Option<&str>, mounts: &[api::Mount]) -> ContainerSpec {
+        let spec = types::TaskSpec::try_from(task(label, mounts).spec.unwrap()).unwrap();
+        spec.container().unwrap().clone()
+    }
+
+    #[test]
+    fn a_mistyped_label_does_not_skip_the_check_before_a_stop() {
+        for value in ["true", "false"] {
+            assert!(has_decided_on_volumes(&container(Some(value), &[volume("data")])));
+            assert!(!has_decided_on_volumes(&container(Some(value), &[volume("")])));
+        }
+
+        for value in ["True", "FALSE", "1", ""] {
+            let container = container(Some(value), &[]);
+            assert!(!has_decided_on_volumes(&container), "{value:?}");
+            assert!(remedy(&container).contains(&format!("from {value:?} to true")));
+        }
+        assert!(!has_decided_on_volumes(&container(None, &[])));
+    }
+
+    /// A running task. The spec of version 2 has the label, and the earlier ones do not.
+    fn replica(slot: u64, version: u64) -> Task {
+        let status = api::TaskStatus { state: TaskState::Running.into(), ..Default::default() };
+        let label = (version == 2).then_some("true");
+        let spec_version = Some(Version { index: version });
+        Task { slot, spec_version, status: Some(status), ..task(label, &[]) }
+    }
+
+    struct Inspected {
+        asked: Vec<u64>,
+        found: Vec<u64>,
+    }
+
+    /// Returns slots. `answer` says whether a slot has an anonymous volume, if its node tells.
+    fn inspect(tasks: &[Task], answer: impl Fn(u64) -> Option<bool>) -> Inspected {
+        let mut inspection = Inspection::default();
+        let mut asked = Vec::new();
+        for task in tasks {
+            if inspection.must_ask_about(task) {
+                asked.push(task.slot);
+                let mount = || AnonymousMount { name: "0f".into(), target: "/data".into() };
+                let mounts = answer(task.slot).map(|has_one| Vec::from_iter(has_one.then(mount)));
+                inspection.record(task.clone(), mounts);
+            }
+        }
+        Inspected { asked, found: inspection.found.iter().map(|task| task.slot).collect() }
+    }
+
+    #[test]
+    fn in_the_middle_of_an_update_each_task_is_judged_by_its_own_spec() {
+        let tasks = [replica(1, 2), replica(2, 0), replica(3, 0), replica(4, 1), replica(5, 1)];
+
+        let inspected = inspect(&tasks, |slot| Some(slot >= 4));
+
+        assert_eq!(inspected.asked, [2, 4, 5]);
+        assert_eq!(inspected.found, [4, 5]);
+    }
+
+    #[test]
+    fn a_summary_finds_the_same_volumes_with_one_more_request() {
+        let tasks = [replica(1, 2), replica(2, 2), replica(3, 1)];
+        let summaries = tasks.map(|task| Task { spec: None, ..task });
+
+        let inspected = inspect(&summaries, |slot| Some(slot == 3));
+
+        assert_eq!(inspected.asked, [1, 3]);
+        assert_eq!(inspected.found, [3]);
+    }
+
+    #[test]
+    fn without_answers_only_the_started_tasks_that_the_update_has_not_replaced_are_in_doubt() {
+        let waiting = Task { status: None, ..replica(3, 1) };
+
+        let inspected = inspect(&[replica(1, 2), replica(2, 1), waiting], |_| None);
+
+        assert_eq!(inspected.found, [2]);
     }
 }
