@@ -12,6 +12,7 @@ use types::{Service, ServiceSpec, Task, TaskState, defaults, first_start};
 use volume_claims::upgrades::{
     changes_image_on_data, is_upgrade, was_killed, writes, written_places,
 };
+use volume_operations::snapshots::has_always_held;
 
 use super::data::tasks_on_image;
 use super::image_of;
@@ -74,9 +75,13 @@ pub(super) fn may_be_half_converted(state: &State, service: &Service) -> bool {
         return false;
     }
 
+    // A task's own reason for waiting proves nothing, because it stays after the wait has ended.
+    let may_run = |task: &Arc<Task>| {
+        task.status.state == TaskState::Starting && !has_always_held(state, task)
+    };
+
     let tasks = || tasks_on_image(state, service);
-    let is_on_first_attempt = tasks().any(|task| task.status.state == TaskState::Starting)
-        && !tasks().any(|task| task.status.has_failed());
+    let is_on_first_attempt = tasks().any(may_run) && !tasks().any(|task| task.status.has_failed());
     is_on_first_attempt || was_killed(state, service)
 }
 

@@ -161,6 +161,18 @@ pub fn holds_start(view: &State, task: &Task) -> bool {
     })
 }
 
+/// Returns whether [`holds_start`] has held a task back ever since it was created, which proves
+/// that it has not run. Its node reports such a task as starting.
+pub fn has_always_held(view: &State, task: &Task) -> bool {
+    Snapshot::all(view).iter().any(|snapshot| {
+        let is_older = |part: &Part<'_>| part.operation.meta.created_at <= task.meta.created_at;
+        snapshot.is_pending()
+            && snapshot.parts.iter().all(is_older)
+            && snapshot.predates(&task.service_spec)
+            && snapshot.is_used_by(view, task)
+    })
+}
+
 /// Plans the next step of each snapshot.
 pub(crate) fn review(view: &State, now: Timestamp, plan: &mut Plan) {
     for snapshot in Snapshot::all(view) {

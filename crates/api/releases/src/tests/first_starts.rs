@@ -23,7 +23,7 @@ fn shop_with(specs: &[ServiceSpec]) -> Shop {
 }
 
 impl Shop {
-    fn report_slow_tasks(&mut self, state: TaskState, error: &str) {
+    pub(super) fn report_slow_tasks(&mut self, state: TaskState, error: &str) {
         self.0.run(10 * SECOND).unwrap();
         for task in self.0.state.clone().tasks().iter() {
             if image_of(&task.service_spec) == "slow" && task.is_runnable() {

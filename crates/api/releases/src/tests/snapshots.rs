@@ -154,6 +154,30 @@ fn the_data_is_captured_after_the_old_task_and_before_any_other_change() {
 }
 
 #[test]
+fn a_task_that_waits_for_the_capture_has_not_converted_the_data() {
+    for (is_captured, restore_point) in [(false, "db:1"), (true, "slow")] {
+        let mut shop = Shop::with_data(&[db(1)]);
+        shop.0.agents.set_behaviour("slow", Behaviour::Slow);
+        shop.start(&[with_volume(spec("db", "slow"), "data")]);
+        for _ in 0..3 {
+            shop.work(&|_| false);
+        }
+        shop.report_slow_tasks(TaskState::Starting, "waiting for the snapshot of its volumes");
+        shop.work_until_swapping();
+        if is_captured {
+            shop.work(&|_| false);
+        }
+        assert_eq!(shop.0.state.tasks().count(TaskState::Starting), 1);
+
+        shop.start(&[db(3)]);
+
+        let release = shop.0.state.releases_of("shop").remove(0);
+        let before = release.member("shop_db").unwrap().before.as_ref().unwrap();
+        assert_eq!(image_of(before), restore_point);
+    }
+}
+
+#[test]
 fn a_migration_runs_after_the_capture_and_not_in_the_undo() {
     let mut shop = Shop::with_data(&[db(1), migration("schema:1"), migrated(app("app:1"))]);
     shop.start(&[migration("schema:2"), migrated(app("app:2"))]);
