@@ -12,10 +12,14 @@ use crate::spec_diff::Difference;
 pub fn restored_spec_version(view: &State, service: &Service, spec: &ServiceSpec) -> u64 {
     let is_previous = service.previous_spec.as_deref() == Some(spec);
 
-    // The previous spec follows later scaling and labels, from which members take their names.
+    // The previous spec follows later scaling, from which members take their names, and later
+    // labels. Those replace no task, but templates and DNS records read them from the task.
     let creates_same_tasks = |version: &u64| {
         let revision = view.revision(service.id, *version);
-        revision.is_none_or(|old| Difference::between(&old.spec, spec) == Difference::NONE)
+        revision.is_none_or(|old| {
+            old.spec.annotations == spec.annotations
+                && Difference::between(&old.spec, spec) == Difference::NONE
+        })
     };
     let fitting = service.previous_spec_version.filter(|_| is_previous).filter(creates_same_tasks);
     fitting.unwrap_or_else(|| service.next_spec_version())
@@ -108,6 +112,23 @@ mod tests {
         let cluster = cluster.update(change_tasks).commit().scale(3).roll_back();
 
         assert_eq!(cluster.service().spec_version, version);
+    }
+
+    #[test]
+    fn a_rollback_gives_new_tasks_the_labels_that_it_keeps() {
+        let cluster = Cluster::new().scale(2).update(change_tasks).commit();
+        let cluster = cluster.update(|spec| {
+            spec.mode = ServiceMode::Replicated { replicas: 3 };
+            spec.annotations.labels.insert("tier".into(), "back".into());
+        });
+
+        let cluster = cluster.commit().roll_back();
+
+        let service = cluster.service();
+        let revision = cluster.0.state().revision(service.id, service.spec_version).unwrap();
+        assert_eq!(service.spec.task.force_update, 0);
+        assert_eq!(service.spec.annotations.labels["tier"], "back");
+        assert_eq!(revision.spec.annotations, service.spec.annotations);
     }
 
     #[test]

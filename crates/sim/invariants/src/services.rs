@@ -90,12 +90,14 @@ fn rollback_restores_spec(before: &State, old: &Service, new: &Service) -> Verdi
         new.id
     );
 
-    // Scaling may have renamed the members, and O14 then requires a new version.
+    // Scaling may have renamed the members, and O14 then requires a new version. So do new labels.
     let revision = old.previous_spec_version.and_then(|version| before.revision(old.id, version));
-    let is_renamed = revision
-        .is_some_and(|revision| first_member_name(&revision.spec) != first_member_name(&new.spec));
+    let is_outdated = revision.is_some_and(|revision| {
+        first_member_name(&revision.spec) != first_member_name(&new.spec)
+            || revision.spec.annotations != new.spec.annotations
+    });
     must!(
-        old.previous_spec_version == Some(new.spec_version) || is_renamed,
+        old.previous_spec_version == Some(new.spec_version) || is_outdated,
         "O7",
         "the rollback of service {} goes to spec {}, the previous one is {:?}",
         new.id,
