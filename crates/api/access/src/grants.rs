@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use cluster_state::{Action, Draft, Kind, Record, State, Table};
 use control_base::crud;
 use control_base::error::ControlError;
+use privileges::adoption::repositories;
 use privileges::files;
 use privileges::files::File;
 use privileges::images;
@@ -13,7 +14,7 @@ use types::access::{Owned, Quota, Stack};
 use types::route::{ANY_HOST, Route};
 use wire::swarm::v1 as pb;
 
-use super::adoption::{self, repositories};
+use super::adoption;
 use super::endpoints::{self, other_stacks};
 use super::{Result, invalid, quota, route_changes, withdrawal};
 

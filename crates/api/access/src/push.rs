@@ -7,7 +7,6 @@ use cluster_state::{Record, State};
 use privileges::escalation::{privilege, privileged_users};
 use privileges::images;
 use privileges::images::{image_of, repository_of};
-use privileges::verdict::ADOPT_HINT;
 use types::ServiceSpec;
 use types::access::Stack;
 use types::image::{self, ImageKind, Manifest};
@@ -47,13 +46,11 @@ pub(super) fn require_writable<'a>(
     let name = repository.trim_start_matches(image::PREFIX);
     let stack = images::recorded_in(state, repository).or_else(|| claimant(state, repository));
     let Some(stack) = stack.filter(|stack| principal.has(stack)) else {
-        let named_stack =
-            images::named_after(state, repository).filter(|stack| principal.has(stack));
-        let hint = named_stack.and_then(|stack| images::sharing_hint(state, stack, repository));
-        let hint = hint.as_deref().unwrap_or(ADOPT_HINT);
+        let mut stacks = state.stacks().iter().filter(|stack| principal.has(stack));
+        let hint = stacks.find_map(|stack| images::hint(state, stack, repository));
         return forbid(format!(
-            "image {name:?} does not belong to any of your stacks; name a new image STACK-NAME\n\
-             {hint}"
+            "image {name:?} does not belong to any of your stacks; name a new image STACK-NAME{}",
+            hint.map(|hint| format!("\n{hint}")).unwrap_or_default()
         ));
     };
 

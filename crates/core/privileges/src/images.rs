@@ -13,6 +13,12 @@ use types::image::{self, ImageKind, Manifest};
 use types::{ServiceSpec, StoredImage};
 pub use volume_claims::upgrades::image_of;
 
+use crate::adoption::would_adopt_image;
+
+/// What a deployer can do about an object that an admin has deployed.
+const ADOPT_HINT: &str =
+    "hint: if an admin has deployed the stack, ask them to run: swarmctl stack grant STACK --adopt";
+
 /// Returns the qualified repository of a stored image.
 pub fn repository_of(manifest: &Manifest) -> String {
     image::repository(&image::qualified(&manifest.name)).to_owned()
@@ -103,9 +109,17 @@ pub fn is_name_exposed(state: &State, reference: &str) -> bool {
     })
 }
 
+/// Returns how the deployers of a stack can get a repository, if there is a way.
+pub fn hint(state: &State, stack: &Stack, repository: &str) -> Option<String> {
+    if would_adopt_image(state, stack, repository) {
+        return Some(ADOPT_HINT.to_owned());
+    }
+    sharing_hint(state, stack, repository)
+}
+
 /// Returns a hint for deployers if a repository is named after their stack, but only an admin has
 /// pushed it and no service uses it. `--adopt` does not help then.
-pub fn sharing_hint(state: &State, stack: &Stack, repository: &str) -> Option<String> {
+fn sharing_hint(state: &State, stack: &Stack, repository: &str) -> Option<String> {
     let is_unused = shareable_with(state, repository)?.id == stack.id
         && stack_of(state, repository).is_none()
         && !is_used_outside(state, stack, repository);

@@ -3,6 +3,7 @@
 //! [`spec`] classifies each field. [`escalation`] keeps what deployers wrote out of privileged
 //! services. The crate `access` applies these rules to requests. See `design/security.md`.
 
+pub mod adoption;
 pub mod escalation;
 pub mod files;
 pub mod hosts;

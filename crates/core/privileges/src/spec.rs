@@ -26,7 +26,6 @@ use types::{ContainerSpec, Driver, Labels, Runtime, ServiceSpec, TaskSpec};
 use super::files::{self, File};
 use super::verdict::{Verdict, admin_only};
 use super::{images, shared_logins};
-use crate::verdict::ADOPT_HINT;
 
 /// Label prefixes that managers, nodes or engines interpret.
 const RESERVED: [&str; 5] =
@@ -325,9 +324,9 @@ fn check_image(state: &State, stack: &Stack, reference: &str) -> Verdict {
         repository,
         stack,
     )
-    .map_err(|why| {
-        let hint = images::sharing_hint(state, stack, repository);
-        format!("{why}\n{}", hint.as_deref().unwrap_or(ADOPT_HINT))
+    .map_err(|why| match images::hint(state, stack, repository) {
+        Some(hint) => format!("{why}\n{hint}"),
+        None => why,
     })
 }
 

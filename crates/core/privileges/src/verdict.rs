@@ -1,9 +1,5 @@
 //! The result type that all checks of a deployer's spec share.
 
-/// What a deployer can do about an object that an admin has deployed.
-pub const ADOPT_HINT: &str =
-    "hint: if an admin has deployed the stack, ask them to run: swarmctl stack grant STACK --adopt";
-
 /// The result of a check. The error says why a deployer may not use the spec.
 pub type Verdict = Result<(), String>;
 

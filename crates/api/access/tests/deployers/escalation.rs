@@ -319,6 +319,35 @@ fn the_hint_for_an_admins_unused_image_works() {
 }
 
 #[test]
+fn the_hint_to_adopt_an_image_is_given_exactly_if_that_helps() {
+    for (users, helps) in [
+        (&["shop_web"][..], true),
+        (&[], false),
+        (&["other"], false),
+        (&["shop_web", "other"], false),
+    ] {
+        let (mut world, shop) = (World::new(), deployer("shop"));
+        let image = world.push(&ADMIN, "base:latest", 1).unwrap();
+        for &name in users {
+            let mut spec = in_shop(name, &image);
+            if name == "other" {
+                spec.annotations.labels.clear();
+            }
+            world.create(&ADMIN, spec).unwrap();
+        }
+
+        let run = world.create(&shop, in_shop("shop_next", &image)).unwrap_err();
+        let push = world.push(&shop, "base:latest", 2).unwrap_err();
+        for refusal in [run, push] {
+            assert_eq!(refusal.to_string().contains("STACK --adopt"), helps, "{refusal}");
+        }
+
+        world.adopt("shop");
+        assert_eq!(world.create(&shop, in_shop("shop_next", &image)).is_ok(), helps, "{users:?}");
+    }
+}
+
+#[test]
 fn an_admin_deploys_a_new_build_and_config_over_those_of_an_earlier_release() {
     let mut world = World::new();
     let mut spec = world.create_file(&ADMIN, true);

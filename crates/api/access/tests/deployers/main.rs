@@ -412,7 +412,8 @@ fn nobody_replaces_or_runs_the_image_of_another_stack() {
         spec
     };
     forbidden(world.create(&shop, running("shop_web", &theirs)), "image");
-    forbidden(world.create(&shop, running("shop_web", &theirs)), "STACK --adopt");
+    let refusal = world.create(&shop, running("shop_web", &theirs)).unwrap_err();
+    assert!(!refusal.to_string().contains("--adopt"), "{refusal}");
     world.create(&shop, running("shop_web", &own)).unwrap();
     let refusal = world.create(&Principal::Unrestricted, running("other", &own)).unwrap_err();
     assert!(refusal.to_string().contains("can replace it"), "{refusal}");
