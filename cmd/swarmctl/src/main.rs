@@ -7,6 +7,7 @@ mod alert;
 mod ca;
 mod cli;
 mod cluster;
+mod compat;
 mod completion;
 mod compose;
 mod console;

@@ -1,10 +1,10 @@
 //! Writes the log to standard error as text or JSON, and the audit log to its own file.
 
-mod filter;
+pub(crate) mod filter;
 
-use std::fs::{File, Permissions};
+use std::fs::File;
 use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -100,13 +100,10 @@ pub(crate) fn reopen_audit_log() -> io::Result<()> {
     Ok(())
 }
 
-/// Opens a log that only its owner can read, even if an earlier release created it.
+/// Opens a log that only its owner can read.
 pub(crate) fn open_log(path: &Path) -> io::Result<File> {
     let mut options = File::options();
     let log = options.create(true).append(true).mode(LOG_MODE).open(path)?;
-    // A device such as /dev/null must keep its mode.
-    if log.metadata()?.is_file() {
-        log.set_permissions(Permissions::from_mode(LOG_MODE))?;
-    }
+    crate::compat::restrict_existing_log(&log, LOG_MODE)?;
     Ok(log)
 }

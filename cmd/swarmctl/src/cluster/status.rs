@@ -94,8 +94,7 @@ fn text(status: &StatusResponse) -> String {
 
 /// Returns how many more managers can fail without quorum loss. A 0.1.0 follower cannot tell.
 pub(crate) fn fault_tolerance(s: &StatusResponse) -> Option<usize> {
-    let is_silent = |m: &Member| m.version.is_empty();
-    if s.has_quorum && s.leader_node_id != s.node_id && s.members.iter().all(is_silent) {
+    if crate::compat::knows_no_peers(s) {
         return None;
     }
     let voters = || s.members.iter().filter(|m| m.role() != Role::Learner);

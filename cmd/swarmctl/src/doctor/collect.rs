@@ -17,6 +17,7 @@ use wire::swarm::v1::{
 };
 
 use crate::client::{Client, call};
+use crate::compat;
 use crate::error::{CliError, Result};
 
 /// The maximum number of nodes to examine at once. Each node connects to every manager.
@@ -24,9 +25,6 @@ const CONCURRENCY_MAX: usize = 8;
 
 /// The maximum number of peers that each node probes. With up to 65 nodes, all pairs are probed.
 const PEERS_MAX: usize = 64;
-
-/// The error message with which managers and nodes of 0.2.0 reject an examination.
-const UNKNOWN_REQUEST: &str = "the first message names no command";
 
 /// The input of all checks. Its `Debug` output is part of the bundle.
 #[derive(Debug, Default)]
@@ -73,11 +71,10 @@ async fn is_user(client: &Client) -> bool {
 }
 
 fn reason(error: &CliError) -> String {
-    let text = error.to_string();
-    if error.is_unimplemented() || text.contains(UNKNOWN_REQUEST) {
+    if compat::cannot_examine(error) {
         "the node or the leader runs a version of swarmd before 0.3.0".to_owned()
     } else {
-        text
+        error.to_string()
     }
 }
 

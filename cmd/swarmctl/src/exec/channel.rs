@@ -11,17 +11,11 @@ use wire::swarm::v1::{EngineAnswer, ExecInput, ExecOutput};
 
 use super::streams::{INPUT_WINDOW, READ_BYTES_MAX};
 use crate::client::{Client, call, map_transport_error};
+use crate::compat;
 use crate::error::{CliError, Result};
 
 /// The capacity of the queue of outgoing messages.
 pub(super) const QUEUE: usize = 32;
-
-/// What managers and nodes of 0.3.0 say to a kind of call that they do not know or do not allow.
-const TOO_OLD: [&str; 3] = [
-    "the first message names no command",
-    "only an admin may examine a node",
-    "only an admin may send requests to an engine",
-];
 
 /// An open call. Dropping it ends the call.
 pub(crate) struct Channel {
@@ -38,7 +32,11 @@ impl Channel {
         let _never_full = sender.try_send(ExecInput { input: Some(first) });
         let mut exec = client.exec();
         let outputs = call(&attempt, exec.run(ReceiverStream::new(inputs))).await;
-        Ok(Self { sender, outputs: outputs.map_err(|error| explain(&attempt, error))?, attempt })
+        Ok(Self {
+            sender,
+            outputs: outputs.map_err(|error| compat::explain_refused_exec(&attempt, error))?,
+            attempt,
+        })
     }
 
     /// Sends a message. If the call has ended, [`Self::next`] says why.
@@ -56,7 +54,7 @@ impl Channel {
             None => "the connection to the node ended".to_owned(),
         };
         let error = CliError::Failed(format!("cannot {}: {why}", self.attempt));
-        Err(explain(&self.attempt, error))
+        Err(compat::explain_refused_exec(&self.attempt, error))
     }
 
     /// Waits for the message with which the node accepts the call.
@@ -115,16 +113,5 @@ impl Channel {
             failed = send => failed,
             ended = receive => ended,
         }
-    }
-}
-
-/// Replaces the refusal of an older daemon with the version that the call needs.
-fn explain(attempt: &str, error: CliError) -> CliError {
-    if TOO_OLD.iter().any(|text| error.to_string().contains(text)) {
-        CliError::Failed(format!(
-            "cannot {attempt}: this needs swarmd 0.4.0 on the managers and on the task's node"
-        ))
-    } else {
-        error
     }
 }

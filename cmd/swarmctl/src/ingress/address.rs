@@ -15,6 +15,7 @@ use wire::swarm::v1::{
 
 use super::{POLL_PERIOD, status};
 use crate::client::{Client, call};
+use crate::compat;
 use crate::error::{CliError, Result};
 use crate::listing::{self, table};
 use crate::out::listing::ListArgs;
@@ -75,20 +76,11 @@ pub(super) async fn run(client: &Client, command: Command) -> Result<()> {
     }
 }
 
-/// Replaces an older manager's "unimplemented" with the version that floating addresses need.
-fn with_old_managers(error: CliError) -> CliError {
-    if error.is_unimplemented() {
-        CliError::Failed("floating addresses need swarmd 0.4.0 on all managers".to_owned())
-    } else {
-        error
-    }
-}
-
 async fn remove(client: &Client, address: IpAddr) -> Result<()> {
     let request = RemoveAddressRequest { address: address.to_string() };
     let mut ingress = client.ingress();
     let removed = call("remove the address", ingress.remove_address(request)).await;
-    removed.map(drop).map_err(with_old_managers)
+    removed.map(drop).map_err(compat::explain_refused_address)
 }
 
 async fn find(client: &Client, address: IpAddr) -> Result<Option<AddressStatus>> {
@@ -109,7 +101,7 @@ async fn add(client: &Client, args: AddArgs) -> Result<()> {
     };
     call("add the address", client.ingress().add_address(request))
         .await
-        .map_err(with_old_managers)?;
+        .map_err(compat::explain_refused_address)?;
 
     let status = wait(client, address).await?;
     let mut why = match status.problem.as_str() {

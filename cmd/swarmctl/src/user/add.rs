@@ -9,6 +9,7 @@ use wire::swarm::v1 as pb;
 
 use super::{IssueArgs, issue, lifetime, port};
 use crate::client::{Client, call};
+use crate::compat;
 use crate::error::Result;
 use crate::out;
 
@@ -53,8 +54,11 @@ pub(super) async fn run(client: &Client, args: AddArgs) -> Result<()> {
     let attempt = format!("add user {}", args.name);
     let user = call(&attempt, client.users().add(request)).await?;
 
-    let grants =
-        if user.grants.is_empty() { grant_separately(client, &args).await? } else { user.grants };
+    let grants = if user.grants.is_empty() {
+        compat::grant_separately(client, &args.stacks, &args.hosts, &args.ports).await?
+    } else {
+        user.grants
+    };
     for stack in &grants {
         out::note(&describe(stack));
     }
@@ -69,32 +73,6 @@ pub(super) async fn run(client: &Client, args: AddArgs) -> Result<()> {
     out::print(&issue(client, issue_args, false).await?.token)?;
     Box::pin(port::ensure_open(client)).await;
     Ok(())
-}
-
-/// Grants the hosts and ports with a 0.3.0 leader, which has ignored them. That leader cannot tell
-/// whether adoption is safe, so it is left to the admin.
-async fn grant_separately(client: &Client, args: &AddArgs) -> Result<Vec<pb::StackGrants>> {
-    let mut granted = Vec::new();
-    for stack in &args.stacks {
-        let request = pb::GrantRequest {
-            stack: stack.clone(),
-            add_hosts: args.hosts.clone(),
-            add_ports: args.ports.clone(),
-            ..<_>::default()
-        };
-        let attempt = format!("change the grants of stack {stack} for the new user");
-        let mut grants = call(&attempt, client.users().grant(request)).await?;
-
-        let is_owned = (grants.objects.iter()).any(|object| object.starts_with("service "));
-        if !is_owned && !deploy::services(client, Some(stack)).await?.is_empty() {
-            grants.warnings.push(format!(
-                "stack {stack} does not own its services, and the leader is too old to hand them \
-                 over by itself\nhint: use --adopt and --host of the command stack grant"
-            ));
-        }
-        granted.push(grants);
-    }
-    Ok(granted)
 }
 
 /// Summarizes what the deployers of a stack may use.

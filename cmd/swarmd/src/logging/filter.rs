@@ -2,6 +2,8 @@
 
 use tracing::level_filters::LevelFilter;
 
+use crate::compat;
+
 /// Libraries whose warnings are harmless or repeat ours. raft-engine warns of every torn write,
 /// raft of each start of a single manager, and sled of a settings file that it then writes again.
 const QUIET: &str = "raft=error,raft_engine=error,sled=error";
@@ -10,15 +12,6 @@ const QUIET: &str = "raft=error,raft_engine=error,sled=error";
 /// bollard hold secrets and environment variables.
 const VERBOSE: &str = "bollard=info,h2=info,hyper=info,raft=info,rustls=info,sled=info,tonic=info,\
                        tower=info,tungstenite=info";
-
-/// The crates that log and were renamed after release 0.3.0, as pairs of old and current name.
-const RENAMED: [(&str, &str); 5] = [
-    ("backup_runner", "volume_runner"),
-    ("manager_store", "replicated_store"),
-    ("proxy", "ingress_proxy"),
-    ("replica", "raft_node"),
-    ("storage", "disk_storage"),
-];
 
 /// Returns the directives for a level or a filter. Noisy libraries are left out of plain levels,
 /// and of any filter whose default level is `debug`.
@@ -31,13 +24,7 @@ pub(super) fn directives(level: &str) -> String {
         }
         _ => level.to_owned(),
     };
-    let mut all = Vec::new();
-    for (old, new) in RENAMED {
-        all.push(format!("{new}={}", level_of(old, &filter)));
-        let rests = filter.split(',').filter_map(|one| one.trim().strip_prefix(old));
-        let narrower = rests.filter(|rest| rest.starts_with([':', '[']));
-        all.extend(narrower.map(|rest| format!("{new}{rest}")));
-    }
+    let mut all = compat::directives_for_renamed_crates(&filter);
     // Of two directives for one target, the later one applies, so a current name takes precedence.
     all.push(filter);
     all.join(",")
@@ -45,7 +32,7 @@ pub(super) fn directives(level: &str) -> String {
 
 /// Returns the level that a filter gives to a crate. A target matches every name that begins with
 /// it, so `manager` selected `manager_store`, and `raft` must not silence `raft_node`.
-fn level_of<'a>(name: &str, filter: &'a str) -> &'a str {
+pub(crate) fn level_of<'a>(name: &str, filter: &'a str) -> &'a str {
     let directives = filter.split(',').map(str::trim).filter(|one| !one.is_empty());
     let directives = directives.map(|one| match one.split_once('=') {
         Some(target_and_level) => target_and_level,

@@ -11,6 +11,7 @@
 
 mod adoption;
 mod attempt;
+mod compat;
 mod endpoints;
 pub mod errors;
 mod grants;

@@ -330,7 +330,7 @@ impl<'a> Authorizer<'a> {
                 record(self.draft, stack.name(), |owned| _ = owned.images.insert(repository))
             }
             (Some(_), ImageKind::Tagged) => {
-                match push::reclaimed_from(self.draft.state(), &image.manifest).cloned() {
+                match crate::compat::reclaimed_from(self.draft.state(), &image.manifest).cloned() {
                     Some(stack) => record(self.draft, stack.name(), |owned| {
                         _ = owned.images.remove(&repository)
                     }),

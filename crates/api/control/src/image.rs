@@ -4,7 +4,6 @@
 //! are deleted only by name.
 
 pub mod content;
-mod hidden_login;
 pub mod newer;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +18,6 @@ use types::level::STORED_IMAGES;
 use types::{Cluster, ContainerSpec, Entropy, ImageId, Meta, NodeId, ServiceSpec, StoredImage};
 use wire::swarm::v1 as pb;
 
-pub use self::hidden_login::restore_login;
 use crate::crud;
 use crate::error::ControlError;
 

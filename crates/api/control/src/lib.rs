@@ -21,6 +21,7 @@
 
 pub mod ca;
 pub mod cluster;
+pub mod compat;
 pub mod config;
 pub mod crud;
 pub mod explain;

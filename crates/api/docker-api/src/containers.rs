@@ -31,9 +31,6 @@ const ID_LEN: usize = 64;
 /// such as the one in `docker kill db` could match an unrelated container's ID.
 const PREFIX_LEN_MIN: usize = 4;
 
-/// The only release whose agents do not accept engine requests.
-const RELEASE_WITHOUT_REQUESTS: &str = "0.1.0";
-
 /// Returns the ID of a task's container. It is empty until the node reports it, and after a
 /// standalone container is removed.
 pub fn id(task: &Task) -> &str {
@@ -145,7 +142,7 @@ pub fn reachable(state: &State, node: Option<NodeId>) -> Result<&str> {
             return Err(ApiError::unavailable(format!("node {name} is down")));
         }
         None => "is a stock Docker Engine",
-        Some(version) if version == RELEASE_WITHOUT_REQUESTS => "runs swarmd 0.1.0",
+        Some(version) if crate::compat::lacks_engine_requests(version) => "runs swarmd 0.1.0",
         Some(_) => return Ok(name),
     };
     Err(ApiError::unsupported(format!(

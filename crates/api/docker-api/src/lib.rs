@@ -13,6 +13,7 @@
 //! every other client.
 
 pub mod change;
+mod compat;
 pub mod containers;
 mod error;
 pub mod events;

@@ -3,6 +3,7 @@
 mod causes;
 mod census;
 pub mod clock_jumps;
+mod compat;
 pub mod counters;
 mod crashes;
 mod credentials;

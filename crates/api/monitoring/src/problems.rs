@@ -55,7 +55,7 @@ pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> 
     problems.extend(of_encryption(state));
     problems.retain(|problem| !reboots::is_expected(state, problem));
     problems.extend(reboots::problems(state, now));
-    problems.extend(of_secrets(state));
+    problems.extend(crate::compat::secrets_with_drivers(state));
     problems.extend(of_webhooks(state));
     problems.extend(of_disks(state));
     problems.extend(super::credentials::problems(state, now));
@@ -176,19 +176,6 @@ fn of_encryption(state: &State) -> Vec<Problem> {
         problems.push(problem("node-unencrypted", false, ("node", &name), &text));
     }
     problems
-}
-
-/// Reports the secrets with a driver that earlier releases accepted.
-fn of_secrets(state: &State) -> impl Iterator<Item = Problem> {
-    let secrets = state.secrets().iter();
-    secrets.filter(|s| s.spec.driver.is_some()).map(|secret| {
-        let name = &secret.spec.annotations.name;
-        let text = format!(
-            "secret {name} has a driver, which is not supported, so tasks get an empty file\n\
-             hint: create a secret from a file, move the services to it, and remove {name}"
-        );
-        problem("secret-driver", false, ("secret", name), &text)
-    })
 }
 
 fn of_webhooks(state: &State) -> impl Iterator<Item = Problem> {

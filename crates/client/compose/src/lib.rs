@@ -9,6 +9,7 @@
 //! The *model* is a JSON tree with the structure of a compose file. The *path* of a value in it is
 //! a string such as `services.web.ports[0]`.
 
+mod compat;
 mod error;
 mod field;
 mod host;

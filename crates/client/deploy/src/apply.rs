@@ -8,10 +8,11 @@ use manager_client::client::{Client, retry_on_conflict};
 use manager_client::error::{CliError, Result};
 use manager_client::resolve::Named;
 use manager_client::wait::{self, Target, WaitArgs};
-use manager_client::{network, out, resolve, service, worst_case};
+use manager_client::{out, resolve, service, worst_case};
 use types::options::DependencyCondition;
-use wire::api::{self, NetworkSpec};
+use wire::api;
 
+use crate::compat;
 use crate::order::{self, Node};
 use crate::plan::{Action, Plan, exact_match, is_scheduled};
 use crate::preserve::refreshes_login;
@@ -138,7 +139,7 @@ impl Plan {
     pub(crate) async fn create_resources(&mut self, client: &Client) -> Result<()> {
         for compose::Network { name, spec, .. } in &self.stack.networks {
             if !self.networks.contains_key(name) {
-                let id = create_network(client, spec.clone()).await?;
+                let id = compat::create_network(client, spec.clone()).await?;
                 self.networks.insert(name.clone(), api::Network { id, ..<_>::default() });
                 out::print(&format!("created network {name}"))?;
             }
@@ -205,19 +206,4 @@ impl Plan {
 /// schedule does not get it, because any update would start its run again.
 pub(crate) fn needs_login(service: &api::Service, spec: &api::ServiceSpec) -> bool {
     refreshes_login(service, spec) && (!mode::is_job(spec.mode.as_ref()) || is_scheduled(spec))
-}
-
-/// Creates a network, but not as attachable if the leader is too old for that: many stack files ask
-/// for it and never use it.
-async fn create_network(client: &Client, mut spec: NetworkSpec) -> Result<String> {
-    match network::create(client, spec.clone()).await {
-        Err(refusal)
-            if refusal.to_string().contains(types::network::ATTACHABLE_UNSUPPORTED_ERROR) =>
-        {
-            out::note("attachable is left out: the leader runs swarmd 0.1.0");
-            spec.attachable = false;
-            network::create(client, spec).await
-        }
-        made => made,
-    }
 }

@@ -6,6 +6,7 @@
 mod adoption;
 mod apply;
 mod check;
+mod compat;
 mod conflicts;
 mod diff;
 mod files;

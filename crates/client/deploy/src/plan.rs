@@ -25,9 +25,7 @@ use wire::swarm::v1::{ServiceProgress, WatchServiceRequest};
 
 use crate::files::{self, File};
 use crate::image_volumes::Unnamed;
-use crate::preserve::{
-    Kept, defer_new_labels, is_up_to_date, keep, names_same_image, refreshes_login,
-};
+use crate::preserve::{Kept, is_up_to_date, keep, names_same_image, refreshes_login};
 use crate::volumes::{Volumes, feature_level};
 use crate::{check, conflicts, host_paths, remove, replication};
 
@@ -380,7 +378,7 @@ impl Plan {
             // again.
             self.label_image_volumes(deployed, &mut spec, true)?;
             if !self.options.force {
-                defer_new_labels(before, &mut spec);
+                crate::compat::defer_new_labels(before, &mut spec);
             }
         }
 

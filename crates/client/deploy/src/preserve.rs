@@ -3,14 +3,15 @@
 use std::collections::HashSet;
 use std::hash::Hash;
 
-use compose::{EXTERNAL_LABEL, IMAGE_LABEL, PLATFORM_LABEL, STACK_LABEL};
+use compose::{IMAGE_LABEL, PLATFORM_LABEL};
 use control_base::registry_login;
 use docker_cli::spec::build::container_mut;
 use manager_client::error::Result;
-use types::naming::RESOLVE_STARTING_LABEL;
 use types::route::{LABEL_PREFIX, Route};
 use wire::api::update_status::UpdateState;
-use wire::api::{ContainerSpec, Mount, Service, ServiceSpec};
+use wire::api::{ContainerSpec, Service, ServiceSpec};
+
+use crate::compat;
 
 /// The values to preserve from the deployed service.
 #[derive(Clone, Copy)]
@@ -34,14 +35,7 @@ pub(crate) fn keep(kept: Kept, before: &ServiceSpec, spec: &mut ServiceSpec) -> 
     let new = spec.task.get_or_insert_default();
     new.force_update = old.force_update;
 
-    // Release 0.1.0 stored this for options without a driver; the same file must replace no task.
-    if let (Some(old), Some(new)) = (&old.log_driver, &mut new.log_driver)
-        && new.name.is_empty()
-        && old.name == "json-file"
-        && old.options == new.options
-    {
-        new.name.clone_from(&old.name);
-    }
+    compat::keep_implied_log_driver(&old, new);
 
     keep_order(&old.networks, &mut new.networks, |network| {
         let mut aliases = network.aliases.clone();
@@ -74,20 +68,6 @@ pub(crate) fn keep(kept: Kept, before: &ServiceSpec, spec: &mut ServiceSpec) -> 
     Ok(())
 }
 
-/// Leaves out the labels that earlier releases did not set, until the tasks are replaced anyway.
-pub(crate) fn defer_new_labels(before: &ServiceSpec, spec: &mut ServiceSpec) {
-    if normalized(spec).map(|spec| spec.task) != normalized(before).map(|old| old.task) {
-        return;
-    }
-
-    for key in [RESOLVE_STARTING_LABEL, compose::SOURCES_LABEL] {
-        if !before.annotations.iter().any(|old| old.labels.contains_key(key)) {
-            spec.annotations.get_or_insert_default().labels.remove(key);
-        }
-    }
-    crate::joining::defer_mark(before, spec);
-}
-
 /// Copies the routes that the leader derived from Traefik's labels, so that their absence from the
 /// file is not seen as a change. The leader discards them and derives them again.
 fn keep_derived_routes(before: &ServiceSpec, spec: &mut ServiceSpec) {
@@ -115,13 +95,8 @@ fn keep_lists(old: &ContainerSpec, new: &mut ContainerSpec) {
     keep_order(&old.ulimits, &mut new.ulimits, Clone::clone);
     keep_order(&old.secrets, &mut new.secrets, Clone::clone);
     keep_order(&old.configs, &mut new.configs, Clone::clone);
-    let mut options = old.mounts.iter().flat_map(|mount| &mount.volume_options);
-    let ignored: &[_] = if options.any(|volume| volume.labels.contains_key(EXTERNAL_LABEL)) {
-        &[STACK_LABEL]
-    } else {
-        &[STACK_LABEL, EXTERNAL_LABEL]
-    };
-    keep_order(&old.mounts, &mut new.mounts, |mount| without_labels(mount, ignored));
+    let ignored = compat::labels_to_ignore(&old.mounts);
+    keep_order(&old.mounts, &mut new.mounts, |mount| compat::without_labels(mount, ignored));
     // If a name has two addresses, the first wins, so the order matters.
     let names: HashSet<_> = new.hosts.iter().map(|line| line.split(' ').nth(1)).collect();
     if names.len() == new.hosts.len() {
@@ -172,13 +147,4 @@ fn keep_order<T: Clone, K: Eq + Hash>(old: &[T], new: &mut Vec<T>, normalized: i
     if set(old) == set(new) {
         old.clone_into(new);
     }
-}
-
-/// Returns a comparison key that ignores labels which earlier releases did not set. The volume
-/// already exists, so replacing the tasks would not add them.
-fn without_labels(mount: &Mount, labels: &[&str]) -> String {
-    let mut mount = mount.clone();
-    let options = mount.volume_options.get_or_insert_default();
-    options.labels.retain(|key, _| !labels.contains(&key.as_str()));
-    format!("{mount:?}")
 }

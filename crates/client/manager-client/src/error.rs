@@ -116,11 +116,6 @@ impl CliError {
         matches!(self, Self::Call { refusal, .. } if *refusal == Some(kind))
     }
 
-    /// Returns whether the manager is too old to implement the call.
-    pub fn is_unimplemented(&self) -> bool {
-        matches!(self, Self::Call { code: Code::Unimplemented, .. })
-    }
-
     /// Whether the object that was asked for by id does not exist.
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::Call { code: Code::NotFound, .. })

@@ -14,6 +14,7 @@
 
 pub mod check;
 pub mod client;
+mod compat;
 pub mod debug;
 pub mod endpoint;
 pub mod error;

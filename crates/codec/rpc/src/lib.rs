@@ -3,6 +3,7 @@
 //! The messages are in `wire`, so that crates which need only messages can compile without tonic.
 
 pub mod admission;
+pub mod compat;
 pub mod plumbing;
 pub mod reason;
 mod refusal;

@@ -3,8 +3,8 @@
 //! The kind is sent in the response metadata. The messages must not change, because released
 //! clients match on them.
 
+use tonic::Status;
 use tonic::metadata::MetadataValue;
-use tonic::{Code, Status};
 
 const KEY: &str = "swarm-refusal";
 
@@ -69,33 +69,15 @@ impl Refusal {
     pub fn of(status: &Status) -> Option<Self> {
         match status.metadata().get(KEY) {
             Some(name) => Self::ALL.into_iter().find(|kind| name == kind.name()),
-            None => Self::from_message(status.code(), status.message()),
+            None => crate::compat::refusal_from_message(status.code(), status.message()),
         }
-    }
-
-    /// Infers the kind from the message, because managers of 0.1.0 send no metadata.
-    fn from_message(code: Code, message: &str) -> Option<Self> {
-        Some(match code {
-            Code::PermissionDenied if message.contains("was removed from the cluster") => {
-                Self::Removed
-            }
-            Code::FailedPrecondition | Code::PermissionDenied
-                if message.contains("is not a manager") =>
-            {
-                Self::NoManager
-            }
-            Code::Unavailable if message.contains("a majority of the managers") => Self::NoQuorum,
-            _ if message.ends_with("read it again and repeat") => Self::Outdated,
-            _ if message.ends_with("try again in a moment") => Self::StillInUse,
-            _ if message.starts_with("only updates to Labels") => Self::Immutable,
-            _ if message.starts_with("warning: incomplete log stream") => Self::IncompleteLogs,
-            _ => return None,
-        })
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tonic::Code;
+
     use super::*;
 
     #[test]

@@ -5,7 +5,7 @@
 
 use types::Labels;
 use types::options::PREFIX;
-use types::route::{self, Route};
+use types::route;
 use types::settings::escaped::PREFIX as ESCAPE;
 
 /// The first segment after `swarm.` of each option key.
@@ -20,17 +20,6 @@ const OPTIONS: [&str; 9] = [
     "strategy",
     "update",
 ];
-
-/// Restores the routes of a request. `swarmctl` 0.2.0 mistakes a route for another tool's label,
-/// and escapes it.
-pub fn unescape_routes(labels: &mut Labels) {
-    let is_escaped_route = |key: &String, value: &mut String| {
-        key.strip_prefix(ESCAPE).is_some_and(|key| is_route(key, value))
-    };
-    for (key, value) in labels.extract_if(.., is_escaped_route).collect::<Vec<_>>() {
-        labels.insert(key[ESCAPE.len()..].to_owned(), value);
-    }
-}
 
 /// Escapes the keys of other tools' labels for storage.
 pub fn escape(labels: &mut Labels) {
@@ -56,10 +45,6 @@ fn is_foreign(key: &str) -> bool {
     // Other tools use words that resemble `route`, so only the exact prefix is reserved.
     !key.starts_with(route::LABEL_PREFIX)
         && word.is_some_and(|word| !OPTIONS.iter().any(|option| is_typo_of(word, option)))
-}
-
-fn is_route(key: &str, value: &str) -> bool {
-    key.starts_with(route::LABEL_PREFIX) && value.parse::<Route>().is_ok()
 }
 
 /// Whether two words differ in at most two neighbouring letters.
@@ -89,7 +74,7 @@ mod tests {
     fn a_route_that_an_older_client_has_escaped_stays_a_route() {
         let key = "escaped.swarm.route.web".to_owned();
         let mut labels = Labels::from([(key, "host=a.test,port=80".to_owned())]);
-        unescape_routes(&mut labels);
+        crate::compat::unescape_routes(&mut labels);
         assert_eq!(ServiceOptions::take(&mut labels).unwrap().routes.len(), 1);
     }
 

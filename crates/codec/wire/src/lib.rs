@@ -7,6 +7,7 @@
 //!
 //! Core crates never use the generated types. They work on the domain types of `types`.
 
+pub mod compat;
 pub mod convert;
 pub mod labels;
 pub mod log;

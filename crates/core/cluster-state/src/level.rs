@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use types::Task;
 use types::backup::Method;
 use types::claim::VolumePolicy;
 use types::data_path::{DataPath, TrafficEncryption};
@@ -11,10 +12,10 @@ use types::level::{
     NEWEST, OLDEST, PREVIOUS_KEYS, STORED_IMAGES, TYPED_EVICTIONS, TYPED_REASONS, VOLUME_CLAIMS,
 };
 use types::operation::{Integrity, OperationKind};
-use types::task::{DISPLACED, Eviction};
-use types::{Task, TaskStatus};
+use types::task::Eviction;
 
 use crate::action::{Action, Object};
+use crate::compat::eviction_from_message;
 use crate::error::ApplyError;
 use crate::plan::Step;
 use crate::state::State;
@@ -273,22 +274,13 @@ fn clear_typed_reason(action: &mut Action) {
     debug_assert!(!has_typed_reason(action), "the old form states no reason");
 }
 
-/// Parses an eviction from the status message, which is its only record at level 1.
-fn eviction_from_message(status: &TaskStatus) -> Option<Eviction> {
-    let preemptor = || {
-        let text = status.err.strip_prefix(DISPLACED)?.strip_prefix("task ")?;
-        text.split_once(' ')?.0.parse().ok()
-    };
-    let cause = || preemptor().map_or(Eviction::NodeUnfit, Eviction::PreemptedBy);
-    status.has_eviction_message().then(cause)
-}
-
 #[cfg(test)]
 mod tests {
     use types::service::UpdateStatus;
+    use types::task::DISPLACED;
     use types::{
         Cluster, ClusterId, ClusterSpec, Service, ServiceId, ServiceSpec, TaskId, TaskReason,
-        TaskState, Timestamp, UpdateOrigin,
+        TaskState, TaskStatus, Timestamp, UpdateOrigin,
     };
 
     use super::*;

@@ -15,6 +15,7 @@ mod access;
 mod action;
 mod apply;
 mod change;
+mod compat;
 mod digest;
 mod error;
 mod ingress;

@@ -13,8 +13,9 @@ use std::sync::Arc;
 use cluster_state::State;
 use types::assignment::Order;
 use types::task::{ResourceKind, Task};
-use types::{Capability, NodeId, TaskId, TaskState, Timestamp};
+use types::{NodeId, TaskId, TaskState, Timestamp};
 
+use crate::compat;
 use crate::first_start::mark_first_start;
 use crate::input::{AssignmentChange, AssignmentKind, Assignments, Item, ItemId, StreamId};
 use crate::limits::ASSIGNMENTS_TASKS_MAX;
@@ -227,27 +228,6 @@ fn mark_required_volumes(view: &State, task: &Task, sent: &mut Arc<Task>) {
     }
 }
 
-/// Turns host paths back into bind mounts for a stock engine or an earlier release, which could
-/// neither create the path of such a volume nor mount a file.
-fn restore_binds(view: &State, task: &Task, sent: &mut Arc<Task>) {
-    let has_host_paths = volume_claims::named_volumes(&task.service_spec)
-        .any(|mount| mount.original_bind().is_some());
-    if !has_host_paths {
-        return;
-    }
-    let node = task.node_id.and_then(|id| view.nodes().get(id));
-    if node.is_some_and(|node| node.has(Capability::HostPaths)) {
-        return;
-    }
-
-    let spec = Arc::make_mut(&mut Arc::make_mut(sent).service_spec);
-    for mount in spec.task.container_mut().into_iter().flat_map(|container| &mut container.mounts) {
-        if let Some(bind) = mount.original_bind() {
-            *mount = bind;
-        }
-    }
-}
-
 /// Gives a stopping task the grace period that applies now, which a service update may have
 /// changed.
 fn update_stop_grace_period(view: &State, task: &Task, sent: &mut Arc<Task>) {
@@ -273,7 +253,7 @@ fn prepare_for_agent(view: &State, task: &Arc<Task>) -> Arc<Task> {
     let mut sent = task.clone();
     update_stop_grace_period(view, task, &mut sent);
     mark_required_volumes(view, task, &mut sent);
-    restore_binds(view, task, &mut sent);
+    compat::restore_binds(view, task, &mut sent);
     members::add_identity(view, &mut sent);
     crate::image_fallback::mark_image_fallback(view, &mut sent);
     mark_first_start(view, &mut sent);

@@ -10,6 +10,7 @@
 
 mod assignments;
 mod batch;
+mod compat;
 mod dispatcher;
 mod error;
 mod first_start;

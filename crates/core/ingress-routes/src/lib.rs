@@ -5,6 +5,7 @@
 
 mod cause;
 pub mod certificate;
+mod compat;
 pub mod console;
 pub mod header_name;
 mod matcher;

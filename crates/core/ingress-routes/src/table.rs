@@ -9,8 +9,9 @@ use std::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Serialize};
 use types::route::middleware::{URL, value_of};
 
+use crate::compat::guarded;
 use crate::network;
-use crate::route_options::{RouteOptions, guarded};
+use crate::route_options::RouteOptions;
 use crate::server_url::{ClusterPorts, Url};
 
 /// Everything that the proxy of one node needs to know.

@@ -6,10 +6,8 @@
 //! its feature level, [`write_into_tasks`] stores them with the tasks.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use cluster_state::{Action, Draft, State};
-use control_base::crud;
+use cluster_state::State;
 use orchestrator::replaces_tasks;
 use types::ingress::guards::{ResolvedRoute, TaskRoutes};
 use types::route::Route;
@@ -17,7 +15,7 @@ use types::{Service, ServiceSpec, Task, TaskState, level};
 
 use super::auth_service::{Resolver, Scope};
 use super::protection::is_refusal;
-use super::{Result, served};
+pub use crate::compat::write_into_tasks;
 
 /// Returns one task for each spec version that may still serve requests. A task that has ended
 /// counts until it is replaced, because its replacement may have the same version.
@@ -132,35 +130,4 @@ pub fn remember(state: &State, service: &mut Service) {
         }
     }
     service.guards.task_routes = entries;
-}
-
-/// Copies routes into the specs of the tasks that an update would otherwise leave without them.
-/// `before` is the state without that update.
-///
-/// Managers of release 0.4.0 can store and apply this form. It costs one action for each task, but
-/// only when a task with changed routes outlives a second update.
-pub fn write_into_tasks(draft: &mut Draft, before: &State, updated: &Service) -> Result<()> {
-    let Some(old) = before.services().get(updated.id) else { return Ok(()) };
-    if before.feature_level() >= level::LOGINS {
-        return Ok(());
-    }
-
-    for task in before.tasks().of_service(old.id) {
-        if task.status.state.is_terminal() || !may_be_protected(old, task) {
-            continue;
-        }
-
-        let mut stored_specs = updated.previous_spec.iter().chain([&updated.spec]);
-        if stored_specs.any(|spec| !replaces_tasks(&task.service_spec, spec)) {
-            continue;
-        }
-
-        let last_routes = &served::spec_of(old, task).options.routes;
-        if *last_routes != task.service_spec.options.routes {
-            let mut task = Task::clone(task);
-            Arc::make_mut(&mut task.service_spec).options.routes.clone_from(last_routes);
-            crud::run(draft, Action::Update(task.into()))?;
-        }
-    }
-    Ok(())
 }

@@ -10,6 +10,7 @@
 //!
 //! Nothing records whose turn it is, so a new leader needs no recovery. See `design/members.md`.
 
+mod compat;
 mod health;
 mod identity;
 mod overrides;

@@ -51,7 +51,7 @@ impl Evidence {
         match self {
             Self::Required => false,
             Self::Presumed => proxy.origin == Origin::Placeholder,
-            Self::Waived => proxy.keeps_served_routes(),
+            Self::Waived => crate::compat::keeps_served_routes(proxy),
         }
     }
 }

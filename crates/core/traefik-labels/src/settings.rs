@@ -272,11 +272,6 @@ impl Settings {
         }
     }
 
-    /// Returns whether release 0.4.0 may have derived routes from these settings.
-    pub(crate) fn keeps_served_routes(&self) -> bool {
-        matches!(self.origin, Origin::User | Origin::Placeholder)
-    }
-
     /// Returns whether any entry point is configured.
     pub fn has_entry_points(&self) -> bool {
         !self.entry_points.is_empty()
@@ -288,13 +283,7 @@ impl Settings {
             return self.to_traefik_flags();
         }
 
-        // Managers of release 0.4.0 also take port 0 for private.
-        let mut summary = self.clone();
-        for entry_point in summary.entry_points.values_mut() {
-            if !entry_point.is_public {
-                entry_point.port = 0;
-            }
-        }
+        let summary = crate::compat::without_private_ports(self);
 
         let ports: Vec<_> = self.public_ports.iter().map(u16::to_string).collect();
         let mut arguments = summary.to_traefik_flags();

@@ -10,6 +10,7 @@ pub mod attachment;
 pub mod autoscale;
 pub mod capabilities;
 pub mod cluster;
+pub mod compat;
 pub mod conditions;
 pub mod config;
 pub mod container;

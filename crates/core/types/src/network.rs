@@ -30,9 +30,6 @@ pub const SYSCTLS_OPTION: &str = "com.docker.network.endpoint.sysctls";
 /// The default MTU: 1,500 bytes less 50 for VXLAN.
 pub const MTU_DEFAULT: u16 = 1_450;
 
-/// The error with which a 0.1.0 leader rejects an attachable network.
-pub const ATTACHABLE_UNSUPPORTED_ERROR: &str = "only tasks of services can be attached";
-
 /// The user-defined part of a network.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NetworkSpec {

@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use crate::capabilities::Capabilities;
+use crate::compat;
 use crate::conditions::EngineLabel;
 use crate::data_path::DataPath;
 use crate::id::NodeId;
@@ -177,8 +178,7 @@ impl NodeDescription {
             return false;
         };
 
-        let is_too_old = VERSIONS_WITHOUT_INVENTORY.iter().any(|old| version.starts_with(old));
-        self.has_docker_engine() && !is_too_old
+        self.has_docker_engine() && !compat::lacks_inventory(version)
     }
 
     /// Returns whether the node reports that it runs `swarmd` and not a stock Docker Engine.
@@ -339,9 +339,6 @@ pub const NETWORK_PLUGIN: &str = "swarmd";
 /// Distinguishes `swarmd` nodes from stock Docker Engines, which can only be workers. It is both an
 /// engine label and a metadata key of certificate requests.
 pub const OWN_AGENT_LABEL: &str = EngineLabel::Agent.key();
-
-/// How [`OWN_AGENT_LABEL`]'s value begins in the releases that do not report their volumes.
-const VERSIONS_WITHOUT_INVENTORY: [&str; 2] = ["0.1.", "0.2."];
 
 /// The metadata key under which a manager sends its time, in Unix nanoseconds, with the root
 /// certificate. It lets a node detect clock skew before it joins.

@@ -1,13 +1,12 @@
 //! Machine-readable task reasons and update origins. Decisions use these, not the messages.
 //!
-//! Feature level 1, stock engines and 0.1.0 agents provide only messages. This module is the one
-//! place that derives a reason from a message. It has its own copies of the released messages, so
-//! it still recognizes them if other code rewords its messages.
+//! Feature level 1, stock engines and 0.1.0 agents provide only messages. [`crate::compat`] is the
+//! one place that derives a reason from a message.
 
-use crate::message;
 use crate::service::{UpdateState, UpdateStatus};
 use crate::task::TaskStatus;
 use crate::task_state::TaskState;
+use crate::{compat, message};
 
 /// Why a task waits for a node, or why it has ended. Each belongs to one state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,33 +78,13 @@ impl TaskReason {
             Self::Ordered | Self::Interrupted | Self::Orphaned => false,
         }
     }
-
-    /// Infers the reason of a status that has only a state and a message.
-    fn from_message(status: &TaskStatus) -> Option<Self> {
-        let starts_with = |prefix: &str| status.err.starts_with(prefix);
-        Some(match status.state {
-            TaskState::New if !status.err.is_empty() => Self::Unallocated,
-            TaskState::Pending if !status.err.is_empty() => Self::Unplaceable,
-            TaskState::Complete => Self::Finished,
-            TaskState::Failed if starts_with("killed for using more memory") => Self::OutOfMemory,
-            TaskState::Failed if starts_with(message::UNHEALTHY) => Self::Unhealthy,
-            TaskState::Failed if status.err.ends_with("dockerexec: unhealthy container") => {
-                Self::Unhealthy
-            }
-            TaskState::Failed => Self::Failed,
-            TaskState::Rejected => Self::Rejected,
-            TaskState::Shutdown => Self::Ordered,
-            TaskState::Orphaned => Self::Orphaned,
-            _ => return None,
-        })
-    }
 }
 
 impl TaskStatus {
     /// Why the task waits for a node or has ended, at any feature level.
     pub fn reason(&self) -> Option<TaskReason> {
         let stated = self.stated_reason.filter(|r| r.state() == self.state);
-        stated.or_else(|| TaskReason::from_message(self))
+        stated.or_else(|| compat::reason_from_message(self))
     }
 
     /// Returns whether the task's container runs, but fails the check of one of its routes. Nodes
@@ -152,11 +131,7 @@ pub enum UpdateOrigin {
 impl UpdateStatus {
     /// Returns the trigger of an update or rollback in progress, at any feature level.
     pub fn origin(&self) -> Option<UpdateOrigin> {
-        let from_message = || match self.message.as_str() {
-            "update resumed" | "rollback resumed" => UpdateOrigin::Resumed,
-            text if text.starts_with("update rolled back ") => UpdateOrigin::Failure,
-            _ => UpdateOrigin::Asked,
-        };
+        let from_message = || compat::origin_from_message(&self.message);
         matches!(self.state, UpdateState::Updating | UpdateState::RollbackStarted)
             .then(|| self.stated_origin.unwrap_or_else(from_message))
     }

@@ -15,10 +15,10 @@ mod protection;
 
 use cluster_state::State;
 use types::container::Mount;
-use types::naming::STACK_LABEL;
 use types::network_identity::{self, Setting};
 use types::{ServiceSpec, image_volume};
 
+pub(crate) use self::data::project_path;
 pub use self::data::{
     Place, holds_data, is_same_data, mount_at, mounts_data, mounts_of, node_path, writes,
     written_mounts, written_places,
@@ -42,28 +42,11 @@ pub enum Author<'a> {
 impl Author<'_> {
     /// The rollback of a single service.
     pub const ROLLBACK: Self = Self::Rollback { returned: &[] };
-
-    /// Returns the author of an update whose gRPC client does not say what it can express.
-    ///
-    /// Such a client prints no warning about an amended update, so its omissions take effect.
-    /// The exception is a deploy by `swarmctl` 0.3.0, which loses the labels that are new in 0.4.0.
-    pub fn of_earlier_client(current: &ServiceSpec, wanted: &ServiceSpec) -> Self {
-        let states_copies = |spec| mounts_of(spec).iter().any(|mount| mount.copies().is_some());
-        let drops_copies =
-            states_copies(current) && !states_copies(wanted) && !image_volume::are_kept(wanted);
-
-        let is_in_stack = wanted.annotations.labels.contains_key(STACK_LABEL);
-        if is_in_stack && (drops_copies || drops_image_label(current, wanted)) {
-            Self::LimitedClient
-        } else {
-            Self::FullClient
-        }
-    }
 }
 
 /// Returns whether a service of `compose up` gets a spec from another deploy command. An
 /// edit of the stored spec would keep the label.
-fn drops_image_label(current: &ServiceSpec, wanted: &ServiceSpec) -> bool {
+pub(crate) fn drops_image_label(current: &ServiceSpec, wanted: &ServiceSpec) -> bool {
     let container = wanted.task.container();
     current.task.container().is_some_and(image_volume::are_kept_by)
         && container.is_some_and(|container| !container.labels.contains_key(image_volume::LABEL))

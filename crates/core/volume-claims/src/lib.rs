@@ -19,6 +19,7 @@
 mod assignment;
 mod backup_labels;
 mod binding;
+mod compat;
 pub mod continuity;
 mod copies;
 pub mod databases;

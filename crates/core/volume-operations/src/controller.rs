@@ -19,7 +19,7 @@ use types::{Entropy, NodeId, Operation, Task, TaskState, Timestamp};
 use crate::history::History;
 use crate::progress::fail;
 use crate::schedule::has_settings;
-use crate::{checks, due, restore_group, snapshots};
+use crate::{checks, compat, due, restore_group, snapshots};
 
 /// How long a node may take to accept an operation.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -245,10 +245,7 @@ fn timeout_reason(
         return Some("it did not finish within 24 hours".to_owned());
     }
 
-    let release = match operation.work {
-        OperationKind::Verify(_) => "0.4.0",
-        _ => "0.3.0",
-    };
+    let release = compat::first_release_with(&operation.work);
     Some(format!("node {name} did not respond\nhint: it must run swarmd {release} or later"))
 }
 
@@ -281,8 +278,7 @@ pub(crate) fn users<'a>(
 /// that the operator has abandoned.
 fn stop_tasks(view: &State, operation: &Operation, now: Timestamp, plan: &mut Plan) {
     let mut batch = restore_group::batch(view, operation);
-    // A leader of an earlier release may have advanced some of them alone.
-    batch.retain(|member| member.phase <= Phase::Stopping);
+    batch.retain(|member| !compat::has_advanced_alone(member));
 
     // The first operation of a batch acts for all of them.
     let is_first = batch.first().is_some_and(|first| first.id == operation.id);

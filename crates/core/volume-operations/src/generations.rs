@@ -21,9 +21,10 @@ pub(crate) fn check_current(view: &State, claim: &Claim) -> Result<()> {
 
 /// Returns the generation of a claim whose data a restore has replaced.
 pub(crate) fn after_restore(view: &State, claim: &Claim, outcome: &OperationOutcome) -> Generation {
-    // A node that runs 0.3.0 reports no origin.
     let mut origins = outcome.snapshots.iter().map(|snapshot| &snapshot.origin);
-    if origins.all(|origin| origin.is_empty() || *origin == claim.origin()) {
+    if origins
+        .all(|origin| crate::compat::is_unreported_origin(origin) || *origin == claim.origin())
+    {
         next_generation(view, claim, Data::Same)
     } else {
         next_generation(view, claim, Data::Restored)

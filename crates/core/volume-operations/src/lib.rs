@@ -18,6 +18,7 @@
 //! it, stops the volume's tasks, and then lets the node *swap* the new data in.
 
 mod checks;
+mod compat;
 mod controller;
 mod copies;
 mod due;

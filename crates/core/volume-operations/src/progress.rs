@@ -1,7 +1,7 @@
 //! Handles progress reports from nodes and cancellations from operators.
 
 use cluster_state::{Action, State};
-use types::operation::{Integrity, OperationOutcome, Phase};
+use types::operation::{OperationOutcome, Phase};
 use types::{Claim, ClaimId, Entropy, NodeId, Operation, Refusal};
 
 use crate::generations::after_restore;
@@ -23,10 +23,7 @@ pub fn report(
     (phase, mut outcome): (Phase, OperationOutcome),
     entropy: &mut dyn Entropy,
 ) -> Vec<Action> {
-    // Older managers cannot store the integrity. The message still describes any damage.
-    if view.feature_level() < types::level::BACKUP_CHECKS {
-        outcome.integrity = Integrity::Unknown;
-    }
+    crate::compat::fit_to_level(view, &mut outcome);
     if let Some(work) = operation.as_snapshot() {
         return Vec::from_iter(snapshots::report(view, Part { operation, work }, phase, outcome));
     }

@@ -7,11 +7,12 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use rpc::compat;
 use rpc::v1::networks_client::NetworksClient;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
 use types::TaskId;
 use wire::swarm::v1::{AwaitDrainRequest, ConfirmNetworksRequest};
 
@@ -46,7 +47,7 @@ async fn await_drain(session: &watch::Receiver<Option<Channel>>, task: TaskId) -
     let mut client = NetworksClient::new(channel);
     match client.await_drain(AwaitDrainRequest { task_id }).await {
         Ok(_) => true,
-        Err(status) => status.code() == Code::Unimplemented,
+        Err(status) => compat::is_unknown_call(&status),
     }
 }
 
@@ -54,7 +55,7 @@ async fn await_drain(session: &watch::Receiver<Option<Channel>>, task: TaskId) -
 pub(crate) async fn can_confirm(session: Channel) -> Result<bool, Status> {
     let probe = ConfirmNetworksRequest { version: 0 };
     match NetworksClient::new(session).confirm(probe).await {
-        Err(status) if status.code() == Code::Unimplemented => Ok(false),
+        Err(status) if compat::is_unknown_call(&status) => Ok(false),
         answer => answer.map(|_| true),
     }
 }

@@ -1,7 +1,7 @@
 //! Keeps the auxiliary streams of a session open.
 
+use rpc::compat;
 use tokio::time::sleep;
-use tonic::Code;
 
 use crate::limits::STREAM_RETRY_DELAY;
 
@@ -13,7 +13,7 @@ pub(crate) async fn keep_open<F: Future<Output = Result<(), tonic::Status>>>(
     loop {
         match listen().await {
             // The manager does not support this stream.
-            Err(status) if status.code() == Code::Unimplemented => {
+            Err(status) if compat::is_unknown_call(&status) => {
                 return std::future::pending().await;
             }
             Err(status) => tracing::debug!(reason = status.message(), "{what} were cut off"),

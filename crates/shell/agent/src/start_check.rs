@@ -2,10 +2,11 @@
 //! current ones, and that no snapshot of them is due.
 
 use executor::{ExecError, Executor, TaskRun, Volume, Volumes};
+use rpc::compat;
 use rpc::v1::volumes_client::VolumesClient;
 use tokio::time::timeout;
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
 use types::container::{Mount, MountKind};
 use types::image_volume;
 use wire::swarm::v1::{CheckStartRequest, CheckStartResponse};
@@ -41,7 +42,7 @@ pub(crate) async fn check(
     let task_id = run.id().to_string();
     let answer = match Box::pin(ask_leader(session, CheckStartRequest { task_id, copies })).await {
         Ok(answer) => answer,
-        Err(status) if status.code() == Code::Unimplemented || !may_exist => return Ok(()),
+        Err(status) if compat::is_unknown_call(&status) || !may_exist => return Ok(()),
         Err(status) => {
             return Err(ExecError::retry(format!(
                 "waiting for a manager to confirm that its volumes are current: {}",

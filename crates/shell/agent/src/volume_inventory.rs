@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use executor::{Executor, Volume, VolumeStorage};
+use rpc::compat;
 use rpc::v1::volumes_client::VolumesClient;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::Code;
 use tonic::transport::Channel;
 use types::claim::{INVENTORY_NAMES_MAX, VOLUME_NAME_BYTES_MAX};
 use wire::swarm::v1::ReportVolumesRequest;
@@ -98,7 +98,7 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Ve
                     }
                 }
                 // The leader runs an older version. A leader change starts a new session.
-                Err(status) if status.code() == Code::Unimplemented => {
+                Err(status) if compat::is_unknown_call(&status) => {
                     return std::future::pending().await;
                 }
                 Err(status) => tracing::debug!(error = status.message(), "cannot report volumes"),

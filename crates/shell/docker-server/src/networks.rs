@@ -12,7 +12,7 @@ use node::Handle;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use types::Network;
-use types::network::ATTACHABLE_UNSUPPORTED_ERROR;
+use types::compat::rejects_attachable;
 use wire::api;
 
 use crate::body::{self, Request, Response, uri};
@@ -103,10 +103,7 @@ pub(crate) async fn create(cx: &Context, mut request: Request) -> Result<Respons
 
     // If the leader is too old for attachable networks, retry without that option. Many stack files
     // set `attachable` without needing it.
-    if created
-        .as_ref()
-        .is_err_and(|refusal| refusal.message().contains(ATTACHABLE_UNSUPPORTED_ERROR))
-    {
+    if created.as_ref().is_err_and(|refusal| rejects_attachable(refusal.message())) {
         spec.attachable = false;
         warning = "Attachable is left out: the leader runs swarmd 0.1.0".to_owned();
         created = control.create_network(create_request(spec)).await;

@@ -5,11 +5,12 @@ use std::future::pending;
 use std::time::Duration;
 
 use backoff::Backoff;
+use rpc::compat;
 use rpc::v1::mirrors_client::MirrorsClient;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
 use types::ClusterId;
 use types::claim::is_volume_name;
 use types::replication::{GROUPS_MAX, NodeReport, Order};
@@ -60,7 +61,7 @@ impl Session {
             let ended = Box::pin(self.read_orders(&mut client, &mut backoff)).await;
             self.drop_orders();
             match ended {
-                Err(status) if status.code() == Code::Unimplemented => return,
+                Err(status) if compat::is_unknown_call(&status) => return,
                 Err(status) => {
                     tracing::debug!(error = status.message(), "cannot watch replication groups")
                 }
@@ -103,7 +104,7 @@ impl Session {
                 let sent = timeout(REPORT_TIMEOUT, Box::pin(request)).await;
                 match sent.unwrap_or_else(|_| Err(Status::unavailable("it did not answer"))) {
                     Ok(_) => backoff.reset(),
-                    Err(status) if status.code() == Code::Unimplemented => return,
+                    Err(status) if compat::is_unknown_call(&status) => return,
                     Err(status) => {
                         tracing::debug!(
                             error = status.message(),

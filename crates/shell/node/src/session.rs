@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use rpc::compat;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tonic::Status;
@@ -27,10 +28,8 @@ pub(crate) async fn with_each_session<F: Future<Output = Result<(), Status>>>(
             let Some(channel) = channel else {
                 return std::future::pending().await;
             };
-            let code = Box::pin(work(channel)).await.err().map(|status| status.code());
-            // A manager's authorization layer denies methods that it does not know.
-            let is_unsupported =
-                matches!(code, Some(tonic::Code::Unimplemented | tonic::Code::PermissionDenied));
+            let ended = Box::pin(work(channel)).await;
+            let is_unsupported = ended.is_err_and(|status| compat::is_unknown_or_denied(&status));
             sleep(if is_unsupported { OLD_MANAGER_PAUSE } else { RETRY_PAUSE }).await;
         };
 

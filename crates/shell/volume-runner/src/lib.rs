@@ -10,6 +10,7 @@
 //! *spare* is a temporary volume that receives data, and is then exchanged with the real volume.
 
 mod backup;
+mod compat;
 mod disk;
 mod download;
 mod error;

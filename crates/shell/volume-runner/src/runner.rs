@@ -7,14 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use executor::Executor;
+use rpc::compat;
 use rpc::v1::backups_client::BackupsClient;
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
 use types::operation::Phase;
 use types::{Operation, OperationId};
 use wire::swarm::v1::{OperationOrder, WatchOperationsRequest};
@@ -127,7 +128,7 @@ impl Runner {
         while let Some(channel) = channel.clone() {
             match self.read_orders(channel).await {
                 // The leader runs an older version. A leader change starts a new session.
-                Err(status) if status.code() == Code::Unimplemented => break,
+                Err(status) if compat::is_unknown_call(&status) => break,
                 Err(status) => tracing::debug!(error = status.message(), "cannot watch operations"),
                 Ok(()) => {}
             }

@@ -48,12 +48,10 @@ fn check_paths(evidence: &Evidence, name: &str, node: &Examination, report: &mut
     }
 }
 
-/// Returns the MTU of a node's link. A node of 0.3.0 reports none, but probes smaller than an
-/// Ethernet packet reveal it.
+/// Returns the MTU of a node's link.
 fn link_mtu(evidence: &Evidence, id: &str, node: &Examination) -> Option<u32> {
     let surveyed = evidence.survey.nodes.iter().find(|it| it.id == id)?;
-    let probed = node.peers.iter().map(|probe| probe.large_bytes).min();
-    let probed = probed.filter(|bytes| *bytes < u32::from(types::mtu::ETHERNET));
+    let probed = crate::compat::probed_mtu(node);
     Some(surveyed.link_mtu).filter(|mtu| *mtu > 0).or(probed)
 }
 

@@ -138,7 +138,7 @@ fn a_forwarded_update_has_the_login_only_for_its_registry() {
                 spec: Some((&spec).into()),
                 ..<_>::default()
             };
-            control::image::restore_login(&world.state, &mut request);
+            control::compat::restore_login(&world.state, &mut request);
             assert_eq!(registry_login::of(&service::spec(request.spec).unwrap()), expected);
         }
     }

@@ -9,7 +9,7 @@ use crate::error::ControlError;
 /// Reads the spec that a caller gave.
 pub fn spec(mut given: Option<api::ServiceSpec>) -> Result<ServiceSpec, ControlError> {
     if let Some(annotations) = given.as_mut().and_then(|spec| spec.annotations.as_mut()) {
-        wire::labels::unescape_routes(&mut annotations.labels);
+        wire::compat::unescape_routes(&mut annotations.labels);
         wire::labels::escape(&mut annotations.labels);
     }
     crud::spec(given)

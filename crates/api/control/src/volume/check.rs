@@ -33,11 +33,7 @@ pub(crate) fn check(
     let id = old.map(|old| old.id);
     let task = first_task(id, spec);
 
-    // An earlier release may have stored backup labels that cannot work yet.
-    let have_mounts_changed = old.is_none_or(|old| {
-        !volume_claims::named_volumes(&old.spec).eq(volume_claims::named_volumes(spec))
-    });
-    if have_mounts_changed {
+    if !old.is_some_and(|old| crate::compat::keeps_stored_mounts(&old.spec, spec)) {
         crate::volume::backup::check(state, spec, mode)?;
         replication::check(state, &task, mode)?;
     }

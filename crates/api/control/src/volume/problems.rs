@@ -1,7 +1,7 @@
 //! The problems of volumes, with hints for fixing them.
 
 use cluster_state::State;
-use types::{Availability, Capability, Claim, NodeId, Task, TaskState};
+use types::{Availability, Claim, NodeId, Task, TaskState};
 use volume_claims::{RequiredNodes, VolumeConflict};
 use wire::swarm::v1 as pb;
 
@@ -159,13 +159,9 @@ pub(super) fn on_conflict(state: &State, conflict: &VolumeConflict) -> String {
 pub(super) fn is_missing(state: &State, claim: &Claim) -> bool {
     let inventory = state.inventories().get(claim.node);
     let is_newer = |version| version > claim.meta.version;
-    // A node of an earlier release mounts a host path as a plain bind, and never reports it.
-    let node = state.nodes().get(claim.node);
-    let is_reportable = !types::host_path::is_derived_name(&claim.volume)
-        || node.is_some_and(|node| node.has(Capability::HostPaths));
     claim.created
         && state.replication_group_of(&claim.volume).is_none()
-        && is_reportable
+        && crate::compat::can_report_volume(state, claim)
         && inventory.is_some_and(|i| is_newer(i.meta.version) && !i.contains(&claim.volume))
         && !is_bound_by_running_task(state, claim)
 }

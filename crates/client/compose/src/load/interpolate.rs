@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::Dialect;
+use crate::compat;
 use crate::error::{ComposeError, Result};
 use crate::field::join;
 
@@ -19,7 +20,7 @@ const INSERTED_BYTES_MAX: usize = 64 << 20;
 const DOLLAR_HINT: &str = "write $$ for a literal dollar sign";
 
 /// Looks up the value of a variable.
-pub(super) type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
+pub(crate) type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Replaces variables by their values, and remembers which were missing.
 pub(super) struct Interpolator {
@@ -110,7 +111,9 @@ impl Interpolator {
         let value = lookup(name).filter(|value| !has_colon || !value.is_empty());
 
         let operand = || match &rest[1..] {
-            text if self.dialect == Dialect::Stack && is_literal(text, lookup) => Ok(text.into()),
+            text if self.dialect == Dialect::Stack && compat::is_literal(text, lookup) => {
+                Ok(text.into())
+            }
             text => self.text(text, path, lookup),
         };
         let invalid = || {
@@ -138,25 +141,13 @@ impl Interpolator {
 }
 
 /// The variable name that a text begins with, if any, and the rest.
-fn split_name(text: &str) -> (&str, &str) {
+pub(crate) fn split_name(text: &str) -> (&str, &str) {
     let end = if text.starts_with(|c: char| c.is_ascii_digit()) {
         Some(0)
     } else {
         text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_')
     };
     text.split_at(end.unwrap_or(text.len()))
-}
-
-/// Returns whether the default in a stack file's `${NAME:-default}` is used without expansion.
-/// `docker stack` never expands defaults, but release 0.2.0 always did. For compatibility, a
-/// default that 0.2.0 could expand completely is still expanded.
-fn is_literal(default: &str, lookup: Lookup<'_>) -> bool {
-    let is_not_variable = |after: &str| match split_name(after) {
-        ("", rest) => rest.starts_with(|c: char| c.is_ascii_digit()),
-        (name, _) => lookup(name).is_none(),
-    };
-    let mut dollars = default.split("$$").flat_map(|part| part.split('$').skip(1));
-    !default.contains("${") && dollars.any(is_not_variable)
 }
 
 /// The position of the brace that closes an open one; defaults may have braces of their own.

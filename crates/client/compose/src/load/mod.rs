@@ -5,7 +5,7 @@ mod compare;
 mod discover;
 mod dotenv;
 pub(crate) mod environment;
-mod interpolate;
+pub(crate) mod interpolate;
 mod merge;
 mod merge_stack;
 mod number;

@@ -42,11 +42,9 @@ pub(super) fn scale(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Returns whether `x-scale` is an autoscaling policy. Earlier releases ignored the key, so
-/// existing files may use it for another purpose.
+/// Returns whether `x-scale` is an autoscaling policy.
 pub(super) fn is_scale(b: &Builder<'_>, field: &Field<'_>) -> Result<bool> {
-    let has = |key| field.value.get(key).is_some();
-    Ok(b.field.get("x-routes")?.is_some() || (has("max") && (has("cpu") || has("requests"))))
+    Ok(b.field.get("x-routes")?.is_some() || crate::compat::resembles_autoscaling(field.value))
 }
 
 /// Converts a route or an autoscaling policy to the `key=value,…` syntax of its flag.

@@ -9,13 +9,12 @@ use std::sync::Arc;
 use overlay::{
     Backend, DirectoryEntry, MeshNode, MeshUpdate, NetworkUpdate, Reservation, ReservedNames,
 };
-use types::port_scope;
-use types::service::{Endpoint, LOCALHOST_PORT, PortConfig};
+use types::service::{Endpoint, PortConfig};
 use types::{Attachment, Network, NodeId, TaskId};
 
 use super::{ConvertError, Problem, Result, id, list, message, required};
-use crate::api;
 use crate::swarm::v1::{self, mesh_changed, names_reserved, network_news::News as Payload};
+use crate::{api, compat};
 
 /// Reads an address.
 fn addr<T: std::str::FromStr>(field: &str, text: &str) -> Result<T> {
@@ -188,15 +187,7 @@ fn gate((node, gate): &(NodeId, Option<MeshNode>)) -> mesh_changed::Gate {
 fn backend((task, backend): &(TaskId, Option<Backend>)) -> mesh_changed::Backend {
     let known = backend.as_ref();
     let mut endpoint: Option<api::Endpoint> = known.map(|known| (&*known.endpoint).into());
-    // Move restricted ports to fields of their own. A node of an older release does not know the
-    // restriction, and would publish them on all addresses.
-    let mut hide = |is_hidden: fn(&str) -> bool| {
-        let ports = endpoint.iter_mut().map(|endpoint| &mut endpoint.ports);
-        let hidden = ports.flat_map(|ports| ports.extract_if(.., |port| is_hidden(&port.name)));
-        hidden.collect()
-    };
-    let localhost_ports = hide(|name| name == LOCALHOST_PORT);
-    let scoped_ports = hide(|name| name.starts_with(port_scope::PREFIX));
+    let restricted = endpoint.as_mut().map(compat::take_restricted_ports).unwrap_or_default();
 
     let matching = known.iter().flat_map(|known| &known.matching);
     let matching = matching.map(|(name, nodes)| mesh_changed::Matching {
@@ -207,8 +198,8 @@ fn backend((task, backend): &(TaskId, Option<Backend>)) -> mesh_changed::Backend
         task_id: task.to_string(),
         node_id: known.map(|known| known.node.to_string()).unwrap_or_default(),
         endpoint,
-        localhost_ports,
-        scoped_ports,
+        localhost_ports: restricted.localhost,
+        scoped_ports: restricted.scoped,
         matching: matching.collect(),
         has_ipv6: known.is_some_and(|known| known.has_ipv6),
         serves: known.is_some_and(|known| known.serves),
@@ -302,6 +293,7 @@ impl From<&NetworkUpdate> for v1::NetworkNews {
 
 #[cfg(test)]
 mod tests {
+    use types::service::LOCALHOST_PORT;
     use types::{Meta, NetworkId, NetworkSpec, NodeId, TaskId};
 
     use super::*;

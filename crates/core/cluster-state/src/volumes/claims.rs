@@ -83,10 +83,9 @@ impl State {
         self.volume_policy() == VolumePolicy::Pin
     }
 
-    /// Whether a disk that new tasks need is almost full on a node. Agents before 0.5.0 report that
-    /// only in their inventory.
+    /// Whether a disk that new tasks need is almost full on a node.
     pub fn has_full_disk(&self, node: &types::Node) -> bool {
         node.conditions().system_shortages().next().is_some()
-            || self.inventories().get(node.id).is_some_and(|inventory| inventory.is_disk_full)
+            || crate::compat::has_full_disk_in_inventory(self, node.id)
     }
 }

@@ -5,6 +5,7 @@ use types::{NodeId, NodeState, Task, TaskId, TaskReason, TaskState, TaskStatus};
 
 use super::{Context, Dispatcher};
 use crate::batch::{Contents, InFlight};
+use crate::compat;
 use crate::error::CallError;
 use crate::input::{Answer, BatchId, BatchOutcome, CallId, Effect};
 
@@ -95,7 +96,7 @@ impl Dispatcher {
             };
 
             let mut status = Box::new(status.clone().with_reason_of(&task.status));
-            status.stated_reason = recorded_reason(task, &status);
+            status.stated_reason = compat::recorded_reason(task, &status);
             status.state = status.stated_reason.map_or(status.state, TaskReason::state);
             if !is_change(task, &status) {
                 continue;
@@ -180,24 +181,6 @@ fn filter_updates(
         }
     }
     Ok(changed)
-}
-
-/// Returns the end reason to store for a report.
-///
-/// Stock engines and older agents send no reason, and after a reboot they report only an exit code.
-/// If the task was asked to stop in the meantime, that counts as a shutdown: a failure would use up
-/// a restart attempt, and a success would stop the replacement.
-fn recorded_reason(task: &Task, reported: &TaskStatus) -> Option<TaskReason> {
-    let reason = reported.reason()?;
-    let is_doubtful = match reason {
-        TaskReason::Finished => reported.stated_reason != Some(reason),
-        _ => reason.state() == TaskState::Failed,
-    };
-
-    if is_doubtful && task.desired_state >= TaskState::Shutdown {
-        return Some(TaskReason::Ordered);
-    }
-    Some(reason)
 }
 
 /// Whether a report advances a task's state or changes its details.

@@ -193,24 +193,6 @@ impl Route {
         extended.or(challenge)
     }
 
-    /// Returns what a task's node needs to probe and drain the task. A node of release 0.3.0 would
-    /// discard a route with any newer key.
-    pub fn for_node(&self) -> Self {
-        Self {
-            host: match self.host.as_str() {
-                ANY_HOST => "localhost".to_owned(),
-                host => host.to_owned(),
-            },
-            path: self.path.clone(),
-            port: self.port,
-            h2c: self.h2c,
-            tls: self.tls,
-            check: self.check.clone(),
-            drain: self.drain,
-            ..Self::default()
-        }
-    }
-
     /// Sets the keys of [`Self::is_extended`].
     fn set_extended(&mut self, key: &str, value: &str) -> Result<(), String> {
         if value.contains(char::is_control) {

@@ -11,6 +11,7 @@ use super::{
     Author, deployers, drops_image_label, holds_data, is_same_data, keep_stop_first, mount_at,
     mounts_data, mounts_of, node_path, protection,
 };
+use crate::compat;
 
 /// Stands for the slot in the name that `compose up` gives an anonymous volume.
 const SLOT: &str = "{{.Task.Slot}}";
@@ -33,7 +34,7 @@ pub(super) fn keep_unchanged(current: &ServiceSpec, wanted: &mut ServiceSpec, au
             continue;
         };
 
-        let is_unchanged = is_same_project_path(mount, successor, author)
+        let is_unchanged = compat::is_same_project_path(mount, successor, author)
             || (is_rebuilt && is_other_conversion(mount, successor));
         if is_unchanged && !is_same_data(mount, successor) {
             let mut kept = Mount { readonly: successor.readonly, ..mount.clone() };
@@ -41,14 +42,6 @@ pub(super) fn keep_unchanged(current: &ServiceSpec, wanted: &mut ServiceSpec, au
             keep_mount(current, wanted, kept);
         }
     }
-}
-
-/// Returns whether two mounts stand for one path in the project. Earlier clients choose its volume
-/// by the other paths that the file binds.
-fn is_same_project_path(mount: &Mount, successor: &Mount, author: Author<'_>) -> bool {
-    // If an earlier release has switched the volume, a rollback is the way to return to the data.
-    let is_rollback = matches!(author, Author::Rollback { .. });
-    !is_rollback && project_path(mount).is_some_and(|path| Some(path) == project_path(successor))
 }
 
 /// Returns whether `successor` is what `stack deploy` or an earlier `compose up` makes of

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use log_store::{Batch, Cursor};
 use prost::Message;
+use rpc::compat;
 use rpc::v1::log_keeper_client::LogKeeperClient;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -148,10 +149,7 @@ impl Discovery {
             let mut pause = PERIOD;
             match self.ask(known.is_none()).await {
                 Some(Ok(retention)) => known = Some(retention),
-                Some(Err(status))
-                    if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied)
-                        && known.is_none() =>
-                {
+                Some(Err(status)) if compat::is_unknown_or_denied(&status) && known.is_none() => {
                     pause = UNSUPPORTED_PERIOD;
                 }
                 Some(Err(_)) | None => {}

@@ -7,9 +7,9 @@ use disk_storage::StateDir;
 use manager::clock;
 use manager::offline::ReplayedLog;
 use pki::files::NodeCredentials;
+use rpc::compat;
 use rpc::v1::authority_client::AuthorityClient;
 use tokio::task::JoinSet;
-use tonic::Code;
 use transport::Dialer;
 use types::NodeRole;
 use wire::swarm::v1::ComeBackRequest;
@@ -73,9 +73,7 @@ pub(crate) async fn request_from_leader(
                     NodeCredentials::check(roots, &chain, current.key.clone(), clock::now());
                 return checked.map(Some).map_err(NodeError::Credentials);
             }
-            Err(status)
-                if [Code::PermissionDenied, Code::Unimplemented].contains(&status.code()) =>
-            {
+            Err(status) if compat::is_unknown_or_denied(&status) => {
                 let why = status.message().to_owned();
                 outcome = Err(NodeError::ReadmissionDenied { end: end.clone(), why });
             }

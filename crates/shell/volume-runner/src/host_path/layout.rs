@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use types::host_path;
 
+use crate::compat;
 use crate::disk::{self, DATA};
 use crate::error::{Context, Error, Result};
 
@@ -15,9 +16,6 @@ pub(crate) const FILE_ENTRY: &str = ".swarmd-file";
 
 /// The directory that holds the spares and temporary copies of host paths.
 const WORK_DIRECTORY: &str = ".swarmd";
-
-/// Release 0.4.0 pinned paths below this system path. Their backups and moves must continue.
-const FORMER_STORAGE: &str = "/run/srv";
 
 /// The mount points of this machine, escaped as the kernel prints them.
 pub(super) struct MountTable(Vec<String>);
@@ -72,7 +70,7 @@ pub(super) fn resolve(path: &Path) -> Result<PathBuf> {
     let real = follow(path).cannot_at("use", path)?;
     let is_special = real.metadata().is_ok_and(|m| !m.is_dir() && !m.is_file());
     let is_system =
-        host_path::is_system(&real.to_string_lossy()) && !real.starts_with(FORMER_STORAGE);
+        host_path::is_system(&real.to_string_lossy()) && !compat::is_former_storage(&real);
     if is_special || (is_system && !is_spare(&real)) {
         return Err(Error::new(format!(
             "cannot use {}: {} is a socket, a device or a system path",

@@ -172,7 +172,7 @@ impl Deployed {
     }
 
     /// Returns whether the volume of a project path is mounted, or exists on a node.
-    pub(super) fn has_volume(&self, name: &str) -> bool {
+    pub(crate) fn has_volume(&self, name: &str) -> bool {
         self.mounts_volume(name) || self.volumes.contains(name)
     }
 

@@ -9,6 +9,7 @@ use types::host_path::{self, LABEL};
 
 use super::deployed::Deployed;
 use super::mounts::Pairs;
+use crate::compat;
 
 /// Returns the volume mount that stands for a bind mount, whether that is writable or not. Returns
 /// `None` for a socket, a device or a system path, and for anything but a valid bind mount.
@@ -20,10 +21,7 @@ pub(in crate::spec) fn as_volume(bind: &Pairs, deployed: &Deployed) -> Option<Pa
         return None;
     }
 
-    // Release 0.4.0 pinned some paths in `/run`. Those that have a volume stay pinned.
-    let was_pinned =
-        host_path::contains("/run", path) && deployed.has_volume(&host_path::volume_name(path));
-    if !was_pinned && !holds_data(path) {
+    if !compat::was_pinned_in_run(deployed, path) && !holds_data(path) {
         return None;
     }
 
