@@ -1,16 +1,13 @@
 //! Who may push to a repository of the image store, and what a push does to its ownership.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster_state::{Record, State};
-use privileges::escalation::{privilege, privileged_users};
+use privileges::escalation::privileged_users;
 use privileges::images;
-use privileges::images::{image_of, repository_of};
-use privileges::verdict::ADOPT_HINT;
-use types::ServiceSpec;
+use privileges::images::repository_of;
 use types::access::Stack;
-use types::image::{self, ImageKind, Manifest};
+use types::image::{self, Manifest};
 
 use super::{Principal, Result, forbid};
 
@@ -47,13 +44,11 @@ pub(super) fn require_writable<'a>(
     let name = repository.trim_start_matches(image::PREFIX);
     let stack = images::recorded_in(state, repository).or_else(|| claimant(state, repository));
     let Some(stack) = stack.filter(|stack| principal.has(stack)) else {
-        let named_stack =
-            images::named_after(state, repository).filter(|stack| principal.has(stack));
-        let hint = named_stack.and_then(|stack| images::sharing_hint(state, stack, repository));
-        let hint = hint.as_deref().unwrap_or(ADOPT_HINT);
+        let mut stacks = state.stacks().iter().filter(|stack| principal.has(stack));
+        let hint = stacks.find_map(|stack| images::hint(state, stack, repository));
         return forbid(format!(
-            "image {name:?} does not belong to any of your stacks; name a new image STACK-NAME\n\
-             {hint}"
+            "image {name:?} does not belong to any of your stacks; name a new image STACK-NAME{}",
+            hint.map(|hint| format!("\n{hint}")).unwrap_or_default()
         ));
     };
 
@@ -76,30 +71,4 @@ fn claimant<'a>(state: &'a State, repository: &str) -> Option<&'a Arc<Stack>> {
         images::named_after(state, repository)
     };
     stack.filter(|stack| !images::is_used_outside(state, stack, repository))
-}
-
-/// Returns the stack that loses a repository through an admin's push, given the state after it.
-///
-/// Release 0.3.0 recorded the repositories of privileged services too. Admins take such a one back
-/// as soon as it has no image but the pushed one and those that these services already have.
-pub(super) fn reclaimed_from<'a>(state: &'a State, pushed: &Manifest) -> Option<&'a Arc<Stack>> {
-    let repository = repository_of(pushed);
-    let stack = images::recorded_in(state, &repository)?;
-
-    // A previous spec without privileges may be a deployer's, and its tag would become trusted.
-    let is_from_admin = |spec: &ServiceSpec| {
-        let stored = control_base::lookup::image_named(state, image_of(spec));
-        stored.is_none_or(|image| image.kind != ImageKind::Tagged)
-            || privilege(state, stack, spec).is_some()
-    };
-    let in_use: BTreeSet<_> = privileged_users(state, stack, &repository)
-        .flat_map(|service| std::iter::once(&service.spec).chain(&service.previous_spec))
-        .filter(|spec| is_from_admin(spec))
-        .map(|spec| image_of(spec))
-        .collect();
-
-    let mut references = images::pushed_to(state, &repository).map(|image| image.reference());
-    let has_only_admin_images = references
-        .all(|reference| reference == pushed.reference() || in_use.contains(reference.as_str()));
-    (has_only_admin_images && !in_use.is_empty()).then_some(stack)
 }

@@ -15,7 +15,6 @@ use docker_json::names;
 use http::{Method, StatusCode};
 use serde_json::Value;
 use types::naming::task_name;
-use types::node::OWN_AGENT_LABEL;
 use types::task::RestartCondition;
 use types::{Node, NodeId, NodeState, Task, TaskState};
 
@@ -31,9 +30,6 @@ const ID_LEN: usize = 64;
 /// The shortest ID prefix that can match a container on another node. With a shorter one, a name
 /// such as the one in `docker kill db` could match an unrelated container's ID.
 const PREFIX_LEN_MIN: usize = 4;
-
-/// The only release whose agents do not accept engine requests.
-const RELEASE_WITHOUT_REQUESTS: &str = "0.1.0";
 
 /// Returns the ID of a task's container. It is empty until the node reports it, and after a
 /// standalone container is removed.
@@ -141,13 +137,12 @@ pub fn reachable(state: &State, node: Option<NodeId>) -> Result<&str> {
     let gone = || ApiError::unavailable("the node of this container was removed");
     let node = node.and_then(|id| state.nodes().get(id)).ok_or_else(gone)?;
     let name = node.name();
-    let description = node.description.as_ref();
-    let runs = match description.and_then(|d| d.engine.labels.get(OWN_AGENT_LABEL)) {
+    let runs = match node.conditions().agent_version() {
         _ if node.status.state == NodeState::Down => {
             return Err(ApiError::unavailable(format!("node {name} is down")));
         }
         None => "is a stock Docker Engine",
-        Some(version) if version == RELEASE_WITHOUT_REQUESTS => "runs swarmd 0.1.0",
+        Some(version) if crate::compat::lacks_engine_requests(version) => "runs swarmd 0.1.0",
         Some(_) => return Ok(name),
     };
     Err(ApiError::unsupported(format!(

@@ -9,6 +9,7 @@
 //! The *model* is a JSON tree with the structure of a compose file. The *path* of a value in it is
 //! a string such as `services.web.ports[0]`.
 
+mod compat;
 mod error;
 mod field;
 mod host;
@@ -24,5 +25,5 @@ pub use load::{Dialect, Options, Overrides, Project};
 pub use spec::{
     Build, DIRECTORY_LABEL, EXTERNAL_LABEL, FILES_BYTES_MAX, File, FileKind, IMAGE_LABEL, Network,
     PLATFORM_LABEL, Pull, SOURCES_LABEL, STACK_LABEL, Seed, SeedSize, Service, Stack, VolumeName,
-    key_table,
+    extension_of_label, key_table,
 };

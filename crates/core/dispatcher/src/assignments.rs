@@ -11,10 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster_state::State;
-use types::claim::MUST_EXIST_LABEL;
+use types::assignment::Order;
 use types::task::{ResourceKind, Task};
 use types::{NodeId, TaskId, TaskState, Timestamp};
 
+use crate::compat;
 use crate::first_start::mark_first_start;
 use crate::input::{AssignmentChange, AssignmentKind, Assignments, Item, ItemId, StreamId};
 use crate::limits::ASSIGNMENTS_TASKS_MAX;
@@ -220,39 +221,10 @@ impl AssignmentSet {
     }
 }
 
-/// Labels the mounts whose volumes the node must not create.
+/// Tells the node which volumes it must not create.
 fn mark_required_volumes(view: &State, task: &Task, sent: &mut Arc<Task>) {
-    let required = volume_claims::must_exist(view, task);
-    if required.is_empty() {
-        return;
-    }
-
-    let spec = Arc::make_mut(&mut Arc::make_mut(sent).service_spec);
-    let mounts = spec.task.container_mut().into_iter().flat_map(|c| &mut c.mounts);
-    for mount in mounts.filter(|mount| required.contains(&mount.source.as_str())) {
-        let labels = &mut mount.volume.get_or_insert_default().labels;
-        labels.insert(MUST_EXIST_LABEL.to_owned(), true.to_string());
-    }
-}
-
-/// Turns host paths back into bind mounts for a stock engine or an earlier release, which could
-/// neither create the path of such a volume nor mount a file.
-fn restore_binds(view: &State, task: &Task, sent: &mut Arc<Task>) {
-    let has_host_paths = volume_claims::named_volumes(&task.service_spec)
-        .any(|mount| mount.original_bind().is_some());
-    if !has_host_paths {
-        return;
-    }
-    let node = task.node_id.and_then(|id| view.nodes().get(id));
-    if node.is_some_and(|node| types::host_path::is_supported(node)) {
-        return;
-    }
-
-    let spec = Arc::make_mut(&mut Arc::make_mut(sent).service_spec);
-    for mount in spec.task.container_mut().into_iter().flat_map(|container| &mut container.mounts) {
-        if let Some(bind) = mount.original_bind() {
-            *mount = bind;
-        }
+    for source in volume_claims::must_exist(view, task) {
+        Order::RequireVolume(source).add_to(sent);
     }
 }
 
@@ -281,7 +253,7 @@ fn prepare_for_agent(view: &State, task: &Arc<Task>) -> Arc<Task> {
     let mut sent = task.clone();
     update_stop_grace_period(view, task, &mut sent);
     mark_required_volumes(view, task, &mut sent);
-    restore_binds(view, task, &mut sent);
+    compat::restore_binds(view, task, &mut sent);
     members::add_identity(view, &mut sent);
     crate::image_fallback::mark_image_fallback(view, &mut sent);
     mark_first_start(view, &mut sent);

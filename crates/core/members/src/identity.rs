@@ -8,10 +8,12 @@ use std::sync::Arc;
 
 use cluster_state::State;
 use template::spec::{TemplateContext, expand_text};
-use types::members::{CONTAINER_LABEL, SetId, member_name};
+use types::assignment::Order;
+use types::members::{SetId, member_name};
 use types::node::Platform;
 use types::{Task, image_volume};
 
+use crate::compat;
 use crate::set::{Member, Set};
 
 /// Gives the assignment of a member its host name, variables and labels.
@@ -30,10 +32,9 @@ pub fn add_identity(view: &State, assignment: &mut Arc<Task>) {
     let description = node.and_then(|node| node.description.as_ref());
     let is_host_process = description.is_some_and(|facts| facts.runs_host_processes());
 
+    Order::Member(&name).add_to(assignment);
     let spec = Arc::make_mut(&mut Arc::make_mut(assignment).service_spec);
-    // An older node would not know these settings.
-    spec.options.members = None;
-    spec.options.anonymous_volumes = None;
+    compat::remove_set_settings(spec);
     let Some(container) = spec.task.container_mut() else {
         return;
     };
@@ -44,7 +45,6 @@ pub fn add_identity(view: &State, assignment: &mut Arc<Task>) {
         }
     }
     container.labels.entry(image_volume::LABEL.to_owned()).or_insert_with(|| true.to_string());
-    container.labels.insert(CONTAINER_LABEL.to_owned(), name.clone());
     if container.hostname.is_empty() && !is_host_process {
         container.hostname = name;
     }

@@ -18,6 +18,7 @@
 
 mod assignment;
 mod binding;
+mod compat;
 pub mod continuity;
 mod copies;
 pub mod databases;

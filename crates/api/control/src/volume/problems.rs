@@ -159,13 +159,9 @@ pub(super) fn on_conflict(state: &State, conflict: &VolumeConflict) -> String {
 pub(super) fn is_missing(state: &State, claim: &Claim) -> bool {
     let inventory = state.inventories().get(claim.node);
     let is_newer = |version| version > claim.meta.version;
-    // A node of an earlier release mounts a host path as a plain bind, and never reports it.
-    let node = state.nodes().get(claim.node);
-    let is_reportable = !types::host_path::is_derived_name(&claim.volume)
-        || node.is_some_and(|node| types::host_path::is_supported(node));
     claim.created
         && state.replication_group_of(&claim.volume).is_none()
-        && is_reportable
+        && crate::compat::can_report_volume(state, claim)
         && inventory.is_some_and(|i| is_newer(i.meta.version) && !i.contains(&claim.volume))
         && !is_bound_by_running_task(state, claim)
 }
@@ -265,7 +261,8 @@ mod tests {
 
     use types::node::NodeDescription;
     use types::{
-        ClaimId, Inventory, Node, NodeId, NodeSpec, Task, TaskState, Timestamp, host_path,
+        Capability, ClaimId, Inventory, Node, NodeId, NodeSpec, Task, TaskState, Timestamp,
+        host_path,
     };
 
     use super::{Claim, is_missing, left_behind};
@@ -290,10 +287,10 @@ mod tests {
         for (volume, plugins, expected) in [
             ("data", vec![], true),
             (path.as_str(), vec![], false),
-            (path.as_str(), vec![host_path::plugin()], true),
+            (path.as_str(), vec![Capability::HostPaths], true),
         ] {
             let mut description = NodeDescription::default();
-            description.engine.plugins = plugins;
+            description.engine.plugins.extend(plugins);
             let mut node = Node::new(NodeId::MIN, NodeSpec::default());
             node.description = Some(Arc::new(description));
             let cluster = types::Cluster {

@@ -4,9 +4,9 @@ mod attempts;
 
 use control::volume::backup;
 use types::claim::VolumePolicy;
-use types::local_snapshot::{self, LIFETIME};
+use types::local_snapshot::LIFETIME;
 use types::operation::Phase;
-use types::{Claim, Node, Operation};
+use types::{Capability, Claim, Node, Operation};
 
 use super::*;
 
@@ -42,7 +42,7 @@ impl Shop {
     fn support_snapshots(&mut self) {
         let mut node = Node::clone(self.0.state.nodes().get(NodeId::MIN).unwrap());
         let description = Arc::make_mut(node.description.as_mut().unwrap());
-        description.engine.plugins.push(local_snapshot::plugin());
+        description.engine.plugins.push(Capability::LocalSnapshots);
         self.0.update(node).unwrap();
 
         let local = self.0.state.claims().iter().map(|claim| claim.volume.clone()).collect();
@@ -151,6 +151,30 @@ fn the_data_is_captured_after_the_old_task_and_before_any_other_change() {
     shop.work(&|_| false);
     assert!(!control::volume::generations::awaits_snapshot(&shop.0.state, &new_task));
     assert!(shop.finish_work(|_| false).snapshots[0].is_ready);
+}
+
+#[test]
+fn a_task_that_waits_for_the_capture_has_not_converted_the_data() {
+    for (is_captured, restore_point) in [(false, "db:1"), (true, "slow")] {
+        let mut shop = Shop::with_data(&[db(1)]);
+        shop.0.agents.set_behaviour("slow", Behaviour::Slow);
+        shop.start(&[with_volume(spec("db", "slow"), "data")]);
+        for _ in 0..3 {
+            shop.work(&|_| false);
+        }
+        shop.report_slow_tasks(TaskState::Starting, "waiting for the snapshot of its volumes");
+        shop.work_until_swapping();
+        if is_captured {
+            shop.work(&|_| false);
+        }
+        assert_eq!(shop.0.state.tasks().count(TaskState::Starting), 1);
+
+        shop.start(&[db(3)]);
+
+        let release = shop.0.state.releases_of("shop").remove(0);
+        let before = release.member("shop_db").unwrap().before.as_ref().unwrap();
+        assert_eq!(image_of(before), restore_point);
+    }
 }
 
 #[test]
