@@ -17,6 +17,7 @@ mod image_fallback;
 mod input;
 mod labels;
 pub mod limits;
+mod listening;
 mod node;
 mod session_id;
 

@@ -36,9 +36,9 @@ pub const ASSIGNMENTS_INTERVAL: Duration = Duration::from_millis(20);
 /// 1,000 tasks are about a mebibyte.
 pub const ASSIGNMENTS_TASKS_MAX: usize = 1_000;
 
-/// The longest normal delay in handling a heartbeat deadline. A longer delay means that the leader
-/// itself was stalled (paused machine, starved thread), so overdue nodes get another period.
-pub const STALL_MAX: Duration = Duration::from_secs(1);
+/// The longest time for which a leader with heartbeat deadlines waits for an input. The shell
+/// already reports on the managers this often, so an idle leader is rarely woken for it.
+pub const LISTEN_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// The delay before a lost node is checked again for tasks to orphan.
 pub const ORPHAN_RECHECK: Duration = Duration::from_secs(60);

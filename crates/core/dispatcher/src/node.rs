@@ -43,7 +43,7 @@ pub(crate) enum Presence {
     Present(Box<Session>),
     /// Its daemon stopped gracefully, and the keep-alive process reports that its tasks still run.
     Away {
-        /// The time of the first such report to this leader.
+        /// The listening time of the first such report to this leader.
         since: Timestamp,
         /// The machine of its last session, if this leader saw that.
         machine: Option<u64>,

@@ -6,10 +6,10 @@ use cluster_state::{Change, Commit};
 use types::{Cluster, Node, NodeId, NodeState, Task, defaults};
 
 use super::reports::can_be_orphaned;
-use super::{Context, Dispatcher, heartbeat_period};
+use super::{Context, Dispatcher};
 use crate::error::CallError;
 use crate::input::Effect;
-use crate::limits::{ASSIGNMENTS_INTERVAL, ORPHAN_RECHECK, STALL_MAX};
+use crate::limits::{ASSIGNMENTS_INTERVAL, ORPHAN_RECHECK};
 use crate::node::{
     Entry, HEARTBEAT_FAILURE, HEARTBEAT_FAILURE_UNKNOWN, Presence, STAYED_AWAY, concerns_agent,
 };
@@ -139,9 +139,13 @@ impl Dispatcher {
 
     /// Handles all expired timers.
     pub(super) fn fire_timers(&mut self, cx: Context<'_>) {
-        self.extend_after_stall(cx);
-        while let Some(node) = self.heartbeats.pop(cx.now) {
-            self.mark_lost(node, cx);
+        while let Some(node) = self.heartbeats.pop(cx.listened) {
+            // The leader's own machine evidently runs, and its agent reports it if no task can.
+            // Only an agent that never calls at all would leave the node unknown for good.
+            let presence = self.nodes.get(&node).map(|entry| &entry.presence);
+            if node != self.leader.node || matches!(presence, Some(Presence::Awaited)) {
+                self.mark_lost(node, cx);
+            }
         }
 
         while let Some(node) = self.orphans.pop(cx.now) {
@@ -155,20 +159,6 @@ impl Dispatcher {
             self.send_assignments(node, cx);
         }
         debug_assert!(self.sends.next().is_none_or(|at| at > cx.now), "nothing stays due");
-    }
-
-    /// Extends the deadlines after a stall of this process, whose queues may still hold heartbeats.
-    pub(super) fn extend_after_stall(&mut self, cx: Context<'_>) {
-        let was_stalled =
-            self.heartbeats.next().is_some_and(|deadline| cx.now.since(deadline) > STALL_MAX);
-        if !was_stalled {
-            return;
-        }
-
-        let until = cx.now.plus(heartbeat_period(cx.view));
-        while let Some(node) = self.heartbeats.pop(cx.now) {
-            self.heartbeats.set(node, until);
-        }
     }
 
     /// Marks a node as down after missed heartbeats.

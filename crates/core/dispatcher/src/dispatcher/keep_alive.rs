@@ -49,14 +49,14 @@ impl Dispatcher {
         if keeps_tasks {
             let machine = self.nodes.get(&id).and_then(Entry::machine);
             self.end_session(id, &CallError::Replaced);
-            let since = away_since.unwrap_or(cx.now);
+            let since = away_since.unwrap_or(cx.listened);
             self.set_presence(id, Presence::Away { since, machine });
-            self.heartbeats.set(id, cx.now.plus(heartbeat_timeout(period)));
+            self.heartbeats.set(id, cx.listened.plus(heartbeat_timeout(period)));
             self.reconcile_node(id, cx);
         } else if let Some(since) = away_since {
             // Stop extending the deadline. The daemon still gets one grace period from when it
             // stopped, as it would without a keep-alive process.
-            self.heartbeats.set(id, since.plus(heartbeat_timeout(period)).max(cx.now));
+            self.heartbeats.set(id, since.plus(heartbeat_timeout(period)).max(cx.listened));
         }
 
         Ok(Answer::Heartbeat { period })

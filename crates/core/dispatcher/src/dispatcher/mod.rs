@@ -26,6 +26,7 @@ use types::{Entropy, NodeId, NodeState, Timers, Timestamp, defaults};
 use crate::batch::Batcher;
 use crate::input::{Effect, Input, Manager, StreamId};
 use crate::limits;
+use crate::listening::ListeningClock;
 use crate::node::{Entry, Presence};
 
 /// One term of leadership.
@@ -49,6 +50,8 @@ pub struct Dispatcher {
     last_session_serial: u64,
     /// The heartbeat period that the current deadlines are based on.
     period: Duration,
+    /// The clock of `began_at`, `recovery_deadline` and `heartbeats`.
+    listening: ListeningClock,
     /// When this leader took over.
     began_at: Timestamp,
     /// The earliest deadline for workers after a recovery.
@@ -70,6 +73,8 @@ pub struct Dispatcher {
 struct Context<'a> {
     view: &'a State,
     now: Timestamp,
+    /// The time without the leader's own stalls.
+    listened: Timestamp,
 }
 
 impl Dispatcher {
@@ -87,6 +92,7 @@ impl Dispatcher {
             streams: BTreeMap::new(),
             last_session_serial: 0,
             period: heartbeat_period(view),
+            listening: ListeningClock::new(now),
             began_at: now,
             recovery_deadline: now,
             silent: BTreeSet::new(),
@@ -135,7 +141,7 @@ impl Dispatcher {
         now: Timestamp,
         entropy: &mut dyn Entropy,
     ) -> Vec<Effect> {
-        let cx = Context { view, now };
+        let cx = Context { view, now, listened: self.listening.advance(now, self.period) };
         self.apply_period(cx);
 
         match input {
@@ -172,7 +178,7 @@ impl Dispatcher {
     /// Returns the time of the next [`Input::Tick`].
     pub fn wake_at(&self) -> Option<Timestamp> {
         let deadlines = [
-            self.heartbeats.next(),
+            self.heartbeats.next().map(|deadline| self.listening.wake_at(deadline, self.period)),
             self.sends.next(),
             self.orphans.next(),
             self.batcher.wake_at(),

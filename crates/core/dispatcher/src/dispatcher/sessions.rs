@@ -94,7 +94,7 @@ impl Dispatcher {
         self.set_presence(node, Presence::Present(Box::new(session)));
 
         let timeout = heartbeat_timeout(heartbeat_period(cx.view));
-        self.heartbeats.set(node, cx.now.plus(timeout));
+        self.heartbeats.set(node, cx.listened.plus(timeout));
         self.reconcile_node(node, cx);
     }
 
@@ -212,7 +212,7 @@ impl Dispatcher {
         if !runs_swarmd {
             timeout = timeout.max(period + STOCK_AGENT_RECONNECT);
         }
-        self.heartbeats.set(node, cx.now.plus(timeout));
+        self.heartbeats.set(node, cx.listened.plus(timeout));
 
         Ok(Answer::Heartbeat { period })
     }
@@ -227,7 +227,7 @@ impl Dispatcher {
             return;
         }
 
-        let latest = cx.now.plus(heartbeat_timeout(period).max(limits::NEW_LEADER_GRACE));
+        let latest = cx.listened.plus(heartbeat_timeout(period).max(limits::NEW_LEADER_GRACE));
         let mut deadlines = std::mem::take(&mut self.heartbeats);
         while let Some(deadline) = deadlines.next()
             && let Some(node) = deadlines.pop(deadline)
@@ -304,7 +304,7 @@ impl Dispatcher {
         for node in changed {
             let entry = self.nodes.get(&node);
             if entry.is_some_and(|e| matches!(e.presence, Presence::Awaited)) {
-                let until = self.registration_deadline(node, cx.view).max(cx.now);
+                let until = self.registration_deadline(node, cx.view).max(cx.listened);
                 self.heartbeats.set(node, until);
             }
         }

@@ -5,6 +5,7 @@ mod keep_alive;
 mod labels;
 mod rig;
 mod sessions;
+mod stalls;
 
 use cluster_state::{Action, Object};
 use types::node::NodeDescription;
@@ -178,7 +179,7 @@ fn a_node_whose_manager_is_silent_too_is_awaited_for_one_grace_period() {
 }
 
 #[test]
-fn a_leader_that_was_stalled_itself_gives_nodes_another_period() {
+fn a_node_keeps_its_session_through_a_stall_of_the_leader() {
     let mut rig = Rig::new(1, NodeState::Unknown);
     let session = rig.register(node_id(0));
     rig.now = rig.now.plus(secs(60));
