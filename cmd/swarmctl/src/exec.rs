@@ -100,11 +100,14 @@ pub(crate) async fn task(client: &Client, wanted: &str) -> Result<api::Task> {
         ServiceOrTask::Task(task) => return Ok(*task),
         ServiceOrTask::Service(service) => service,
     };
-    let slot_if_running = |task: &api::Task| {
-        let runs = task.status.as_ref()?.state() == api::TaskState::Running;
-        (runs && task.desired_state() <= api::TaskState::Complete).then_some(task.slot)
+    let rank_if_running = |task: &api::Task| {
+        let status = task.status.as_ref()?;
+        let runs = status.state() == api::TaskState::Running;
+        // A running task with an error comes last, because its node may be down.
+        let rank = (!status.err.is_empty(), task.slot);
+        (runs && task.desired_state() <= api::TaskState::Complete).then_some(rank)
     };
-    let running = list::first_task(client, &service.id, slot_if_running).await?;
+    let running = list::first_task(client, &service.id, rank_if_running).await?;
     running.ok_or_else(|| {
         let name = service.name();
         CliError::Failed(format!(

@@ -44,7 +44,11 @@ pub(super) async fn run(client: &Client, project: &ProjectArgs, args: &ExecArgs)
 
     let deployed = project.deployed(client, std::slice::from_ref(service)).await?;
     let tasks = replicas::select(client, deployed.services.get(service), args.index).await?;
-    let Some(task) = tasks.into_iter().find(replicas::runs) else {
+
+    // A running task with an error comes last, because its node may be down.
+    let running = tasks.into_iter().filter(replicas::runs);
+    let first = running.min_by_key(|task| task.status.iter().any(|status| !status.err.is_empty()));
+    let Some(task) = first else {
         let replica = args.index.map(|index| format!("replica {index} of ")).unwrap_or_default();
         return Err(CliError::Failed(format!("{replica}service {service} is not running")));
     };

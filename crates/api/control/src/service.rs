@@ -468,7 +468,7 @@ impl TaskCounts {
         if mode.is_job() && task.job_iteration != service.job_status.map(|j| j.iteration) {
             return;
         }
-        let is_wanted = task.desired_state < TaskState::Shutdown;
+        let is_wanted = task.desired_state < TaskState::Shutdown && !state.is_absent_global(task);
         let is_done = mode.is_job() && task.status.has_finished();
         let runs = task.status.is_healthy() && !state.is_stranded(task);
         self.desired += u64::from(mode.is_global() && is_wanted && !is_done);

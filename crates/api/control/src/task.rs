@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use cluster_state::{Action, Draft, Key, State};
 use control_base::lookup::find_task;
-use orchestrator::TaskInspector;
+use orchestrator::{Absence, JOB_ABSENCE_MAX, TaskInspector};
 use prost::Message;
 use types::naming::task_name;
 use types::{NodeId, ServiceId, Task, TaskId, TaskState};
@@ -29,17 +29,18 @@ pub fn remove(draft: &mut Draft, id: &str) -> Result<()> {
 
 /// Returns why a task waits for a node that is down, if it does.
 pub fn stranded(state: &State, task: &Task) -> Option<String> {
-    if task.service_id.is_none() || !state.is_stranded(task) {
-        return None;
-    }
-
+    let absence = orchestrator::absence(state, task)?;
     let node = state.node_name(task.node_id?);
-    Some(match volume_claims::pinned_volume(state, task) {
-        Some(volume) => {
-            format!("waiting for node {node}, which is down and holds volume {volume:?}")
+
+    let detail = match (volume_claims::pinned_volume(state, task), absence) {
+        (Some(volume), _) => format!(" and holds volume {volume:?}"),
+        (None, Absence::Bound) => "; no other node can run the task".to_owned(),
+        (None, Absence::Timed) => {
+            format!("; the task is given up after {} seconds", JOB_ABSENCE_MAX.as_secs())
         }
-        None => format!("waiting for node {node}, which is down; no other node can run the task"),
-    })
+        (None, _) => String::new(),
+    };
+    Some(format!("waiting for node {node}, which is down{detail}"))
 }
 
 /// Returns a task for API clients. If its node is down, this adds an error that the node itself

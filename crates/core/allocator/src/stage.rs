@@ -150,8 +150,8 @@ impl Allocator {
             self.retry_failed();
         }
 
-        // When a node returns, the tasks that stayed on it can satisfy dependencies again.
-        if diff.old.as_ref().is_some_and(|old| old.status.state == NodeState::Down) {
+        // The tasks that stay on a node count for dependencies only while it is not down.
+        if diff.old.iter().chain(&diff.new).any(|node| node.status.state == NodeState::Down) {
             for id in std::mem::take(&mut self.dependents).into_values().flatten() {
                 self.requeue(id);
             }

@@ -148,6 +148,9 @@ fn missing_tasks(
     let mut reached = BTreeSet::new();
     let mut live = Vec::new();
     for task in view.tasks().of_service(service.id).filter(|task| counts(service, task)) {
+        if view.is_absent_global(task) {
+            continue;
+        }
         if goal.contains(&task.status.state) && !view.is_stranded(task) {
             reached.insert(SlotKey::of(task));
         } else if task.desired_state <= TaskState::Complete || task.status.has_failed() {

@@ -120,6 +120,12 @@ impl State {
         node.is_some_and(|node| node.status.state == types::NodeState::Down)
     }
 
+    /// Whether a task of a global service stays on a node that is down. It is not missing from its
+    /// service, which is meant to run only on the other nodes.
+    pub fn is_absent_global(&self, task: &types::Task) -> bool {
+        task.service_spec.mode == types::ServiceMode::Global && self.is_stranded(task)
+    }
+
     /// Services.
     pub fn services(&self) -> &Table<Service> {
         &self.services

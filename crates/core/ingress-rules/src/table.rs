@@ -14,6 +14,7 @@ use ingress_routes::{
     AuthService, Backend, Entry, KeyedChain, Owner, Peer, RouteOptions, Table, Target, Upstream,
     network,
 };
+use orchestrator::{Absence, absence};
 use types::ingress::Ingress;
 use types::route::Route;
 use types::service::{UpdateOrder, UpdateState};
@@ -69,12 +70,18 @@ pub fn routed(state: &State) -> Vec<ServiceId> {
     ids
 }
 
+/// Whether a task is to get requests. On a node that is down, only one that is bound to it does.
+fn serves(state: &State, task: &Task) -> bool {
+    task.status.is_healthy()
+        && task.is_runnable()
+        && matches!(absence(state, task), None | Some(Absence::Bound))
+}
+
 /// The tasks of a service that are to get requests, each with its node.
 pub fn serving(state: &State, service: ServiceId) -> impl Iterator<Item = (&Task, NodeId)> {
     state.tasks().of_service(service).filter_map(|task| {
         let node = task.node_id.filter(|node| state.proxies().contains(*node))?;
-        let serves = task.status.is_healthy() && task.is_runnable();
-        serves.then_some((&**task, node))
+        serves(state, task).then_some((&**task, node))
     })
 }
 
@@ -370,4 +377,43 @@ pub fn of_node(state: &State, id: NodeId) -> Option<Table> {
         local.or_default().ports.insert(ingress_routes::console::PORT);
     }
     Some(table)
+}
+
+#[cfg(test)]
+mod tests {
+    use types::{
+        Availability, Cluster, ClusterId, Node, NodeId, NodeSpec, NodeState, Service, ServiceId,
+        ServiceMode, ServiceSpec, Task, TaskId, TaskState, Timestamp,
+    };
+
+    #[test]
+    fn a_task_on_a_node_that_is_down_gets_requests_only_if_no_other_node_can_run_it() {
+        let serves = |mode, other_node| {
+            let cluster = Cluster {
+                feature_level: types::level::NEWEST,
+                ..Cluster::new(ClusterId::MIN, types::ClusterSpec::default())
+            };
+            let mut down = Node::new(NodeId::MIN, NodeSpec::default());
+            down.status.state = NodeState::Down;
+            let other = Node::new(
+                NodeId::MAX,
+                NodeSpec { availability: other_node, ..NodeSpec::default() },
+            );
+
+            let service =
+                Service::new(ServiceId::MIN, ServiceSpec { mode, ..ServiceSpec::default() });
+            let mut task = Task::new(TaskId::MIN, service.spec.clone());
+            task.service_id = Some(service.id);
+            task.node_id = Some(down.id);
+            task.status.state = TaskState::Running;
+
+            let objects = [cluster.into(), down.into(), other.into(), service.into()];
+            super::serves(&test_state::state_with(Timestamp::ZERO, objects), &task)
+        };
+
+        let replicated = ServiceMode::Replicated { replicas: 1 };
+        assert!(serves(replicated, Availability::Drain));
+        assert!(!serves(replicated, Availability::Active));
+        assert!(!serves(ServiceMode::Global, Availability::Active));
+    }
 }

@@ -51,7 +51,8 @@ impl<'a> TaskInspector<'a> {
         let slot = Slot::read(service_view, key);
         let last = slot.newest()?;
         let is_filled = slot.tasks().any(|task| service_view.is_wanted(task));
-        if is_filled || !last.status.state.is_terminal() || is_completed(service_view, &slot) {
+        let is_over = last.status.state.is_terminal() || last.status.is_lost_with_node();
+        if is_filled || !is_over || is_completed(service_view, &slot) {
             return None;
         }
 

@@ -28,6 +28,7 @@
 //!
 //! See `design/orchestration.md` and `design/task-model.md`.
 
+mod absence;
 mod away_replicas;
 mod budget;
 mod canary;
@@ -64,6 +65,7 @@ mod update_plan;
 #[cfg(test)]
 mod tests;
 
+pub use absence::{Absence, JOB_ABSENCE_MAX, absence};
 pub use budget::{ACTIONS_PER_PLAN_MAX, gather_ids};
 pub use canary::promote;
 pub use dependencies::removed as removed_dependency;

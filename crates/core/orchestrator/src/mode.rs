@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use types::level::ABSENT_TASKS;
 use types::{Availability, NodeState, ServiceMode, SlotKey, TaskState};
 
 use crate::budget::ACTIONS_PER_PLAN_MAX;
@@ -17,6 +18,8 @@ use crate::slot_index::SlotIndex;
 pub(crate) enum SlotIntent {
     /// Keep a task running.
     Keep,
+    /// Leave its tasks alone until its node returns, and create none.
+    Await,
     /// Stop its tasks and keep their records.
     Stop,
     /// Stop its tasks and delete their records.
@@ -26,8 +29,11 @@ pub(crate) enum SlotIntent {
 /// Decides what should happen to a slot. A stopped service and an expired job run keep no task.
 pub(crate) fn intent(service_view: &ServiceView<'_>, key: SlotKey) -> SlotIntent {
     match intent_by_mode(service_view, key) {
-        SlotIntent::Keep if service_view.is_stopped() => SlotIntent::Stop,
-        SlotIntent::Keep if Deadline::passed(service_view, key).is_some() => SlotIntent::Stop,
+        SlotIntent::Keep | SlotIntent::Await
+            if service_view.is_stopped() || Deadline::passed(service_view, key).is_some() =>
+        {
+            SlotIntent::Stop
+        }
         intent => intent,
     }
 }
@@ -48,9 +54,13 @@ fn intent_by_mode(service_view: &ServiceView<'_>, key: SlotKey) -> SlotIntent {
             SlotIntent::Keep
         }
         (ServiceMode::Global | ServiceMode::GlobalJob, SlotKey::Node(node)) => {
+            let may_wait = service_view.view.feature_level() >= ABSENT_TASKS;
             match service_view.view.nodes().get(node) {
                 None => SlotIntent::Remove,
                 Some(node) if node_fit::keeps_task(node, &spec.task) => SlotIntent::Keep,
+                Some(node) if may_wait && node_fit::wants_task(node, &spec.task) => {
+                    SlotIntent::Await
+                }
                 Some(_) => SlotIntent::Stop,
             }
         }
@@ -174,7 +184,7 @@ struct ScaleDownRank {
     /// Whether its last task ended and will not be restarted.
     has_ended: bool,
     is_running: bool,
-    /// The node of its task, if it has exactly one.
+    /// The node of its task, if it has exactly one and that node is not down.
     node: Option<types::NodeId>,
     /// How many of the service's slots on that node rank before this one.
     position_on_node: Option<u64>,
@@ -184,7 +194,7 @@ impl ScaleDownRank {
     fn of(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> Self {
         let wanted: Vec<_> = slot.tasks().filter(|task| service_view.is_wanted(task)).collect();
         let single = match wanted.as_slice() {
-            [task] => Some(*task),
+            [task] if !service_view.is_lost(task) => Some(*task),
             _ => None,
         };
         Self {

@@ -10,10 +10,14 @@ pub(crate) fn constraints_hold(node: &Node, spec: &TaskSpec) -> bool {
     placement.is_none_or(|placement| constraint::check_all(&placement.constraints, node))
 }
 
-/// Whether a global service keeps a task on this node.
+/// Whether a global service runs a task on this node.
 pub(crate) fn keeps_task(node: &Node, spec: &TaskSpec) -> bool {
-    node.status.state != NodeState::Down
-        && node.effective_availability() != Availability::Drain
+    node.status.state != NodeState::Down && wants_task(node, spec)
+}
+
+/// Like [`keeps_task`], whether or not the node is down.
+pub(crate) fn wants_task(node: &Node, spec: &TaskSpec) -> bool {
+    node.effective_availability() != Availability::Drain
         && node.spec.membership == Membership::Accepted
         && constraints_hold(node, spec)
 }

@@ -93,6 +93,8 @@ pub struct Orchestrator {
     last_reconciled: Option<ServiceId>,
     /// Whether the first plan is still to come.
     is_first_plan: bool,
+    /// When the stage was created.
+    leading_since: Timestamp,
 }
 
 /// Tasks by service, each with its slot number.
@@ -100,11 +102,12 @@ type TasksByService<'a> = BTreeMap<ServiceId, Vec<(u64, &'a Arc<Task>)>>;
 
 impl Orchestrator {
     /// Creates the stage. Its first plan reconciles every service.
-    pub fn new(view: &State, _now: Timestamp) -> Self {
+    pub fn new(view: &State, now: Timestamp) -> Self {
         let services = view.services().iter().map(|service| service.id);
         Self {
             dirty: services.map(|id| (id, Dirty::All)).collect(),
             is_first_plan: true,
+            leading_since: now,
             ..Self::default()
         }
     }
@@ -295,6 +298,7 @@ impl Orchestrator {
             return self.remove_service(id, dirty, work);
         };
         let mut service_view = ServiceView::new(view, service, work.now);
+        service_view.leading_since = self.leading_since;
 
         // A rebuilt index starts empty, but the old one still knows when the tasks of an update
         // ran.

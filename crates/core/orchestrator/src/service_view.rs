@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cluster_state::State;
-use types::level::KEPT_TASKS;
 use types::service::{UpdateConfig, UpdateOrder, UpdateState};
 use types::{Availability, Node, NodeState, Service, ServiceMode, Task, TaskState, Timestamp};
 
+use crate::absence::Absence;
 use crate::node_fit;
 use crate::policies::iteration;
 use crate::spec_change::is_resumed;
@@ -21,6 +21,8 @@ pub(crate) struct ServiceView<'a> {
     pub(crate) view: &'a State,
     pub(crate) service: &'a Arc<Service>,
     pub(crate) now: Timestamp,
+    /// When the orchestrator of this leader began.
+    pub(crate) leading_since: Timestamp,
     /// The selected job run: the current one, or an earlier one that overlaps it.
     pub(crate) run: Option<u64>,
     /// The mode of that run, or of the service.
@@ -38,7 +40,7 @@ pub(crate) struct ServiceView<'a> {
 pub(crate) enum TaskCondition {
     /// It ended.
     Ended,
-    /// Its node is down or gone.
+    /// It is given up, because its node is down or gone.
     Lost,
     /// Its node is being drained.
     Leaving,
@@ -54,6 +56,7 @@ impl<'a> ServiceView<'a> {
             view,
             service,
             now,
+            leading_since: Timestamp::ZERO,
             run: iteration(service),
             mode: service.spec.mode,
             differences: BTreeMap::new(),
@@ -191,15 +194,10 @@ impl<'a> ServiceView<'a> {
         task.node_id.is_some() && is_node_gone(self.node_of(task))
     }
 
-    /// Whether a task stays although its node is down, because no replacement could run anywhere
-    /// else. If the node was only cut off, the task then continues without a restart.
-    pub(crate) fn stays_on_down_node(&self, task: &Task) -> bool {
-        let may_return = |node: &Node| is_node_gone(Some(node)) && !is_draining(node);
-        let has_node = || node_fit::has_available_node(self.view, &self.service.spec.task);
-        self.node_of(task).is_some_and(may_return)
-            && !self.service.spec.mode.is_global()
-            && self.view.feature_level() >= KEPT_TASKS
-            && (self.is_pinned(task) || !self.has_node.get_or_init(has_node))
+    /// Whether any node could take a new task of the service.
+    pub(crate) fn has_available_node(&self) -> bool {
+        let find = || node_fit::has_available_node(self.view, &self.service.spec.task);
+        *self.has_node.get_or_init(find)
     }
 
     /// Whether a volume keeps the task and its replacements on its node.
@@ -220,10 +218,14 @@ impl<'a> ServiceView<'a> {
             };
         }
 
+        match self.absence(task) {
+            Some(Absence::Lost) => return TaskCondition::Lost,
+            Some(Absence::Timed) if self.has_waited_in_vain(task) => return TaskCondition::Lost,
+            Some(Absence::Bound | Absence::Kept | Absence::Timed) | None => {}
+        }
+
         let node = self.node_of(task);
-        if task.node_id.is_some() && is_node_gone(node) && !self.stays_on_down_node(task) {
-            TaskCondition::Lost
-        } else if node.is_some_and(is_draining) || self.is_evacuated(task) {
+        if node.is_some_and(is_draining) || self.is_evacuated(task) {
             TaskCondition::Leaving
         } else if self.is_outdated_on(task, node) {
             TaskCondition::Outdated

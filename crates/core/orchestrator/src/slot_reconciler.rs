@@ -20,12 +20,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::Step;
+use types::service::UpdateState;
 use types::task::SERVICE_STOPPED;
 use types::{Entropy, Task, TaskState, Timestamp};
 
 use crate::job_deadline::Deadline;
 use crate::job_schedule;
-use crate::mode::SlotIntent;
+use crate::mode::{SlotIntent, takes_updates};
 use crate::policies::{PLACED_DEADLINE, monitored, schedule};
 use crate::restart::{Candidate, delay, is_done, may_restart, start_at};
 use crate::service_view::{ServiceView, TaskCondition};
@@ -99,6 +100,7 @@ pub(crate) fn reconcile_slot<'a>(
     reconciler.stop_past_runs();
     match intent {
         SlotIntent::Keep => reconciler.keep_slot(),
+        SlotIntent::Await => reconciler.await_node(),
         SlotIntent::Stop => reconciler.stop_slot(),
         SlotIntent::Remove => reconciler.step.remove_slot(),
     }
@@ -153,14 +155,47 @@ impl SlotReconciler<'_, '_> {
         }
     }
 
+    /// Keeps the tasks of a global service or job on a node that is down. An update that has
+    /// completed without the node stops its old task, which would otherwise serve again.
+    fn await_node(&mut self) {
+        let service_view = self.service_view;
+        if is_completed(service_view, self.slot) {
+            return self.stop_slot();
+        }
+        self.wake_at_deadlines();
+
+        let by_condition = TasksByCondition::of(service_view, self.slot);
+        self.stop_all(&by_condition.gone);
+
+        let is_updated = matches!(
+            service_view.update_state(),
+            UpdateState::Completed | UpdateState::RollbackCompleted
+        );
+        if is_updated && takes_updates(service_view, self.slot.key) {
+            self.stop_all(&by_condition.outdated);
+        }
+    }
+
+    /// Sets the timer for the deadline of a job's run, and for the end of a wait for a node.
+    fn wake_at_deadlines(&mut self) {
+        let service_view = self.service_view;
+        if let Some(deadline) = Deadline::of(service_view, self.slot.key) {
+            self.wake(deadline.at);
+        }
+
+        let wanted = self.slot.tasks().filter(|task| service_view.is_wanted(task));
+        let losses = wanted.filter_map(|task| service_view.lost_at(task));
+        if let Some(at) = losses.filter(|at| *at > service_view.now).min() {
+            self.wake(at);
+        }
+    }
+
     fn keep_slot(&mut self) {
         let by_condition = TasksByCondition::of(self.service_view, self.slot);
         if is_completed(self.service_view, self.slot) {
             return self.stop_slot();
         }
-        if let Some(deadline) = Deadline::of(self.service_view, self.slot.key) {
-            self.wake(deadline.at);
-        }
+        self.wake_at_deadlines();
 
         let current = self
             .reconcile_move(&by_condition.current)

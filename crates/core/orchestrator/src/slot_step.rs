@@ -43,7 +43,8 @@ impl<'a, 'g> SlotStep<'a, 'g> {
 
     /// Stops a task and keeps its record. An unassigned task is marked as shut down immediately.
     pub(crate) fn stop(&mut self, task: &Task) {
-        self.stop_because(task, "");
+        let reason = self.service_view.loss_reason(task).unwrap_or_default();
+        self.stop_because(task, &reason);
     }
 
     /// Like [`Self::stop`], and records a reason unless the task has ended.

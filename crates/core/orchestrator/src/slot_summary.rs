@@ -31,6 +31,7 @@ impl SlotSummary {
         };
         let is_steady = task.desired_state == service_view.goal()
             && !slot.is_past(task)
+            && !service_view.is_lost(task)
             && service_view.condition(task) == TaskCondition::Current;
         is_steady.then(|| Self { held: true, busy: true, ..Self::default() })
     }
@@ -46,6 +47,10 @@ impl SlotSummary {
         match slot.newest() {
             Some(newest) if intent == SlotIntent::Keep => {
                 Self::of_kept(service_view, slot, newest, previous_update)
+            }
+            // An update does not wait for a node that is down.
+            _ if intent == SlotIntent::Await => {
+                Self { busy: has_runnable_task(slot), ..Self::default() }
             }
             _ => Self {
                 busy: has_runnable_task(slot),

@@ -415,7 +415,7 @@ impl Difference {
     fn by_node(state: &State, service: &Service) -> Self {
         let mut slots: BTreeMap<NodeId, &Arc<Task>> = BTreeMap::new();
         let live = state.tasks().of_service(service.id);
-        for task in live.filter(|task| task.is_runnable()) {
+        for task in live.filter(|task| task.is_runnable() && !state.is_absent_global(task)) {
             slots.extend(task.node_id.map(|node| (node, task)));
         }
 

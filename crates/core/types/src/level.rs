@@ -184,6 +184,9 @@ pub const VALIDATION_TIMES: u32 = 5;
 /// The leader checks what each change does to the data of an application, and stores the answer.
 pub const ADMISSION: u32 = 5;
 
+/// Tasks outlive a short absence of their node. An earlier leader would stop them.
+pub const ABSENT_TASKS: u32 = 6;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = 6;
 

@@ -313,7 +313,15 @@ pub const DEADLINE_EXCEEDED: &str = "the run exceeded its deadline";
 /// filled again when the service is started, whatever the restart policy says.
 pub const SERVICE_STOPPED: &str = "the service was stopped";
 
+/// The prefix of `status.err` of a task that was given up after it had waited for its node.
+pub const LOST_WITH_NODE: &str = "lost with node ";
+
 impl TaskStatus {
+    /// Returns whether the task was given up after it had waited for its node.
+    pub fn is_lost_with_node(&self) -> bool {
+        self.err.starts_with(LOST_WITH_NODE)
+    }
+
     /// Returns whether the task was shut down because its service was stopped.
     pub fn is_stopped_with_service(&self) -> bool {
         &*self.err == SERVICE_STOPPED

@@ -257,6 +257,7 @@ fn respects_parallelism(
     let in_flight = tasks.filter(|t| {
         t.status.state < TaskState::Running
             && t.desired_state < TaskState::Shutdown
+            && !after.is_absent_global(t)
             && is_step_of_current_update(checker, service, t)
     });
     let in_flight = in_flight.count() as u64;

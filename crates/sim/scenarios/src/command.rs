@@ -51,6 +51,7 @@ pub fn run(world: &mut World, line: &str) -> Outcome {
         "history" => show::history(world, one(rest)?),
         "spread" => show::spread(world, one(rest)?),
         "update" => show::update(world, one(rest)?),
+        "progress" => show::progress(world, one(rest)?),
         "least-running" => show::least_running(world, one(rest)?),
         "explain" => show::explain(world, one(rest)?),
         "next-run" => show::next_run(world, one(rest)?),

@@ -123,6 +123,17 @@ pub(crate) fn update(world: &World, service: &str) -> Outcome {
     })
 }
 
+/// Prints a service's progress, which tells clients and releases that it has converged or failed.
+pub(crate) fn progress(world: &World, service: &str) -> Outcome {
+    let mut tracker = control::service::progress::Progress::new(world.service(service)?.id);
+    let progress = tracker.message(&Arc::new(world.state.clone()), 1);
+
+    let counts = format!("{}/{} running", progress.tasks_running, progress.tasks_desired);
+    let parts = [&counts, &progress.failure, &progress.blocked_by];
+    let details: Vec<_> = parts.into_iter().filter(|part| !part.is_empty()).cloned().collect();
+    Ok(format!("{:?}: {}", progress.phase(), details.join("; ")))
+}
+
 /// Replaces the random IDs in a text with `ID`.
 fn without_ids(text: &str) -> String {
     let is_id = |w: &str| w.len() == 25 && w.chars().all(|c| c.is_ascii_alphanumeric());

@@ -252,6 +252,9 @@ fn obstacle(task: &Task, waited: Duration) -> Result<String> {
         "" if is_given_up && waited > LEASE => Err(CliError::Failed(
             "the cluster has given the task up, and does not run it again".to_owned(),
         )),
+        _ if why.starts_with(types::task::LOST_WITH_NODE) => Err(CliError::Failed(format!(
+            "the cluster has given the task up, and does not run it again: {why}"
+        ))),
         _ if is_blocked && waited > BLOCKED_MAX => {
             Err(CliError::Failed(format!("cannot start the command: {why}")))
         }

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_state::{Action, Draft, Kind, State};
+use orchestrator::{Absence, absence};
 use types::level::DOWN_NODE_REMOVAL;
 use types::node::Availability;
-use types::{Cluster, Node, NodeId, NodeRole, NodeState, Timestamp};
+use types::{Cluster, Node, NodeId, NodeRole, NodeState, Task, Timestamp};
 
 use crate::error::ControlError;
 use crate::{Member, crud};
@@ -71,14 +72,19 @@ pub fn remove(draft: &mut Draft, id: NodeId, members: &[Member]) -> Result<bool>
     super::remove(draft, &id.to_string(), false, members, now)
 }
 
-/// Whether a node has no local volumes, volume claims or runnable tasks, apart from network
-/// attachments. A node that has never reported its volumes is assumed to have some.
+/// Whether a node has no local volumes, volume claims or tasks that need it. A node that has never
+/// reported its volumes is assumed to have some.
 fn holds_nothing(state: &State, node: NodeId) -> bool {
     let inventory = state.inventories().get(node);
     let mut tasks = state.tasks().on_node(node);
     inventory.is_some_and(|known| known.local.is_empty())
-        && !tasks.any(|task| task.is_runnable() && !task.is_attachment())
+        && !tasks.any(|task| needs_its_node(state, task))
         && !state.claims().iter().any(|claim| claim.node == node)
+}
+
+fn needs_its_node(state: &State, task: &Task) -> bool {
+    let is_bound = matches!(absence(state, task), None | Some(Absence::Bound));
+    is_bound && task.is_runnable() && !task.is_attachment()
 }
 
 /// Tracks how long the current leader has seen each node down.
@@ -158,6 +164,21 @@ mod tests {
             replication: <_>::default(),
             generations: <_>::default(),
         })
+    }
+
+    #[test]
+    fn a_global_task_does_not_keep_its_node() {
+        let state = state(|cluster, _, others| {
+            cluster.feature_level = types::level::ABSENT_TASKS;
+            let spec = ServiceSpec { mode: types::ServiceMode::Global, ..ServiceSpec::default() };
+            let service = types::Service::new(types::ServiceId::MIN, spec);
+            let mut task = Task::new(TaskId::MIN, service.spec.clone());
+            task.service_id = Some(service.id);
+            task.node_id = Some(id());
+            task.status.state = types::TaskState::Running;
+            others.extend([service.into(), task.into()]);
+        });
+        assert!(is_expired(&state, state.nodes().get(id()).unwrap(), at(2)));
     }
 
     #[test]

@@ -97,6 +97,10 @@ impl Dispatcher {
             let mut status = Box::new(status.clone().with_reason_of(&task.status));
             status.stated_reason = recorded_reason(task, &status);
             status.state = status.stated_reason.map_or(status.state, TaskReason::state);
+            // The node does not know why the task was stopped. A success still counts.
+            if task.status.is_lost_with_node() && !status.has_finished() {
+                status.err.clone_from(&task.status.err);
+            }
             if !is_change(task, &status) {
                 continue;
             }

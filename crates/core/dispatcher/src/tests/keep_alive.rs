@@ -144,3 +144,29 @@ fn leave_marks_node_down_unless_sent_by_clone() {
         assert_eq!(left(7), NodeState::Down);
     }
 }
+
+#[test]
+fn a_task_that_was_lost_with_its_node_keeps_that_error_unless_it_has_finished() {
+    let mut rig = Rig::new(1, NodeState::Unknown);
+    let why = format!("{}host", types::task::LOST_WITH_NODE);
+    let [killed, finished] = [task_id(0), task_id(1)];
+    for task in [killed, finished] {
+        rig.add_task(task, node_id(0), &[]);
+        let lost = types::TaskStatus { err: why.as_str().into(), ..status(TaskState::Running, "") };
+        rig.act(Action::Report { task, status: Box::new(lost) });
+        rig.act(Action::Desire { task, state: TaskState::Shutdown });
+    }
+
+    let session = rig.register(node_id(0));
+    let failure = types::TaskStatus { err: "exit 137".into(), ..status(TaskState::Failed, "") };
+    let success = types::TaskStatus {
+        stated_reason: Some(types::TaskReason::Finished),
+        ..status(TaskState::Complete, "")
+    };
+    rig.report(node_id(0), &session, vec![(killed, failure), (finished, success)]);
+    rig.pass(secs(1));
+
+    let error = |task| &*rig.state.tasks().get(task).unwrap().status.err;
+    assert_eq!([error(killed), error(finished)], [why.as_str(), ""]);
+    assert_eq!(rig.task_state(killed), TaskState::Shutdown);
+}

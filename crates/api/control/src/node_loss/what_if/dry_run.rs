@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use cluster_state::{Action, Change, Draft, State, Step};
 use leadership::stages::{self, Stage, StageKind};
+use orchestrator::{Absence, absence};
 use types::entropy::SeededEntropy;
 use types::{
     Node, NodeId, NodeState, Service, ServiceId, ServiceMode, Task, TaskId, TaskState, TaskStatus,
@@ -58,7 +59,8 @@ pub(super) fn wake(state: &State, services: &BTreeSet<ServiceId>, now: Timestamp
     draft.finish().2
 }
 
-/// Returns the state just after a node has gone down. The budget is charged for indexing it.
+/// Returns the state just after a node has gone down, and its jobs have stopped waiting for it. The
+/// budget is charged for indexing it.
 pub(super) fn with_node_down(
     state: &State,
     node: NodeId,
@@ -72,6 +74,13 @@ pub(super) fn with_node_down(
     let mut draft = Draft::new(state, now);
     let step = Step::unguarded(Action::Update(down.into()));
     draft.add(step).ok()?;
+
+    for task in state.tasks().on_node(node) {
+        if absence(draft.state(), task) == Some(Absence::Timed) {
+            let stop = Action::Desire { task: task.id, state: TaskState::Shutdown };
+            draft.add(Step::unguarded(stop)).ok()?;
+        }
+    }
     Some(draft.finish().2)
 }
 

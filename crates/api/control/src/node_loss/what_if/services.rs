@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::State;
+use orchestrator::{Absence, absence};
 use types::container::MountKind;
 use types::{NodeId, Service, ServiceId, Task, TaskState, host_path};
 use wire::swarm::v1 as pb;
@@ -174,11 +175,24 @@ impl Comparison<'_> {
             return Some(Verdict::new(Outcome::Waits, format!("volume {}", required.volume)));
         }
 
-        if self.after.is_stranded(task) {
-            let reason = "no other node is active and satisfies its constraints";
-            return Some(Verdict::new(Outcome::NoRoom, reason));
+        match absence(self.after, task) {
+            None => Some(Verdict::new(Outcome::NoRoom, task.status.err.to_string())),
+            Some(Absence::Bound) => Some(self.explain_bound(task)),
+            // Its replacement or its restart policy explains the shortfall.
+            Some(_) => None,
         }
-        Some(Verdict::new(Outcome::NoRoom, task.status.err.to_string()))
+    }
+
+    /// Why a task without a pinned volume waits for its node.
+    fn explain_bound(&self, task: &Task) -> Verdict {
+        let mut mounts = volume_claims::named_volumes(&task.service_spec);
+        match mounts.find(|mount| volume_claims::is_exclusive(mount)) {
+            Some(mount) => Verdict::new(Outcome::Waits, format!("volume {}", mount.source)),
+            None => Verdict::new(
+                Outcome::NoRoom,
+                "no other node is active and satisfies its constraints",
+            ),
+        }
     }
 
     /// For each service that depends on one that is down, directly or not, the name of that one.

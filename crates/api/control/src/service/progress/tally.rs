@@ -84,7 +84,7 @@ impl Tally {
 
         for records in tasks.chunk_by(|a, b| SlotKey::of(a) == SlotKey::of(b)) {
             let slot = Slot { state, service, records };
-            for task in slot.tasks_of_current_run() {
+            for task in slot.tasks_of_current_run().filter(|task| slot.counts(task)) {
                 self.count_task(sign, &inspector, &slot, task);
             }
             if let Some(last) = slot.key_if_ended().and_then(|key| inspector.last_of_ended(key)) {
@@ -162,6 +162,11 @@ impl Slot<'_> {
         let run = self.service.job_status.map(|job| job.iteration);
         let records = self.records.iter().map(|task| &***task);
         records.filter(move |task| !is_job || task.job_iteration == run)
+    }
+
+    /// Returns whether a task counts for its service's progress.
+    fn counts(&self, task: &Task) -> bool {
+        !self.state.is_absent_global(task)
     }
 
     /// Returns whether the task belongs to a job and has succeeded.

@@ -1,0 +1,126 @@
+//! What becomes of a task while its node is down.
+//!
+//! `Down` is a guess: the machine may only be paused or cut off, with its tasks still running.
+//! Stopping a task cannot be undone, and has no effect before the node returns. A task is therefore
+//! given up only when something else has to do its work. See "Absent nodes" in
+//! `design/orchestration.md`.
+
+use std::time::Duration;
+
+use cluster_state::State;
+use types::level::{ABSENT_TASKS, KEPT_TASKS};
+use types::task::{LOST_WITH_NODE, RestartCondition};
+use types::{Availability, Task, TaskState, Timestamp};
+
+use crate::restart::restart_policy;
+use crate::service_view::ServiceView;
+
+/// How long a job waits for its node. That outlasts a pause or a flapping link, and delays the next
+/// attempt on a dead machine by little.
+pub const JOB_ABSENCE_MAX: Duration = Duration::from_secs(60);
+
+/// How long a new leader waits for a node that was already down. The node may have returned while
+/// there was no leader, and its agent needs this long to find one.
+const NEW_LEADER_WAIT: Duration = Duration::from_secs(15);
+
+/// How an unfinished task is treated while its node is down.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Absence {
+    /// It waits for its node, because its data or its constraints let no replacement start.
+    Bound,
+    /// It stays, because it gets no replacement: it is global, or never restarted.
+    Kept,
+    /// It waits for [`JOB_ABSENCE_MAX`], and is then lost.
+    Timed,
+    /// It is stopped, and replaced if its restart policy allows.
+    Lost,
+}
+
+/// Returns how a service's task is treated, if it is meant to run on a node that is down.
+pub fn absence(view: &State, task: &Task) -> Option<Absence> {
+    if !view.is_stranded(task) {
+        return None;
+    }
+
+    // The answer does not depend on the time.
+    let service = view.services().get(task.service_id?)?;
+    ServiceView::new(view, service, Timestamp::ZERO).absence(task)
+}
+
+impl ServiceView<'_> {
+    /// Returns how an unfinished task is treated, or `None` unless its node is down or removed.
+    pub(crate) fn absence(&self, task: &Task) -> Option<Absence> {
+        if !self.is_lost(task) {
+            return None;
+        }
+
+        let level = self.view.feature_level();
+        let may_return = self
+            .node_of(task)
+            .is_some_and(|node| node.effective_availability() != Availability::Drain);
+        if !may_return || level < KEPT_TASKS {
+            return Some(Absence::Lost);
+        }
+
+        if !self.mode.is_global() && (self.is_pinned(task) || !self.has_available_node()) {
+            return Some(Absence::Bound);
+        }
+        if level < ABSENT_TASKS || !task.is_active() {
+            return Some(Absence::Lost);
+        }
+        Some(self.absence_of_unpinned(task))
+    }
+
+    fn absence_of_unpinned(&self, task: &Task) -> Absence {
+        if self.mode.is_global() {
+            return if self.mode.is_job() { Absence::Timed } else { Absence::Kept };
+        }
+
+        // A task must not continue on a copy of its data that another has superseded.
+        let volumes = volume_claims::uses(self.view, task);
+        let mut claims = volumes.iter().filter_map(|used| used.claim(self.view));
+        if claims.any(|claim| Some(claim.node) != task.node_id) {
+            return Absence::Lost;
+        }
+        if volume_claims::blocks_successor(self.view, task, &task.service_spec) {
+            return Absence::Bound;
+        }
+
+        let is_running = task.status.state == TaskState::Running;
+        let is_last = restart_policy(&task.service_spec).condition == RestartCondition::None;
+        if self.mode.is_job() || (is_last && !is_running) {
+            Absence::Timed
+        } else if is_last {
+            Absence::Kept
+        } else {
+            Absence::Lost
+        }
+    }
+
+    /// Returns when an unfinished task is lost, if it waits for its node for a limited time. Going
+    /// down changes a node's record, so the node has been down at least since its last change.
+    pub(crate) fn lost_at(&self, task: &Task) -> Option<Timestamp> {
+        if !task.is_active() || self.absence(task) != Some(Absence::Timed) {
+            return None;
+        }
+
+        let after_absence = self.node_of(task)?.meta.updated_at.plus(JOB_ABSENCE_MAX);
+        Some(after_absence.max(self.leading_since.plus(NEW_LEADER_WAIT)))
+    }
+
+    /// Whether a task has waited for its node in vain.
+    pub(crate) fn has_waited_in_vain(&self, task: &Task) -> bool {
+        self.lost_at(task).is_some_and(|at| at <= self.now)
+    }
+
+    /// Returns the error of a task that has waited for its node in vain.
+    pub(crate) fn loss_reason(&self, task: &Task) -> Option<String> {
+        if !self.has_waited_in_vain(task) {
+            return None;
+        }
+
+        let node = self.view.node_name(task.node_id?);
+        let seconds = JOB_ABSENCE_MAX.as_secs();
+        Some(format!("{LOST_WITH_NODE}{node}, which was down for more than {seconds} seconds"))
+    }
+}
