@@ -38,7 +38,12 @@ pub fn stranded(state: &State, task: &Task) -> Option<String> {
         (None, Absence::Timed) => {
             format!("; the task is given up after {} seconds", JOB_ABSENCE_MAX.as_secs())
         }
-        (None, _) => String::new(),
+        (None, Absence::Replaced) => {
+            return Some(format!(
+                "its node is down; it stays if {node} returns before it is replaced"
+            ));
+        }
+        (None, Absence::Kept | Absence::Lost) => String::new(),
     };
     Some(format!("waiting for node {node}, which is down{detail}"))
 }

@@ -106,8 +106,9 @@ impl Holder {
 struct User {
     task: TaskId,
     holder: Holder,
-    /// Whether the task is stopping, and the feature level lets two tasks list one address.
+    /// Whether the task is stopping or being replaced, and two tasks may list one address.
     hands_over: bool,
+    /// Whether the task is stopping or being replaced, on a node that is down or removed.
     is_node_lost: bool,
 }
 
@@ -119,9 +120,10 @@ impl User {
 
     fn read(view: &State, task: &Task) -> Self {
         let is_stopping = task.desired_state >= TaskState::Shutdown;
+        let is_absent = (is_stopping || task.status.is_unconfirmed()) && is_node_lost(view, task);
         Self {
-            hands_over: is_stopping && view.feature_level() >= ADDRESS_HANDOVER,
-            is_node_lost: is_stopping && is_node_lost(view, task),
+            hands_over: (is_stopping || is_absent) && view.feature_level() >= ADDRESS_HANDOVER,
+            is_node_lost: is_absent,
             ..Self::new(task)
         }
     }

@@ -215,7 +215,8 @@ fn sample(
         let running = state
             .tasks()
             .of_service(service.id)
-            .filter(|task| task.is_runnable() && task.status.state == TaskState::Running);
+            .filter(|task| task.is_runnable() && task.status.state == TaskState::Running)
+            .filter(|task| !task.status.is_unconfirmed());
         for task in running {
             let is_warm = now.since(task.status.applied_at) >= WARM_UP.min(policy.cooldown);
             match cpu(task) {

@@ -32,6 +32,8 @@ pub enum Absence {
     Kept,
     /// It waits for [`JOB_ABSENCE_MAX`], and is then lost.
     Timed,
+    /// A replacement starts beside it, and it is stopped once that runs.
+    Replaced,
     /// It is stopped, and replaced if its restart policy allows.
     Lost,
 }
@@ -88,10 +90,16 @@ impl ServiceView<'_> {
 
         let is_running = task.status.state == TaskState::Running;
         let is_last = restart_policy(&task.service_spec).condition == RestartCondition::None;
+        // Placing a replacement moves the slot's claims, or gives a member's identity away.
+        let is_handed_over = volumes.iter().any(|used| used.slot.is_some())
+            || types::members::is_member(&task.service_spec);
+
         if self.mode.is_job() || (is_last && !is_running) {
             Absence::Timed
         } else if is_last {
             Absence::Kept
+        } else if is_running && !is_handed_over {
+            Absence::Replaced
         } else {
             Absence::Lost
         }

@@ -609,6 +609,7 @@ fn task_matters(diff: &Diff<Task>) -> bool {
         || old.node_id != new.node_id
         || old.annotations != new.annotations
         || (old_state != new_state && new_state >= TaskState::Running)
+        || old.status.is_unconfirmed() != new.status.is_unconfirmed()
         || is_unschedulable(old) != is_unschedulable(new)
         || crossed(TaskState::Ready)
         || crossed(TaskState::Assigned)

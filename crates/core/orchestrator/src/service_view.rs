@@ -42,6 +42,8 @@ pub(crate) enum TaskCondition {
     Ended,
     /// It is given up, because its node is down or gone.
     Lost,
+    /// Its node is down, and it is kept until its replacement runs.
+    Absent,
     /// Its node is being drained.
     Leaving,
     /// It can run, but no longer matches the service's spec.
@@ -220,6 +222,7 @@ impl<'a> ServiceView<'a> {
 
         match self.absence(task) {
             Some(Absence::Lost) => return TaskCondition::Lost,
+            Some(Absence::Replaced) => return TaskCondition::Absent,
             Some(Absence::Timed) if self.has_waited_in_vain(task) => return TaskCondition::Lost,
             Some(Absence::Bound | Absence::Kept | Absence::Timed) | None => {}
         }

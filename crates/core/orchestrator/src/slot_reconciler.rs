@@ -14,7 +14,10 @@
 //! | Leaving | It is replaced on another node. |
 //! | Ended or lost | It is replaced if the restart policy allows. |
 //!
-//! See "Replacing a task" in `design/orchestration.md`.
+//! A replica whose node is down, or has just returned, is handled first, in `absent_replica`. See
+//! "Replacing a task" in `design/orchestration.md`.
+
+mod absent_replica;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,6 +66,7 @@ impl SlotPlan {
 pub(crate) struct TasksByCondition<'a> {
     /// The tasks that have ended or lost their node.
     pub(crate) gone: Vec<&'a Arc<Task>>,
+    pub(crate) absent: Vec<&'a Arc<Task>>,
     pub(crate) leaving: Vec<&'a Arc<Task>>,
     pub(crate) outdated: Vec<&'a Arc<Task>>,
     pub(crate) current: Vec<&'a Arc<Task>>,
@@ -74,6 +78,7 @@ impl<'a> TasksByCondition<'a> {
         for task in slot.tasks().filter(|task| service_view.is_wanted(task)) {
             match service_view.condition(task) {
                 TaskCondition::Ended | TaskCondition::Lost => by_condition.gone.push(task),
+                TaskCondition::Absent => by_condition.absent.push(task),
                 TaskCondition::Leaving => by_condition.leaving.push(task),
                 TaskCondition::Outdated => by_condition.outdated.push(task),
                 TaskCondition::Current => by_condition.current.push(task),
@@ -114,7 +119,7 @@ struct SlotReconciler<'a, 'g> {
     wake_at: Option<Timestamp>,
 }
 
-impl SlotReconciler<'_, '_> {
+impl<'a> SlotReconciler<'a, '_> {
     fn stop_past_runs(&mut self) {
         let is_scheduled = schedule(self.service_view.service).is_some();
         for task in self.slot.records.iter().filter(|task| self.slot.is_past(task)) {
@@ -191,11 +196,14 @@ impl SlotReconciler<'_, '_> {
     }
 
     fn keep_slot(&mut self) {
-        let by_condition = TasksByCondition::of(self.service_view, self.slot);
+        let mut by_condition = TasksByCondition::of(self.service_view, self.slot);
         if is_completed(self.service_view, self.slot) {
             return self.stop_slot();
         }
         self.wake_at_deadlines();
+        if self.reconcile_absent_replica(&mut by_condition) {
+            return;
+        }
 
         let current = self
             .reconcile_move(&by_condition.current)
@@ -293,7 +301,8 @@ impl SlotReconciler<'_, '_> {
         }
 
         for task in old {
-            if !self.service_view.waits_for_replacement(task) {
+            // A task whose address the new one has taken cannot serve beside it.
+            if !self.service_view.waits_for_replacement(task) || task.shares_address_with(new) {
                 self.step.stop_beside(task, new);
                 continue;
             }
@@ -360,12 +369,7 @@ impl SlotReconciler<'_, '_> {
             return self.stop_all(gone);
         };
 
-        // Attempts of a paused update have a different spec, and do not count here.
-        let last_attempt = self.slot.tasks().rfind(|attempt| {
-            let is_later = attempt.id != task.id && attempt.meta.created_at >= task.meta.created_at;
-            is_later && attempt.spec_version == Some(version) && ended_by_itself(attempt)
-        });
-        match last_attempt {
+        match self.last_attempt_beside(task, version) {
             Some(last) if !may_restart(last, self.slot) => self.stop_all(gone),
             Some(last) if self.retry_at(last, version) > self.service_view.now => {
                 self.wake(self.retry_at(last, version));
@@ -375,6 +379,15 @@ impl SlotReconciler<'_, '_> {
                 self.step.create_beside(task, version);
             }
         }
+    }
+
+    /// Returns the latest replacement of a running task that has ended by itself. Attempts of a
+    /// paused update have a different spec, and do not count here.
+    fn last_attempt_beside(&self, task: &Task, version: u64) -> Option<&'a Arc<Task>> {
+        self.slot.tasks().rfind(|attempt| {
+            let is_later = attempt.id != task.id && attempt.meta.created_at >= task.meta.created_at;
+            is_later && attempt.spec_version == Some(version) && ended_by_itself(attempt)
+        })
     }
 
     /// Returns when the next attempt may start alongside a running task, after `last` has ended.

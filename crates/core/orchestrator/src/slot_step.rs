@@ -4,7 +4,7 @@
 //! adds the guards that its action depends on.
 
 use cluster_state::{Action, Guard, NewTask, Step};
-use types::task::{TaskStatus, message};
+use types::task::{TaskStatus, UNCONFIRMED, message};
 use types::{Entropy, NodeId, Task, TaskId, TaskState};
 
 use crate::restart::{Candidate, start_at};
@@ -86,6 +86,32 @@ impl<'a, 'g> SlotStep<'a, 'g> {
         self.stop(task);
     }
 
+    /// Removes a replacement that is not needed, provided that `original` and its node are
+    /// unchanged. A record that stayed would hide the original from the restart policy.
+    pub(crate) fn withdraw(&mut self, replacement: &Task, original: &Task) {
+        self.guard_task(original);
+        if let Some(node) = self.service_view.node_of(original) {
+            self.push_guard(Guard::node(node));
+        }
+        self.remove(replacement);
+    }
+
+    /// Records that nothing is known of a running task until its node reports on it.
+    pub(crate) fn mark_unconfirmed(&mut self, task: &Task) {
+        self.set_error(task, UNCONFIRMED);
+    }
+
+    /// Reverts [`Self::mark_unconfirmed`].
+    pub(crate) fn unmark_unconfirmed(&mut self, task: &Task) {
+        self.set_error(task, "");
+    }
+
+    fn set_error(&mut self, task: &Task, error: &str) {
+        self.guard_task(task);
+        let status = Box::new(TaskStatus { err: error.into(), ..task.status.clone() });
+        self.step.actions.push(Action::Report { task: task.id, status });
+    }
+
     /// Marks all records of the slot for deletion.
     pub(crate) fn remove_slot(&mut self) {
         for task in &self.slot.records {
@@ -123,7 +149,9 @@ impl<'a, 'g> SlotStep<'a, 'g> {
     /// dropped and its restart policy applies.
     pub(crate) fn create_beside(&mut self, old: &Task, spec_version: u64) {
         debug_assert!(
-            self.service_view.starts_first() || self.service_view.is_evacuated(old),
+            self.service_view.starts_first()
+                || self.service_view.is_evacuated(old)
+                || self.service_view.is_lost(old),
             "two tasks of a slot run only where replacements start first"
         );
         self.guard_task(old);

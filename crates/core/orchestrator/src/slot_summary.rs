@@ -129,7 +129,10 @@ fn has_ended_for_good(service_view: &ServiceView<'_>, slot: &Slot<'_>, newest: &
 
 impl Outdated {
     fn of(service_view: &ServiceView<'_>, slot: &Slot<'_>, newest: &Task) -> Self {
-        let wanted: Vec<_> = slot.tasks().filter(|task| service_view.is_wanted(task)).collect();
+        let counts = |task: &&Arc<Task>| {
+            service_view.is_wanted(task) && service_view.condition(task) != TaskCondition::Absent
+        };
+        let wanted: Vec<_> = slot.tasks().filter(counts).collect();
         // An update empties and refills an `Unplaced` slot, so the restart policy must allow that.
         if !wanted.is_empty()
             && wanted.iter().all(|task| is_unschedulable(task))

@@ -1,5 +1,6 @@
 //! Tests of the stages as a whole, on a small cluster in memory.
 
+mod absences;
 mod canaries;
 mod enforcing;
 mod fixture;

@@ -45,6 +45,8 @@ pub(crate) struct Endpoints {
     pub(crate) members: OrdMap<Ipv4Addr, Member>,
     /// Other tasks with the same address, which wait for it or have handed it over.
     standby: OrdMap<Ipv4Addr, Vec<Member>>,
+    /// The addresses that a replacement has taken from a task which is still meant to run.
+    lent: OrdSet<Ipv4Addr>,
     /// The number of task addresses that each node has on the network.
     pub(crate) nodes: OrdMap<NodeId, usize>,
 }
@@ -314,8 +316,27 @@ impl Endpoints {
         members.any(|member| member.task.id == task.id && member.serves())
     }
 
+    /// Returns the owner of each address, as a node is to know it. A node disconnects a container
+    /// for good once its address has moved, so it is not told while its own task may get it back.
+    pub(crate) fn owners_for(&self, node: NodeId) -> OrdMap<Ipv4Addr, Member> {
+        let mut owners = self.members.clone();
+        for address in &self.lent {
+            let mut lenders = self.standby.get(address).into_iter().flatten();
+            if let Some(own) = lenders.find(|member| member.node == node && member.is_to_run()) {
+                owners.insert(*address, own.clone());
+            }
+        }
+        owners
+    }
+
     fn new(network: Arc<Network>) -> Self {
-        Self { network, members: OrdMap::new(), standby: OrdMap::new(), nodes: OrdMap::new() }
+        Self {
+            network,
+            members: OrdMap::new(),
+            standby: OrdMap::new(),
+            lent: OrdSet::new(),
+            nodes: OrdMap::new(),
+        }
     }
 
     /// Edits the tasks that list an address, and makes the one with the best claim its owner.
@@ -326,6 +347,12 @@ impl Endpoints {
         change(&mut members);
         members.sort_by_key(Member::claim);
         self.members.extend(members.pop().map(|best| (address, best)));
+
+        if members.iter().any(Member::is_to_run) {
+            self.lent.insert(address);
+        } else {
+            self.lent.remove(&address);
+        }
         if !members.is_empty() {
             self.standby.insert(address, members);
         }
@@ -401,12 +428,17 @@ impl Member {
 
     /// Returns the sort key among tasks that share an address; the highest owns the address. A
     /// stopping task keeps the address to finish its requests, until its successor may start or its
-    /// node is down.
-    fn claim(&self) -> (bool, bool, bool, Timestamp, TaskId) {
+    /// node is down. A replacement keeps it from a task that is meant to run too, until the
+    /// orchestrator has stopped one of them.
+    fn claim(&self) -> (Option<Timestamp>, bool, bool, Timestamp, TaskId) {
         let task = &self.task;
-        let is_to_run = (TaskState::Running..=TaskState::Complete).contains(&task.desired_state);
+        let to_run_since = self.is_to_run().then_some(task.meta.created_at);
         let has_started = task.status.state >= TaskState::Starting;
-        (is_to_run, self.at.is_up, has_started, task.meta.created_at, task.id)
+        (to_run_since, self.at.is_up, has_started, task.meta.created_at, task.id)
+    }
+
+    fn is_to_run(&self) -> bool {
+        (TaskState::Running..=TaskState::Complete).contains(&self.task.desired_state)
     }
 
     fn serves(&self) -> bool {

@@ -92,7 +92,7 @@ impl NodeSubscription {
                     vxlan_port: registry.vxlan_port,
                 });
             }
-            let changes = changes(*id, sent.as_deref(), endpoints);
+            let changes = changes(self.node, *id, sent.as_deref(), endpoints);
             updates.extend(chunked_updates(*id, &changes));
         }
 
@@ -146,13 +146,14 @@ impl NodeSubscription {
 
 /// Returns the changed addresses with their new endpoints. `None` marks a removal.
 fn changes(
+    node: NodeId,
     network: NetworkId,
     sent: Option<&Endpoints>,
     endpoints: &Endpoints,
 ) -> Vec<(Ipv4Addr, Option<DirectoryEntry>)> {
-    let nothing = imbl::OrdMap::new();
-    let sent = sent.map_or(&nothing, |sent| &sent.members);
-    let differences = sent.diff(&endpoints.members);
+    let sent = sent.map(|sent| sent.owners_for(node)).unwrap_or_default();
+    let owners = endpoints.owners_for(node);
+    let differences = sent.diff(&owners);
     let change = |difference: DiffItem<'_, '_, Ipv4Addr, Member>| match difference {
         DiffItem::Add(address, member) => (*address, member.entry(network)),
         DiffItem::Update { new: (address, member), .. } => (*address, member.entry(network)),

@@ -67,7 +67,7 @@ impl Harness {
         let tx = Transaction {
             digest: None,
             version: self.state.version() + 1,
-            at: Timestamp::from_secs(1),
+            at: Timestamp::from_secs(self.state.version() + 1),
             actions: vec![action],
         };
         let commit: Commit = self.state.apply(&tx).unwrap();
@@ -459,6 +459,37 @@ fn address_moves_to_successor_when_it_may_start_or_old_node_is_down() {
     assert_eq!(routes_to(&harness), new);
     harness.report(2, TaskState::Shutdown);
     assert_eq!(routes_to(&harness), new);
+}
+
+#[test]
+fn an_address_is_lent_to_a_replacement_until_one_of_the_two_is_stopped() {
+    let [original, replacement] = [2, 3].map(|n| TaskId::from_u128(n).unwrap());
+    for (stopped, kept) in [(original, replacement), (replacement, original)] {
+        let mut harness = Harness::new();
+        harness.run(2, "web", THERE, &[0], None);
+        let mut nodes =
+            [HERE, THERE].map(|n| (NodeSubscription::new(node(n)), NodeNetworks::new(node(n))));
+        let mut owners = |harness: &Harness| {
+            nodes.each_mut().map(|(subscription, known)| {
+                sync(subscription, &harness.registry, known);
+                known.networks[&harness.networks[0].id].entries()[&ip("10.0.0.11")].task
+            })
+        };
+
+        harness.set_node(THERE, NodeState::Down, "192.0.2.2");
+        let mut next = harness.task(2, "web", HERE, &[0], None);
+        next.id = replacement;
+        next.status.state = TaskState::Preparing;
+        harness.apply(Action::Create(Object::from(next)));
+
+        // Neither node may learn that its task has lost the address, while that can be undone.
+        assert_eq!(owners(&harness), [replacement, original]);
+        harness.set_node(THERE, NodeState::Ready, "192.0.2.2");
+        assert_eq!(owners(&harness), [replacement, original]);
+
+        harness.apply(Action::Desire { task: stopped, state: TaskState::Shutdown });
+        assert_eq!(owners(&harness), [kept, kept]);
+    }
 }
 
 #[derive(Debug, Clone)]

@@ -155,7 +155,7 @@ pub(crate) struct Load {
     pub(crate) generic: Vec<GenericResource>,
     /// Ports.
     pub(crate) ports: Vec<HostPort>,
-    /// Whether it counts as active for ranking: it is not meant to stop.
+    /// Whether it counts as active for ranking: it is not meant to stop, or being replaced.
     pub(crate) active: bool,
     /// Whether the load is only reserved by a nomination.
     pub(crate) nominated: bool,
@@ -172,7 +172,7 @@ impl Load {
             memory_bytes: reserved.map_or(0, |resources| resources.memory_bytes),
             generic: task.assigned_generic_resources.clone(),
             ports: host_ports(task),
-            active: task.desired_state <= TaskState::Complete,
+            active: task.desired_state <= TaskState::Complete && !task.status.is_unconfirmed(),
             nominated: false,
             preemptible: preemptible(task),
         }

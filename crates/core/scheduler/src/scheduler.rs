@@ -881,6 +881,7 @@ fn has_same_load(old: Option<&Task>, new: Option<&Task>) -> bool {
     let wanted = |task: &Task| task.desired_state <= TaskState::Complete;
     occupied(old) == occupied(new)
         && wanted(old) == wanted(new)
+        && old.status.is_unconfirmed() == new.status.is_unconfirmed()
         && Arc::ptr_eq(&old.service_spec, &new.service_spec)
         && old.endpoint == new.endpoint
         && old.assigned_generic_resources == new.assigned_generic_resources

@@ -267,6 +267,16 @@ impl Task {
         self.desired_state <= TaskState::Complete && !self.status.state.is_terminal()
     }
 
+    /// Whether both tasks list the same address on some network.
+    pub fn shares_address_with(&self, other: &Self) -> bool {
+        self.networks.iter().any(|ours| {
+            let theirs =
+                other.networks.iter().filter(|theirs| theirs.network.id == ours.network.id);
+            let mut addresses = theirs.flat_map(|theirs| &theirs.addresses);
+            addresses.any(|address| !address.is_empty() && ours.addresses.contains(address))
+        })
+    }
+
     /// The labels of the task itself.
     pub fn labels(&self) -> Option<&Labels> {
         self.annotations.as_ref().map(|a| &a.labels)
@@ -316,7 +326,16 @@ pub const SERVICE_STOPPED: &str = "the service was stopped";
 /// The prefix of `status.err` of a task that was given up after it had waited for its node.
 pub const LOST_WITH_NODE: &str = "lost with node ";
 
+/// The `status.err` of a running task whose node went down, and has not reported on it since. The
+/// leader writes it when it begins to replace the task, and the node's next report removes it.
+pub const UNCONFIRMED: &str = "its node is down";
+
 impl TaskStatus {
+    /// Returns whether the task was running when its node went down, and nothing is known since.
+    pub fn is_unconfirmed(&self) -> bool {
+        self.state == TaskState::Running && &*self.err == UNCONFIRMED
+    }
+
     /// Returns whether the task was given up after it had waited for its node.
     pub fn is_lost_with_node(&self) -> bool {
         self.err.starts_with(LOST_WITH_NODE)

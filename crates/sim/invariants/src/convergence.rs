@@ -12,7 +12,7 @@ use types::{
     Availability, Node, NodeId, NodeState, Service, ServiceMode, SlotKey, Task, TaskId, TaskState,
 };
 
-use crate::slots::{is_standby, may_start_first, workload_differs};
+use crate::slots::{is_absent_replica, is_standby, may_start_first, workload_differs};
 use crate::stops::may_displace;
 use crate::{Verdict, members, must};
 
@@ -296,18 +296,14 @@ fn classify_slot(
             return Ok(SlotCondition::Taken);
         }
         must!(
-            crate::volumes::may_be_kept(state, kept),
+            crate::volumes::may_be_kept(state, kept) || awaits_replacement(state, service, tasks),
             "L1",
             "task {} is kept on a node that is down, although another could run it",
             kept.id
         );
         return Ok(SlotCondition::Waiting);
     }
-    let waits = |t: &Arc<Task>| match t.status.state {
-        TaskState::Pending => !a_node_fits(state, t),
-        TaskState::New => a_port_is_taken(state, service) || a_dependency_is_unmet(state, t),
-        _ => false,
-    };
+    let waits = |t: &Arc<Task>| must_wait(state, service, t);
     let may_be_two = may_start_first(service) || wanted.iter().any(|t| is_standby(t, tasks));
     if wanted.len() == 2
         && may_be_two
@@ -339,6 +335,26 @@ fn classify_slot(
     );
     must!(!task.status.err.is_empty(), "L1", "task {} waits without saying why", task.id);
     Ok(SlotCondition::Waiting)
+}
+
+/// Whether a task cannot be allocated or placed.
+fn must_wait(state: &State, service: &Service, task: &Task) -> bool {
+    match task.status.state {
+        TaskState::Pending => !a_node_fits(state, task),
+        TaskState::New => a_port_is_taken(state, service) || a_dependency_is_unmet(state, task),
+        _ => false,
+    }
+}
+
+/// Whether a slot keeps an absent replica, whose replacement must wait or is out of attempts.
+fn awaits_replacement(state: &State, service: &Service, slot: &[&Arc<Task>]) -> bool {
+    let Some(original) = slot.iter().find(|task| is_absent_replica(state, task)) else {
+        return false;
+    };
+    let mut later = slot.iter().filter(|task| task.meta.created_at > original.meta.created_at);
+    later.any(|task| {
+        (task.is_runnable() && must_wait(state, service, task)) || ended_permanently(task, slot)
+    })
 }
 
 /// Whether a task stays on a node that is down, because nothing would take its place.

@@ -46,7 +46,7 @@ fn addresses_are_unique<'a>(
 }
 
 /// W1: an address belongs to one unfinished task, service or node. A task may share it with a
-/// stopping predecessor or a standby in its slot.
+/// stopping or unconfirmed predecessor, or a standby, in its slot.
 fn address_is_unique(after: &State, network: NetworkId, address: &str) -> Verdict {
     let has = |attached: &NetworkAttachment| {
         attached.network.id == network && attached.addresses.iter().any(|a| a == address)
@@ -76,6 +76,7 @@ fn address_is_unique(after: &State, network: NetworkId, address: &str) -> Verdic
 fn may_share_address(old: &Task, next: &Task) -> bool {
     let slot = |task: &Task| Some((task.service_id?, SlotKey::of(task)));
     let is_one_held = old.desired_state >= TaskState::Shutdown
+        || (old.status.is_unconfirmed() != next.status.is_unconfirmed())
         || (next.desired_state == TaskState::Ready && old.status.state == TaskState::Running);
     is_one_held && slot(old).is_some() && slot(old) == slot(next)
 }

@@ -37,7 +37,8 @@ pub(crate) fn check(
         slot_is_free(after, task, &slot, commit)?;
     }
     if created {
-        one_runnable(service, task, &slot, beside || is_standby(task, &slot))?;
+        let has_absent = slot.iter().any(|t| is_absent_replica(after, t));
+        one_runnable(service, task, &slot, beside || has_absent || is_standby(task, &slot))?;
         not_done_yet(service, task, &slot)?;
         if !retries_earlier_version(checker, before, service, task) {
             let is_replaced = |t: &&Arc<Task>| {
@@ -69,6 +70,11 @@ pub(crate) fn is_standby(task: &Task, slot: &[&Arc<Task>]) -> bool {
         && slot.iter().any(|old| serves(old) && has_other_image(old, task))
 }
 
+/// Whether a replica that was running stays on a node that is down, while it is being replaced.
+pub(crate) fn is_absent_replica(state: &State, task: &Task) -> bool {
+    task.status.is_unconfirmed() && state.is_stranded(task)
+}
+
 fn has_other_image(a: &Task, b: &Task) -> bool {
     a.spec().container().map(|c| &c.image) != b.spec().container().map(|c| &c.image)
 }
@@ -95,7 +101,7 @@ pub(crate) fn records(state: &State, service: ServiceId, key: SlotKey) -> Vec<&A
     all.filter(|t| SlotKey::of(t) == key).collect()
 }
 
-/// O5: a slot has one runnable task, or two with start-first or a standby.
+/// O5: a slot has one runnable task, or two with start-first, a standby or an absent replica.
 ///
 /// This is checked when a task is created, the only change that makes a task runnable. A slot may
 /// therefore keep two tasks after its service stops using start-first, but never gets a third.

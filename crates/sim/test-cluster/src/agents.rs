@@ -103,7 +103,8 @@ impl Agents {
             };
             if is_up(state, task) && *self.due.entry((id, next)).or_insert(now.plus(delay)) <= now {
                 self.due.retain(|(other, _), _| *other != id);
-                let error = self.reports_errors.then(|| error(task, next));
+                let has_error = self.reports_errors || task.status.is_unconfirmed();
+                let error = has_error.then(|| error(task, next));
                 steps.push(Step::unguarded(status_report(task, next, error.as_deref(), now)));
             } else {
                 waiting.push(id);
@@ -124,6 +125,7 @@ impl Agents {
         let may_start = state == Ready || (state < Ready && self.skips_ready);
         match self.behaviours.get(image(task)).copied().unwrap_or_default() {
             _ if desired >= Shutdown => Some((Shutdown, timing.stop)),
+            _ if task.status.is_unconfirmed() => Some((Running, Duration::ZERO)),
             Behaviour::Slow => (state < Preparing).then_some((Preparing, Duration::ZERO)),
             Behaviour::Missing if state < Ready => Some((Rejected, Duration::ZERO)),
             _ if may_start && desired >= Running => Some((Running, timing.start)),

@@ -193,6 +193,29 @@ fn hands_over_address_if_successor_waits_or_node_is_lost() {
 }
 
 #[test]
+fn a_replacement_gets_the_address_of_an_unconfirmed_task_only_while_its_node_is_down() {
+    for (state, is_shared) in [(types::NodeState::Down, true), (types::NodeState::Ready, false)] {
+        let mut harness = Harness::new("10.0.1.0/24");
+        let cluster = Cluster::new(ClusterId::MIN, ClusterSpec::default());
+        let feature_level = types::level::ABSENT_TASKS;
+        harness.apply(Action::Create(Object::from(Cluster { feature_level, ..cluster })));
+        let mut node = types::Node::new(types::NodeId::MIN, types::NodeSpec::default());
+        node.status.state = state;
+        harness.apply(Action::Create(node.into()));
+
+        let unconfirmed = |task: &mut Task| {
+            task.node_id = Some(types::NodeId::MIN);
+            task.status.state = TaskState::Running;
+            task.status.err = types::task::UNCONFIRMED.into();
+        };
+        let (_, original) = harness.create(1, unconfirmed).unwrap();
+        assert_ne!(harness.start(2).unwrap().1, original, "it stays in its slot");
+        assert_eq!(harness.start(1).unwrap().1 == original, is_shared);
+        assert_ne!(harness.start(1).unwrap().1, original, "it passes once");
+    }
+}
+
+#[test]
 fn full_pool_reclaims_addresses_of_idle_slots() {
     let mut harness = Harness::new("10.0.1.0/29");
     let (one, first) = harness.start(1).unwrap();

@@ -164,9 +164,13 @@ impl Slot<'_> {
         records.filter(move |task| !is_job || task.job_iteration == run)
     }
 
-    /// Returns whether a task counts for its service's progress.
+    /// Returns whether a task counts for its service's progress. A replica on a node that is down
+    /// is represented by its replacement.
     fn counts(&self, task: &Task) -> bool {
-        !self.state.is_absent_global(task)
+        let is_replaced = task.status.is_unconfirmed()
+            && task.is_runnable()
+            && self.records.iter().any(|other| other.id != task.id && other.is_runnable());
+        !is_replaced && !self.state.is_absent_global(task)
     }
 
     /// Returns whether the task belongs to a job and has succeeded.
