@@ -88,6 +88,8 @@ pub const MARKS: &[&str] = &[
     "disk of a manager full",
     "engine restart",
     "every manager restarted at once",
+    "every machine paused at once",
+    "an absent replica is confirmed",
     "every node drained",
     "every service scaled to zero",
     "leader change during a partition",

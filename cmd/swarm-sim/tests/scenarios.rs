@@ -91,6 +91,24 @@ fn machines_are_rebooted_in_turn_and_never_while_another_is_down() {
 }
 
 #[test]
+fn a_pause_of_all_machines_marks_no_node_down() {
+    let text = scenario!(all_machines_pause_at_once);
+    let marks = run(text, text);
+    assert_eq!((marks.get("node called down"), marks.get("task assigned")), (None, Some(&5)));
+}
+
+#[test]
+fn a_replica_is_stopped_for_its_absence_only_once_its_replacement_runs() {
+    let text = scenario!(nodes_return_before_their_replicas_are_replaced);
+    let marks = run(text, text);
+    assert!(marks.contains_key("an absent replica is confirmed"), "{marks:?}");
+
+    let options = Options { bug: Some(Bug::StopAbsent), ..Options::default() };
+    let failure = run_scenario(&text.parse().unwrap(), &options, None).err();
+    assert_eq!(failure.as_ref().map(|failure| failure.rule()), Some("O12"));
+}
+
+#[test]
 fn stopping_a_second_member_is_noticed() {
     let text = scenario!(members_stop_in_turn);
     let options = Options { bug: Some(Bug::SecondMember), ..Options::default() };
@@ -389,6 +407,7 @@ scenarios! {
     a_single_copy_keeps_all_its_tasks_under_faults,
     a_stalled_leader_stops_no_task,
     a_volume_is_converted_both_ways_under_faults,
+    all_machines_pause_at_once,
     all_managers_are_lost_and_a_backup_is_restored,
     all_managers_restart_at_once,
     an_autoscaled_canary_outlasts_its_leaders,
@@ -410,6 +429,7 @@ scenarios! {
     members_stop_in_turn,
     no_duplicate_tasks_when_no_node_fits,
     nodes_change_before_a_rollback,
+    nodes_return_before_their_replicas_are_replaced,
     nodes_that_were_away_follow_an_update_one_after_another,
     only_nodes_without_data_that_stay_down_are_removed,
     releases_end_whole_despite_new_leaders_and_lost_nodes,

@@ -1,15 +1,21 @@
-//! A running task is stopped only for a valid reason (O12).
+//! A running task is stopped only for a valid reason (O12). The absence of its node is not one,
+//! unless its replacement serves.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use cluster_state::{Diff, State};
+use types::level::ABSENT_TASKS;
 use types::node::Membership;
 use types::task::{Eviction, RestartCondition};
-use types::{Availability, Node, NodeState, Service, ServiceMode, SlotKey, Task, TaskState};
+use types::{Availability, Node, Service, ServiceMode, SlotKey, Task, TaskState};
 
 use crate::convergence::{constraints, reserved};
 use crate::slots::records;
 use crate::{Verdict, must};
+
+/// How long a job's task outlives the absence of its node.
+const JOB_ABSENCE: Duration = Duration::from_secs(60);
 
 /// Checks that a reason exists when a running task is asked to stop. The reason may hold before or
 /// after the transaction, because a later step of the transaction may have removed it. A
@@ -28,6 +34,12 @@ pub(crate) fn check((before, after): (&State, &State), diff: &Diff<Task>) -> Ver
         service.is_none_or(|s| service_justifies_stop(state, s, task))
             || node_justifies_stop(state, task)
     };
+    let is_absent = before.is_stranded(old) || old.status.is_unconfirmed();
+    let is_replaced = if is_absent {
+        [before, after].iter().any(|state| absence_justifies_stop(state, task))
+    } else {
+        has_successor(after, task, Task::is_runnable)
+    };
     must!(
         crate::volumes::is_held(before, task)
             || crate::volumes::is_superseded((before, after), task)
@@ -36,7 +48,7 @@ pub(crate) fn check((before, after): (&State, &State), diff: &Diff<Task>) -> Ver
             || is_preempted(before, task)
             || reason(before)
             || reason(after)
-            || has_successor(after, task),
+            || is_replaced,
         "O12",
         "task {} of service {:?} runs as it should and is told to stop",
         task.id,
@@ -73,10 +85,33 @@ pub(crate) fn may_displace(state: &State, urgent: &Task, other: &Task) -> bool {
 fn node_justifies_stop(state: &State, task: &Task) -> bool {
     let node = task.node_id.and_then(|n| state.nodes().get(n));
     node.is_none_or(|n| {
-        n.status.state == NodeState::Down
-            || n.effective_availability() == Availability::Drain
+        n.effective_availability() == Availability::Drain
             || (state.eviction(task) == Some(Eviction::NodeUnfit) && no_longer_fits(state, n, task))
     })
+}
+
+/// Whether a task may be stopped while its node is down, or has not reported on it since.
+fn absence_justifies_stop(state: &State, task: &Task) -> bool {
+    let node = task.node_id.and_then(|id| state.nodes().get(id));
+    let service = task.service_id.and_then(|id| state.services().get(id));
+    let (Some(node), Some(service)) = (node, service) else {
+        return true;
+    };
+
+    let serves = |other: &Task| other.is_runnable() && other.status.state == TaskState::Running;
+    let is_long_absent_job =
+        service.spec.mode.is_job() && state.time().since(node.meta.updated_at) >= JOB_ABSENCE;
+
+    // The replacement takes over a claim or an identity, so the task must not come back.
+    let has_unpinned_volume = crate::volumes::sources(task).next().is_some()
+        && !crate::volumes::is_pinned_to_its_node(state, task);
+    let is_fenced = has_unpinned_volume || types::members::is_member(&task.service_spec);
+
+    state.feature_level() < ABSENT_TASKS
+        || has_successor(state, task, serves)
+        || is_long_absent_job
+        || is_fenced
+        || node.is_in_maintenance()
 }
 
 /// Whether the node violates the service's constraints or is overcommitted.
@@ -104,9 +139,9 @@ fn is_overbooked(state: &State, node: &Node) -> bool {
         || devices.any(|device| !has.generic.contains(device))
 }
 
-/// Whether another task of the same slot and job run is meant to run or has completed.
-fn has_successor(state: &State, task: &Task) -> bool {
-    let fills = |t: &Task| t.is_runnable() || t.status.state == TaskState::Complete;
+/// Whether another task of the same slot and job run takes over or has completed.
+fn has_successor(state: &State, task: &Task, takes_over: fn(&Task) -> bool) -> bool {
+    let fills = |t: &Task| takes_over(t) || t.status.state == TaskState::Complete;
     let Some(service) = task.service_id else {
         return false;
     };
@@ -162,7 +197,7 @@ mod tests {
     use std::sync::Arc;
 
     use cluster_state::{Action, Change, NewTask, Object};
-    use types::{NodeId, NodeSpec, ServiceSpec, Timestamp};
+    use types::{NodeId, NodeSpec, NodeState, ServiceSpec, Timestamp};
 
     use super::*;
     use crate::testing::{applied, report, service, task, want};
@@ -248,6 +283,26 @@ mod tests {
             let given = reason(&state);
             assert_eq!(apply(&mut state, vec![given]), Ok(()));
             assert_eq!(apply(&mut state, vec![stop(1)]), Ok(()));
+        }
+    }
+
+    #[test]
+    fn a_node_that_is_down_justifies_a_stop_only_once_the_replacement_runs() {
+        let replacements: [(&[Action], _); 3] = [
+            (&[], Err("O12")),
+            (&[created(3, 1)], Err("O12")),
+            (&[created(3, 1), runs(3)], Ok(())),
+        ];
+        for (replacement, verdict) in replacements {
+            let mut state = two_that_run();
+            let cluster = types::Cluster {
+                feature_level: ABSENT_TASKS,
+                ..types::Cluster::new(types::ClusterId::MIN, types::ClusterSpec::default())
+            };
+            let down = edit_node(&state, |n| n.status.state = NodeState::Down);
+            let actions = [&[Action::Create(cluster.into()), down], replacement].concat();
+            assert_eq!(apply(&mut state, actions), Ok(()));
+            assert_eq!(apply(&mut state, vec![stop(1)]).map_err(|v| v.rule), verdict);
         }
     }
 

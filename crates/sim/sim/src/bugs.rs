@@ -103,6 +103,8 @@ bugs! {
     NoEnforcer,
     /// Replacements start without waiting for the delay or the old task.
     ForgetDelay,
+    /// A replica on a node that is down is stopped before its replacement runs.
+    StopAbsent,
     /// An update replaces one more task at a time than it may.
     OneMoreInFlight,
     /// A rollback goes back to the spec that failed.

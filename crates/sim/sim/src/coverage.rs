@@ -24,6 +24,10 @@ impl World {
                 }
                 let waits = new.status.state == TaskState::Pending && !new.status.err.is_empty();
                 self.mark_if(waits && old.status.err.is_empty(), "task says why it waits");
+                self.mark_if(
+                    old.status.is_unconfirmed() && new.is_runnable() && new.status.err.is_empty(),
+                    "an absent replica is confirmed",
+                );
                 let is_preempted = |t: &Task| t.status.err.starts_with(DISPLACED);
                 self.mark_if(
                     is_preempted(new) && !is_preempted(old),

@@ -60,6 +60,7 @@ impl World {
                 self.pause_manager(at, us);
                 self.mark("manager paused");
             }
+            Act::PauseAll => self.pause_all(us),
             Act::CutManager => self.cut_manager(at, how),
             Act::Split => self.split(how, None),
             Act::Bridge => self.split(how, Some(at)),
@@ -191,6 +192,16 @@ impl World {
     fn pause_manager(&mut self, at: usize, us: u64) {
         let host = &mut self.hosts[at];
         host.paused_until = host.paused_until.max(self.now + us);
+    }
+
+    fn pause_all(&mut self, us: u64) {
+        for at in 0..self.hosts.len() {
+            self.pause_manager(at, us);
+        }
+        for agent in &mut self.agents {
+            agent.paused_until = agent.paused_until.max(self.now + us);
+        }
+        self.mark("every machine paused at once");
     }
 
     fn heal_partitions(&mut self) {

@@ -5,6 +5,7 @@ pub(crate) mod edits;
 mod maintenance;
 mod member_sets;
 pub(crate) mod params;
+mod pauses;
 pub(crate) mod rng;
 pub(crate) mod scenario;
 pub(crate) mod schedule;

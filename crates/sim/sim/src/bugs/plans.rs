@@ -86,6 +86,7 @@ fn orchestrator(plan: &mut Plan, head: &State, bug: Bug, rng: &mut dyn Entropy) 
             };
             plan.steps.retain(|s| !gone(s));
         }
+        Bug::StopAbsent => stop_absent_replicas(plan),
         Bug::SecondWriter => pinning::second_writer(plan, head),
         Bug::SecondMember => super::members::forget_peers(plan, head),
         Bug::OneMoreInFlight => plan.steps.extend(update_extra_slot(plan, head, rng)),
@@ -93,6 +94,17 @@ fn orchestrator(plan: &mut Plan, head: &State, bug: Bug, rng: &mut dyn Entropy) 
         Bug::RestartForever => plan.steps.extend(restart_against_policy(head, rng)),
         Bug::RollBackNowhere => roll_back_nowhere(plan, head),
         _ => {}
+    }
+}
+
+/// Stops each replica that the plan would only mark as unconfirmed.
+fn stop_absent_replicas(plan: &mut Plan) {
+    for action in plan.steps.iter_mut().flat_map(|step| &mut step.actions) {
+        if let Action::Report { task, status } = action
+            && status.is_unconfirmed()
+        {
+            *action = Action::Desire { task: *task, state: TaskState::Shutdown };
+        }
     }
 }
 

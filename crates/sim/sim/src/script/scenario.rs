@@ -52,6 +52,7 @@ impl Scenario {
         let mut steps = schedule::from_seed(&mut Rng::new(mix(seed) ^ 0xfa01), &params);
         steps.extend(maintenance::from_seed(&mut Rng::new(mix(seed) ^ 0xfa02), &params));
         steps.extend(super::member_sets::from_seed(&mut Rng::new(mix(seed) ^ 0xfa37), &params));
+        steps.extend(super::pauses::from_seed(&mut Rng::new(mix(seed) ^ 0xfa93), &params));
         steps.sort_by_key(|s| s.at);
         Self { seed, params, steps }
     }

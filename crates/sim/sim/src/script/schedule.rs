@@ -49,6 +49,8 @@ acts! {
     RestartStorm = "restart-storm",
     /// A manager is paused for `ms`.
     PauseManager = "pause-manager",
+    /// Every manager and every agent is paused for `ms`.
+    PauseAll = "pause-all",
     /// A manager is partitioned. `how` is 0 for both directions, 1 for outgoing and 2 for incoming.
     CutManager = "cut-manager",
     /// The managers are split in two. The bits of `how` assign the sides.
