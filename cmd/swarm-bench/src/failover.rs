@@ -26,6 +26,10 @@ const TASKS: u64 = 12;
 /// The timeout of each wait. It far exceeds the targets, so that a miss is still measured.
 const ROUND_TIME_MAX: Duration = Duration::from_secs(60);
 
+/// The pause between two power cuts. Elections that follow each other sooner take longer.
+const BETWEEN_POWER_CUTS: Duration =
+    Duration::from_millis(consensus::REPEATED_ELECTION_TICKS * consensus::TICK_MS);
+
 /// Arguments.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -86,6 +90,9 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     let writes = SteadyWrites::start(testbed.nodes()).await?;
     let mut rounds = Vec::new();
     for n in 0..args.rounds {
+        if args.power_cut && n > 0 {
+            tokio::time::sleep(BETWEEN_POWER_CUTS).await;
+        }
         let round = round(&mut testbed, &service, &writes).await;
         let round = round.with_context(|| format!("round {}", n + 1))?;
         eprintln!("round {:>2}: {round:?}", n + 1);

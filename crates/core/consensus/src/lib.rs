@@ -33,6 +33,7 @@ mod logger;
 mod member;
 mod membership;
 mod outbox;
+mod patience;
 mod removal;
 mod requests;
 mod stall;
@@ -47,6 +48,7 @@ pub use config::{
     READS_WAITING_MAX, REMOVAL_PROBE_TICKS, TICK_MS,
 };
 pub use member::Consensus;
+pub use patience::{QUIET_TICKS, REPEATED_ELECTION_TICKS};
 pub use stall::STALL_TICKS;
 pub use start::{ForceError, StartError, bootstrap, force_new_cluster, import};
 pub use types::*;

@@ -29,6 +29,7 @@ use crate::convert;
 use crate::log::MemLog;
 use crate::logger;
 use crate::outbox::Outbox;
+use crate::patience::Patience;
 use crate::requests::Requests;
 use crate::stall::Watchdog;
 use crate::start::{self, StartError};
@@ -78,6 +79,7 @@ pub struct Consensus {
     diverged_at: Option<u64>,
     /// The shortened election timeout that applies after the leader's process has exited.
     early_election_timeout: Option<usize>,
+    pub(crate) patience: Patience,
 }
 
 /// A membership, and the log index from which it applies.
@@ -146,6 +148,7 @@ impl Consensus {
             rejected_notice: None,
             diverged_at: None,
             early_election_timeout: None,
+            patience: Patience::new(),
             config,
         };
 
@@ -290,8 +293,23 @@ impl Consensus {
             // If the campaign cannot start, the next tick retries.
             let _ = self.raw.campaign();
         } else {
-            self.raw.tick();
+            self.tick_raft();
         }
+    }
+
+    /// Passes a tick to raft-rs, whose timeouts are fixed. To lengthen them, its election timer
+    /// stands still for some ticks. That also delays a leader's check of its quorum, and the vote
+    /// for a rival.
+    fn tick_raft(&mut self) {
+        let factor = self.patience.factor(self.ticks);
+        if self.early_election_timeout.is_some() || self.ticks.is_multiple_of(factor) {
+            self.raw.tick();
+            return;
+        }
+
+        let elapsed = std::mem::take(&mut self.raw.raft.election_elapsed);
+        self.raw.tick();
+        self.raw.raft.election_elapsed = elapsed;
     }
 
     /// Starts an election early if the leader's process has exited. Followers grant votes at once,
@@ -435,6 +453,9 @@ impl Consensus {
         ) {
             self.leader_seen_at = self.ticks;
             self.early_election_timeout = None;
+            if message.term >= self.raw.raft.term {
+                self.patience.record_leader(message.term, self.ticks);
+            }
         }
 
         let is_answer =
@@ -444,6 +465,7 @@ impl Consensus {
             && leadership.term == message.term
         {
             leadership.last_response.insert(message.from, self.ticks);
+            self.patience.record_leader(message.term, self.ticks);
         }
     }
 

@@ -62,8 +62,8 @@ impl Consensus {
     /// The commit index is written lazily, so the last acknowledged write looks uncommitted after a
     /// power cut. If a quorum has the write, the next election commits it.
     fn may_yet_commit_past(&self, fork: LogPosition) -> bool {
-        let expects_commit =
-            self.leadership.is_some() || self.ticks < self.leader_seen_at + UNCOMMITTED_WAIT_TICKS;
+        let wait = UNCOMMITTED_WAIT_TICKS * self.patience.factor(self.ticks);
+        let expects_commit = self.leadership.is_some() || self.ticks < self.leader_seen_at + wait;
         expects_commit && self.raw.store().last_write().is_some_and(|last| last.is_past(fork))
     }
 

@@ -13,6 +13,7 @@ use consensus::{
 };
 use proptest::prelude::*;
 
+mod elections;
 mod failures;
 
 fn id(n: u64) -> RaftId {
