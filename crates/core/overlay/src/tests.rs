@@ -541,6 +541,10 @@ proptest! {
             }
         }
         sync(&mut subscription, &harness.registry, &mut attached);
+        // A node remembers its address after it has left its last network.
+        if attached.networks.is_empty() {
+            attached.host = None;
+        }
         prop_assert_eq!(&attached, &harness.known(HERE));
         let afresh = Registry::new(&harness.state);
         let mut known = NodeNetworks::new(node(HERE));
