@@ -4,10 +4,14 @@ pub(crate) use constraint::constraints_hold;
 use types::node::Membership;
 use types::{Availability, Node, NodeState, TaskSpec};
 
-/// Whether a global service keeps a task on this node.
+/// Whether a global service runs a task on this node.
 pub(crate) fn keeps_task(node: &Node, spec: &TaskSpec) -> bool {
-    node.status.state != NodeState::Down
-        && node.effective_availability() != Availability::Drain
+    node.status.state != NodeState::Down && wants_task(node, spec)
+}
+
+/// Like [`keeps_task`], whether or not the node is down.
+pub(crate) fn wants_task(node: &Node, spec: &TaskSpec) -> bool {
+    node.effective_availability() != Availability::Drain
         && node.spec.membership == Membership::Accepted
         && constraints_hold(node, spec)
 }

@@ -14,18 +14,22 @@
 //! | Leaving | It is replaced on another node. |
 //! | Ended or lost | It is replaced if the restart policy allows. |
 //!
-//! See "Replacing a task" in `design/orchestration.md`.
+//! A replica whose node is down, or has just returned, is handled first, in `absent_replica`. See
+//! "Replacing a task" in `design/orchestration.md`.
+
+mod absent_replica;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::Step;
+use types::service::UpdateState;
 use types::task::SERVICE_STOPPED;
 use types::{Entropy, Task, TaskState, Timestamp};
 
 use crate::job_deadline::Deadline;
 use crate::job_schedule;
-use crate::mode::SlotIntent;
+use crate::mode::{SlotIntent, takes_updates};
 use crate::policies::{PLACED_DEADLINE, monitored, schedule};
 use crate::restart::{Candidate, delay, is_done, may_restart, start_at};
 use crate::service_view::{ServiceView, TaskCondition};
@@ -62,6 +66,7 @@ impl SlotPlan {
 pub(crate) struct TasksByCondition<'a> {
     /// The tasks that have ended or lost their node.
     pub(crate) gone: Vec<&'a Arc<Task>>,
+    pub(crate) absent: Vec<&'a Arc<Task>>,
     pub(crate) leaving: Vec<&'a Arc<Task>>,
     pub(crate) outdated: Vec<&'a Arc<Task>>,
     pub(crate) current: Vec<&'a Arc<Task>>,
@@ -73,6 +78,7 @@ impl<'a> TasksByCondition<'a> {
         for task in slot.tasks().filter(|task| service_view.is_wanted(task)) {
             match service_view.condition(task) {
                 TaskCondition::Ended | TaskCondition::Lost => by_condition.gone.push(task),
+                TaskCondition::Absent => by_condition.absent.push(task),
                 TaskCondition::Leaving => by_condition.leaving.push(task),
                 TaskCondition::Outdated => by_condition.outdated.push(task),
                 TaskCondition::Current => by_condition.current.push(task),
@@ -99,6 +105,7 @@ pub(crate) fn reconcile_slot<'a>(
     reconciler.stop_past_runs();
     match intent {
         SlotIntent::Keep => reconciler.keep_slot(),
+        SlotIntent::Await => reconciler.await_node(),
         SlotIntent::Stop => reconciler.stop_slot(),
         SlotIntent::Remove => reconciler.step.remove_slot(),
     }
@@ -112,7 +119,7 @@ struct SlotReconciler<'a, 'g> {
     wake_at: Option<Timestamp>,
 }
 
-impl SlotReconciler<'_, '_> {
+impl<'a> SlotReconciler<'a, '_> {
     fn stop_past_runs(&mut self) {
         let is_scheduled = schedule(self.service_view.service).is_some();
         for task in self.slot.records.iter().filter(|task| self.slot.is_past(task)) {
@@ -153,13 +160,49 @@ impl SlotReconciler<'_, '_> {
         }
     }
 
+    /// Keeps the tasks of a global service or job on a node that is down. An update that has
+    /// completed without the node stops its old task, which would otherwise serve again.
+    fn await_node(&mut self) {
+        let service_view = self.service_view;
+        if is_completed(service_view, self.slot) {
+            return self.stop_slot();
+        }
+        self.wake_at_deadlines();
+
+        let by_condition = TasksByCondition::of(service_view, self.slot);
+        self.stop_all(&by_condition.gone);
+
+        let is_updated = matches!(
+            service_view.update_state(),
+            UpdateState::Completed | UpdateState::RollbackCompleted
+        );
+        if is_updated && takes_updates(service_view, self.slot.key) {
+            self.stop_all(&by_condition.outdated);
+        }
+    }
+
+    /// Sets the timer for the deadline of a job's run, and for the end of a wait for a node.
+    fn wake_at_deadlines(&mut self) {
+        let service_view = self.service_view;
+        if let Some(deadline) = Deadline::of(service_view, self.slot.key) {
+            self.wake(deadline.at);
+        }
+
+        let wanted = self.slot.tasks().filter(|task| service_view.is_wanted(task));
+        let losses = wanted.filter_map(|task| service_view.lost_at(task));
+        if let Some(at) = losses.filter(|at| *at > service_view.now).min() {
+            self.wake(at);
+        }
+    }
+
     fn keep_slot(&mut self) {
-        let by_condition = TasksByCondition::of(self.service_view, self.slot);
+        let mut by_condition = TasksByCondition::of(self.service_view, self.slot);
         if is_completed(self.service_view, self.slot) {
             return self.stop_slot();
         }
-        if let Some(deadline) = Deadline::of(self.service_view, self.slot.key) {
-            self.wake(deadline.at);
+        self.wake_at_deadlines();
+        if self.reconcile_absent_replica(&mut by_condition) {
+            return;
         }
 
         let current = self
@@ -258,7 +301,8 @@ impl SlotReconciler<'_, '_> {
         }
 
         for task in old {
-            if !self.service_view.waits_for_replacement(task) {
+            // A task whose address the new one has taken cannot serve beside it.
+            if !self.service_view.waits_for_replacement(task) || task.shares_address_with(new) {
                 self.step.stop_beside(task, new);
                 continue;
             }
@@ -325,12 +369,7 @@ impl SlotReconciler<'_, '_> {
             return self.stop_all(gone);
         };
 
-        // Attempts of a paused update have a different spec, and do not count here.
-        let last_attempt = self.slot.tasks().rfind(|attempt| {
-            let is_later = attempt.id != task.id && attempt.meta.created_at >= task.meta.created_at;
-            is_later && attempt.spec_version == Some(version) && ended_by_itself(attempt)
-        });
-        match last_attempt {
+        match self.last_attempt_beside(task, version) {
             Some(last) if !may_restart(last, self.slot) => self.stop_all(gone),
             Some(last) if self.retry_at(last, version) > self.service_view.now => {
                 self.wake(self.retry_at(last, version));
@@ -340,6 +379,15 @@ impl SlotReconciler<'_, '_> {
                 self.step.create_beside(task, version);
             }
         }
+    }
+
+    /// Returns the latest replacement of a running task that has ended by itself. Attempts of a
+    /// paused update have a different spec, and do not count here.
+    fn last_attempt_beside(&self, task: &Task, version: u64) -> Option<&'a Arc<Task>> {
+        self.slot.tasks().rfind(|attempt| {
+            let is_later = attempt.id != task.id && attempt.meta.created_at >= task.meta.created_at;
+            is_later && attempt.spec_version == Some(version) && ended_by_itself(attempt)
+        })
     }
 
     /// Returns when the next attempt may start alongside a running task, after `last` has ended.

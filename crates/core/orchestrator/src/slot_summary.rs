@@ -31,6 +31,7 @@ impl SlotSummary {
         };
         let is_steady = task.desired_state == service_view.goal()
             && !slot.is_past(task)
+            && !service_view.is_lost(task)
             && service_view.condition(task) == TaskCondition::Current;
         is_steady.then(|| Self { held: true, busy: true, ..Self::default() })
     }
@@ -46,6 +47,10 @@ impl SlotSummary {
         match slot.newest() {
             Some(newest) if intent == SlotIntent::Keep => {
                 Self::of_kept(service_view, slot, newest, previous_update)
+            }
+            // An update does not wait for a node that is down.
+            _ if intent == SlotIntent::Await => {
+                Self { busy: has_runnable_task(slot), ..Self::default() }
             }
             _ => Self {
                 busy: has_runnable_task(slot),
@@ -124,7 +129,10 @@ fn has_ended_for_good(service_view: &ServiceView<'_>, slot: &Slot<'_>, newest: &
 
 impl Outdated {
     fn of(service_view: &ServiceView<'_>, slot: &Slot<'_>, newest: &Task) -> Self {
-        let wanted: Vec<_> = slot.tasks().filter(|task| service_view.is_wanted(task)).collect();
+        let counts = |task: &&Arc<Task>| {
+            service_view.is_wanted(task) && service_view.condition(task) != TaskCondition::Absent
+        };
+        let wanted: Vec<_> = slot.tasks().filter(counts).collect();
         // An update empties and refills an `Unplaced` slot, so the restart policy must allow that.
         if !wanted.is_empty()
             && wanted.iter().all(|task| is_unschedulable(task))

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use cluster_state::State;
 use types::defaults::TASK_HISTORY_RETENTION_LIMIT;
+use types::level::ABSENT_TASKS;
 use types::service::{FailureAction, PortConfig, Protocol, PublishMode, UpdateState};
 use types::task::RestartCondition;
 use types::{
     Availability, Node, NodeId, NodeState, Service, ServiceMode, SlotKey, Task, TaskId, TaskState,
 };
 
-use crate::slots::{is_standby, may_start_first, workload_differs};
+use crate::slots::{is_absent_replica, is_standby, may_start_first, workload_differs};
 use crate::stops::may_displace;
 use crate::{Verdict, members, must};
 
@@ -291,19 +292,18 @@ fn classify_slot(
         return Ok(if done { SlotCondition::Taken } else { SlotCondition::Free });
     };
     if let Some(kept) = wanted.iter().find(|t| t.is_active() && is_lost(state, t)) {
+        if gets_no_replacement(state, kept) {
+            return Ok(SlotCondition::Taken);
+        }
         must!(
-            crate::volumes::may_be_kept(state, kept),
+            crate::volumes::may_be_kept(state, kept) || awaits_replacement(state, service, tasks),
             "L1",
             "task {} is kept on a node that is down, although another could run it",
             kept.id
         );
         return Ok(SlotCondition::Waiting);
     }
-    let waits = |t: &Arc<Task>| match t.status.state {
-        TaskState::Pending => !a_node_fits(state, t),
-        TaskState::New => a_port_is_taken(state, service) || a_dependency_is_unmet(state, t),
-        _ => false,
-    };
+    let waits = |t: &Arc<Task>| must_wait(state, service, t);
     let may_be_two = may_start_first(service) || wanted.iter().any(|t| is_standby(t, tasks));
     if wanted.len() == 2
         && may_be_two
@@ -335,6 +335,35 @@ fn classify_slot(
     );
     must!(!task.status.err.is_empty(), "L1", "task {} waits without saying why", task.id);
     Ok(SlotCondition::Waiting)
+}
+
+/// Whether a task cannot be allocated or placed.
+fn must_wait(state: &State, service: &Service, task: &Task) -> bool {
+    match task.status.state {
+        TaskState::Pending => !a_node_fits(state, task),
+        TaskState::New => a_port_is_taken(state, service) || a_dependency_is_unmet(state, task),
+        _ => false,
+    }
+}
+
+/// Whether a slot keeps an absent replica, whose replacement must wait or is out of attempts.
+fn awaits_replacement(state: &State, service: &Service, slot: &[&Arc<Task>]) -> bool {
+    let Some(original) = slot.iter().find(|task| is_absent_replica(state, task)) else {
+        return false;
+    };
+    let mut later = slot.iter().filter(|task| task.meta.created_at > original.meta.created_at);
+    later.any(|task| {
+        (task.is_runnable() && must_wait(state, service, task)) || ended_permanently(task, slot)
+    })
+}
+
+/// Whether a task stays on a node that is down, because nothing would take its place.
+fn gets_no_replacement(state: &State, task: &Task) -> bool {
+    let mode = task.service_spec.mode;
+    let policy = task.spec().restart.clone().unwrap_or_default();
+    let is_last =
+        policy.condition == RestartCondition::None && task.status.state == TaskState::Running;
+    state.feature_level() >= ABSENT_TASKS && !mode.is_job() && (mode.is_global() || is_last)
 }
 
 /// Whether the restart policy leaves an ended task unreplaced. With a restart window, the records

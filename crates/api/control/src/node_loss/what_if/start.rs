@@ -32,7 +32,8 @@ pub(super) fn wake(state: &State, services: &BTreeSet<ServiceId>, now: Timestamp
     draft.finish().2
 }
 
-/// Returns the state just after a node has gone down. The budget is charged for indexing it.
+/// Returns the state just after a node has gone down, and its jobs have stopped waiting for it. The
+/// budget is charged for indexing it.
 pub(super) fn with_node_down(
     state: &State,
     node: NodeId,
@@ -46,5 +47,12 @@ pub(super) fn with_node_down(
     let mut draft = Draft::new(state, now);
     let step = Step::unguarded(Action::Update(down.into()));
     draft.add(step).ok()?;
+
+    for task in state.tasks().on_node(node) {
+        if absence(draft.state(), task) == Some(Absence::Timed) {
+            let stop = Action::Desire { task: task.id, state: TaskState::Shutdown };
+            draft.add(Step::unguarded(stop)).ok()?;
+        }
+    }
     Some(draft.finish().2)
 }
