@@ -197,6 +197,18 @@ tests:
               summary: "Route a.test cannot get or renew its certificate."
   - interval: 1m
     input_series:
+      - series: 'swarm_problem{job="s",instance="a",kind="route-login",object_kind="route",object="a.test"}'
+        values: _x5 1x30
+    alert_rule_test:
+      - {alertname: SwarmdLoginServiceUnclear, eval_time: 4m, exp_alerts: []}
+      - alertname: SwarmdLoginServiceUnclear
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {"job": "s", "object": "a.test", "severity": "critical"}
+            exp_annotations:
+              summary: "It is unclear which login service route a.test means."
+  - interval: 1m
+    input_series:
       - series: 'swarm_problem{job="s",instance="a",kind="access-quota",object_kind="stack",object="shop"}'
         values: _x5 1x30
     alert_rule_test:

@@ -114,6 +114,14 @@ groups:
           severity: warning
         annotations:
           summary: "Route {{ $labels.object }} cannot get or renew its certificate."
+      - alert: SwarmdLoginServiceUnclear
+        expr: >-
+          max by (job, object) (swarm_problem{kind="route-login"})
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "It is unclear which login service route {{ $labels.object }} means."
       - alert: SwarmdAccessProblem
         expr: >-
           max by (job, object, kind) (swarm_problem{kind=~"access-.*"})

@@ -302,7 +302,10 @@ fn describe_target(route: &RouteStatus) -> String {
         target += &format!(", weight {weight}");
     }
 
-    let middleware = route.middlewares.join(", ");
+    let mut middleware = route.middlewares.join(", ");
+    if !route.login_services.is_empty() {
+        middleware += &format!(" (login by {})", route.login_services.join(", "));
+    }
     if middleware.is_empty() {
         target
     } else if target.is_empty() {

@@ -1,4 +1,4 @@
-//! Grants of a login service, and the keys in rules, as users see them through a follower.
+//! Which login service a route asks, its grants, and the keys in rules, as users see them.
 
 use std::collections::BTreeSet;
 
@@ -6,8 +6,8 @@ use anyhow::Result;
 use integration::Cluster;
 
 use crate::advice::ingress::sh;
-use crate::commands::assert_has;
-use crate::ingress::{enable, wait_printed};
+use crate::commands::{assert_has, ctl};
+use crate::ingress::{curl, enable, wait_output, wait_printed};
 use crate::support::reserve_port;
 use crate::users::Site;
 
@@ -26,6 +26,91 @@ fn a_login_service_is_granted_and_the_stack_is_taken_back() -> Result<()> {
     site.refuses("root stack grant shop --disown", "still has the deployer ci")?;
     assert_has(site.ok("root user rm ci; root stack grant shop --disown 2>&1")?, "is now served");
     Ok(())
+}
+
+const UP: &str = "up -d --pull never";
+
+/// Runs a compose command on a project with this file, and returns all that it prints.
+fn compose(cluster: &Cluster, project: &str, file: &str, command: &str) -> Result<String> {
+    let path = cluster.dir().join("compose.yaml");
+    std::fs::write(&path, file)?;
+    let output = ctl(cluster, &format!("compose -p {project} -f {} {command}", path.display()))?;
+    let warnings = output.err.clone();
+    Ok(output.ok()? + &warnings)
+}
+
+#[test]
+fn a_namesake_never_gets_the_logins_of_a_site_that_is_deployed_again() -> Result<()> {
+    let mut cluster = Cluster::loopback("process")?;
+    cluster.form(1, 0)?;
+    enable(&cluster, "")?;
+    ctl(&cluster, "network create proxy")?.ok()?;
+
+    // Host processes cannot join a network, so these services have no tasks.
+    let file = |name: &str, keys: &str| {
+        format!(
+            "{{services: {{{name}: {{image: none, command: ['true'], networks: [proxy], \
+             deploy: {{replicas: 0}}{keys}}}}}, networks: {{proxy: {{external: true}}}}}}"
+        )
+    };
+    let site = |host: &str| {
+        file("web", &format!(", x-routes: ['web.localhost:80,forward-auth=http://{host}/']"))
+    };
+    let login = file("auth", "");
+
+    compose(&cluster, "sso", &login, UP)?;
+    assert_has(compose(&cluster, "wiki", &site("auth"), UP)?, "means service sso_auth outside");
+    wait_output(&cluster, "route ls --no-trunc", "login by sso_auth")?;
+
+    compose(&cluster, "other", &login, UP)?;
+    wait_output(&cluster, "alert ls", "route-login")?;
+
+    compose(&cluster, "sso", &login, "down")?;
+    compose(&cluster, "wiki", &site("auth"), "down")?;
+    assert_has(compose(&cluster, "wiki", &site("auth"), UP)?, "there is no service \"sso_auth\"");
+    wait_output(&cluster, "route ls --no-trunc", "login by sso_auth")?;
+
+    compose(&cluster, "wiki", &site("other_auth"), UP)?;
+    wait_output(&cluster, "route ls --no-trunc", "login by other_auth")?;
+    assert!(!ctl(&cluster, "alert ls")?.out.contains("route-login"));
+    Ok(())
+}
+
+#[test]
+fn a_short_name_means_the_service_of_the_file_that_is_not_deployed_yet() -> Result<()> {
+    let Some(cluster) = crate::ingress_middleware::cluster(0, "")? else {
+        return Ok(());
+    };
+    let (web, auth) = (reserve_port()?, reserve_port()?);
+    let (web, auth) = (web.local_addr()?.port(), auth.local_addr()?.port());
+    sh(&cluster, "mkdir www; echo private >www/index.html")?;
+    let serve = |port: u16| {
+        format!("busybox httpd -f -p 127.0.0.1:{port} -h {}/www", cluster.dir().display())
+    };
+    let visit = curl(&cluster, 0, "https://web.localhost:18443/");
+
+    // The namesake would let everybody in.
+    ctl(&cluster, &format!("service create --name auth none {}", serve(auth)))?.ok()?;
+    let file = format!(
+        "services:
+  auth: {{image: none, network_mode: host, command: {}}}
+  web:
+    image: none
+    network_mode: host
+    command: {}
+    x-routes: ['web.localhost:{web},forward-auth=http://auth:{auth}/']
+",
+        serve(auth),
+        serve(web)
+    );
+
+    let printed = compose(&cluster, "wiki", &file, &format!("{UP} web"))?;
+    assert_has(printed, "there is no service \"wiki_auth\"");
+    wait_printed(&cluster, &visit, "service did not answer")?;
+
+    ctl(&cluster, "service rm auth")?.ok()?;
+    assert_has(compose(&cluster, "wiki", &file, UP)?, "login by wiki_auth");
+    wait_printed(&cluster, &visit, "private")
 }
 
 #[test]

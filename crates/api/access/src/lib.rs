@@ -23,6 +23,7 @@ mod objects;
 mod ownership;
 mod push;
 mod quota;
+mod reuse;
 mod route_changes;
 mod unchanged;
 pub mod users;

@@ -259,7 +259,7 @@ impl<'a> Mask<'a> {
     /// Masks the specs of other stacks, and those from before a service belonged to its stack.
     fn release(&mut self, row: &Release) -> Release {
         let mut release = row.clone();
-        let has_stack = self.own_stacks.iter().any(|s| s.annotations.name == row.stack());
+        let has_stack = self.own_stacks.iter().any(|stack| stack.has_release(row));
         for member in &mut release.members {
             let is_own = has_stack && member.is_owned;
             member.spec = member.spec.as_ref().map(|s| self.spec_as(is_own, s));

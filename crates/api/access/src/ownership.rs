@@ -11,7 +11,7 @@ use cluster_state::{Action, Change, Diff, Draft, Record, State};
 use control_base::crud;
 use control_base::error::ControlError;
 use control_base::stacks::{is_within, label_of, owner};
-use ingress_rules::auth_service::bindings;
+use ingress_rules::auth_service::{bindings, former};
 use privileges::files;
 use privileges::files::File;
 use privileges::images;
@@ -26,7 +26,7 @@ use types::operation::OperationKind;
 use types::{Inventory, Operation, Service, ServiceSpec, StoredImage};
 
 use super::{
-    Principal, Result, endpoints, forbid, image_volumes, not_yours, objects, push, quota,
+    Principal, Result, endpoints, forbid, image_volumes, not_yours, objects, push, quota, reuse,
     runs_host_processes,
 };
 
@@ -116,6 +116,8 @@ impl<'a> Authorizer<'a> {
             Change::Release(diff) if !diff.latest().is_active() || diff.latest().is_confined => {
                 principal.require_stack(before, diff.latest().stack())
             }
+            // This follows from the change of a service, which is authorized by itself.
+            Change::Ingress(diff) if former::is_only_change(diff) => Ok(()),
             Change::Ingress(diff) => crate::maintenance::authorize(before, principal, diff),
             Change::Operation(diff) => self.authorize_operation(diff),
             // This follows from the change of a service, which is authorized by itself.
@@ -226,6 +228,10 @@ impl<'a> Authorizer<'a> {
         }
 
         let before = self.before;
+        if diff.old.is_none() && !self.principal.is_confined() {
+            reuse::before_new_service(self.draft, before, diff.latest())?;
+        }
+
         let stack =
             self.assign_stack(diff, |owned| &owned.services, |owned| &mut owned.services)?;
         self.keep_repository(diff)?;

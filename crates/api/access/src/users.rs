@@ -18,7 +18,7 @@ use wire::swarm::v1 as pb;
 
 pub use super::grants::grant;
 use super::grants::{self, change_grants};
-use super::{Result, adoption, invalid, logins};
+use super::{Result, adoption, invalid, logins, reuse};
 
 /// Maximum number of users, and of stacks. Every call of a user scans them.
 const USERS_MAX: usize = 500;
@@ -130,6 +130,7 @@ fn open_stack(
 ) -> Result<pb::StackGrants> {
     // Adopting for a later deployer would also widen the access of the earlier ones.
     let is_first = draft.state().stack(name).is_none();
+    let mut warnings = Vec::from_iter(reuse::before_new_deployer(draft, name, entropy)?);
     ensure_stack(draft, name, entropy)?;
 
     let asked = pb::GrantRequest {
@@ -138,7 +139,7 @@ fn open_stack(
         add_ports: request.ports.clone(),
         ..pb::GrantRequest::default()
     };
-    let mut warnings = change_grants(draft, &asked)?;
+    warnings.extend(change_grants(draft, &asked)?);
     if request.adopt && is_first {
         warnings.extend(adoption::adopt_if_safe(draft, name)?);
     }

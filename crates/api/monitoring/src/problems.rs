@@ -330,6 +330,15 @@ fn of_ingress(state: &State, now: Timestamp) -> Vec<Problem> {
             // All users can read problems.
             route.route = ingress_routes::rule::hide_keys(&route.route);
             route.problem = ingress_rules::rule_keys::hide_in_problem(&route.problem);
+            if route.login_unconfirmed {
+                let text = format!(
+                    "route {}: {}\nhint: `swarmctl route ls` shows every login service",
+                    route.route, route.problem
+                );
+                problems.push(problem("route-login", true, ("route", &route.route), &text));
+                continue;
+            }
+
             let is_expired = (1..=now.0).contains(&route.not_after_ns);
             let text = format!(
                 "route {}: {}\nhint: `swarmctl route ls` shows the certificate of every route",

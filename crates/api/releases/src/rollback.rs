@@ -165,13 +165,15 @@ pub(super) fn obstacle(state: &State, release: &Release) -> Option<String> {
 
 fn members(state: &State, target: &Release, is_confined: bool) -> Result<Vec<Member>> {
     let mut current = current_members(state, target.stack());
+    let has_same_owner = state.stack(target.stack()).is_some_and(|s| s.has_release(target));
     let mut members = Vec::new();
     for wanted in &target.members {
         let Some(spec) = &wanted.spec else { continue };
         let admitted = admit_restored(state, target, spec);
         let member = restored(state, target, wanted, admitted, current.remove(&wanted.name));
         // The spec would show the deployer what an admin has kept from them.
-        if is_confined && !wanted.is_owned && member.state != MemberState::Unchanged {
+        let is_owned = wanted.is_owned && has_same_owner;
+        if is_confined && !is_owned && member.state != MemberState::Unchanged {
             return Err(ControlError::Forbidden(format!(
                 "service {:?} did not belong to your stack in release {}, so only an admin may \
                  return to it",

@@ -14,6 +14,7 @@ mod host_paths;
 mod identity;
 mod image_volumes;
 mod joining;
+mod logins;
 mod one_off;
 mod order;
 mod places;

@@ -260,6 +260,7 @@ impl Plan {
         }
 
         self.put_in_sequence();
+        self.label_awaited_logins();
         self.images = self.pin_images(client).await?;
         if is_compose {
             self.keep_former_images(&volumes);

@@ -6,7 +6,7 @@ use ingress_entry::eligibility::is_entry;
 use ingress_routes::{Overlap, middleware};
 use ingress_rules::auth_service::{Resolver, Scope};
 use ingress_rules::certificate_secrets::check_certificate;
-use ingress_rules::{all_routes, auth_service, console, route_files, server_urls};
+use ingress_rules::{all_routes, console, route_files, server_urls};
 use types::ingress::{IngressSettings, middleware_plugin};
 use types::route::Route;
 use types::service::{PortConfig, Protocol, PublishMode};
@@ -203,7 +203,7 @@ pub fn missing(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<
         let problem = problem(&resolver, Scope { id, spec }, route)?;
         Some(format!("route {}: {problem}", route.address()))
     });
-    problems.chain(auth_service::bindings::warnings(state, Scope { id, spec })).collect()
+    problems.chain(resolver.warnings(Scope { id, spec })).collect()
 }
 
 /// Returns why a route refuses all requests, or may ask the wrong login service.

@@ -45,6 +45,7 @@ impl World {
             thumbprint: String::new(),
             local_ca: String::new(),
             maintenance: [].into(),
+            former_bindings: Vec::new(),
             dns_zones: Vec::new(),
             local_ca_key: <_>::default(),
         };

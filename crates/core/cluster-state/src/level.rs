@@ -147,6 +147,9 @@ fn service_level(service: &types::Service) -> Option<u32> {
 /// Returns the level of the fields that an object has gained after its kind was introduced.
 fn fields_level(object: &Object) -> Option<u32> {
     match object {
+        Object::Ingress(ingress) if !ingress.former_bindings.is_empty() => {
+            Some(types::level::FORMER_BINDINGS)
+        }
         Object::Claim(claim) if claim.left_by.is_some() || !claim.former_writers.is_empty() => {
             Some(types::level::ADMISSION)
         }

@@ -4,13 +4,18 @@
 //! *definer*: the service whose route or Traefik label contains the URL. A service that only uses
 //! the middleware cannot override the result; see [`Resolution::FromUser`] for when there is none.
 //!
-//! The first result becomes a *binding* of the definer, which [`bindings`] stores. From then on,
-//! the host means that service or none, and a route without its login service refuses all
-//! requests. See `design/ingress.md`.
+//! The result becomes a *binding* of the definer, which [`bindings`] stores and [`former`] keeps
+//! after the definer is gone. From then on, the host means that service or none, and a route
+//! without its login service refuses all requests. [`meaning`] says which services a host may be
+//! bound to. See `design/ingress.md`.
 
 pub mod bindings;
+mod borrowed;
 pub mod check;
+pub mod former;
 mod lookup;
+mod meaning;
+mod report;
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
@@ -19,6 +24,7 @@ use cluster_state::{Record, State};
 use ingress_routes::middleware::{self, ForwardAuth, Middleware};
 use types::ingress::guards::{Binding, Logins};
 use types::naming::STACK_LABEL;
+use types::one_off::OneOff;
 use types::route::Route;
 use types::{Service, ServiceId, ServiceSpec};
 
@@ -48,11 +54,36 @@ pub(crate) fn settings(route: &Route) -> Vec<ForwardAuth> {
 }
 
 /// Returns the hosts of the forward authentications that a spec defines.
-fn defined_hosts(spec: &ServiceSpec) -> BTreeSet<String> {
-    let labels = traefik_specs::labels_of(spec);
+pub fn defined_hosts(spec: &ServiceSpec) -> BTreeSet<String> {
+    let mut hosts = native_hosts(spec);
+
+    // A one-off command has the labels of its service, but they have no effect.
+    if OneOff::of(spec).is_none() {
+        let labels = traefik_specs::labels_of(spec);
+        hosts.extend(labels.login_urls().filter_map(|url| Some(parse(url)?.host)));
+    }
+    hosts
+}
+
+fn native_hosts(spec: &ServiceSpec) -> BTreeSet<String> {
     let native_routes = spec.options.routes.values().filter(|route| route.router.is_none());
-    let defined_urls = native_routes.flat_map(urls).chain(labels.login_urls());
-    defined_urls.filter_map(|url| Some(parse(url)?.host)).collect()
+    native_routes.flat_map(settings).map(|login| login.host).collect()
+}
+
+/// Like [`defined_hosts`], without those in labels that only Traefik itself reads.
+fn served_hosts(state: &State, spec: &ServiceSpec) -> BTreeSet<String> {
+    if traefik_specs::has_traefik_labels(state) { defined_hosts(spec) } else { native_hosts(spec) }
+}
+
+/// Returns the hosts that a service defines, or would define after a rollback.
+fn hosts_of(service: &Service) -> BTreeSet<String> {
+    let specs = service.previous_spec.iter().chain([&service.spec]);
+    specs.flat_map(|spec| defined_hosts(spec)).collect()
+}
+
+/// Returns whether a host can only be a service. Any other may be a server outside the cluster.
+fn is_service_name(host: &str) -> bool {
+    !host.contains(['.', ':']) && host != "localhost"
 }
 
 /// Returns the name by which a proxy knows a login service. It would look up `auth.NETWORK` in DNS.
@@ -90,6 +121,10 @@ impl<'a> Scope<'a> {
         self.spec.annotations.labels.get(STACK_LABEL)
     }
 
+    fn name(self) -> &'a str {
+        &self.spec.annotations.name
+    }
+
     fn binding<'s>(self, state: &'s State, host: &str) -> Option<&'s Binding> {
         state.services().get(self.id?)?.guards.bindings.get(host)
     }
@@ -99,11 +134,11 @@ impl<'a> Scope<'a> {
 enum Resolution {
     /// The service that the definers mean. It may no longer exist.
     FromDefiner(String),
-    /// The definers mean no single service, but the route's own service finds this one in another
-    /// stack. Release 0.4.0 served such routes, so they stay, and are reported.
+    /// The definers mean no single service, but the route's own service has found this one in
+    /// another stack. Earlier releases served such routes, so they stay, and are reported.
     FromUser(String),
-    /// Several services could be meant.
-    Ambiguous,
+    /// These services could be meant, and none is asked.
+    Unconfirmed(BTreeSet<String>),
     /// The host means no service. If it has a dot, it is an outside server.
     Unknown,
 }
@@ -125,36 +160,95 @@ impl<'a> Resolver<'a> {
     pub fn logins(&self, user: Scope<'_>, route: &Route) -> Logins {
         let mut logins = Logins::new();
         for ForwardAuth { host, .. } in settings(route) {
-            if let Resolution::FromDefiner(name) | Resolution::FromUser(name) =
-                self.resolution(user, route, &host)
-            {
-                logins.insert(host, name);
+            match self.resolution(user, route, &host) {
+                Resolution::FromDefiner(name) | Resolution::FromUser(name) => {
+                    logins.insert(host, name);
+                }
+                // Without an entry, a proxy would look up `NAME.NETWORK` in DNS.
+                Resolution::Unconfirmed(_) if !is_service_name(&host) => {
+                    logins.insert(host, String::new());
+                }
+                Resolution::Unconfirmed(_) | Resolution::Unknown => {}
             }
         }
         logins
     }
 
     fn resolution(&self, user: Scope<'_>, route: &Route, host: &str) -> Resolution {
-        // Several services may have the same definition, and mean different services by it.
         let definers = self.definers(user, route, host);
-        let names: BTreeSet<_> =
-            definers.iter().filter_map(|definer| self.resolve(*definer, host)).collect();
-        if names.len() > 1 {
-            let nearest = self.find_from_user(user, host).filter(|name| names.contains(name));
-            return nearest.map_or(Resolution::Ambiguous, Resolution::FromUser);
-        }
-        if let Some(name) = names.into_iter().next() {
-            return Resolution::FromDefiner(name);
-        }
-
-        if definers.iter().any(|definer| Lookup::new(self.state, *definer).is_ambiguous(host)) {
-            return Resolution::Ambiguous;
-        }
-        let is_bound = definers.iter().any(|definer| definer.binding(self.state, host).is_some());
-        if definers.is_empty() || is_bound || host.contains('.') {
+        if definers.is_empty() {
             return Resolution::Unknown;
         }
-        self.find_from_user(user, host).map_or(Resolution::Unknown, Resolution::FromUser)
+
+        // Several services may have the same definition, and mean different services by it.
+        let lookups: Vec<_> = definers.iter().map(|scope| self.lookup(*scope)).collect();
+        let names: BTreeSet<_> = lookups.iter().filter_map(|lookup| lookup.resolve(host)).collect();
+
+        let is_stated = lookups.iter().any(|lookup| lookup.stated(host).is_some());
+        let assumed = borrowed::binding(self.state, user, host).and_then(Binding::bound);
+        if !is_stated && let Some(assumed) = assumed {
+            return self.keep_assumed(user, host, assumed, names);
+        }
+
+        match names.first() {
+            Some(name) if names.len() == 1 => Resolution::FromDefiner(name.clone()),
+            Some(_) => {
+                let binding = user.binding(self.state, host);
+                let nearest = self.find_from_user(user, host).filter(|name| {
+                    names.contains(name) && binding.is_none_or(|own| own.service == *name)
+                });
+                nearest.map_or(Resolution::Unconfirmed(names), Resolution::FromUser)
+            }
+            None => self.without_result(user, &lookups, host),
+        }
+    }
+
+    /// Resolves a host for a user that has a binding of its own. `names` are the definers' results.
+    fn keep_assumed(
+        &self,
+        user: Scope<'_>,
+        host: &str,
+        assumed: &str,
+        names: BTreeSet<String>,
+    ) -> Resolution {
+        if !names.is_empty() && !names.contains(assumed) {
+            return Resolution::Unconfirmed(names);
+        }
+        if names.len() == 1 {
+            return Resolution::FromDefiner(assumed.to_owned());
+        }
+        self.lookup(user).permitted(assumed, host).map_or(Resolution::Unknown, Resolution::FromUser)
+    }
+
+    /// Resolves a host that means no service for any of its definers.
+    fn without_result(&self, user: Scope<'_>, definers: &[Lookup<'_>], host: &str) -> Resolution {
+        // A definer has a service that it may no longer ask. No other one takes its place.
+        if definers.iter().any(|lookup| lookup.chosen(host).is_some()) {
+            return Resolution::Unknown;
+        }
+
+        let may_search = is_service_name(host)
+            && definers.iter().all(|l| l.definer.name() != user.name() && !l.is_ambiguous(host));
+        let nearest = if may_search { self.find_from_user(user, host) } else { None };
+
+        let mut scopes = definers.iter().map(|lookup| lookup.definer).chain([user]);
+        if let Some(name) = &nearest
+            && scopes.all(|scope| scope.binding(self.state, host).is_none())
+        {
+            return Resolution::FromUser(name.clone());
+        }
+
+        let found = definers.iter().flat_map(|lookup| lookup.candidates(host));
+        let candidates: BTreeSet<_> = found.chain(nearest).collect();
+        if candidates.is_empty() {
+            Resolution::Unknown
+        } else {
+            Resolution::Unconfirmed(candidates)
+        }
+    }
+
+    fn lookup<'s>(&'s self, scope: Scope<'s>) -> Lookup<'s> {
+        Lookup::new(self.state, scope)
     }
 
     /// Ignores the user's own stack, where a namesake is probably a part of the application.
@@ -162,42 +256,6 @@ impl<'a> Resolver<'a> {
         let found = Lookup::new(self.state, user).find(host)?;
         let is_sibling = user.stack().is_some() && user.stack() == Scope::of(found).stack();
         (!is_sibling).then(|| found.name().to_owned())
-    }
-
-    /// Returns why a route refuses all requests for lack of a login service.
-    pub fn problem(&self, user: Scope<'_>, route: &Route) -> Option<String> {
-        settings(route).into_iter().find_map(|login| {
-            let host = &login.host;
-            let missing = match self.resolution(user, route, host) {
-                Resolution::FromDefiner(name) if !self.exists(&name) => name,
-                Resolution::FromDefiner(_) | Resolution::FromUser(_) => return None,
-                Resolution::Unknown => login.service()?.to_owned(),
-                Resolution::Ambiguous => {
-                    return Some(format!(
-                        "{host:?} can mean several services for forward authentication, so all \
-                         requests are refused; {USE_FULL_NAME}"
-                    ));
-                }
-            };
-
-            Some(format!(
-                "there is no service {missing:?} for forward authentication, so all requests are \
-                 refused"
-            ))
-        })
-    }
-
-    /// Describes a login service that a route asks although its definer does not clearly mean it.
-    pub fn doubt(&self, user: Scope<'_>, route: &Route) -> Option<String> {
-        settings(route).into_iter().find_map(|ForwardAuth { host, .. }| {
-            let Resolution::FromUser(name) = self.resolution(user, route, &host) else {
-                return None;
-            };
-            Some(format!(
-                "for forward authentication, {host:?} is assumed to mean service {name}, but it \
-                 means no single service where the middleware is defined; {USE_FULL_NAME}"
-            ))
-        })
     }
 
     fn exists(&self, name: &str) -> bool {
@@ -213,7 +271,7 @@ impl<'a> Resolver<'a> {
             for ForwardAuth { host, .. } in settings(route) {
                 for definer in self.definers(Scope::of(service), route, &host) {
                     if definer.stack() == stack {
-                        names.extend(self.resolve(definer, &host));
+                        names.extend(self.lookup(definer).resolve(&host));
                     } else {
                         names.insert(definer.spec.annotations.name.clone());
                     }
@@ -242,16 +300,5 @@ impl<'a> Resolver<'a> {
             .filter(|source| parse(&source.url).is_some_and(|login| login.host == host))
             .filter_map(|source| scope_of(&source.definer))
             .collect()
-    }
-
-    fn resolve(&self, definer: Scope<'_>, host: &str) -> Option<String> {
-        let lookup = Lookup::new(self.state, definer);
-        let Some(binding) = definer.binding(self.state, host) else {
-            return lookup.find(host).map(|service| service.name().to_owned());
-        };
-
-        // A binding gives no access after a grant is withdrawn or an owner has changed.
-        let bound = self.state.services().by_name(&binding.service).next();
-        bound.is_none_or(|service| lookup.may_ask(service, host)).then(|| binding.service.clone())
     }
 }

@@ -55,6 +55,7 @@ fn may_change_logins(diff: &Diff<Service>) -> bool {
     };
     old.spec.attachments() != new.spec.attachments()
         || old.guards.bindings != new.guards.bindings
+        || old.spec.annotations.labels != new.spec.annotations.labels
         || traefik_specs::labels_of(&old.spec) != traefik_specs::labels_of(&new.spec)
 }
 

@@ -144,6 +144,13 @@ pub struct Stack {
     pub owned: Owned,
 }
 
+impl Stack {
+    /// Returns whether a release is one of this stack, and not of an earlier one with its name.
+    pub fn has_release(&self, release: &crate::release::Release) -> bool {
+        self.annotations.name == release.stack() && self.meta.created_at <= release.meta.created_at
+    }
+}
+
 /// The most that the services of a stack may use together. Zero means that there is no limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Quota {

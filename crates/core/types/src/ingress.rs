@@ -61,6 +61,8 @@ pub struct Ingress {
     pub dns_zones: Vec<dns::Zone>,
     /// The stacks in maintenance, by name. An entry outlasts deploys and the removal of its stack.
     pub maintenance: BTreeMap<String, Maintenance>,
+    /// The bindings of login services that outlive their URLs, the oldest first.
+    pub former_bindings: Vec<guards::FormerBinding>,
 }
 
 /// While a stack is in maintenance, the ingress answers the requests of its routes with a notice.

@@ -184,6 +184,9 @@ pub const VALIDATION_TIMES: u32 = 5;
 /// The leader checks what each change does to the data of an application, and stores the answer.
 pub const ADMISSION: u32 = 5;
 
+/// The binding of a login service outlives the service that has its URL.
+pub const FORMER_BINDINGS: u32 = 6;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = 6;
 

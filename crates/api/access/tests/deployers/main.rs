@@ -18,6 +18,7 @@ mod protection;
 mod quota;
 mod refusals;
 mod registry_logins;
+mod reuse;
 mod shared_networks;
 
 use std::collections::BTreeSet;

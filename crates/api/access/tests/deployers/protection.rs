@@ -1,6 +1,7 @@
 //! Logins as an entry node applies them: these tests read its routing table.
 
 mod grants;
+mod guesses;
 mod histories;
 mod outdated_tasks;
 mod resolution;
@@ -10,6 +11,7 @@ use control::ingress;
 use control::service::check::Checker;
 use ingress_routes::{Matcher, Request, Target};
 use ingress_rules::auth_service;
+use types::ingress::guards::Binding;
 use types::{Node, NodeId, TaskState};
 
 use super::middleware::{USER, traefik, with_labels};
@@ -101,9 +103,20 @@ impl World {
         world
     }
 
+    /// Creates a service as a release does, and runs a task of it.
     fn launch(&mut self, spec: ServiceSpec) -> TaskId {
         let service = self.create(&ADMIN, spec).unwrap();
+        self.edit(&ADMIN, |draft, _| auth_service::bindings::bind_deployed(draft, service.id))
+            .unwrap();
         self.run_current_spec(service.name())
+    }
+
+    /// Gives a service the binding that release 0.5.0 has stored for the host `server`.
+    fn store_binding(&mut self, name: &str, login: &str) {
+        let mut service = Service::clone(&self.service(name));
+        let binding = Binding { service: login.into(), since: Timestamp::ZERO };
+        service.guards.bindings.insert("server".into(), binding);
+        self.store(Action::Update(service.into()));
     }
 
     fn run_current_spec(&mut self, name: &str) -> TaskId {

@@ -125,6 +125,7 @@ fn store(draft: &mut Draft, settings: IngressSettings, entropy: &mut dyn Entropy
             local_ca_key: SecretBytes::default(),
             console: None,
             maintenance: [].into(),
+            former_bindings: Vec::new(),
             dns_zones: Vec::new(),
         };
         return crud::run(draft, Action::Create(ingress.into()));

@@ -306,6 +306,11 @@ pub fn routes(
         if let Some(text) = routes::problem(&resolver, Scope::of(service), route).or(outdated) {
             status.problem = text;
         }
+
+        let logins = resolver.logins(Scope::of(service), route).into_values();
+        status.login_services = logins.filter(|name| !name.is_empty()).collect();
+        status.login_unconfirmed = resolver.needs_confirmation(Scope::of(service), route);
+
         let recent = traffic(service.id, &route.address());
         of_route(state, (service, route), recent, status)
     });

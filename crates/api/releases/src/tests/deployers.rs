@@ -197,3 +197,49 @@ fn no_namesake_answers_for_a_login_service_that_the_release_has_yet_to_create() 
     assert!(shop.service("auth").is_none());
     assert_eq!(shop.service("web").unwrap().guards.bindings["auth"].service, "shop_auth");
 }
+
+#[test]
+fn only_a_deploy_binds_a_namesake_outside_the_stack_and_no_rollback_moves_it() {
+    let mut shop = Shop::new();
+    let settings = IngressSettings { http_port: 80, https_port: 443, ..Default::default() };
+    shop.edit(&ADMIN, |draft, entropy| control::ingress::enable(draft, settings, entropy)).unwrap();
+    let outside = ServiceSpec { annotations: Annotations::named("auth"), ..spec("auth", "app:1") };
+    shop.edit(&ADMIN, |draft, entropy| {
+        control::service::create(draft, outside, Timestamp::ZERO, entropy)
+    })
+    .unwrap();
+    let bound = |shop: &Shop| shop.service("web").unwrap().guards.bindings["auth"].service.clone();
+
+    let mut web = spec("web", "app:1");
+    let route = "a.test:80,forward-auth=http://auth/".parse().unwrap();
+    web.options.routes.insert("site".to_owned(), route);
+    let first = shop.deploy(&[web]).number;
+    assert_eq!(bound(&shop), "auth");
+
+    let mut without_web = shop.request(&[spec("worker", "app:1")]);
+    without_web.remove.push("shop_web".to_owned());
+    shop.send(&ADMIN, &without_web).unwrap();
+    shop.finish();
+    assert!(shop.service("web").is_none());
+
+    shop.roll_back(&ADMIN, first).unwrap();
+    shop.finish();
+    assert_eq!(bound(&shop), "auth");
+}
+
+#[test]
+fn the_next_deployer_of_an_abandoned_stack_neither_reads_nor_restores_its_releases() {
+    let mut shop = Shop::new();
+    shop.add_deployer();
+    let first = shop.deploy_as_deployer(&[with_password(spec("web", "app:1"), "old")]).unwrap();
+    assert!(shop.readable(&deployer()).contains("PASSWORD=old"));
+
+    let id = shop.service("web").unwrap().id.to_string();
+    shop.edit(&ADMIN, |draft, _| control::service::remove(draft, &id)).unwrap();
+    shop.edit(&ADMIN, |draft, _| users::remove(draft, "ci")).unwrap();
+    shop.add_deployer();
+
+    assert!(!shop.readable(&deployer()).contains("PASSWORD=old"));
+    assert!(shop.roll_back(&deployer(), first.number).is_err());
+    assert!(shop.roll_back(&ADMIN, first.number).is_ok());
+}

@@ -88,6 +88,9 @@ impl ServiceRoute<'_> {
         };
 
         let status = ingress.statuses.iter().find(|status| status.route == self.route.address());
+        for login in status.iter().flat_map(|status| &status.login_services) {
+            target += &format!(", login by {login}");
+        }
         if let Some(status) = status
             && !status.problem.is_empty()
         {

@@ -1427,6 +1427,20 @@ pub struct IngressRecord {
     pub dns_zones: ::prost::alloc::vec::Vec<DnsZone>,
     #[prost(message, repeated, tag = "970")]
     pub maintenance: ::prost::alloc::vec::Vec<StackMaintenance>,
+    #[prost(message, repeated, tag = "1000")]
+    pub former_bindings: ::prost::alloc::vec::Vec<FormerBindingRecord>,
+}
+/// The login service that a host meant for a service that no longer has the URL.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FormerBindingRecord {
+    #[prost(string, tag = "1")]
+    pub holder: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub stack: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub host: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub service: ::prost::alloc::string::String,
 }
 /// A stack whose routes answer with a notice.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4966,6 +4980,12 @@ pub struct RouteStatus {
     /// The host's A and AAAA records; empty unless the cluster manages them.
     #[prost(string, repeated, tag = "420")]
     pub dns_addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The services that it asks for forward authentication. They may not exist.
+    #[prost(string, repeated, tag = "1000")]
+    pub login_services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether somebody has to say which login service is meant. `problem` has the details.
+    #[prost(bool, tag = "1001")]
+    pub login_unconfirmed: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchProxyTableRequest {}

@@ -1,7 +1,7 @@
 //! The stored form of a service's [`Guards`].
 
 use types::Timestamp;
-use types::ingress::guards::{Binding, Guards, ResolvedRoute, TaskRoutes};
+use types::ingress::guards::{Binding, FormerBinding, Guards, ResolvedRoute, TaskRoutes};
 
 use super::field::{RecordError, Result};
 use crate::swarm::v1;
@@ -49,4 +49,19 @@ fn read_route(record: v1::ResolvedRouteRecord) -> Result<ResolvedRoute> {
         route: record.route.parse().map_err(|_| RecordError::Unknown("route"))?,
         logins: record.logins.into_iter().map(|login| (login.host, login.service)).collect(),
     })
+}
+
+pub(super) fn former_binding(binding: &FormerBinding) -> v1::FormerBindingRecord {
+    let FormerBinding { holder, stack, host, service } = binding.clone();
+    v1::FormerBindingRecord { holder, stack, host, service }
+}
+
+pub(super) fn read_former_bindings(records: Vec<v1::FormerBindingRecord>) -> Vec<FormerBinding> {
+    let read = |v1::FormerBindingRecord { holder, stack, host, service }| FormerBinding {
+        holder,
+        stack,
+        host,
+        service,
+    };
+    records.into_iter().map(read).collect()
 }

@@ -7,8 +7,8 @@ use types::ingress::{
 };
 use types::{Annotations, CertificateId, IngressId, NodeId, SecretBytes, Timestamp};
 
-use crate::record::dns_zone;
 use crate::record::field::{RecordError, Result, id, id_bytes, meta, read_meta};
+use crate::record::{dns_zone, guards};
 use crate::swarm::v1;
 
 fn bytes(secret: &SecretBytes) -> Bytes {
@@ -83,6 +83,7 @@ pub(crate) fn ingress(row: &Ingress) -> v1::IngressRecord {
         local_ca: row.local_ca.clone(),
         local_ca_key: bytes(&row.local_ca_key),
         maintenance: maintenance.collect(),
+        former_bindings: row.former_bindings.iter().map(guards::former_binding).collect(),
         dns_zones: row.dns_zones.iter().map(Into::into).collect(),
         console: row.console.as_ref().map(|console| v1::PublishedConsole {
             host: console.host.clone(),
@@ -107,6 +108,7 @@ pub(crate) fn read_ingress(record: v1::IngressRecord) -> Result<Ingress> {
         local_ca: record.local_ca,
         local_ca_key: SecretBytes::new(&record.local_ca_key[..]),
         maintenance: maintenance.collect(),
+        former_bindings: guards::read_former_bindings(record.former_bindings),
         dns_zones: dns_zone::read_all(record.dns_zones)?,
         console: record.console.map(Console::from),
     })

@@ -6,6 +6,7 @@ use types::ingress::address::{
     AddressReport, AddressState, FloatingAddress, Phase, ProviderKind, Routing,
 };
 use types::ingress::dns::{ManagedName, Provider, Zone, ZoneAccess};
+use types::ingress::guards::FormerBinding;
 use types::ingress::{
     Attempts, Console, HostCertificate, Ingress, IngressSettings, IssuedCertificate, Maintenance,
     Proxy, RenewalAdvice,
@@ -41,11 +42,21 @@ impl Gen {
             local_ca: self.text(),
             local_ca_key: self.secret_bytes(),
             maintenance: self.list(Self::maintenance).into_iter().collect(),
+            former_bindings: self.list(Self::former_binding),
             dns_zones: self.list(Self::dns_zone),
             console: self.flip().then(|| Console {
                 host: self.text(),
                 certificate: Some(self.text()).filter(|name| !name.is_empty()),
             }),
+        }
+    }
+
+    fn former_binding(&mut self) -> FormerBinding {
+        FormerBinding {
+            holder: self.text(),
+            stack: self.text(),
+            host: self.text(),
+            service: self.text(),
         }
     }
 

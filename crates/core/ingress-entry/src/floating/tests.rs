@@ -40,6 +40,7 @@ impl World {
             local_ca_key: <_>::default(),
             console: None,
             maintenance: [].into(),
+            former_bindings: Vec::new(),
             dns_zones: Vec::new(),
         });
         for number in 1..=3 {

@@ -61,6 +61,7 @@ impl World {
             local_ca_key: <_>::default(),
             console: None,
             maintenance: [].into(),
+            former_bindings: Vec::new(),
             dns_zones: vec![Zone {
                 name: "example.org".to_owned(),
                 manages_records: true,

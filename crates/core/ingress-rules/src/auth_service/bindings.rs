@@ -1,40 +1,100 @@
 //! Stores which service the host of a login URL means, so that no other one can take its place.
+//!
+//! ```text
+//! new URL ──> waiting ──> bound ──> former ──> bound again, to the same service
+//! ```
+//!
+//! [`follow`] runs after every change of a service, and binds what is certain. Only
+//! [`bind_deployed`] binds a host of a stack to a service outside it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
 
 use cluster_state::{Action, Draft, Record, State};
 use control_base::crud;
-use types::ingress::guards::Binding;
-use types::release::Release;
-use types::{Service, ServiceId, TaskState, Timestamp, level};
+use types::ingress::guards::{Binding, Logins};
+use types::{Service, ServiceId, level};
 
 use super::lookup::Lookup;
-use super::{Scope, USE_FULL_NAME, defined_hosts};
+use super::{
+    Resolver, Scope, borrowed, defined_hosts, former, hosts_of, is_service_name, served_hosts,
+    settings,
+};
 use crate::Result;
-
-/// How long a client that creates the services of a stack one by one may take for all of them.
-const CREATION_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Updates the bindings after a service was created, updated or removed. `before` is the state
 /// without that change.
 pub fn follow(draft: &mut Draft, before: &State, changed: ServiceId) -> Result<()> {
-    if before.ingress().is_none() || before.feature_level() < level::LOGINS {
+    if before.feature_level() < level::LOGINS {
         return Ok(());
     }
 
     let after = draft.state().clone();
     let change = ServiceChange { before, after: &after, changed };
-    for definer in after.services().iter().filter(|definer| change.affects(definer)) {
-        let bindings = change.bindings_of(definer);
-        if bindings != definer.guards.bindings {
-            let mut definer = Service::clone(definer);
-            definer.guards.bindings = bindings;
-            crud::run(draft, Action::Update(definer.into()))?;
+    match (before.services().get(changed), after.services().get(changed)) {
+        (_, Some(definer)) => change.rebind(draft, definer)?,
+        (Some(removed), None) => former::keep(draft, Scope::of(removed), bound(before, removed))?,
+        (None, None) => {}
+    }
+
+    // A cluster that has never had an ingress is spared the pass over all services.
+    if before.ingress().is_none() {
+        return Ok(());
+    }
+    for definer in after.services().iter().filter(|other| change.affects(other)) {
+        change.rebind(draft, definer)?;
+    }
+    borrowed::follow(draft, before)
+}
+
+/// Binds the waiting hosts that a deployed service defines or asks to their only candidates. The
+/// caller must have the whole file in the draft or in an active release, and show the result.
+pub fn bind_deployed(draft: &mut Draft, id: ServiceId) -> Result<()> {
+    let state = draft.state().clone();
+    let Some(service) = state.services().get(id) else { return Ok(()) };
+    let deployed = Scope::of(service);
+    let resolver = Resolver::new(&state);
+
+    let defined = defined_hosts(&service.spec).into_iter();
+    let mut urls: Vec<_> = defined.map(|host| (deployed, host)).collect();
+    for route in service.spec.options.routes.values() {
+        for login in settings(route) {
+            let definers = resolver.definers(deployed, route, &login.host).into_iter();
+            urls.extend(definers.map(|definer| (definer, login.host.clone())));
+        }
+    }
+
+    for (definer, host) in urls {
+        let lookup = Lookup::new(&state, definer);
+        let is_waiting = definer.binding(&state, &host).is_some_and(|b| b.bound().is_none());
+
+        // A deployer does not decide what an admin's middleware means.
+        if is_waiting
+            && lookup.owner(definer) == lookup.owner(deployed)
+            && let Some(name) = lookup.resolve(&host).or_else(|| lookup.guess(&host))
+            && let Some(current) =
+                definer.id.and_then(|id| draft.state().services().get(id).cloned())
+        {
+            let mut bindings = current.guards.bindings.clone();
+            bindings.insert(host, Binding { service: name, since: state.time() });
+            store(draft, &current, bindings)?;
         }
     }
     Ok(())
+}
+
+/// Gives a service these bindings, unless it has them.
+pub(super) fn store(
+    draft: &mut Draft,
+    service: &Service,
+    bindings: BTreeMap<String, Binding>,
+) -> Result<()> {
+    if bindings == service.guards.bindings {
+        return Ok(());
+    }
+
+    let mut service = service.clone();
+    service.guards.bindings = bindings;
+    crud::run(draft, Action::Update(service.into()))
 }
 
 /// Returns whether an update changes the bindings of a service, and nothing else.
@@ -43,19 +103,17 @@ pub fn is_only_change(old: &Service, new: &Service) -> bool {
         && *new == Service { meta: new.meta, guards: new.guards.clone(), ..old.clone() }
 }
 
-/// Warns of each host that would mean a different service without its binding.
-pub fn warnings(state: &State, definer: Scope<'_>) -> Vec<String> {
-    let warning = |host: String| {
-        let bound = &definer.binding(state, &host)?.service;
-        let found = Lookup::new(state, definer).find(&host)?.name();
-        (found != bound).then(|| {
-            format!(
-                "for forward authentication, {host:?} still means service {bound}, not {found}; \
-                 {USE_FULL_NAME}"
-            )
-        })
-    };
-    defined_hosts(definer.spec).into_iter().filter_map(warning).collect()
+/// Returns the login services of a service's hosts, including those that are not stored yet.
+fn bound(state: &State, service: &Service) -> Logins {
+    let lookup = Lookup::new(state, Scope::of(service));
+    let resolved = served_hosts(state, &service.spec).into_iter().filter_map(|host| {
+        let name = lookup.resolve(&host)?;
+        Some((host, name))
+    });
+
+    let bindings = service.guards.bindings.iter();
+    let stored = bindings.filter_map(|(host, b)| Some((host.clone(), b.bound()?.to_owned())));
+    resolved.chain(stored).collect()
 }
 
 struct ServiceChange<'a> {
@@ -65,13 +123,21 @@ struct ServiceChange<'a> {
 }
 
 impl<'a> ServiceChange<'a> {
-    /// Other definers are left alone, because a write makes a client's next update out of sequence.
-    fn affects(&self, definer: &'a Service) -> bool {
-        definer.id == self.changed
-            || defined_hosts(&definer.spec).iter().any(|host| {
-                self.found_before(definer, host)
-                    != self.lookup(definer).find(host).map(Record::name)
-            })
+    /// Returns whether the change matters to an unbound host of another service. The rest are left
+    /// alone, because a write makes a client's next update out of sequence.
+    fn affects(&self, other: &'a Service) -> bool {
+        if other.id == self.changed {
+            return false;
+        }
+
+        let before = Lookup::new(self.before, Scope::of(other));
+        let after = self.lookup(other);
+        let is_unbound =
+            |host: &&String| other.guards.bindings.get(*host).and_then(Binding::bound).is_none();
+        served_hosts(self.after, &other.spec).iter().filter(is_unbound).any(|host| {
+            before.find(host).map(Record::name) != after.find(host).map(Record::name)
+                || before.certain(host) != after.certain(host)
+        })
     }
 
     fn lookup(&self, definer: &'a Service) -> Lookup<'a> {
@@ -80,71 +146,40 @@ impl<'a> ServiceChange<'a> {
         Lookup { state: self.after, definer: Scope::of(definer), newcomer }
     }
 
-    fn found_before(&self, definer: &Service, host: &str) -> Option<&'a str> {
-        let old = self.before.services().get(definer.id)?;
-        if !defined_hosts(&old.spec).contains(host) {
-            return None;
-        }
-        Lookup::new(self.before, Scope::of(old)).find(host).map(Record::name)
-    }
+    fn rebind(&self, draft: &mut Draft, definer: &'a Service) -> Result<()> {
+        let old = self.before.services().get(definer.id);
+        let mut earlier = old.map(|old| bound(self.before, old)).unwrap_or_default();
 
-    /// Includes the hosts of the previous spec, to which the orchestrator may roll back by itself.
-    fn bindings_of(&self, definer: &'a Service) -> BTreeMap<String, Binding> {
+        // The hosts of the previous spec stay, because the orchestrator may roll back by itself.
+        let mut bindings = definer.guards.bindings.clone();
+        let dropped = &old.map(|old| hosts_of(old)).unwrap_or_default() - &hosts_of(definer);
+        bindings.retain(|host, _| !dropped.contains(host));
+
         let specs = definer.previous_spec.iter().chain([&definer.spec]);
-        specs
-            .flat_map(|spec| defined_hosts(spec))
-            .filter_map(|host| self.binding(definer, &host).map(|binding| (host, binding)))
-            .collect()
+        for host in specs.flat_map(|spec| served_hosts(self.after, spec)) {
+            if let Some(service) = self.service_for(definer, &host, &earlier)
+                && bindings.get(&host).is_none_or(|binding| binding.service != service)
+            {
+                bindings.insert(host, Binding { service, since: self.after.time() });
+            }
+        }
+
+        earlier.retain(|host, _| dropped.contains(host));
+        former::keep(draft, Scope::of(definer), earlier)?;
+        store(draft, definer, bindings)
     }
 
-    fn binding(&self, definer: &'a Service, host: &str) -> Option<Binding> {
+    /// Returns an empty name if the host has to wait, and `None` for a server outside the cluster.
+    fn service_for(&self, definer: &'a Service, host: &str, earlier: &Logins) -> Option<String> {
         let lookup = self.lookup(definer);
-        let bind = |name: &str| Binding { service: name.to_owned(), since: self.after.time() };
-
-        // A definer from before the feature level has a login service, but no binding yet.
-        let established = definer.guards.bindings.get(host).cloned().or_else(|| {
-            let service = self.found_before(definer, host)?.to_owned();
-            Some(Binding { service, since: Timestamp::ZERO })
-        });
-        let Some(established) = established else {
-            let awaited = self.awaited_sibling(definer, host);
-            return awaited.or_else(|| lookup.find(host).map(Record::name)).map(bind);
-        };
-
-        // The services of one file arrive in any order, so the definer may have come first.
-        if let Some(sibling) = lookup.find_in_stack(host)
-            && sibling.name() != established.service
-            && self.is_from_this_deploy(definer, &established)
-        {
-            return lookup.find(host).map(Record::name).map(bind);
-        }
-        Some(established)
-    }
-
-    fn active_release(&self, definer: &Service) -> Option<&'a Arc<Release>> {
-        let stack = Scope::of(definer).stack()?;
-        self.after.releases_of(stack).into_iter().find(|release| release.is_active())
-    }
-
-    /// Returns the service with this name that the definer's release has yet to create. A namesake
-    /// must not answer for it meanwhile.
-    fn awaited_sibling(&self, definer: &Service, host: &str) -> Option<&'a str> {
-        let release = self.active_release(definer)?;
-        let member = release.member(&format!("{}_{host}", release.stack()))?;
-        let exists = self.after.services().by_name(&member.name).next().is_some();
-        (member.spec.is_some() && !exists).then_some(member.name.as_str())
-    }
-
-    fn is_from_this_deploy(&self, definer: &Service, binding: &Binding) -> bool {
-        let state = self.after;
-        if let Some(release) = self.active_release(definer) {
-            return binding.since >= release.meta.created_at;
+        if let Some(name) = lookup.chosen(host).or(earlier.get(host).map(String::as_str)) {
+            return Some(name.to_owned());
         }
 
-        // Docker's clients record no release.
-        let mut tasks = state.tasks().of_service(definer.id);
-        let has_started = tasks.any(|task| task.status.state >= TaskState::Running);
-        let age = state.time().since(binding.since);
-        age.is_zero() || (!has_started && age < CREATION_TIME_MAX)
+        let old = self.before.services().get(definer.id);
+        let is_new = old.is_none_or(|old| !hosts_of(old).contains(host));
+        let found = if is_new { lookup.for_new_url(host) } else { lookup.certain(host) };
+        let may_be_service = is_service_name(host) || !lookup.candidates(host).is_empty();
+        found.or_else(|| may_be_service.then(String::new))
     }
 }

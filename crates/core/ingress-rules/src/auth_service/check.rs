@@ -1,16 +1,16 @@
 //! Refuses a deploy that makes it unclear which service a login URL means.
 //!
-//! A binding ends with its definer, and none is stored below its feature level. A file must
-//! therefore mean the same login service without it, or removing and deploying the stack again
-//! would open a site. This can be decided only once all services of the file are known.
-//! Docker's clients send them one by one, so [`check_new_service`] refuses what is certain by then.
+//! A file must mean the same login service with and without its bindings, because another cluster
+//! has none. This can be decided only once all services of the file are known. Docker's clients
+//! send them one by one, so [`check_new_service`] refuses what is certain by then.
 
 use cluster_state::{Record, State};
 use control_base::error::ControlError;
-use types::{Service, TaskState};
+use types::{Service, TaskState, level};
 
 use super::lookup::Lookup;
-use super::{Resolver, Scope, USE_FULL_NAME, defined_hosts};
+use super::report::describe_refusal;
+use super::{Resolver, Scope, USE_FULL_NAME, defined_hosts, served_hosts};
 
 /// The cluster before and after all changes of a deploy.
 pub struct Deploy<'a> {
@@ -35,24 +35,45 @@ impl<'a> Deploy<'a> {
             hosts.iter().filter_map(|host| self.check_host(service, host)).collect();
 
         let old = self.before.state.services().get(service.id);
-        if old.is_none_or(|old| first_doubt(&self.before, old).is_none()) {
-            refusals.extend(first_doubt(&self.after, service));
+        if old.is_none_or(|old| first_guess(&self.before, old).is_none()) {
+            refusals.extend(first_guess(&self.after, service));
         }
+        refusals.extend(self.check_without_bindings(service));
         refusals
+    }
+
+    /// Refuses a new URL whose service would be guessed again for every routing table.
+    fn check_without_bindings(&self, definer: &Service) -> Option<String> {
+        let state = self.after.state;
+        if state.feature_level() >= level::LOGINS {
+            return None;
+        }
+
+        let old = self.before.state.services().get(definer.id);
+        let known = old.map(|old| defined_hosts(&old.spec)).unwrap_or_default();
+        let lookup = Lookup::new(state, Scope::of(definer));
+        served_hosts(state, &definer.spec).difference(&known).find_map(|host| {
+            let name = lookup.resolve(host).filter(|name| lookup.is_guess(host, name))?;
+            Some(describe_refusal(host, &name))
+        })
     }
 
     /// Refuses a service of the definer's stack that is named like a different login service.
     fn check_host(&self, definer: &Service, host: &str) -> Option<String> {
         let lookup = Lookup::new(self.after.state, Scope::of(definer));
         let sibling = lookup.find_in_stack(host)?.name();
+        if lookup.stated(host).is_some() {
+            return None;
+        }
 
+        let is_other = |asked: String| !asked.eq_ignore_ascii_case(sibling);
         let old = self.before.state.services().get(definer.id);
         let is_unclear = match old.filter(|old| defined_hosts(&old.spec).contains(host)) {
             Some(old) => {
-                let asked = self.before.resolve(Scope::of(old), host);
-                !self.before.exists(sibling) && asked.is_some_and(|asked| asked != sibling)
+                let asked = self.before.lookup(Scope::of(old)).resolve(host);
+                !self.before.exists(sibling) && asked.is_some_and(is_other)
             }
-            None => lookup.is_ambiguous(host),
+            None => lookup.is_ambiguous(host) || lookup.resolve(host).is_some_and(is_other),
         };
 
         is_unclear.then(|| {
@@ -65,14 +86,21 @@ impl<'a> Deploy<'a> {
 }
 
 /// Refuses a new service that is named like the login service of a running service of its stack.
-/// While a service has not started, it may be from the same deploy and mean the new one.
+/// Also refuses one whose login service would be a guess that the cluster cannot store.
 pub fn check_new_service(before: &State, after: &State, new: &Service) -> Result<(), ControlError> {
-    let stack = Scope::of(new).stack();
-    if stack.is_none() || before.enabled_ingress().is_none() {
+    if before.enabled_ingress().is_none() {
         return Ok(());
     }
 
     let deploy = Deploy::new(before, after);
+    if let Some(cause) = deploy.check_without_bindings(new) {
+        return Err(ControlError::Precondition(cause));
+    }
+
+    let stack = Scope::of(new).stack();
+    if stack.is_none() {
+        return Ok(());
+    }
     for definer in before.services().iter().filter(|other| Scope::of(other).stack() == stack) {
         let mut tasks = before.tasks().of_service(definer.id);
         if tasks.any(|task| task.status.state == TaskState::Running)
@@ -86,7 +114,7 @@ pub fn check_new_service(before: &State, after: &State, new: &Service) -> Result
     Ok(())
 }
 
-fn first_doubt(resolver: &Resolver<'_>, service: &Service) -> Option<String> {
+fn first_guess(resolver: &Resolver<'_>, service: &Service) -> Option<String> {
     let mut routes = service.spec.options.routes.values();
-    routes.find_map(|route| resolver.doubt(Scope::of(service), route))
+    routes.find_map(|route| resolver.forbidden_guess(Scope::of(service), route))
 }

@@ -26,19 +26,14 @@ impl<'a> Lookup<'a> {
         Self { state, definer, newcomer: None }
     }
 
-    /// Finds the service that a host means: one of the definer's stack, one with this full name, or
-    /// the only one with this alias on a shared network. `NAME.NETWORK` selects the network.
+    /// Finds the best match for a host: a service of the definer's stack, one with this full name,
+    /// or the only one with this alias on a shared network. `NAME.NETWORK` selects the network.
     pub(super) fn find(&self, host: &str) -> Option<&'a Service> {
         if host == "localhost" {
             return None;
         }
         if let Some((name, network)) = host.split_once('.') {
-            let network = self.state.networks().by_name(network).next()?;
-            // An unrelated network must not capture an outside server, such as `auth.internal`.
-            if !self.visible_networks().contains(&network.id) {
-                return None;
-            }
-            return only(&self.on_networks(name, &[network.id].into()));
+            return only(&self.on_named_network(name, network));
         }
         if self.is_ambiguous(host) {
             return None;
@@ -53,6 +48,30 @@ impl<'a> Lookup<'a> {
             return only(&self.on_networks(host, &self.traefik_networks()));
         }
         only(&neighbors)
+    }
+
+    /// Returns the names of all services that a host could mean.
+    pub(super) fn candidates(&self, host: &str) -> BTreeSet<String> {
+        let services = match host.split_once('.') {
+            Some((name, network)) => self.on_named_network(name, network),
+            None if host == "localhost" => Vec::new(),
+            None => {
+                let mut services = self.on_networks(host, &self.visible_networks());
+                services.extend(self.find_in_stack(host).into_iter().chain(self.named(host, host)));
+                services
+            }
+        };
+        services.into_iter().map(|service| service.name().to_owned()).collect()
+    }
+
+    /// An unrelated network must not capture an outside server, such as `auth.internal`.
+    fn on_named_network(&self, name: &str, network: &str) -> Vec<&'a Service> {
+        match self.state.networks().by_name(network).next() {
+            Some(network) if self.visible_networks().contains(&network.id) => {
+                self.on_networks(name, &[network.id].into())
+            }
+            _ => Vec::new(),
+        }
     }
 
     /// Finds the service that has this name in the definer's compose file.
@@ -100,7 +119,7 @@ impl<'a> Lookup<'a> {
         }
     }
 
-    fn owner(&self, scope: Scope<'_>) -> Option<&'a Arc<Stack>> {
+    pub(super) fn owner(&self, scope: Scope<'_>) -> Option<&'a Arc<Stack>> {
         let recorded_id = if scope.id == self.newcomer { None } else { scope.id };
         owning_stack(self.state, recorded_id, scope.spec)
     }

@@ -42,9 +42,9 @@ fn a_host_may_name_a_network_or_be_on_one_of_traefik() {
     proxy.task.networks = member("edge_traefik", "proxy", &[]).task.networks;
     let mut world = World::running([
         member("sso_server", "proxy", &[]),
+        proxy,
         member("wiki_labels", "private", &[SSO]),
         site_asking("docs", "proxy", "server.proxy"),
-        proxy,
     ]);
     assert_eq!(world.asked_by("docs"), "sso_server");
 
@@ -116,7 +116,7 @@ fn a_deployer_can_create_the_login_service_that_an_admins_route_names() {
     assert_eq!(world.asked_by("wiki"), "shop_auth");
 }
 
-fn refusals_of_deploy(world: &World, specs: &[ServiceSpec]) -> String {
+pub(super) fn refusals_of_deploy(world: &World, specs: &[ServiceSpec]) -> String {
     let mut checker = Checker::new(&world.state, Timestamp::ZERO);
     for spec in specs {
         let change = pb::proposed_change::Change::Service(spec.into());
@@ -146,17 +146,29 @@ fn a_site_that_alone_finds_its_login_service_stays_and_is_reported() {
     assert!(refusals_of_deploy(&world, &[site_using("docs", "proxy", "sso")]).contains("assumed"));
 
     world.launch(member("wiki_server", "private", &[]));
+    assert_eq!(world.asked_by("wiki"), "sso_server");
+
+    world.remove_service("wiki_server");
+    world.remove_service("sso_server");
+    world.launch(member("other_server", "proxy", &[]));
     assert_eq!(world.asked_by("wiki"), "nobody");
 }
 
 #[test]
 fn a_site_keeps_the_one_of_two_login_services_that_is_on_its_network() {
-    let world = World::running([
-        member("sso_server", "proxy", &[SSO]),
-        member("staging_server", "private", &[SSO]),
-        site_using("wiki", "proxy", "sso"),
-    ]);
+    let mut world = World::with_entry_node(MIDDLEWARE);
+    world.launch(member("sso_server", "proxy", &[SSO]));
+    world.launch(member("staging_server", "private", &[SSO]));
+    world.launch(site_using("wiki", "proxy", "sso"));
+    world.store(Action::Raise { level: LOGINS });
     assert_eq!(world.asked_by("wiki"), "sso_server");
+
+    world.launch(site_using("docs", "proxy", "sso"));
+    assert_eq!(world.asked_by("docs"), "nobody", "a new site has two candidates");
+    assert_eq!(world.asked_by("wiki"), "sso_server");
+
+    world.remove_service("sso_server");
+    assert_eq!(world.asked_by("wiki"), "nobody");
 }
 
 #[test]
@@ -185,6 +197,9 @@ fn a_file_cannot_gain_a_namesake_of_its_login_service() {
         let mut world = World::with_entry_node(level);
         world.launch(member("sso_server", "proxy", &[]));
         world.launch(site_asking("wiki", "proxy", "server"));
+        if level == LOGINS {
+            world.store_binding("wiki_web", "sso_server");
+        }
 
         let file =
             |host| [member("wiki_server", "private", &[]), site_asking("wiki", "proxy", host)];

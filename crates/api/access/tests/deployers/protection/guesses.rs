@@ -1,0 +1,250 @@
+//! A guess never decides a login.
+
+use monitoring::problems::{self, Managers};
+use types::ingress::guards::{AWAITED_LOGINS_LABEL, LOGIN_LABEL_PREFIX};
+use types::level::{FORMER_BINDINGS, LOGINS, MIDDLEWARE};
+
+use super::resolution::refusals_of_deploy;
+use super::*;
+
+fn wiki() -> ServiceSpec {
+    site_asking("wiki", "proxy", "server")
+}
+
+/// Returns a service with the alias `server` on the network of [`wiki`].
+fn server_of(stack: &str) -> ServiceSpec {
+    member(&format!("{stack}_server"), "proxy", &[])
+}
+
+impl World {
+    /// Returns the messages of the critical problems that ask for a confirmation.
+    fn login_alerts(&self) -> String {
+        let all = problems::list(&self.state, &Managers::default(), Timestamp::ZERO).into_iter();
+        let alerts = all.filter(|problem| problem.kind == "route-login" && problem.critical);
+        alerts.map(|problem| problem.message).collect()
+    }
+
+    fn ask_host(&mut self, host: &str) {
+        let routes = site_asking("wiki", "proxy", host).options.routes;
+        self.update(&ADMIN, "wiki_web", |spec| spec.options.routes = routes).unwrap();
+    }
+}
+
+#[test]
+fn a_binding_outside_the_stack_is_shown_in_the_deploy_and_with_the_route() {
+    let mut world = World::running([server_of("sso")]);
+    let checked = dry_run(Checker::new(&world.state, Timestamp::ZERO), &wiki());
+    assert_eq!(checked.refusals.concat(), "");
+    assert!(checked.warnings.concat().contains("means service sso_server outside"), "{checked:?}");
+
+    world.launch(wiki());
+    let routes = ingress::status::routes(&world.state, Timestamp::ZERO, |_, _| Default::default());
+    assert_eq!(routes[0].login_services, ["sso_server"]);
+    assert_eq!(world.login_alerts(), "");
+}
+
+#[test]
+fn a_binding_outlives_its_stack() {
+    for host in ["server", "server.proxy"] {
+        let site = site_asking("wiki", "proxy", host);
+        let mut world = World::running([server_of("sso"), site.clone(), server_of("other")]);
+        world.remove_service("sso_server");
+        world.remove_service("wiki_web");
+
+        world.launch(site);
+        assert_eq!(world.asked_by("wiki"), "nobody", "{host}");
+
+        world.launch(server_of("sso"));
+        assert_eq!(world.asked_by("wiki"), "sso_server", "{host}");
+    }
+}
+
+#[test]
+fn a_binding_outlives_its_url() {
+    let mut world = World::running([server_of("sso"), wiki()]);
+    world.ask_host("first_login");
+    world.ask_host("second_login");
+    world.remove_service("sso_server");
+    world.launch(server_of("other"));
+
+    world.ask_host("server");
+    assert_eq!(world.asked_by("wiki"), "nobody");
+    world.launch(server_of("sso"));
+    assert_eq!(world.asked_by("wiki"), "sso_server");
+}
+
+#[test]
+fn a_renamed_site_is_not_bound_to_a_namesake() {
+    for is_removed_first in [true, false] {
+        let mut world = World::running([server_of("sso"), wiki(), server_of("other")]);
+        world.remove_service("sso_server");
+        if is_removed_first {
+            world.remove_service("wiki_web");
+        }
+
+        let mut renamed = site_asking("docs", "proxy", "server");
+        renamed.annotations = labeled("wiki_app", "wiki");
+        assert!(refusals_of_deploy(&world, &[renamed.clone()]).contains("cannot be assumed"));
+        world.launch(renamed);
+        assert_eq!(world.asked_by("docs"), "nobody");
+    }
+}
+
+#[test]
+fn a_file_that_comes_back_with_a_namesake_does_not_move_the_binding() {
+    let mut world = World::running([server_of("sso"), wiki()]);
+    world.remove_service("wiki_web");
+
+    let file = [member("wiki_server", "private", &[]), wiki()];
+    assert!(refusals_of_deploy(&world, &file).contains("can mean service wiki_server"));
+    for spec in file {
+        world.create(&ADMIN, spec).unwrap();
+    }
+    assert_eq!(world.asked_by("wiki"), "sso_server");
+    assert!(world.login_alerts().contains("not wiki_server"));
+}
+
+#[test]
+fn a_service_that_comes_after_the_site_is_not_bound_by_its_short_name() {
+    for level in [LOGINS, FORMER_BINDINGS] {
+        for namesake in [server_of("other"), plain("server")] {
+            let mut world = World::with_entry_node(level);
+            world.launch(wiki());
+            world.launch(namesake);
+            assert_eq!(world.asked_by("wiki"), "nobody");
+            assert!(world.login_alerts().contains("nobody has confirmed"));
+        }
+    }
+}
+
+#[test]
+fn a_client_that_sends_services_one_by_one_gets_only_that_of_its_file() {
+    for level in [LOGINS, FORMER_BINDINGS] {
+        for namesake in [server_of("other"), plain("server")] {
+            let mut world = World::with_entry_node(level);
+            world.launch(namesake);
+            world.create(&ADMIN, wiki()).unwrap();
+            world.run_current_spec("wiki_web");
+            assert_eq!(world.asked_by("wiki"), "nobody");
+
+            let before = world.state.clone();
+            let own = world.create(&ADMIN, server_of("wiki")).unwrap();
+            auth_service::check::check_new_service(&before, &world.state, &own).unwrap();
+            assert_eq!(world.asked_by("wiki"), "wiki_server");
+            assert_eq!(world.login_alerts(), "");
+        }
+    }
+}
+
+#[test]
+fn a_service_of_the_file_is_meant_although_the_deploy_leaves_it_out() {
+    for level in [MIDDLEWARE, LOGINS, FORMER_BINDINGS] {
+        let mut world = World::with_entry_node(level);
+        world.launch(server_of("other"));
+
+        let mut site = wiki();
+        site.annotations.labels.insert(AWAITED_LOGINS_LABEL.into(), "server".into());
+        assert_eq!(refusals_of_deploy(&world, &[site.clone()]), "");
+        world.launch(site);
+        assert_eq!(world.asked_by("wiki"), "nobody", "level {level}");
+
+        world.launch(server_of("wiki"));
+        assert_eq!(world.asked_by("wiki"), "wiki_server", "level {level}");
+    }
+}
+
+#[test]
+fn a_name_with_two_candidates_binds_to_neither_even_if_one_leaves() {
+    let mut world = World::running([server_of("sso"), server_of("other"), wiki()]);
+    assert_eq!(world.asked_by("wiki"), "nobody");
+    assert!(world.login_alerts().contains("other_server or sso_server"));
+
+    world.remove_service("sso_server");
+    assert_eq!(world.asked_by("wiki"), "nobody");
+}
+
+#[test]
+fn a_second_candidate_is_critical_until_the_full_name_confirms_one() {
+    let mut world = World::running([server_of("sso"), wiki(), server_of("other")]);
+    assert_eq!(world.asked_by("wiki"), "sso_server");
+    assert!(world.login_alerts().contains("still means service sso_server, not other_server"));
+
+    world.ask_host("sso_server");
+    assert_eq!(world.login_alerts(), "");
+
+    world.remove_service("sso_server");
+    world.roll_back(&ADMIN, "wiki_web").unwrap();
+    assert_eq!(world.asked_by("wiki"), "nobody");
+}
+
+#[test]
+fn a_label_selects_the_service_that_has_no_fuller_name() {
+    let mut world = World::running([plain("server"), server_of("other"), wiki()]);
+    let key = format!("{LOGIN_LABEL_PREFIX}server");
+    assert_eq!(world.asked_by("wiki"), "nobody");
+    assert!(world.login_alerts().contains(&key));
+
+    world.update(&ADMIN, "wiki_web", |spec| label(spec, &key, "server")).unwrap();
+    assert_eq!(world.asked_by("wiki"), "server");
+    assert_eq!(world.login_alerts(), "");
+}
+
+#[test]
+fn a_deployer_gets_no_other_login_service_by_a_label_or_by_a_removal() {
+    let mut world = World::running([server_of("sso")]);
+    let shop = deployer("shop");
+    world.grant("shop", |request| request.add_hosts.push("shop.test".into())).unwrap();
+
+    let mut site = site_asking("shop", "", "server");
+    world.create(&shop, member("shop_server", "", &[])).unwrap();
+    let id = world.create(&shop, site.clone()).unwrap().id.to_string();
+    world.edit(&shop, |draft, _| service::remove(draft, &id)).unwrap();
+    assert_eq!(world.state.ingress().unwrap().former_bindings[0].service, "shop_server");
+
+    label(&mut site, &format!("{LOGIN_LABEL_PREFIX}server"), "sso_server");
+    world.create(&shop, site).unwrap();
+    assert_eq!(world.asked_by("shop"), "nobody");
+}
+
+#[test]
+fn nothing_is_guessed_while_a_removal_would_forget_it() {
+    for level in [MIDDLEWARE, LOGINS] {
+        let mut world = World::with_entry_node(level);
+        world.launch(server_of("other"));
+        assert!(refusals_of_deploy(&world, &[wiki()]).contains("cannot be assumed"), "{level}");
+    }
+
+    let mut world = World::with_entry_node(LOGINS);
+    world.launch(server_of("other"));
+    world.launch(wiki());
+    assert_eq!(world.asked_by("wiki"), "nobody");
+}
+
+#[test]
+fn a_site_of_the_last_release_stays_up_and_keeps_its_binding() {
+    let mut world = World::with_entry_node(LOGINS);
+    world.launch(server_of("sso"));
+    world.launch(wiki());
+    world.store_binding("wiki_web", "sso_server");
+
+    world.launch(server_of("other"));
+    assert_eq!(refusals_of_deploy(&world, &[wiki()]), "");
+    assert_eq!(world.asked_by("wiki"), "sso_server");
+    assert!(world.login_alerts().contains("not other_server"));
+
+    world.store(Action::Raise { level: FORMER_BINDINGS });
+    world.remove_service("wiki_web");
+    world.create(&ADMIN, wiki()).unwrap();
+    assert_eq!(world.asked_by("wiki"), "sso_server");
+}
+
+#[test]
+fn the_deploy_of_a_site_binds_a_middleware_that_came_before_its_login_service() {
+    let mut world = World::running([member("edge_labels", "proxy", &[SSO]), server_of("sso")]);
+    let site = site_using("wiki", "private", "sso");
+    let checked = dry_run(Checker::new(&world.state, Timestamp::ZERO), &site);
+    assert!(checked.warnings.concat().contains("means service sso_server outside"), "{checked:?}");
+
+    world.launch(site);
+    assert_eq!(world.asked_by("wiki"), "sso_server");
+}
