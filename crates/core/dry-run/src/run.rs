@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use cluster_state::{Action, Change, Draft, State, Step, StepError};
 use leadership::stages::{self, Stage, StageKind};
-use orchestrator::{Absence, absence};
 use types::entropy::SeededEntropy;
 use types::{Entropy, Task, TaskId, TaskState, TaskStatus, Timestamp};
 

@@ -187,6 +187,9 @@ pub const ADMISSION: u32 = 5;
 /// Tasks outlive a short absence of their node. An earlier leader would stop them.
 pub const ABSENT_TASKS: u32 = 6;
 
+/// The binding of a login service outlives the service that has its URL.
+pub const FORMER_BINDINGS: u32 = 6;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = 6;
 

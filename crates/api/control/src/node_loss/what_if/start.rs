@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use cluster_state::{Action, Draft, State, Step};
 use dry_run::Budget;
-use types::{Node, NodeId, NodeState, Service, ServiceId, ServiceMode, Timestamp};
+use orchestrator::{Absence, absence};
+use types::{Node, NodeId, NodeState, Service, ServiceId, ServiceMode, TaskState, Timestamp};
 
 /// Returns the services that have scaled to zero, and that the next request would start.
 pub(super) fn sleeping_services(state: &State) -> BTreeSet<ServiceId> {
