@@ -112,7 +112,7 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
             ("Copies", "COPIES"),
             ("Services", "SERVICES"),
         ],
-        extra: &[("Digest", "DIGEST")],
+        extra: &[("Digest", "DIGEST"), ("Projects", "PROJECTS")],
         table: None,
         rows: shown.map(|image| row(image, listed.managers)).collect(),
     };
@@ -159,6 +159,7 @@ fn row(image: &ImageSummary, managers: u32) -> Row {
         ("Pushed", json!(pushed)),
         ("Copies", json!(format!("{}/{managers}", image.copies))),
         ("Services", json!(image.services.join(","))),
+        ("Projects", json!(image.projects.join(","))),
     ];
     Row::from_iter(fields.map(|(key, value)| (key.to_owned(), value)))
 }

@@ -70,7 +70,7 @@ pub(crate) struct LsArgs {
 }
 
 /// Parses a stack name. An empty one is rejected, because it would match every stack.
-fn name(text: &str) -> Result<String, &'static str> {
+pub(crate) fn name(text: &str) -> Result<String, &'static str> {
     let is_usual = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if text.starts_with(|c: char| c.is_ascii_alphanumeric()) && text.chars().all(is_usual) {
         Ok(text.to_owned())
@@ -98,7 +98,9 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
         Command::Rm { wait, stacks } => {
             let mut errors = Vec::new();
             for stack in &stacks {
-                if let Err(error) = ::deploy::remove(client, stack, &wait).await {
+                let removal = Box::pin(::deploy::remove(client, stack, &wait));
+                let lease = ::deploy::release::Lease::new(client, stack, wait.timeout);
+                if let Err(error) = Box::pin(lease.hold(removal)).await {
                     errors.push(error);
                 }
             }

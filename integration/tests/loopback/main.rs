@@ -53,6 +53,7 @@ mod node_loss;
 mod other_roots;
 mod platforms;
 mod project_sources;
+mod projects;
 mod reboots;
 mod recovery;
 mod redeploys;

@@ -140,7 +140,7 @@ services:
         let plain: Vec<_> = tags.lines().filter(|it| it.starts_with("crm-")).collect();
         assert_eq!(plain, ["crm-base"]);
     }
-    let private = "build.swarmd.internal/crm-web";
+    let private = "build.swarmd.internal/crm/crm-web";
     let refused = run("ci", &format!("{create}2 {private} 2>&1 || true"))?;
     assert!(refused.contains("does not belong"), "{refused}");
     Ok(())

@@ -2,17 +2,23 @@
 
 use std::collections::BTreeSet;
 use std::io::Write;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use compose::{Build, Pull, Service, Stack};
+use deploy::builds::{Built, Suspicion, uses_of_name};
+use deploy::release::revision_of;
 use manager_client::pin;
 use types::image::build_name;
-use wire::swarm::v1::CommitImageResponse;
+use types::level::PROJECT_BUILDS;
 
+use super::images_from;
+use super::local_tags::{self, MovedTag};
 use crate::client::Client;
 use crate::error::{CliError, Result};
+use crate::image::lost;
 use crate::image::platforms::{Nodes, Platform};
-use crate::image::{lost, push};
+use crate::image::push::{self, Origin};
 use crate::out;
 use crate::resolve::Named;
 use crate::spec::build::container_mut;
@@ -44,80 +50,139 @@ impl Builds {
     }
 }
 
-/// Builds the required images, and pushes them. A name that the cluster already stores moves only
-/// once all builds have succeeded.
-///
-/// The local engine may be a node's, where a service runs whatever has the tag that it names. So an
-/// image gets its plain tag only after the cluster stores that name and refuses it to other stacks.
-/// Returns the images that did not get that tag.
-pub(super) async fn run(client: &Client, stack: &Stack, builds: Builds) -> Result<Vec<String>> {
-    let to_build = images_to_build(Some(client), stack, builds).await?;
-    if to_build.is_empty() {
-        return Ok(Vec::new());
+/// The images of one command, from their builds until the cluster accepts or refuses them.
+pub(super) struct Images<'a> {
+    client: &'a Client,
+    pub(super) built: Built,
+    /// The images that did not get their plain tag in the local engine.
+    pub(super) untagged: Vec<String>,
+    moved_tags: Vec<MovedTag>,
+}
+
+impl<'a> Images<'a> {
+    pub(super) fn new(client: &'a Client) -> Self {
+        Self { client, built: Built::default(), untagged: Vec::new(), moved_tags: Vec::new() }
     }
 
-    let nodes = Nodes::fetch(client).await;
-    let foreign = foreign_platform(&nodes).await;
+    /// Stages the images of another project instead of building them.
+    pub(super) async fn take_from(&mut self, stack: &Stack, source: &str) -> Result<()> {
+        self.built = Built::begin(self.client, &stack.name).await?;
+        images_from::stage(self.client, stack, source, &mut self.built).await
+    }
 
-    let mut unpushed = Vec::new();
-    let mut untagged = Vec::new();
-    for (service, build) in &to_build {
-        let sets_platform = build.flags.iter().any(|flag| flag.starts_with("--platform="));
-        let platform = if sets_platform { None } else { foreign };
-        let target = platform
-            .map(|platform| format!(" for {platform}, the platform of the nodes"))
-            .unwrap_or_default();
-        out::note(&format!("building image {}{target}", service.image));
-        docker_build(&service.image, build, platform).await?;
+    /// Builds the required images, and pushes them. If the cluster already stores a name, its image
+    /// is pushed only once all builds have succeeded.
+    ///
+    /// The local engine may be a node's, where a service runs whatever has the tag that it names.
+    /// So an image gets its plain tag only after the cluster stores that name and refuses it to
+    /// other stacks.
+    pub(super) async fn build(&mut self, stack: &Stack, builds: Builds) -> Result<()> {
+        let client = self.client;
+        let to_build = images_to_build(Some(client), stack, builds).await?;
+        if to_build.is_empty() {
+            return Ok(());
+        }
 
-        // The next build may start from this image, so the tag cannot wait for the end.
-        let image = &service.image;
-        let is_exposed = match pin::stored(client, image).await? {
-            Some(stored) => {
-                unpushed.push(image);
-                stored.is_name_exposed
+        self.built = Built::begin(client, &stack.name).await?;
+        let nodes = Nodes::fetch(client).await;
+        let foreign = foreign_platform(&nodes).await;
+
+        let mut unpushed = Vec::new();
+        for (service, build) in &to_build {
+            let image = &service.image;
+            let sets_platform = build.flags.iter().any(|flag| flag.starts_with("--platform="));
+            let platform = if sets_platform { None } else { foreign };
+            let target = platform
+                .map(|platform| format!(" for {platform}, the platform of the nodes"))
+                .unwrap_or_default();
+            out::note(&format!("building image {image}{target}"));
+
+            // A context that is a URL has no revision.
+            let revision = revision_of(Path::new(&build.context));
+            let tag = build_name(&stack.name, image);
+            docker_build(image, &tag, build, platform).await?;
+
+            // The next build may start from this image, so the tag cannot wait for the end.
+            let is_exposed = match pin::stored(client, &stack.name, image).await? {
+                Some(stored) => {
+                    unpushed.push((image, revision));
+                    stored.is_name_exposed
+                }
+                None => self.push(image, &revision, &nodes).await?,
+            };
+
+            if is_exposed {
+                warn_of_withheld_tag(image, &tag);
+                self.untagged.push(image.clone());
+            } else {
+                self.moved_tags.push(local_tags::move_to_build(image, &tag).await?);
             }
-            None => push_built(client, image, &nodes).await?.is_name_exposed,
+        }
+
+        for (image, revision) in unpushed {
+            self.push(image, &revision, &nodes).await?;
+        }
+        Ok(())
+    }
+
+    /// Pushes a built image. Returns whether its name is exposed.
+    async fn push(&mut self, image: &str, revision: &str, nodes: &Nodes) -> Result<bool> {
+        let project = self.built.project();
+        let origin = if self.built.is_staged() {
+            Origin::Build { project, revision }
+        } else {
+            warn_of_shared_name(self.client, project, image).await?;
+            Origin::Unknown
         };
 
-        if is_exposed {
-            warn_of_withheld_tag(image);
-            untagged.push(image.clone());
-        } else {
-            tag_plainly(image).await?;
+        let tag = build_name(project, image);
+        let pushed = push::from_engine(self.client, (&tag, image), nodes, None, origin).await?;
+        self.built.insert(pushed.reference);
+        Ok(pushed.is_name_exposed)
+    }
+
+    /// Returns the result of the command. If that has failed, it first removes the images that the
+    /// cluster has not accepted, and points their local tags back.
+    pub(super) async fn finish<T>(self, result: Result<T>) -> Result<T> {
+        if result.is_ok() {
+            return result;
         }
-    }
 
-    for image in unpushed {
-        push_built(client, image, &nodes).await?;
+        // The failure of the command matters more, and a staged image expires by itself.
+        let _expires = self.built.withdraw(self.client).await;
+        for tag in self.moved_tags {
+            let built = self.built.get(&tag.name);
+            let Ok(current) = pin::stored(self.client, self.built.project(), &tag.name).await
+            else {
+                break;
+            };
+            if current.is_none_or(|current| Some(current.pinned.reference()) != built) {
+                tag.undo().await;
+            }
+        }
+        result
     }
-    Ok(untagged)
 }
 
-async fn push_built(client: &Client, image: &str, nodes: &Nodes) -> Result<CommitImageResponse> {
-    push::from_engine(client, (&build_name(image), image), nodes, None).await
+async fn warn_of_shared_name(client: &Client, project: &str, image: &str) -> Result<()> {
+    let uses = uses_of_name(client, image).await?;
+    if let Some(other) = uses.iter().find(|used| used.project != project) {
+        out::note_with_hints(&format!(
+            "warning: project {} also uses image {image}, and below feature level {PROJECT_BUILDS} \
+             its next deploy may get this build\nhint: upgrade all managers, or use a different \
+             image name in each project",
+            other.project
+        ));
+    }
+    Ok(())
 }
 
-fn warn_of_withheld_tag(image: &str) {
+fn warn_of_withheld_tag(image: &str, tag: &str) {
     out::note_with_hints(&format!(
         "warning: a service of another stack names image {image}, so the local engine has the new \
-         image only as {}, and \"FROM {image}\" does not use it\nhint: use a different image name \
-         in one of the two",
-        build_name(image)
+         image only as {tag}, and \"FROM {image}\" does not use it\nhint: use a different image \
+         name in one of the two"
     ));
-}
-
-/// Gives a built image the tag that Docker Compose would give it.
-async fn tag_plainly(image: &str) -> Result<()> {
-    let mut tag = Command::new("docker");
-    tag.args(["image", "tag", "--", &build_name(image), image]);
-    match push::blocking(move || tag.output().map_err(push::no_docker)).await? {
-        done if done.status.success() => Ok(()),
-        done => Err(CliError::Failed(format!(
-            "cannot tag image {image}: {}",
-            String::from_utf8_lossy(&done.stderr).trim()
-        ))),
-    }
 }
 
 /// Returns the platform of most nodes if no node could run what the local engine builds by default.
@@ -203,8 +268,14 @@ async fn is_available(
     service: &Service,
     builds: Builds,
 ) -> Result<bool> {
-    if pin::stored(client, &service.image).await?.is_some() {
-        return Ok(!lost::includes(client, &service.image).await);
+    if let Some(stored) = pin::stored(client, &stack.name, &service.image).await? {
+        let Some(Suspicion { running, .. }) = Suspicion::of(client, &stack.name, &stored).await?
+        else {
+            return Ok(!lost::includes(client, stored.pinned.reference()).await);
+        };
+        // At a lower level, the image may as well be from this project's `compose build`. Building
+        // it again is right in both cases.
+        return Ok(running.is_some() && deploy::feature_level(client).await? >= PROJECT_BUILDS);
     }
     let has_image = service.build.as_ref().is_some_and(|build| build.has_image);
     if !has_image || service.pull == Some(Pull::Never) {
@@ -218,12 +289,25 @@ async fn is_available(
     {
         return Ok(true);
     }
-    Ok(pin::is_in_registry(client, &service.image, builds.with_registry_auth).await)
+
+    // A manager that knows no registries answers without a digest. If another project has built the
+    // name, the plan would then borrow that build.
+    let with_login = builds.with_registry_auth;
+    if pin::stored(client, "", &service.image).await?.is_some() {
+        let found = pin::in_registry(client, &service.image, with_login).await;
+        return Ok(found.is_ok_and(|reference| !reference.is_empty()));
+    }
+    Ok(pin::is_in_registry(client, &service.image, with_login).await)
 }
 
-async fn docker_build(image: &str, build: &Build, platform: Option<&Platform>) -> Result<()> {
+async fn docker_build(
+    image: &str,
+    tag: &str,
+    build: &Build,
+    platform: Option<&Platform>,
+) -> Result<()> {
     let mut command = Command::new("docker");
-    command.arg("build").arg(format!("--tag={}", build_name(image)));
+    command.arg("build").arg(format!("--tag={tag}"));
     command.args(platform.map(|platform| format!("--platform={platform}")));
     command.args(&build.flags).args(["--", &build.context]);
     command.envs(build.env.iter().cloned());

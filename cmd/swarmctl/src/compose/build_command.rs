@@ -4,9 +4,9 @@ use std::process::Command;
 
 use clap::Args;
 use compose::Host;
-use deploy::release::with_lease;
+use deploy::release::Lease;
 
-use super::build::{self, Builds};
+use super::build::{self, Builds, Images};
 use super::{ProjectArgs, report};
 use crate::client::Client;
 use crate::error::{CliError, Result};
@@ -91,8 +91,19 @@ pub(super) async fn run(
     }
 
     // The push moves tags that a deploy may be reading.
-    let built = Box::pin(build::run(client, &stack, builds));
-    let untagged = Box::pin(with_lease(client, (&stack.name, None), built)).await?;
+    let lease = Lease::new(client, &stack.name, None);
+    let built = Box::pin(async {
+        let mut images = Images::new(client);
+        let result = Box::pin(async {
+            images.build(&stack, builds).await?;
+            lease.acquire().await?;
+            images.built.accept(client).await?;
+            Ok(images.untagged.clone())
+        })
+        .await;
+        images.finish(result).await
+    });
+    let untagged = Box::pin(lease.hold(built)).await?;
 
     let is_pushed = |service: &&compose::Service| {
         args.push && service.build.as_ref().is_some_and(|build| build.has_image)

@@ -1,6 +1,7 @@
 //! `compose down`.
 
 use clap::Args;
+use deploy::release::with_lease;
 use types::level::STOPPED_SERVICES;
 use wire::api;
 
@@ -34,7 +35,23 @@ pub(super) async fn run(
     args: &DownArgs,
     dry_run: bool,
 ) -> Result<()> {
-    let deployed = project.deployed(client, &args.services).await?;
+    let identified = project.identify()?;
+    let name = identified.name.clone();
+
+    // The services are listed only after the earlier deploys have ended.
+    let removal = Box::pin(async {
+        let deployed = identified.fetch(client, &args.services).await?;
+        take_down(client, deployed, args, dry_run).await
+    });
+    if dry_run { removal.await } else { Box::pin(with_lease(client, (&name, None), removal)).await }
+}
+
+async fn take_down(
+    client: &Client,
+    deployed: Deployed,
+    args: &DownArgs,
+    dry_run: bool,
+) -> Result<()> {
     let (removed, kept): (Vec<_>, Vec<_>) =
         deployed.services.iter().partition(|(name, _)| is_removed(&deployed, name, args));
     let mut services: Vec<_> = removed.iter().map(|(_, service)| (*service).clone()).collect();

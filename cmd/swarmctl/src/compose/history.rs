@@ -56,6 +56,7 @@ pub(super) async fn run(client: &Client, project: &ProjectArgs, args: &HistoryAr
             ("Current", "CURRENT"),
             ("CreatedAt", "CREATED AT"),
             ("Error", "ERROR"),
+            ("ImageRevisions", "IMAGE REVISIONS"),
         ],
         table: None,
         rows: releases.iter().map(|r| row(r, is_short)).collect(),
@@ -103,13 +104,25 @@ fn row(release: &Release, is_short: bool) -> Row {
     let shown = |image: &str| if is_short { short(image) } else { image.to_owned() };
     let images: Vec<_> = changed_images.into_iter().map(shown).collect();
 
+    let revisions = release.services.iter().map(|service| service.image_revision.as_str());
+    let revisions: BTreeSet<_> = revisions.filter(|revision| !revision.is_empty()).collect();
+    let image_revisions = Vec::from_iter(revisions).join(", ");
+
+    // Only the table adds to the revision, because scripts read that field.
+    let revision = if is_short && !["", release.revision.as_str()].contains(&&*image_revisions) {
+        format!("{} (images: {image_revisions})", release.revision).trim_start().to_owned()
+    } else {
+        release.revision.clone()
+    };
+
     let started = Timestamp(release.started_at_ns);
     let fields = [
         ("ID", json!(release.number.to_string())),
         ("Created", json!(human::ago(started, human::now()))),
         ("CreatedAt", json!(started.to_string())),
         ("User", json!(release.user)),
-        ("Revision", json!(release.revision)),
+        ("Revision", json!(revision)),
+        ("ImageRevisions", json!(image_revisions)),
         ("Status", json!(status(release))),
         ("Outcome", json!(release.outcome)),
         ("Current", json!(release.is_current)),
@@ -147,7 +160,10 @@ async fn show(client: &Client, stack: &str, releases: &[Release], number: u64) -
 
     lines.push("Services:".to_owned());
     let services = release.services.iter().filter(|s| !s.image.is_empty());
-    lines.extend(services.map(|service| format!("  {}  {}", service.name, service.image)));
+    lines.extend(services.map(|service| match service.image_revision.as_str() {
+        "" => format!("  {}  {}", service.name, service.image),
+        revision => format!("  {}  {}  built from {revision}", service.name, service.image),
+    }));
 
     if changes.from > 0 {
         lines.push(format!("Changes since release {}:", changes.from));

@@ -3,7 +3,7 @@
 
 use clap::Args;
 use compose::{Host, Pull, Service};
-use manager_client::pin;
+use manager_client::pin::{self, Wanted};
 use wire::api::ServiceSpec;
 
 use super::{ProjectArgs, report};
@@ -108,7 +108,7 @@ async fn look_up(
     former_image: Option<&str>,
     args: &PullArgs,
 ) -> Result<Found> {
-    let image = &service.image;
+    let Wanted { image, project, .. } = Wanted::by(&service.spec, &service.image, "");
     let build = service.build.as_ref();
     let is_deployed = before.is_some_and(|before| deploy::names_same_image(before, &service.spec));
     if build.is_some_and(|build| args.ignore_buildable || build.is_always || !build.has_image) {
@@ -117,7 +117,7 @@ async fn look_up(
         return Ok(Found::Skipped("of its pull_policy"));
     } else if is_deployed && args.policy.as_deref() == Some("missing") {
         return Ok(Found::Skipped("it is deployed"));
-    } else if pin::stored(client, image).await?.is_some() {
+    } else if pin::stored(client, project, image).await?.is_some() {
         return Ok(Found::Skipped("the cluster stores it"));
     }
     let newest = pin::in_registry(client, image, args.with_registry_auth).await?;

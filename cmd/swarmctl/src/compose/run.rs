@@ -15,7 +15,7 @@ use types::one_off::OneOff;
 use wire::api::Service;
 
 use self::job::Job;
-use super::build::{self, Builds};
+use super::build::{Builds, Images};
 use super::start::Start;
 use super::streams::StreamArgs;
 use super::up::{self, PartialUp, UpArgs};
@@ -243,10 +243,15 @@ async fn create_job(
     let stack = compose::Stack::of(&project, host).map_err(report::error)?;
 
     let builds = Builds::new(args.build, false, args.with_registry_auth);
-    Box::pin(build::run(client, &stack, builds)).await?;
-
-    let plan = Plan::prepare(client, stack, args.deploy_options()).await?;
-    Box::pin(plan.run_once(client, options)).await
+    let mut images = Images::new(client);
+    let created = Box::pin(async {
+        images.build(&stack, builds).await?;
+        let built = images.built.clone();
+        let plan = Plan::prepare_with(client, stack, args.deploy_options(), built).await?;
+        Box::pin(plan.run_once(client, options)).await
+    })
+    .await;
+    images.finish(created).await
 }
 
 /// Sends standard output to standard error until it is dropped, so that a script reads only what

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use clap::Args;
 use compose::{Dialect, Host, Project, Pull, Stack};
-use deploy::release::with_lease;
+use deploy::release::Lease;
 use deploy::{Options, Plan, Report, TakeOver};
 use rpc::Refusal;
 
-use super::build::{self, Builds};
-use super::{ProjectArgs, report};
+use super::build::{self, Builds, Images};
+use super::{ProjectArgs, images_from, report};
 use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::member_sets::{MemberArgs, Scope};
@@ -65,6 +65,10 @@ pub(super) struct UpArgs {
     /// Do not build an image, even if it is missing
     #[arg(long, conflicts_with = "build")]
     no_build: bool,
+    /// Deploy the images that another project has built, instead of building them
+    #[arg(long, value_name = "PROJECT", conflicts_with = "build")]
+    #[arg(value_parser = crate::stack::name)]
+    images_from: Option<String>,
     /// Replace the project that Docker Compose runs on a node, and keep its data there
     #[arg(long, conflicts_with_all = ["no_wait", "services"])]
     take_over: bool,
@@ -145,6 +149,18 @@ impl UpArgs {
         Err(CliError::Usage(why.to_owned()))
     }
 
+    fn builds(&self) -> Builds {
+        Builds::new(self.build, self.no_build, self.with_registry_auth)
+    }
+
+    fn wait(&self) -> WaitArgs {
+        WaitArgs {
+            detach: self.no_wait,
+            timeout: self.wait_timeout.filter(|timeout| !timeout.is_zero()),
+            quiet: self.quiet_pull,
+        }
+    }
+
     fn options(&self) -> Options {
         Options {
             dialect: Dialect::Compose,
@@ -165,52 +181,37 @@ pub(super) async fn run(
 ) -> Result<()> {
     args.check_supported()?;
     let report = Report::begin(args.quiet_pull || dry_run);
-    let (project, mut stack) = Box::pin(read(client.as_ref().ok(), project, args, dry_run)).await?;
+    let host = Host::current();
+    let project = load(&host, project, args)?;
     let client = match client {
-        Err(error) if args.take_over || !dry_run => return Err(error),
-        client => client,
+        Ok(client) if !dry_run => client,
+        client => return Box::pin(preview(client, project, &host, args, dry_run)).await,
     };
-    let names = project.service_names();
-    let take_over = match client.as_ref().ok().filter(|_| args.take_over) {
-        Some(client) => Box::pin(TakeOver::prepare(client, &mut stack, &names)).await?,
-        None => None,
-    };
-    let builds = Builds::new(args.build, args.no_build, args.with_registry_auth);
-    let options = args.options();
-    let Some(client) = client.as_ref().ok().filter(|_| !dry_run) else {
-        Box::pin(build::preview(client.as_ref().ok(), &mut stack, builds)).await?;
-        let mut plan = Plan::preview(client.as_ref(), stack, options).await?;
-        if let Some(take_over) = &take_over {
-            take_over.keep_images(&mut plan).await?;
-        }
-        warn_of_orphans(&plan, args);
-        let mut lines = take_over.as_ref().map_or(Vec::new(), TakeOver::diff);
-        lines.extend(plan.diff(client.as_ref().ok()).await?);
-        return lines.iter().try_for_each(|line| out::print(&out::escape::line(line)));
-    };
-    let attached = stack.services.iter().filter(|service| service.is_attached);
-    let attached: Vec<_> = attached.map(|service| service.name.clone()).collect();
-    let (name, began) = (stack.name.clone(), out::human::now());
-    let wait = WaitArgs {
-        detach: args.no_wait,
-        timeout: args.wait_timeout.filter(|timeout| !timeout.is_zero()),
-        quiet: args.quiet_pull,
-    };
-    // The lease covers the build, whose push moves the tags that another deploy may be reading.
+    let client = &client;
+
+    // The lease covers every read of the cluster, which an earlier command may still change.
+    let name = project.name.clone();
+    let lease = Lease::new(client, &name, args.wait().timeout);
     let change = Box::pin(async {
-        Box::pin(build::run(client, &stack, builds)).await?;
-        let mut plan = Plan::prepare(client, stack, options).await?;
-        if let Some(take_over) = &take_over {
-            take_over.keep_images(&mut plan).await?;
-        }
-        warn_of_orphans(&plan, args);
-        let subject = Box::pin(plan.subject(client)).await;
-        let change = apply(client, plan, take_over, &wait);
-        let given = args.members.give(client, Scope::Stack, &name).await?;
-        let result = Box::pin(report.follow(client, subject, &wait, change)).await;
-        given.end(client, wait.detach, result).await
+        let names = project.service_names();
+        let mut stack = Box::pin(complete(Some(client), project, &host, dry_run)).await?;
+        let take_over = if args.take_over {
+            Box::pin(TakeOver::prepare(client, &mut stack, &names)).await?
+        } else {
+            None
+        };
+
+        let attached = stack.services.iter().filter(|service| service.is_attached);
+        let attached: Vec<_> = attached.map(|service| service.name.clone()).collect();
+        let began = out::human::now();
+
+        let mut images = Images::new(client);
+        let deploy = Deploy { client, args, lease: &lease, report, take_over };
+        let result = Box::pin(deploy.run(stack, &mut images)).await;
+        images.finish(result).await.map(|()| (attached, began))
     });
-    Box::pin(with_lease(client, (&name, wait.timeout), change)).await?;
+    let (attached, began) = Box::pin(lease.hold(change)).await?;
+
     if args.detach || args.wait || args.no_wait || attached.is_empty() {
         return Ok(());
     }
@@ -223,6 +224,84 @@ pub(super) async fn run(
         ended = Box::pin(logs.run(client, ids)) => ended,
         _ = tokio::signal::ctrl_c() => Ok(()),
     }
+}
+
+/// A deploy that has the lease of its project.
+struct Deploy<'a> {
+    client: &'a Client,
+    args: &'a UpArgs,
+    lease: &'a Lease<'a>,
+    report: Report,
+    take_over: Option<TakeOver<'a>>,
+}
+
+impl Deploy<'_> {
+    async fn run(self, stack: Stack, images: &mut Images<'_>) -> Result<()> {
+        let Self { client, args, lease, report, take_over } = self;
+        match &args.images_from {
+            Some(source) => Box::pin(images.take_from(&stack, source)).await?,
+            None => Box::pin(images.build(&stack, args.builds())).await?,
+        }
+        lease.acquire().await?;
+
+        let name = stack.name.clone();
+        let mut plan =
+            Plan::prepare_with(client, stack, args.options(), images.built.clone()).await?;
+        if let Some(take_over) = &take_over {
+            take_over.keep_images(&mut plan).await?;
+        }
+        warn_of_orphans(&plan, args);
+
+        let wait = args.wait();
+        let subject = Box::pin(plan.subject(client)).await;
+        let change = apply(client, plan, take_over, &wait);
+        let given = args.members.give(client, Scope::Stack, &name).await?;
+        let result = Box::pin(report.follow(client, subject, &wait, change)).await;
+        given.end(client, wait.detach, result).await
+    }
+}
+
+/// Prints what a deploy would change. Without a cluster, a real deploy also ends here, so that an
+/// error in its files is reported first.
+async fn preview(
+    client: Result<Client>,
+    project: Project,
+    host: &Host,
+    args: &UpArgs,
+    dry_run: bool,
+) -> Result<()> {
+    let names = project.service_names();
+    let mut stack = Box::pin(complete(client.as_ref().ok(), project, host, dry_run)).await?;
+    let client = match client {
+        Err(error) if args.take_over || args.images_from.is_some() || !dry_run => {
+            return Err(error);
+        }
+        client => client,
+    };
+    let connected = client.as_ref().ok();
+
+    let take_over = match connected {
+        Some(client) if args.take_over => {
+            Box::pin(TakeOver::prepare(client, &mut stack, &names)).await?
+        }
+        _ => None,
+    };
+    match connected.zip(args.images_from.as_deref()) {
+        Some((client, source)) => {
+            Box::pin(images_from::preview(client, &mut stack, source)).await?
+        }
+        None => Box::pin(build::preview(connected, &mut stack, args.builds())).await?,
+    }
+
+    let mut plan = Plan::preview(client.as_ref(), stack, args.options()).await?;
+    if let Some(take_over) = &take_over {
+        take_over.keep_images(&mut plan).await?;
+    }
+    warn_of_orphans(&plan, args);
+
+    let mut lines = take_over.as_ref().map_or(Vec::new(), TakeOver::diff);
+    lines.extend(plan.diff(connected).await?);
+    lines.iter().try_for_each(|line| out::print(&out::escape::line(line)))
 }
 
 async fn apply(
@@ -240,28 +319,31 @@ async fn apply(
     }
 }
 
-async fn read(
-    client: Option<&Client>,
-    project: &ProjectArgs,
-    args: &UpArgs,
-    dry_run: bool,
-) -> Result<(Project, Stack)> {
-    let host = Host::current();
-    let mut project = project.load(&host, &args.services, args.no_deps)?;
+fn load(host: &Host, project: &ProjectArgs, args: &UpArgs) -> Result<Project> {
+    let mut project = project.load(host, &args.services, args.no_deps)?;
     for (service, replicas) in &args.scale {
         project.scale(service, *replicas).map_err(report::error)?;
     }
     report::unset(&project, "");
+    Ok(project)
+}
+
+/// Adds what depends on the cluster to a project, and returns its specs.
+async fn complete(
+    client: Option<&Client>,
+    mut project: Project,
+    host: &Host,
+    dry_run: bool,
+) -> Result<Stack> {
     if let Some(client) = client {
         match set_deployed(client, &mut project).await {
             // The plan reports this, or checks the files alone.
             Err(error) if error.is(Refusal::NoManager) || (dry_run && error.is_transient()) => {}
             result => result?,
         }
-        report::replace_traefik(client, &mut project, &host).await?;
+        report::replace_traefik(client, &mut project, host).await?;
     }
-    let stack = report::stack(&project, &host)?;
-    Ok((project, stack))
+    report::stack(&project, host)
 }
 
 pub(super) async fn set_deployed(client: &Client, project: &mut Project) -> Result<()> {

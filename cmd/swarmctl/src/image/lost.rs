@@ -14,11 +14,10 @@ async fn list(client: &Client) -> Vec<ImageSummary> {
     images
 }
 
-/// Whether a name is the tag of a lost image.
-pub(crate) async fn includes(client: &Client, name: &str) -> bool {
-    let wanted = types::image::qualified(name);
+/// Whether a reference is that of a lost image.
+pub(crate) async fn includes(client: &Client, reference: &str) -> bool {
     list(client).await.iter().any(|image| {
-        image.kind() == ImageKind::Tagged && types::image::qualified(&image.name) == wanted
+        format!("{}@{}", types::image::qualified(&image.name), image.digest) == reference
     })
 }
 

@@ -15,7 +15,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 use types::image::{Blob, Manifest, short_name};
-use wire::swarm::v1::{BlobChunk, CommitImageResponse, ImageManifest};
+use types::level::PROJECT_BUILDS;
+use wire::swarm::v1::{BlobChunk, CommitImageAsRequest, CommitImageResponse, ImageManifest};
 
 use super::platforms::{Nodes, Platform};
 use crate::client::{Client, call, map_transport_error};
@@ -31,6 +32,17 @@ const CHUNKS_MAX: usize = 4;
 /// Maximum number of attempts across leader changes. Each skips the blobs that have arrived.
 const ATTEMPTS_MAX: usize = 4;
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// What the cluster is told about the origin of an image.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Origin<'a> {
+    /// Nothing, because its feature level is too low.
+    Unknown,
+    /// The user pushes the image for all projects.
+    Explicit,
+    /// A project has built it from a git revision.
+    Build { project: &'a str, revision: &'a str },
+}
 
 /// Flags of `image push`.
 #[derive(Debug, Args)]
@@ -58,9 +70,12 @@ fn name(text: &str) -> Result<String, &'static str> {
 pub(super) async fn run(client: &Client, args: &PushArgs) -> Result<()> {
     let nodes = &Nodes::fetch(client).await;
     let platform = args.platform.as_ref();
+    let knows_origins = deploy::feature_level(client).await? >= PROJECT_BUILDS;
+    let origin = if knows_origins { Origin::Explicit } else { Origin::Unknown };
+
     let Some(path) = &args.file else {
         for name in &args.images {
-            let pushed = from_engine(client, (name, name), nodes, platform).await?;
+            let pushed = from_engine(client, (name, name), nodes, platform, origin).await?;
             report(name, &pushed)?;
         }
         return Ok(());
@@ -69,7 +84,7 @@ pub(super) async fn run(client: &Client, args: &PushArgs) -> Result<()> {
     let file = open(path).map_err(|why| unusable(&source, why))?;
     let (mut archive, manifests) = read(file, &source, &args.images, Choice { nodes, platform })?;
     for manifest in &manifests {
-        let pushed = push_and_warn(client, &mut archive, manifest, nodes).await?;
+        let pushed = push_and_warn(client, &mut archive, manifest, nodes, origin).await?;
         report(&manifest.name, &pushed)?;
     }
     Ok(())
@@ -97,6 +112,7 @@ pub(crate) async fn from_engine(
     (tag, image): (&str, &str),
     nodes: &Nodes,
     platform: Option<&Platform>,
+    origin: Origin<'_>,
 ) -> Result<CommitImageResponse> {
     let tag = short_name(tag);
     let source = format!("image {image}");
@@ -109,7 +125,7 @@ pub(crate) async fn from_engine(
     });
     let (mut archive, mut manifests) = verified.await?;
     manifests[0].name = short_name(image);
-    push_and_warn(client, &mut archive, &manifests[0], nodes).await
+    push_and_warn(client, &mut archive, &manifests[0], nodes, origin).await
 }
 
 /// Writes an image of the engine to a temporary archive.
@@ -256,8 +272,9 @@ async fn push_and_warn(
     archive: &mut Archive<File>,
     manifest: &Manifest,
     nodes: &Nodes,
+    origin: Origin<'_>,
 ) -> Result<CommitImageResponse> {
-    let pushed = push(client, archive, manifest).await?;
+    let pushed = push(client, archive, manifest, origin).await?;
     let name = &manifest.name;
     let has_zstd = archive.has_zstd_layers(manifest).unwrap_or_default();
     let warnings = [
@@ -274,9 +291,10 @@ async fn push(
     client: &Client,
     archive: &mut Archive<File>,
     manifest: &Manifest,
+    origin: Origin<'_>,
 ) -> Result<CommitImageResponse> {
     for _ in 1..ATTEMPTS_MAX {
-        match Box::pin(try_push(client, archive, manifest)).await {
+        match Box::pin(try_push(client, archive, manifest, origin)).await {
             Err(CliError::Call { code: Code::Aborted | Code::Unavailable, why, .. }) => {
                 out::note(&format!("{}: {why}; retrying", manifest.name))
             }
@@ -284,7 +302,7 @@ async fn push(
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }
-    Box::pin(try_push(client, archive, manifest)).await
+    Box::pin(try_push(client, archive, manifest, origin)).await
 }
 
 /// Tries one push. Uploads and the commit have no timeout, since their time depends on the size.
@@ -292,6 +310,7 @@ async fn try_push(
     client: &Client,
     archive: &mut Archive<File>,
     manifest: &Manifest,
+    origin: Origin<'_>,
 ) -> Result<CommitImageResponse> {
     let name = &manifest.name;
     let mut store = client.image_store();
@@ -322,9 +341,17 @@ async fn try_push(
         }
     }
 
-    let committed = Box::pin(store.commit(ImageManifest::from(manifest)))
-        .await
-        .map_err(|status| CliError::call(&what, &map_transport_error(status)))?;
+    let request = |project: &str, revision: &str| CommitImageAsRequest {
+        manifest: Some(manifest.into()),
+        project: project.to_owned(),
+        revision: revision.to_owned(),
+    };
+    let committed = match origin {
+        Origin::Unknown => store.commit(ImageManifest::from(manifest)).await,
+        Origin::Explicit => store.commit_as(request("", "")).await,
+        Origin::Build { project, revision } => store.commit_as(request(project, revision)).await,
+    }
+    .map_err(|status| CliError::call(&what, &map_transport_error(status)))?;
 
     // One of the blobs is the image's configuration.
     let layers = manifest.blobs().len() - 1;

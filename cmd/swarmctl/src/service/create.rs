@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use manager_client::pin::{self, Pinned};
+use manager_client::pin::{self, Pinned, Wanted};
 use types::network::NODE_NETWORKS;
 use wire::api;
 use wire::swarm::v1::PlanServiceRequest;
@@ -62,7 +62,8 @@ pub(crate) async fn run(client: &Client, mut args: CreateArgs) -> Result<()> {
 
     let credential = args.spec.container.credential_spec.as_deref();
     let ids = ids(client, &args.lists.0, credential).await?;
-    let image = pin::image(client, args.image(), "", &args.spec).await?;
+    let unpinned = args.build(&name, &ids)?;
+    let image = pin::image(client, Wanted::by(&unpinned, args.image(), ""), &args.spec).await?;
     let spec = args.to_spec(&name, &ids, &image)?;
     if let Some(flag) = misplaced_flag(args.command()) {
         out::note(&format!(

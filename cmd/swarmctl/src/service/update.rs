@@ -1,9 +1,10 @@
 //! `service update [OPTIONS] SERVICE`.
 
 use clap::{Arg, Args};
-use manager_client::pin::{self, Pinned};
+use manager_client::pin::{self, Pinned, Wanted};
 use wire::api::ServiceSpec;
 use wire::api::task_spec::Runtime;
+use wire::swarm::v1::ImageOrigin;
 
 use super::change::{self, Update};
 use super::create::ids;
@@ -77,17 +78,7 @@ pub(crate) struct UpdateArgs {
 /// Updates the service, prints its name and waits for it to converge.
 pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
     let image = match &args.image {
-        Some(image) => {
-            let service = resolve::service(client, &args.service).await?;
-            let before = image_of(service.spec.as_ref());
-            let mut spec = service.spec.clone().unwrap_or_default();
-            let labels = &container_mut(spec.task.get_or_insert_default())?.labels;
-            Some(if args.spec.run.never_pulls(labels) {
-                Pinned::as_named(image)
-            } else {
-                pin::image(client, image, before, &args.spec).await?
-            })
-        }
+        Some(image) => Some(Box::pin(pin_image(client, args, image)).await?),
         None => None,
     };
 
@@ -107,6 +98,25 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
     let given = args.member_sets.give(client, Scope::Service, &target.id).await?;
     let result = change::follow(client, vec![target], &args.wait).await;
     given.end(client, args.wait.detach, result).await
+}
+
+async fn pin_image(client: &Client, args: &UpdateArgs, image: &str) -> Result<Pinned> {
+    let service = resolve::service(client, &args.service).await?;
+    let mut spec = service.spec.clone().unwrap_or_default();
+    let labels = &container_mut(spec.task.get_or_insert_default())?.labels;
+    let never_pulls = args.spec.run.never_pulls(labels);
+
+    let wanted = Wanted::by(&spec, image, image_of(service.spec.as_ref()));
+    if !never_pulls {
+        return pin::image(client, wanted, &args.spec).await;
+    }
+
+    // Under the plain name, a node has the build of whichever project came last.
+    let stored = pin::stored(client, wanted.project, image).await?;
+    Ok(match stored.filter(|stored| stored.origin == ImageOrigin::Own) {
+        Some(own) => own.choose(wanted),
+        None => Pinned::as_named(image),
+    })
 }
 
 /// Builds the update from the service's current spec.

@@ -321,15 +321,29 @@ impl<'a> Authorizer<'a> {
         let image = diff.latest();
         let principal = self.principal;
         let repository = repository_of(&image.manifest);
+        let now = self.draft.state().time();
 
-        match (&diff.new, image.kind) {
-            // Every push deletes the images that have no name and that no service needs.
-            (None, ImageKind::Untagged | ImageKind::Copy) => Ok(()),
-            (Some(_), ImageKind::Tagged) if principal.is_confined() => {
+        // Every push deletes the images that have no name and that no service needs.
+        if diff.new.is_none() && !image.has_tag() && !image.is_staged(now) {
+            return Ok(());
+        }
+
+        let builders = images::builders(diff);
+        for project in &builders {
+            principal.require_stack(self.before, project)?;
+        }
+
+        // An image with the shared tag also changes when a project's tag leaves it.
+        let newest = control_base::lookup::image_named(self.draft.state(), &image.manifest.name);
+        let is_push =
+            image.kind == ImageKind::Tagged && newest.is_some_and(|new| new.id == image.id);
+
+        match (&diff.new, is_push || !builders.is_empty()) {
+            (Some(_), true) if principal.is_confined() => {
                 let stack = push::authorize(self.before, principal, &image.manifest)?;
                 record(self.draft, stack.name(), |owned| _ = owned.images.insert(repository))
             }
-            (Some(_), ImageKind::Tagged) => {
+            (Some(_), true) => {
                 match push::reclaimed_from(self.draft.state(), &image.manifest).cloned() {
                     Some(stack) => record(self.draft, stack.name(), |owned| {
                         _ = owned.images.remove(&repository)

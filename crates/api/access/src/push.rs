@@ -10,7 +10,7 @@ use privileges::images::{image_of, repository_of};
 use privileges::verdict::ADOPT_HINT;
 use types::ServiceSpec;
 use types::access::Stack;
-use types::image::{self, ImageKind, Manifest};
+use types::image::{self, Manifest};
 
 use super::{Principal, Result, forbid};
 
@@ -25,15 +25,18 @@ pub(super) fn authorize<'a>(
     // An engine that has an image does not read its layers again. A deployer who knows only the ID
     // of another stack's image could otherwise run it.
     let stored = state.stored_images().iter().map(|image| &image.manifest);
-    let mut copies = stored.filter(|other| other.config.digest == manifest.config.digest);
+    let copies: Vec<_> =
+        stored.filter(|other| other.config.digest == manifest.config.digest).collect();
     let is_own = |copy: &Manifest| {
         images::stack_of(state, &repository_of(copy)).is_some_and(|stack| principal.has(stack))
     };
-    if copies.all(is_own) {
+    // An image stays the stack's own after an admin has copied it to another project.
+    let repository = repository_of(manifest);
+    if copies.iter().any(|copy| repository_of(copy) == repository) || copies.into_iter().all(is_own)
+    {
         return Ok(stack);
     }
 
-    let repository = repository_of(manifest);
     let name = repository.trim_start_matches(image::PREFIX);
     forbid(format!("image {name:?} is an image of another stack under a new name"))
 }
@@ -89,8 +92,7 @@ pub(super) fn reclaimed_from<'a>(state: &'a State, pushed: &Manifest) -> Option<
     // A previous spec without privileges may be a deployer's, and its tag would become trusted.
     let is_from_admin = |spec: &ServiceSpec| {
         let stored = control_base::lookup::image_named(state, image_of(spec));
-        stored.is_none_or(|image| image.kind != ImageKind::Tagged)
-            || privilege(state, stack, spec).is_some()
+        stored.is_none_or(|image| !image.has_tag()) || privilege(state, stack, spec).is_some()
     };
     let in_use: BTreeSet<_> = privileged_users(state, stack, &repository)
         .flat_map(|service| std::iter::once(&service.spec).chain(&service.previous_spec))

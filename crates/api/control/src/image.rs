@@ -3,19 +3,21 @@
 //! No call deletes an image that a service runs or can roll back to. The images of kept releases
 //! are deleted only by name.
 
+pub mod builds;
 pub mod content;
 mod hidden_login;
+pub mod meaning;
 pub mod newer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster_state::{Action, Draft, Key, Kind, State};
-use control_base::lookup::image_named;
+use control_base::lookup::{image_named, image_versions};
 use types::image::{
     self, Blob, DOCUMENT_BYTES_MAX, IMAGES_MAX, ImageKind, LAYER_BYTES_MAX, LAYERS_MAX, Manifest,
 };
-use types::level::STORED_IMAGES;
+use types::level::{PROJECT_BUILDS, STORED_IMAGES};
 use types::{Cluster, ContainerSpec, Entropy, ImageId, Meta, NodeId, ServiceSpec, StoredImage};
 use wire::swarm::v1 as pb;
 
@@ -108,50 +110,89 @@ pub fn check_manifest(state: &State, manifest: &Manifest) -> Result<()> {
     Err(ControlError::Argument(why))
 }
 
-/// Records an image whose blobs are stored, and deletes those that it makes superfluous.
+/// Records an image whose blobs are stored, and deletes those that it makes superfluous. The name
+/// of a tagged image then means it in all projects.
 pub fn commit(
     draft: &mut Draft,
     manifest: Manifest,
     kind: ImageKind,
     entropy: &mut dyn Entropy,
 ) -> Result<String> {
-    let state = draft.state().clone();
-    check_manifest(&state, &manifest)?;
+    let new =
+        StoredImage { is_explicit: false, ..record_for(draft.state(), manifest, kind, entropy)? };
+    share(draft, StoredImage { kind, ..new })
+}
 
-    let mut new = StoredImage {
+/// Like [`commit`], for a push that is known not to be a build.
+pub fn commit_explicit(
+    draft: &mut Draft,
+    manifest: Manifest,
+    entropy: &mut dyn Entropy,
+) -> Result<String> {
+    crud::require_level(draft.state(), PROJECT_BUILDS, "the origin of an image")?;
+    let kind = ImageKind::Tagged;
+    let new = record_for(draft.state(), manifest, kind, entropy)?;
+    share(draft, StoredImage { kind, is_explicit: true, ..new })
+}
+
+/// Checks a manifest, and returns its existing record, or else a new one of this kind.
+fn record_for(
+    state: &State,
+    manifest: Manifest,
+    kind: ImageKind,
+    entropy: &mut dyn Entropy,
+) -> Result<StoredImage> {
+    check_manifest(state, &manifest)?;
+
+    let new = StoredImage {
         id: ImageId::random(entropy),
         meta: Meta::default(),
         kind,
         manifest,
         released_by: BTreeSet::new(),
+        is_explicit: false,
+        builds: BTreeMap::new(),
     };
     let reference = new.reference();
+    Ok(match state.stored_images().iter().find(|known| known.reference() == reference) {
+        Some(known) => StoredImage { manifest: new.manifest, ..StoredImage::clone(known) },
+        None => new,
+    })
+}
 
-    if kind == ImageKind::Tagged
-        && let Some(old) = image_named(&state, &new.manifest.name)
-        && old.reference() != reference
-    {
-        untag(draft, old)?;
-    }
-
-    let mut known = state.stored_images().iter();
-    match known.find(|known| known.reference() == reference) {
-        Some(known) => {
-            new.id = known.id;
-            new.meta = known.meta;
-            crud::run(draft, Action::Update(new.into()))?;
+/// Writes an image for all projects, and takes its name from every other.
+fn share(draft: &mut Draft, mut new: StoredImage) -> Result<String> {
+    let state = draft.state().clone();
+    if new.kind == ImageKind::Tagged {
+        let others = image_versions(&state, &new.manifest.name).filter(|old| old.id != new.id);
+        for old in others.filter(|old| old.has_tag()) {
+            untag(draft, old)?;
         }
-        None => crud::run(draft, Action::Create(new.into()))?,
     }
+
+    new.released_by.clear();
+    builds::remove_tags(&state, &mut new);
+    let reference = new.reference();
+    write(draft, new)?;
 
     // Delete only the unused images that have no tag.
     prune(draft, false)?;
     Ok(reference)
 }
 
+fn write(draft: &mut Draft, image: StoredImage) -> Result<()> {
+    if draft.state().stored_images().contains(image.id) {
+        crud::run(draft, Action::Update(image.into()))
+    } else {
+        crud::run(draft, Action::Create(image.into()))
+    }
+}
+
+/// Removes the shared tag of an image, and those of all projects.
 fn untag(draft: &mut Draft, image: &StoredImage) -> Result<()> {
-    let untagged = StoredImage { kind: ImageKind::Untagged, ..image.clone() };
-    crud::run(draft, Action::Update(untagged.into()))
+    let mut untagged = StoredImage { kind: ImageKind::Untagged, ..image.clone() };
+    builds::remove_tags(draft.state(), &mut untagged);
+    write(draft, untagged)
 }
 
 /// Deletes the images that no service or release needs: all of them, or those without a name.
@@ -163,7 +204,7 @@ pub fn prune(draft: &mut Draft, all: bool) -> Result<pb::RemoveImagesResponse> {
     let unused = state
         .stored_images()
         .iter()
-        .filter(|image| all || image.kind != ImageKind::Tagged)
+        .filter(|image| (all || !image.has_tag()) && !image.is_staged(state.time()))
         .filter(|image| !released.contains(image.reference().as_str()))
         .filter(|image| users.names(image).is_empty());
     delete(draft, unused)
@@ -186,40 +227,46 @@ fn delete<'a>(
     Ok(answer)
 }
 
-/// Deletes an image. An image that is in use can only be untagged.
+/// Deletes an image, or those that a name means in any project. An image that is in use can only be
+/// untagged.
 pub fn remove(
     draft: &mut Draft,
     request: &pb::RemoveImageRequest,
 ) -> Result<pb::RemoveImagesResponse> {
     let state = draft.state().clone();
-    let image = select(&state, &request.name)?;
-    let services = Users::of(&state).names(image);
-    if services.is_empty() {
-        return delete(draft, std::iter::once(image));
+    let users = Users::of(&state);
+    let selected = select(&state, &request.name)?.into_iter();
+    let (unused, used): (Vec<_>, Vec<_>) =
+        selected.partition(|image| users.names(image).is_empty());
+
+    if let Some(image) = used.iter().find(|image| !request.force || !image.has_tag()) {
+        let hint = if image.has_tag() {
+            "remove the service first, or use --force to remove only the name"
+        } else {
+            "remove the service first"
+        };
+        return Err(ControlError::Precondition(format!(
+            "service {} uses it or can roll back to it\nhint: {hint}",
+            users.names(image).join(", ")
+        )));
     }
 
-    if request.force && image.kind == ImageKind::Tagged {
-        untag(draft, image)?;
-        return Ok(pb::RemoveImagesResponse {
-            untagged: vec![image.manifest.name.clone()],
-            ..pb::RemoveImagesResponse::default()
-        });
-    }
-
-    let hint = match image.kind {
-        ImageKind::Tagged => "remove the service first, or use --force to remove only the name",
-        ImageKind::Untagged | ImageKind::Copy => "remove the service first",
-    };
-    Err(ControlError::Precondition(format!(
-        "service {} uses it or can roll back to it\nhint: {hint}",
-        services.join(", ")
-    )))
+    used.iter().try_for_each(|image| untag(draft, image))?;
+    Ok(pb::RemoveImagesResponse {
+        untagged: Vec::from_iter(used.first().map(|image| image.manifest.name.clone())),
+        ..delete(draft, unused.into_iter())?
+    })
 }
 
-/// Finds an image by name, or by a unique ID prefix.
-fn select<'a>(state: &'a State, name: &str) -> Result<&'a Arc<StoredImage>> {
-    if let Some(image) = image_named(state, name) {
-        return Ok(image);
+/// Finds the images to which the tags with a name point, or else one by its reference or a unique
+/// ID prefix.
+fn select<'a>(state: &'a State, name: &str) -> Result<Vec<&'a Arc<StoredImage>>> {
+    match image_named(state, name) {
+        Some(image) if name.contains('@') => return Ok(vec![image]),
+        Some(_) => {
+            return Ok(image_versions(state, name).filter(|image| image.has_tag()).collect());
+        }
+        None => {}
     }
 
     let prefix = name.strip_prefix("sha256:").unwrap_or(name);
@@ -228,7 +275,7 @@ fn select<'a>(state: &'a State, name: &str) -> Result<&'a Arc<StoredImage>> {
         image.reference() == name || (prefix.len() >= ID_PREFIX_MIN && id.starts_with(prefix))
     });
     match (found.next(), found.next()) {
-        (Some(image), None) => Ok(image),
+        (Some(image), None) => Ok(vec![image]),
         (None, _) => Err(ControlError::not_found(Kind::StoredImage, name)),
         (Some(first), Some(second)) => Err(ControlError::Argument(format!(
             "{name} matches {} and {}\nhint: name one of them",
@@ -297,15 +344,17 @@ pub fn list(state: &State, holdings: &[BTreeSet<Blob>]) -> Vec<pb::ImageSummary>
         let manifest = &image.manifest;
         let blobs = manifest.blobs();
         let copies = holdings.iter().filter(|held| blobs.is_subset(held));
+        let kind = if image.has_tag() { ImageKind::Tagged } else { image.kind };
         pb::ImageSummary {
             name: manifest.name.clone(),
             digest: manifest.config.digest.to_string(),
-            kind: pb::ImageKind::from(image.kind).into(),
+            kind: pb::ImageKind::from(kind).into(),
             platform: format!("{}/{}", manifest.platform.os, manifest.platform.architecture),
             size_bytes: blobs.iter().map(|blob| blob.size_bytes).sum(),
             pushed_at_ns: image.meta.created_at.0,
             copies: u32::try_from(copies.count()).unwrap_or(u32::MAX),
             services: users.names(image),
+            projects: image.projects().cloned().collect(),
         }
     };
 

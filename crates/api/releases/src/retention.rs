@@ -198,7 +198,8 @@ fn delete_images(
     state
         .stored_images()
         .iter()
-        .filter(|image| !image.released_by.is_empty())
+        .filter(|image| !image.released_by.is_empty() && !image.is_staged(state.time()))
+        .filter(|image| image.projects().all(|project| image.released_by.contains(project)))
         .filter(|image| image.released_by.iter().all(|stack| cutoffs.contains_key(stack.as_str())))
         .filter(|image| !references.images.contains(image.reference().as_str()))
         .take(BATCH_MAX)

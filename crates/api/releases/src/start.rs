@@ -5,6 +5,7 @@ use std::sync::Arc;
 use access::Principal;
 use admission::Review;
 use cluster_state::{Action, Draft, Key, Record, State};
+use control::image::{builds, meaning};
 use control::service;
 use control_base::crud;
 use control_base::error::ControlError;
@@ -24,7 +25,7 @@ use wire::swarm::v1 as pb;
 
 use super::editor::Editor;
 use super::stack::{current_members, is_owned, new_member, services_of};
-use super::{Result, consequences, data, forward, last_good, snapshots, summary};
+use super::{Result, consequences, data, forward, image_of, last_good, snapshots, summary};
 
 /// The maximum length of a stack's name, a user's name and a revision.
 const TEXT_CHARS_MAX: usize = 128;
@@ -60,6 +61,10 @@ pub fn start(
     release.revision = printable(&request.revision);
     release.policy = request.policy.unwrap_or_default().into();
     release.members = members(&state, request)?;
+    match &request.images {
+        Some(images) => builds::accept(draft, stack, &images.staged)?,
+        None => refuse_foreign_builds(&state, &release)?,
+    }
 
     if release.number == 1 && services_of(&state, stack).next().is_some() {
         record_baseline(draft, &release, entropy)?;
@@ -75,6 +80,17 @@ pub fn start(
             Ok(record(draft, release, &wanted, entropy)?.release)
         }
     }
+}
+
+/// Keeps a client of 0.5.0 or earlier from deploying another project's build.
+fn refuse_foreign_builds(state: &State, release: &Release) -> Result<()> {
+    for spec in release.members.iter().filter_map(|member| member.spec.as_deref()) {
+        let deployed = service_named(state, &spec.annotations.name);
+        if deployed.is_none_or(|service| image_of(&service.spec) != image_of(spec)) {
+            meaning::refuse_foreign_build(state, release.stack(), spec)?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the next release of a stack, without services.

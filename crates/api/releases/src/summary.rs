@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use cluster_state::State;
+use control::image::builds;
 use control_base::lookup::service_named;
 use types::release::{Member, MemberAction, MemberState, Origin, Release, ReleaseState};
 use wire::swarm::v1 as pb;
@@ -35,6 +36,11 @@ pub(super) fn of(state: &State, release: &Release) -> pb::Release {
     let summarize_member = |member: &Member| pb::ReleaseService {
         name: member.name.clone(),
         image: member.spec.as_deref().map_or("", image_of).to_owned(),
+        image_revision: member
+            .spec
+            .as_deref()
+            .map_or("", |spec| builds::revision(state, release.stack(), image_of(spec)))
+            .to_owned(),
         action: pb::ReleaseAction::from(member.action).into(),
         state: pb::ReleaseServiceState::from(member.state).into(),
         error: member.error.clone(),

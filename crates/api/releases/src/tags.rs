@@ -3,14 +3,15 @@
 
 use std::collections::BTreeSet;
 
-use cluster_state::Action;
+use cluster_state::{Action, Draft};
+use control::image::{builds, meaning};
 use control_base::crud;
 use types::image::ImageKind;
 use types::release::Release;
 use types::{ServiceSpec, StoredImage};
 
 use super::editor::Editor;
-use super::image_of;
+use super::{Result, image_of};
 
 /// Gives the images of `wanted` their names back. A name stays where it is if one of `kept` uses
 /// that image, or if no release of the stack does, as after a later push.
@@ -34,16 +35,29 @@ pub(super) fn restore(
         };
 
         // The image that has the tag now hands it back.
-        if let Some(new) = control_base::lookup::image_named(&state, &old.manifest.name)
+        if let Some(new) = meaning::of(&state, release.stack(), &old.manifest.name).image()
             && !wanted.contains(new.reference().as_str())
             && movable.contains(new.reference().as_str())
             && editor.principal.may_push(&state, &old.manifest).is_ok()
         {
-            for (image, kind) in [(new, ImageKind::Untagged), (old, ImageKind::Tagged)] {
-                let image = StoredImage { kind, ..StoredImage::clone(image) };
-                // Both records have just been read from the draft, so the update cannot fail.
-                let _updated = crud::run(&mut editor.draft, Action::Update(image.into()));
-            }
+            // Both records have just been read from the draft, so the updates cannot fail.
+            let _moved = move_tag(&mut editor.draft, release.stack(), new, old);
         }
     }
+}
+
+/// Moves the project's own tag, so that the rollback changes nothing for other projects.
+fn move_tag(draft: &mut Draft, project: &str, from: &StoredImage, to: &StoredImage) -> Result<()> {
+    let is_unattributed = from.kind == ImageKind::Tagged && !from.is_explicit;
+    if !is_unattributed || !from.builds.is_empty() || !to.builds.is_empty() {
+        return builds::point_tag(draft, project, to.clone());
+    }
+
+    // Below feature level 6, and for earlier clients, a build has the shared tag. It must not stay
+    // on the image that has failed.
+    for (image, kind) in [(from, ImageKind::Untagged), (to, ImageKind::Tagged)] {
+        let image = StoredImage { kind, ..image.clone() };
+        crud::run(draft, Action::Update(image.into()))?;
+    }
+    Ok(())
 }

@@ -1,5 +1,6 @@
 //! Tests of releases, on a cluster in memory with all stages.
 
+mod builds;
 mod deployers;
 mod failures;
 mod first_starts;

@@ -5,6 +5,7 @@
 
 mod adoption;
 mod apply;
+pub mod builds;
 mod check;
 mod conflicts;
 mod diff;

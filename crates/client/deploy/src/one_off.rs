@@ -5,7 +5,7 @@ use manager_client::client::Client;
 use manager_client::error::{CliError, Result};
 use manager_client::resolve::Named;
 use manager_client::wait::WaitArgs;
-use manager_client::{list, service};
+use manager_client::{list, out, service};
 use types::backup::label as backup;
 use types::claim::{COPIES_LABEL, Copies, EXCLUSIVE_LABEL, PIN_LABEL};
 use types::container::{Healthcheck, Mount, MountKind};
@@ -96,7 +96,13 @@ impl Plan {
         let tasks = tasks_of(client, deployed.map(|service| &service.id)).await?;
         follow_data(&mut spec, &volumes, &tasks);
 
-        service::create(client, (&spec).into()).await
+        let job = service::create(client, (&spec).into()).await?;
+
+        // The job exists, so the command must continue to follow it.
+        if let Err(why) = Box::pin(self.built.accept(client)).await {
+            out::note(&format!("warning: {why}"));
+        }
+        Ok(job)
     }
 }
 

@@ -9,7 +9,7 @@ use docker_cli::spec::{mode, options};
 use futures_util::{StreamExt, TryStreamExt};
 use manager_client::client::{Client, call};
 use manager_client::error::{CliError, Result};
-use manager_client::pin::{self, Pinned};
+use manager_client::pin::{self, Pinned, Wanted};
 use manager_client::resolve::{self, Named};
 use manager_client::secret_config::Kind;
 use manager_client::{out, registry};
@@ -23,6 +23,7 @@ use wire::swarm::v1::proposed_change::Change;
 use wire::swarm::v1::service_progress::Phase;
 use wire::swarm::v1::{ServiceProgress, WatchServiceRequest};
 
+use crate::builds::Built;
 use crate::files::{self, File};
 use crate::image_volumes::Unnamed;
 use crate::preserve::{
@@ -86,6 +87,10 @@ pub struct Plan {
     pub(crate) first_nodes: BTreeMap<String, String>,
     /// The services for which `compose pull` has found a newer image.
     pub(crate) pulled: BTreeSet<String>,
+    /// Whether this is a dry run, which has not built the missing images.
+    pub(crate) is_preview: bool,
+    /// The images that the command has built.
+    pub(crate) built: Built,
     /// The resolved image of each service.
     pub(crate) images: Vec<Pinned>,
     /// The copies of host paths that nodes have, and that the cluster does not know yet.
@@ -107,6 +112,8 @@ impl Plan {
             host_paths: Vec::new(),
             first_nodes: BTreeMap::new(),
             pulled: BTreeSet::new(),
+            is_preview: false,
+            built: Built::default(),
             images: stack.services.iter().map(|s| Pinned::as_named(&s.image)).collect(),
             stack,
         }
@@ -117,7 +124,20 @@ impl Plan {
     /// # Errors
     /// If an external object is missing, or the cluster would refuse a change.
     pub async fn prepare(client: &Client, stack: Stack, options: Options) -> Result<Self> {
-        let mut plan = Self::new(stack, options);
+        Self::prepare_with(client, stack, options, Built::default()).await
+    }
+
+    /// Like [`Self::prepare`], with images that get their tags when the plan is applied.
+    ///
+    /// # Errors
+    /// As [`Self::prepare`].
+    pub async fn prepare_with(
+        client: &Client,
+        stack: Stack,
+        options: Options,
+        built: Built,
+    ) -> Result<Self> {
+        let mut plan = Self { built, ..Self::new(stack, options) };
         Box::pin(plan.look_up(client)).await?;
         Box::pin(plan.check(client)).await?;
         Ok(plan)
@@ -132,7 +152,7 @@ impl Plan {
         stack: Stack,
         options: Options,
     ) -> Result<Self> {
-        let mut plan = Self::new(stack, options);
+        let mut plan = Self { is_preview: true, ..Self::new(stack, options) };
         let why = match client {
             Ok(client) => match Box::pin(plan.look_up(client)).await {
                 Ok(()) => return Box::pin(plan.check(client)).await.map(|()| plan),
@@ -282,7 +302,11 @@ impl Plan {
                 with_registry_auth: self.options.with_registry_auth,
                 ..SpecArgs::default()
             };
-            let pinned = pin::image(client, image, before, &args).await;
+            let wanted = Wanted { image, project: &self.stack.name, before };
+            let pinned = match Box::pin(self.pin_own_build(client, wanted)).await? {
+                Some(own) => Ok(own),
+                None => pin::image(client, wanted, &args).await,
+            };
             pinned.map(|pinned| (lookup, pinned))
         });
         let lookups = futures_util::stream::iter(lookups).buffered(LOOKUPS_MAX);

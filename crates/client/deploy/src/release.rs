@@ -23,8 +23,9 @@ use wire::swarm::v1::{
 };
 
 pub use self::follow::follow;
-pub use self::lease::with_lease;
+pub use self::lease::{Lease, with_lease};
 pub use self::lines::Line;
+pub use self::revision::of as revision_of;
 use crate::apply::needs_login;
 use crate::plan::{Action, Plan, container};
 use crate::preserve::normalized;
@@ -150,6 +151,7 @@ impl Plan {
             revision: revision::of(&self.stack.dir),
             local_user: local_user(),
             remove,
+            images: Some(pb::ReleaseImages { staged: self.built.staged() }),
             policy: Some(pb::ReleasePolicy {
                 rolls_back: self.options.rolls_back,
                 waits_for_health: !wait.detach,

@@ -5,11 +5,14 @@
 use docker_cli::spec::args::SpecArgs;
 use docker_cli::spec::build::container_mut;
 use rpc::Refusal;
+use types::naming::STACK_LABEL;
 use wire::api::{Platform, ServiceSpec};
-use wire::swarm::v1::{FindImageRequest, ResolveImageRequest, ResolveImageResponse};
+use wire::swarm::v1::{
+    FindImageRequest, FindImageResponse, ImageOrigin, ResolveImageRequest, ResolveImageResponse,
+};
 
 use crate::client::{Client, call};
-use crate::error::Result;
+use crate::error::{CliError, Result};
 use crate::{out, registry, unknown_tag};
 
 /// An image reference to put into a spec.
@@ -59,18 +62,41 @@ impl Pinned {
     }
 }
 
-/// Resolves an image's tag, unless the flags disable that. `before` is the service's current image.
+/// An image as a service names it.
+#[derive(Debug, Clone, Copy)]
+pub struct Wanted<'a> {
+    /// The name, usually with a tag.
+    pub image: &'a str,
+    /// The service's project, or an empty string.
+    pub project: &'a str,
+    /// The service's current image, or an empty string.
+    pub before: &'a str,
+}
+
+impl<'a> Wanted<'a> {
+    /// Returns the request for a service that is to get another image.
+    pub fn by(spec: &'a ServiceSpec, image: &'a str, before: &'a str) -> Self {
+        let project = spec.annotations.as_ref().and_then(|known| known.labels.get(STACK_LABEL));
+        Self { image, project: project.map_or("", String::as_str), before }
+    }
+}
+
+/// Resolves an image's tag, unless the flags disable that.
 ///
 /// # Errors
 /// Fails if this node is not a manager or the tag does not exist.
-pub async fn image(client: &Client, image: &str, before: &str, args: &SpecArgs) -> Result<Pinned> {
+pub async fn image(client: &Client, wanted: Wanted<'_>, args: &SpecArgs) -> Result<Pinned> {
+    let Wanted { image, project, before } = wanted;
+
     // Look in the cluster's store even with --no-resolve-image, because nodes cannot fetch a stored
     // image by tag.
-    if let Some(Stored { pinned, .. }) = stored(client, image).await? {
-        if pinned.image != before {
-            out::note(&format!("using image {image} from the cluster's store"));
+    let found = find(client, project, image).await?;
+    if found.origin() == ImageOrigin::Foreign {
+        if !look_up(client, image, args).await.is_ok_and(|pulled| !pulled.image.is_empty()) {
+            return borrow(wanted, found);
         }
-        return Ok(pinned);
+    } else if let Some(stored) = Stored::of(found) {
+        return Ok(stored.choose(wanted));
     }
 
     let as_named = Pinned::as_named(image);
@@ -102,32 +128,98 @@ pub async fn image(client: &Client, image: &str, before: &str, args: &SpecArgs) 
     }
 }
 
+/// Takes another project's build for a name that has no other image, as after `compose build` and
+/// `stack deploy` with different names.
+fn borrow(wanted: Wanted<'_>, found: FindImageResponse) -> Result<Pinned> {
+    let Wanted { image, project, .. } = wanted;
+    let builders = found.newer_in.join(", ");
+    let hint = format!(
+        "hint: build the image in project {project}, or choose a project with --images-from of \
+         compose up"
+    );
+
+    let Some(stored) = Stored::of(found) else {
+        return Err(CliError::Failed(format!(
+            "project {project} has no image {image}, and projects {builders} have built different \
+             ones\n{hint}"
+        )));
+    };
+    out::note_with_hints(&format!(
+        "warning: project {project} has no image {image}, so it gets the one that project \
+         {builders} has built, but none of its later builds\n{hint}"
+    ));
+    Ok(stored.pinned)
+}
+
 /// An image in the cluster's store.
 #[derive(Debug)]
 pub struct Stored {
-    pinned: Pinned,
+    /// The reference and the platform.
+    pub pinned: Pinned,
     /// Whether a service of another stack names the image's tag.
     pub is_name_exposed: bool,
+    /// Why the name means this image.
+    pub origin: ImageOrigin,
+    /// The stacks whose releases have used it.
+    pub released_by: Vec<String>,
+    /// The other projects that have newer builds of the name.
+    newer_in: Vec<String>,
 }
 
-/// The image that was pushed to the cluster under a name, if there is one.
+impl Stored {
+    fn of(found: FindImageResponse) -> Option<Self> {
+        if found.reference.is_empty() {
+            return None;
+        }
+
+        // Do not restrict the architecture for 32-bit ARM. Nodes report it with the variant
+        // included, so it would never match the image's plain `arm`.
+        let origin = found.origin();
+        let architecture = Some(found.architecture).filter(|name| name != "arm");
+        let platform = Platform { architecture: architecture.unwrap_or_default(), os: found.os };
+        Some(Self {
+            pinned: Pinned { image: found.reference, platforms: Some(vec![platform]) },
+            is_name_exposed: found.is_name_exposed,
+            origin,
+            released_by: found.released_by,
+            newer_in: found.newer_in,
+        })
+    }
+
+    /// Returns the image for a spec, and tells the user what it is and what it is not.
+    pub fn choose(self, wanted: Wanted<'_>) -> Pinned {
+        let Wanted { image, project, before } = wanted;
+        if self.pinned.image != before {
+            out::note(&format!("using image {image} from the cluster's store"));
+        }
+        if !self.newer_in.is_empty() {
+            let builders = self.newer_in.join(", ");
+            out::note(&format!(
+                "note: project {project} does not use the newer image {image} of project {builders}"
+            ));
+        }
+        self.pinned
+    }
+}
+
+/// The stored image that a name means in a project, if there is one. That is never the build of
+/// another project. Without a project, it is the newest build or push.
 ///
 /// # Errors
 /// Fails if the request fails.
-pub async fn stored(client: &Client, image: &str) -> Result<Option<Stored>> {
-    let (name, attempt) = (image.to_owned(), format!("look up image {image}"));
-    let found = match call(&attempt, client.image_store().find(FindImageRequest { name })).await {
-        Err(error) if error.is_unimplemented() || error.is(Refusal::NoManager) => return Ok(None),
-        found => found?,
-    };
-    // Do not restrict the architecture for 32-bit ARM. Nodes report it with the variant included,
-    // so it would never match the image's plain `arm`.
-    let architecture = Some(found.architecture).filter(|name| name != "arm");
-    let platform = Platform { architecture: architecture.unwrap_or_default(), os: found.os };
-    Ok((!found.reference.is_empty()).then(|| Stored {
-        pinned: Pinned { image: found.reference, platforms: Some(vec![platform]) },
-        is_name_exposed: found.is_name_exposed,
-    }))
+pub async fn stored(client: &Client, project: &str, image: &str) -> Result<Option<Stored>> {
+    let stored = Stored::of(find(client, project, image).await?);
+    Ok(stored.filter(|stored| stored.origin != ImageOrigin::Foreign))
+}
+
+async fn find(client: &Client, project: &str, image: &str) -> Result<FindImageResponse> {
+    let request = FindImageRequest { name: image.to_owned(), project: project.to_owned() };
+    match call(&format!("look up image {image}"), client.image_store().find(request)).await {
+        Err(error) if error.is_unimplemented() || error.is(Refusal::NoManager) => {
+            Ok(FindImageResponse::default())
+        }
+        found => found,
+    }
 }
 
 /// Returns whether a registry lookup of the image succeeds.

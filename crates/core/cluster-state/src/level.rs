@@ -173,6 +173,9 @@ fn fields_level(object: &Object) -> Option<u32> {
         Object::Stack(stack) if !stack.logins.is_empty() => Some(types::level::LOGINS),
         Object::Network(network) if network.spec.is_local() => Some(types::level::LOCAL_NETWORKS),
         Object::Stack(stack) if stack.quota.is_set() => Some(types::level::QUOTAS),
+        Object::StoredImage(image) if image.is_explicit || !image.builds.is_empty() => {
+            Some(types::level::PROJECT_BUILDS)
+        }
         Object::StoredImage(image) if !image.released_by.is_empty() => {
             Some(types::level::IMAGE_RETENTION)
         }

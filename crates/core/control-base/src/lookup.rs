@@ -19,17 +19,26 @@ pub fn find_task<'a>(state: &'a State, id: &str) -> Result<&'a Arc<Task>> {
     state.tasks().get(key).ok_or_else(|| ControlError::not_found(Kind::Task, id))
 }
 
-/// Finds a pushed image by name. With a digest, it also finds an untagged one.
-pub fn image_named<'a>(state: &'a State, name: &str) -> Option<&'a Arc<StoredImage>> {
+/// Returns the pushed images with a name, whether or not a tag points to them.
+pub fn image_versions<'a>(
+    state: &'a State,
+    name: &str,
+) -> impl Iterator<Item = &'a Arc<StoredImage>> + use<'a> {
     let wanted = image::qualified(name);
-    let digest = name.split_once('@').map(|(_, digest)| digest);
-    state.stored_images().iter().find(|image| {
-        let has_version = match digest {
-            Some(digest) => digest.parse() == Ok(image.manifest.config.digest),
-            None => image.kind == ImageKind::Tagged,
-        };
-        has_version
-            && image.kind != ImageKind::Copy
-            && image::qualified(&image.manifest.name) == wanted
+    state.stored_images().iter().filter(move |image| {
+        image.kind != ImageKind::Copy && image::qualified(&image.manifest.name) == wanted
     })
+}
+
+/// Finds the newest build or push of a name, in any project. With a digest, it also finds an
+/// untagged image. Within a project, use `control::image::meaning`.
+pub fn image_named<'a>(state: &'a State, name: &str) -> Option<&'a Arc<StoredImage>> {
+    let mut versions = image_versions(state, name);
+    if let Some((_, digest)) = name.split_once('@') {
+        return versions.find(|image| digest.parse() == Ok(image.manifest.config.digest));
+    }
+
+    // A push removes the tags of projects, so those that exist are newer than the shared one.
+    let tagged = versions.filter(|image| image.has_tag());
+    tagged.max_by_key(|image| image.builds.values().filter_map(|build| build.tagged_at).max())
 }

@@ -210,6 +210,7 @@ pub const TABLE: &[Row] = rows! {
     }
     "swarm.v1.ImageStore" {
         DEPLOYERS Leader: Prepare Upload Commit Remove PrepareContent CommitContent;
+        DEPLOYERS Leader: CommitAs CopyBuild SettleBuilds;
         OPERATORS Leader: Prune SetPolicy;
         VIEWERS Read: List Find;
         // The service restricts a worker to the images of its own tasks.

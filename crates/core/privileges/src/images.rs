@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use cluster_state::{Record, State};
+use cluster_state::{Diff, Record, State};
 use control_base::stacks::{owner, services_of};
 use types::access::Stack;
 use types::image::{self, ImageKind, Manifest};
@@ -33,6 +33,17 @@ pub fn pushed_to<'a>(
     images.filter(move |image| {
         image.kind != ImageKind::Copy && repository_of(&image.manifest) == repository
     })
+}
+
+/// Returns the projects for which a change stages an image, or gives it their tag.
+pub fn builders(diff: &Diff<StoredImage>) -> Vec<&String> {
+    let builds = diff.new.iter().flat_map(|image| &image.builds);
+    let gains = builds.filter(|(project, new)| {
+        let old = diff.old.as_ref().and_then(|image| image.builds.get(*project));
+        let holds_image = new.tagged_at.is_some() || new.staged_at.is_some();
+        holds_image && old != Some(*new)
+    });
+    gains.map(|(project, _)| project).collect()
 }
 
 /// Returns the stack whose deployers may have pushed to a repository.

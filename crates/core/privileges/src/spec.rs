@@ -308,7 +308,15 @@ fn has_file<T: File>(state: &State, stack: &Stack, table: &Table<T>, id: T::Id) 
 /// still has it under that tag.
 pub fn local_tag(state: &State, stack: &Stack, reference: &str) -> Verdict {
     let names = [reference, reference.trim_start_matches("library/")].into_iter();
-    let mut stored = names.filter_map(|name| control_base::lookup::image_named(state, name));
+    // A build gets its plain tag while it is only staged.
+    let mut stored = names.filter_map(|name| {
+        if name.contains('@') {
+            control_base::lookup::image_named(state, name)
+        } else {
+            control_base::lookup::image_versions(state, name)
+                .find(|image| image.has_tag() || image.is_staged(state.time()))
+        }
+    });
     stored.try_for_each(|stored| check_image(state, stack, &stored.reference()))
 }
 

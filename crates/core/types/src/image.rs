@@ -1,12 +1,14 @@
 //! Images that the managers store, and how services and engines name them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
+use std::time::Duration;
 
 use crate::id::ImageId;
 use crate::meta::Meta;
 use crate::node::{Platform, PluginDescription};
+use crate::time::Timestamp;
 
 /// The prefix of all references to stored images. It never resolves in public DNS.
 pub const PREFIX: &str = "swarmd.internal/";
@@ -25,6 +27,12 @@ pub const CHECK_LABEL: &str = "swarmd.check-images";
 
 /// The maximum number of stored images in a cluster.
 pub const IMAGES_MAX: usize = 2_000;
+
+/// The maximum number of projects that have built one image.
+pub const BUILDS_MAX: usize = 256;
+
+/// How long an image is kept for a deploy that neither accepts nor withdraws it.
+pub const STAGING_TIME: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The maximum number of layers in an image, which is also Docker Engine's limit.
 pub const LAYERS_MAX: usize = 128;
@@ -122,16 +130,39 @@ impl Manifest {
     }
 }
 
-/// The origin of a stored image, and whether its tag still points to it.
+/// The origin of a stored image, and whether the tag that all projects share points to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ImageKind {
     /// A pushed image that its tag points to.
     Tagged,
-    /// A pushed image whose tag was removed or points to a newer image.
+    /// Any other pushed image. The tags of projects may point to it.
     Untagged,
     /// A copy of a registry image. Its name is the image reference from a service spec, including
     /// the registry's digest.
     Copy,
+}
+
+/// What an image is to a project that has built it, or has chosen it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ProjectBuild {
+    /// The git revision of its sources; empty if that is unknown.
+    pub revision: String,
+    /// Since when the project's tag points to the image, if it does.
+    pub tagged_at: Option<Timestamp>,
+    /// Since when the image waits for the cluster to accept a deploy, if it does.
+    pub staged_at: Option<Timestamp>,
+}
+
+impl ProjectBuild {
+    /// Returns whether the project's tag points to the image, or may be about to.
+    pub fn holds_image(&self, now: Timestamp) -> bool {
+        self.tagged_at.is_some() || self.is_staged(now)
+    }
+
+    /// Returns whether a deploy may still accept the image.
+    pub fn is_staged(&self, now: Timestamp) -> bool {
+        self.staged_at.is_some_and(|since| now < since.plus(STAGING_TIME))
+    }
 }
 
 /// An image whose blobs a majority of the managers had when it was recorded.
@@ -147,9 +178,33 @@ pub struct StoredImage {
     pub manifest: Manifest,
     /// The stacks whose releases have used it since it was last pushed.
     pub released_by: BTreeSet<String>,
+    /// Whether its last push is known to be an `image push`. Until 0.5.0, builds looked the same.
+    pub is_explicit: bool,
+    /// The builds that have resulted in it, by project.
+    pub builds: BTreeMap<String, ProjectBuild>,
 }
 
 impl StoredImage {
+    /// Returns since when the tag of a project points to it.
+    pub fn tagged_at(&self, project: &str) -> Option<Timestamp> {
+        self.builds.get(project)?.tagged_at
+    }
+
+    /// Returns the projects whose tags point to it.
+    pub fn projects(&self) -> impl Iterator<Item = &String> {
+        self.builds.keys().filter(|project| self.tagged_at(project).is_some())
+    }
+
+    /// Returns whether the shared tag or that of a project points to it.
+    pub fn has_tag(&self) -> bool {
+        self.kind == ImageKind::Tagged || self.projects().next().is_some()
+    }
+
+    /// Returns whether it waits for a deploy.
+    pub fn is_staged(&self, now: Timestamp) -> bool {
+        self.builds.values().any(|build| build.is_staged(now))
+    }
+
     /// Returns the reference that specs use for this image.
     pub fn reference(&self) -> String {
         match self.kind {
@@ -196,9 +251,19 @@ pub fn qualified(name: &str) -> String {
 }
 
 /// Returns the tag under which `swarmctl` builds an image. It contains [`PREFIX`] and belongs to no
-/// stack, so no deployer can name it, and nodes do not take it for a stored image.
-pub fn build_name(name: &str) -> String {
-    format!("build.{}", qualified(name))
+/// stack, so no deployer can name it, and nodes do not take it for a stored image. It contains the
+/// project, because two of them may build at once with one engine.
+pub fn build_name(project: &str, name: &str) -> String {
+    let is_plain = |byte: &u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
+    let is_word = |word: &str| !word.is_empty() && word.as_bytes().iter().all(is_plain);
+
+    // Docker allows a separator only between two words.
+    let component = if project.split(['-', '_']).all(is_word) {
+        project.to_owned()
+    } else {
+        project.bytes().map(|byte| format!("{byte:02x}")).collect()
+    };
+    format!("build.{}", qualified(name).replacen(PREFIX, &format!("{PREFIX}{component}/"), 1))
 }
 
 /// The tag of a stored image in the engine of a node. Engines know an image by digest only if they
@@ -242,6 +307,12 @@ mod tests {
             assert_eq!(qualified(name), reference);
             assert_eq!(qualified(reference), reference);
         }
+    }
+
+    #[test]
+    fn each_project_builds_under_a_valid_tag_of_its_own() {
+        assert_eq!(build_name("pr-7", "web"), "build.swarmd.internal/pr-7/web:latest");
+        assert_eq!(build_name("a-", "a/b:1"), "build.swarmd.internal/612d/a/b:1");
     }
 
     #[test]

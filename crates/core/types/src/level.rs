@@ -111,6 +111,9 @@ pub const WEBHOOK_DELIVERY: u32 = 4;
 /// Alerts may go to e-mail and ntfy, and the leader may send a heartbeat.
 pub const ALERT_CHANNELS: u32 = 5;
 
+/// Each project has its own tags for the images that it builds.
+pub const PROJECT_BUILDS: u32 = 6;
+
 /// A stored image records the stacks whose releases have used it.
 pub const IMAGE_RETENTION: u32 = 5;
 

@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+mod builds;
 mod console;
 mod dns_zones;
 mod endpoints;

@@ -1,5 +1,7 @@
 //! Names, use and removal of stored images.
 
+mod projects;
+
 use types::entropy::SeededEntropy;
 use types::image::Sha256;
 use types::level::NEWEST;

@@ -6,10 +6,14 @@
 //! | The same, if the lookup fails | The service's digest for this tag, or else the tag |
 //! | Changes anything else | Unchanged |
 //!
+//! If projects have built the name, a service of a stack gets the image that the name means there.
+//!
 //! [`plan`] decides, the server asks the registry, and [`pin`] stores the answer. `show_as_sent`
 //! hides the digest again. See [`types::pinned_tag`].
 
 use cluster_state::State;
+use control::image::meaning;
+use control_base::lookup::{image_named, image_versions};
 use control_base::registry_login;
 use run_options::RunOptions;
 use types::{Service, pinned_tag};
@@ -35,7 +39,7 @@ pub fn plan(state: &State, old: Option<&Service>, spec: &mut api::ServiceSpec) -
     let tag = wanted.task.container()?.image.as_str();
     let has_pull_policy =
         RunOptions::of(&wanted.task).ok()?.is_some_and(|options| options.pull.is_some());
-    if has_pull_policy || !is_registry_tag(tag) {
+    if !is_registry_tag(tag) {
         return None;
     }
 
@@ -44,12 +48,26 @@ pub fn plan(state: &State, old: Option<&Service>, spec: &mut api::ServiceSpec) -
         && pinned_tag::of(&old.spec).unwrap_or(old_image) == tag
         && wanted.task.force_update <= old.spec.task.force_update
     {
-        pin(spec, tag, old_image);
+        if !has_pull_policy {
+            pin(spec, tag, old_image);
+        }
         return None;
     }
 
     // An image that was pushed to the cluster takes the place of the registry's.
-    if control_base::lookup::image_named(state, tag).is_some() {
+    let is_built = image_versions(state, tag).any(|image| image.projects().next().is_some());
+    let is_stored = match meaning::project_of(&wanted) {
+        // Under the plain name, a node has the build of whichever project came last.
+        Some(project) if is_built => {
+            let stored = meaning::of(state, project, tag).image();
+            if let Some(stored) = stored {
+                container(spec)?.image = stored.reference();
+            }
+            stored.is_some()
+        }
+        _ => image_named(state, tag).is_some(),
+    };
+    if is_stored || has_pull_policy {
         return None;
     }
 
@@ -108,7 +126,7 @@ mod tests {
 
     fn sent(image: &str, force_update: u64) -> api::ServiceSpec {
         let mut spec =
-            ServiceSpec { annotations: Annotations::named("app"), ..ServiceSpec::default() };
+            ServiceSpec { annotations: Annotations::image_named("app"), ..ServiceSpec::default() };
         spec.task.force_update = force_update;
         let container = spec.task.container_mut().unwrap();
         container.image = image.to_owned();

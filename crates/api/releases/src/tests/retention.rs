@@ -7,11 +7,11 @@ use types::{Cluster, SecretBytes, SecretSpec};
 use super::*;
 use crate::retention::collect;
 
-fn clean_up(shop: &mut Shop) {
+pub(super) fn clean_up(shop: &mut Shop) {
     while shop.0.write(|draft, _| collect(draft)).unwrap() {}
 }
 
-fn turn_on_pruning(shop: &mut Shop) {
+pub(super) fn turn_on_pruning(shop: &mut Shop) {
     let mut cluster = Cluster::clone(shop.0.state.cluster().unwrap());
     cluster.spec.annotations.labels.insert(types::image::PRUNE_LABEL.into(), "on".into());
     shop.0.act(Action::Update(cluster.into())).unwrap();

@@ -1,5 +1,6 @@
-//! Makes a deploy wait while another one of the same stack is being built or awaited.
+//! Makes a command wait for the earlier deploys and removals of the same stack.
 
+use std::cell::Cell;
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
@@ -20,83 +21,121 @@ const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs `deploy` with the lease of a stack, for which it waits at most `wait_max`.
 ///
-/// If the cluster gives no answer about the lease, the deploy runs without it, and reports the
-/// cause if it matters.
-///
 /// # Errors
-/// Those of `deploy`, or if the wait times out.
+/// Those of [`Lease::hold`].
 pub async fn with_lease<T>(
     client: &Client,
     (stack, wait_max): (&str, Option<Duration>),
     deploy: impl Future<Output = Result<T>>,
 ) -> Result<T> {
-    let mut request = ReleaseLeaseRequest {
-        stack: stack.to_owned(),
+    Lease::new(client, stack, wait_max).hold(deploy).await
+}
+
+/// A command's place in the queue of a stack.
+pub struct Lease<'a> {
+    client: &'a Client,
+    stack: &'a str,
+    wait_max: Option<Duration>,
+    token: u64,
+    /// The place that the leader has given, which is 0 with a leader of 0.5.0. `None` until the
+    /// leader has answered.
+    ticket: Cell<Option<u64>>,
+}
+
+impl<'a> Lease<'a> {
+    /// Prepares to wait for at most `wait_max`.
+    pub fn new(client: &'a Client, stack: &'a str, wait_max: Option<Duration>) -> Self {
         // A new `RandomState` has random keys, so this is a random number.
-        token: RandomState::new().hash_one(std::process::id()),
-        local_user: local_user(),
-        give_up: false,
-    };
-    if !acquire(client, &request, wait_max).await? {
-        return deploy.await;
+        let token = RandomState::new().hash_one(std::process::id());
+        Self { client, stack, wait_max, token, ticket: Cell::new(None) }
     }
 
-    let result = tokio::select! {
-        result = deploy => result,
-        never = renew(client, &request) => match never {},
-    };
-
-    request.give_up = true;
-    let _expires = timeout(GIVE_UP_TIMEOUT, request_lease(client, &request)).await;
-    result
-}
-
-async fn request_lease(
-    client: &Client,
-    request: &ReleaseLeaseRequest,
-) -> Result<ReleaseLeaseResponse> {
-    let mut releases = client.releases();
-    call("wait for other deploys", releases.lease(request.clone())).await
-}
-
-/// Waits for the lease. Returns whether the cluster has granted it.
-async fn acquire(
-    client: &Client,
-    request: &ReleaseLeaseRequest,
-    wait_max: Option<Duration>,
-) -> Result<bool> {
-    let began = Instant::now();
-    let stack = &request.stack;
-    let mut is_waiting = false;
-
-    loop {
-        let holder = match request_lease(client, request).await {
-            Ok(answer) if answer.granted => return Ok(true),
-            Ok(answer) if answer.holder.is_empty() => String::new(),
-            Ok(answer) => format!(" by {}", answer.holder),
-            Err(error) if is_waiting && error.is_transient() => String::new(),
-            Err(_) => return Ok(false),
+    /// Waits for the lease, runs `deploy`, and leaves the queue.
+    ///
+    /// If the cluster gives no answer about the lease, the deploy runs without it, and reports the
+    /// cause if it matters.
+    ///
+    /// # Errors
+    /// Those of `deploy` and of [`Self::acquire`].
+    pub async fn hold<T>(&self, deploy: impl Future<Output = Result<T>>) -> Result<T> {
+        let result = match self.acquire().await {
+            Ok(()) => tokio::select! {
+                result = deploy => result,
+                never = self.renew() => match never {},
+            },
+            Err(error) => Err(error),
         };
 
-        if wait_max.is_some_and(|limit| began.elapsed() >= limit) {
-            return Err(CliError::NotConverged(format!(
-                "stack {stack} is still being deployed{holder}; nothing was changed"
-            )));
+        if self.ticket.get().is_some() {
+            let _expires = timeout(GIVE_UP_TIMEOUT, self.ask(true)).await;
         }
-
-        if !is_waiting {
-            is_waiting = true;
-            out::note(&format!("waiting for the deploy of stack {stack}{holder}"));
-        }
-        sleep(RETRY_PAUSE).await;
+        result
     }
-}
 
-/// Renews the lease until the future is dropped.
-async fn renew(client: &Client, request: &ReleaseLeaseRequest) -> std::convert::Infallible {
-    loop {
-        sleep(LEASE_TIME / 10).await;
-        // If the lease is lost, the other deploy supersedes this one, which then says so.
-        let _lost = request_lease(client, request).await;
+    /// Waits until the command has the lease. After slow work such as a build, call this again
+    /// before the first change, because the lease may have expired meanwhile.
+    ///
+    /// # Errors
+    /// If the wait times out, or a later command has had the lease.
+    pub async fn acquire(&self) -> Result<()> {
+        let began = Instant::now();
+        let stack = self.stack;
+        let mut is_waiting = false;
+
+        loop {
+            let holder = match self.ask(false).await {
+                Ok(answer) if answer.granted => return Ok(()),
+                Ok(answer) if answer.is_overtaken => {
+                    return Err(CliError::Failed(format!(
+                        "a later command has changed stack {stack} while this one had no contact \
+                         with the leader; nothing was changed\nhint: run the command again if it \
+                         is still the latest"
+                    )));
+                }
+                Ok(answer) if answer.holder.is_empty() => String::new(),
+                Ok(answer) => format!(" by {}", answer.holder),
+                Err(error) if self.ticket.get().is_some() && error.is_transient() => String::new(),
+                // A command that is in the queue must not leave it for the front.
+                Err(error) if self.ticket.get().is_some() => return Err(error),
+                Err(_) => return Ok(()),
+            };
+
+            if self.wait_max.is_some_and(|limit| began.elapsed() >= limit) {
+                return Err(CliError::NotConverged(format!(
+                    "stack {stack} is still being deployed{holder}; nothing was changed"
+                )));
+            }
+
+            if !is_waiting {
+                is_waiting = true;
+                out::note(&format!("waiting for the deploy of stack {stack}{holder}"));
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Renews the lease until the future is dropped.
+    async fn renew(&self) -> std::convert::Infallible {
+        loop {
+            sleep(LEASE_TIME / 10).await;
+            // If the lease is lost, the other deploy supersedes this one, which then says so.
+            if self.ticket.get().is_some() {
+                let _lost = self.ask(false).await;
+            }
+        }
+    }
+
+    async fn ask(&self, give_up: bool) -> Result<ReleaseLeaseResponse> {
+        let request = ReleaseLeaseRequest {
+            stack: self.stack.to_owned(),
+            token: self.token,
+            local_user: local_user(),
+            give_up,
+            ticket: self.ticket.get().unwrap_or_default(),
+        };
+        let mut releases = self.client.releases();
+        let answer = call("wait for other deploys", releases.lease(request)).await?;
+        self.ticket.set(Some(answer.ticket));
+        Ok(answer)
     }
 }

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 /// Returns the abbreviated commit of the repository around `dir`, with `-dirty` if tracked files
 /// have changed. It is empty if there is no repository, or git is not installed.
-pub(super) fn of(dir: &Path) -> String {
+pub fn of(dir: &Path) -> String {
     let mut git = Command::new("git");
     // Excluding all tags makes git print the commit even if it has a tag.
     git.args(["describe", "--always", "--dirty", "--exclude=*"]);

@@ -148,12 +148,16 @@ fn service_row(service: &pb::ReleaseService) -> Vec<Cell> {
         "" => Cell::styled("strong", &service.name),
         id => Cell::link(&service.name, "service", id),
     };
+    let source = match service.image_revision.as_str() {
+        "" => String::new(),
+        revision => format!("built from {revision}"),
+    };
 
     vec![
         name,
         Cell::badge(tone, state).note(&service.error),
         Cell::text(action(service)),
-        Cell::styled("value wide", &service.image),
+        Cell::styled("value wide", &service.image).note(&source),
     ]
 }
 

@@ -1730,6 +1730,22 @@ pub mod image_store_client {
             self.0.unary("/swarm.v1.ImageStore/Commit", request.into_request())
         }
 
+        /// Like Commit, but says whether the image is the build of a project. It needs feature level 6,
+        /// like the next two.
+        pub fn commit_as(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::CommitImageAsRequest>) -> Call<'_, wire::swarm::v1::CommitImageResponse> {
+            self.0.unary("/swarm.v1.ImageStore/CommitAs", request.into_request())
+        }
+
+        /// Stages a stored image for a project, as if the project had built it.
+        pub fn copy_build(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::CopyBuildRequest>) -> Call<'_, wire::swarm::v1::CommitImageResponse> {
+            self.0.unary("/swarm.v1.ImageStore/CopyBuild", request.into_request())
+        }
+
+        /// Points the tags of a project to its staged images, or withdraws these images.
+        pub fn settle_builds(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::SettleBuildsRequest>) -> Call<'_, wire::swarm::v1::SettleBuildsResponse> {
+            self.0.unary("/swarm.v1.ImageStore/SettleBuilds", request.into_request())
+        }
+
         /// Calls `/swarm.v1.ImageStore/List`.
         pub fn list(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::ListImagesRequest>) -> Call<'_, wire::swarm::v1::ListImagesResponse> {
             self.0.unary("/swarm.v1.ImageStore/List", request.into_request())
@@ -1809,6 +1825,16 @@ pub mod image_store_server {
         /// Ends a push: copies the blobs to a majority of the managers, then gives the image its name.
         /// Fails with ABORTED if the push has to begin again.
         fn commit(&self, request: Request<wire::swarm::v1::ImageManifest>) -> impl Future<Output = Result<Response<wire::swarm::v1::CommitImageResponse>, Status>> + Send;
+
+        /// Like Commit, but says whether the image is the build of a project. It needs feature level 6,
+        /// like the next two.
+        fn commit_as(&self, request: Request<wire::swarm::v1::CommitImageAsRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::CommitImageResponse>, Status>> + Send;
+
+        /// Stages a stored image for a project, as if the project had built it.
+        fn copy_build(&self, request: Request<wire::swarm::v1::CopyBuildRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::CommitImageResponse>, Status>> + Send;
+
+        /// Points the tags of a project to its staged images, or withdraws these images.
+        fn settle_builds(&self, request: Request<wire::swarm::v1::SettleBuildsRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::SettleBuildsResponse>, Status>> + Send;
 
         /// Serves `/swarm.v1.ImageStore/List`.
         fn list(&self, request: Request<wire::swarm::v1::ListImagesRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::ListImagesResponse>, Status>> + Send;
@@ -1909,6 +1935,15 @@ pub mod image_store_server {
                 }),
                 "/swarm.v1.ImageStore/Commit" => self.0.unary(request, |service, request| {
                     Box::pin(async move { reply(T::commit(&service, decode(request)?).await) })
+                }),
+                "/swarm.v1.ImageStore/CommitAs" => self.0.unary(request, |service, request| {
+                    Box::pin(async move { reply(T::commit_as(&service, decode(request)?).await) })
+                }),
+                "/swarm.v1.ImageStore/CopyBuild" => self.0.unary(request, |service, request| {
+                    Box::pin(async move { reply(T::copy_build(&service, decode(request)?).await) })
+                }),
+                "/swarm.v1.ImageStore/SettleBuilds" => self.0.unary(request, |service, request| {
+                    Box::pin(async move { reply(T::settle_builds(&service, decode(request)?).await) })
                 }),
                 "/swarm.v1.ImageStore/List" => self.0.unary(request, |service, request| {
                     Box::pin(async move { reply(T::list(&service, decode(request)?).await) })
@@ -3258,7 +3293,7 @@ pub mod releases_client {
         }
 
         /// Takes, renews or gives up the lease that makes the deploys of a stack wait for each other. The
-        /// leader keeps it in memory.
+        /// leader keeps the queue in memory, and a client keeps its place by asking again.
         pub fn lease(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::ReleaseLeaseRequest>) -> Call<'_, wire::swarm::v1::ReleaseLeaseResponse> {
             self.0.unary("/swarm.v1.Releases/Lease", request.into_request())
         }
@@ -3290,7 +3325,7 @@ pub mod releases_server {
         fn rollback(&self, request: Request<wire::swarm::v1::RollbackReleaseRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::RollbackReleaseResponse>, Status>> + Send;
 
         /// Takes, renews or gives up the lease that makes the deploys of a stack wait for each other. The
-        /// leader keeps it in memory.
+        /// leader keeps the queue in memory, and a client keeps its place by asking again.
         fn lease(&self, request: Request<wire::swarm::v1::ReleaseLeaseRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::ReleaseLeaseResponse>, Status>> + Send;
     }
 

@@ -1341,6 +1341,26 @@ pub struct ImageRecord {
     /// The stacks whose releases have used it.
     #[prost(string, repeated, tag = "940")]
     pub released_by: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether its last push is known not to be a build.
+    #[prost(bool, tag = "1020")]
+    pub is_explicit: bool,
+    #[prost(message, repeated, tag = "1021")]
+    pub builds: ::prost::alloc::vec::Vec<ProjectBuildRecord>,
+}
+/// What an image is to a project that has built it, or has chosen it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProjectBuildRecord {
+    #[prost(string, tag = "1")]
+    pub project: ::prost::alloc::string::String,
+    /// The git revision of its sources.
+    #[prost(string, tag = "2")]
+    pub revision: ::prost::alloc::string::String,
+    /// Since when the project's tag points to the image.
+    #[prost(fixed64, optional, tag = "3")]
+    pub tagged_at_ns: ::core::option::Option<u64>,
+    /// Since when the image waits for the cluster to accept a deploy.
+    #[prost(fixed64, optional, tag = "4")]
+    pub staged_at_ns: ::core::option::Option<u64>,
 }
 /// What an image consists of.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4645,13 +4665,49 @@ pub struct BlobChunk {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UploadBlobResponse {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CommitImageAsRequest {
+    #[prost(message, optional, tag = "1")]
+    pub manifest: ::core::option::Option<ImageManifest>,
+    /// The project that has built the image. The image is then only staged, and no tag moves. Without
+    /// a project, the name means this image in all projects.
+    #[prost(string, tag = "2")]
+    pub project: ::prost::alloc::string::String,
+    /// The git revision of the build's sources.
+    #[prost(string, tag = "3")]
+    pub revision: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyBuildRequest {
+    #[prost(string, tag = "1")]
+    pub project: ::prost::alloc::string::String,
+    /// The name of the image in that project.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub source_project: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub source_reference: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SettleBuildsRequest {
+    #[prost(string, tag = "1")]
+    pub project: ::prost::alloc::string::String,
+    /// Both are references.
+    #[prost(string, repeated, tag = "2")]
+    pub accepted: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "3")]
+    pub withdrawn: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SettleBuildsResponse {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CommitImageResponse {
     /// How a service names the image.
     #[prost(string, tag = "1")]
     pub reference: ::prost::alloc::string::String,
-    /// A service of a stack that may not run the image has its plain name. It would run the image on
-    /// a node whose engine has that tag.
+    /// A service of a stack that may not run the image, or of a project other than the one that has
+    /// built it, has its plain name. It would run the image on a node whose engine has that tag.
     #[prost(bool, tag = "460")]
     pub is_name_exposed: bool,
 }
@@ -4690,11 +4746,17 @@ pub struct ImageSummary {
     /// At most 10 of the services that use it or can roll back to it.
     #[prost(string, repeated, tag = "8")]
     pub services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The projects whose own tags point to it.
+    #[prost(string, repeated, tag = "1020")]
+    pub projects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FindImageRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
+    /// The project that asks. Without one, a name means its newest build or push.
+    #[prost(string, tag = "1020")]
+    pub project: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FindImageResponse {
@@ -4708,6 +4770,14 @@ pub struct FindImageResponse {
     /// As in CommitImageResponse.
     #[prost(bool, tag = "460")]
     pub is_name_exposed: bool,
+    #[prost(enumeration = "ImageOrigin", tag = "1020")]
+    pub origin: i32,
+    /// The other projects whose tags have moved to different images since the name got its meaning.
+    #[prost(string, repeated, tag = "1021")]
+    pub newer_in: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The stacks whose releases have used the image since it was pushed.
+    #[prost(string, repeated, tag = "1022")]
+    pub released_by: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveImageRequest {
@@ -4751,6 +4821,44 @@ pub struct SetImagePolicyResponse {
 pub struct ReplicateBlobsResponse {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HoldingsRequest {}
+/// Why a name means an image.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ImageOrigin {
+    /// It was pushed or built before feature level 6, or by an earlier client.
+    Unknown = 0,
+    /// It was pushed for all projects, or the request has its digest or names no project.
+    Shared = 1,
+    /// The project has built it or runs it.
+    Own = 2,
+    /// The project does not use the name yet, and only other projects have built it. The reference is
+    /// empty if their builds differ.
+    Foreign = 3,
+}
+impl ImageOrigin {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unknown => "IMAGE_ORIGIN_UNKNOWN",
+            Self::Shared => "IMAGE_ORIGIN_SHARED",
+            Self::Own => "IMAGE_ORIGIN_OWN",
+            Self::Foreign => "IMAGE_ORIGIN_FOREIGN",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "IMAGE_ORIGIN_UNKNOWN" => Some(Self::Unknown),
+            "IMAGE_ORIGIN_SHARED" => Some(Self::Shared),
+            "IMAGE_ORIGIN_OWN" => Some(Self::Own),
+            "IMAGE_ORIGIN_FOREIGN" => Some(Self::Foreign),
+            _ => None,
+        }
+    }
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EnableIngressRequest {
     #[prost(message, optional, tag = "1")]
@@ -6763,6 +6871,9 @@ pub struct ReleaseService {
     /// The ID of the service that has this name now; empty if there is none.
     #[prost(string, tag = "6")]
     pub service_id: ::prost::alloc::string::String,
+    /// The git revision from which the project has built the image; empty if that is unknown.
+    #[prost(string, tag = "1020")]
+    pub image_revision: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListReleasesRequest {
@@ -6836,6 +6947,15 @@ pub struct StartReleaseRequest {
     /// The names of services that do not change, but must converge for the release to succeed.
     #[prost(string, repeated, tag = "8")]
     pub unchanged: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Absent if the client has not resolved the names of images within the project.
+    #[prost(message, optional, tag = "1020")]
+    pub images: ::core::option::Option<ReleaseImages>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseImages {
+    /// The references of the staged images that get the project's tags with this release.
+    #[prost(string, repeated, tag = "1")]
+    pub staged: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ServiceToRelease {
@@ -6887,6 +7007,9 @@ pub struct ReleaseLeaseRequest {
     pub local_user: ::prost::alloc::string::String,
     #[prost(bool, tag = "4")]
     pub give_up: bool,
+    /// From the last response, or 0. With it, a new leader restores the order of the queue.
+    #[prost(fixed64, tag = "1020")]
+    pub ticket: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReleaseLeaseResponse {
@@ -6895,6 +7018,12 @@ pub struct ReleaseLeaseResponse {
     /// The user whose deploy has the lease.
     #[prost(string, tag = "2")]
     pub holder: ::prost::alloc::string::String,
+    /// The place in the queue. Later deploys have higher tickets.
+    #[prost(fixed64, tag = "1020")]
+    pub ticket: u64,
+    /// A later deploy has had the lease, so this one must not continue.
+    #[prost(bool, tag = "1021")]
+    pub is_overtaken: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PromoteServiceRequest {

@@ -1,8 +1,8 @@
 //! The messages and the stored form of the container images that managers keep.
 
-use types::image::{Blob, DigestError, ImageKind, Manifest};
+use types::image::{Blob, DigestError, ImageKind, Manifest, ProjectBuild};
 use types::node::Platform;
-use types::{ImageId, StoredImage};
+use types::{ImageId, StoredImage, Timestamp};
 
 use crate::record::field::{RecordError, id, id_bytes, meta, read_meta};
 use crate::swarm::v1;
@@ -81,7 +81,27 @@ pub(crate) fn record(image: &StoredImage) -> v1::ImageRecord {
         kind: v1::ImageKind::from(image.kind).into(),
         manifest: Some((&image.manifest).into()),
         released_by: image.released_by.iter().cloned().collect(),
+        is_explicit: image.is_explicit,
+        builds: image.builds.iter().map(|(project, build)| build_record(project, build)).collect(),
     }
+}
+
+fn build_record(project: &str, build: &ProjectBuild) -> v1::ProjectBuildRecord {
+    v1::ProjectBuildRecord {
+        project: project.to_owned(),
+        revision: build.revision.clone(),
+        tagged_at_ns: build.tagged_at.map(|time| time.0),
+        staged_at_ns: build.staged_at.map(|time| time.0),
+    }
+}
+
+fn read_build(record: v1::ProjectBuildRecord) -> (String, ProjectBuild) {
+    let build = ProjectBuild {
+        revision: record.revision,
+        tagged_at: record.tagged_at_ns.map(Timestamp),
+        staged_at: record.staged_at_ns.map(Timestamp),
+    };
+    (record.project, build)
 }
 
 pub(crate) fn read(record: v1::ImageRecord) -> Result<StoredImage, RecordError> {
@@ -97,5 +117,7 @@ pub(crate) fn read(record: v1::ImageRecord) -> Result<StoredImage, RecordError> 
         },
         manifest: manifest.ok_or(RecordError::Unknown("manifest"))?,
         released_by: record.released_by.into_iter().collect(),
+        is_explicit: record.is_explicit,
+        builds: record.builds.into_iter().map(read_build).collect(),
     })
 }

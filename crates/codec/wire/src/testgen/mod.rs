@@ -357,12 +357,19 @@ impl Gen {
 
     /// A stored image.
     pub fn stored_image(&mut self) -> types::StoredImage {
-        use types::image::{Blob, ImageKind, Manifest, Sha256};
+        use types::image::{Blob, ImageKind, Manifest, ProjectBuild, Sha256};
         let blob = |g: &mut Self| Blob {
             digest: Sha256(std::array::from_fn(|_| g.pick(&[0, 1, 0xab, 0xff]))),
             size_bytes: g.number(),
         };
+        let build = |g: &mut Self| ProjectBuild {
+            revision: g.text(),
+            tagged_at: g.maybe(Self::timestamp),
+            staged_at: g.maybe(Self::timestamp),
+        };
         types::StoredImage {
+            is_explicit: self.flip(),
+            builds: self.list(|g| (g.text(), build(g))).into_iter().collect(),
             released_by: self.ordered(|g| g.text()),
             id: types::ImageId::random(&mut self.0),
             meta: self.meta(),

@@ -19,7 +19,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use cluster_state::Draft;
 use control::ControlError;
+use control::image::builds;
 use image_archive::{Archive, ArchiveError};
 use replicated_store::ReplicatedStore;
 use replicated_store::entropy::SystemEntropy;
@@ -46,6 +48,25 @@ const PUSHES_MAX: usize = 256;
 
 /// The blobs of each unfinished push, with the end of its lease.
 type Pushes = BTreeMap<BTreeSet<Blob>, Instant>;
+
+/// What is known about the origin of a pushed image.
+#[derive(Clone, Copy)]
+enum Push<'a> {
+    Plain(ImageKind),
+    Explicit,
+    Build(builds::Source<'a>),
+}
+
+impl Push<'_> {
+    fn record(self, draft: &mut Draft, manifest: Manifest) -> Result<String, ControlError> {
+        let entropy = &mut SystemEntropy;
+        match self {
+            Self::Plain(kind) => control::image::commit(draft, manifest, kind, entropy),
+            Self::Explicit => control::image::commit_explicit(draft, manifest, entropy),
+            Self::Build(source) => builds::stage(draft, manifest, source, entropy),
+        }
+    }
+}
 
 /// Serves `swarm.v1.ImageStore`.
 #[derive(Clone)]
@@ -139,7 +160,7 @@ impl ImageStore {
     }
 
     /// Ends a push whose blobs this manager has, and returns the reference to the image.
-    async fn finish_push(&self, manifest: Manifest, kind: ImageKind) -> Result<String, Status> {
+    async fn finish_push(&self, manifest: Manifest, push: Push<'_>) -> Result<String, Status> {
         let leadership = self.store.leadership();
         // Beginning the push again repeats its checks, renews its lease and lists missing blobs.
         if !self.begin_push(&manifest)?.is_empty() {
@@ -149,8 +170,7 @@ impl ImageStore {
         let blobs = manifest.blobs();
         self.peers.replicate(&blobs, &self.store.state()).await?;
 
-        let commit =
-            |draft: &mut _| control::image::commit(draft, manifest, kind, &mut SystemEntropy);
+        let commit = |draft: &mut _| push.record(draft, manifest);
         // An intervening leader did not know of this push, and may have deleted its blobs.
         if self.store.leadership() != leadership {
             return Err(interrupted());
@@ -225,7 +245,7 @@ impl ImageStore {
             let why = "no service needs a copy any more".to_owned();
             return Err(error_status(ControlError::Precondition(why)));
         }
-        self.finish_push(manifest, ImageKind::Copy).await.map(drop)
+        self.finish_push(manifest, Push::Plain(ImageKind::Copy)).await.map(drop)
     }
 
     /// Replaces the reasons why registry images could not be copied. The image list shows them as

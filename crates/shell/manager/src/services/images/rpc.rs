@@ -1,6 +1,8 @@
 //! The calls of `swarm.v1.ImageStore`. The rules are in `control::image`.
 
-use control::image;
+use cluster_state::State;
+use control::image::{self, builds, meaning};
+use replicated_store::entropy::SystemEntropy;
 use replicated_store::offload::{blocking, blocking_if_large};
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -10,13 +12,13 @@ use types::image::{Blob, ImageKind, Manifest};
 use wire::swarm::v1 as pb;
 
 use super::peers::{malformed, next_chunk};
-use super::{ImageStore, locked};
+use super::{ImageStore, Push, locked};
 
 type Reply<T> = Result<Response<T>, Status>;
 
 /// Reads the manifest of a push, whose name is a tag.
-fn parse_push_manifest(request: Request<pb::ImageManifest>) -> Result<Manifest, Status> {
-    let mut manifest = Manifest::try_from(request.into_inner()).map_err(malformed)?;
+fn parse_push_manifest(sent: pb::ImageManifest) -> Result<Manifest, Status> {
+    let mut manifest = Manifest::try_from(sent).map_err(malformed)?;
     if manifest.name.contains('@') {
         return Err(malformed("the name of a pushed image cannot have a digest"));
     }
@@ -24,11 +26,26 @@ fn parse_push_manifest(request: Request<pb::ImageManifest>) -> Result<Manifest, 
     Ok(manifest)
 }
 
+/// Returns whether a service that must not get an image of a project has its plain name.
+fn is_name_exposed(state: &State, project: &str, reference: &str) -> bool {
+    privileges::images::is_name_exposed(state, reference)
+        || meaning::is_plain_name_used_outside(state, project, reference)
+}
+
+impl ImageStore {
+    fn committed(&self, project: &str, reference: String) -> Response<pb::CommitImageResponse> {
+        let state = self.store.state();
+        let is_name_exposed =
+            blocking_if_large(state.tasks().len(), || is_name_exposed(&state, project, &reference));
+        Response::new(pb::CommitImageResponse { reference, is_name_exposed })
+    }
+}
+
 impl rpc::v1::image_store_server::ImageStore for ImageStore {
     type ReadStream = BoxStream<pb::BlobChunk>;
 
     async fn prepare(&self, request: Request<pb::ImageManifest>) -> Reply<pb::BlobList> {
-        let missing = self.begin_push(&parse_push_manifest(request)?)?;
+        let missing = self.begin_push(&parse_push_manifest(request.into_inner())?)?;
         Ok(Response::new(missing.into_iter().collect()))
     }
 
@@ -52,9 +69,43 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
     }
 
     async fn commit(&self, request: Request<pb::ImageManifest>) -> Reply<pb::CommitImageResponse> {
-        let reference = self.finish_push(parse_push_manifest(request)?, ImageKind::Tagged).await?;
-        let is_name_exposed = privileges::images::is_name_exposed(&self.store.state(), &reference);
-        Ok(Response::new(pb::CommitImageResponse { reference, is_name_exposed }))
+        let manifest = parse_push_manifest(request.into_inner())?;
+        let reference = self.finish_push(manifest, Push::Plain(ImageKind::Tagged)).await?;
+        Ok(self.committed("", reference))
+    }
+
+    async fn commit_as(
+        &self,
+        request: Request<pb::CommitImageAsRequest>,
+    ) -> Reply<pb::CommitImageResponse> {
+        let pb::CommitImageAsRequest { manifest, project, revision } = request.into_inner();
+        let manifest = parse_push_manifest(manifest.unwrap_or_default())?;
+        let push = if project.is_empty() {
+            Push::Explicit
+        } else {
+            Push::Build(builds::Source { project: &project, revision: &revision })
+        };
+
+        let reference = self.finish_push(manifest, push).await?;
+        Ok(self.committed(&project, reference))
+    }
+
+    async fn copy_build(
+        &self,
+        request: Request<pb::CopyBuildRequest>,
+    ) -> Reply<pb::CommitImageResponse> {
+        let request = request.get_ref();
+        let copy = |draft: &mut _| builds::copy(draft, request, &mut SystemEntropy);
+        let reference = self.control.edit(copy).await?.into_inner();
+        Ok(self.committed(&request.project, reference))
+    }
+
+    async fn settle_builds(
+        &self,
+        request: Request<pb::SettleBuildsRequest>,
+    ) -> Reply<pb::SettleBuildsResponse> {
+        self.control.edit(|draft: &mut _| builds::settle(draft, request.get_ref())).await?;
+        Ok(Response::new(pb::SettleBuildsResponse {}))
     }
 
     async fn prepare_content(&self, request: Request<pb::ImageBlob>) -> Reply<pb::BlobList> {
@@ -96,19 +147,13 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
 
     async fn find(&self, request: Request<pb::FindImageRequest>) -> Reply<pb::FindImageResponse> {
         let state = self.control.read().await?;
-        let found =
-            control_base::lookup::image_named(&state, &request.get_ref().name).map(|image| {
-                pb::FindImageResponse {
-                    reference: image.reference(),
-                    os: image.manifest.platform.os.clone(),
-                    architecture: image.manifest.platform.architecture.clone(),
-                    is_name_exposed: privileges::images::is_name_exposed(
-                        &state,
-                        &image.reference(),
-                    ),
-                }
-            });
-        Ok(Response::new(found.unwrap_or_default()))
+        let request = request.get_ref();
+        let mut found = meaning::find(&state, request);
+        if !found.reference.is_empty() {
+            let is_exposed = || is_name_exposed(&state, &request.project, &found.reference);
+            found.is_name_exposed = blocking_if_large(state.tasks().len(), is_exposed);
+        }
+        Ok(Response::new(found))
     }
 
     async fn remove(

@@ -1,0 +1,189 @@
+//! The builds of projects, and the tags that each project has for them.
+//!
+//! A build is first *staged*: the cluster stores it, and specs can name it by its digest, but no
+//! name means it. The project's tag moves only when the deploy is accepted:
+//!
+//! ```text
+//! stage, copy ─> staged ── accept ──> tagged ── a later build, a rollback or a push ──> untagged
+//!                  └── withdraw, or a day passes ──> deleted, unless something else needs it
+//! ```
+//!
+//! Only a push or a removal changes the tag of another project. See `design/images.md`.
+
+use cluster_state::{Draft, Kind, State};
+use control_base::lookup::{image_named, image_versions};
+use types::image::{self, BUILDS_MAX, ImageKind, Manifest};
+use types::level::PROJECT_BUILDS;
+use types::{Entropy, StoredImage};
+use volume_claims::upgrades::image_of;
+use wire::swarm::v1 as pb;
+
+use super::{Result, prune, record_for, write};
+use crate::crud;
+use crate::error::ControlError;
+
+/// The maximum length of a project's name and of a revision.
+const TEXT_CHARS_MAX: usize = 128;
+
+/// Who has built an image, and from what.
+#[derive(Debug, Clone, Copy)]
+pub struct Source<'a> {
+    /// The name of the project.
+    pub project: &'a str,
+    /// The git revision of the sources, or an empty string.
+    pub revision: &'a str,
+}
+
+impl Source<'_> {
+    fn check(&self) -> Result<()> {
+        let is_printable = |text: &str| {
+            text.chars().count() <= TEXT_CHARS_MAX && !text.chars().any(types::text::is_control)
+        };
+        if !self.project.is_empty() && is_printable(self.project) && is_printable(self.revision) {
+            return Ok(());
+        }
+        Err(ControlError::Argument(format!(
+            "a build needs a project; its name and the revision can have at most {TEXT_CHARS_MAX} \
+             printable characters"
+        )))
+    }
+}
+
+/// Records a build whose blobs are stored, and returns its reference. No name changes its meaning.
+pub fn stage(
+    draft: &mut Draft,
+    manifest: Manifest,
+    source: Source<'_>,
+    entropy: &mut dyn Entropy,
+) -> Result<String> {
+    let state = draft.state().clone();
+    crud::require_level(&state, PROJECT_BUILDS, "an image that belongs to a project")?;
+    source.check()?;
+
+    let mut image = record_for(&state, manifest, ImageKind::Untagged, entropy)?;
+    forget_unneeded(&state, &mut image);
+    let reference = image.reference();
+
+    // Several commits can result in the same image. The history keeps the one that it has shown.
+    let build = image.builds.entry(source.project.to_owned()).or_default();
+    if build.revision.is_empty() || !is_released(&state, source.project, &reference) {
+        source.revision.clone_into(&mut build.revision);
+    }
+    build.staged_at = Some(state.time());
+
+    if image.builds.len() > BUILDS_MAX {
+        return Err(ControlError::Precondition(format!(
+            "{BUILDS_MAX} projects have built image {reference}, which is the limit\nhint: remove \
+             its name with --force"
+        )));
+    }
+    write(draft, image)?;
+    prune(draft, false)?;
+    Ok(reference)
+}
+
+/// Stages another project's image, under the name that it has in this project.
+pub fn copy(
+    draft: &mut Draft,
+    request: &pb::CopyBuildRequest,
+    entropy: &mut dyn Entropy,
+) -> Result<String> {
+    let state = draft.state().clone();
+    let original = by_reference(&state, &request.source_reference)?;
+    if request.name.contains('@') {
+        return Err(ControlError::Argument("name: cannot have a digest".to_owned()));
+    }
+
+    let manifest = Manifest { name: image::short_name(&request.name), ..original.manifest.clone() };
+    let revision = revision(&state, &request.source_project, &request.source_reference);
+    stage(draft, manifest, Source { project: &request.project, revision }, entropy)
+}
+
+/// Accepts and withdraws staged images outside of a release.
+pub fn settle(draft: &mut Draft, request: &pb::SettleBuildsRequest) -> Result<()> {
+    accept(draft, &request.project, &request.accepted)?;
+
+    // A client that has lost an answer may withdraw an image that was accepted. That does nothing.
+    for reference in &request.withdrawn {
+        let state = draft.state().clone();
+        let Ok(mut image) = by_reference(&state, reference).cloned() else {
+            continue;
+        };
+        if let Some(build) = image.builds.get_mut(&request.project)
+            && build.staged_at.take().is_some()
+        {
+            forget_unneeded(&state, &mut image);
+            write(draft, image)?;
+        }
+    }
+    prune(draft, false).map(drop)
+}
+
+/// Points the tags of a project to images that it has staged.
+pub fn accept(draft: &mut Draft, project: &str, references: &[String]) -> Result<()> {
+    for reference in references {
+        let image = by_reference(draft.state(), reference)?.clone();
+        if !image.builds.contains_key(project) {
+            let text = format!("project {project} has not built image {reference}");
+            return Err(ControlError::Precondition(text));
+        }
+        point_tag(draft, project, image)?;
+    }
+    Ok(())
+}
+
+/// Points the tag of a project to an image, given its current record.
+pub fn point_tag(draft: &mut Draft, project: &str, mut image: StoredImage) -> Result<()> {
+    let state = draft.state().clone();
+    let others = image_versions(&state, &image.manifest.name).filter(|other| other.id != image.id);
+    for other in others.filter(|other| other.tagged_at(project).is_some()) {
+        let mut other = StoredImage::clone(other);
+        other.builds.entry(project.to_owned()).or_default().tagged_at = None;
+        forget_unneeded(&state, &mut other);
+        write(draft, other)?;
+    }
+
+    let build = image.builds.entry(project.to_owned()).or_default();
+    build.staged_at = None;
+    if build.tagged_at.is_none() {
+        build.tagged_at = Some(state.time());
+        // As after a push, the image must last until the project has released it again.
+        image.released_by.remove(project);
+    }
+    write(draft, image)
+}
+
+/// Returns the git revision from which a project has built an image, or an empty string.
+pub fn revision<'a>(state: &'a State, project: &str, reference: &str) -> &'a str {
+    let build = by_reference(state, reference).ok().and_then(|image| image.builds.get(project));
+    build.map_or("", |build| &build.revision)
+}
+
+/// Removes the tags of all projects from a record.
+pub(super) fn remove_tags(state: &State, image: &mut StoredImage) {
+    for build in image.builds.values_mut() {
+        build.tagged_at = None;
+    }
+    forget_unneeded(state, image);
+}
+
+/// Drops the builds that neither hold the image nor give a kept release its revision.
+fn forget_unneeded(state: &State, image: &mut StoredImage) {
+    let reference = image.reference();
+    image.builds.retain(|project, build| {
+        build.holds_image(state.time()) || is_released(state, project, &reference)
+    });
+}
+
+fn is_released(state: &State, project: &str, reference: &str) -> bool {
+    let releases = state.releases_of(project);
+    releases.iter().flat_map(|release| release.specs()).any(|spec| image_of(spec) == reference)
+}
+
+fn by_reference<'a>(state: &'a State, reference: &str) -> Result<&'a StoredImage> {
+    let is_reference = image::is_stored(reference) && reference.contains('@');
+    match is_reference.then(|| image_named(state, reference)).flatten() {
+        Some(image) => Ok(image),
+        None => Err(ControlError::not_found(Kind::StoredImage, reference)),
+    }
+}
