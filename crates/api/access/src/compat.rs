@@ -21,8 +21,7 @@ pub(crate) fn reclaimed_from<'a>(state: &'a State, pushed: &Manifest) -> Option<
     // A previous spec without privileges may be a deployer's, and its tag would become trusted.
     let is_from_admin = |spec: &ServiceSpec| {
         let stored = control_base::lookup::image_named(state, image_of(spec));
-        stored.is_none_or(|image| image.kind != ImageKind::Tagged)
-            || privilege(state, stack, spec).is_some()
+        stored.is_none_or(|image| !image.has_tag()) || privilege(state, stack, spec).is_some()
     };
     let in_use: BTreeSet<_> = privileged_users(state, stack, &repository)
         .flat_map(|service| std::iter::once(&service.spec).chain(&service.previous_spec))

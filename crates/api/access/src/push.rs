@@ -22,15 +22,18 @@ pub(super) fn authorize<'a>(
     // An engine that has an image does not read its layers again. A deployer who knows only the ID
     // of another stack's image could otherwise run it.
     let stored = state.stored_images().iter().map(|image| &image.manifest);
-    let mut copies = stored.filter(|other| other.config.digest == manifest.config.digest);
+    let copies: Vec<_> =
+        stored.filter(|other| other.config.digest == manifest.config.digest).collect();
     let is_own = |copy: &Manifest| {
         images::stack_of(state, &repository_of(copy)).is_some_and(|stack| principal.has(stack))
     };
-    if copies.all(is_own) {
+    // An image stays the stack's own after an admin has copied it to another project.
+    let repository = repository_of(manifest);
+    if copies.iter().any(|copy| repository_of(copy) == repository) || copies.into_iter().all(is_own)
+    {
         return Ok(stack);
     }
 
-    let repository = repository_of(manifest);
     let name = repository.trim_start_matches(image::PREFIX);
     forbid(format!("image {name:?} is an image of another stack under a new name"))
 }

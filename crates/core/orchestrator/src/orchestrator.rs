@@ -168,8 +168,14 @@ impl Orchestrator {
         }
 
         let scanned_tasks = self.initial_scan(view);
-        let mut work =
-            Work { view, now, entropy, budget: Budget::new(), scanned_tasks, failed_updates: BTreeSet::new() };
+        let mut work = Work {
+            view,
+            now,
+            entropy,
+            budget: Budget::new(),
+            scanned_tasks,
+            failed_updates: BTreeSet::new(),
+        };
         while let Some(id) = self.next_service() {
             if work.budget.is_spent() {
                 break;

@@ -18,9 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::Step;
-use types::message::{
-    due_to_task, quote_status, rollback_completed,
-};
+use types::message::{due_to_task, quote_status, rollback_completed};
 use types::service::{CanaryPhase, FailureAction, UpdateConfig, UpdateState, UpdateStatus};
 use types::{Entropy, Service, SlotKey, Task, TaskId, TaskState, Timestamp, UpdateOrigin};
 

@@ -62,7 +62,7 @@ impl Outgoing {
     }
 }
 
-/// A stream of any type. It is no alias, because the compiler cannot prove that a future is `Send`
+/// A stream of any type. With an alias instead, the compiler cannot prove that a future is `Send`
 /// if it passes a trait object to tonic.
 pub(crate) struct AnyStream<T>(Pin<Box<dyn Stream<Item = T> + Send>>);
 
