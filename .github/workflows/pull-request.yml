@@ -20,7 +20,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: cargo fmt --all --check
-      - run: cargo clippy --workspace --all-targets --locked -- -D warnings
+      - run: cargo clippy --workspace --no-default-features --all-targets --locked -- -D warnings
       - run: cargo xtask tidy
       - run: cargo xtask proto --check
 

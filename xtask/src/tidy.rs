@@ -16,7 +16,8 @@ const LINE_COLUMNS_MAX: usize = 100;
 const FILE_LINES_MAX: usize = 800;
 
 /// Words that may not stand in the code, with the reason.
-const BANNED: [(&str, &str); 5] = [
+const BANNED: [(&str, &str); 6] = [
+    ("async_trait", "use native async methods, which compile several times faster"),
     ("TODO", "say it in the README's limits instead"),
     ("FIXME", "mend it"),
     ("XXX", "mend it"),

@@ -106,9 +106,10 @@ impl<'a> Rpc<'a> {
             );
         }
 
+        let future = format!("impl Future<Output = Result<Response<{output}>, Status>> + Send");
         format!(
             r"{stream_type}
-{docs}        fn {name}(&self, request: Request<{argument}>) -> impl Future<Output = Result<Response<{output}>, Status>> + Send;
+{docs}        fn {name}(&self, request: Request<{argument}>) -> {future};
 "
         )
     }

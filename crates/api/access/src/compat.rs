@@ -8,7 +8,7 @@ use privileges::escalation::{privilege, privileged_users};
 use privileges::images::{self, image_of, repository_of};
 use types::ServiceSpec;
 use types::access::Stack;
-use types::image::{ImageKind, Manifest};
+use types::image::Manifest;
 
 /// Returns the stack that loses a repository through an admin's push, given the state after it.
 ///

@@ -1,4 +1,4 @@
-//! Every field of networks, secrets and configs, classified for deployers as in [`privileges::spec`].
+//! Classifies every field of networks, secrets and configs for deployers, like `privileges::spec`.
 
 use privileges::spec::labels;
 use privileges::verdict::{Verdict, admin_only};

@@ -1,8 +1,7 @@
-//! The HTTP ingress: its settings, and the routes that a service may have.
+//! The requests and reports of the HTTP ingress: its settings, addresses, DNS zones and status.
 //!
-//! A route is checked by `routes` when its service is written, or derived from labels by `traefik`.
-//! `served` adjusts the stored routes so that no task loses its protection, and [`table`] turns
-//! them into each node's routing table. Nodes answer with a [`report`]. See `design/ingress.md`.
+//! The crate `ingress-rules` computes each node's routing table, and nodes answer with a
+//! [`report`]. See `design/ingress.md`.
 
 pub mod address;
 pub mod dns;

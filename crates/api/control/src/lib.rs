@@ -4,8 +4,6 @@
 //! Each feature has one module, with both its rules and its reports:
 //!
 //! - [`service`]: services, dry runs, progress, scaling and rebalancing.
-//! - [`release`]: the numbered deploys of stacks, and the stage that carries them out.
-//! - [`admission`]: what a change does to the data and the logins of an application.
 //! - [`task`]: tasks and standalone containers. [`explain`] tells why a task is not running.
 //! - [`node`], [`cluster`], [`ca`], [`recovery`]: membership, settings, certificates and restores.
 //! - [`network`], [`ingress`]: networks, traffic encryption and HTTP routes.
@@ -14,10 +12,10 @@
 //! - [`node_loss`]: what the loss of a node would mean, and the recovery of its volumes.
 //! - [`member_sets`]: services that replicate themselves.
 //! - [`image`]: stored images and registry logins.
-//! - [`access`]: users, and what viewers and deployers may read and change.
-//! - [`monitoring`]: events, usage, problems and webhooks.
 //!
-//! [`crud`], [`filter`] and [`watch`] apply to all kinds of object.
+//! [`crud`], [`filter`] and [`watch`] apply to all kinds of object. The crates `admission`, `access`
+//! and `ingress-rules` have rules that this one applies. `releases`, `reboots` and `monitoring`
+//! build on it.
 
 pub mod ca;
 pub mod cluster;

@@ -170,7 +170,12 @@ fn members(state: &State, target: &Release, is_confined: bool) -> Result<Vec<Mem
     for wanted in &target.members {
         let Some(spec) = &wanted.spec else { continue };
         let admitted = admit_restored(state, target, spec);
-        let member = restored(state, target, wanted, admitted, current.remove(&wanted.name));
+        let mut member = restored(state, target, wanted, admitted, current.remove(&wanted.name));
+        // A job that does not run again stays hidden from the next owner of the stack's name.
+        if !has_same_owner && member.state == MemberState::KeptJob {
+            member.is_owned = false;
+        }
+
         // The spec would show the deployer what an admin has kept from them.
         let is_owned = wanted.is_owned && has_same_owner;
         if is_confined && !is_owned && member.state != MemberState::Unchanged {

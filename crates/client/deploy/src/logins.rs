@@ -22,7 +22,9 @@ impl Plan {
             let Ok(spec) = decode_declared(&service.spec) else { continue };
 
             let hosts = ingress_rules::auth_service::defined_hosts(&spec).into_iter();
-            let awaited: Vec<_> = hosts.filter(|host| absent.contains(host)).collect();
+            // A host may name the network too, as in `auth.proxy`.
+            let names = hosts.map(|host| host.split('.').next().unwrap_or_default().to_owned());
+            let awaited: Vec<_> = names.filter(|name| absent.contains(name)).collect();
             if !awaited.is_empty() {
                 let labels = &mut service.spec.annotations.get_or_insert_default().labels;
                 labels.insert(AWAITED_LOGINS_LABEL.to_owned(), awaited.join(","));

@@ -51,7 +51,7 @@ pub fn with_spec(
     let Some(old) = old else {
         let id = ServiceId::random(&mut AscendingIds::after(state));
         let job_status =
-            spec.mode.is_job().then(|| JobStatus { iteration: 0, last_execution: now });
+            spec.mode.is_job().then_some(JobStatus { iteration: 0, last_execution: now });
         return Service { job_status, ..Service::new(id, spec) };
     };
 

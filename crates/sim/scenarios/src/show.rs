@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use cluster_state::Record;
 use dry_run::Outcome as TaskOutcome;
 use scheduler::rebalance::{RebalancePlan, SkipReason};
 use types::{Node, NodeId, Service, SlotKey, Task, TaskState};

@@ -204,10 +204,12 @@ impl World {
         self.store(Action::Update(service.into()));
     }
 
-    /// Lets the orchestrator roll back a failed update, which nobody authorizes.
+    /// Lets the orchestrator roll back a failed update.
     fn fail_update(&mut self, name: &str) {
         self.set_update_state(name, UpdateState::Updating);
-        let step = orchestrator::abort(&self.state, &self.service(name), Timestamp::ZERO, "");
+        let service = self.service(name);
+        let roll_back = service::rollback::after_failure;
+        let step = orchestrator::abort(&self.state, &service, Timestamp::ZERO, "", roll_back);
         step.unwrap().actions.into_iter().for_each(|action| self.store(action));
     }
 

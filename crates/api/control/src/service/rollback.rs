@@ -70,8 +70,9 @@ pub fn after_failure(failed: FailedUpdate<'_>) -> std::result::Result<Vec<Action
 
 /// Returns why a service could not be rolled back now, in words that every user may read.
 pub fn obstacle(state: &State, service: &Service) -> Option<&'static str> {
-    let refused = admit_previous(state, service)?.err()?;
-    Some(summary(refused.check))
+    service.previous_spec.as_ref()?;
+    let status = started(state, UpdateOrigin::Failure, "");
+    after_failure(FailedUpdate { view: state, service, status, now: state.time() }).err()
 }
 
 fn summary(check: Check) -> &'static str {

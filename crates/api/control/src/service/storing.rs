@@ -5,8 +5,8 @@
 //! ```
 //!
 //! [`admit`] normalizes a spec, puts back what it lacks only because of its author, and runs every
-//! [`Check`] that its [`Entrance`] does not skip by name. Nothing else can make an [`Admitted`], and
-//! the functions that store a spec accept nothing else. See `design/admission.md`.
+//! [`Check`] that its [`Entrance`] does not skip by name. Nothing else can make an [`Admitted`],
+//! and the functions that store a spec accept nothing else. See `design/admission.md`.
 
 #[cfg(test)]
 mod tests;

@@ -126,7 +126,7 @@ mod tests {
 
     fn sent(image: &str, force_update: u64) -> api::ServiceSpec {
         let mut spec =
-            ServiceSpec { annotations: Annotations::image_named("app"), ..ServiceSpec::default() };
+            ServiceSpec { annotations: Annotations::named("app"), ..ServiceSpec::default() };
         spec.task.force_update = force_update;
         let container = spec.task.container_mut().unwrap();
         container.image = image.to_owned();

@@ -76,7 +76,7 @@ fn an_image_volume_makes_an_update_stop_first() {
     db.task.force_update = 1;
     assert_eq!(outcomes(&world.predict(&db)), [waits(NO_ROOM_ON_ONE)]);
 
-    let claim = Claim::new(ClaimId::MIN, &image_volume::name("db", 1, "/data"), 1, node(1));
+    let claim = Claim::new(ClaimId::MIN, image_volume::name("db", 1, "/data"), 1, node(1));
     world.0.act(Action::Create(claim.into())).unwrap();
     assert_eq!(outcomes(&world.predict(&db)), [on(1)]);
 }

@@ -57,12 +57,12 @@ impl Resolvers<'_> {
         let mut bindings = user.guards.bindings.clone();
         for (host, route) in borrowed {
             let resolution = self.after.resolution(Scope::of(user), route, &host);
-            if !bindings.contains_key(&host) {
-                if let Some(service) = self.first_binding(user, &host, &resolution) {
-                    bindings.insert(host, Binding { service, since: self.after.state.time() });
-                }
-            } else if matches!(resolution, Resolution::FromDefiner(_)) {
+            let is_bound = bindings.contains_key(&host);
+            if is_bound && matches!(resolution, Resolution::FromDefiner(_)) {
                 bindings.remove(&host);
+            } else if !is_bound && let Some(service) = self.first_binding(user, &host, &resolution)
+            {
+                bindings.insert(host, Binding { service, since: self.after.state.time() });
             }
         }
         bindings

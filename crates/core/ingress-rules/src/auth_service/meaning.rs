@@ -96,7 +96,9 @@ impl<'a> Lookup<'a> {
 
         let mut candidates = self.candidates(host);
         let name = candidates.pop_first()?;
+        let short_name = host.split_once('.').map_or(host, |(name, _network)| name);
         let is_undisputed = candidates.is_empty()
+            && self.awaited(short_name).is_none()
             && !self.is_alias_in_release(host)
             && self.bound_in_stack(host).all(|other| other == name);
         is_undisputed.then_some(name)

@@ -75,7 +75,11 @@ impl SlotReconciler<'_, '_> {
         let Some(version) = version_after(self.service_view, original) else {
             return;
         };
-        let last_attempt = self.last_attempt_beside(original, version);
+        // Attempts from an earlier absence must not use up those of this one.
+        let down_since = self.service_view.node_of(original).map(|node| node.meta.updated_at);
+        let last_attempt = self
+            .last_attempt_beside(original, version)
+            .filter(|last| Some(last.meta.created_at) >= down_since);
         if last_attempt.is_some_and(|last| !may_restart(last, self.slot)) {
             return;
         }

@@ -22,7 +22,7 @@ use types::{
 use self::monitor::is_up;
 use self::stages::Stages;
 use crate::slot::age;
-use crate::{Enforcer, Orchestrator, Reaper, job_after_update, revise};
+use crate::{Enforcer, Reaper, job_after_update, revise};
 
 pub(super) use placer::gpu;
 pub(super) use test_cluster::Behaviour;

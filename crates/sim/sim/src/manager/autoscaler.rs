@@ -36,7 +36,7 @@ impl World {
             let Some(mut draft) = self.draft(at) else {
                 return;
             };
-            let step = order.step(draft.state());
+            let step = order.step(draft.state(), control::service::rollback::after_failure);
             if step.is_none_or(|step| draft.add(step).is_err()) {
                 continue;
             }
