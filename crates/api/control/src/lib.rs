@@ -13,9 +13,9 @@
 //! - [`member_sets`]: services that replicate themselves.
 //! - [`image`]: stored images and registry logins.
 //!
-//! [`crud`], [`filter`] and [`watch`] apply to all kinds of object. The crates `admission`, `access`
-//! and `ingress-rules` have rules that this one applies. `releases`, `reboots` and `monitoring`
-//! build on it.
+//! [`crud`], [`filter`] and [`watch`] apply to all kinds of object. The crates `admission`,
+//! `access` and `ingress-rules` have rules that this one applies. `releases`, `reboots` and
+//! `monitoring` build on it.
 
 pub mod ca;
 pub mod cluster;

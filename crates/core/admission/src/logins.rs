@@ -117,7 +117,7 @@ fn settings<'a>(route: &'a Route, kind: &str) -> Vec<&'a MiddlewareKey> {
 
 #[cfg(test)]
 mod tests {
-    use types::{Service, ServiceId, Timestamp};
+    use types::{ClusterId, Service, ServiceId, Timestamp};
 
     use super::*;
 
@@ -131,7 +131,8 @@ mod tests {
         let mut spec = ServiceSpec::default();
         spec.options.routes = [("site".into(), site.clone()), ("rest".into(), last_resort)].into();
         let service = Service::new(ServiceId::MIN, spec);
-        let state = test_state::state_with(Timestamp::ZERO, [service.into()]);
+        let cluster = test_cluster::cluster_object(ClusterId::MIN);
+        let state = test_state::state_with(Timestamp::ZERO, [cluster.into(), service.into()]);
         assert_eq!(serving(&state, &requests), Some(&site));
     }
 }

@@ -132,21 +132,20 @@ fn a_rollback_restores_privileges_only_with_the_admins_digest() {
 fn an_admins_rollback_is_exempt_also_if_it_gets_a_new_spec_version() {
     let mut world = World::new();
     let running = world.push(&ADMIN, IMAGE, 1).unwrap();
-    let mut member = privileged(&running);
-    member.options.members = "agents".parse().ok();
-    member.mode = ServiceMode::Replicated { replicas: 1 };
-    label(&mut member, types::image_volume::LABEL, "false");
-    world.create(&ADMIN, member).unwrap();
+    world.create(&ADMIN, privileged(&running)).unwrap();
     let own = |o: &mut Owned| _ = o.images.insert("swarmd.internal/shop-agent".into());
     world.edit(&ADMIN, |d, _| record(d, "shop", own)).unwrap();
 
-    // Scaling during the update renames the members of the previous spec too.
+    // A label that is added during the update reaches the previous spec too.
     world.update(&ADMIN, AGENT, |spec| container_mut(spec).image = "busybox".into()).unwrap();
-    let scale = |spec: &mut ServiceSpec| spec.mode = ServiceMode::Replicated { replicas: 3 };
-    let scaled = world.update(&ADMIN, AGENT, scale).unwrap();
+    world.set_update_state(AGENT, UpdateState::Updating);
+    let add_label = |spec: &mut ServiceSpec| {
+        spec.annotations.labels.insert("team".into(), "a".into());
+    };
+    let labelled = world.update(&ADMIN, AGENT, add_label).unwrap();
 
     let restored = world.roll_back(&ADMIN, AGENT).unwrap();
-    assert_ne!(Some(restored.spec_version), scaled.previous_spec_version);
+    assert_ne!(Some(restored.spec_version), labelled.previous_spec_version);
     assert_eq!(restored.spec.task.container().unwrap().image, running);
 }
 
@@ -359,7 +358,7 @@ fn the_hint_to_adopt_an_image_is_given_exactly_if_that_helps() {
         }
 
         let run = world.create(&shop, in_shop("shop_next", &image)).unwrap_err();
-        let push = world.push(&shop, "base:latest", 2).unwrap_err();
+        let push = shop.may_push(&world.state, &manifest("base:latest", 2)).unwrap_err();
         for refusal in [run, push] {
             assert_eq!(refusal.to_string().contains("STACK --adopt"), helps, "{refusal}");
         }

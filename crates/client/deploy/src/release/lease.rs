@@ -81,9 +81,16 @@ impl<'a> Lease<'a> {
         let began = Instant::now();
         let stack = self.stack;
         let mut is_waiting = false;
+        let mut is_queued = false;
 
         loop {
-            let holder = match self.ask(false).await {
+            // Only a command that the leader has told to wait outlasts an outage of any length.
+            let answer = self.ask(false).await;
+            is_queued |= answer.is_ok();
+            let may_retry =
+                self.ticket.get().is_some() && (is_queued || began.elapsed() < LEASE_TIME * 6);
+
+            let holder = match answer {
                 Ok(answer) if answer.granted => return Ok(()),
                 Ok(answer) if answer.is_overtaken => {
                     return Err(CliError::Failed(format!(
@@ -94,7 +101,7 @@ impl<'a> Lease<'a> {
                 }
                 Ok(answer) if answer.holder.is_empty() => String::new(),
                 Ok(answer) => format!(" by {}", answer.holder),
-                Err(error) if self.ticket.get().is_some() && error.is_transient() => String::new(),
+                Err(error) if may_retry && error.is_transient() => String::new(),
                 // A command that is in the queue must not leave it for the front.
                 Err(error) if self.ticket.get().is_some() => return Err(error),
                 Err(_) => return Ok(()),

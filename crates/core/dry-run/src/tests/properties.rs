@@ -189,7 +189,9 @@ impl Effects {
     fn observed(world: &mut World, spec: &ServiceSpec, waiting: &BTreeMap<SlotKey, &str>) -> Self {
         let old = world.tasks("app");
         let racing = racing_slots(world, spec);
-        let others = world.tasks("batch");
+        // A task on a node that is down stops once its replacement finds room, without preemption.
+        let mut others = world.tasks("batch");
+        others.retain(|task| !world.state().is_stranded(task));
         world.deploy(spec);
         let current = world.tasks("app");
 
