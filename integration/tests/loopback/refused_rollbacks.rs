@@ -36,9 +36,10 @@ fn no_rollback_starts_a_second_writer_on_the_volume_of_a_member() -> Result<()> 
     let spec = ctl(&cluster, "service inspect --format={{.Spec.TaskTemplate}} old")?.ok()?;
     assert!(!spec.contains("/data"), "{spec}");
 
+    let hints = ctl(&cluster, "alert ls --format {{.Hint}}")?.ok()?;
     ctl(&cluster, "service rm db")?.ok()?;
     advice("`swarmctl service rollback {name}` names the obstacle")
-        .printed_in(&alerts)?
+        .printed_in(&hints)?
         .run(&mut cluster, 0)?;
     cluster.wait_running(0, "old", 1, PATIENCE).map(drop)
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use integration::Cluster;
 
+use crate::advice::advice;
 use crate::advice::ingress::sh;
 use crate::commands::{assert_has, ctl};
 use crate::ingress::{curl, enable, wait_output, wait_printed};
@@ -64,6 +65,10 @@ fn a_namesake_never_gets_the_logins_of_a_site_that_is_deployed_again() -> Result
 
     compose(&cluster, "other", &login, UP)?;
     wait_output(&cluster, "alert ls", "route-login")?;
+    let routes = advice("`swarmctl route ls` shows every login service")
+        .printed_in(&ctl(&cluster, "alert ls --format {{.Hint}}")?.ok()?)?
+        .run(&mut cluster, 0)?;
+    assert_has(routes, "web.localhost");
 
     compose(&cluster, "sso", &login, "down")?;
     compose(&cluster, "wiki", &site("auth"), "down")?;
