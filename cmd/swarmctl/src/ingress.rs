@@ -302,10 +302,7 @@ fn describe_target(route: &RouteStatus) -> String {
         target += &format!(", weight {weight}");
     }
 
-    let mut middleware = route.middlewares.join(", ");
-    if !route.login_services.is_empty() {
-        middleware += &format!(" (login by {})", route.login_services.join(", "));
-    }
+    let middleware = route.middlewares.join(", ");
     if middleware.is_empty() {
         target
     } else if target.is_empty() {
@@ -343,6 +340,7 @@ async fn print_routes(client: &Client, list: ListArgs) -> Result<()> {
             "ID": route.route,
             "Service": route.service,
             "Target": target,
+            "Login": route.login_services.join(", "),
             "Requests": route.responses.to_string(),
             "Errors": route.errors.to_string(),
             "Tasks": tasks,
@@ -358,7 +356,7 @@ async fn print_routes(client: &Client, list: ListArgs) -> Result<()> {
         })
     };
 
-    let columns = &[
+    let all_columns = &[
         ("ID", "ROUTE"),
         ("Service", "SERVICE"),
         ("Target", "TARGET"),
@@ -367,8 +365,14 @@ async fn print_routes(client: &Client, list: ListArgs) -> Result<()> {
         ("Errors", "ERRORS/MIN"),
         ("Certificate", "CERTIFICATE"),
         ("Problem", "PROBLEM"),
+        ("Login", "LOGIN SERVICE"),
     ];
-    table(columns, routes(client).await?.iter().map(row), &list)?;
+    let [without_login @ .., _] = all_columns;
+
+    let routes = routes(client).await?;
+    let has_logins = routes.iter().any(|route| !route.login_services.is_empty());
+    let columns = if has_logins { all_columns.as_slice() } else { without_login.as_slice() };
+    table(columns, routes.iter().map(row), &list)?;
     node_problems(&status(client).await?).for_each(|text| out::note(&format!("warning: {text}")));
     Ok(())
 }

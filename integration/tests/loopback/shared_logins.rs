@@ -61,7 +61,7 @@ fn a_namesake_never_gets_the_logins_of_a_site_that_is_deployed_again() -> Result
 
     compose(&cluster, "sso", &login, UP)?;
     assert_has(compose(&cluster, "wiki", &site("auth"), UP)?, "means service sso_auth outside");
-    wait_output(&cluster, "route ls --no-trunc", "login by sso_auth")?;
+    wait_output(&cluster, "route ls --format {{.Login}}", "sso_auth")?;
 
     compose(&cluster, "other", &login, UP)?;
     wait_output(&cluster, "alert ls", "route-login")?;
@@ -73,10 +73,10 @@ fn a_namesake_never_gets_the_logins_of_a_site_that_is_deployed_again() -> Result
     compose(&cluster, "sso", &login, "down")?;
     compose(&cluster, "wiki", &site("auth"), "down")?;
     assert_has(compose(&cluster, "wiki", &site("auth"), UP)?, "there is no service \"sso_auth\"");
-    wait_output(&cluster, "route ls --no-trunc", "login by sso_auth")?;
+    wait_output(&cluster, "route ls --format {{.Login}}", "sso_auth")?;
 
     compose(&cluster, "wiki", &site("other_auth"), UP)?;
-    wait_output(&cluster, "route ls --no-trunc", "login by other_auth")?;
+    wait_output(&cluster, "route ls --format {{.Login}}", "other_auth")?;
     assert!(!ctl(&cluster, "alert ls")?.out.contains("route-login"));
     Ok(())
 }
