@@ -109,7 +109,7 @@ pub const TABLE: &[Row] = rows! {
         OPERATORS Local: Watch;
     }
     "docker.swarmkit.v1.Control" {
-        // `control::access` keeps a deployer's changes within their stacks.
+        // The crate `access` keeps a deployer's changes within their stacks.
         DEPLOYERS Leader:
             CreateService UpdateService RemoveService
             CreateNetwork RemoveNetwork

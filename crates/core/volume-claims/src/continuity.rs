@@ -3,8 +3,7 @@
 //! A new spec can lack something although nobody has asked for its removal: the spec is an old one
 //! that a rollback restores, or its client cannot express the setting. [`admit`] puts that back.
 //!
-//! This is the first step of `control::admission`. It is in this crate because the orchestrator
-//! also rolls services back. See `design/admission.md`.
+//! This is the first step of the crate `admission`. See `design/admission.md`.
 
 mod data;
 mod deployers;
