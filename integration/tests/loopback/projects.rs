@@ -3,8 +3,10 @@
 //! A script takes the place of `docker`. No node can run stored images, so the services have no
 //! replicas, and the tests read their specs.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Result, ensure};
@@ -15,6 +17,7 @@ use nix::unistd::Pid;
 use crate::commands::assert_has;
 use crate::images::archive;
 use crate::support::SOON;
+use crate::users::Site;
 
 /// Records its calls. A build lasts while the file `hold` exists, or for at most two minutes.
 const DOCKER: &str = r#"#!/bin/sh
@@ -28,10 +31,16 @@ esac
 
 const BUILT: &str = "image: web, build: .";
 
+fn install_docker(dir: &Path) -> Result<()> {
+    fs::create_dir(dir.join("bin"))?;
+    fs::write(dir.join("bin/docker"), DOCKER)?;
+    Ok(fs::set_permissions(dir.join("bin/docker"), fs::Permissions::from_mode(0o755))?)
+}
+
 /// A machine with a checkout, and its cluster.
 struct Team {
     cluster: Cluster,
-    swarmctl: std::path::PathBuf,
+    swarmctl: PathBuf,
 }
 
 impl Team {
@@ -43,10 +52,7 @@ impl Team {
         let mut cluster = Cluster::loopback_with(binaries, "sim")?;
         cluster.form(1, 0)?;
 
-        let dir = cluster.dir();
-        fs::create_dir(dir.join("bin"))?;
-        fs::write(dir.join("bin/docker"), DOCKER)?;
-        fs::set_permissions(dir.join("bin/docker"), fs::Permissions::from_mode(0o755))?;
+        install_docker(cluster.dir())?;
 
         let team = Self { cluster, swarmctl: Binaries::built()?.swarmctl() };
         team.git("init -q")?;
@@ -184,16 +190,64 @@ fn no_command_gives_a_project_the_build_of_another_but_a_push_reaches_all() -> R
 fn a_new_project_builds_its_own_image_and_borrows_one_only_if_it_cannot() -> Result<()> {
     let team = Team::new()?;
     let branch = team.ship("trial", "branch")?;
+    for line in ["stack deploy -c compose.yaml once", "compose -p once up -d --no-build"] {
+        assert_has(team.ends(1, line)?, "does not take one of another project (trial)");
+    }
+
+    team.declare("image: web")?;
     assert_has(team.ok("stack deploy -c compose.yaml once")?, "that project trial has built");
+    team.declare(BUILT)?;
     team.ship("trial", "later")?;
     assert_has(team.ok("stack deploy -c compose.yaml once")?, "does not use the newer image");
     assert_eq!(team.image("once")?, branch);
 
     team.commit("main")?;
     assert_has(team.ok("compose -p live up -d")?, "building image web");
-    assert_has(team.ends(1, "stack deploy -c compose.yaml third")?, "have built different ones");
     assert_has(team.ok("compose -p third up --dry-run")?, "would build and push image web");
+
+    team.declare("image: web")?;
+    assert_has(team.ends(1, "stack deploy -c compose.yaml third")?, "does not take one");
     Ok(())
+}
+
+#[test]
+fn a_stack_takes_the_image_of_a_project_that_only_builds() -> Result<()> {
+    let team = Team::new()?;
+    team.commit("main")?;
+    team.ok("compose -p checkout build")?;
+    assert_has(team.ok("stack deploy -c compose.yaml live")?, "that project checkout has built");
+    Ok(())
+}
+
+#[test]
+fn a_deployers_build_under_another_name_reaches_only_their_own_stack() -> Result<()> {
+    let site = Site::new()?;
+    let dir = site.cluster.dir();
+    install_docker(dir)?;
+    site.ok("root user token ci > ci.token")?;
+    site.eventually("as ci user whoami")?;
+
+    let declare = |image: &str| {
+        let deploy = "replicas: 0, update_config: {monitor: 1ms}";
+        let web = format!("image: {image}, build: ., deploy: {{{deploy}}}");
+        fs::write(dir.join("compose.yaml"), format!("services: {{web: {{{web}}}}}"))
+    };
+    let build = |project: &str| format!("PATH=$PWD/bin:$PATH; as ci compose -p {project} build");
+
+    declare("shop-web")?;
+    let mut deployed = BTreeSet::new();
+    for project in ["shop", "checkout", "checkout"] {
+        archive(&site.cluster, &[deployed.len().to_string().as_bytes()])?;
+        site.ok(&build(project))?;
+        site.ok("as ci stack deploy -c compose.yaml shop")?;
+
+        let format = "{{.Spec.TaskTemplate.ContainerSpec.Image}}";
+        let image = site.ok(&format!("root service inspect --format {format} shop_web"))?;
+        assert!(deployed.insert(image), "{project}: {deployed:?}");
+    }
+
+    declare("blog-web")?;
+    site.refuses(&build("blog"), "does not belong")
 }
 
 #[test]

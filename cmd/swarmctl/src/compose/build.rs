@@ -57,11 +57,24 @@ pub(super) struct Images<'a> {
     /// The images that did not get their plain tag in the local engine.
     pub(super) untagged: Vec<String>,
     moved_tags: Vec<MovedTag>,
+    /// Whether the images are stored as by `image push`.
+    is_push: bool,
 }
 
 impl<'a> Images<'a> {
     pub(super) fn new(client: &'a Client) -> Self {
-        Self { client, built: Built::default(), untagged: Vec::new(), moved_tags: Vec::new() }
+        Self {
+            client,
+            built: Built::default(),
+            untagged: Vec::new(),
+            moved_tags: Vec::new(),
+            is_push: false,
+        }
+    }
+
+    /// Returns images that are stored as by `image push`, and need the same permission.
+    pub(super) fn without_project(client: &'a Client) -> Self {
+        Self { is_push: true, ..Self::new(client) }
     }
 
     /// Stages the images of another project instead of building them.
@@ -87,6 +100,7 @@ impl<'a> Images<'a> {
         let nodes = Nodes::fetch(client).await;
         let foreign = foreign_platform(&nodes).await;
 
+        let project = if self.is_push { "" } else { stack.name.as_str() };
         let mut unpushed = Vec::new();
         for (service, build) in &to_build {
             let image = &service.image;
@@ -103,7 +117,7 @@ impl<'a> Images<'a> {
             docker_build(image, &tag, build, platform).await?;
 
             // The next build may start from this image, so the tag cannot wait for the end.
-            let is_exposed = match pin::stored(client, &stack.name, image).await? {
+            let is_exposed = match pin::stored(client, project, image).await? {
                 Some(stored) => {
                     unpushed.push((image, revision));
                     stored.is_name_exposed
@@ -128,16 +142,21 @@ impl<'a> Images<'a> {
     /// Pushes a built image. Returns whether its name is exposed.
     async fn push(&mut self, image: &str, revision: &str, nodes: &Nodes) -> Result<bool> {
         let project = self.built.project();
-        let origin = if self.built.is_staged() {
-            Origin::Build { project, revision }
-        } else {
-            warn_of_shared_name(self.client, project, image).await?;
-            Origin::Unknown
+        let origin = match (self.built.is_staged(), self.is_push) {
+            (true, false) => Origin::Build { project, revision },
+            (true, true) => Origin::Explicit,
+            (false, true) => Origin::Unknown,
+            (false, false) => {
+                warn_of_shared_name(self.client, project, image).await?;
+                Origin::Unknown
+            }
         };
 
         let tag = build_name(project, image);
         let pushed = push::from_engine(self.client, (&tag, image), nodes, None, origin).await?;
-        self.built.insert(pushed.reference);
+        if !self.is_push {
+            self.built.insert(pushed.reference);
+        }
         Ok(pushed.is_name_exposed)
     }
 

@@ -93,7 +93,10 @@ pub(super) async fn run(
     // The push moves tags that a deploy may be reading.
     let lease = Lease::new(client, &stack.name, None);
     let built = Box::pin(async {
-        let mut images = Images::new(client);
+        // No deploy can follow under a name that is not one of the deployer's stacks, such as that
+        // of the directory. The images are then meant for the stack that owns their names.
+        let mut images =
+            if lease.is_denied() { Images::without_project(client) } else { Images::new(client) };
         let result = Box::pin(async {
             images.build(&stack, builds).await?;
             lease.acquire().await?;

@@ -301,7 +301,8 @@ impl Plan {
                 with_registry_auth: self.options.with_registry_auth,
                 ..SpecArgs::default()
             };
-            let wanted = Wanted { image, project: &self.stack.name, before };
+            let has_build = self.stack.built_images.contains(image);
+            let wanted = Wanted { image, project: &self.stack.name, before, has_build };
             let pinned = match Box::pin(self.pin_own_build(client, wanted)).await? {
                 Some(own) => Ok(own),
                 None => pin::image(client, wanted, &args).await,

@@ -71,13 +71,15 @@ pub struct Wanted<'a> {
     pub project: &'a str,
     /// The service's current image, or an empty string.
     pub before: &'a str,
+    /// Whether the project's file says how to build the image.
+    pub has_build: bool,
 }
 
 impl<'a> Wanted<'a> {
     /// Returns the request for a service that is to get another image.
     pub fn by(spec: &'a ServiceSpec, image: &'a str, before: &'a str) -> Self {
         let project = spec.annotations.as_ref().and_then(|known| known.labels.get(STACK_LABEL));
-        Self { image, project: project.map_or("", String::as_str), before }
+        Self { image, project: project.map_or("", String::as_str), before, has_build: false }
     }
 }
 
@@ -86,11 +88,11 @@ impl<'a> Wanted<'a> {
 /// # Errors
 /// Fails if this node is not a manager or the tag does not exist.
 pub async fn image(client: &Client, wanted: Wanted<'_>, args: &SpecArgs) -> Result<Pinned> {
-    let Wanted { image, project, before } = wanted;
+    let Wanted { image, before, .. } = wanted;
 
     // Look in the cluster's store even with --no-resolve-image, because nodes cannot fetch a stored
     // image by tag.
-    let found = find(client, project, image).await?;
+    let found = find(client, wanted).await?;
     if found.origin() == ImageOrigin::Foreign {
         if !look_up(client, image, args).await.is_ok_and(|pulled| !pulled.image.is_empty()) {
             return borrow(wanted, found);
@@ -140,8 +142,8 @@ fn borrow(wanted: Wanted<'_>, found: FindImageResponse) -> Result<Pinned> {
 
     let Some(stored) = Stored::of(found) else {
         return Err(CliError::Failed(format!(
-            "project {project} has no image {image}, and projects {builders} have built different \
-             ones\n{hint}"
+            "project {project} has no image {image}, and does not take one of another project \
+             ({builders})\n{hint}"
         )));
     };
     out::note_with_hints(&format!(
@@ -188,7 +190,7 @@ impl Stored {
 
     /// Returns the image for a spec, and tells the user what it is and what it is not.
     pub fn choose(self, wanted: Wanted<'_>) -> Pinned {
-        let Wanted { image, project, before } = wanted;
+        let Wanted { image, project, before, .. } = wanted;
         if self.pinned.image != before {
             out::note(&format!("using image {image} from the cluster's store"));
         }
@@ -208,12 +210,15 @@ impl Stored {
 /// # Errors
 /// Fails if the request fails.
 pub async fn stored(client: &Client, project: &str, image: &str) -> Result<Option<Stored>> {
-    let stored = Stored::of(find(client, project, image).await?);
+    let wanted = Wanted { image, project, before: "", has_build: false };
+    let stored = Stored::of(find(client, wanted).await?);
     Ok(stored.filter(|stored| stored.origin != ImageOrigin::Foreign))
 }
 
-async fn find(client: &Client, project: &str, image: &str) -> Result<FindImageResponse> {
-    let request = FindImageRequest { name: image.to_owned(), project: project.to_owned() };
+async fn find(client: &Client, wanted: Wanted<'_>) -> Result<FindImageResponse> {
+    let Wanted { image, project, has_build, .. } = wanted;
+    let request =
+        FindImageRequest { name: image.to_owned(), project: project.to_owned(), has_build };
     match call(&format!("look up image {image}"), client.image_store().find(request)).await {
         Err(error) if error.is_unimplemented() || error.is(Refusal::NoManager) => {
             Ok(FindImageResponse::default())

@@ -7,7 +7,8 @@
 //! 3. If only other projects have tags: what the project already runs under that name.
 //!
 //! A project that has none of these is told of the other builds. Its client takes one only if the
-//! deploy would otherwise have no image at all.
+//! deploy would otherwise have no image at all. If its own file builds the name, a deployed builder
+//! is another environment of the same application, and its build is withheld.
 
 use std::sync::Arc;
 
@@ -89,7 +90,7 @@ pub fn project_of(spec: &ServiceSpec) -> Option<&str> {
 
 /// Answers `ImageStore/Find`, except for whether the name is exposed.
 pub fn find(state: &State, request: &pb::FindImageRequest) -> pb::FindImageResponse {
-    let pb::FindImageRequest { name, project } = request;
+    let pb::FindImageRequest { name, project, has_build } = request;
     if project.is_empty() || name.contains('@') {
         return describe(image_named(state, name), pb::ImageOrigin::Shared);
     }
@@ -101,6 +102,9 @@ pub fn find(state: &State, request: &pb::FindImageRequest) -> pb::FindImageRespo
             describe(Some(image), pb::ImageOrigin::Shared)
         }
         Meaning::Shared(image) => describe(Some(image), pb::ImageOrigin::Unknown),
+        Meaning::Foreign(image) if *has_build && has_deployed_builder(state, image) => {
+            describe(None, pb::ImageOrigin::Foreign)
+        }
         Meaning::Foreign(image) => describe(Some(image), pb::ImageOrigin::Foreign),
         Meaning::Ambiguous => describe(None, pb::ImageOrigin::Foreign),
         Meaning::Nothing => return pb::FindImageResponse::default(),
@@ -113,6 +117,12 @@ pub fn find(state: &State, request: &pb::FindImageRequest) -> pb::FindImageRespo
         other.projects().filter(move |builder| other.tagged_at(builder) > since).cloned()
     });
     pb::FindImageResponse { newer_in: newer_in.collect(), ..found }
+}
+
+/// A project that only builds, such as one with a directory's default name, is no environment.
+fn has_deployed_builder(state: &State, image: &StoredImage) -> bool {
+    let mut deployed = state.services().iter().filter_map(|service| project_of(&service.spec));
+    deployed.any(|project| image.tagged_at(project).is_some())
 }
 
 fn describe(image: Option<&Arc<StoredImage>>, origin: pb::ImageOrigin) -> pb::FindImageResponse {

@@ -243,3 +243,22 @@ fn the_next_deployer_of_an_abandoned_stack_neither_reads_nor_restores_its_releas
     assert!(shop.roll_back(&deployer(), first.number).is_err());
     assert!(shop.roll_back(&ADMIN, first.number).is_ok());
 }
+
+#[test]
+fn an_admins_rollback_shows_the_next_deployer_no_job_that_does_not_run_again() {
+    let mut shop = Shop::new();
+    shop.add_deployer();
+    let file = [with_password(migration("schema:1"), "old"), spec("web", "app:1")];
+    let first = shop.deploy_as_deployer(&file).unwrap();
+
+    for name in ["migrate", "web"] {
+        let id = shop.service(name).unwrap().id.to_string();
+        shop.edit(&ADMIN, |draft, _| control::service::remove(draft, &id)).unwrap();
+    }
+    shop.edit(&ADMIN, |draft, _| users::remove(draft, "ci")).unwrap();
+    shop.add_deployer();
+
+    shop.roll_back(&ADMIN, first.number).unwrap();
+    assert_eq!(state_of(&shop.finish(), "migrate"), MemberState::KeptJob);
+    assert!(!shop.readable(&deployer()).contains("PASSWORD=old"));
+}

@@ -5,6 +5,7 @@ mod commands;
 mod container;
 mod context;
 mod credential_spec;
+mod declared;
 mod deploy;
 mod extensions;
 mod files;
@@ -80,6 +81,10 @@ pub struct Stack {
     pub(crate) meanings: Meanings,
     /// The names in the cluster of all services in the files, whether selected or not.
     pub declared: BTreeSet<String>,
+    /// The network aliases that the files give to each of these services.
+    pub aliases: BTreeMap<String, BTreeSet<String>>,
+    /// The `image` of those that have a `build` section, even if the dialect does not build.
+    pub built_images: BTreeSet<String>,
     /// The keys that the stack dialect leaves out.
     pub ignored: Vec<String>,
     /// Warnings about differences from running on a single machine.
@@ -210,6 +215,8 @@ impl Stack {
             defaults,
             meanings: notes.meanings,
             declared,
+            aliases: declared::aliases(&context)?,
+            built_images: declared::built_images(&context)?,
             ignored: notes.ignored,
             warnings: notes.warnings,
         };

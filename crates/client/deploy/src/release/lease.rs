@@ -9,12 +9,16 @@ use manager_client::error::{CliError, Result};
 use manager_client::out;
 use releases::LEASE_TIME;
 use tokio::time::{Instant, sleep, timeout};
+use tonic::Code;
 use wire::swarm::v1::{ReleaseLeaseRequest, ReleaseLeaseResponse};
 
 use super::local_user;
 
 /// The delay between attempts to get the lease.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// How long a command that has had its turn waits for a leader, when it asks again after a build.
+const OUTAGE_MAX: Duration = LEASE_TIME.saturating_mul(6);
 
 /// How long a finished deploy waits for the leader to take the lease back. It expires anyway.
 const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -40,6 +44,7 @@ pub struct Lease<'a> {
     /// The place that the leader has given, which is 0 with a leader of 0.5.0. `None` until the
     /// leader has answered.
     ticket: Cell<Option<u64>>,
+    is_denied: Cell<bool>,
 }
 
 impl<'a> Lease<'a> {
@@ -47,7 +52,14 @@ impl<'a> Lease<'a> {
     pub fn new(client: &'a Client, stack: &'a str, wait_max: Option<Duration>) -> Self {
         // A new `RandomState` has random keys, so this is a random number.
         let token = RandomState::new().hash_one(std::process::id());
-        Self { client, stack, wait_max, token, ticket: Cell::new(None) }
+        Self {
+            client,
+            stack,
+            wait_max,
+            token,
+            ticket: Cell::new(None),
+            is_denied: Cell::new(false),
+        }
     }
 
     /// Waits for the lease, runs `deploy`, and leaves the queue.
@@ -78,47 +90,14 @@ impl<'a> Lease<'a> {
     /// # Errors
     /// If the wait times out, or a later command has had the lease.
     pub async fn acquire(&self) -> Result<()> {
-        let began = Instant::now();
-        let stack = self.stack;
-        let mut is_waiting = false;
-        let mut is_queued = false;
+        let has_ticket = self.ticket.get().is_some();
+        let wait = Wait { stack: self.stack, limit: self.wait_max, has_ticket };
+        wait.for_turn(|| self.ask(false)).await
+    }
 
-        loop {
-            // Only a command that the leader has told to wait outlasts an outage of any length.
-            let answer = self.ask(false).await;
-            is_queued |= answer.is_ok();
-            let may_retry =
-                self.ticket.get().is_some() && (is_queued || began.elapsed() < LEASE_TIME * 6);
-
-            let holder = match answer {
-                Ok(answer) if answer.granted => return Ok(()),
-                Ok(answer) if answer.is_overtaken => {
-                    return Err(CliError::Failed(format!(
-                        "a later command has changed stack {stack} while this one had no contact \
-                         with the leader; nothing was changed\nhint: run the command again if it \
-                         is still the latest"
-                    )));
-                }
-                Ok(answer) if answer.holder.is_empty() => String::new(),
-                Ok(answer) => format!(" by {}", answer.holder),
-                Err(error) if may_retry && error.is_transient() => String::new(),
-                // A command that is in the queue must not leave it for the front.
-                Err(error) if self.ticket.get().is_some() => return Err(error),
-                Err(_) => return Ok(()),
-            };
-
-            if self.wait_max.is_some_and(|limit| began.elapsed() >= limit) {
-                return Err(CliError::NotConverged(format!(
-                    "stack {stack} is still being deployed{holder}; nothing was changed"
-                )));
-            }
-
-            if !is_waiting {
-                is_waiting = true;
-                out::note(&format!("waiting for the deploy of stack {stack}{holder}"));
-            }
-            sleep(RETRY_PAUSE).await;
-        }
+    /// Returns whether the leader has answered that the stack is not one of the caller's.
+    pub fn is_denied(&self) -> bool {
+        self.is_denied.get()
     }
 
     /// Renews the lease until the future is dropped.
@@ -141,8 +120,123 @@ impl<'a> Lease<'a> {
             ticket: self.ticket.get().unwrap_or_default(),
         };
         let mut releases = self.client.releases();
-        let answer = call("wait for other deploys", releases.lease(request)).await?;
+        let answer = call("wait for other deploys", releases.lease(request)).await;
+        if matches!(answer, Err(CliError::Call { code: Code::PermissionDenied, .. })) {
+            self.is_denied.set(true);
+        }
+
+        let answer = answer?;
         self.ticket.set(Some(answer.ticket));
         Ok(answer)
+    }
+}
+
+/// One wait for the lease.
+struct Wait<'a> {
+    stack: &'a str,
+    limit: Option<Duration>,
+    /// Whether the command has got a place before this wait.
+    has_ticket: bool,
+}
+
+impl Wait<'_> {
+    async fn for_turn<F>(self, ask: impl Fn() -> F) -> Result<()>
+    where
+        F: Future<Output = Result<ReleaseLeaseResponse>>,
+    {
+        let Self { stack, limit, has_ticket } = self;
+        let began = Instant::now();
+        let mut is_announced = false;
+        let mut is_queued = false;
+
+        loop {
+            // Only a command that the leader has told to wait outlasts an outage of any length.
+            let answer = ask().await;
+            is_queued |= answer.is_ok();
+            let may_retry = is_queued || began.elapsed() < OUTAGE_MAX;
+
+            let holder = match answer {
+                Ok(answer) if answer.granted => return Ok(()),
+                Ok(answer) if answer.is_overtaken => {
+                    return Err(CliError::Failed(format!(
+                        "a later command has changed stack {stack} while this one had no contact \
+                         with the leader; nothing was changed\nhint: run the command again if it \
+                         is still the latest"
+                    )));
+                }
+                Ok(answer) if answer.holder.is_empty() => String::new(),
+                Ok(answer) => format!(" by {}", answer.holder),
+                Err(_) if !has_ticket && !is_queued => return Ok(()),
+                Err(error) if may_retry && error.is_transient() => String::new(),
+                // A command that is in the queue must not leave it for the front.
+                Err(error) => return Err(error),
+            };
+
+            if limit.is_some_and(|limit| began.elapsed() >= limit) {
+                return Err(CliError::NotConverged(format!(
+                    "stack {stack} is still being deployed{holder}; nothing was changed"
+                )));
+            }
+
+            if !is_announced {
+                is_announced = true;
+                out::note(&format!("waiting for the deploy of stack {stack}{holder}"));
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: Duration = Duration::from_secs(60 * 60);
+    const FIRST_WAIT: Wait<'static> = Wait { stack: "shop", limit: None, has_ticket: false };
+
+    /// Returns how a wait ends, and when. For each point in time, `leader` says whether the lease
+    /// is granted, or `None` if there is no leader.
+    async fn outcome(
+        wait: Wait<'_>,
+        leader: impl Fn(Duration) -> Option<bool>,
+    ) -> (Result<()>, Duration) {
+        let began = Instant::now();
+        let ask = || {
+            std::future::ready(match leader(began.elapsed()) {
+                Some(granted) => Ok(ReleaseLeaseResponse { granted, ..Default::default() }),
+                None => Err(CliError::Call {
+                    attempt: "wait".to_owned(),
+                    why: "no leader".to_owned(),
+                    code: Code::Unavailable,
+                    refusal: None,
+                }),
+            })
+        };
+
+        let result = timeout(HOUR * 2, wait.for_turn(ask)).await.unwrap();
+        (result, began.elapsed())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_command_that_has_had_its_turn_fails_after_a_long_outage() {
+        let (result, waited) = outcome(Wait { has_ticket: true, ..FIRST_WAIT }, |_| None).await;
+        assert!(result.unwrap_err().is_transient());
+        assert!((OUTAGE_MAX..OUTAGE_MAX * 2).contains(&waited), "{waited:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_queued_command_outlasts_an_outage_up_to_its_own_limit() {
+        let leader = |time: Duration| (time < RETRY_PAUSE || time >= HOUR).then_some(time >= HOUR);
+        let (result, waited) = outcome(FIRST_WAIT, leader).await;
+        assert!(result.is_ok() && waited >= HOUR, "{result:?} after {waited:?}");
+
+        let (result, _) = outcome(Wait { limit: Some(HOUR / 2), ..FIRST_WAIT }, leader).await;
+        assert!(matches!(result, Err(CliError::NotConverged(_))), "{result:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_command_that_never_gets_an_answer_does_not_wait() {
+        let (result, waited) = outcome(FIRST_WAIT, |_| None).await;
+        assert!(result.is_ok() && waited.is_zero(), "{result:?} after {waited:?}");
     }
 }

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! [`follow`] runs after every change of a service, and binds what is certain. Only
-//! [`bind_deployed`] binds a host of a stack to a service outside it.
+//! [`bind_deployed`] gives a host its first meaning outside its stack.
 
 use std::collections::BTreeMap;
 

@@ -6,17 +6,19 @@
 //! 2. The bound service, also if a former service with the definer's name had the binding.
 //! 3. The *certain* one: a service of the definer's own file, or one with this full name.
 //! 4. The only *candidate* outside the stack. This is a guess, so only a deploy may make it: that
-//!    knows the whole file, and shows the result.
+//!    knows the whole file, and shows the result. Once it is made, it holds for the whole stack.
 
 use std::collections::BTreeSet;
 
 use cluster_state::Record;
-use types::ingress::guards::{AWAITED_LOGINS_LABEL, Binding, LOGIN_LABEL_PREFIX};
+use types::ingress::guards::{
+    AWAITED_ALIASES_LABEL, AWAITED_LOGINS_LABEL, Binding, LOGIN_LABEL_PREFIX,
+};
 use types::release::Release;
 use types::{ServiceSpec, level};
 
 use super::lookup::Lookup;
-use super::{Scope, former, hosts_of, is_service_name};
+use super::{Scope, defined_hosts, former, hosts_of, is_service_name};
 
 impl<'a> Lookup<'a> {
     /// Returns the name of the service that a host means. It may not exist.
@@ -67,11 +69,24 @@ impl<'a> Lookup<'a> {
             || stored.is_some_and(|service| hosts_of(service).contains(host))
     }
 
-    /// Returns the service for a URL that the definer has just been given. A service outside any
-    /// stack has no file, so the command that changes it counts as its deploy.
+    /// Returns the service for a URL that the definer has just been given, by any client.
+    ///
+    /// A service outside any stack has no file, so the command that changes it counts as its
+    /// deploy.
     pub(super) fn for_new_url(&self, host: &str) -> Option<String> {
-        let certain = self.certain(host);
-        if certain.is_none() && self.definer.stack().is_none() { self.guess(host) } else { certain }
+        let may_guess = || self.definer.stack().is_none() || self.is_decided_in_stack(host);
+        self.certain(host).or_else(|| if may_guess() { self.guess(host) } else { None })
+    }
+
+    /// Returns whether an earlier deploy has bound a host for the stack, and the file still relies
+    /// on that. A stated service says nothing about what else the file has.
+    fn is_decided_in_stack(&self, host: &str) -> bool {
+        let services = self.state.services().iter().map(|service| Scope::of(service));
+        services.filter(|other| other.stack() == self.definer.stack()).any(|other| {
+            other.binding(self.state, host).and_then(Binding::bound).is_some()
+                && Lookup::new(self.state, other).stated(host).is_none()
+                && defined_hosts(other.spec).contains(host)
+        })
     }
 
     /// Returns the service that a host means beyond doubt.
@@ -89,17 +104,12 @@ impl<'a> Lookup<'a> {
 
     /// Returns the only candidate, unless there is a sign that the host means another service.
     pub(super) fn guess(&self, host: &str) -> Option<String> {
-        // Below this level, it is unknown what a host meant before its stack was removed.
-        if self.state.feature_level() < level::FORMER_BINDINGS {
-            return None;
-        }
-
         let mut candidates = self.candidates(host);
         let name = candidates.pop_first()?;
         let short_name = host.split_once('.').map_or(host, |(name, _network)| name);
         let is_undisputed = candidates.is_empty()
             && self.awaited(short_name).is_none()
-            && !self.is_alias_in_release(host)
+            && !self.is_awaited_alias(short_name)
             && self.bound_in_stack(host).all(|other| other == name);
         is_undisputed.then_some(name)
     }
@@ -156,19 +166,27 @@ impl<'a> Lookup<'a> {
             return None;
         }
 
-        let listed = self.definer.spec.annotations.labels.get(AWAITED_LOGINS_LABEL);
-        let is_in_file = listed.is_some_and(|hosts| hosts.split(',').any(|known| known == host))
+        let is_in_file = self.is_listed(AWAITED_LOGINS_LABEL, host)
             || self.released_specs().any(|spec| spec.annotations.name.eq_ignore_ascii_case(&name));
         is_in_file.then_some(name)
     }
 
-    /// Returns whether the release under way has yet to create a service with this alias.
-    fn is_alias_in_release(&self, host: &str) -> bool {
-        let alias = host.split_once('.').map_or(host, |(name, _)| name);
-        self.released_specs()
+    /// Returns whether the definer's file has a service with this alias that the cluster does not.
+    fn is_awaited_alias(&self, alias: &str) -> bool {
+        let mut attachments = self
+            .released_specs()
             .filter(|spec| self.state.services().by_name(&spec.annotations.name).next().is_none())
-            .flat_map(ServiceSpec::attachments)
-            .any(|network| network.aliases.iter().any(|known| known.eq_ignore_ascii_case(alias)))
+            .flat_map(ServiceSpec::attachments);
+        let is_alias = |known: &String| known.eq_ignore_ascii_case(alias);
+
+        self.is_listed(AWAITED_ALIASES_LABEL, alias)
+            || attachments.any(|network| network.aliases.iter().any(is_alias))
+    }
+
+    /// Returns whether a label of the definer has a name in its list.
+    fn is_listed(&self, label: &str, name: &str) -> bool {
+        let list = self.definer.spec.annotations.labels.get(label);
+        list.is_some_and(|list| list.split(',').any(|known| known == name))
     }
 
     /// Returns the specs of the release that is under way in the definer's stack.

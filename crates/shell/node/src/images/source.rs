@@ -131,7 +131,7 @@ impl ImageSource for ManagerImageSource {
         Box::pin(async move {
             let ask = |mut client: Client| async move {
                 let name = image.to_owned();
-                client.describe(FindImageRequest { name, project: String::new() }).await
+                client.describe(FindImageRequest { name, ..Default::default() }).await
             };
             let manifest = Manifest::try_from(self.first_success(ask).await?);
             manifest.map_err(|why| temporary_error(&why.to_string()))

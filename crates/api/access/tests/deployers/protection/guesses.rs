@@ -1,7 +1,7 @@
 //! A guess never decides a login.
 
 use monitoring::problems::{self, Managers};
-use types::ingress::guards::{AWAITED_LOGINS_LABEL, LOGIN_LABEL_PREFIX};
+use types::ingress::guards::{AWAITED_ALIASES_LABEL, AWAITED_LOGINS_LABEL, LOGIN_LABEL_PREFIX};
 use types::level::{FORMER_BINDINGS, LOGINS, MIDDLEWARE};
 
 use super::resolution::refusals_of_deploy;
@@ -207,17 +207,63 @@ fn a_deployer_gets_no_other_login_service_by_a_label_or_by_a_removal() {
 }
 
 #[test]
-fn nothing_is_guessed_while_a_removal_would_forget_it() {
-    for level in [MIDDLEWARE, LOGINS] {
-        let mut world = World::with_entry_node(level);
-        world.launch(server_of("other"));
-        assert!(refusals_of_deploy(&world, &[wiki()]).contains("cannot be assumed"), "{level}");
-    }
+fn a_deploy_binds_the_only_candidate_from_the_level_that_stores_bindings() {
+    let mut world = World::with_entry_node(MIDDLEWARE);
+    world.launch(server_of("sso"));
+    assert!(refusals_of_deploy(&world, &[wiki()]).contains("cannot be assumed"));
 
-    let mut world = World::with_entry_node(LOGINS);
-    world.launch(server_of("other"));
+    world.store(Action::Raise { level: LOGINS });
+    let checked = dry_run(Checker::new(&world.state, Timestamp::ZERO), &wiki());
+    assert_eq!(checked.refusals.concat(), "");
+    assert!(checked.warnings.concat().contains("means service sso_server outside"), "{checked:?}");
+
     world.launch(wiki());
+    world.launch(server_of("other"));
+    assert_eq!(world.asked_by("wiki"), "sso_server");
+}
+
+#[test]
+fn any_client_gets_the_login_service_that_the_stack_already_asks() {
+    let mut world = World::running([server_of("sso"), wiki()]);
+    let mut second = site_asking("docs", "proxy", "server");
+    second.annotations = labeled("wiki_docs", "wiki");
+
+    world.create(&ADMIN, second).unwrap();
+    world.run_current_spec("wiki_docs");
+    assert_eq!(world.asked_by("docs"), "sso_server");
+}
+
+#[test]
+fn the_label_of_one_service_decides_nothing_for_the_rest_of_its_file() {
+    let mut stated = site_asking("docs", "proxy", "server");
+    stated.annotations = labeled("wiki_docs", "wiki");
+    label(&mut stated, &format!("{LOGIN_LABEL_PREFIX}server"), "sso_server");
+    let mut world = World::running([server_of("sso"), stated]);
+
+    world.create(&ADMIN, wiki()).unwrap();
+    world.run_current_spec("wiki_web");
     assert_eq!(world.asked_by("wiki"), "nobody");
+}
+
+#[test]
+fn no_namesake_takes_the_network_name_or_the_alias_of_a_service_that_is_left_out() {
+    for (host, key) in [
+        ("server.proxy", AWAITED_LOGINS_LABEL),
+        ("server.proxy", AWAITED_ALIASES_LABEL),
+        ("server", AWAITED_ALIASES_LABEL),
+    ] {
+        let mut world = World::running([server_of("other")]);
+        let mut site = site_asking("wiki", "proxy", host);
+        site.annotations.labels.insert(key.into(), "server".into());
+        assert!(refusals_of_deploy(&world, &[site.clone()]).contains("cannot be assumed"));
+
+        world.launch(site);
+        assert_eq!(world.asked_by("wiki"), "nobody", "{host}, {key}");
+
+        world.remove_service("other_server");
+        world.launch(server_of("wiki"));
+        assert_eq!(world.asked_by("wiki"), "wiki_server", "{host}, {key}");
+    }
 }
 
 #[test]

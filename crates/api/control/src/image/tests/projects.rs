@@ -16,6 +16,10 @@ fn in_project(project: &str, image: &str) -> ServiceSpec {
     spec
 }
 
+fn asked_by(project: &str) -> pb::FindImageRequest {
+    pb::FindImageRequest { name: NAME.to_owned(), project: project.to_owned(), has_build: false }
+}
+
 impl Store {
     fn wait(&mut self, time: std::time::Duration) {
         self.0 = Draft::new(self.0.state(), self.0.state().time().plus(time));
@@ -66,8 +70,7 @@ fn a_build_moves_the_tag_of_its_project_and_a_push_those_of_all() {
     assert_eq!(versions(&store), [Some(2), Some(3), Some(1)]);
     assert_eq!(image_named(store.0.state(), NAME).unwrap().reference(), newest);
 
-    let request = pb::FindImageRequest { name: NAME.to_owned(), project: "live".to_owned() };
-    assert_eq!(meaning::find(store.0.state(), &request).newer_in, ["trial"]);
+    assert_eq!(meaning::find(store.0.state(), &asked_by("live")).newer_in, ["trial"]);
     assert!(prune(&mut store.0, false).unwrap().deleted.is_empty());
 
     commit_explicit(&mut store.0, manifest(NAME, 4), &mut store.1).unwrap();
@@ -91,6 +94,23 @@ fn a_project_without_a_tag_keeps_what_it_runs() {
 
     let is_exposed = |builder| meaning::is_plain_name_used_outside(store.0.state(), builder, NAME);
     assert!(is_exposed("trial") && !is_exposed("puller"));
+}
+
+#[test]
+fn a_project_that_builds_a_name_is_not_offered_the_build_of_a_deployed_one() {
+    let mut store = Store::at(NEWEST);
+    let built = store.build("trial", 1);
+    let consumer = asked_by("live");
+    let builder = pb::FindImageRequest { has_build: true, ..asked_by("live") };
+    assert_eq!(meaning::find(store.0.state(), &builder).reference, built);
+
+    store.run("trial", &built);
+    let withheld = meaning::find(store.0.state(), &builder);
+    assert_eq!((withheld.origin(), withheld.reference.as_str()), (pb::ImageOrigin::Foreign, ""));
+    assert_eq!(meaning::find(store.0.state(), &consumer).reference, built);
+
+    store.run("live", &built);
+    assert_eq!(meaning::find(store.0.state(), &builder).reference, built);
 }
 
 #[test]
