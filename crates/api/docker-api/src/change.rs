@@ -2,6 +2,7 @@
 
 pub mod image_tag;
 pub mod lenient;
+mod logins;
 mod service;
 
 use cluster_state::{Record, State, Table};

@@ -56,7 +56,7 @@ pub fn warnings(state: &State, service: api::Service) -> Vec<String> {
     let before = state.services().get(id);
     let dropped = before.and_then(|before| dropped_options(&before.spec, &spec));
     let problems = problems.iter().map(ToString::to_string);
-    problems.chain(dropped).collect()
+    problems.chain(dropped).chain(super::logins::warnings(state, id, &spec)).collect()
 }
 
 /// Warns if an update drops run options, as clients that rebuild the whole spec do.
