@@ -58,7 +58,7 @@ pub fn has_image_volumes(view: &State, spec: &ServiceSpec) -> bool {
 }
 
 /// Whether a name is that of an image volume, and no mount of the spec takes its place.
-fn is_mounted(spec: &ServiceSpec, volume: &str) -> bool {
+pub(crate) fn is_mounted(spec: &ServiceSpec, volume: &str) -> bool {
     let mut mounts = spec.task.container().into_iter().flat_map(|container| &container.mounts);
     image_volume::parse(volume).is_some_and(|name| !mounts.any(|mount| name.is_at(&mount.target)))
 }

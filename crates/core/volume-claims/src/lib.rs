@@ -7,6 +7,7 @@
 //! - [`binding`]: which nodes the task may run on. The scheduler adds [`claim_step`] to the step
 //!   that assigns the task, so the task and its claims get their node atomically.
 //! - [`Group`]: the claims and tasks that must share a node.
+//! - [`ImageData`]: the protection of a volume that only an image declares.
 //! - [`unpinned_paths`]: data without a claim, to which a task returns while it can.
 //! - [`pinned_volume`], [`blocks_successor`], [`must_exist`]: what the orchestrator and the
 //!   dispatcher need to know about a task that has a node.
@@ -26,6 +27,7 @@ mod fence;
 mod generations;
 mod groups;
 mod image;
+mod image_data;
 mod keeper;
 mod member_copies;
 mod mounts;
@@ -47,6 +49,7 @@ pub use generations::{
 };
 pub use groups::{Group, Groups, single_namespace};
 pub use image::{has_image_volumes, is_awaited_by_peers, may_have_claims};
+pub use image_data::ImageData;
 pub use keeper::ClaimKeeper;
 pub use mounts::{
     VolumeUse, follows_data, has_claims, has_single_copy, is_exclusive, named_volumes,

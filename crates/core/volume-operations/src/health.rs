@@ -39,7 +39,7 @@ pub struct BackupStatus {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupProblem {
     /// The machine-readable kind: `invalid`, `failed`, `overdue`, `damaged`, `repaired`,
-    /// `unchecked` or `retention`.
+    /// `unchecked`, `retention` or `missing`.
     pub kind: &'static str,
     /// The message for users, which may end with a `hint:` line.
     pub message: String,
@@ -81,7 +81,8 @@ impl Finding {
     }
 }
 
-/// Returns the health of everything that has a backup schedule or was backed up.
+/// Returns the health of everything that has a backup schedule or was backed up, and of the
+/// data that the backups leave out.
 pub fn health(view: &State, now: Timestamp) -> Vec<BackupStatus> {
     let history = History::of(view);
     let mut statuses = Vec::new();
@@ -104,6 +105,9 @@ pub fn health(view: &State, now: Timestamp) -> Vec<BackupStatus> {
             statuses.push(status);
         }
     }
+
+    let left_out = crate::left_out::statuses(view, &statuses);
+    statuses.extend(left_out);
     statuses
 }
 

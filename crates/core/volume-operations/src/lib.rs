@@ -26,6 +26,7 @@ mod generations;
 mod health;
 mod history;
 pub mod host_paths;
+mod left_out;
 mod member_sets;
 mod moment;
 mod moves;

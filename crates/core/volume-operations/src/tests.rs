@@ -19,6 +19,7 @@ use crate::*;
 
 mod checks;
 mod first_backups;
+mod image_volumes;
 mod moments;
 mod moves;
 mod recovery;

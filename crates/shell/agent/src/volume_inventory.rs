@@ -109,7 +109,7 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Ve
     }
 }
 
-/// Returns the sorted names of the image volumes that hold nothing. One that cannot be read, as
+/// Returns the sorted names of the image volumes that hold no file. One that cannot be read, as
 /// with a remote engine, may hold files.
 async fn empty_image_volumes(volumes: &[Volume]) -> Vec<String> {
     let mut directories = BTreeMap::new();
@@ -124,7 +124,7 @@ async fn empty_image_volumes(volumes: &[Volume]) -> Vec<String> {
     }
 
     let search = tokio::task::spawn_blocking(move || {
-        directories.retain(|_, path| path.read_dir().is_ok_and(|mut files| files.next().is_none()));
+        directories.retain(|_, path| !executor::volume_files::may_hold_files(path));
         directories.into_keys().collect()
     });
     search.await.unwrap_or_default()

@@ -33,6 +33,7 @@ mod status;
 mod task_run;
 pub mod template;
 pub mod testing;
+pub mod volume_files;
 mod volumes;
 
 use std::pin::Pin;

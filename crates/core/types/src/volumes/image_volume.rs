@@ -15,6 +15,9 @@ const INFIX: &str = ".image.";
 /// The maximum length of the readable part of a path in a name.
 const SLUG_BYTES_MAX: usize = 120;
 
+/// How many underscores of a name are also read as dots.
+const UNDERSCORES_MAX: usize = 6;
+
 /// The parts of the name of an image volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Name<'a> {
@@ -31,10 +34,20 @@ impl Name<'_> {
         self.suffix == suffix(target)
     }
 
-    /// The path in the container, unless it has characters that a name cannot hold.
+    /// The path in the container, unless it has characters that a name cannot hold. An underscore
+    /// may stand for a dot, as in `/root/.cache`, and the hash tells which one does.
     pub fn target(&self) -> Option<String> {
         let (slug, _) = self.suffix.rsplit_once('-')?;
-        Some(format!("/{}", slug.replace('.', "/"))).filter(|target| self.is_at(target))
+        let mut readings = vec![format!("/{}", slug.replace('.', "/"))];
+        for (index, _) in slug.match_indices('_').take(UNDERSCORES_MAX) {
+            for mut reading in readings.clone() {
+                // A reading begins with a slash, which the slug lacks.
+                let at = index + 1;
+                reading.replace_range(at..=at, ".");
+                readings.push(reading);
+            }
+        }
+        readings.into_iter().find(|target| normalized(target) == *target && self.is_at(target))
     }
 }
 
@@ -122,6 +135,14 @@ mod tests {
         assert_eq!((parts.service, parts.slot), ("shop_db", 2));
         assert_eq!(parts.target().as_deref(), Some("/var/lib/my-db"));
         assert!(parts.is_at("var/./lib//x/../my-db") && !parts.is_at("/var/lib"));
+    }
+
+    #[test]
+    fn a_path_with_dots_and_underscores_is_read_back() {
+        for path in ["/home/node/.n8n", "/srv/my_app/conf.d", "/a_b"] {
+            assert_eq!(parse(&name("db", 1, path)).unwrap().target().as_deref(), Some(path));
+        }
+        assert_eq!(parse(&name("db", 1, "/my data")).unwrap().target(), None);
     }
 
     #[test]

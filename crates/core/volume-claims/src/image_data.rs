@@ -1,0 +1,65 @@
+//! Tells which protection the data in an image volume has.
+//!
+//! Such a volume has no mount, and so no labels. It takes them from the mount that it lies in. See
+//! `design/decisions/0495-protect-image-volumes-like-the-mount-around-them.md`.
+
+use cluster_state::State;
+use types::backup::label as backup;
+use types::container::Mount;
+use types::image_volume::{self, normalized};
+use types::{Claim, ServiceSpec, host_path};
+
+use crate::continuity::written_mounts;
+use crate::image::is_mounted;
+
+/// A claimed volume that only the image of a deployed service declares.
+#[derive(Debug, Clone)]
+pub struct ImageData<'a> {
+    /// The spec of the service.
+    pub spec: &'a ServiceSpec,
+    /// The path in the container, if the volume's name tells it.
+    pub path: Option<String>,
+    /// The innermost writable mount of which the volume covers a part.
+    pub outer: Option<&'a Mount>,
+    /// False only if the node has reported that the volume has no files.
+    pub holds_files: bool,
+}
+
+impl<'a> ImageData<'a> {
+    /// Describes the volume of a claim, if it is an image volume that a service uses.
+    pub fn of(view: &'a State, claim: &Claim) -> Option<Self> {
+        let name = image_volume::parse(&claim.volume)?;
+        let spec: &ServiceSpec = &view.services().by_name(name.service).next()?.spec;
+        if !image_volume::are_kept(spec) || !is_mounted(spec, &claim.volume) {
+            return None;
+        }
+
+        let path = name.target();
+        let outer = path.as_deref().and_then(|path| {
+            written_mounts(spec)
+                .filter(|mount| host_path::contains(&normalized(&mount.target), path))
+                .max_by_key(|mount| normalized(&mount.target).len())
+        });
+        let inventory = view.inventories().get(claim.node);
+        let is_empty = inventory.is_some_and(|inventory| inventory.empty.contains(&claim.volume));
+        Some(Self { spec, path, outer, holds_files: !is_empty })
+    }
+
+    /// Whether the user wants no backup of these files: the outer mount turns backups off, or has a
+    /// dump, which reads the data through the application.
+    pub fn declines_backup(&self) -> bool {
+        self.outer_with_backup_labels().is_some_and(|mount| {
+            let has =
+                |label: &str| mount.volume_label(label).is_some_and(|text| !text.trim().is_empty());
+            !has(backup::TARGET) || has(backup::COMMAND)
+        })
+    }
+
+    /// A service may mount a volume twice, with the labels on only one of the mounts.
+    fn outer_with_backup_labels(&self) -> Option<&'a Mount> {
+        let outer = self.outer?;
+        crate::named_volumes(self.spec).find(|mount| {
+            mount.source == outer.source && mount.volume_label(backup::TARGET).is_some()
+        })
+    }
+}

@@ -1,0 +1,70 @@
+//! The protection of volumes that only an image declares.
+
+use types::image_volume;
+
+use super::*;
+
+const DAILY: [(&str, &str); 1] = [("to", "offsite")];
+const INSIDE: &str = "/var/lib/db/data";
+const OUTSIDE: &str = "/var/lib/dbx";
+
+fn image_volume_at(path: &str) -> String {
+    image_volume::name("db", 1, path)
+}
+
+impl World {
+    /// Volume `data` is mounted at `/var/lib/db`, and the image has a volume with files at `path`.
+    fn with_image_volume(labels: &[(&str, &str)], path: &str) -> Self {
+        let mut world = Self::new(&[], false);
+        let outer = Mount { target: "/var/lib/db/".to_owned(), ..mount(labels) };
+        world.edit_spec(|spec| {
+            let container = spec.task.container_mut().unwrap();
+            container.labels.insert(image_volume::LABEL.to_owned(), true.to_string());
+            container.mounts = vec![outer];
+        });
+        world.finish();
+
+        let id = ClaimId::random(&mut world.entropy);
+        let mut claim = Claim::new(id, image_volume_at(path), 1, node(2));
+        (claim.pinned, claim.created) = (true, true);
+        world.write(vec![Action::Create(claim.into())]);
+        world.wait(SECOND);
+        world
+    }
+
+    fn edit_spec(&mut self, edit: impl FnOnce(&mut ServiceSpec)) {
+        let mut service = Service::clone(self.state.services().get(ServiceId::MIN).unwrap());
+        edit(std::sync::Arc::make_mut(&mut service.spec));
+        let mut task = self.task().clone();
+        task.service_spec = service.spec.clone();
+        self.write(vec![Action::Update(service.into()), Action::Update(task.into())]);
+        self.wait(SECOND);
+    }
+
+    fn report_empty(&mut self, path: &str) {
+        let mut inventory = Inventory::clone(self.state.inventories().get(node(2)).unwrap());
+        inventory.empty.insert(image_volume_at(path));
+        self.write(vec![Action::Update(inventory.into())]);
+    }
+}
+
+#[test]
+fn files_that_the_backups_leave_out_are_a_problem() {
+    let mut world = World::with_image_volume(&DAILY, OUTSIDE);
+    assert_eq!(world.problems(), ["missing"]);
+    let problem = health(&world.state, world.now).pop().unwrap().problem.unwrap();
+    assert!(problem.message.starts_with("the backups leave out /var/lib/dbx of service db: "));
+
+    world.report_empty(OUTSIDE);
+    assert!(world.problems().is_empty());
+}
+
+#[test]
+fn nothing_is_missing_if_the_user_wants_no_backup_of_the_files() {
+    let dump = [("to", "offsite"), ("command", "dump")];
+    for labels in [&[][..], &[("to", "")][..], &dump[..]] {
+        let world = World::with_image_volume(labels, INSIDE);
+        assert!(world.problems().is_empty(), "{labels:?}");
+        assert!(world.active().iter().all(|backup| backup.volume == "data"), "{labels:?}");
+    }
+}
