@@ -45,6 +45,14 @@ impl<'a> ImageData<'a> {
         Some(Self { spec, path, outer, holds_files: !is_empty })
     }
 
+    /// Returns a mount with the labels under which the volume is backed up, if it is.
+    pub fn backup_mount(&self) -> Option<Mount> {
+        if self.declines_backup() {
+            return None;
+        }
+        self.outer_with_backup_labels().cloned()
+    }
+
     /// Whether the user wants no backup of these files: the outer mount turns backups off, or has a
     /// dump, which reads the data through the application.
     pub fn declines_backup(&self) -> bool {

@@ -12,6 +12,7 @@ use types::one_off::OneOff;
 use types::options::{Concurrency, MissedRuns, Schedule};
 use types::{Claim, NodeId, NodeRole, NodeState, Service, ServiceMode, Target, Task};
 use types::{TaskId, Timestamp};
+use volume_claims::ImageData;
 
 use crate::settings::BackupSettings;
 
@@ -124,10 +125,16 @@ fn declarations_of<'a>(
 ) -> impl Iterator<Item = Declaration<'a>> {
     let name = service.spec.annotations.name.as_str();
     volume_claims::uses(view, task).into_iter().filter_map(move |used| {
-        // A service may mount a volume twice, with the labels on only one of the mounts.
-        let labeled = volume_claims::named_volumes(&service.spec)
-            .find(|mount| mount.source == used.mount.source && BackupSettings::are_given(mount))?;
-        let settings = BackupSettings::of(name, labeled).transpose()?;
+        let settings = if used.is_image() {
+            BackupSettings::of(name, &ImageData::of(view, used.claim(view)?)?.backup_mount()?)
+        } else {
+            // A service may mount a volume twice, with the labels on only one of the mounts.
+            let labeled = volume_claims::named_volumes(&service.spec).find(|mount| {
+                mount.source == used.mount.source && BackupSettings::are_given(mount)
+            })?;
+            BackupSettings::of(name, labeled)
+        };
+        let settings = settings.transpose()?;
 
         Some(Declaration {
             subject: (used.volume, used.slot.unwrap_or(UNCLAIMED)),
@@ -202,6 +209,10 @@ fn volume_job(
     let (volume, slot) = &subject;
     let claim = view.claim(volume, *slot).filter(|claim| claim.created);
     if claim.is_none() && *slot != UNCLAIMED {
+        return None;
+    }
+    // Many images declare volumes that they never use.
+    if claim.and_then(|claim| ImageData::of(view, claim)).is_some_and(|data| !data.holds_files) {
         return None;
     }
 

@@ -68,3 +68,19 @@ fn nothing_is_missing_if_the_user_wants_no_backup_of_the_files() {
         assert!(world.active().iter().all(|backup| backup.volume == "data"), "{labels:?}");
     }
 }
+
+#[test]
+fn an_image_volume_is_backed_up_with_the_mount_around_it_while_it_holds_files() {
+    let mut world = World::with_image_volume(&DAILY, INSIDE);
+    let both = ["data".to_owned(), image_volume_at(INSIDE)];
+    for _day in 0..2 {
+        assert_eq!(captured_together(&world.state, &world.active()[0]).len(), 2);
+        assert_eq!(world.finish(), both);
+        assert!(world.problems().is_empty());
+        world.wait(3 * HOUR);
+    }
+
+    world.report_empty(INSIDE);
+    world.wait(24 * HOUR);
+    assert_eq!(world.finish(), ["data"]);
+}
