@@ -62,7 +62,7 @@ BUGS = [
     Bug("first-start-is-killed", CLAIMS, "upgrades", "is_first_start", "false"),
     Bug("conversion-downgraded", CLAIMS, "upgrades", "was_killed", "false"),
     Bug("upgrade-is-undone", CLAIMS, "upgrades", "changes_image_on_data", "false"),
-    Bug("peer-starts-empty", CLAIMS, "image", "is_awaited_by_peers", "false"),
+    Bug("peer-starts-empty", CLAIMS, "image", "is_awaited", "false"),
     Bug("left-data-unnamed", ADMISSION, "data", "left", "vec![]"),
     Bug(
         "left-data-no-problem",

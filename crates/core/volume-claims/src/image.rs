@@ -2,7 +2,8 @@
 //!
 //! Such a volume is claimed once its node reports it. Its task then waits for that node, like a
 //! task with a pinned volume, unless the node is lost: the task then starts elsewhere without the
-//! data, and the claim follows it. A task that its [`peers`] may copy from keeps waiting.
+//! data, and the claim follows it. A task keeps waiting for files that are protected (see
+//! [`ImageData`]), or that its [`peers`] may copy from.
 
 use cluster_state::{Action, Guard, State, Step};
 use types::container::{Mount, MountKind};
@@ -11,6 +12,7 @@ use types::{Availability, Claim, ClaimId, Entropy, NodeId, ServiceSpec, Task};
 
 use crate::binding::holders;
 use crate::copies::FIRST_COPY;
+use crate::image_data::ImageData;
 use crate::keeper::had_container;
 use crate::mounts::{VolumeUse, has_claims};
 use crate::peers;
@@ -93,10 +95,10 @@ fn is_given_up(view: &State, node: NodeId) -> bool {
     view.is_node_lost(node) && !is_drained
 }
 
-/// Whether a task must not start without an image volume, because its peers would copy the empty
-/// one. A volume counts as holding files unless its node has reported that it has none. The
-/// member of a set waits even then.
-pub fn is_awaited_by_peers(view: &State, claim: &Claim) -> bool {
+/// Whether a task must not start without an image volume, because it is protected or because the
+/// task's peers would copy the empty one. A volume counts as holding files unless its node has
+/// reported that it has none. The member of a set waits even then.
+pub fn is_awaited(view: &State, claim: &Claim) -> bool {
     let service = image_volume::parse(&claim.volume)
         .and_then(|name| view.services().by_name(name.service).next());
     if service.is_some_and(|service| types::members::is_member(&service.spec)) {
@@ -105,7 +107,8 @@ pub fn is_awaited_by_peers(view: &State, claim: &Claim) -> bool {
 
     let inventory = view.inventories().get(claim.node);
     let is_empty = inventory.is_some_and(|inventory| inventory.empty.contains(&claim.volume));
-    !is_empty && peers::may_copy_from(view, &claim.volume)
+    let is_protected = || ImageData::of(view, claim).is_some_and(|data| data.is_protected());
+    !is_empty && (is_protected() || peers::may_copy_from(view, &claim.volume))
 }
 
 /// The claimed image volumes of a task.
@@ -123,7 +126,7 @@ pub(crate) fn uses(view: &State, task: &Task) -> Vec<VolumeUse<'static>> {
             is_per_slot: true,
             is_sole: true,
             waits: !is_given_up(view, claim.node)
-                || is_awaited_by_peers(view, claim)
+                || is_awaited(view, claim)
                 || types::members::is_member(&task.service_spec),
             is_external: false,
         })

@@ -5,11 +5,12 @@
 
 use cluster_state::State;
 use types::backup::label as backup;
+use types::claim::Copies;
 use types::container::Mount;
 use types::image_volume::{self, normalized};
 use types::{Claim, ServiceSpec, host_path};
 
-use crate::continuity::written_mounts;
+use crate::continuity::{Protection, written_mounts};
 use crate::image::is_mounted;
 
 /// A claimed volume that only the image of a deployed service declares.
@@ -43,6 +44,19 @@ impl<'a> ImageData<'a> {
         let inventory = view.inventories().get(claim.node);
         let is_empty = inventory.is_some_and(|inventory| inventory.empty.contains(&claim.volume));
         Some(Self { spec, path, outer, holds_files: !is_empty })
+    }
+
+    /// Whether the files are lasting data, which a task must not start without. That holds if they
+    /// are backed up or lie in a pinned mount. It also holds beside a volume that keeps the task on
+    /// its node anyway, so that a recovery does not pass them over.
+    pub fn is_protected(&self) -> bool {
+        let is_pinned = |mount: &Mount| Protection::Pinning.covers(mount);
+        let keeps_task_here = |mount: &Mount| {
+            is_pinned(mount) && mount.copies() == Some(Copies::One) && !mount.is_replicated()
+        };
+        self.outer.is_some_and(is_pinned)
+            || written_mounts(self.spec).any(keeps_task_here)
+            || self.backup_mount().is_some()
     }
 
     /// Returns a mount with the labels under which the volume is backed up, if it is.

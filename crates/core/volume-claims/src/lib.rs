@@ -48,7 +48,7 @@ pub use generations::{
     pinned_generation, record_updates, start_obstacle,
 };
 pub use groups::{Group, Groups, single_namespace};
-pub use image::{has_image_volumes, is_awaited_by_peers, may_have_claims};
+pub use image::{has_image_volumes, is_awaited, may_have_claims};
 pub use image_data::ImageData;
 pub use keeper::ClaimKeeper;
 pub use mounts::{

@@ -128,7 +128,7 @@ impl<'a> Copies<'a> {
         }
         claims.retain(|volume, claims| {
             image_volume::parse(volume).is_none()
-                || claims.iter().any(|claim| volume_claims::is_awaited_by_peers(self.view, claim))
+                || claims.iter().any(|claim| volume_claims::is_awaited(self.view, claim))
         });
 
         let copies = claims.into_iter().filter_map(|(volume, claims)| {

@@ -258,9 +258,7 @@ pub(crate) fn check_node_removal(state: &State, node: &Node) -> Result<()> {
             types::image_volume::parse(name).is_none_or(|name| {
                 let mut owners = state.services().by_name(name.service);
                 owners.any(|owner| types::members::is_member(&owner.spec))
-            }) || state
-                .claims_of(name)
-                .any(|claim| volume_claims::is_awaited_by_peers(state, claim))
+            }) || state.claims_of(name).any(|claim| volume_claims::is_awaited(state, claim))
         });
     }
     if names.is_empty() || !state.pins_volumes() {

@@ -84,3 +84,42 @@ fn an_image_volume_is_backed_up_with_the_mount_around_it_while_it_holds_files() 
     world.wait(24 * HOUR);
     assert_eq!(world.finish(), ["data"]);
 }
+
+impl World {
+    /// Returns the volumes that the task waits for, after it has checked that a recovery of node 2
+    /// would cover the same ones.
+    fn awaited_volumes(&self) -> Vec<String> {
+        let uses = volume_claims::uses(&self.state, self.task()).into_iter();
+        let awaited: Vec<_> = uses.filter(|used| used.waits).map(|used| used.volume).collect();
+        let held = Copies::of(&self.state).on(node(2));
+        assert_eq!(held.into_iter().map(|copy| copy.volume).collect::<Vec<_>>(), awaited);
+        awaited
+    }
+}
+
+#[test]
+fn a_task_waits_for_the_files_inside_a_pinned_mount() {
+    let mut world = World::with_image_volume(&[], INSIDE);
+    world.set(2, NodeState::Down);
+    assert_eq!(world.awaited_volumes(), ["data".to_owned(), image_volume_at(INSIDE)]);
+
+    world.report_empty(INSIDE);
+    assert_eq!(world.awaited_volumes(), ["data"]);
+}
+
+#[test]
+fn a_recovery_covers_the_files_beside_a_single_copy_unless_that_is_replicated() {
+    let mut world = World::with_image_volume(&[], OUTSIDE);
+    world.set(2, NodeState::Down);
+    let label = |world: &mut World, key: &str, value: &str| {
+        world.edit_spec(|spec| {
+            let mount = &mut spec.task.container_mut().unwrap().mounts[0];
+            mount.volume.as_mut().unwrap().labels.insert(key.to_owned(), value.to_owned());
+        });
+    };
+
+    label(&mut world, types::claim::COPIES_LABEL, "one");
+    assert_eq!(world.awaited_volumes(), ["data".to_owned(), image_volume_at(OUTSIDE)]);
+    label(&mut world, types::replication::REPLICATED_LABEL, "1073741824");
+    assert_eq!(world.awaited_volumes(), ["data"]);
+}
