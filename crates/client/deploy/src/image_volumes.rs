@@ -149,6 +149,17 @@ impl Plan {
         Ok(())
     }
 
+    /// Passes the project's `x-backup` on to the image's volumes. This replaces no task.
+    pub(crate) fn label_project_backup(&self, spec: &mut ServiceSpec) {
+        if self.keeps_image_volumes(spec)
+            && wants_label(spec)
+            && let Some(backup) = self.stack.backup_label()
+        {
+            let labels = &mut spec.annotations.get_or_insert_default().labels;
+            labels.insert(types::backup::PROJECT_LABEL.to_owned(), backup);
+        }
+    }
+
     /// Returns whether [`Self::name_image_volumes`] moves data for this spec.
     pub(crate) fn adopts_volumes(&self, service: &str, spec: &ServiceSpec) -> bool {
         has_label(spec) && self.unnamed.get(service).is_some_and(|found| !found.volumes.is_empty())

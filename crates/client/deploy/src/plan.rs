@@ -386,6 +386,7 @@ impl Plan {
         }
         self.set_identity(service, deployed, &mut spec)?;
         self.label_image_volumes(deployed, &mut spec, false)?;
+        self.label_project_backup(&mut spec);
         crate::joining::mark_as_checked(&mut spec);
         if self.options.dialect == Dialect::Compose
             && let Some(sources) = self.stack.sources_label(&service.spec)

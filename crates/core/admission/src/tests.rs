@@ -71,6 +71,17 @@ fn only_a_full_client_ends_protection_by_leaving_it_out() {
 }
 
 #[test]
+fn a_rollback_keeps_the_backup_of_the_project() {
+    let bare = service("db", Vec::new());
+    let mut current = bare.clone();
+    let labels = &mut current.annotations.labels;
+    labels.insert(types::backup::PROJECT_LABEL.to_owned(), format!("{BACKUP_LABEL}=offsite"));
+
+    assert_eq!(admitted(&current, bare.clone(), Author::ROLLBACK), current);
+    assert_eq!(admitted(&current, bare.clone(), Author::FullClient), bare);
+}
+
+#[test]
 fn any_client_can_turn_protection_off_but_a_rollback_cannot() {
     let current = db(volume("data", &PROTECTED));
     let off =

@@ -1,10 +1,11 @@
 //! Tells which protection the data in an image volume has.
 //!
-//! Such a volume has no mount, and so no labels. It takes them from the mount that it lies in. See
+//! Such a volume has no mount, and so no labels. It takes them from the mount that it lies in, or
+//! else from its project. See
 //! `design/decisions/0495-protect-image-volumes-like-the-mount-around-them.md`.
 
 use cluster_state::State;
-use types::backup::label as backup;
+use types::backup::{PROJECT_LABEL, label as backup};
 use types::claim::Copies;
 use types::container::Mount;
 use types::image_volume::{self, normalized};
@@ -64,7 +65,15 @@ impl<'a> ImageData<'a> {
         if self.declines_backup() {
             return None;
         }
-        self.outer_with_backup_labels().cloned()
+        if let Some(outer) = self.outer_with_backup_labels() {
+            return Some(outer.clone());
+        }
+
+        // Waiting for files outside a replicated volume would prevent its failover.
+        if self.outer.is_none() && written_mounts(self.spec).any(Mount::is_replicated) {
+            return None;
+        }
+        project_backup(self.spec)
     }
 
     /// Whether the user wants no backup of these files: the outer mount turns backups off, or has a
@@ -84,4 +93,20 @@ impl<'a> ImageData<'a> {
             mount.source == outer.source && mount.volume_label(backup::TARGET).is_some()
         })
     }
+}
+
+/// Returns a mount with the backup labels that a service has from its project. They never include a
+/// command, because nobody has checked in which service their author may run one.
+pub fn project_backup(spec: &ServiceSpec) -> Option<Mount> {
+    const ALLOWED: [&str; 5] =
+        [backup::TARGET, backup::CRON, backup::KEEP, backup::HOW, backup::MAX_PAUSE];
+
+    let lines = spec.annotations.labels.get(PROJECT_LABEL)?.lines();
+    let mut mount = Mount::default();
+    mount.volume.get_or_insert_default().labels = lines
+        .filter_map(|line| line.split_once('='))
+        .filter(|(key, _)| ALLOWED.contains(key))
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .collect();
+    Protection::Backups.covers(&mount).then_some(mount)
 }

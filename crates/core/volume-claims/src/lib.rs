@@ -49,7 +49,7 @@ pub use generations::{
 };
 pub use groups::{Group, Groups, single_namespace};
 pub use image::{has_image_volumes, is_awaited, may_have_claims};
-pub use image_data::ImageData;
+pub use image_data::{ImageData, project_backup};
 pub use keeper::ClaimKeeper;
 pub use mounts::{
     VolumeUse, follows_data, has_claims, has_single_copy, is_exclusive, named_volumes,

@@ -11,7 +11,7 @@ use types::{Claim, ServiceSpec};
 use volume_claims::ImageData;
 
 use crate::health::{BackupProblem, BackupStatus};
-use crate::settings::BackupSettings;
+use crate::schedule::targets_of;
 
 /// Returns a status for each image volume that holds files and is not among the `known` ones,
 /// although its application has backups.
@@ -19,7 +19,7 @@ pub(crate) fn statuses(view: &State, known: &[BackupStatus]) -> Vec<BackupStatus
     let targets: BTreeMap<&str, String> = view
         .services()
         .iter()
-        .filter_map(|service| Some((application(&service.spec), target_of(&service.spec)?)))
+        .filter_map(|service| Some((application(&service.spec), targets_of(&service.spec).pop()?)))
         .collect();
     if targets.is_empty() {
         return Vec::new();
@@ -39,12 +39,6 @@ pub(crate) fn statuses(view: &State, known: &[BackupStatus]) -> Vec<BackupStatus
 /// The name of a service's stack, or else its own.
 fn application(spec: &ServiceSpec) -> &str {
     spec.annotations.labels.get(STACK_LABEL).unwrap_or(&spec.annotations.name)
-}
-
-fn target_of(spec: &ServiceSpec) -> Option<String> {
-    volume_claims::named_volumes(spec)
-        .find_map(|mount| BackupSettings::of("", mount).ok().flatten())
-        .map(|settings| settings.target)
 }
 
 /// It is enough for a set that one of its members is backed up.

@@ -11,7 +11,7 @@ use types::node::Platform;
 use types::one_off::OneOff;
 use types::options::{Concurrency, MissedRuns, Schedule};
 use types::{Claim, NodeId, NodeRole, NodeState, Service, ServiceMode, Target, Task};
-use types::{TaskId, Timestamp};
+use types::{ServiceSpec, TaskId, Timestamp};
 use volume_claims::ImageData;
 
 use crate::settings::BackupSettings;
@@ -81,14 +81,24 @@ pub fn calendar(cron: &str, time_zone: &str) -> Result<Calendar, String> {
 /// Whether a service asks for backups.
 pub(crate) fn has_settings(service: &Service) -> bool {
     volume_claims::named_volumes(&service.spec).any(BackupSettings::are_given)
+        || volume_claims::project_backup(&service.spec).is_some()
+}
+
+/// The names of the targets that a spec asks for.
+pub(crate) fn targets_of(spec: &ServiceSpec) -> Vec<String> {
+    let of_project = volume_claims::project_backup(spec);
+    let mut targets = Vec::new();
+    for mount in volume_claims::named_volumes(spec).chain(&of_project) {
+        let settings = BackupSettings::of("", mount).ok().flatten();
+        targets.extend(settings.map(|settings| settings.target));
+    }
+    targets
 }
 
 /// The names of the services whose volumes are backed up to a target.
 pub fn users_of<'a>(view: &'a State, target: &str) -> BTreeSet<&'a str> {
     let uses_target = |service: &&Arc<Service>| {
-        volume_claims::named_volumes(&service.spec)
-            .filter_map(|mount| BackupSettings::of("", mount).ok().flatten())
-            .any(|settings| settings.target.eq_ignore_ascii_case(target))
+        targets_of(&service.spec).iter().any(|name| name.eq_ignore_ascii_case(target))
     };
     view.services()
         .iter()

@@ -78,6 +78,7 @@ const BOOKKEEPING: [&str; 5] = [
 #[rustfmt::skip]
 const LABELS: &[(&str, &str)] = &[
     ("swarm.depends-on", "depends_on"),
+    (types::backup::PROJECT_LABEL, "x-backup"),
     ("swarm.volume.external", "external"),
     ("swarm.volume.replicated-with", "replicated-with"),
     ("swarm.update.stopped", "stopped"),

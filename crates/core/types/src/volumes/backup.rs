@@ -32,6 +32,10 @@ pub mod label {
     pub const ALL: [&str; 8] = [TARGET, CRON, KEEP, HOW, COMMAND, SERVICE, MAX_PAUSE, TIMEOUT];
 }
 
+/// Service label: the backup labels for the volumes that only the service's image declares, as
+/// lines of `KEY=VALUE`. A deploy derives it from the `x-backup` of the project.
+pub const PROJECT_LABEL: &str = "swarmctl.backup";
+
 /// How long a snapshot may pause containers by default.
 pub const PAUSE_DEFAULT: Duration = Duration::from_secs(10);
 

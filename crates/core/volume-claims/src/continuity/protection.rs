@@ -1,6 +1,6 @@
 //! Backups, exclusiveness and pinning. They are labels of a mount, but they belong to its data.
 
-use types::backup::label as backup;
+use types::backup::{PROJECT_LABEL, label as backup};
 use types::claim::{COPIES_LABEL, Copies, EXCLUSIVE_LABEL, FIRST_NODE_LABEL, PIN_LABEL};
 use types::container::{Mount, MountKind};
 use types::{ServiceSpec, host_path};
@@ -85,6 +85,10 @@ pub fn keep_protection(current: &ServiceSpec, wanted: &mut ServiceSpec, author: 
     // The volumes of a global service have no claims, and so cannot be protected.
     if author == Author::FullClient || wanted.mode.is_global() {
         return;
+    }
+    if let Some(backup) = current.annotations.labels.get(PROJECT_LABEL) {
+        let labels = &mut wanted.annotations.labels;
+        labels.entry(PROJECT_LABEL.to_owned()).or_insert_with(|| backup.clone());
     }
     let Some(container) = wanted.task.container_mut() else {
         return;

@@ -123,3 +123,19 @@ fn a_recovery_covers_the_files_beside_a_single_copy_unless_that_is_replicated() 
     label(&mut world, types::replication::REPLICATED_LABEL, "1073741824");
     assert_eq!(world.awaited_volumes(), ["data"]);
 }
+
+#[test]
+fn the_backup_of_a_project_covers_an_image_volume_but_runs_no_command() {
+    let mut world = World::with_image_volume(&[], OUTSIDE);
+    world.edit_spec(|spec| {
+        let lines = "swarm.volume.backup.to=offsite\nswarm.volume.backup.command=id";
+        spec.annotations.labels.insert(types::backup::PROJECT_LABEL.to_owned(), lines.to_owned());
+    });
+
+    let work = world.active().remove(0).work;
+    assert!(matches!(work, OperationKind::Backup { method: Method::Snapshot(_), .. }));
+    assert_eq!(world.finish(), [image_volume_at(OUTSIDE)]);
+    assert_eq!(users_of(&world.state, "offsite").len(), 1);
+    world.set(2, NodeState::Down);
+    assert_eq!(world.awaited_volumes(), ["data".to_owned(), image_volume_at(OUTSIDE)]);
+}

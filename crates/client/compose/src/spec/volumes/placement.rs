@@ -95,6 +95,13 @@ impl Stack {
         is_kept
     }
 
+    /// Returns the value of [`types::backup::PROJECT_LABEL`], if the project has backups.
+    pub fn backup_label(&self) -> Option<String> {
+        let pairs = self.defaults.settings.backup.as_ref()?;
+        let lines: Vec<_> = pairs.iter().map(|(_, label)| label.as_str()).collect();
+        Some(lines.join("\n"))
+    }
+
     /// Decides the form of each mount for a cluster with these services and this feature level.
     /// [`Self::of`] has done so for a new cluster. Returns the warnings that are new.
     ///
