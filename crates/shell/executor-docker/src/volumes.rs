@@ -4,6 +4,7 @@
 pub(crate) mod adopt;
 pub(crate) mod check;
 pub(crate) mod copies;
+pub(crate) mod dropped;
 pub(crate) mod file;
 pub(crate) mod gate;
 pub(crate) mod host_path;

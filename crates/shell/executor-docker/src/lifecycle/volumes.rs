@@ -7,7 +7,7 @@ use types::image_volume;
 
 use super::Lifecycle;
 use crate::engine::{is_not_found, root_cause};
-use crate::volumes::{file, image};
+use crate::volumes::{dropped, file, image};
 
 /// The result of adding the volumes of a task's image.
 pub(super) enum ImageVolumes {
@@ -18,7 +18,8 @@ pub(super) enum ImageVolumes {
 }
 
 impl Lifecycle {
-    /// Adds named mounts for the volumes that only the task's image declares, if it keeps them.
+    /// Adds named mounts for the volumes that only the task's image declares, or that an earlier
+    /// image has filled, if it keeps them.
     pub(super) async fn add_image_volumes(
         &self,
         run: &TaskRun,
@@ -34,8 +35,11 @@ impl Lifecycle {
             Err(e) if is_not_found(&e) => return Ok(ImageVolumes::Unknown(root_cause(&e))),
             Err(e) => return Err(self.engine.query_error("cannot inspect the image", &e)),
         };
-        let declared = found.config.and_then(|config| config.volumes);
-        let named = image::mounts(run, mounts, &declared.unwrap_or_default());
+        let mut paths = found.config.and_then(|config| config.volumes).unwrap_or_default();
+        let earlier = Box::pin(dropped::paths(&self.engine, run, mounts, &paths)).await?;
+        paths.extend(earlier);
+
+        let named = image::mounts(run, mounts, &paths);
         if named.is_empty() {
             return Ok(ImageVolumes::None);
         }
