@@ -1,6 +1,7 @@
 //! `backup …`: backup targets, snapshots and operations.
 
 pub(crate) mod create;
+mod inner;
 pub(super) mod restore;
 pub(crate) mod show;
 mod target;

@@ -18,6 +18,7 @@ use manager_client::{list, out};
 use types::image_volume::{self, LABEL};
 use types::level::IMAGE_VOLUMES;
 use wire::api::{ContainerSpec, ServiceSpec};
+use wire::swarm::v1::ImageVolume;
 
 use self::inspect::{
     AnonymousMount, Detail, InspectedTask, inspect_tasks, list_tasks_meant_to_run,
@@ -233,6 +234,7 @@ async fn adopt(client: &Client, stack: &str, node_id: &str, adoption: &Adoption)
 fn data_loss_warnings(service: &compose::Service, volumes: &Volumes) -> Vec<String> {
     let mounts = container(&service.spec).map_or(&[][..], |container| &container.mounts);
     let mut nodes_by_path = BTreeMap::<String, Vec<&str>>::new();
+    let mut protected = BTreeMap::new();
     let mut has_peers = false;
     for volume in &volumes.0 {
         let Some(name) = image_volume::parse(&volume.name) else {
@@ -243,8 +245,13 @@ fn data_loss_warnings(service: &compose::Service, volumes: &Volumes) -> Vec<Stri
             continue;
         }
 
-        if let Some(copy) = volumes.copies(&volume.name).first().copied() {
-            let path = name.target().unwrap_or_else(|| volume.name.clone());
+        let path = name.target().unwrap_or_else(|| volume.name.clone());
+        if let Some(details) = volume.image_volume.as_ref().filter(|details| details.is_protected) {
+            if details.holds_files {
+                let warning = protection_warning(&service.name, &path, details, volumes);
+                protected.insert(path, warning);
+            }
+        } else if let Some(copy) = volumes.copies(&volume.name).first().copied() {
             nodes_by_path.entry(path).or_default().push(&copy.hostname);
             has_peers |= volume.has_peers;
         }
@@ -270,7 +277,27 @@ fn data_loss_warnings(service: &compose::Service, volumes: &Volumes) -> Vec<Stri
             nodes.join(" or ")
         )
     };
-    nodes_by_path.into_iter().map(warning).collect()
+    nodes_by_path.into_iter().map(warning).chain(protected.into_values()).collect()
+}
+
+/// Says what the protection of an image volume lacks.
+fn protection_warning(
+    service: &str,
+    path: &str,
+    details: &ImageVolume,
+    volumes: &Volumes,
+) -> String {
+    let consequence = if volumes.is_replicated(&details.outer_volume) {
+        "it is not replicated, so the task cannot fail over"
+    } else if details.has_backups {
+        "it is backed up and restored under its own name"
+    } else {
+        "the task waits for its node, and no backup has these files"
+    };
+    format!(
+        "warning: service {service} keeps {path} in a volume that only its image declares; \
+         {consequence}\nhint: in a new project, mount the volume for this data at {path}"
+    )
 }
 
 /// Returns the anonymous volumes that the tasks of `spec` would use, each with its new name.

@@ -7,7 +7,7 @@ use clap::builder::NonEmptyStringValueParser;
 use wire::swarm::v1::start_operation_request::Kind;
 use wire::swarm::v1::{OperationStatus, StartOperationRequest};
 
-use super::RepositoryArgs;
+use super::{RepositoryArgs, inner};
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 use crate::out;
@@ -42,6 +42,9 @@ pub(crate) async fn run(client: &Client, mut args: BackupArgs) -> Result<()> {
         *volume = names::resolve(client, volume).await?;
     }
 
+    let requested = args.volumes.clone();
+    add_inner_volumes(client, &mut args).await;
+
     let Some((first, others)) = args.volumes.split_first() else {
         return Ok(());
     };
@@ -67,16 +70,42 @@ pub(crate) async fn run(client: &Client, mut args: BackupArgs) -> Result<()> {
     let mut errors = Vec::new();
     for status in all {
         let attempt = format!("back up volume {}", status.volume);
+        // Scripts expect one line for each volume that they have named.
+        let is_requested = requested.contains(&status.volume);
         if args.detach {
-            out::print(&status.id)?
-        } else {
-            match follow(client, &attempt, status).await {
-                Ok(done) => print_snapshot(done)?,
-                Err(error) => errors.push(error),
+            if is_requested {
+                out::print(&status.id)?;
             }
+            continue;
+        }
+
+        match follow(client, &attempt, status).await {
+            Ok(done) if is_requested => print_snapshot(done)?,
+            Ok(done) => {
+                let volume = done.volume.clone();
+                let id = note_outcome(done);
+                out::note(&format!("volume {volume} has snapshot {id}"));
+            }
+            Err(error) => errors.push(error),
         }
     }
     combine_errors(errors)
+}
+
+/// Adds the image volumes that are backed up with the named ones, and warns of the others.
+async fn add_inner_volumes(client: &Client, args: &mut BackupArgs) {
+    let found = inner::find(client, &args.volumes).await;
+    for volume in found {
+        // The slot of a request applies to all its volumes, and an image volume has only one.
+        if volume.details.has_backups && args.repository.slot.is_none() {
+            let path = &volume.details.path;
+            out::note(&format!("{path} is in volume {}, which is backed up too", volume.name));
+            args.volumes.push(volume.name);
+        } else if volume.details.holds_files {
+            let warning = volume.missing_from_backup();
+            out::note_with_hints(&format!("{warning}\nhint: name that volume too"));
+        }
+    }
 }
 
 /// Backs up the cluster state to a target, and prints the ID of the snapshot.
@@ -87,6 +116,11 @@ pub(crate) async fn backup_cluster(client: &Client, target: String) -> Result<()
 }
 
 fn print_snapshot(done: OperationStatus) -> Result<()> {
+    out::print(&note_outcome(done))
+}
+
+/// Describes a finished backup, and returns the short ID of its snapshot.
+fn note_outcome(done: OperationStatus) -> String {
     let outcome = done.outcome.unwrap_or_default();
     let snapshot = outcome.snapshots.first().cloned().unwrap_or_default();
     let pause = match Duration::from_millis(outcome.paused_ms) {
@@ -98,5 +132,5 @@ fn print_snapshot(done: OperationStatus) -> Result<()> {
     if !outcome.message.is_empty() {
         out::note_with_hints(&format!("warning: {}", outcome.message));
     }
-    out::print(&format!("{:.8}", snapshot.id))
+    format!("{:.8}", snapshot.id)
 }

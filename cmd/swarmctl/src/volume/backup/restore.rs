@@ -7,7 +7,7 @@ use rpc::Refusal;
 use wire::swarm::v1::start_operation_request::Kind;
 use wire::swarm::v1::{OperationStatus, StartOperationRequest};
 
-use super::RepositoryArgs;
+use super::{RepositoryArgs, inner};
 use crate::client::{Client, call};
 use crate::error::Result;
 use crate::member_sets::{MemberArgs, Scope};
@@ -61,6 +61,7 @@ pub(crate) async fn run(client: &Client, mut args: RestoreArgs) -> Result<()> {
     let attempt = format!("restore volume {}", args.volume);
     args.members.give_for_slot(client, Scope::Volume, &args.volume, request.slot).await?;
     let started = start(client, &attempt, request).await?;
+    Box::pin(warn_of_inner_volumes(client, &args.volume)).await;
     if args.detach {
         return out::print(&started.id);
     }
@@ -76,6 +77,17 @@ pub(crate) async fn run(client: &Client, mut args: RestoreArgs) -> Result<()> {
         Box::pin(crate::volume::host_paths::note_paths(client, &node, &kept)).await;
     }
     out::print(&done.volume)
+}
+
+/// Names the volumes inside this one, which the restore leaves as they are.
+async fn warn_of_inner_volumes(client: &Client, volume: &str) {
+    let found = inner::find(client, &[volume.to_owned()]).await;
+    for volume in found.iter().filter(|volume| volume.details.holds_files) {
+        out::note_with_hints(&format!(
+            "{}; that volume keeps its current data\nhint: restore it by its own name",
+            volume.missing_from_backup()
+        ));
+    }
 }
 
 /// Starts the restore. Volumes that must be on the same node move to the new node first, with their

@@ -180,12 +180,28 @@ fn describe_volume(
             .map(Into::into)
             .collect(),
         has_peers: volume_claims::peers::may_copy_from(state, &name),
+        image_volume: describe_image_volume(state, &name),
         problems: problems::of(state, &name, users),
         mirror: state
             .replication_group_of(&name)
             .map(|group| super::replication::status(state, group)),
         name,
     }
+}
+
+fn describe_image_volume(state: &State, name: &str) -> Option<pb::ImageVolume> {
+    let slot = types::image_volume::parse(name)?.slot.to_string();
+    let data = volume_claims::ImageData::of(state, state.claims_of(name).next()?)?;
+    let outer = data.outer.filter(|mount| mount.kind == types::container::MountKind::Volume);
+    Some(pb::ImageVolume {
+        outer_volume: outer
+            .map(|mount| mount.source.replace("{{.Task.Slot}}", &slot))
+            .unwrap_or_default(),
+        holds_files: data.holds_files,
+        has_backups: data.backup_mount().is_some(),
+        is_protected: data.is_protected(),
+        path: data.path.unwrap_or_default(),
+    })
 }
 
 /// Returns the status of a node's copy of a volume. `claims` are those that name the node.
