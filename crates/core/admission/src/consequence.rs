@@ -46,6 +46,13 @@ pub enum Effect {
     ProtectionEnded(Data, Protection),
     /// The data keeps a protection that the wanted spec lacks.
     ProtectionKept(Data, Protection),
+    /// The service begins to write to a volume that another project writes to.
+    SharedWithProject {
+        /// The data.
+        data: Data,
+        /// The name of the other project.
+        project: String,
+    },
     /// An earlier image starts on data that a later one may have changed.
     ImageDowngraded,
     /// The service's own failure action would undo an upgrade, however far that has come.
@@ -146,6 +153,11 @@ impl fmt::Display for Effect {
                 "{data} keeps {}; to end that, set the volume label {}",
                 describe(*protection),
                 ending_label(*protection)
+            ),
+            Self::SharedWithProject { data, project } => write!(
+                f,
+                "project {project} also writes to {data}; give the volume another name, or declare \
+                 it as external to share it"
             ),
             Self::ImageDowngraded => {
                 f.write_str("an earlier image starts on data that a later one may have changed")

@@ -15,6 +15,7 @@ pub mod former_writers;
 mod images;
 pub mod left_data;
 mod logins;
+mod other_projects;
 pub mod returned_data;
 pub mod routes;
 #[cfg(test)]
@@ -78,6 +79,7 @@ pub fn review(before: &State, after: &State, changes: &[ServiceChange<'_>]) -> V
     for change in changes {
         let mut effects = data::left(before, after, change);
         effects.extend(data::unprotected(after, change));
+        effects.extend(other_projects::shared(after, change));
         effects.extend(images::downgrade(before, after, change));
         effects.extend(logins::weakened(before, after, change));
         effects.extend(data::kept(before, change));

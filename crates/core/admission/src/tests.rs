@@ -82,6 +82,26 @@ fn a_rollback_keeps_the_backup_of_the_project() {
 }
 
 #[test]
+fn a_new_writer_is_told_of_another_project_unless_the_volume_is_external() {
+    let of_project = |project: &str, name: &str, labels: &[(&str, &str)]| {
+        let mut spec = service(name, [volume("app-db", labels)]);
+        spec.annotations.labels.insert(types::naming::STACK_LABEL.to_owned(), project.to_owned());
+        spec
+    };
+    let prod = || of_project("prod", "prod_db", &[]);
+    let beside_prod = |spec: ServiceSpec| answer(&[prod()], &[prod(), spec]);
+
+    assert_eq!(
+        beside_prod(of_project("stage", "stage_db", &[])),
+        "service stage_db: project prod also writes to volume app-db; give the volume another \
+         name, or declare it as external to share it"
+    );
+    let external = [(types::claim::EXTERNAL_LABEL, "true")];
+    assert_eq!(beside_prod(of_project("stage", "stage_db", &external)), "");
+    assert_eq!(beside_prod(of_project("prod", "prod_worker", &[])), "");
+}
+
+#[test]
 fn any_client_can_turn_protection_off_but_a_rollback_cannot() {
     let current = db(volume("data", &PROTECTED));
     let off =
