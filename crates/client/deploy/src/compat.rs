@@ -41,8 +41,14 @@ pub(crate) fn defer_new_labels(before: &ServiceSpec, spec: &mut ServiceSpec) {
         return;
     }
 
+    // Without this record, the next deploy from another directory would leave the data behind.
+    let mut sources =
+        spec.annotations.iter().filter_map(|new| new.labels.get(compose::SOURCES_LABEL));
+    let names_project_path = sources.any(|json| json.contains(r#"":"./"#));
+
     for key in [RESOLVE_STARTING_LABEL, compose::SOURCES_LABEL] {
-        if !before.annotations.iter().any(|old| old.labels.contains_key(key)) {
+        let is_urgent = names_project_path && key == compose::SOURCES_LABEL;
+        if !is_urgent && !before.annotations.iter().any(|old| old.labels.contains_key(key)) {
             spec.annotations.get_or_insert_default().labels.remove(key);
         }
     }

@@ -340,3 +340,19 @@ fn a_parent_shows_an_inner_volume_that_nothing_mentions_any_more() {
         }
     }
 }
+
+#[test]
+fn an_absolute_path_into_the_project_keeps_its_volume_from_another_directory() {
+    let (server, laptop) = (Dir::with(&[]), Dir::with(&[]));
+    server.write("compose.yaml", "services: {s0: {image: a}}");
+    let path = server.load(&Options::default()).unwrap().dir.join("pgdata");
+    let volume = format!("{}:/data", path.display());
+    let expected = ["/data=./pgdata[]:rw"];
+
+    let mut deployed = labelled(convert(&server, &[&volume]));
+    assert_eq!(mounts(&deployed, 0), expected);
+    for dir in [&laptop, &laptop, &server] {
+        deployed = labelled(convert_again(dir, &deployed, &[&volume]));
+        assert_eq!(mounts(&deployed, 0), expected);
+    }
+}

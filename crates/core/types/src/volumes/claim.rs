@@ -95,7 +95,7 @@ pub struct Claim {
 }
 
 /// Service label: a JSON object that maps the bind sources of a compose file, such as `~/db`, to
-/// their paths on the node or to their configs.
+/// their paths on the node, their paths in the project or their configs.
 pub const SOURCES_LABEL: &str = "swarmctl.sources";
 
 /// How a service of a stack has used a volume, so that `compose up` can continue where `compose

@@ -113,8 +113,10 @@ pub(in crate::spec) fn inside_project<'a>(
     if path.is_relative() && !path.starts_with("..") {
         return Ok(Some(bind(path)));
     }
+    // An absolute path keeps the volume that it got when the project's directory contained it.
+    let remembered = project.deployed.project_path(&path);
     let path = clean(&project.dir.join(path));
-    Ok(relative(project, &path, is_read_only).map(bind))
+    Ok(remembered.or_else(|| relative(project, &path, is_read_only)).map(bind))
 }
 
 /// Converts an absolute path to a source inside the project, if it is one.
@@ -161,6 +163,7 @@ pub(in crate::spec) fn convert(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<b
         (_, Some(root)) if !is_outdated_copy(context, bind) => {
             volume(b, bind, root)?;
             mount_inner_volumes(b, bind)?;
+            remember_absolute_path(context, bind);
         }
         (Ok(metadata), _) if metadata.is_file() => {
             if says_rw(bind)? {
@@ -181,6 +184,15 @@ pub(in crate::spec) fn convert(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<b
         }
     }
     Ok(true)
+}
+
+/// Notes which path of the project an absolute source stands for, for deploys from elsewhere.
+fn remember_absolute_path(context: &Context<'_>, bind: &Bind<'_>) {
+    let source = clean(Path::new(bind.field.value["source"].as_str().unwrap_or_default()));
+    if source.is_absolute() {
+        let written = source.display().to_string();
+        context.notes.borrow_mut().meanings.insert(written, shown(&bind.source));
+    }
 }
 
 /// Whether a file that is deployed as a copy stays one, although a service writes to its

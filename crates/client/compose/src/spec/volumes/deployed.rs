@@ -183,6 +183,15 @@ impl Deployed {
         meanings
     }
 
+    /// Returns the path in the project that an absolute source, or one above it, has stood for.
+    pub(super) fn project_path(&self, source: &Path) -> Option<PathBuf> {
+        // In reverse order, a path comes before those above it.
+        self.meanings.iter().rev().find_map(|(known, meaning)| {
+            let inside = source.strip_prefix(known).ok().filter(|_| known.starts_with('/'))?;
+            Some(Path::new(meaning.strip_prefix("./")?).iter().chain(inside).collect())
+        })
+    }
+
     /// Returns the host path that a service without remembered sources writes to at `target`.
     pub(super) fn unlabelled_path(&self, service: &str, target: &str) -> Option<&PathBuf> {
         self.unlabelled.get(service)?.get(target)

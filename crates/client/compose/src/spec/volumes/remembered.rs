@@ -1,13 +1,15 @@
 //! Sources whose meaning is decided once, and then remembered in a label of their services.
 //!
-//! `~/db` and `../files` depend on who deploys from where, and a file with `:rw` was a config in
-//! earlier releases. The spec has only the result, so the label adds what the file said.
+//! `~/db` and `../files` depend on who deploys from where, and so does whether an absolute path is
+//! inside the project. A file with `:rw` was a config in earlier releases. The spec has only the
+//! result, so the label adds what the file said.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
 pub use types::claim::SOURCES_LABEL;
 use types::host_path;
+use types::seed::DIRECTORY_LABEL;
 use wire::api::ServiceSpec;
 
 use super::deployed::{container_of, file_names, written_paths};
@@ -114,10 +116,17 @@ impl Stack {
             .filter(|path| !host_path::is_system(&path.to_string_lossy()))
             .collect();
 
+        let mounts_project_path = |shown: &str| {
+            let volumes = container.mounts.iter().flat_map(|mount| &mount.volume_options);
+            let mut roots = volumes.filter_map(|volume| volume.labels.get(DIRECTORY_LABEL));
+            roots.any(|root| Path::new(shown).starts_with(root))
+        };
+
         let mut meanings = self.meanings.clone();
         meanings.retain(|_, meaning| {
             paths.iter().any(|path| path == Path::new(meaning))
                 || file_names(container).any(|name| name == meaning)
+                || mounts_project_path(meaning.as_str())
         });
         if paths.is_empty() && meanings.is_empty() {
             return None;
