@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_state::State;
+use types::backup::INCOMPLETE_PREFIX;
 use types::operation::{Integrity, OperationKind};
 use types::{Operation, Timestamp};
 
@@ -193,5 +194,6 @@ fn find_warning(latest: Latest<'_>, has_check_schedule: bool) -> Option<Finding>
     if !is_current || outcome.message.is_empty() {
         return None;
     }
-    Some(Finding::new("retention", format!("succeeded, but {}", outcome.message)))
+    let kind = if outcome.message.starts_with(INCOMPLETE_PREFIX) { "missing" } else { "retention" };
+    Some(Finding::new(kind, format!("succeeded, but {}", outcome.message)))
 }

@@ -93,6 +93,7 @@ impl SimVolumes {
             let mounts = container.mounts.iter().filter(|mount| mount.source == name);
             Some(VolumeUser {
                 can_write: mounts.map(|mount| !mount.readonly).max()?,
+                inner_volumes: Vec::new(),
                 id: task.to_string(),
                 task: Some(*task),
                 service_name: Some(container.service.clone()),

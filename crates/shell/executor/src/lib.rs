@@ -62,7 +62,7 @@ pub use status::{
     Exit, ExitCause, FoundState, FoundTask, Health, ResolvedImage, Started, TaskContainer,
 };
 pub use task_run::{FileKind, NodeFacts, TaskFile, TaskObjects, TaskRun};
-pub use volumes::{Volume, VolumeStorage, VolumeUser, Volumes};
+pub use volumes::{InnerVolume, Volume, VolumeStorage, VolumeUser, Volumes};
 
 /// A future that an object-safe trait can return.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

@@ -112,4 +112,16 @@ pub struct VolumeUser {
     pub is_running: bool,
     /// Whether at least one of its mounts of the volume is writable.
     pub can_write: bool,
+    /// The anonymous volumes that cover parts of those mounts, unless the container has declared
+    /// that it needs none of their data.
+    pub inner_volumes: Vec<InnerVolume>,
+}
+
+/// An anonymous volume inside the mount of another volume.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct InnerVolume {
+    /// Its path in the container.
+    pub target: String,
+    /// Its directory on the node.
+    pub directory: PathBuf,
 }

@@ -11,7 +11,9 @@ use executor::{CommandOutput, ExecCommand, Output, RunningCommand};
 use rpc::v1::cluster_client::ClusterClient;
 use tokio::io::AsyncWriteExt;
 use types::OperationId;
-use types::backup::{DUMP_TIMEOUT_MAX, Method, PAUSE_DEFAULT, Retention, Snapshot};
+use types::backup::{
+    DUMP_TIMEOUT_MAX, INCOMPLETE_PREFIX, Method, PAUSE_DEFAULT, Retention, Snapshot,
+};
 use types::operation::{Integrity, OperationOutcome};
 use wire::swarm::v1::BackupRequest;
 
@@ -106,6 +108,9 @@ pub(crate) async fn run(
         outcome.message = format!("old backups were not removed: {why}");
     }
 
+    if source.is_some() && !tags.is_dump {
+        note_covered_files(job, &mut outcome).await;
+    }
     record_integrity(&restic, checked, &mut outcome).await;
     if was_lost {
         outcome.integrity = Integrity::Damaged;
@@ -113,6 +118,24 @@ pub(crate) async fn run(
             format!("the repository was gone, with all earlier snapshots\n{DAMAGE_HINT}");
     }
     Ok(outcome)
+}
+
+/// Names the files that a container has in an anonymous volume inside this one. The managers do not
+/// know such a volume, so only the node can tell that the backup lacks them.
+async fn note_covered_files(job: &Job, outcome: &mut OperationOutcome) {
+    let users = job.node.volumes().users(&job.operation.volume).await.unwrap_or_default();
+    let search = blocking(move || {
+        let mut inner = users.into_iter().flat_map(|user| user.inner_volumes);
+        Ok(inner.find(|volume| executor::volume_files::may_hold_files(&volume.directory)))
+    });
+
+    if let Ok(Some(volume)) = search.await {
+        outcome.message = format!(
+            "{INCOMPLETE_PREFIX}the files in {}: they are in an anonymous volume, which the next \
+             task does not get\nhint: copy them out, and then mount a named volume at that path",
+            volume.target
+        );
+    }
 }
 
 /// Records what the check before the upload has found, and whether the backup has healed it.

@@ -36,6 +36,9 @@ pub mod label {
 /// lines of `KEY=VALUE`. A deploy derives it from the `x-backup` of the project.
 pub const PROJECT_LABEL: &str = "swarmctl.backup";
 
+/// The start of the message of a backup that has succeeded without some files of its containers.
+pub const INCOMPLETE_PREFIX: &str = "it lacks ";
+
 /// How long a snapshot may pause containers by default.
 pub const PAUSE_DEFAULT: Duration = Duration::from_secs(10);
 

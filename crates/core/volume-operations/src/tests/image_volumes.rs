@@ -139,3 +139,17 @@ fn the_backup_of_a_project_covers_an_image_volume_but_runs_no_command() {
     world.set(2, NodeState::Down);
     assert_eq!(world.awaited_volumes(), ["data".to_owned(), image_volume_at(OUTSIDE)]);
 }
+
+#[test]
+fn a_backup_whose_node_has_seen_covered_files_is_not_ok() {
+    let mut world = World::new(&DAILY, false);
+    let id = world.active()[0].id;
+    world.reports(id, &[Phase::Running]);
+
+    let backup = world.get(id).clone();
+    let message = format!("{}the files in /data", types::backup::INCOMPLETE_PREFIX);
+    let done = (Phase::Done, OperationOutcome { message, ..OperationOutcome::default() });
+    let actions = report(&world.state, (&backup, backup.node), done, &mut world.entropy);
+    world.write(actions);
+    assert_eq!(world.problems(), ["missing"]);
+}

@@ -241,6 +241,7 @@ async fn data_that_is_too_large_or_in_use_stays_where_it_is() {
         service_name: None,
         is_running: true,
         can_write: true,
+        inner_volumes: Vec::new(),
     });
     for refused in [volumes.import("db").await, volumes.guard("db").await] {
         assert!(refused.unwrap_err().starts_with("container writer uses"));

@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use executor::{
-    BoxFuture, ExecError, LABEL_SERVICE_NAME, LABEL_TASK_ID, Volume, VolumeStorage, VolumeUser,
-    Volumes,
+    BoxFuture, ExecError, InnerVolume, LABEL_SERVICE_NAME, LABEL_TASK_ID, Volume, VolumeStorage,
+    VolumeUser, Volumes,
 };
 use http::{Method, Response, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use types::Labels;
-use types::host_path::{device, is_in_memory};
+use types::host_path::{contains, device, is_in_memory};
 
 use super::host_path::{Aliases, without_deleted};
 use super::{LOCAL_DRIVER, is_anonymous};
@@ -55,6 +55,8 @@ struct Mount {
     name: String,
     #[serde(rename = "Source", default)]
     source: String,
+    #[serde(rename = "Destination", default)]
+    target: String,
     #[serde(rename = "RW", default)]
     is_writable: bool,
 }
@@ -84,14 +86,26 @@ impl Container {
     /// Returns the container as a user of a volume, if one of its mounts is that volume.
     fn into_user(self, is_volume: impl Fn(&Mount) -> bool) -> Option<VolumeUser> {
         let mut labels = self.labels.unwrap_or_default();
-        let mut mounts = self.mounts.unwrap_or_default();
-        mounts.retain(is_volume);
+        let (mounts, others): (Vec<_>, Vec<_>) =
+            self.mounts.unwrap_or_default().into_iter().partition(is_volume);
+
+        let is_disposable = labels.get(types::image_volume::LABEL).is_some_and(|v| v == "false");
+        let is_inside = |inner: &Mount| {
+            mounts.iter().any(|outer| outer.is_writable && contains(&outer.target, &inner.target))
+        };
+        let inner_volumes = others
+            .into_iter()
+            .filter(|mount| !is_disposable && is_anonymous(&mount.name) && is_inside(mount))
+            .map(|mount| InnerVolume { target: mount.target, directory: mount.source.into() })
+            .collect();
+
         (!mounts.is_empty()).then(|| VolumeUser {
             id: self.id,
             task: labels.get(LABEL_TASK_ID).and_then(|id| id.parse().ok()),
             service_name: labels.remove(LABEL_SERVICE_NAME),
             is_running: self.state == "running",
             can_write: mounts.iter().any(|mount| mount.is_writable),
+            inner_volumes,
         })
     }
 }
@@ -287,6 +301,21 @@ mod tests {
         ];
         let expected = expected.map(|(name, storage)| Volume { name: name.into(), storage });
         assert_eq!(parse_list(body.to_string().as_bytes()).unwrap(), expected);
+    }
+
+    #[test]
+    fn a_user_has_the_anonymous_volumes_inside_its_mount() {
+        let anonymous = "0f".repeat(32);
+        let container = json!({"Id": "c", "State": "running", "Mounts": [
+            {"Name": "pg", "Destination": "/pg", "RW": true},
+            {"Name": anonymous, "Source": "/inner/_data", "Destination": "/pg/data"},
+            {"Name": anonymous, "Destination": "/pgx"},
+            {"Name": "wal", "Destination": "/pg/wal"},
+        ]});
+        let container: Container = serde_json::from_value(container).unwrap();
+        let user = container.into_user(|mount| mount.name == "pg").unwrap();
+        let inner = InnerVolume { target: "/pg/data".into(), directory: "/inner/_data".into() };
+        assert_eq!(user.inner_volumes, [inner]);
     }
 
     #[test]

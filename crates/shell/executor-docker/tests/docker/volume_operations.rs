@@ -46,6 +46,7 @@ async fn start_user(
         service_name: Some("swarmd-test".into()),
         is_running: true,
         can_write,
+        inner_volumes: Vec::new(),
     }
 }
 
