@@ -1,5 +1,7 @@
 //! A project's data on real engines: image volumes, its own files, and coming from Docker Compose.
 
+mod protection;
+
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::PathBuf;

@@ -1,0 +1,132 @@
+//! Protection covers the data that a container really has.
+
+use std::fs;
+
+use anyhow::Result;
+use integration::program_or_skip;
+
+use super::{Shop, has};
+use crate::support::{IMAGE, cluster};
+
+const STATUS: &str = "backup status --format={{.Volume}}={{.Status}}";
+const ROWS: &str = "cat /var/db/rows";
+
+/// Returns a project on the worker `n2` of a cluster with the backup target `disk`.
+fn shop_with_target(services: &str) -> Result<Option<Shop>> {
+    let (Some(_), Some(cluster)) = (program_or_skip("restic")?, cluster(1, 1)?) else {
+        return Ok(None);
+    };
+    let store = cluster.dir().join("store");
+    fs::create_dir(&store)?;
+
+    let shop = Shop::new(cluster, services)?;
+    shop.ctl(&format!("backup target add disk {} --cron=@yearly", store.display()))?.ok()?;
+    shop.ctl("node update --availability pause n1")?.ok()?;
+    shop.up("")?;
+    shop.ctl("node update --availability active n1")?.ok()?;
+    Ok(Some(shop))
+}
+
+fn image_volume() -> String {
+    types::image_volume::name("shop_db", 1, "/var/db")
+}
+
+fn run(shop: &Shop, script: &str) -> Result<()> {
+    shop.sees("shop_db", script, "")
+}
+
+#[test]
+#[ignore = "soak: runs restic several times, and loses a node"]
+fn the_backup_of_a_mount_covers_the_image_volume_inside_it() -> Result<()> {
+    let services = "services:
+  db: {<<: *base, command: sleep 900, volumes: ['data:/var']}
+volumes: {data: {x-backup: disk}}";
+    let Some(mut shop) = shop_with_target(services)? else {
+        return Ok(());
+    };
+    let inner = image_volume();
+    run(&shop, "echo first > /var/db/rows")?;
+    shop.says(STATUS, &format!("{inner}=ok"))?;
+    shop.says(STATUS, "shop_data=ok")?;
+
+    run(&shop, "echo second > /var/db/rows")?;
+    let backup = shop.ctl("volume backup shop_data")?;
+    has(&backup.err, &format!("volume {inner} has snapshot"));
+    assert_eq!(backup.ok()?.lines().count(), 1);
+
+    run(&shop, "echo third > /var/db/rows")?;
+    let restore = shop.ctl("volume restore shop_data")?;
+    has(&restore.err, &format!("lacks /var/db, whose files are in volume {inner}"));
+    restore.ok()?;
+    shop.sees("shop_db", ROWS, "third\n")?;
+
+    shop.cluster.cut_power(1)?;
+    shop.says("node ls", "Down")?;
+    shop.ctl("node recover --yes n2")?.ok()?;
+    shop.sees("shop_db", ROWS, "second\n")
+}
+
+#[test]
+#[ignore = "soak: runs restic, and deploys a project twice"]
+fn files_outside_every_mount_are_missing_until_the_project_has_a_backup() -> Result<()> {
+    let services = "services:
+  db: {<<: *base, command: sleep 900, volumes: ['logs:/logs']}
+volumes: {logs: {x-backup: disk}}";
+    let Some(shop) = shop_with_target(services)? else {
+        return Ok(());
+    };
+    let inner = image_volume();
+    run(&shop, "echo first > /var/db/rows")?;
+    shop.says(STATUS, &format!("{inner}=missing"))?;
+    shop.says("alert ls", "the backups leave out /var/db of service shop_db")?;
+
+    let containers = || shop.cluster.rig()?.containers(2, "shop_db");
+    let before = containers()?;
+    shop.write("compose.yaml", format!("{}x-backup: disk\n{services}", super::BASE))?;
+    shop.up("")?;
+    shop.says(STATUS, &format!("{inner}=ok"))?;
+    assert_eq!(containers()?, before);
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: deploys a project twice"]
+fn an_image_volume_with_files_stays_mounted_when_the_next_image_drops_it() -> Result<()> {
+    let Some(cluster) = cluster(1, 0)? else {
+        return Ok(());
+    };
+    let services = |image: &str| {
+        format!(
+            "services:
+  db: {{<<: *base, image: '{image}', command: sleep 900, volumes: ['data:/var']}}
+volumes: {{data: }}"
+        )
+    };
+    let shop = Shop::new(cluster, &services("withvolume"))?;
+    shop.up("")?;
+    run(&shop, "echo first > /var/db/rows")?;
+
+    shop.write("compose.yaml", format!("{}{}", super::BASE, services(IMAGE)))?;
+    shop.up("")?;
+    shop.sees("shop_db", ROWS, "first\n")
+}
+
+#[test]
+#[ignore = "soak: deploys a project twice"]
+fn an_absolute_path_keeps_its_data_when_the_deploy_comes_from_elsewhere() -> Result<()> {
+    let Some(cluster) = cluster(1, 0)? else {
+        return Ok(());
+    };
+    let services = format!(
+        "services:\n  db: {{<<: *base, command: sleep 900, volumes: ['{}:/var/db']}}",
+        cluster.dir().join("shop/pgdata").display()
+    );
+    let mut shop = Shop::new(cluster, &services)?;
+    shop.up("")?;
+    run(&shop, "echo first > /var/db/rows")?;
+
+    shop.dir = shop.cluster.dir().join("laptop/shop");
+    shop.write("compose.yaml", format!("{}{services}", super::BASE))?;
+    shop.up("--force-recreate")?;
+    shop.sees("shop_db", ROWS, "first\n")
+}
