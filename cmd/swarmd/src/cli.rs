@@ -273,6 +273,10 @@ pub(crate) struct JoinArgs {
     /// File that holds the join token; overrides --token
     #[arg(long, env = TOKEN_FILE_ENV, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
+    /// Join as a witness: a manager that votes and runs no tasks. Needs the manager token, and is
+    /// saved
+    #[arg(long)]
+    pub witness: bool,
     /// Address of a manager
     #[arg(value_name = "HOST:PORT", value_parser = host_port, env = "SWARMD_JOIN_ADDR")]
     pub addr: String,
@@ -415,6 +419,9 @@ pub(crate) enum ExecutorKind {
     Process,
     /// Simulated tasks, for tests
     Sim,
+    /// No tasks; chosen by `join --witness`
+    #[value(skip)]
+    Witness,
 }
 
 impl ExecutorKind {
@@ -425,6 +432,7 @@ impl ExecutorKind {
             Self::Docker => "docker",
             Self::Process => "process",
             Self::Sim => "sim",
+            Self::Witness => types::witness::EXECUTOR,
         }
     }
 }

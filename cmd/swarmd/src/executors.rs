@@ -9,7 +9,7 @@ use executor::Executor;
 use executor_docker::{
     DockerConfig, DockerExecutor, EngineAddress, LazyDockerExecutor, PullPolicy,
 };
-use executor_process::{ProcessConfig, ProcessExecutor};
+use executor_process::{ProcessConfig, ProcessExecutor, WitnessExecutor};
 use executor_sim::{SimConfig, SimExecutor};
 use node::{ExecutorSettings, LazyPlane, SavedState, Start};
 use run_options::Offer;
@@ -79,6 +79,7 @@ pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Sel
         }
         ExecutorKind::Process => Arc::new(process(&args.state_dir)?),
         ExecutorKind::Sim => Arc::new(sim(args)),
+        ExecutorKind::Witness => Arc::new(witness(start)?),
         ExecutorKind::Auto => match DockerExecutor::connect(docker_config()?, &plane).await {
             Ok(docker) => Arc::new(docker),
             Err(error) if args.docker_host.is_some() => return Err(error.into()),
@@ -154,10 +155,12 @@ fn processes_dir(state_dir: &Path) -> PathBuf {
     state_dir.join("worker").join("processes")
 }
 
-/// Resolves `auto` to the saved executor, if there is one.
+/// Resolves `auto` to the saved executor, if there is one. A witness stays one whatever its flags
+/// say, as it does in the cluster state.
 fn kind(args: &NodeArgs, before: Option<&ExecutorSettings>) -> ExecutorKind {
     let same = |kind: &ExecutorKind| before.is_some_and(|b| b.executor == kind.name());
     match args.executor {
+        _ if same(&ExecutorKind::Witness) => ExecutorKind::Witness,
         ExecutorKind::Auto => {
             let known = [ExecutorKind::Docker, ExecutorKind::Process, ExecutorKind::Sim];
             known.into_iter().find(same).unwrap_or(ExecutorKind::Auto)
@@ -176,6 +179,7 @@ pub(crate) async fn of_stopped(
     Ok(match before.executor.as_str() {
         "docker" => Arc::new(LazyDockerExecutor::new(docker(host, false)?, Arc::default())),
         "sim" => Arc::new(SimExecutor::new(SimConfig::default())),
+        types::witness::EXECUTOR => Arc::new(WitnessExecutor),
         _ => Arc::new(process(state_dir)?),
     })
 }
@@ -209,6 +213,15 @@ fn process(state_dir: &Path) -> anyhow::Result<ProcessExecutor> {
     ProcessExecutor::open(config).with_context(|| {
         format!("cannot use {shown} (run swarmd as root, or give another --state-dir)")
     })
+}
+
+fn witness(start: &Start) -> anyhow::Result<WitnessExecutor> {
+    anyhow::ensure!(
+        !matches!(start, Start::Restore { .. }),
+        "this node is a witness, which cannot be the first manager of a cluster; restore the \
+         backup on another machine, or with another --state-dir"
+    );
+    Ok(WitnessExecutor)
 }
 
 fn sim(args: &NodeArgs) -> SimExecutor {

@@ -98,7 +98,10 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
             };
             init_or_join(args.common, args.node, start_options, args.no_systemd)
         }
-        Command::Join(args) => {
+        Command::Join(mut args) => {
+            if args.witness {
+                args.node.executor = cli::ExecutorKind::Witness;
+            }
             let start = node::Start::Join { token: join_token::take(&args)?, addr: args.addr };
             init_or_join(args.common, args.node, start.into(), args.no_systemd)
         }

@@ -92,4 +92,5 @@ mod users_engine;
 mod users_limits;
 mod users_walk;
 mod webhooks;
+mod witness;
 mod year;

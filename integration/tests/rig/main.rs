@@ -62,4 +62,5 @@ mod support;
 mod tutorial;
 mod users;
 mod volumes;
+mod witness;
 mod writers;

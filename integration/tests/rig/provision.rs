@@ -1,6 +1,7 @@
 //! `swarmctl machine` and `swarmctl context` against hosts with a real SSH server.
 
 mod lifecycle;
+mod witness;
 
 use std::io::Write;
 use std::path::Path;

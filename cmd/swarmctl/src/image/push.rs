@@ -278,6 +278,7 @@ async fn push_and_warn(
     let name = &manifest.name;
     let has_zstd = archive.has_zstd_layers(manifest).unwrap_or_default();
     let warnings = [
+        (!pushed.warning.is_empty()).then(|| format!("warning: {name}: {}", pushed.warning)),
         nodes.platform_warning(name, &Platform::from(&manifest.platform)),
         if has_zstd { nodes.zstd_warning(name) } else { None },
     ];

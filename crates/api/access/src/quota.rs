@@ -90,7 +90,7 @@ struct TaskGroup {
 fn task_count(state: &State, spec: &ServiceSpec) -> u64 {
     spec.concurrent_tasks_max().unwrap_or_else(|| {
         // Nodes that are down or drained count, because they return without a write to the stack.
-        let nodes = state.nodes().iter();
+        let nodes = state.nodes().iter().filter(|node| !node.is_witness());
         nodes.filter(|node| constraint::constraints_hold(node, &spec.task)).count() as u64
     })
 }

@@ -1,6 +1,7 @@
 //! Lists, updates and removes nodes.
 
 pub mod down_nodes;
+pub mod witness;
 
 use std::sync::Arc;
 
@@ -84,6 +85,7 @@ pub fn update(
     let mut node = Node::clone(crud::find(draft.state().nodes(), id)?);
     validate::counts(&spec.annotations, Some(&node.spec.annotations))?;
     crate::ingress::address::check_label(&spec, &node.spec)?;
+    witness::check_update(&node, &spec)?;
 
     if node.spec.desired_role != spec.desired_role {
         match spec.desired_role {
@@ -187,6 +189,7 @@ fn check_demotion(state: &State, node: &Node, members: &[Member]) -> Result<()> 
         let text = "attempting to demote the last manager of the swarm; promote another node first";
         return Err(ControlError::Precondition(text.into()));
     }
+    witness::check_departure(state, node.id)?;
     check_quorum(node, members)
 }
 

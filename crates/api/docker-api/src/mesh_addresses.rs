@@ -33,7 +33,7 @@ pub(crate) fn virtual_ip(state: &State, service: &Service) -> Option<api::endpoi
             && scopes.iter().all(|scope| constraint::check_all(&scope.constraints, node))
     };
 
-    let nodes = state.nodes().iter();
+    let nodes = state.nodes().iter().filter(|node| !node.is_witness());
     let node = nodes.min_by_key(|node| (!opens_ports(node), node.meta.created_at))?;
     let addr = cidr(node.data_path_ip()?);
     Some(api::endpoint::VirtualIp { network_id: network.id.to_string(), addr })

@@ -26,6 +26,7 @@ pub(crate) struct Values<'a> {
     pub unlock_key: &'a str,
     pub keeps_newer_version: bool,
     pub encrypts_traffic: bool,
+    pub is_witness: bool,
 }
 
 /// A node that is ready.
@@ -101,8 +102,9 @@ impl Machine {
             Step::InstallDrbdUtils => self.install_drbd_utils(&attempt).await,
             Step::Init | Step::Join => {
                 let encrypts = flag(values.encrypts_traffic);
-                run(&["enter", values.advertise_addr, values.manager_addr, values.token, encrypts])
-                    .await
+                let witness = flag(values.is_witness);
+                let Values { advertise_addr, manager_addr, token, .. } = *values;
+                run(&["enter", advertise_addr, manager_addr, token, encrypts, witness]).await
             }
             Step::Start | Step::Restart => {
                 run(&["start", flag(*step == Step::Restart), values.unlock_key]).await

@@ -37,6 +37,13 @@ pub(crate) fn version(node: &Node) -> Option<&str> {
     NodeConditions::of(&engine.labels).agent_version()
 }
 
+/// Whether a node is a witness.
+pub(crate) fn is_witness(node: &Node) -> bool {
+    let annotations = node.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
+    let label = annotations.and_then(|annotations| annotations.labels.get(types::witness::LABEL));
+    types::witness::is_marked(&node.id, label)
+}
+
 /// The login that was used to add a node.
 pub(crate) fn access(config: &Config, node: &Node) -> Result<Access> {
     config.machines.get(&node.id).cloned().ok_or_else(|| {

@@ -47,6 +47,9 @@ pub struct AddArgs {
     /// Join as managers instead of workers
     #[arg(long)]
     pub(crate) manager: bool,
+    /// Join as witnesses: managers that vote, and need no Docker because they run no tasks
+    #[arg(long, conflicts_with = "manager")]
+    pub(crate) witness: bool,
     #[command(flatten)]
     pub(crate) common: Common,
     /// SSH logins of the machines: root, or a user who can run sudo without a password
@@ -185,7 +188,9 @@ async fn finish(client: &Client, machine: &Machine, id: &str, args: &Common) -> 
     record(None)?;
     inventory::record_node(&machine.login, id)?;
     let node = cluster::wait_until_ready(client, id).await?;
-    if node.role() == NodeRole::Manager {
+    // Commands do not fall back to a witness, which has no engine and may be far away.
+    let is_witness = cluster::is_witness(&node);
+    if node.role() == NodeRole::Manager && !is_witness {
         record(Some(cluster::status(client).await?.cluster_id))?;
     }
 
@@ -197,7 +202,8 @@ async fn finish(client: &Client, machine: &Machine, id: &str, args: &Common) -> 
         cluster::change(client, id, "label", add).await?;
     }
 
-    let role = docker_cli::show::node::role(node.role());
+    let role =
+        if is_witness { "witness".to_owned() } else { docker_cli::show::node::role(node.role()) };
     machine.report(format_args!("node {} is ready as a {role}", node.name()));
     if !machine.facts.has_systemd {
         out::note_with_hints(&format!(
@@ -214,6 +220,10 @@ pub(crate) async fn add(selection: &Selection, args: &AddArgs) -> Result<()> {
     let source = args.common.source.load()?;
     let (endpoint, client) = selection.reach().await?;
     let status = cluster::status(&client).await?;
+    if args.witness && status.feature_level < types::level::WITNESSES {
+        return Err(CliError::Failed(types::witness::LEVEL_TOO_LOW.to_owned()));
+    }
+    let is_manager = args.manager || args.witness;
     let settings = resolve::current_cluster(&client).await?;
     let mut seed = describe_seed(&endpoint, &status, settings.vxlanudp_port).await?;
     Box::pin(seed.read_features(&client)).await;
@@ -226,10 +236,11 @@ pub(crate) async fn add(selection: &Selection, args: &AddArgs) -> Result<()> {
         cluster: &status.cluster_id,
         nodes: &node_ids,
         clock_offset: manager.map_or(0, |(_, facts)| facts.clock_offset),
+        is_witness: args.witness,
     };
     let plans =
         machines.iter().map(|machine| machine.plan(&source, goal)).collect::<Result<Vec<_>>>()?;
-    if seed.is_encrypted {
+    if seed.is_encrypted && !args.witness {
         machines.iter().try_for_each(check_wireguard)?;
     }
 
@@ -247,14 +258,17 @@ pub(crate) async fn add(selection: &Selection, args: &AddArgs) -> Result<()> {
     let values = Values {
         advertise_addr: args.common.advertise_addr.as_deref().unwrap_or_default(),
         manager_addr: &seed.addr,
-        token: if args.manager { &tokens.manager } else { &tokens.worker },
+        token: if is_manager { &tokens.manager } else { &tokens.worker },
+        is_witness: args.witness,
         ..Values::default()
     };
 
     for (machine, steps) in machines.iter().zip(&plans) {
         for step in steps {
             machine.apply(step, &values).await?;
-            if *step == Step::CheckPorts {
+            if *step == Step::CheckPorts && args.witness {
+                Box::pin(ports::check_witness(machine, &seed)).await?;
+            } else if *step == Step::CheckPorts {
                 Box::pin(ports::check(machine, &seed, args.manager)).await?;
             }
         }
@@ -267,7 +281,7 @@ pub(crate) async fn add(selection: &Selection, args: &AddArgs) -> Result<()> {
         }
     }
 
-    if args.manager {
+    if is_manager {
         warn_if_two_managers(&client).await;
     }
     Ok(())
@@ -331,6 +345,6 @@ pub(crate) async fn warn_if_two_managers(client: &Client) {
     let status = cluster::status(client).await;
     if status.is_ok_and(|status| status.members.len() == 2) {
         out::note("warning: the cluster has two managers and loses its quorum if either fails");
-        out::note("hint: add a third manager");
+        out::note("hint: add a third manager, or a witness");
     }
 }

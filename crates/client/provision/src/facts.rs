@@ -35,6 +35,7 @@ pub(crate) struct Facts {
     pub cluster: Option<String>,
     pub node: Option<String>,
     pub is_worker: bool,
+    pub is_witness: bool,
     /// The path of the running daemon's executable, or `None` if the daemon is not running.
     pub daemon: Option<String>,
     /// Whether the running daemon differs from the installed executable.
@@ -78,6 +79,7 @@ impl Facts {
             cluster: reply.get("cluster"),
             node: reply.get("node"),
             is_worker: reply.all("role").any(|role| role == "worker"),
+            is_witness: reply.all("executor").any(|name| name == types::witness::EXECUTOR),
             daemon: reply.get("daemon"),
             is_outdated: reply.has("outdated"),
             unsaved_flags: reply.all("unsaved").map(str::to_owned).collect(),

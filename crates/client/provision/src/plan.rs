@@ -29,7 +29,7 @@ pub(crate) enum Goal<'a> {
     /// The first manager of a cluster.
     Init,
     /// A node of an existing cluster, described by its node IDs and its manager's clock offset.
-    Join { cluster: &'a str, nodes: &'a [String], clock_offset: i64 },
+    Join { cluster: &'a str, nodes: &'a [String], clock_offset: i64, is_witness: bool },
     /// The same node, with a different version.
     Upgrade { node: &'a str },
 }
@@ -87,7 +87,9 @@ pub(crate) fn plan<'a>(
     };
     check_newcomer(facts, clock_offset)?;
 
-    let mut steps = plan_dependencies(facts)?;
+    let is_witness = matches!(goal, Goal::Join { is_witness: true, .. });
+    let mut steps =
+        if is_witness { plan_witness_dependencies(facts)? } else { plan_dependencies(facts)? };
     let has_programs =
         facts.checksums.contains_key(SWARMD) && facts.checksums.contains_key(SWARMCTL);
     match source {
@@ -97,8 +99,10 @@ pub(crate) fn plan<'a>(
         _ => steps.extend(programs(facts, source)?),
     }
 
-    steps.extend(restic(facts, source)?);
-    steps.extend(drbd_utils(facts));
+    if !is_witness {
+        steps.extend(restic(facts, source)?);
+        steps.extend(drbd_utils(facts));
+    }
     steps.extend(final_steps);
     Ok(steps)
 }
@@ -122,6 +126,10 @@ fn plan_existing_node(facts: &Facts, goal: Goal<'_>) -> Result<Vec<Step<'static>
         Goal::Join { nodes, .. } if facts.node.as_ref().is_some_and(|id| !nodes.contains(id)) => {
             refuse("the machine was removed from this cluster", LEAVE)
         }
+        Goal::Join { is_witness: true, .. } if facts.node.is_some() && !facts.is_witness => refuse(
+            "the machine is already a node of this cluster, and not a witness",
+            "remove its node, and add the machine again",
+        ),
         _ if facts.daemon.is_some() => Ok(Vec::new()),
         _ => Ok(vec![Step::Start]),
     }
@@ -184,6 +192,23 @@ fn plan_dependencies(facts: &Facts) -> Result<Vec<Step<'static>>, PlanError> {
         steps.push(Step::StartDocker);
     }
     Ok(steps)
+}
+
+/// A witness needs only the commands that check its ports.
+fn plan_witness_dependencies(facts: &Facts) -> Result<Vec<Step<'static>>, PlanError> {
+    let missing = PACKAGES
+        .iter()
+        .filter(|(command, _)| matches!(*command, "ip" | "nft") && !facts.has(command));
+    let (commands, packages): (Vec<&str>, Vec<&str>) = missing.copied().unzip();
+
+    if packages.is_empty() {
+        Ok(Vec::new())
+    } else if facts.has("apt-get") {
+        Ok(vec![Step::InstallPackages(packages)])
+    } else {
+        let hint = "install iproute2 and nftables; only Debian and Ubuntu get them automatically";
+        refuse(format!("the machine lacks {}", commands.join(", ")), hint)
+    }
 }
 
 fn check_architecture(facts: &Facts, name: &str, program: &Blob) -> Result<(), PlanError> {
@@ -273,13 +298,14 @@ fn plan_upgrade<'a>(
 
     let restarts = !steps.is_empty() || facts.is_outdated || facts.daemon.is_none();
     // On a node that is up to date, install restic only if there is a bundled binary to copy.
-    if let Some(step) = restic(facts, source)?
+    if !facts.is_witness
+        && let Some(step) = restic(facts, source)?
         && (restarts || step != Step::InstallRestic(None))
     {
         steps.push(step);
     }
     if restarts {
-        steps.extend(drbd_utils(facts));
+        steps.extend(drbd_utils(facts).filter(|_| !facts.is_witness));
         steps.push(Step::Restart);
     }
     Ok(steps)

@@ -57,6 +57,27 @@ struct ProbeEnd<'a> {
     ip: Ipv4Addr,
 }
 
+/// Fails unless a witness and the managers reach each other. It needs no other port.
+pub(crate) async fn check_witness(machine: &Machine, seed: &Seed) -> Result<()> {
+    let seed_facts = seed.machine.as_ref().map(|(_, facts)| facts);
+    let route = connect(machine, &seed.addr, seed_facts).await?;
+    for addr in &seed.others {
+        connect(machine, addr, None).await?;
+    }
+
+    let port = types::defaults::LISTEN_PORT;
+    let (Some((machine_ip, manager_ip)), Some((session, facts))) = (route, &seed.machine) else {
+        out::note(&format!(
+            "warning: {}: port {port}/tcp was not checked, which needs IPv4 and root on the \
+             manager",
+            machine.login
+        ));
+        return Ok(());
+    };
+    let witness = ProbeEnd { session: &machine.session, facts: &machine.facts, ip: machine_ip };
+    probe(ProbeEnd { session, facts, ip: manager_ip }, witness, "tcp", port.into()).await
+}
+
 /// Fails if a port is blocked in a direction that the cluster needs.
 pub(crate) async fn check(machine: &Machine, seed: &Seed, is_manager: bool) -> Result<()> {
     let seed_facts = seed.machine.as_ref().map(|(_, facts)| facts);

@@ -102,12 +102,22 @@ async fn reach(config: &Config, node: &Node, force: bool) -> Result<Option<Machi
 /// node are redirected to a remaining manager, if one has a recorded login.
 async fn staying_manager(client: Client, config: &Config, leaving: &[String]) -> Result<Client> {
     let status = cluster::status(&client).await?;
-    let staying: Vec<_> =
-        status.members.iter().filter(|member| !leaving.contains(&member.node_id)).collect();
-    if staying.is_empty() {
+    let nodes = manager_client::list::nodes(&client, Vec::new()).await?;
+    let is_witness = |id: &str| nodes.iter().any(|node| node.id == id && cluster::is_witness(node));
+
+    // A witness can neither be the only manager nor serve a context.
+    let staying: Vec<_> = status
+        .members
+        .iter()
+        .filter(|member| !leaving.contains(&member.node_id) && !is_witness(&member.node_id))
+        .collect();
+    let loses_manager = status.members.iter().any(|member| leaving.contains(&member.node_id));
+    if staying.is_empty() && loses_manager {
         let hint = "promote another node first; to delete the cluster, see \"Uninstall\" in the \
                     manual";
-        return Err(failed("cannot remove the last manager", hint));
+        let has_witness = nodes.iter().any(cluster::is_witness);
+        let which = if has_witness { " that is not a witness" } else { "" };
+        return Err(failed(format!("cannot remove the last manager{which}"), hint));
     }
 
     let successor = staying

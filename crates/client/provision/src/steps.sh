@@ -111,6 +111,7 @@ node_facts() {
         if grep -qsx "Cluster: *$cluster" $state/status; then
             say node "$(sed -n 's/^Node: *//p' $state/status)"
             say role "$(sed -n 's/^Role: *//p' $state/status)"
+            say executor "$(sed -n 's/^Executor: *//p' $state/status)"
         fi
     fi
     pid=$(daemon_pid) || return 0
@@ -326,14 +327,19 @@ drop_unknown_permission() {
 
 # Creates a cluster, or joins the one with this manager.
 step_enter() {
-    local advertise manager token encrypt flags=(--detach)
-    take advertise manager token encrypt
+    local advertise manager token encrypt witness flags=(--detach)
+    take advertise manager token encrypt witness
     lock
     [ ! -e $state/cluster ] || return 0
     [ -z "$advertise" ] || flags+=("--advertise-addr=$advertise")
     if [ "$encrypt" = yes ] && [[ $(/usr/bin/swarmd init --help) != *--encrypt-traffic* ]]; then
         die "this version of swarmd cannot encrypt traffic" \
             "hint: install 0.3.0 or later, or add --encrypt-traffic=false"
+    fi
+    if [ "$witness" = yes ]; then
+        [[ $(/usr/bin/swarmd join --help) == *--witness* ]] ||
+            die "this version of swarmd cannot be a witness" "hint: install 0.6.0 or later"
+        flags+=(--witness)
     fi
     allow_reboots
     ! has_systemd || quietly systemctl enable swarmd

@@ -9,7 +9,8 @@ use types::{NetworkSpec, dual_stack};
 /// Returns how the packets of a network travel between the nodes of this cluster.
 pub fn encapsulation(view: &State, spec: &NetworkSpec) -> Encapsulation {
     let mode = view.cluster().map(|cluster| cluster.traffic_encryption);
-    let mut hosts = view.nodes().iter().filter_map(|node| node.data_path_ip());
+    let nodes = view.nodes().iter().filter(|node| !node.is_witness());
+    let mut hosts = nodes.filter_map(|node| node.data_path_ip());
     if spec.is_encrypted() || mode == Some(TrafficEncryption::On) {
         Encapsulation::WireGuard
     } else if hosts.any(|ip| ip.is_ipv6() && !ip.is_loopback()) {

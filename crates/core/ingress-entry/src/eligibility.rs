@@ -44,9 +44,9 @@ impl fmt::Display for Ineligible {
     }
 }
 
-/// Returns whether the constraints of the ingress select the node.
+/// Returns whether the constraints of the ingress select the node. They never select a witness.
 pub fn is_entry(ingress: &Ingress, node: &Node) -> bool {
-    constraint::check_all(&ingress.settings.constraints, node)
+    !node.is_witness() && constraint::check_all(&ingress.settings.constraints, node)
 }
 
 /// Checks whether a node may receive visitors.

@@ -227,7 +227,8 @@ fn resume_if_held(state: &State, address: &mut FloatingAddress, now: Timestamp) 
 
 /// Returns what a node does with each floating address. It removes all others.
 pub fn assignments(state: &State, node: NodeId) -> Vec<AddressAssignment> {
-    let (Some(ingress), Some(node)) = (state.enabled_ingress(), state.nodes().get(node)) else {
+    let node = state.nodes().get(node).filter(|node| !node.is_witness());
+    let (Some(ingress), Some(node)) = (state.enabled_ingress(), node) else {
         return Vec::new();
     };
     let assignment = |address: &FloatingAddress| {

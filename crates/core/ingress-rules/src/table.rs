@@ -350,7 +350,7 @@ fn add_local_tasks(
 /// which accept the connections of clients, get certificates and their private keys.
 pub fn of_node(state: &State, id: NodeId) -> Option<Table> {
     let ingress = state.enabled_ingress()?;
-    let node = state.nodes().get(id)?;
+    let node = state.nodes().get(id).filter(|node| !node.is_witness())?;
 
     let all_served = served::all(state);
     let mut table = Table {

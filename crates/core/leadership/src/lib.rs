@@ -20,6 +20,7 @@ mod pipeline;
 pub mod reserved_names;
 pub mod roles;
 pub mod stages;
+pub mod witness;
 
 pub use feed::FeedReader;
 pub use leader_state::{

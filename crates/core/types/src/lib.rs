@@ -64,6 +64,7 @@ pub mod user_port;
 mod volumes;
 pub mod waiting_labels;
 pub mod webhook;
+pub mod witness;
 
 pub use attachment::Attachment;
 pub use backup::Target;

@@ -277,7 +277,7 @@ fn resolve_schedule<'a>(
 /// the next manager is preferred, because the failed one may lack restic.
 pub(crate) fn choose_manager(view: &State, failed: Option<NodeId>) -> Option<NodeId> {
     let managers = view.nodes().iter().filter(|node| node.role == NodeRole::Manager);
-    let best = managers.min_by_key(|node| {
+    let best = managers.filter(|node| !node.is_witness()).min_by_key(|node| {
         let is_down = node.status.state == NodeState::Down;
         let is_ready = node.status.state == NodeState::Ready;
         let had_its_turn = failed.is_some_and(|failed| node.id <= failed);

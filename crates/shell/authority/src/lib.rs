@@ -13,6 +13,6 @@ mod signing;
 mod unknown_nodes;
 
 pub use root_change::prepare_root_change;
-pub use service::{Authority, Host};
+pub use service::{Authority, Host, Newcomer};
 pub use signing::Signing;
 pub use unknown_nodes::UnknownNodes;

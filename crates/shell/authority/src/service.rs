@@ -6,6 +6,7 @@ use std::sync::Arc;
 use cluster_state::{Draft, State};
 use control::ControlError;
 use control::ca::certificate;
+use control::node::witness;
 use pki::Serial;
 use tonic::{Request, Response, Status};
 use transport::Credentials;
@@ -15,6 +16,17 @@ use wire::swarm::v1 as pb;
 
 use crate::signing::Signing;
 use crate::unknown_nodes::UnknownNodes;
+
+/// What a joining machine says about itself.
+#[derive(Debug, Clone, Copy)]
+pub struct Newcomer {
+    /// Its initial availability.
+    pub availability: Availability,
+    /// False for a stock engine.
+    pub is_swarmd: bool,
+    /// Whether it asks to be a witness.
+    pub is_witness: bool,
+}
 
 /// The interface that the CA needs from its manager.
 pub trait Host: Send + Sync + 'static {
@@ -53,8 +65,7 @@ impl<H: Host> Authority<H> {
         Self { host, credentials, unknown_nodes: Arc::default() }
     }
 
-    /// Creates a node for a join token and issues its first certificate. `is_swarmd` is false for a
-    /// stock engine.
+    /// Creates a node for a join token and issues its first certificate.
     ///
     /// # Errors
     /// If the token or the CSR is invalid, or signing fails.
@@ -62,15 +73,20 @@ impl<H: Host> Authority<H> {
         &self,
         token: &str,
         csr: Vec<u8>,
-        availability: Availability,
-        is_swarmd: bool,
+        newcomer: Newcomer,
     ) -> Result<Arc<Node>, Status> {
+        let Newcomer { availability, is_swarmd, is_witness } = newcomer;
         let cluster = self.cluster()?;
         let role = certificate::first_role(&cluster, token).map_err(H::error_status)?;
         certificate::check_role_supported(role, is_swarmd).map_err(H::error_status)?;
+        if is_witness {
+            witness::check_join(&self.host.state(), role).map_err(H::error_status)?;
+        }
+
         let id = NodeId::random(&mut H::entropy());
         let signed = self.sign(&cluster, id, role, csr).await?;
         let node = certificate::new_node(id, role, availability, signed, cluster.vxlan_udp_port);
+        let node = if is_witness { node.into_witness() } else { node };
         let enter = |draft: &mut Draft| {
             certificate::check_signer(draft.state(), &cluster)?;
             certificate::register_node(draft, node)

@@ -18,8 +18,10 @@ pub mod shim;
 mod spec;
 mod task_dir;
 mod user;
+mod witness;
 
 pub use task_dir::ProcessRef;
+pub use witness::WitnessExecutor;
 
 use std::path::PathBuf;
 use std::sync::Arc;

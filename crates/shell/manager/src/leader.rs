@@ -18,6 +18,7 @@ mod reboots;
 mod retention;
 mod roles;
 mod root_rotation;
+mod witness;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -44,6 +45,7 @@ use self::learners::LearnerPromotion;
 use self::reboots::RebootQueue;
 use self::roles::RoleManager;
 use self::root_rotation::RootRotation;
+use self::witness::{PastOffers, WitnessHandover};
 use crate::controller::{Controller, drive};
 use crate::history::keepers::LogKeepers;
 use crate::ingress::addresses::AddressHolders;
@@ -73,6 +75,8 @@ pub struct Leader {
     pub logs: LogBroker,
     /// The leases of one-off services.
     pub one_offs: one_offs::OneOffs,
+    /// The offers of leadership that this manager has made as a witness.
+    pub past_offers: Arc<PastOffers>,
     /// The autoscaler.
     pub scaling: Arc<crate::services::scaling::Scaling>,
     /// The CPU usage of tasks, for the autoscaler.
@@ -195,6 +199,13 @@ impl Leader {
     fn spawn_controllers(&self, components: &mut JoinSet<&'static str>, leadership: Leadership) {
         let roles = RoleManager { quorum: self.quorum.clone(), local_node: self.own };
         self.spawn(components, roles);
+
+        let handover = WitnessHandover {
+            quorum: self.quorum.clone(),
+            local_node: self.own,
+            past: self.past_offers.clone(),
+        };
+        self.spawn(components, handover);
 
         let addresses = AddressRecorder {
             handle: self.handle.clone(),

@@ -426,6 +426,7 @@ impl Manager {
             dispatch: services.dispatch.clone(),
             logs: services.logs.clone(),
             one_offs: services.exec.one_offs(),
+            past_offers: Arc::default(),
             scaling: services.scaling.clone(),
             usage: services.usage.clone(),
             stages: Arc::new(releases::stages),

@@ -194,7 +194,12 @@ async fn join(
     require_no_cluster(dir, "join")?;
     // Check the port whatever the role, because a worker needs it as soon as it is promoted.
     let port = addresses.bind()?;
-    let credentials = enroll::first(addr, token, config.availability, None).await?;
+    let wish = if config.executor.name() == types::witness::EXECUTOR {
+        enroll::Wish::Witness
+    } else {
+        enroll::Wish::Node(config.availability)
+    };
+    let credentials = enroll::first_as(addr, token, wish, None).await?;
 
     // An interrupted `init` may have left a root key, with which a manager that fails to join would
     // create its own cluster.

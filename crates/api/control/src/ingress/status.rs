@@ -46,7 +46,7 @@ fn node_state(state: &State, node: &Node) -> &'static str {
 pub fn ingress(state: &State) -> pb::IngressStatus {
     let defaults = IngressSettings { http_port: 80, https_port: 443, ..IngressSettings::default() };
     let nodes = state.enabled_ingress().into_iter().flat_map(|ingress| {
-        state.nodes().iter().map(move |node| {
+        state.nodes().iter().filter(|node| !node.is_witness()).map(move |node| {
             let proxy = state.proxies().get(node.id);
             pb::ProxyStatus {
                 node: state.node_name(node.id),

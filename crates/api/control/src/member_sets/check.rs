@@ -297,7 +297,7 @@ fn size_warnings(state: &State, set: &Set<'_>) -> Vec<String> {
 
     let nodes = state.nodes().iter().filter(|node| {
         let mut specs = set.members.iter().map(|member| &member.service.spec.task);
-        specs.any(|spec| constraint::constraints_hold(node, spec))
+        !node.is_witness() && specs.any(|spec| constraint::constraints_hold(node, spec))
     });
     let nodes = nodes.count();
     if nodes < count && !state.nodes().is_empty() {

@@ -26,7 +26,7 @@ fn why_closed(state: &State, spec: &ServiceSpec, scope: &PortScope) -> Option<St
     if matches!(scope.bind, Bind::Address(IpAddr::V6(_))) && !has_ipv6(state, spec) {
         return Some("an IPv6 address needs a network with --ipv6; attach the service".to_owned());
     }
-    let nodes = state.nodes().iter();
+    let nodes = state.nodes().iter().filter(|node| !node.is_witness());
     let mut nodes = nodes.filter(|node| constraint::check_all(&scope.constraints, node));
     let Some(first) = nodes.next() else {
         return Some(format!("no node matches {}", scope.constraints.join(" and ")));

@@ -132,7 +132,7 @@ pub(super) fn split(state: &State, volume: &str, users: &Users) -> Option<pb::Vo
 
 /// Whether a spec's constraints allow more than one node.
 fn allows_several_nodes(state: &State, spec: &ServiceSpec) -> bool {
-    let nodes = state.nodes().iter();
+    let nodes = state.nodes().iter().filter(|node| !node.is_witness());
     let mut allowed = nodes.filter(|node| constraint::constraints_hold(node, &spec.task));
     allowed.nth(1).is_some()
 }

@@ -257,7 +257,11 @@ async fn commit(client: &Client, seed: &Seed, blob: Blob) -> Result<()> {
     let mut store = client.image_store();
     let committed = Box::pin(store.commit_content(ImageBlob::from(blob))).await;
     let failed = |status| CliError::call(&describe_attempt(seed), &map_transport_error(status));
-    committed.map(drop).map_err(failed)
+    let warning = committed.map_err(failed)?.into_inner().warning;
+    if !warning.is_empty() {
+        out::note_with_hints(&format!("warning: {}: {warning}", seed.shown));
+    }
+    Ok(())
 }
 
 /// Removes the archives of a stack that no service or kept release uses.

@@ -3,7 +3,8 @@
 use super::*;
 use crate::source::checksum;
 
-const JOIN: Goal<'static> = Goal::Join { cluster: "ours", nodes: &[], clock_offset: 1000 };
+const JOIN: Goal<'static> =
+    Goal::Join { cluster: "ours", nodes: &[], clock_offset: 1000, is_witness: false };
 const UPGRADE: Goal<'static> = Goal::Upgrade { node: "n1" };
 
 fn program(machine: u8, version: u8) -> Blob {
@@ -177,4 +178,29 @@ fn rejects_unsafe_upgrades() {
         (|f| f.daemon = Some("/opt/swarmd".into()), "/opt/swarmd"),
     ];
     assert_refused(&node(), UPGRADE, &cases);
+}
+
+#[test]
+fn a_witness_gets_neither_docker_nor_the_programs_for_volumes() {
+    let nodes = ["n1".to_owned()];
+    let goal = Goal::Join { cluster: "ours", nodes: &nodes, clock_offset: 1000, is_witness: true };
+    let is_for_tasks = |step: &Step<'_>| {
+        matches!(step, Step::StartDocker | Step::InstallRestic(_) | Step::InstallDrbdUtils)
+    };
+    let (first, second) = (source(1), source(2));
+
+    let steps = plan(&bare(), &first, goal).unwrap();
+    assert_eq!(steps[0], Step::InstallPackages(vec!["nftables"]));
+    assert!(!steps.iter().any(is_for_tasks));
+
+    let mut facts = Facts { node: Some("n1".into()), ..bare() };
+    for step in &steps {
+        apply(&mut facts, step);
+    }
+    assert!(plan(&facts, &first, goal).unwrap_err().cause.contains("not a witness"));
+
+    facts.is_witness = true;
+    assert!(plan(&facts, &first, goal).unwrap().is_empty());
+    let upgrade = plan(&facts, &second, UPGRADE).unwrap();
+    assert!(upgrade.contains(&Step::Restart) && !upgrade.iter().any(is_for_tasks));
 }

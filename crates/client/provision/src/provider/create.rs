@@ -221,6 +221,7 @@ async fn enroll_all(
     if logins.is_empty() {
         return Ok(());
     }
-    let add = AddArgs { manager: args.manager, common: args.common.clone(), logins };
+    let add =
+        AddArgs { manager: args.manager, witness: false, common: args.common.clone(), logins };
     Box::pin(enroll::add(target, &add)).await
 }

@@ -22,9 +22,15 @@ const REASONS_MAX: usize = 3;
 const OTHER_ADDRESS: &str = "choose an unused address outside the range of the DHCP server";
 const OTHER_WAYS: &str = "on rented machines, use --provider, or managed DNS records";
 
+/// Returns whether a node's report is expected. A witness is often in another network, where the
+/// address may mean something else.
+fn is_asked(node: &types::Node) -> bool {
+    is_connected(node) && !node.is_witness()
+}
+
 /// Returns the reports of the connected nodes, with the names of those nodes.
 fn reports<'a>(state: &'a State, address: &FloatingAddress) -> Vec<(String, &'a AddressReport)> {
-    let connected = state.nodes().iter().filter(|node| is_connected(node));
+    let connected = state.nodes().iter().filter(|node| is_asked(node));
     connected
         .filter_map(|node| Some((state.node_name(node.id), report_of(state, address, node.id)?)))
         .collect()
@@ -58,7 +64,7 @@ pub(super) fn probe(
     }
 
     let waited = now.since(address.changed_at);
-    let connected = state.nodes().iter().filter(|node| is_connected(node));
+    let connected = state.nodes().iter().filter(|node| is_asked(node));
     let is_complete = !reports.is_empty() && reports.len() == connected.count();
     match successor(state, addresses, address) {
         Some(node) if is_complete || waited >= REPORT_WAIT => {

@@ -176,7 +176,8 @@ impl Scheduler {
         turns: &mut Turns,
         cycle: &Cycle,
     ) -> Option<NodeId> {
-        if nodes.len() > 1 && cycle.view.nodes().iter().all(|node| nodes.contains(&node.id)) {
+        let mut all = cycle.view.nodes().iter();
+        if nodes.len() > 1 && all.all(|node| node.is_witness() || nodes.contains(&node.id)) {
             return None;
         }
 

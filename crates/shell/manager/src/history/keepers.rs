@@ -35,7 +35,7 @@ impl Controller for LogKeepers {
             return Next::IDLE.or_change(|change| matches!(change, Change::Cluster(_)));
         }
 
-        let members = self.quorum.members();
+        let members = leadership::witness::full_managers(&state, self.quorum.members());
         let is_reachable =
             members.iter().map(|member| (member.node_id, member.reachable)).collect();
         let chosen = self.choice.choose(&settings.keepers, &is_reachable, self.began.elapsed());

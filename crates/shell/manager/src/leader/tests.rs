@@ -149,6 +149,7 @@ impl SingleManager {
         let (moved, addresses) = watch::channel(Addresses::default());
         let leader = Leader {
             one_offs: <_>::default(),
+            past_offers: Arc::default(),
             store: store.clone(),
             quorum: raft,
             handle,

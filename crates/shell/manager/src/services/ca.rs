@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use authority::{Authority, Host};
+use authority::{Authority, Host, Newcomer};
 use cluster_state::{Draft, State};
 use disk_storage::KeyStore;
 use replicated_store::ReplicatedStore;
@@ -12,7 +12,7 @@ use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Response, Status};
 use transport::Caller;
 use types::node::{Availability, IssuanceState, MANAGER_TIME_KEY, OWN_AGENT_LABEL};
-use types::{Entropy, Timestamp};
+use types::{Entropy, Timestamp, witness};
 use wire::api;
 
 use crate::services::control_api::ControlApi;
@@ -96,6 +96,11 @@ impl rpc::api::ca_server::Ca for CaApi {
         let mut reply = Response::new(api::GetRootCaCertificateResponse { certificate: pem });
         let time = AsciiMetadataValue::from(clock::now().0);
         reply.metadata_mut().insert(MANAGER_TIME_KEY, time);
+        if control::node::witness::is_supported(&state) {
+            reply
+                .metadata_mut()
+                .insert(witness::METADATA_KEY, AsciiMetadataValue::from_static("1"));
+        }
         Ok(reply)
     }
 
@@ -115,14 +120,16 @@ impl rpc::api::node_ca_server::NodeCa for CaApi {
     ) -> Result<Response<api::IssueNodeCertificateResponse>, Status> {
         let subject = Caller::of(&request)?.subject;
         let is_swarmd = request.metadata().contains_key(OWN_AGENT_LABEL);
+        let is_witness = request.metadata().contains_key(witness::METADATA_KEY);
         let request = request.into_inner();
         let availability = read_availability(request.availability());
+        let newcomer = Newcomer { availability, is_swarmd, is_witness };
         let authority = &self.authority;
         let csr = request.csr;
 
         let node = match subject {
             Some(subject) => authority.renew(subject.node_id, csr, is_swarmd).await?,
-            None => authority.issue_first(&request.token, csr, availability, is_swarmd).await?,
+            None => authority.issue_first(&request.token, csr, newcomer).await?,
         };
 
         Ok(Response::new(api::IssueNodeCertificateResponse {

@@ -212,6 +212,37 @@ async fn watch_removal(
     }
 }
 
+/// Returns the raft ID of the manager that an operator's transfer goes to, or `None` to let raft
+/// choose. `node` is empty if the operator has named none.
+fn choose_successor(
+    state: &cluster_state::State,
+    members: &[control::Member],
+    node: &str,
+) -> Result<Option<u64>, Status> {
+    use leadership::witness::{is_witness, successors};
+
+    if !node.is_empty() {
+        let found =
+            members.iter().find(|member| member.node_id.to_string() == node && member.voter);
+        return match found {
+            None => Err(Status::not_found(format!("node {node} is not a voting manager"))),
+            Some(member) if is_witness(state, member.node_id) => Err(Status::failed_precondition(
+                "the node is a witness, which leads only while no other manager can",
+            )),
+            Some(member) => Ok(Some(member.raft_id)),
+        };
+    }
+    if !members.iter().any(|member| is_witness(state, member.node_id)) {
+        return Ok(None);
+    }
+
+    // Raft might choose a witness, which could hand the leadership straight back.
+    match successors(state, members).max_by_key(|member| member.match_index) {
+        Some(member) => Ok(Some(member.raft_id)),
+        None => Err(Status::failed_precondition("no manager other than a witness can take over")),
+    }
+}
+
 impl rpc::v1::cluster_server::Cluster for ClusterApi {
     async fn status(
         &self,
@@ -277,16 +308,7 @@ impl rpc::v1::cluster_server::Cluster for ClusterApi {
         request: Request<pb::TransferLeadershipRequest>,
     ) -> Result<Response<pb::TransferLeadershipResponse>, Status> {
         let node = request.into_inner().node_id;
-        let members = self.quorum.members();
-        let successor = match node.as_str() {
-            "" => None,
-            id => {
-                let found =
-                    members.iter().find(|member| member.node_id.to_string() == id && member.voter);
-                let not_found = || Status::not_found(format!("node {id} is not a voting manager"));
-                Some(found.ok_or_else(not_found)?.raft_id)
-            }
-        };
+        let successor = choose_successor(&self.store.state(), &self.quorum.members(), &node)?;
 
         self.quorum.transfer(successor).await.map_err(Status::failed_precondition)?;
         let leader = self.quorum.members().into_iter().find(|member| member.leader);

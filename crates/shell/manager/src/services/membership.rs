@@ -144,6 +144,9 @@ impl rpc::api::raft_membership_server::RaftMembership for MembershipApi {
             return Err(Status::failed_precondition(text));
         }
 
+        control::node::witness::check_departure(&self.store.state(), node)
+            .map_err(super::control_api::status::error_status)?;
+
         if member.leader {
             self.quorum.transfer(None).await.map_err(Status::failed_precondition)?;
             let text = "this manager led; another one does now and can take it out: ask again";

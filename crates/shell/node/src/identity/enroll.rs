@@ -19,12 +19,14 @@ use tonic::Code;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use transport::{DialError, Dialer, Network};
-use types::Entropy;
 use types::node::{Availability, OWN_AGENT_LABEL};
+use types::{Entropy, witness};
 use wire::api;
 
 use crate::error::NodeError;
 use crate::identity::clock_skew::Clocks;
+
+type CertificateRequest = tonic::Request<api::IssueNodeCertificateRequest>;
 
 /// The timeout of each RPC, as in SwarmKit.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -115,11 +117,20 @@ fn is_temporarily_down(error: &DialError) -> bool {
     )
 }
 
-/// Downloads the root certificate and verifies it against the token. Also checks for clock skew,
-/// before the cluster has any record of this node.
+/// What a machine asks to become.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Wish {
+    /// A node that can run tasks, with this initial availability.
+    Node(Availability),
+    Witness,
+}
+
+/// Downloads the root certificate and verifies it against the token. Also checks for clock skew and
+/// for the support of witnesses, before the cluster has any record of this node.
 async fn download_root(
     addr: &str,
     token: &JoinToken,
+    wish: Wish,
     network: Option<Arc<dyn Network>>,
 ) -> Result<RootBundle, NodeError> {
     let dialer = Dialer::root_download()?.on(network);
@@ -128,11 +139,18 @@ async fn download_root(
     let request = api::GetRootCaCertificateRequest {};
     let reply = with_timeout(addr, client.get_root_ca_certificate(request)).await?;
     let clocks = Clocks::of(reply.metadata());
+    let accepts_witnesses = reply.metadata().contains_key(witness::METADATA_KEY);
     let root = reply.into_inner().certificate;
 
     token.check_root(&root).map_err(|error| NodeError::TokenOfOtherRoot(error.to_string()))?;
     if let Some(clocks) = clocks {
         clocks.check().map_err(NodeError::Clock)?;
+    }
+
+    // An older leader would ignore the wish, and admit the machine as a full manager.
+    if wish == Wish::Witness && !accepts_witnesses {
+        let text = witness::LEVEL_TOO_LOW.to_owned();
+        return Err(NodeError::Refused { addr: addr.to_owned(), text, transient: false });
     }
     RootBundle::parse(&root).map_err(identity_error)
 }
@@ -153,24 +171,28 @@ pub async fn first(
     availability: Availability,
     network: Option<Arc<dyn Network>>,
 ) -> Result<NodeCredentials, NodeError> {
+    first_as(addr, token, Wish::Node(availability), network).await
+}
+
+/// Like [`first`], for any kind of node.
+pub(crate) async fn first_as(
+    addr: &str,
+    token: &str,
+    wish: Wish,
+    network: Option<Arc<dyn Network>>,
+) -> Result<NodeCredentials, NodeError> {
     let parsed: JoinToken =
         token.parse().map_err(|error: pki::TokenError| NodeError::Token(error.to_string()))?;
 
     // The first contact has two limits: one for a slow manager, and one for a closed port.
-    let download = || download_root(addr, &parsed, network.clone());
+    let download = || download_root(addr, &parsed, wish, network.clone());
     let is_slow = |error: &DialError| matches!(error, DialError::Slow { .. });
     let is_closed = |error: &DialError| matches!(error, DialError::Refused { .. });
     let contact = || retry(CONTACT_TIMEOUT, is_slow, download);
     let roots = Box::pin(retry(CLOSED_PORT_TIMEOUT, is_closed, contact)).await?;
 
     let dialer = Dialer::first_certificate(roots.clone())?.on(network);
-    let availability = api::node_spec::Availability::from(availability).into();
-    let request = |csr: Vec<u8>| api::IssueNodeCertificateRequest {
-        csr,
-        token: token.trim().to_owned(),
-        availability,
-        ..Default::default()
-    };
+    let request = |csr: Vec<u8>| first_request(csr, token, wish);
 
     // All attempts use the same CSR, by which managers recognize a retry.
     let (csr, key) = Csr::generate().map_err(identity_error)?;
@@ -179,6 +201,20 @@ pub async fn first(
         request_certificate(addr, channel, &roots, &csr, &key, request).await
     };
     retry(JOIN_TIMEOUT, is_temporarily_down, attempt).await
+}
+
+fn first_request(csr: Vec<u8>, token: &str, wish: Wish) -> CertificateRequest {
+    let token = token.trim().to_owned();
+    let message = api::IssueNodeCertificateRequest { csr, token, ..Default::default() };
+    let mut request = tonic::Request::new(message);
+
+    match wish {
+        Wish::Node(availability) => request.get_mut().set_availability(availability.into()),
+        Wish::Witness => {
+            request.metadata_mut().insert(witness::METADATA_KEY, MetadataValue::from_static("1"));
+        }
+    }
+    request
 }
 
 /// Renews the certificate through a manager. `dialer` must present the current certificate.
@@ -191,7 +227,9 @@ pub(crate) async fn renew(
     roots: &RootBundle,
 ) -> Result<NodeCredentials, NodeError> {
     let (csr, key) = Csr::generate().map_err(identity_error)?;
-    let request = |csr: Vec<u8>| api::IssueNodeCertificateRequest { csr, ..Default::default() };
+    let request = |csr: Vec<u8>| {
+        tonic::Request::new(api::IssueNodeCertificateRequest { csr, ..Default::default() })
+    };
 
     let renewed = match dialer.connect(addr).await {
         Ok(channel) => request_certificate(addr, channel, roots, &csr, &key, request).await,
@@ -214,11 +252,11 @@ async fn request_certificate(
     roots: &RootBundle,
     csr: &Csr,
     key: &PrivateKeyPem,
-    build_request: impl FnOnce(Vec<u8>) -> api::IssueNodeCertificateRequest,
+    build_request: impl FnOnce(Vec<u8>) -> CertificateRequest,
 ) -> Result<NodeCredentials, NodeError> {
     let csr = csr.pem().as_bytes().to_vec();
     let mut client = NodeCaClient::new(channel);
-    let mut request = tonic::Request::new(build_request(csr.clone()));
+    let mut request = build_request(csr.clone());
     let version = MetadataValue::from_static(env!("CARGO_PKG_VERSION"));
     request.metadata_mut().insert(OWN_AGENT_LABEL, version);
     let issued = with_timeout(addr, client.issue_node_certificate(request)).await?.into_inner();

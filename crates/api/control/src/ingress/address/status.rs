@@ -103,7 +103,7 @@ fn condition_in_service(state: &State, address: &FloatingAddress, is_alone: bool
             "if that is a node whose swarmd is stopped, start swarmd there; otherwise, give that \
              machine a different address",
         ))
-    } else if is_alone && state.nodes().len() > 1 {
+    } else if is_alone && has_several_servers(state) {
         Some(Refusal::new(format!("only node {name} can hold it"), ADD_NODE))
     } else {
         None
@@ -141,7 +141,7 @@ pub fn unprotected_hosts(state: &State) -> Vec<&str> {
     };
     let has_floating_address = ingress.addresses.iter().any(|row| row.phase == Phase::Active);
     let has_load_balancer = !ingress.settings.trusted_proxies.is_empty();
-    if state.nodes().len() <= 1 || has_floating_address || has_load_balancer {
+    if !has_several_servers(state) || has_floating_address || has_load_balancer {
         return Vec::new();
     }
 
@@ -153,6 +153,11 @@ pub fn unprotected_hosts(state: &State) -> Vec<&str> {
     };
     let hosts = records::routed_hosts(state).into_iter();
     hosts.filter(|host| !is_protected(host)).collect()
+}
+
+/// Returns whether more than one node could receive visitors.
+fn has_several_servers(state: &State) -> bool {
+    state.nodes().iter().filter(|node| !node.is_witness()).count() > 1
 }
 
 /// Returns whether managed DNS records list a node, and could list another one instead.

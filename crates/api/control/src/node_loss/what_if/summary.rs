@@ -203,7 +203,7 @@ fn quorum_remedy(state: &State, members: &[Member]) -> String {
     } else if state.nodes().len() >= MANAGERS_MIN {
         "run three managers, which `swarmctl node promote NODE` adds"
     } else {
-        "run three managers"
+        "run three managers, of which one may be a witness"
     };
     remedy.to_owned()
 }

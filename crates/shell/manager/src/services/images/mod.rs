@@ -1,7 +1,8 @@
 //! The image store: blobs as files on every manager, and their names in the cluster state.
 //!
 //! A push goes to the leader, which records the image once a majority has its blobs. Each manager
-//! fetches what it lacks, and deletes a blob only when the leader says that nothing needs it.
+//! fetches what it lacks, and deletes a blob only when the leader says that nothing needs it. A
+//! witness stores no blobs.
 //!
 //! A push has three calls: `Prepare` lists the missing blobs, `Upload` sends each of them, and
 //! `Commit` replicates and records them. Meanwhile, a *lease* in the leader's memory protects the
@@ -68,6 +69,14 @@ impl Push<'_> {
     }
 }
 
+/// The outcome of a push.
+struct Pushed {
+    /// How a service names the image.
+    reference: String,
+    /// Says that fewer managers have the image than should.
+    warning: Option<String>,
+}
+
 /// Serves `swarm.v1.ImageStore`.
 #[derive(Clone)]
 pub struct ImageStore {
@@ -116,6 +125,16 @@ impl ImageStore {
         }
     }
 
+    /// Fails on a witness. Clients retry, and a witness rarely leads for more than a second.
+    fn check_stores_blobs(&self) -> Result<(), Status> {
+        if leadership::witness::is_witness(&self.store.state(), self.peers.local_node) {
+            return Err(Status::unavailable(
+                "a witness leads until another manager is ready to, and it stores no images",
+            ));
+        }
+        Ok(())
+    }
+
     /// Locks the unfinished pushes, and drops those whose lease has expired.
     fn pushes(&self) -> MutexGuard<'_, Pushes> {
         let mut pushes = locked(&self.pushes);
@@ -134,6 +153,8 @@ impl ImageStore {
 
     /// Keeps the blobs of a push for a while, and returns those that this manager lacks.
     fn lease(&self, blobs: BTreeSet<Blob>) -> Result<Vec<Blob>, Status> {
+        self.check_stores_blobs()?;
+
         let mut pushes = self.pushes();
         if pushes.len() >= PUSHES_MAX {
             // Evict the oldest push, which is probably abandoned. If not, its client restarts it.
@@ -159,8 +180,8 @@ impl ImageStore {
         if is_leased { Ok(()) } else { Err(interrupted()) }
     }
 
-    /// Ends a push whose blobs this manager has, and returns the reference to the image.
-    async fn finish_push(&self, manifest: Manifest, push: Push<'_>) -> Result<String, Status> {
+    /// Ends a push whose blobs this manager has.
+    async fn finish_push(&self, manifest: Manifest, push: Push<'_>) -> Result<Pushed, Status> {
         let leadership = self.store.leadership();
         // Beginning the push again repeats its checks, renews its lease and lists missing blobs.
         if !self.begin_push(&manifest)?.is_empty() {
@@ -168,7 +189,7 @@ impl ImageStore {
         }
 
         let blobs = manifest.blobs();
-        self.peers.replicate(&blobs, &self.store.state()).await?;
+        let warning = self.peers.replicate(&blobs, &self.store.state()).await?;
 
         let commit = |draft: &mut _| push.record(draft, manifest);
         // An intervening leader did not know of this push, and may have deleted its blobs.
@@ -177,11 +198,13 @@ impl ImageStore {
         }
         let reference = self.control.edit(commit).await?.into_inner();
         self.pushes().remove(&blobs);
-        Ok(reference)
+        Ok(Pushed { reference, warning })
     }
 
     /// Ends the upload of an archive. From now on, it is kept while a secret refers to it.
-    async fn finish_content(&self, blob: Blob) -> Result<(), Status> {
+    /// Returns a warning if fewer managers have it than should.
+    async fn finish_content(&self, blob: Blob) -> Result<Option<String>, Status> {
+        self.check_stores_blobs()?;
         let state = self.control.read().await?;
         if !control::image::content::blobs(&state).contains(&blob) {
             return Err(Status::failed_precondition("no secret names the archive"));
@@ -189,9 +212,9 @@ impl ImageStore {
 
         let blobs = BTreeSet::from([blob]);
         self.peers.fetch_missing(&blobs).await?;
-        self.peers.replicate(&blobs, &state).await?;
+        let warning = self.peers.replicate(&blobs, &state).await?;
         self.pushes().remove(&blobs);
-        Ok(())
+        Ok(warning)
     }
 
     /// Returns the blobs that belong to no image, secret or push. Runs only on the leader.

@@ -9,6 +9,7 @@ use control::Member;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use leadership::witness::{Copies, full_managers};
 use replicated_store::offload::blocking;
 use replicated_store::quorum::Quorum;
 use rpc::v1::image_store_client::ImageStoreClient;
@@ -58,6 +59,19 @@ pub(super) async fn next_chunk(
 
 pub(super) fn malformed(why: impl ToString) -> Status {
     Status::invalid_argument(why.to_string())
+}
+
+/// The warning of a push that has the required number of copies, but not the wanted one.
+fn too_few_copies(copies: usize, failures: &[String]) -> String {
+    let stored = match copies {
+        1 => "only one manager has a copy, which is lost with that machine".to_owned(),
+        _ => format!("only {copies} managers have a copy"),
+    };
+    let why = match failures {
+        [] => "another manager is unreachable".to_owned(),
+        _ => failures.join("; "),
+    };
+    format!("{stored}: {why}\nhint: repair the other manager, which then fetches its own copy")
 }
 
 impl Peers {
@@ -116,16 +130,23 @@ impl Peers {
         blocking(|| writer.finish())
     }
 
-    /// Waits until a majority of the voters has copied these local blobs. The rest continue in the
-    /// background.
+    /// Waits until enough full managers have copied these local blobs; see [`Copies`]. The rest
+    /// continue in the background. Returns a warning if fewer than the wanted number have them.
     pub(super) async fn replicate(
         self: &Arc<Self>,
         blobs: &BTreeSet<Blob>,
         state: &State,
-    ) -> Result<(), Status> {
+    ) -> Result<Option<String>, Status> {
         let mut voters = self.quorum.members();
         voters.retain(|member| member.voter);
-        let needed = voters.len() / 2 + 1;
+        let voter_count = voters.len();
+        let mut others = full_managers(state, voters);
+        let Copies { required, wanted } = Copies::of(voter_count, others.len());
+        others.retain(|member| member.node_id != self.local_node);
+
+        // A push that can do without an unreachable manager does not wait for its timeout.
+        let reachable = 1 + others.iter().filter(|member| member.reachable).count();
+        let awaited = wanted.min(reachable).max(required);
 
         let request_copy = |member: Member| {
             let this = self.clone();
@@ -137,26 +158,27 @@ impl Peers {
                 call.await.map(drop).map_err(failed)
             })
         };
-        let others = voters.into_iter().filter(|member| member.node_id != self.local_node);
-        let mut answers: FuturesUnordered<_> = others.map(request_copy).collect();
+        let mut answers: FuturesUnordered<_> = others.into_iter().map(request_copy).collect();
 
         // This manager has the first copy.
         let mut copies = 1;
         let mut failures = Vec::new();
-        while copies < needed {
+        while copies < awaited {
             match answers.next().await {
                 Some(Ok(Ok(()))) => copies += 1,
                 Some(Ok(Err(why))) => failures.push(why),
                 Some(Err(why)) => failures.push(why.to_string()),
-                None => {
-                    return Err(Status::failed_precondition(format!(
-                        "{needed} managers must store the image, but only {copies} did: {}",
-                        failures.join("; ")
-                    )));
-                }
+                None => break,
             }
         }
-        Ok(())
+
+        if copies < required {
+            return Err(Status::failed_precondition(format!(
+                "{required} managers must store the image, but only {copies} did: {}",
+                failures.join("; ")
+            )));
+        }
+        Ok((copies < wanted).then(|| too_few_copies(copies, &failures)))
     }
 
     /// The blobs of each manager that answers.

@@ -30,7 +30,8 @@ impl ImageStore {
         let (_, mut cursor) = self.store.subscribe();
         let mut last_error = None;
         loop {
-            let result = self.reconcile_blobs(&self.store.state()).await;
+            let state = self.store.state();
+            let result = self.reconcile_blobs(&state).await;
             let period = match result {
                 Ok(true) => CHECK_PERIOD,
                 Ok(false) | Err(_) => RETRY_PERIOD,
@@ -45,7 +46,9 @@ impl ImageStore {
             }
             last_error = error.map(|error| error.code());
 
-            let changed = cursor.next_where(changes_blobs);
+            let is_known = state.nodes().contains(self.peers.local_node);
+            drop(state);
+            let changed = cursor.next_where(move |change| !is_known || changes_blobs(change));
             if let Ok(None) = tokio::time::timeout(period, changed).await {
                 return;
             }
@@ -58,6 +61,11 @@ impl ImageStore {
         let held = blocking(|| self.peers.files.list());
         let unreferenced = &held - &super::used_blobs(state);
         let all_deleted = unreferenced.is_empty() || self.delete_unused(unreferenced).await;
+
+        // A manager that is still catching up may not have its own record yet.
+        if state.nodes().get(self.peers.local_node).is_none_or(|node| node.is_witness()) {
+            return Ok(all_deleted);
+        }
 
         let images = state.stored_images().iter().map(|image| image.manifest.blobs());
         let archives = control::image::content::blobs(state).into_iter().map(|blob| [blob].into());

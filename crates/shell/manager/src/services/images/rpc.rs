@@ -12,7 +12,7 @@ use types::image::{Blob, ImageKind, Manifest};
 use wire::swarm::v1 as pb;
 
 use super::peers::{malformed, next_chunk};
-use super::{ImageStore, Push, locked};
+use super::{ImageStore, Push, Pushed, locked};
 
 type Reply<T> = Result<Response<T>, Status>;
 
@@ -33,11 +33,13 @@ fn is_name_exposed(state: &State, project: &str, reference: &str) -> bool {
 }
 
 impl ImageStore {
-    fn committed(&self, project: &str, reference: String) -> Response<pb::CommitImageResponse> {
+    fn committed(&self, project: &str, pushed: Pushed) -> Response<pb::CommitImageResponse> {
+        let Pushed { reference, warning } = pushed;
         let state = self.store.state();
         let is_name_exposed =
             blocking_if_large(state.tasks().len(), || is_name_exposed(&state, project, &reference));
-        Response::new(pb::CommitImageResponse { reference, is_name_exposed })
+        let warning = warning.unwrap_or_default();
+        Response::new(pb::CommitImageResponse { reference, is_name_exposed, warning })
     }
 }
 
@@ -70,8 +72,8 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
 
     async fn commit(&self, request: Request<pb::ImageManifest>) -> Reply<pb::CommitImageResponse> {
         let manifest = parse_push_manifest(request.into_inner())?;
-        let reference = self.finish_push(manifest, Push::Plain(ImageKind::Tagged)).await?;
-        Ok(self.committed("", reference))
+        let pushed = self.finish_push(manifest, Push::Plain(ImageKind::Tagged)).await?;
+        Ok(self.committed("", pushed))
     }
 
     async fn commit_as(
@@ -86,8 +88,8 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
             Push::Build(builds::Source { project: &project, revision: &revision })
         };
 
-        let reference = self.finish_push(manifest, push).await?;
-        Ok(self.committed(&project, reference))
+        let pushed = self.finish_push(manifest, push).await?;
+        Ok(self.committed(&project, pushed))
     }
 
     async fn copy_build(
@@ -97,7 +99,7 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
         let request = request.get_ref();
         let copy = |draft: &mut _| builds::copy(draft, request, &mut SystemEntropy);
         let reference = self.control.edit(copy).await?.into_inner();
-        Ok(self.committed(&request.project, reference))
+        Ok(self.committed(&request.project, Pushed { reference, warning: None }))
     }
 
     async fn settle_builds(
@@ -120,8 +122,8 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
         request: Request<pb::ImageBlob>,
     ) -> Reply<pb::ReplicateBlobsResponse> {
         let blob = Blob::try_from(request.into_inner()).map_err(malformed)?;
-        self.finish_content(blob).await?;
-        Ok(Response::new(pb::ReplicateBlobsResponse {}))
+        let warning = self.finish_content(blob).await?.unwrap_or_default();
+        Ok(Response::new(pb::ReplicateBlobsResponse { warning }))
     }
 
     async fn list(&self, _: Request<pb::ListImagesRequest>) -> Reply<pb::ListImagesResponse> {
@@ -138,9 +140,10 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
             format!("the managers have no copy of {name}: {why}")
         };
 
+        let holders = leadership::witness::full_managers(&state, self.peers.quorum.members());
         Ok(Response::new(pb::ListImagesResponse {
             images: blocking_if_large(state.tasks().len(), || image::list(&state, &holdings)),
-            managers: u32::try_from(self.peers.quorum.members().len()).unwrap_or(u32::MAX),
+            managers: u32::try_from(holders.len()).unwrap_or(u32::MAX),
             warnings: image::copies_due(&state).into_keys().map(warning).collect(),
         }))
     }
@@ -219,7 +222,7 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
     async fn replicate(&self, request: Request<pb::BlobList>) -> Reply<pb::ReplicateBlobsResponse> {
         let blobs = request.into_inner().read().map_err(malformed)?;
         self.peers.fetch_missing(&blobs).await?;
-        Ok(Response::new(pb::ReplicateBlobsResponse {}))
+        Ok(Response::new(pb::ReplicateBlobsResponse::default()))
     }
 
     async fn holdings(&self, _: Request<pb::HoldingsRequest>) -> Reply<pb::BlobList> {
