@@ -11,6 +11,7 @@ pub mod header_name;
 mod matcher;
 pub mod middleware;
 pub mod network;
+pub mod outlier;
 pub mod path;
 mod path_map;
 mod pattern;

@@ -149,6 +149,9 @@ pub struct Owner {
     pub may_sleep: bool,
     /// Whether an update or a rollback is replacing its tasks, so that one will soon be ready.
     pub is_updating: bool,
+    /// Whether its updates roll back if the new tasks fail too many requests.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_error_limit: bool,
     /// Whether it is meant to have no task, so that a request need not wait for one.
     pub is_stopped: bool,
     /// The key of the route's page in [`Entry::error_pages`].

@@ -276,6 +276,7 @@ fn entry_route(state: &State, served: &Served<'_>) -> ingress_routes::Route {
             is_sticky: route.sticky,
             may_sleep: (service.spec.options.autoscale).is_some_and(|policy| policy.min == 0),
             is_updating: is_updating(service),
+            has_error_limit: service.spec.options.error_margin > 0,
             is_stopped: is_stopped(state, service),
             error_page: error_page(state, served).map(|page| page.config.to_string()),
         },

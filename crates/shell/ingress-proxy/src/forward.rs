@@ -18,10 +18,11 @@ use ingress_routes::{Cause, Miss, Owner, Route, header_name, path};
 use tokio::time::{Instant, timeout};
 
 use crate::body::{Body, Payload, plain};
+use crate::ejection;
 use crate::h2_pool::StreamSlot;
 use crate::headers;
 use crate::limits::{UPDATE_WAIT_TIMEOUT, WAIT_TIMEOUT, WAKE_TIMEOUT};
-use crate::load_balancer::{self, ServiceRoute};
+use crate::load_balancer::{self, Basis, ServiceRoute};
 use crate::local::Lease;
 use crate::metrics::MeterGuard;
 use crate::relay::{StreamEnd, relay};
@@ -250,8 +251,15 @@ async fn try_once(
         Ok(mut response) => {
             let is_error = response.status().is_server_error();
             endpoint.load.record_response(is_error);
-            if route.owner.is_sticky && !choice.has_cookie {
-                set_sticky_cookie(&mut response, endpoint, exchange.visitor.is_secure);
+            if is_error {
+                ejection::record_failure(choice.service, endpoint, choice.basis);
+            } else {
+                endpoint.standing.record_success(choice.basis);
+
+                // An error sets no cookie, which would bind the visitor to a task that fails.
+                if route.owner.is_sticky && choice.basis != Basis::Cookie {
+                    set_sticky_cookie(&mut response, endpoint, exchange.visitor.is_secure);
+                }
             }
             record.cause = None;
             return Some(response);
@@ -263,7 +271,8 @@ async fn try_once(
     match failure {
         Failure::Unsent => endpoint.load.fail(),
         Failure::Broken if matches!(exchange.payload, Payload::Whole(_)) => {
-            endpoint.load.record_response(true)
+            endpoint.load.record_response(true);
+            ejection::record_failure(choice.service, endpoint, choice.basis);
         }
         Failure::Broken => {}
     }
@@ -314,7 +323,11 @@ pub(crate) async fn send(
     payload: &Payload,
 ) -> Result<(Response<Incoming>, Held), Cause> {
     if let Some(link) = &endpoint.link {
-        let (response, slot) = link.send(&endpoint.hop_target, head, payload).await?;
+        let sent = link.send(&endpoint.hop_target, head, payload).await;
+        if matches!(sent, Err(Cause::NodeUnreachable)) {
+            link.avoid_until_it_answers();
+        }
+        let (response, slot) = sent?;
         return Ok((response, (slot, None)));
     }
     let admitted = proxy.local_tasks.admit(&endpoint.task, endpoint.upstream);

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -49,7 +49,7 @@ pub(crate) const CAUSE: &str = "swarm-hop-cause";
 
 const RESERVATION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The interval at which a node with open tunnels is checked.
+/// The interval at which a node is checked while it is silent or has open tunnels.
 const MONITOR_PERIOD: Duration = Duration::from_secs(2);
 
 /// A node counts as lost after this many failed checks in a row.
@@ -85,6 +85,7 @@ pub(crate) struct HopClient {
     identity: KeyedChain,
     shared: H2Pool,
     monitor: Mutex<Weak<LinkMonitor>>,
+    is_silent: AtomicBool,
 }
 
 impl HopClient {
@@ -95,6 +96,7 @@ impl HopClient {
             identity: identity.clone(),
             shared: H2Pool::default(),
             monitor: Mutex::default(),
+            is_silent: AtomicBool::new(false),
         }
     }
 
@@ -104,6 +106,31 @@ impl HopClient {
 
     pub(crate) fn sweep(&self) {
         self.shared.shrink();
+    }
+
+    /// Returns whether the node has accepted no connection since a request failed to reach it.
+    pub(crate) fn is_silent(&self) -> bool {
+        self.is_silent.load(Ordering::Relaxed)
+    }
+
+    /// Marks the node as silent, and tries to connect in the background until that succeeds. So no
+    /// further request has to wait for a timeout to find out.
+    pub(crate) fn avoid_until_it_answers(self: &Arc<Self>) {
+        if self.is_silent.swap(true, Ordering::Relaxed) {
+            return;
+        }
+
+        let link = Arc::downgrade(self);
+        tokio::spawn(async move {
+            loop {
+                sleep(MONITOR_PERIOD).await;
+                let Some(link) = link.upgrade() else { return };
+                if Box::pin(link.open(tls::H2)).await.is_ok() {
+                    link.is_silent.store(false, Ordering::Relaxed);
+                    return;
+                }
+            }
+        });
     }
 
     async fn open(&self, protocol: &[u8]) -> Result<TlsStream<TcpStream>, Cause> {

@@ -20,6 +20,8 @@ mod certificates;
 mod connection_groups;
 pub mod console;
 mod control;
+mod deadline;
+mod ejection;
 mod entry;
 mod error_page;
 mod external;

@@ -17,8 +17,18 @@ pub(crate) struct Choice<'a> {
     pub(crate) service: &'a ServiceRoute,
     /// `None` if the request has to wait for a task of this service.
     pub(crate) endpoint: Option<&'a Endpoint>,
-    /// Whether the client's cookie names that task already.
-    pub(crate) has_cookie: bool,
+    pub(crate) basis: Basis,
+}
+
+/// How a task was chosen.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Basis {
+    /// The client's cookie names it.
+    Cookie,
+    /// It had fewer open requests than another.
+    Load,
+    /// At random, because a task of the service is on [trial](ingress_routes::outlier).
+    Lot,
 }
 
 /// Returns a random number. Each `RandomState` has different keys.
@@ -56,7 +66,13 @@ pub(crate) fn choose<'a>(
 ) -> Option<Choice<'a>> {
     by_cookie(services, headers, tried).or_else(|| {
         let service = by_weight(services, tried)?;
-        Some(Choice { service, endpoint: by_load(&service.1.endpoints, tried), has_cookie: false })
+        let endpoints = &service.1.endpoints;
+        if tried.is_empty()
+            && let Some(endpoint) = by_lot(endpoints)
+        {
+            return Some(Choice { service, endpoint: Some(endpoint), basis: Basis::Lot });
+        }
+        Some(Choice { service, endpoint: by_load(endpoints, tried), basis: Basis::Load })
     })
 }
 
@@ -76,11 +92,10 @@ fn by_cookie<'a>(
             .collect();
         let is_named = |endpoint: &&Endpoint| sent.contains(&endpoint.cookie.as_bytes());
         let endpoint = untried(&service.1.endpoints, tried).find(is_named)?;
-        (!endpoint.load.failed_recently()).then_some(Choice {
-            service,
-            endpoint: Some(endpoint),
-            has_cookie: true,
-        })
+
+        // A visitor may lose a session with the task, so it is tried even if its node is silent.
+        let is_usable = !endpoint.load.failed_recently() && !endpoint.standing.is_ejected();
+        is_usable.then_some(Choice { service, endpoint: Some(endpoint), basis: Basis::Cookie })
     })
 }
 
@@ -108,14 +123,28 @@ fn by_weight<'a>(services: &'a [ServiceRoute], tried: &[String]) -> Option<&'a S
     })
 }
 
+/// Picks a task at random if one is on trial. Its load would mislead, because a task that fails at
+/// once has no open requests.
+fn by_lot(all: &[Endpoint]) -> Option<&Endpoint> {
+    let suspect =
+        all.iter().find(|endpoint| endpoint.standing.is_on_trial() && endpoint.is_available())?;
+    suspect.standing.use_lot();
+
+    let mut available = all.iter().filter(|endpoint| endpoint.is_available());
+    let index = random().checked_rem(available.clone().count())?;
+    available.nth(index)
+}
+
 /// Picks two untried tasks at random, and returns the one with fewer open requests.
 pub(crate) fn by_load<'a>(all: &'a [Endpoint], tried: &[String]) -> Option<&'a Endpoint> {
     let untried = untried(all, tried);
     if all.len() == 1 {
         return untried.last();
     }
-    let healthy = untried.clone().filter(|endpoint| !endpoint.load.failed_recently());
-    two_choices(healthy).or_else(|| two_choices(untried))
+
+    let available = untried.clone().filter(|endpoint| endpoint.is_available());
+    let reachable = untried.clone().filter(|endpoint| endpoint.is_reachable());
+    two_choices(available).or_else(|| two_choices(reachable)).or_else(|| two_choices(untried))
 }
 
 fn two_choices<'a>(all: impl Iterator<Item = &'a Endpoint> + Clone) -> Option<&'a Endpoint> {

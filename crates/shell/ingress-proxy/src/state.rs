@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use http::HeaderValue;
 use ingress_routes::middleware::Maintenance;
+use ingress_routes::outlier::Detector;
 use ingress_routes::{Backend, Entry, KeyedChain, Matcher, Route, Table, Target, Upstream};
 use rustls::ServerConfig;
 use rustls::server::ServerSessionMemoryCache;
 use tokio::sync::{Semaphore, watch};
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -20,6 +20,8 @@ use crate::access_log::AccessLog;
 use crate::body::BoxError;
 use crate::certificates::Certificates;
 use crate::connection_groups::ConnectionGroups;
+use crate::deadline::Deadline;
+use crate::ejection::{self, Standing};
 use crate::hop::{self, HopClient, Reservations};
 use crate::limits::WAITING_MAX;
 use crate::local::LocalTasks;
@@ -66,6 +68,8 @@ pub(crate) struct View {
 /// The tasks of a route.
 pub(crate) struct Pool {
     pub(crate) endpoints: Vec<Endpoint>,
+    /// Decides which of them are ejected. Only a failed request locks it.
+    pub(crate) detector: Arc<Mutex<Detector>>,
     /// Limits the number of requests that wait for a task.
     pub(crate) waiting: Arc<Semaphore>,
     pub(crate) meter: Arc<Meter>,
@@ -89,11 +93,22 @@ pub(crate) struct Endpoint {
     /// `None` for a task of this node.
     pub(crate) link: Option<Arc<HopClient>>,
     pub(crate) load: Arc<Load>,
+    pub(crate) standing: Arc<Standing>,
     /// `NAME=VALUE` for a sticky route, else empty.
     pub(crate) cookie: String,
 }
 
 impl Endpoint {
+    /// Returns whether a request would probably arrive at the task.
+    pub(crate) fn is_reachable(&self) -> bool {
+        !self.load.failed_recently() && !self.link.as_ref().is_some_and(|link| link.is_silent())
+    }
+
+    /// Returns whether the load balancer has no reason to avoid the task.
+    pub(crate) fn is_available(&self) -> bool {
+        self.is_reachable() && !self.standing.is_ejected()
+    }
+
     /// Returns the same task on another port.
     pub(crate) fn with_upstream(&self, upstream: Upstream) -> Self {
         Self {
@@ -102,6 +117,7 @@ impl Endpoint {
             hop_target: hop::target(&self.task, upstream),
             link: self.link.clone(),
             load: self.load.clone(),
+            standing: self.standing.clone(),
             cookie: String::new(),
         }
     }
@@ -111,7 +127,7 @@ impl Endpoint {
 #[derive(Default)]
 pub(crate) struct Load {
     open: AtomicUsize,
-    failed_at: Mutex<Option<Instant>>,
+    cooldown: Deadline,
     /// The numbers of responses and errors since the last collection.
     outcomes: Mutex<(u64, u64)>,
 }
@@ -137,11 +153,11 @@ impl Load {
 
     /// Makes the load balancer avoid this task for [`FAILURE_COOLDOWN`].
     pub(crate) fn fail(&self) {
-        *lock(&self.failed_at) = Some(Instant::now());
+        self.cooldown.set_after(FAILURE_COOLDOWN);
     }
 
     pub(crate) fn failed_recently(&self) -> bool {
-        lock(&self.failed_at).is_some_and(|at| at.elapsed() < FAILURE_COOLDOWN)
+        self.cooldown.is_pending()
     }
 }
 
@@ -314,6 +330,7 @@ impl PoolBuilder<'_> {
             Some(Endpoint {
                 hop_target: hop::target(&task, upstream),
                 load: load.or_insert(known.unwrap_or_default()).clone(),
+                standing: Arc::default(),
                 task,
                 upstream,
                 link,
@@ -344,8 +361,23 @@ impl PoolBuilder<'_> {
         let meter = before.map(|(_, pool)| &*pool.meter);
         let waiting = before.map(|(_, pool)| pool.waiting.clone());
         let same = before.filter(|(old, _)| old.options.middlewares == route.options.middlewares);
+
+        // It also keeps its ejections, and the evidence for them.
+        if let Some((_, old)) = before {
+            let standings: HashMap<_, _> =
+                old.endpoints.iter().map(|endpoint| (&endpoint.task, &endpoint.standing)).collect();
+            for endpoint in &mut endpoints {
+                if let Some(&standing) = standings.get(&endpoint.task) {
+                    endpoint.standing = Arc::clone(standing);
+                }
+            }
+        }
+        let detector = before.map(|(_, pool)| pool.detector.clone()).unwrap_or_default();
+        ejection::set_tasks(&detector, &endpoints);
+
         Pool {
             endpoints,
+            detector,
             meter: Meter::new(route.address(), route.owner.clone(), meter),
             waiting: waiting.unwrap_or_else(|| Arc::new(Semaphore::new(WAITING_MAX))),
             chain: same.map_or_else(|| Chain::of(route), |(_, pool)| pool.chain.clone()),

@@ -2,6 +2,7 @@
 
 mod certificates;
 mod early_responses;
+mod ejection;
 mod failures;
 mod limits;
 mod load_balancing;

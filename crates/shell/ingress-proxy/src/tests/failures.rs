@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use ingress_routes::{Backend, Peer, Target};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -9,6 +10,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio_rustls::TlsConnector;
 
 use super::{HTTPS, LOCALHOST, Pair, assert_contains};
+use crate::hop::HopClient;
 use crate::tls;
 
 const EMPTY: &str = "Content-Length: 0\r\n";
@@ -93,4 +95,27 @@ async fn an_unknown_host_gets_no_handshake() {
         let opened = client.connect(name.try_into().unwrap(), stream.unwrap());
         assert_eq!(opened.await.is_ok(), is_served, "{name}");
     }
+}
+
+#[tokio::test]
+async fn a_node_that_was_unreachable_is_avoided_until_it_accepts_a_connection() {
+    let mut pair = Pair::new().await;
+    let identity = tls::generate_identity().unwrap();
+    let link = Arc::new(HopClient::new(&pair.entry.table.peers["worker"], &identity));
+    link.avoid_until_it_answers();
+
+    // The worker refuses this client until its table lists it.
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert!(link.is_silent());
+
+    let fingerprint = tls::fingerprint_of(&identity);
+    let client = Peer { fingerprint, ..pair.worker.table.peers["entry"].clone() };
+    pair.worker.table.peers.insert("client".to_owned(), client);
+    pair.worker.apply();
+    let answered = async {
+        while link.is_silent() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), answered).await.unwrap();
 }
