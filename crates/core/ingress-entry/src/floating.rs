@@ -3,6 +3,7 @@
 //! [`plan`] reads only the cluster state, so a new leader continues where the old one stopped.
 
 mod admission;
+mod cuts;
 mod fitness;
 pub mod keeper;
 #[cfg(test)]
@@ -28,6 +29,9 @@ const FORMER_HOLDERS_MAX: usize = 8;
 
 /// How long a reboot waits for a holder that does not report its address as drained.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// How long an address stays where it is before a cut may send it back to a former holder.
+const RETURN_DELAY: Duration = Duration::from_secs(600);
 
 /// Returns a new address, which has not passed its checks yet.
 pub fn probing(
@@ -69,6 +73,7 @@ pub fn is_waiting(state: &State) -> bool {
     all.any(|address| {
         matches!(address.phase, Phase::Probing | Phase::Verifying)
             || drain_deadline(state, address).is_some()
+            || unreachable_from_holder(state, address).is_some()
     })
 }
 
@@ -114,7 +119,10 @@ fn advance(
             admission::verify(state, address, now);
         }
         Phase::Active if awaits_drain(state, address, now) => {}
-        Phase::Active => fail_over(state, addresses, address, now),
+        Phase::Active => {
+            fail_over(state, addresses, address, now);
+            avoid_cut(state, addresses, address, now);
+        }
         Phase::Paused => {
             resume_if_held(state, address, now);
             // The node that has kept the address may not be eligible any more.
@@ -126,7 +134,7 @@ fn advance(
     }
 }
 
-/// Moves the address if another node is in a better tier than its holder. Nothing else moves it.
+/// Moves the address if another node is in a better tier than its holder.
 fn fail_over(
     state: &State,
     all: &[FloatingAddress],
@@ -149,10 +157,41 @@ fn fail_over(
     assign(address, next.id, reason, now);
 }
 
+/// Returns a node that the holder of an address cannot reach.
+fn unreachable_from_holder(state: &State, address: &FloatingAddress) -> Option<NodeId> {
+    cuts::confirmed_peer(state, state.nodes().get(address.holder?)?)
+}
+
+/// Moves the address from a holder that cannot reach some node to an eligible one that reaches all.
+fn avoid_cut(
+    state: &State,
+    all: &[FloatingAddress],
+    address: &mut FloatingAddress,
+    now: Timestamp,
+) {
+    let Some((holder, peer)) = address.holder.zip(unreachable_from_holder(state, address)) else {
+        return;
+    };
+    let Some(next) = successor(state, all, address) else {
+        return;
+    };
+
+    let is_better = tier(state, address, next) == Tier::Eligible
+        && !cuts::affected_nodes(state).contains(&next.id);
+    // Each move breaks connections, so links that fail in turn must not pass the address around.
+    let is_too_soon =
+        address.former_holders.contains(&next.id) && now < address.changed_at.plus(RETURN_DELAY);
+    if is_better && !is_too_soon {
+        let reason = format!("{} cannot reach {}", state.node_name(holder), state.node_name(peer));
+        assign(address, next.id, reason, now);
+    }
+}
+
 /// Returns the node that would take an address over from its holder.
 ///
-/// A node that has lost the address ranks behind all that have not. So flapping nodes cannot pass
-/// it back and forth while a stable node exists.
+/// Nodes that reach all others come first. Among them, a node that has lost the address ranks
+/// behind all that have not. So flapping nodes cannot pass it back and forth while a stable node
+/// exists.
 pub fn successor<'a>(
     state: &'a State,
     all: &[FloatingAddress],
@@ -160,10 +199,11 @@ pub fn successor<'a>(
 ) -> Option<&'a Node> {
     let others = state.nodes().iter().map(|node| &**node);
     let others = others.filter(|node| is_connected(node) && Some(node.id) != address.holder);
+    let cut_off = cuts::affected_nodes(state);
     let rank = |node: &Node| {
         let lost = address.former_holders.iter().position(|id| *id == node.id);
         let held = all.iter().filter(|other| other.holder == Some(node.id));
-        (tier(state, address, node), lost, held.count(), node.id)
+        (tier(state, address, node), cut_off.contains(&node.id), lost, held.count(), node.id)
     };
     let best = others.min_by_key(|node| rank(node))?;
     (tier(state, address, best) != Tier::Unusable).then_some(best)

@@ -1,5 +1,7 @@
 //! Tests of network updates and DNS resolution.
 
+mod silent_peers;
+
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 

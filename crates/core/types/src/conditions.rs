@@ -4,7 +4,7 @@
 //! with the operator's own labels, because constraints and filters match both by their keys.
 
 use crate::node::{EngineDescription, Node};
-use crate::{Labels, Subnet};
+use crate::{Labels, NodeId, Subnet};
 
 /// The maximum number of images that a node reports. Every manager stores them for every node.
 pub const IMAGES_MAX: usize = 32;
@@ -14,6 +14,9 @@ pub const IMAGES_BYTES_MAX: usize = 2 << 10;
 
 /// The maximum number of routes that a node reports. Every manager stores them for every node.
 pub const ROUTES_MAX: usize = 32;
+
+/// The maximum number of silent peers that a node reports.
+pub const SILENT_PEERS_MAX: usize = 64;
 
 /// An engine label that swarmd sets. Stock engines set none.
 ///
@@ -32,6 +35,8 @@ pub enum EngineLabel {
     LinkMtu,
     /// Present on nodes that answer probes of the UDP port between nodes.
     AnswersProbes,
+    /// The IDs of the nodes that do not answer this node's probes, separated by spaces.
+    SilentPeers,
     /// The node's current network problem and how to fix it.
     NetworkProblem,
     /// Why the node's executor is unavailable. Such a node reports to the leader without opening a
@@ -54,6 +59,7 @@ impl EngineLabel {
             Self::Routes => "swarm.routes",
             Self::LinkMtu => "swarm.link-mtu",
             Self::AnswersProbes => "swarm.network-probes",
+            Self::SilentPeers => "swarm.silent-peers",
             Self::NetworkProblem => "swarm.network-trouble",
             Self::ExecutorProblem => "swarm.executor-trouble",
             Self::FullEngineDisks => "swarm.full-disk.engine",
@@ -107,6 +113,12 @@ impl<'a> NodeConditions<'a> {
     /// See [`EngineLabel::AnswersProbes`].
     pub fn answers_probes(self) -> bool {
         self.get(EngineLabel::AnswersProbes).is_some()
+    }
+
+    /// See [`EngineLabel::SilentPeers`]. Nodes before 0.6.0 report none.
+    pub fn silent_peers(self) -> impl Iterator<Item = NodeId> {
+        let peers = self.get(EngineLabel::SilentPeers).unwrap_or_default();
+        peers.split_whitespace().take(SILENT_PEERS_MAX).filter_map(|id| id.parse().ok())
     }
 
     /// See [`EngineLabel::NetworkProblem`].

@@ -20,6 +20,7 @@
 //! | `replication_link` | carries the replication of volumes through WireGuard |
 //! | `drain`, `conntrack` | connection draining, and removal of stale flows |
 //! | `probe`, `firewall`, `problems` | detection of network problems |
+//! | `silence` | steers traffic away from peers that miss their probes |
 //! | `diagnosis` | measurements for `swarmctl doctor` |
 //! | `script` | pure generators of `ip`, `bridge` and `nft` scripts |
 //! | `host`, `reserved` | the host's configuration, and swarmd's reserved names and marks |
@@ -50,6 +51,7 @@ mod reserved;
 mod return_path;
 mod script;
 mod segment;
+mod silence;
 mod uplink;
 mod wireguard;
 

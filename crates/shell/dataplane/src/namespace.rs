@@ -159,6 +159,16 @@ impl Namespace {
         Self(format!("/proc/{pid}/ns/net").into())
     }
 
+    /// Returns the namespace of this process.
+    pub(crate) fn of_own_process() -> Self {
+        Self("/proc/self/ns/net".into())
+    }
+
+    /// Moves the calling thread into the namespace. The thread must not be shared with other work.
+    pub(crate) fn enter(&self) -> io::Result<()> {
+        setns(File::open(&self.0)?, CloneFlags::CLONE_NEWNET).map_err(io::Error::from)
+    }
+
     /// Its name, if it has one.
     pub(crate) fn name(&self) -> &str {
         self.0.file_name().and_then(|name| name.to_str()).unwrap_or_default()
@@ -181,10 +191,9 @@ impl Namespace {
         &self,
         work: impl FnOnce() -> Result<T, CommandError> + Send + 'static,
     ) -> Result<T, CommandError> {
-        let path = self.0.clone();
+        let namespace = self.clone();
         on_own_thread(move || {
-            let namespace = File::open(path)?;
-            setns(namespace, CloneFlags::CLONE_NEWNET).map_err(io::Error::from)?;
+            namespace.enter()?;
             work()
         })
         .await

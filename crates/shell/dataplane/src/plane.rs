@@ -1,13 +1,14 @@
 //! Reconciles this node's kernel with the network state from the managers.
 //!
 //! A [`Plane`] takes two inputs through watch channels: the desired networks from the agent, and
-//! the running processes from the executor. Four background tasks follow them:
+//! the running processes from the executor. Five background tasks follow them:
 //!
 //! - The [`Reconciler`] programs the networks, the IPv6 uplinks and the routing mesh. It publishes
 //!   what it has applied, which starting and stopping tasks wait for.
 //! - [`wireguard::run`] maintains the encrypted interface.
 //! - [`replication_link::run`] maintains the link that replicates volumes.
 //! - [`probe_peers`] checks that the other nodes are reachable.
+//! - [`Silence::steer`] leaves those that are not out of what the reconciler and DNS see.
 //!
 //! A failure does not end a task. It is listed in [`Problems`], and retried. See
 //! `design/networks.md`.
@@ -24,7 +25,7 @@ use tokio::sync::{OnceCell, watch};
 use tokio::time::{interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
-use types::conditions::ROUTES_MAX;
+use types::conditions::{ROUTES_MAX, SILENT_PEERS_MAX};
 use types::data_path::TunnelReport;
 use types::entropy::SeededEntropy;
 use types::network::{IpamConfig, IpamOptions, OVERLAY, VNI_OPTION};
@@ -43,6 +44,7 @@ use crate::problems::{self, Problems, Topic};
 use crate::process::{Process, ProcessStage, Running};
 use crate::replication_link::{self, ReplicationLink};
 use crate::segment::{self, Segment};
+use crate::silence::Silence;
 use crate::uplink::{self, Uplinks};
 use crate::{dns, drain, family, host, wireguard};
 
@@ -136,11 +138,12 @@ pub struct Plane {
     /// The latest value of `running` that was given to the kernel.
     applied_processes: watch::Receiver<Running>,
     problems: Problems,
+    silence: Silence,
     wireguard: Arc<wireguard::Status>,
     /// Ends the tasks that change the kernel, each after its present step.
     stop: CancellationToken,
     workers: TaskTracker,
-    _tasks: [AbortOnDropHandle<()>; 4],
+    _tasks: [AbortOnDropHandle<()>; 5],
 }
 
 /// A network on this node, and its DNS server.
@@ -166,10 +169,15 @@ impl Plane {
 
         let stop = CancellationToken::new();
         let workers = TaskTracker::new();
+        let silence = Silence::new();
+        let (steered, steered_rx) = watch::channel(None);
+        let steering =
+            workers.spawn(silence.clone().steer(desired_rx.clone(), steered, stop.clone()));
         let tunnel = workers.spawn(wireguard::run(
             desired_rx.clone(),
             wireguard.clone(),
             problems.clone(),
+            silence.clone(),
             stop.clone(),
         ));
         let link = workers.spawn(replication_link::run(
@@ -178,9 +186,10 @@ impl Plane {
             problems.clone(),
             stop.clone(),
         ));
-        let prober = workers.spawn(probe_peers(desired_rx.clone(), problems.clone(), stop.clone()));
+        let prober =
+            workers.spawn(probe_peers(desired_rx, problems.clone(), silence.clone(), stop.clone()));
         let channels = Channels {
-            desired: desired_rx,
+            desired: steered_rx,
             running: running_rx,
             applied_networks: networks_tx,
             applied_version: version_tx,
@@ -197,10 +206,11 @@ impl Plane {
             running,
             applied_processes,
             problems,
+            silence,
             wireguard,
             stop,
             workers,
-            _tasks: [reconciler, prober, tunnel, link].map(AbortOnDropHandle::new),
+            _tasks: [reconciler, steering, prober, tunnel, link].map(AbortOnDropHandle::new),
         })
     }
 
@@ -216,6 +226,12 @@ impl Plane {
             host::routes().into_iter().take(ROUTES_MAX).map(|route| route.to_string()).collect();
         EngineLabel::Routes.set(&mut engine.labels, routes.join(" "));
         EngineLabel::AnswersProbes.set(&mut engine.labels, "1");
+
+        let silent: Vec<_> =
+            self.silence.lasting().iter().take(SILENT_PEERS_MAX).map(NodeId::to_string).collect();
+        if !silent.is_empty() {
+            EngineLabel::SilentPeers.set(&mut engine.labels, silent.join(" "));
+        }
 
         engine.plugins.push(Capability::OverlayNetworks);
         let blocks_mesh = self.problems.has(Topic::BlockedMesh);
@@ -415,6 +431,7 @@ fn dummy_network() -> NodeNetworks {
 
 /// The reconciler's ends of the channels to the [`Plane`].
 struct Channels {
+    /// The state from the managers, in which the tasks of silent peers do not serve.
     desired: watch::Receiver<Option<NodeNetworks>>,
     running: watch::Receiver<Running>,
     applied_networks: watch::Sender<AppliedNetworks>,
@@ -656,6 +673,7 @@ async fn check_host_conflicts(
 async fn probe_peers(
     desired: watch::Receiver<Option<NodeNetworks>>,
     problems: Problems,
+    silence: Silence,
     stop: CancellationToken,
 ) {
     let mut prober = Prober::default();
@@ -663,7 +681,10 @@ async fn probe_peers(
         let peers = desired.borrow().as_ref().and_then(Peers::of);
         let outcome = match peers {
             Some(peers) => prober.round(peers).await,
-            None => Ok(None),
+            None => {
+                prober.forget_misses();
+                Ok(None)
+            }
         };
 
         let problem = outcome.unwrap_or_else(|error| {
@@ -671,5 +692,8 @@ async fn probe_peers(
             Some(format!("cannot probe the other nodes: {error}"))
         });
         problems.set(Topic::Peers, problem);
+
+        let silent = desired.borrow().as_ref().map(|attached| prober.silent_nodes(attached));
+        silence.set_plain(silent.unwrap_or_default());
     }
 }

@@ -4,20 +4,23 @@
 //! nothing listens. A refused connection proves a round trip. The kernel refuses it, so a node
 //! responds even while its daemon is stopped.
 
+mod sockets;
+
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use overlay::NodeNetworks;
-use tokio::net::TcpSocket;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use self::sockets::SocketOpener;
 use crate::family::Family;
 use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
 use crate::script::{Forwarding, list, mac};
 use crate::segment::{self, device_of, namespace_of};
+use crate::silence::{Silent, SilentNodes};
 
 /// The VNI of the probe segment, which no network uses.
 pub(crate) const VNI: u32 = 0;
@@ -27,6 +30,9 @@ pub(crate) const PORT: u16 = 9;
 
 /// The timeout of a probe, which allows the kernel to retransmit the SYN once.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The number of consecutive failed probes before traffic avoids a peer.
+const MISSES_TO_AVOID: u8 = 2;
 
 /// The number of consecutive failed probes before a peer is reported. This leaves time for a new
 /// peer to learn about this node, and for a dead peer to be marked as down.
@@ -132,6 +138,7 @@ pub(crate) struct Prober {
     misses: BTreeMap<Ipv4Addr, u8>,
     /// The index of the peer at which the last round began.
     rotation: usize,
+    sockets: SocketOpener,
 }
 
 impl Prober {
@@ -143,11 +150,30 @@ impl Prober {
         }
 
         let due = self.select_due(&peers.expected());
-        for (host, has_answered) in probe(&namespace_of(VNI), due).await? {
+        for (host, has_answered) in self.probe(namespace_of(VNI), due).await? {
             self.record(host, has_answered);
         }
 
         Ok(peers.family_mismatch().or_else(|| self.problem(&peers)))
+    }
+
+    /// Probes hosts concurrently, and returns whether each responded.
+    pub(crate) async fn probe(
+        &mut self,
+        from: Namespace,
+        hosts: Vec<Ipv4Addr>,
+    ) -> Result<Vec<(Ipv4Addr, bool)>, CommandError> {
+        if hosts.is_empty() {
+            return Ok(Vec::new());
+        }
+        let sockets = self.sockets.open(from, hosts.len()).await?;
+
+        let probes = hosts.into_iter().zip(sockets).map(|(host, socket)| async move {
+            let answer = timeout(RESPONSE_TIMEOUT, socket.connect((host, PORT).into())).await;
+            let error = answer.ok().and_then(Result::err);
+            (host, error.is_some_and(|error| error.kind() == ErrorKind::ConnectionRefused))
+        });
+        Ok(probes.collect::<JoinSet<_>>().join_all().await)
     }
 
     /// Selects the peers for this round from those that are expected to respond.
@@ -172,6 +198,35 @@ impl Prober {
         if !has_answered {
             self.misses.insert(host, misses.saturating_add(1));
         }
+    }
+
+    /// Forgets all misses, because there is no peer left to probe.
+    pub(crate) fn forget_misses(&mut self) {
+        self.misses.clear();
+    }
+
+    /// Returns how long a host has been silent, if it is.
+    pub(crate) fn silence_of(&self, host: Ipv4Addr) -> Option<Silent> {
+        let misses = *self.misses.get(&host)?;
+        if misses >= MISSES_MIN {
+            return Some(Silent::Lastingly);
+        }
+        (misses >= MISSES_TO_AVOID).then_some(Silent::Briefly)
+    }
+
+    /// Returns the nodes that are silent in the probe segment.
+    pub(crate) fn silent_nodes(&self, attached: &NodeNetworks) -> SilentNodes {
+        if self.misses.is_empty() {
+            return SilentNodes::new();
+        }
+
+        let entries = attached.networks.values().flat_map(|network| network.entries().values());
+        let mesh_nodes = attached.mesh.iter().flat_map(|mesh| &mesh.nodes);
+        entries
+            .map(|entry| (entry.node, entry.host))
+            .chain(mesh_nodes.map(|(node, mesh_node)| (*node, mesh_node.host)))
+            .filter_map(|(node, host)| Some((node, self.silence_of(inner_address(host?))?)))
+            .collect()
     }
 
     /// Names some of the peers that have missed too many probes, if any has.
@@ -250,29 +305,22 @@ async fn create_segment(host: IpAddr, port: u16) -> Result<(), CommandError> {
     namespace.within(move || Tool::Ip.script(&up)).await
 }
 
-/// Probes hosts concurrently, and returns whether each responded.
-pub(crate) async fn probe(
-    from: &Namespace,
-    hosts: Vec<Ipv4Addr>,
-) -> Result<Vec<(Ipv4Addr, bool)>, CommandError> {
-    let count = hosts.len();
-    let open = move || {
-        let sockets = (0..count).map(|_| TcpSocket::new_v4());
-        Ok(sockets.collect::<io::Result<Vec<_>>>()?)
-    };
-    let sockets = from.within(open).await?;
-
-    let probes = hosts.into_iter().zip(sockets).map(|(host, socket)| async move {
-        let answer = timeout(RESPONSE_TIMEOUT, socket.connect((host, PORT).into())).await;
-        let error = answer.ok().and_then(Result::err);
-        (host, error.is_some_and(|error| error.kind() == ErrorKind::ConnectionRefused))
-    });
-    Ok(probes.collect::<JoinSet<_>>().join_all().await)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_peer_is_avoided_before_it_is_reported_and_until_it_answers() {
+        let host = Ipv4Addr::new(192, 0, 2, 1);
+        let mut prober = Prober::default();
+        let found = [false, false, false, false, true].map(|has_answered| {
+            prober.record(host, has_answered);
+            prober.silence_of(host)
+        });
+
+        let briefly = Some(Silent::Briefly);
+        assert_eq!(found, [None, briefly, briefly, Some(Silent::Lastingly), None]);
+    }
 
     #[test]
     fn reports_a_silent_peer_within_bounded_rounds_if_it_should_respond() {

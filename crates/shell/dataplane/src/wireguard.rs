@@ -30,9 +30,10 @@ pub use self::device::{USERSPACE_LAUNCHER, check_wireguard, run_userspace_wiregu
 use self::keys::KeyPair;
 use self::peers::{Endpoints, Handshakes};
 use crate::namespace::{CommandError, on_own_thread, wireguard_namespace};
-use crate::probe::{self, Prober};
+use crate::probe::Prober;
 use crate::problems::{Problems, Topic};
 use crate::replication_link;
+use crate::silence::Silence;
 
 /// How often the interface is reconciled.
 const CHECK_PERIOD: Duration = Duration::from_secs(5);
@@ -88,12 +89,13 @@ pub(crate) async fn run(
     desired: DesiredState,
     status: Arc<Status>,
     problems: Problems,
+    silence: Silence,
     stop: CancellationToken,
 ) {
     let (answers, answering) = watch::channel(Vec::new());
     tokio::join!(
         maintain(desired.clone(), answering, &status, &problems, &stop),
-        stop.run_until_cancelled(probe_peers(desired, answers, &problems)),
+        stop.run_until_cancelled(probe_peers(desired, answers, &problems, &silence)),
     );
 }
 
@@ -314,6 +316,7 @@ async fn probe_peers(
     mut desired: DesiredState,
     answers: watch::Sender<Vec<NodeId>>,
     problems: &Problems,
+    silence: &Silence,
 ) {
     let mut prober = Prober::default();
     let mut answering = BTreeMap::new();
@@ -322,11 +325,7 @@ async fn probe_peers(
 
         let ProbeTargets { peers, port } = probe_targets(&mut desired).unwrap_or_default();
         let due = prober.select_due(&peers.keys().map(|address| (*address, true)).collect());
-        let probed = if due.is_empty() {
-            Vec::new()
-        } else {
-            probe::probe(&wireguard_namespace(), due).await.unwrap_or_default()
-        };
+        let probed = prober.probe(wireguard_namespace(), due).await.unwrap_or_default();
         for (address, has_answered) in probed {
             prober.record(address, has_answered);
             answering.insert(address, has_answered);
@@ -336,6 +335,11 @@ async fn probe_peers(
         let nodes: Vec<_> =
             answering.keys().filter_map(|address| Some(peers.get(address)?.node)).collect();
         answers.send_if_modified(|known| std::mem::replace(known, nodes.clone()) != nodes);
+
+        let silent = peers
+            .iter()
+            .filter_map(|(address, peer)| Some((peer.node, prober.silence_of(*address)?)));
+        silence.set_encrypted(silent.collect());
 
         let name = |address| {
             let ProbedPeer { node, endpoint } = peers.get(&address)?;

@@ -6,8 +6,9 @@ use cluster_state::{Action, Key, Object, Step};
 use test_state::node_id as id;
 use types::ingress::Proxy;
 use types::ingress::address::{AddressReport, ProviderKind, Routing};
+use types::node::NodeDescription;
 use types::reboot::{Run, Turn};
-use types::{Availability, Cluster, ClusterId, IngressId, NodeState};
+use types::{Availability, Cluster, ClusterId, EngineLabel, IngressId, NodeState};
 
 use super::*;
 
@@ -117,6 +118,14 @@ impl World {
         self.edit_node(node, |node| node.status.state = state);
     }
 
+    /// Makes a node report the peers that do not answer its probes.
+    fn miss(&mut self, node: u128, peers: &[u128]) {
+        let peers: Vec<_> = peers.iter().map(|peer| id(*peer).to_string()).collect();
+        let mut description = NodeDescription::default();
+        EngineLabel::SilentPeers.set(&mut description.engine.labels, peers.join(" "));
+        self.edit_node(node, |node| node.description = Some(description.into()));
+    }
+
     fn add(&mut self, last: u8, kind: Option<ProviderKind>) {
         let provider =
             kind.map(|kind| Provider { kind, credentials: String::new(), url: String::new() });
@@ -212,6 +221,39 @@ fn the_address_moves_when_its_holder_is_no_longer_eligible_and_never_returns() {
     world.set(1, NodeState::Down);
     world.set(1, NodeState::Ready);
     assert_eq!(world.holders(), [2]);
+}
+
+#[test]
+fn a_cut_that_both_ends_report_moves_the_address_to_a_node_that_reaches_all() {
+    let mut world = World::serving(1);
+    world.miss(1, &[2]);
+    assert_eq!(world.holders(), [1]);
+    world.miss(2, &[1]);
+    assert_eq!(world.holders(), [3]);
+    assert!(world.address().reason.contains("cannot reach"));
+
+    // The cut moves to the new holder, but the address returns only after a while.
+    world.miss(1, &[]);
+    world.miss(2, &[3]);
+    world.miss(3, &[2]);
+    world.wait(599);
+    assert_eq!(world.holders(), [3]);
+    assert!(is_waiting(&world.state));
+    world.wait(1);
+    assert_eq!(world.holders(), [1]);
+}
+
+#[test]
+fn a_node_that_nobody_reaches_moves_no_address() {
+    let mut world = World::serving(1);
+    world.miss(1, &[2]);
+    world.miss(2, &[1, 3]);
+    assert_eq!(world.holders(), [1]);
+
+    // The last report of a node that is down does not count.
+    world.set(2, NodeState::Down);
+    world.miss(2, &[1]);
+    assert_eq!(world.holders(), [1]);
 }
 
 #[test]
