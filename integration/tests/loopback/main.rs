@@ -60,6 +60,7 @@ mod redeploys;
 mod refusals;
 mod refused_rollbacks;
 mod releases;
+mod repairs;
 mod replication;
 mod reserved_names;
 mod restores;

@@ -48,6 +48,7 @@ mod publishing;
 mod recipes;
 mod release_data;
 mod releases;
+mod repairs;
 mod restarts;
 mod restore;
 mod rollout;

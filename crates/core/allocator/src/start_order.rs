@@ -151,7 +151,8 @@ fn missing_tasks(
         if view.is_absent_global(task) {
             continue;
         }
-        if goal.contains(&task.status.state) && !view.is_stranded(task) {
+        let lacks_health = *goal.start() == TaskState::Running && task.is_unhealthy_replica();
+        if goal.contains(&task.status.state) && !view.is_stranded(task) && !lacks_health {
             reached.insert(SlotKey::of(task));
         } else if task.desired_state <= TaskState::Complete || task.status.has_failed() {
             live.push(task);

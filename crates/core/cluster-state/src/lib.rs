@@ -17,6 +17,7 @@ mod apply;
 mod change;
 mod compat;
 mod digest;
+mod endpoints;
 mod error;
 mod ingress;
 mod level;

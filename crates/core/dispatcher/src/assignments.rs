@@ -257,6 +257,7 @@ fn prepare_for_agent(view: &State, task: &Arc<Task>) -> Arc<Task> {
     members::add_identity(view, &mut sent);
     crate::image_fallback::mark_image_fallback(view, &mut sent);
     mark_first_start(view, &mut sent);
+    crate::repairs::mark_repairable(view, task, &mut sent);
     sent
 }
 

@@ -34,6 +34,7 @@ pub(crate) fn restore_binds(view: &State, task: &Task, sent: &mut Arc<Task>) {
 pub(crate) fn recorded_reason(task: &Task, reported: &TaskStatus) -> Option<TaskReason> {
     let reason = reported.reason()?;
     let is_doubtful = match reason {
+        TaskReason::Unhealthy if task.is_stopping_as_unhealthy() => false,
         TaskReason::Finished => reported.stated_reason != Some(reason),
         _ => reason.state() == TaskState::Failed,
     };

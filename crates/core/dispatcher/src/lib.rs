@@ -20,6 +20,7 @@ mod labels;
 pub mod limits;
 mod listening;
 mod node;
+mod repairs;
 mod session_id;
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! routes, as `served` adjusts them, and the certificates. The leader rebuilds each table
 //! after each change for which [`is_affected_by`] holds. See `design/ingress.md`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use cluster_state::{Change, Diff, State};
@@ -71,7 +71,8 @@ pub fn routed(state: &State) -> Vec<ServiceId> {
     ids
 }
 
-/// Whether a task is to get requests. On a node that is down, only one that is bound to it does.
+/// Whether a task is to get requests, whatever the others do. On a node that is down, only one that
+/// is bound to it does.
 fn serves(state: &State, task: &Task) -> bool {
     task.status.is_healthy()
         && task.is_runnable()
@@ -80,9 +81,16 @@ fn serves(state: &State, task: &Task) -> bool {
 
 /// The tasks of a service that are to get requests, each with its node.
 pub fn serving(state: &State, service: ServiceId) -> impl Iterator<Item = (&Task, NodeId)> {
-    state.tasks().of_service(service).filter_map(|task| {
+    // A task that is lost is about to be stopped, perhaps because its data has moved on.
+    let last_endpoints: BTreeSet<_> = (state.last_endpoints(service).into_iter())
+        .filter(|task| absence(state, task) != Some(Absence::Lost))
+        .map(|task| task.id)
+        .collect();
+
+    state.tasks().of_service(service).filter_map(move |task| {
         let node = task.node_id.filter(|node| state.proxies().contains(*node))?;
-        serves(state, task).then_some((&**task, node))
+        let gets_requests = serves(state, task) || last_endpoints.contains(&task.id);
+        gets_requests.then_some((&**task, node))
     })
 }
 

@@ -48,6 +48,7 @@ mod policies;
 mod previous_spec;
 mod reaper;
 mod rebalance;
+mod repair;
 mod restart;
 mod service_view;
 mod shared_networks;

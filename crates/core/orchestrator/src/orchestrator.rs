@@ -6,6 +6,7 @@
 //! 1. It reconciles each dirty slot, and stores the slot's summary in the service's [`SlotIndex`].
 //! 2. It fills missing slots and removes surplus ones, based on the totals of that index.
 //! 3. Unless it scaled the service down, it advances the update or the job's schedule.
+//! 4. If none of that changed anything, it repairs an unhealthy task.
 //!
 //! Work that does not fit into the plan's [`Budget`] stays marked for the next plan. See
 //! `design/orchestration.md`.
@@ -27,6 +28,7 @@ use crate::job_schedule::{self, RunState};
 use crate::member_turns;
 use crate::mode::{self, SlotIntent};
 use crate::reaper;
+use crate::repair;
 use crate::service_view::ServiceView;
 use crate::slot::{Slot, is_unschedulable, records, version_after};
 use crate::slot_index::{SlotIndex, SlotSummary};
@@ -54,6 +56,7 @@ struct TimerKey {
 enum TimerScope {
     Service,
     Members,
+    Repair,
     Slot { run: Option<u64>, key: SlotKey },
 }
 
@@ -242,7 +245,7 @@ impl Orchestrator {
         while let Some(timer) = self.timers.pop(now) {
             match timer.scope {
                 TimerScope::Slot { key, .. } => self.mark_slot(timer.service, key),
-                TimerScope::Service => self.mark_service(timer.service),
+                TimerScope::Service | TimerScope::Repair => self.mark_service(timer.service),
                 TimerScope::Members => self.must_recheck_members = true,
             }
         }
@@ -356,10 +359,29 @@ impl Orchestrator {
             self.advance_update(&service_view, &slot_index, untouched, work);
         }
 
+        // Any step of this plan may concern the same slot, and marks the service again.
+        slot_index.has_unhealthy |= slots.iter().any(|slot| repair::unhealthy_task(slot).is_some());
+        if slot_index.has_unhealthy && work.budget.left() == budget_before {
+            slot_index.has_unhealthy = self.repair_service(&service_view, work);
+        }
+
         if slot_index.has_earlier_runs {
             slot_index.has_earlier_runs = self.reconcile_earlier_runs(&service_view, work);
         }
         self.slot_indexes.insert(id, slot_index);
+    }
+
+    /// Takes the next step in replacing unhealthy tasks. Returns whether there are any.
+    fn repair_service(&mut self, service_view: &ServiceView<'_>, work: &mut Work<'_>) -> bool {
+        let timer = TimerKey { service: service_view.service.id, scope: TimerScope::Repair };
+        let Some(plan) = repair::plan(service_view, work.entropy) else {
+            self.timers.clear(timer);
+            return false;
+        };
+
+        self.timers.set(timer, plan.wake_at);
+        work.budget.push(plan.step);
+        true
     }
 
     /// Reconciles the job runs that overlap the current one. Returns whether there are any.
@@ -643,6 +665,7 @@ fn task_matters(diff: &Diff<Task>) -> bool {
         || old.annotations != new.annotations
         || (old_state != new_state && new_state >= TaskState::Running)
         || old.status.is_unconfirmed() != new.status.is_unconfirmed()
+        || old.is_unhealthy_replica() != new.is_unhealthy_replica()
         || is_unschedulable(old) != is_unschedulable(new)
         || crossed(TaskState::Ready)
         || crossed(TaskState::Assigned)

@@ -72,6 +72,15 @@ pub(crate) fn restart_policy(spec: &ServiceSpec) -> RestartPolicy {
 /// Whether the restart policy allows replacing a task that no longer runs. Losing a node does not
 /// count as an attempt.
 pub(crate) fn may_restart(task: &Task, slot: &Slot<'_>) -> bool {
+    allows_restart(task, slot, ended_by_itself(task))
+}
+
+/// Whether the restart policy would allow replacing a running task if it failed now.
+pub(crate) fn may_restart_after_failure(task: &Task, slot: &Slot<'_>) -> bool {
+    allows_restart(task, slot, true)
+}
+
+fn allows_restart(task: &Task, slot: &Slot<'_>, has_exited: bool) -> bool {
     let policy = restart_policy(&task.service_spec);
     let is_job = task.service_spec.mode.is_job();
     let condition = match policy.condition {
@@ -80,14 +89,12 @@ pub(crate) fn may_restart(task: &Task, slot: &Slot<'_>) -> bool {
     };
 
     let allowed = match condition {
-        RestartCondition::None => {
-            crate::shared_networks::was_interrupted(task) && !ended_by_itself(task)
-        }
+        RestartCondition::None => crate::shared_networks::was_interrupted(task) && !has_exited,
         RestartCondition::OnFailure => !task.status.has_finished(),
         RestartCondition::Any => true,
     };
 
-    if !allowed || policy.max_attempts == 0 || !ended_by_itself(task) {
+    if !allowed || policy.max_attempts == 0 || !has_exited {
         return allowed;
     }
     count_exits(task, slot, policy.window) <= policy.max_attempts
@@ -104,8 +111,9 @@ pub(crate) fn is_done(task: &Task) -> bool {
 /// mean `n - 1` attempts.
 fn count_exits(last: &Task, slot: &Slot<'_>, window: Option<Duration>) -> u64 {
     let window = window.filter(|window| !window.is_zero()).unwrap_or(Duration::MAX);
-    let is_counted =
-        |task: &&Arc<Task>| task.spec_version == last.spec_version && ended_by_itself(task);
+    let is_counted = |task: &&Arc<Task>| {
+        task.id == last.id || (task.spec_version == last.spec_version && ended_by_itself(task))
+    };
     let exit_times = || slot.tasks().filter(is_counted).map(|task| reached_at(task));
     let window_end = exit_times().max().unwrap_or(Timestamp::ZERO);
     exit_times().filter(|exit| window_end.since(*exit) < window).count() as u64
@@ -158,6 +166,24 @@ pub(crate) fn delay(
     let failed = |task: &&Arc<Task>| task.status.has_failed();
     let early_exits = || slot.tasks().filter(is_earlier).rev().take_while(ended_quickly);
     backoff_delay(base, early_exits().count(), early_exits().take_while(failed).count())
+}
+
+/// Returns when the next attempt may start alongside a running task, after `last` has ended.
+pub(crate) fn retry_at(
+    service_view: &ServiceView<'_>,
+    slot: &Slot<'_>,
+    last: &Task,
+    version: u64,
+) -> Timestamp {
+    let service = service_view.service;
+    let revision = service_view.view.revision(service.id, version);
+    let next = Candidate {
+        id: None,
+        node: None,
+        created_at: service_view.now,
+        spec: revision.map_or(&service.spec, |revision| &revision.spec),
+    };
+    reached_at(last).plus(delay(service_view, &next, slot))
 }
 
 /// Returns the delay after rejections, if the candidate is on a node that has not rejected it. An

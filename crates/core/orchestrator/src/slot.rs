@@ -139,10 +139,12 @@ pub(crate) fn is_unschedulable(task: &Task) -> bool {
     matches!(task.status.reason(), Some(TaskReason::Unallocated | TaskReason::Unplaceable))
 }
 
-/// Whether the task ended without being asked to stop.
+/// Whether the task ended without being asked to stop. A task that is stopped while it is unhealthy
+/// counts from the moment of that decision, so that its restart policy applies to its slot at once.
 pub(crate) fn ended_by_itself(task: &Task) -> bool {
     let reason = task.status.reason();
     reason.is_some_and(|reason| reason == TaskReason::Finished || reason.is_failure())
+        || task.is_stopping_as_unhealthy()
 }
 
 /// Returns the spec version for a task's replacement: its own or the current one. Returns `None` if

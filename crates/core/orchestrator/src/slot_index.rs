@@ -46,7 +46,8 @@ pub(crate) struct SlotUpdate {
     /// leader assumes that the task exited within the monitor period.
     pub(crate) ran_at: Option<Timestamp>,
     pub(crate) progress: Progress,
-    /// Whether the task exited during the monitor period without having completed its work.
+    /// Whether the task turned unhealthy during the monitor period, or exited in it without having
+    /// completed its work.
     pub(crate) failed: bool,
 }
 
@@ -95,6 +96,8 @@ pub(crate) struct SlotIndex {
     failed: BTreeMap<SlotKey, TaskId>,
     /// Whether earlier runs of the job overlap the current one.
     pub(crate) has_earlier_runs: bool,
+    /// Whether a slot may have an unhealthy task. Only then are repairs planned.
+    pub(crate) has_unhealthy: bool,
 }
 
 impl SlotIndex {

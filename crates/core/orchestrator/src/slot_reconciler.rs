@@ -14,10 +14,12 @@
 //! | Leaving | It is replaced on another node. |
 //! | Ended or lost | It is replaced if the restart policy allows. |
 //!
-//! A replica whose node is down, or has just returned, is handled first, in `absent_replica`. See
-//! "Replacing a task" in `design/orchestration.md`.
+//! Two cases come first: an unhealthy replica beside another task, in `unhealthy_replica`, and a
+//! replica whose node is down or has just returned, in `absent_replica`. See "Replacing a task"
+//! in `design/orchestration.md`.
 
 mod absent_replica;
+mod unhealthy_replica;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +33,7 @@ use crate::job_deadline::Deadline;
 use crate::job_schedule;
 use crate::mode::{SlotIntent, takes_updates};
 use crate::policies::{PLACED_DEADLINE, monitored, schedule};
-use crate::restart::{Candidate, delay, is_done, may_restart, start_at};
+use crate::restart::{Candidate, delay, is_done, may_restart, retry_at, start_at};
 use crate::service_view::{ServiceView, TaskCondition};
 use crate::slot::{Slot, age, ended_by_itself, reached_at, version_after};
 use crate::slot_step::SlotStep;
@@ -201,7 +203,9 @@ impl<'a> SlotReconciler<'a, '_> {
             return self.stop_slot();
         }
         self.wake_at_deadlines();
-        if self.reconcile_absent_replica(&mut by_condition) {
+        if self.reconcile_unhealthy_replica(&by_condition)
+            || self.reconcile_absent_replica(&mut by_condition)
+        {
             return;
         }
 
@@ -392,15 +396,7 @@ impl<'a> SlotReconciler<'a, '_> {
 
     /// Returns when the next attempt may start alongside a running task, after `last` has ended.
     fn retry_at(&self, last: &Task, version: u64) -> Timestamp {
-        let service = self.service_view.service;
-        let revision = self.service_view.view.revision(service.id, version);
-        let next = Candidate {
-            id: None,
-            node: None,
-            created_at: self.service_view.now,
-            spec: revision.map_or(&service.spec, |revision| &revision.spec),
-        };
-        reached_at(last).plus(delay(self.service_view, &next, self.slot))
+        retry_at(self.service_view, self.slot, last, version)
     }
 
     /// Replaces the last task of a slot in which nothing runs, if its restart policy allows.

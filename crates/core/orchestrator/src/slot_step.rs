@@ -151,7 +151,8 @@ impl<'a, 'g> SlotStep<'a, 'g> {
         debug_assert!(
             self.service_view.starts_first()
                 || self.service_view.is_evacuated(old)
-                || self.service_view.is_lost(old),
+                || self.service_view.is_lost(old)
+                || old.is_unhealthy_replica(),
             "two tasks of a slot run only where replacements start first"
         );
         self.guard_task(old);

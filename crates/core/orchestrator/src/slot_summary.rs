@@ -189,11 +189,17 @@ impl SlotUpdate {
 
         // A resumed update also counts its earlier tasks, if they exit after it resumed.
         let is_current = !service_view.predates_update(first) || is_resumed(service_view.service);
-        let has_exited = ended_by_itself(first)
-            && reached_at(first) >= service_view.latest_update().started_at();
+        let update_start = service_view.latest_update().started_at();
+        let has_exited = (ended_by_itself(first) || first.is_unhealthy_replica())
+            && reached_at(first) >= update_start;
         let monitor = service_view.update_config().monitor.unwrap_or(UPDATE_MONITOR);
         let is_early = ran_at.is_none_or(|start| reached_at(first).since(start) <= monitor);
-        let failed = is_current && is_early && has_exited && !is_done(first);
+
+        // The record of an unhealthy task loses that time when the task recovers or is stopped.
+        let has_failed_before = previous_of(first).is_some_and(|update| update.failed)
+            && ran_at.is_some_and(|start| start >= update_start);
+        let failed =
+            is_current && (has_failed_before || (is_early && has_exited && !is_done(first)));
 
         let previous_progress = previous_of(first).map(|update| update.progress);
         let mut progress = Progress::of(service_view, old, &created, previous_progress, ran_at);

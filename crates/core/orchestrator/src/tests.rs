@@ -8,6 +8,7 @@ mod modes;
 mod monitoring;
 mod properties;
 mod races;
+mod repairs;
 mod restarts;
 mod schedules;
 mod spec_changes;

@@ -29,7 +29,8 @@ pub struct DirectoryEntry {
     pub virtual_ip: Option<Ipv4Addr>,
     /// Whether load balancing sends it new connections.
     pub serves: bool,
-    /// Whether it is starting, and its service's name leads to it while no task serves.
+    /// Whether its service's name leads to it only for want of a healthy task. It is then starting,
+    /// or serves as a [last endpoint](cluster_state::State::last_endpoints).
     pub is_fallback: bool,
     /// Its name as a member of a set, which leads to it whatever its health; empty for other tasks.
     pub member: String,

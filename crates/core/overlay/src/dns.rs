@@ -11,9 +11,9 @@
 //! | a host name, a short container id | the tasks that have it and serve; if none does, all |
 //! | the name or alias of a standalone container | all containers that have it |
 //!
-//! A task *serves* while it is running, is not asked to stop, and its node is not down. While no
-//! task of a service serves, its name may lead to its starting tasks; see
-//! [`DirectoryEntry::is_fallback`].
+//! A task *serves* while it is running, is not asked to stop, and is either healthy on a node that
+//! is not down or a last endpoint. While no task of a service serves, its name may lead to its
+//! starting tasks; see [`DirectoryEntry::is_fallback`].
 //!
 //! Names are case-insensitive, and may be qualified with the network: `web.front`. An ambiguous
 //! name prefers the client's own stack, then anything other than a host name, then the client's own
@@ -103,7 +103,7 @@ impl NodeNetworks {
         candidates.retain(|(rank, _)| *rank == best_rank);
         let serving: BTreeSet<_> =
             candidates.iter().filter_map(|(_, found)| found.answer()).collect();
-        if !serving.is_empty() {
+        if !serving.is_empty() && !is_own_failing_service(&candidates, client_entry) {
             return Some(serving.into_iter().collect());
         }
 
@@ -223,6 +223,20 @@ impl Directory {
         let is_whole_service = entry.aliases.contains(&entry.member);
         is_whole_service && self.owners(&entry.stack, name) == 1
     }
+}
+
+/// Returns whether a name is that of the client's own service, and leads only to last endpoints. A
+/// replacement whose check uses that name could otherwise never become healthy.
+fn is_own_failing_service(
+    candidates: &[(Rank, Match<'_>)],
+    client: Option<&DirectoryEntry>,
+) -> bool {
+    let matches = || candidates.iter().map(|(_, found)| found);
+    let is_client = |found: &Match<'_>| client.is_some_and(|entry| entry.task == found.entry.task);
+
+    matches().any(|found| found.kind == NameKind::Service && is_client(found))
+        && matches().any(|found| found.entry.serves)
+        && matches().all(|found| !found.entry.serves || found.entry.is_fallback)
 }
 
 impl Match<'_> {

@@ -13,6 +13,7 @@ mod dns;
 mod drain;
 mod encryption;
 mod engine_names;
+mod last_endpoints;
 mod mesh;
 mod node_networks;
 mod registry;

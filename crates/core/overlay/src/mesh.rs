@@ -13,6 +13,7 @@ use types::{Network, NetworkId, Node, NodeId, NodeState, Task, TaskId};
 
 use crate::data_path::{answers_probes, host_of, serves};
 use crate::diff::{differences, put};
+use crate::last_endpoints::LastEndpoints;
 
 /// The state of the routing mesh. Every participating node has a full copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,7 +105,7 @@ impl Backend {
     }
 
     /// Describes a task, if it is active and has ingress ports.
-    pub(crate) fn of(task: &Task, view: &State) -> Option<Self> {
+    pub(crate) fn of(task: &Task, view: &State, last_endpoints: &LastEndpoints) -> Option<Self> {
         let endpoint = task.endpoint.as_ref()?;
         if !task.is_active() || ingress_ports(endpoint).next().is_none() {
             return None;
@@ -118,10 +119,12 @@ impl Backend {
             .collect();
         let matching = |port: &PortConfig| Some((port.name.clone(), matching(port, view)?));
 
+        let record = view.nodes().get(node);
+        let is_last = last_endpoints.contains(task) && record.is_some_and(|n| !n.blocks_mesh());
         Some(Self {
             node,
             endpoint: endpoint.clone(),
-            serves: is_reachable(view.nodes().get(node)) && serves(task),
+            serves: is_last || (is_reachable(record) && serves(task)),
             has_ipv6: task.has_external_ipv6(),
             matching: scoped.into_values().filter_map(matching).collect(),
         })

@@ -17,6 +17,7 @@ use crate::diff::put;
 use crate::directory::DirectoryEntry;
 use crate::encryption::{Encryption, Peer, TunnelUsers};
 use crate::engine_names::SHORT_ID_LEN;
+use crate::last_endpoints::LastEndpoints;
 use crate::mesh::{Backend, Mesh, MeshNode, MeshUpdate, is_reachable};
 use crate::replication_link::has_copies;
 use crate::reserved::Reservations;
@@ -32,6 +33,7 @@ pub struct Registry {
     pub(crate) mesh: Option<Mesh>,
     /// The backends whose ports have node constraints. Any node change may affect them.
     constrained: OrdSet<TaskId>,
+    last_endpoints: LastEndpoints,
     pub(crate) reserved: Reservations,
     pub(crate) encryption: Option<Encryption>,
     pub(crate) tunnel_users: TunnelUsers,
@@ -58,6 +60,7 @@ pub(crate) struct Member {
     node: NodeId,
     at: Reachability,
     hostname: Arc<str>,
+    is_last_endpoint: bool,
 }
 
 /// How a node is reached.
@@ -81,6 +84,7 @@ impl Registry {
             tunnel_users: TunnelUsers::of(view),
             mesh: None,
             constrained: OrdSet::new(),
+            last_endpoints: LastEndpoints::of(view),
             reserved: Reservations::default(),
         };
 
@@ -95,12 +99,13 @@ impl Registry {
     }
 
     fn read_mesh(&mut self, view: &State) {
+        let backend = |task: &Task| Backend::of(task, view, &self.last_endpoints);
         let ingress = view.networks().iter().find(|network| network.spec.ingress);
         self.mesh = ingress.map(|network| {
             let mut mesh = Mesh::new(network.clone(), self.vxlan_port);
             let id = network.id;
             let mesh_nodes = view.nodes().iter().map(|node| (node.id, MeshNode::of(node, id)));
-            let backends = view.tasks().iter().map(|task| (task.id, Backend::of(task, view)));
+            let backends = view.tasks().iter().map(|task| (task.id, backend(task)));
             mesh.apply(MeshUpdate {
                 nodes: mesh_nodes.collect(),
                 backends: backends.filter(|(_, backend)| backend.is_some()).collect(),
@@ -114,10 +119,11 @@ impl Registry {
 
     /// Applies a change that `view` already contains. Returns whether it affected the registry.
     pub fn observe(&mut self, change: &Change, view: &State) -> bool {
+        let of_last_endpoints = self.observe_last_endpoints(change, view);
         let of_encryption = self.observe_encryption(change, view);
         let of_mesh = self.observe_mesh(change, view);
         let of_networks = self.observe_networks(change, view);
-        let changed = of_encryption || of_mesh || of_networks;
+        let changed = of_last_endpoints || of_encryption || of_mesh || of_networks;
         if changed {
             self.version = view.version();
         }
@@ -127,6 +133,24 @@ impl Registry {
     /// Returns the version of the cluster state at the last relevant change.
     pub fn version(&self) -> u64 {
         self.version
+    }
+
+    /// Updates the tasks that gain or lose their traffic because another task has changed.
+    fn observe_last_endpoints(&mut self, change: &Change, view: &State) -> bool {
+        let changed = self.last_endpoints.observe(change, view);
+        for task in changed.iter().filter_map(|id| view.tasks().get(*id)) {
+            if let Some(mesh) = &mut self.mesh {
+                put(&mut mesh.backends, task.id, Backend::of(task, view, &self.last_endpoints));
+            }
+
+            let is_last = self.last_endpoints.contains(task);
+            for attached in task.networks.iter() {
+                if let Some(endpoints) = self.endpoints.get_mut(&attached.network.id) {
+                    Arc::make_mut(endpoints).set_last_endpoint(task, is_last);
+                }
+            }
+        }
+        !changed.is_empty()
     }
 
     fn observe_encryption(&mut self, change: &Change, view: &State) -> bool {
@@ -161,10 +185,11 @@ impl Registry {
         let Some(mesh) = &mut self.mesh else {
             return false;
         };
+        let backend = |task: &Task| Backend::of(task, view, &self.last_endpoints);
         match change {
             Change::Task(diff) => {
                 let id = diff.latest().id;
-                let backend = diff.new.as_ref().and_then(|task| Backend::of(task, view));
+                let backend = diff.new.as_deref().and_then(backend);
                 if backend.as_ref().is_some_and(|backend| !backend.matching.is_empty()) {
                     self.constrained.insert(id);
                 } else {
@@ -178,16 +203,16 @@ impl Registry {
                     diff.new.as_ref().and_then(|node| MeshNode::of(node, mesh.network.id));
                 let mut changed = put(&mut mesh.nodes, node, mesh_node);
 
-                // The tasks of a node serve only while it is reachable.
-                if is_reachable(diff.old.as_ref()) != is_reachable(diff.new.as_ref()) {
+                // Which tasks of a node serve depends on why it is unreachable.
+                if !is_reachable(diff.old.as_ref()) || !is_reachable(diff.new.as_ref()) {
                     for task in view.tasks().on_node(node) {
-                        changed |= put(&mut mesh.backends, task.id, Backend::of(task, view));
+                        changed |= put(&mut mesh.backends, task.id, backend(task));
                     }
                 }
 
                 // The node may now match the constraints of other ports.
                 for task in self.constrained.iter().filter_map(|id| view.tasks().get(*id)) {
-                    changed |= put(&mut mesh.backends, task.id, Backend::of(task, view));
+                    changed |= put(&mut mesh.backends, task.id, backend(task));
                 }
                 changed
             }
@@ -228,6 +253,7 @@ impl Registry {
             node,
             at: known.map(reachability).unwrap_or_default(),
             hostname: hostname(task, known).unwrap_or_default().into(),
+            is_last_endpoint: self.last_endpoints.contains(task),
         };
 
         // Engines carry the traffic of local networks themselves.
@@ -358,6 +384,17 @@ impl Endpoints {
         }
     }
 
+    fn set_last_endpoint(&mut self, task: &Task, is_last: bool) {
+        let addresses = task.networks.iter().flat_map(|attached| &attached.addresses);
+        for address in addresses.filter_map(|cidr| ipv4_without_prefix(cidr)) {
+            self.change(address, |members| {
+                for member in members.iter_mut().filter(|member| member.task.id == task.id) {
+                    member.is_last_endpoint = is_last;
+                }
+            });
+        }
+    }
+
     fn leave(&mut self, node: NodeId) {
         debug_assert!(self.nodes.contains_key(&node), "only a node that is on it leaves");
         let left = self.nodes.get(&node).map_or(0, |count| count.saturating_sub(1));
@@ -442,16 +479,17 @@ impl Member {
     }
 
     fn serves(&self) -> bool {
-        self.at.is_up && serves(&self.task)
+        self.is_last_endpoint || (self.at.is_up && serves(&self.task))
     }
 
     fn is_fallback(&self) -> bool {
         let task = &self.task;
         let labels = &task.service_annotations().labels;
-        self.at.is_up
+        let is_found_starting = self.at.is_up
             && task.status.state == TaskState::Starting
             && task.is_runnable()
-            && labels.get(RESOLVE_STARTING_LABEL).is_some_and(|value| value == "true")
+            && labels.get(RESOLVE_STARTING_LABEL).is_some_and(|value| value == "true");
+        self.is_last_endpoint || is_found_starting
     }
 }
 

@@ -140,6 +140,13 @@ impl Harness {
         self.apply(Action::Report { task, status });
     }
 
+    fn fail_check(&mut self, n: u128) {
+        let task = TaskId::from_u128(n).unwrap();
+        let mut status = Box::new(self.state.tasks().get(task).unwrap().status.clone());
+        status.err = types::message::UNHEALTHY.into();
+        self.apply(Action::Report { task, status });
+    }
+
     fn set_node(&mut self, n: u128, state: NodeState, addr: &str) {
         let mut there = Node::clone(self.state.nodes().get(node(n)).unwrap());
         there.status.state = state;
@@ -358,6 +365,36 @@ fn tasks_that_do_not_serve_are_found_by_their_own_names_only() {
 }
 
 #[test]
+fn the_last_endpoints_keep_the_name_until_a_better_task_runs() {
+    let mut harness = Harness::new();
+    harness.run(1, "db", HERE, &[0], Some("10.0.0.2"));
+    harness.run(2, "db", THERE, &[0], Some("10.0.0.2"));
+    harness.run(3, "client", HERE, &[0], None);
+    let endpoints = |harness: &Harness| harness.resolve("10.0.0.12", "tasks.db");
+
+    harness.fail_check(1);
+    assert_eq!(endpoints(&harness), addresses(&["10.0.0.11"]));
+    harness.fail_check(2);
+    assert_eq!(endpoints(&harness), addresses(&["10.0.0.10", "10.0.0.11"]));
+    assert_eq!(harness.resolve("10.0.0.12", "db"), addresses(&["10.0.0.2"]));
+    assert_eq!(harness.resolve("10.0.0.10", "db"), addresses(&["10.0.0.10"]), "its own check");
+
+    harness.set_node(THERE, NodeState::Down, "192.0.2.2");
+    assert_eq!(endpoints(&harness), addresses(&["10.0.0.10"]));
+    harness.report(1, TaskState::Failed);
+    assert_eq!(endpoints(&harness), addresses(&["10.0.0.11"]));
+
+    harness.run(4, "db", HERE, &[0], Some("10.0.0.2"));
+    assert_eq!(endpoints(&harness), addresses(&["10.0.0.13"]));
+
+    // A task that was given up never gets traffic again.
+    let task = TaskId::from_u128(2).unwrap();
+    harness.apply(Action::Desire { task, state: TaskState::Shutdown });
+    harness.report(4, TaskState::Failed);
+    assert_eq!(endpoints(&harness), addresses(&[]));
+}
+
+#[test]
 fn resolves_names_only_on_networks_of_the_client() {
     let mut harness = Harness::new();
     harness.run(1, "proxy", HERE, &[0, 1], None);
@@ -498,6 +535,7 @@ fn an_address_is_lent_to_a_replacement_until_one_of_the_two_is_stopped() {
 enum Event {
     Run(u128, usize),
     Report(u128, bool),
+    FailCheck(u128),
     Node(bool, u8),
     Sync,
 }
@@ -506,6 +544,7 @@ fn event() -> impl Strategy<Value = Event> {
     prop_oneof![
         4 => (1..3u128, 0..3usize).prop_map(|(on, networks)| Event::Run(on, networks)),
         3 => (1..40u128, any::<bool>()).prop_map(|(n, ends)| Event::Report(n, ends)),
+        4 => (1..6u128).prop_map(Event::FailCheck),
         1 => (any::<bool>(), 0..4u8).prop_map(|(up, addr)| Event::Node(up, addr)),
         3 => Just(Event::Sync),
     ]
@@ -539,7 +578,8 @@ proptest! {
                     harness.set_node(THERE, state, &format!("192.0.2.{addr}"));
                 }
                 Event::Sync => sync(&mut subscription, &harness.registry, &mut attached),
-                Event::Report(..) => {}
+                Event::FailCheck(n) if n <= tasks => harness.fail_check(n),
+                Event::Report(..) | Event::FailCheck(_) => {}
             }
         }
         sync(&mut subscription, &harness.registry, &mut attached);

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backoff::Backoff;
+use types::assignment::AssignmentOptions;
 use types::message::{UNHEALTHY, VANISHED};
 use types::task::{ContainerStatus, message};
 use types::{Task, TaskReason, TaskState, TaskStatus, Timestamp, defaults};
@@ -505,9 +506,21 @@ impl TaskMachine {
 
     fn handle_stopped(&mut self, now: Timestamp) {
         self.stopped = true;
-        if self.assigned && !self.status.state.is_terminal() {
+        if !self.assigned || self.status.state.is_terminal() {
+            return;
+        }
+
+        if self.is_kept_unhealthy() {
+            self.fail(TaskReason::Unhealthy, self.status.err.to_string(), now);
+        } else {
             self.end(TaskReason::Ordered, "shutdown", now);
         }
+    }
+
+    /// Whether the task fails its check, and runs only because the leader decides when it stops.
+    fn is_kept_unhealthy(&self) -> bool {
+        let options = self.assignment.as_deref().map(AssignmentOptions::of);
+        self.status.fails_health_check() && options.is_some_and(|options| options.keeps_unhealthy)
     }
 
     fn handle_failure(&mut self, operation: Operation, failure: Failure, now: Timestamp) {

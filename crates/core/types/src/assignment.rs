@@ -18,6 +18,9 @@ const LOCAL_IMAGE_LABEL: &str = "swarmd.local-image-fallback";
 /// The container label of [`Order::Member`], with the name. The container has it too.
 pub const MEMBER_LABEL: &str = "swarmd.member";
 
+/// The container label of [`Order::KeepUnhealthy`], with an empty value. The container has it too.
+pub const KEEP_UNHEALTHY_LABEL: &str = "swarmd.keep-unhealthy";
+
 /// The volume label of [`Order::RequireVolume`], with the value `true`. Read it with
 /// [`Mount::must_exist`](crate::container::Mount::must_exist).
 pub const MUST_EXIST_LABEL: &str = "swarm.volume.must-exist";
@@ -31,6 +34,9 @@ pub enum Order<'a> {
     AllowLocalImage,
     /// The task is the member of a set with this name, and keeps running while it is unhealthy.
     Member(&'a str),
+    /// Once the task has been healthy, the node reports a failing check and leaves the decision to
+    /// the leader.
+    KeepUnhealthy,
     /// The node must not create the volume of the mounts with this source.
     RequireVolume(&'a str),
 }
@@ -53,6 +59,11 @@ impl Order<'_> {
                     container.labels.insert(MEMBER_LABEL.to_owned(), name.to_owned());
                 }
             }
+            Self::KeepUnhealthy => {
+                if let Some(container) = spec.task.container_mut() {
+                    container.labels.insert(KEEP_UNHEALTHY_LABEL.to_owned(), String::new());
+                }
+            }
             Self::RequireVolume(source) => {
                 let mounts = spec.task.container_mut().into_iter().flat_map(|c| &mut c.mounts);
                 for mount in mounts.filter(|mount| mount.source == source) {
@@ -73,6 +84,8 @@ pub struct AssignmentOptions {
     pub allows_local_image: bool,
     /// See [`Order::Member`].
     pub is_member: bool,
+    /// See [`Order::KeepUnhealthy`].
+    pub keeps_unhealthy: bool,
 }
 
 impl AssignmentOptions {
@@ -81,11 +94,13 @@ impl AssignmentOptions {
         let labels = &assignment.service_annotations().labels;
         let millis = labels.get(FIRST_START_LABEL).and_then(|text| text.parse().ok());
         let container = assignment.spec().container();
+        let has_label = |key: &str| container.is_some_and(|spec| spec.labels.contains_key(key));
 
         Self {
             first_start: millis.map(Duration::from_millis),
             allows_local_image: labels.contains_key(LOCAL_IMAGE_LABEL),
-            is_member: container.is_some_and(|spec| spec.labels.contains_key(MEMBER_LABEL)),
+            is_member: has_label(MEMBER_LABEL),
+            keeps_unhealthy: has_label(KEEP_UNHEALTHY_LABEL),
         }
     }
 }
@@ -122,6 +137,7 @@ mod tests {
         Order::FirstStart(deadline).add_to(&mut sent);
         Order::AllowLocalImage.add_to(&mut sent);
         Order::Member("db-2").add_to(&mut sent);
+        Order::KeepUnhealthy.add_to(&mut sent);
         Order::RequireVolume("data").add_to(&mut sent);
 
         assert_eq!(
@@ -129,7 +145,7 @@ mod tests {
             ["swarmd.first-start=600000", "swarmd.local-image-fallback="]
         );
         let container = sent.spec().container().unwrap();
-        assert_eq!(pairs(&container.labels), ["swarmd.member=db-2"]);
+        assert_eq!(pairs(&container.labels), ["swarmd.keep-unhealthy=", "swarmd.member=db-2"]);
         let volume = container.mounts[0].volume.as_ref().unwrap();
         assert_eq!(pairs(&volume.labels), ["swarm.volume.must-exist=true"]);
         assert_eq!(container.mounts[1].volume, None);
@@ -138,6 +154,7 @@ mod tests {
             first_start: Some(deadline),
             allows_local_image: true,
             is_member: true,
+            keeps_unhealthy: true,
         };
         assert_eq!(AssignmentOptions::of(&sent), expected);
         assert_eq!(AssignmentOptions::of(&stored), AssignmentOptions::default());

@@ -193,6 +193,9 @@ pub const ADMISSION: u32 = 5;
 /// Tasks outlive a short absence of their node. An earlier leader would stop them.
 pub const ABSENT_TASKS: u32 = 6;
 
+/// The leader replaces unhealthy tasks. Under an earlier leader, they would run forever.
+pub const REPAIRS: u32 = 6;
+
 /// The binding of a login service outlives the service that has its URL.
 pub const FORMER_BINDINGS: u32 = 6;
 

@@ -94,8 +94,8 @@ impl TaskStatus {
         self.state == TaskState::Starting && prefixes.iter().any(|text| self.err.starts_with(text))
     }
 
-    /// Returns whether the task keeps running although it fails its health check, as a member of a
-    /// set does. Nodes report that only as a message.
+    /// Returns whether the task keeps running although it fails its health check. Nodes report that
+    /// only as a message.
     pub fn fails_health_check(&self) -> bool {
         matches!(self.state, TaskState::Starting | TaskState::Running)
             && self.err.starts_with(message::UNHEALTHY)

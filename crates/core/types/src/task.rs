@@ -262,6 +262,19 @@ impl Task {
         self.status.state.is_active()
     }
 
+    /// Returns whether the task has been healthy, and now runs with a failing check. Members of a
+    /// set do not count, because they are never replaced for that.
+    pub fn is_unhealthy_replica(&self) -> bool {
+        self.status.state == TaskState::Running
+            && self.status.fails_health_check()
+            && !crate::members::is_member(&self.service_spec)
+    }
+
+    /// Returns whether an unhealthy replica was asked to stop, which makes its end a failure.
+    pub fn is_stopping_as_unhealthy(&self) -> bool {
+        self.desired_state == TaskState::Shutdown && self.is_unhealthy_replica()
+    }
+
     /// Whether the task is meant to run and can still do so.
     pub fn is_runnable(&self) -> bool {
         self.desired_state <= TaskState::Complete && !self.status.state.is_terminal()

@@ -35,10 +35,42 @@ pub(crate) struct CommandSettings {
     is_balanced: bool,
     /// Whether to report the exit without its code while the engine is unreachable.
     reports_exit_early: bool,
-    /// Whether the task is a member of a set, whose health is reported while it runs.
-    is_member: bool,
+    /// When a failing health check is reported, instead of ending the task.
+    health_reports: HealthReports,
     /// Whether the task's status says that it fails its health check.
     pub(crate) is_unhealthy: bool,
+}
+
+/// The part of a task's life in which the executor keeps it running although its check fails.
+#[derive(Debug, Clone, Copy, Default)]
+enum HealthReports {
+    #[default]
+    Never,
+    /// After it has been healthy, as for a replica that the leader repairs.
+    OnceRunning,
+    /// From its start, as for a member of a set.
+    Always,
+}
+
+impl HealthReports {
+    fn of(task: &Task) -> Self {
+        let options = AssignmentOptions::of(task);
+        if options.is_member {
+            Self::Always
+        } else if options.keeps_unhealthy {
+            Self::OnceRunning
+        } else {
+            Self::Never
+        }
+    }
+
+    fn are_sent_during(self, command: &Command) -> bool {
+        match self {
+            Self::Never => false,
+            Self::OnceRunning => matches!(command, Command::Wait),
+            Self::Always => matches!(command, Command::Start(_) | Command::Wait),
+        }
+    }
 }
 
 impl CommandSettings {
@@ -56,7 +88,7 @@ impl CommandSettings {
             drain,
             is_balanced: has_ports || !task.networks.is_empty(),
             reports_exit_early: gets_requests && !runs_once && !task.is_unmanaged(),
-            is_member: AssignmentOptions::of(task).is_member,
+            health_reports: HealthReports::of(task),
             is_unhealthy: false,
         }
     }
@@ -92,7 +124,7 @@ impl CommandRunner {
             logs.before(task, &command).await;
         }
 
-        let work = if settings.is_member && matches!(command, Command::Start(_) | Command::Wait) {
+        let work = if settings.health_reports.are_sent_during(&command) {
             Box::pin(self.call_until_health_changes(task, command, settings)).left_future()
         } else {
             self.call_executor(task, command, settings).right_future()

@@ -94,8 +94,17 @@ impl Phase {
 
 /// Returns whether a container is a member of a set.
 pub(crate) fn is_set_member(inspect: &ContainerInspectResponse) -> bool {
+    has_label(inspect, types::assignment::MEMBER_LABEL)
+}
+
+/// Returns whether a container that has started keeps running while its check fails.
+pub(crate) fn is_kept_unhealthy(inspect: &ContainerInspectResponse) -> bool {
+    is_set_member(inspect) || has_label(inspect, types::assignment::KEEP_UNHEALTHY_LABEL)
+}
+
+fn has_label(inspect: &ContainerInspectResponse, key: &str) -> bool {
     let labels = inspect.config.as_ref().and_then(|config| config.labels.as_ref());
-    labels.is_some_and(|labels| labels.contains_key(types::assignment::MEMBER_LABEL))
+    labels.is_some_and(|labels| labels.contains_key(key))
 }
 
 /// The task a container belongs to.

@@ -500,7 +500,7 @@ impl Lifecycle {
                 Ok(Some(Phase::Ended { exit, .. })) => {
                     break self.with_exit_cause(task, exit).await?;
                 }
-                Ok(Some(Phase::Unhealthy(_, grace))) if !entry.observed().is_set_member => {
+                Ok(Some(Phase::Unhealthy(_, grace))) if !entry.observed().is_kept_unhealthy => {
                     self.stop_unhealthy(task, grace).await?;
                     continue;
                 }
@@ -730,6 +730,7 @@ async fn wait_for_change(changes: &mut watch::Receiver<u64>, pause: Duration) {
 fn observe(inspect: &ContainerInspectResponse, entry: &Entry) -> Phase {
     entry.set_joined(joined_container(inspect));
     entry.observed().is_set_member = crate::inspect::is_set_member(inspect);
+    entry.observed().is_kept_unhealthy = crate::inspect::is_kept_unhealthy(inspect);
     Phase::of(inspect)
 }
 

@@ -33,6 +33,8 @@ pub(crate) struct Observed {
     pub(crate) unhealthy: Option<String>,
     /// It is a member of a set, and so keeps running while it is unhealthy.
     pub(crate) is_set_member: bool,
+    /// Once it has started, only the leader has it stopped for a failing check.
+    pub(crate) is_kept_unhealthy: bool,
     /// Its main process, if that was seen on this machine.
     pub(crate) process: Option<ContainerStatus>,
     /// It is being stopped, so no other container may join its network namespace.

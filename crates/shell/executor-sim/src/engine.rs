@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use executor::{
     CommandInput, CommandOutput, ExecCommand, ExecError, Exit, ExitCause, FoundState, FoundTask,
-    LogChunk, LogOptions, LogStream, Output, RunningCommand, Started, TaskRun,
+    Health, LogChunk, LogOptions, LogStream, Output, RunningCommand, Started, TaskRun,
 };
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -312,6 +312,22 @@ impl SimEngine {
                 None => changed.await,
             }
         }
+    }
+
+    pub(crate) async fn health_changed(&self, id: TaskId, was_failing: bool) -> Health {
+        match self.unhealthy_at(id) {
+            Some(time) if !was_failing => {
+                tokio::time::sleep_until(time).await;
+                Health::Failing("the simulated check failed".to_owned())
+            }
+            _ => std::future::pending().await,
+        }
+    }
+
+    fn unhealthy_at(&self, id: TaskId) -> Option<Instant> {
+        let tasks = self.lock();
+        let record = tasks.by_id.get(&id)?;
+        Some(record.run.as_ref()?.running_at + record.script.healthy?)
     }
 
     pub(crate) async fn stop(&self, id: TaskId) {

@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use executor::{
-    BoxFuture, ExecCommand, ExecError, Executor, Exit, FoundTask, LogOptions, LogStream,
+    BoxFuture, ExecCommand, ExecError, Executor, Exit, FoundTask, Health, LogOptions, LogStream,
     RunningCommand, Started, TaskRun,
 };
 use run_options::{EngineFacts, Offer};
@@ -102,7 +102,7 @@ impl SimExecutor {
 }
 
 impl Executor for SimExecutor {
-    executor::without_engine!(except volumes);
+    executor::without_engine!(except volumes and health);
 
     fn volumes(&self) -> Option<&dyn executor::Volumes> {
         Some(self.volumes.as_deref()?)
@@ -164,6 +164,10 @@ impl Executor for SimExecutor {
 
     fn wait(&self, task: TaskId) -> BoxFuture<'_, Result<Exit, ExecError>> {
         Box::pin(self.engine.wait(task))
+    }
+
+    fn health_changed(&self, task: TaskId, was_failing: bool) -> BoxFuture<'_, Health> {
+        Box::pin(self.engine.health_changed(task, was_failing))
     }
 
     fn stop(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {

@@ -22,6 +22,8 @@ pub struct Script {
     pub fail_start: Option<String>,
     /// `sim.fail-rate`: share of tasks whose start is rejected, 0–1, drawn by seed and task id.
     pub fail_rate: f64,
+    /// `sim.healthy-ms`: time after which its health check fails for good; `None` is never.
+    pub healthy: Option<Duration>,
     /// `sim.stop-delay-ms`: time between the stop signal and the end.
     pub stop_delay: Duration,
     /// `sim.log`: written to standard output at the start, line by line.
@@ -38,6 +40,7 @@ impl Default for Script {
             fail_prepare: None,
             fail_start: None,
             fail_rate: 0.0,
+            healthy: None,
             stop_delay: Duration::ZERO,
             log: String::new(),
         }
@@ -77,6 +80,7 @@ impl Script {
             "fail-prepare" => self.fail_prepare = Some(value.to_owned()),
             "fail-start" => self.fail_start = Some(value.to_owned()),
             "fail-rate" => self.fail_rate = rate(value)?,
+            "healthy-ms" => self.healthy = Some(millis()?),
             "stop-delay-ms" => self.stop_delay = millis()?,
             "log" => value.clone_into(&mut self.log),
             _ => return None,

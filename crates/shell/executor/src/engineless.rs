@@ -9,13 +9,21 @@ pub use types::{ContainerSpec, TaskId};
 #[macro_export]
 macro_rules! without_engine {
     () => {
-        $crate::without_engine!(except volumes);
+        $crate::without_engine!(except volumes and health);
+
+        fn health_changed(
+            &self,
+            _: $crate::engineless::TaskId,
+            _: bool,
+        ) -> $crate::BoxFuture<'_, $crate::Health> {
+            Box::pin(std::future::pending())
+        }
 
         fn volumes(&self) -> Option<&dyn $crate::Volumes> {
             None
         }
     };
-    (except volumes) => {
+    (except volumes and health) => {
         fn resolve<'a>(
             &'a self,
             _: &'a str,
@@ -25,14 +33,6 @@ macro_rules! without_engine {
         }
 
         fn vanished(&self, _: $crate::engineless::TaskId) -> $crate::BoxFuture<'_, $crate::Exit> {
-            Box::pin(std::future::pending())
-        }
-
-        fn health_changed(
-            &self,
-            _: $crate::engineless::TaskId,
-            _: bool,
-        ) -> $crate::BoxFuture<'_, $crate::Health> {
             Box::pin(std::future::pending())
         }
 

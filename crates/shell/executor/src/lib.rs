@@ -125,8 +125,9 @@ pub trait Executor: Send + Sync + 'static {
     /// returns the exit.
     fn vanished(&self, task: TaskId) -> BoxFuture<'_, Exit>;
 
-    /// Completes when the health of a member of a set differs from what the caller knows. Unlike
-    /// other tasks, a member is not stopped when its check fails.
+    /// Completes when the health of a task differs from what the caller knows. It is called for
+    /// the tasks that are not stopped when their check fails: members of a set, and those with
+    /// [`Order::KeepUnhealthy`](types::assignment::Order::KeepUnhealthy).
     fn health_changed(&self, task: TaskId, was_failing: bool) -> BoxFuture<'_, Health>;
 
     /// Sends the stop signal, kills the task after its grace period, and waits for the exit.

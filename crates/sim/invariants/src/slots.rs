@@ -32,7 +32,9 @@ pub(crate) fn check(
     // later step of the transaction may have changed the policy in effect.
     let known = before.services().get(service.id);
     let starts_first = known.into_iter().chain([service]).any(|s| may_start_first(s));
-    let beside = created && (starts_first || crate::reboots::replaces_evacuated_task(before, task));
+    let repairs = slot.iter().any(|t| t.is_runnable() && t.is_unhealthy_replica());
+    let beside = created
+        && (starts_first || repairs || crate::reboots::replaces_evacuated_task(before, task));
     if task.desired_state == goal && (created || held) && !beside {
         slot_is_free(after, task, &slot, commit)?;
     }

@@ -46,6 +46,7 @@ pub(crate) fn check((before, after): (&State, &State), diff: &Diff<Task>) -> Ver
             || [before, after].iter().any(|s| crate::volumes::is_stopped_by_replication(s, task))
             || crate::volumes::is_pinned_elsewhere(before, after, task)
             || is_preempted(before, task)
+            || (old.is_unhealthy_replica() && !is_absent)
             || reason(before)
             || reason(after)
             || is_replaced,

@@ -39,6 +39,8 @@ pub fn run(world: &mut World, line: &str) -> Outcome {
         "volume" => crate::volumes::run(world, rest),
         "must-exist" => crate::volumes::must_exist(world, one(rest)?),
         "kill" => kill(world, one(rest)?),
+        "fail-check" => report_health(world, one(rest)?, types::message::UNHEALTHY),
+        "pass-check" => report_health(world, one(rest)?, ""),
         "wait" => wait(world, duration(one(rest)?)?),
         "leader-change" => {
             world.leader.restart(world.now);
@@ -266,6 +268,12 @@ fn kill(world: &mut World, name: &str) -> Outcome {
     let task = show::task(world, name)?;
     let error = Some("task: killed by the script");
     world.act(status_report(task, TaskState::Failed, error, world.now))?;
+    settled(world)
+}
+
+fn report_health(world: &mut World, name: &str, error: &str) -> Outcome {
+    let task = show::running_task(world, name)?;
+    world.act(status_report(task, TaskState::Running, Some(error), world.now))?;
     settled(world)
 }
 

@@ -45,6 +45,14 @@ pub(crate) fn task<'w>(world: &'w World, wanted: &str) -> Result<&'w Arc<Task>, 
     newest.ok_or_else(|| format!("no task {wanted}"))
 }
 
+/// Finds the oldest running task of a slot by the slot's name.
+pub(crate) fn running_task<'w>(world: &'w World, wanted: &str) -> Result<&'w Arc<Task>, String> {
+    let tasks = world.state.tasks().iter();
+    let running = tasks.filter(|task| task.status.state == TaskState::Running);
+    let oldest = running.filter(|task| name(world, task) == wanted).min_by_key(|task| age(task));
+    oldest.ok_or_else(|| format!("no running task {wanted}"))
+}
+
 fn image(task: &Task) -> &str {
     task.spec().container().map_or("", |c| &c.image)
 }

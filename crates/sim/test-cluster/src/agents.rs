@@ -103,7 +103,8 @@ impl Agents {
             };
             if is_up(state, task) && *self.due.entry((id, next)).or_insert(now.plus(delay)) <= now {
                 self.due.retain(|(other, _), _| *other != id);
-                let has_error = self.reports_errors || task.status.is_unconfirmed();
+                let has_error = (self.reports_errors && !task.is_stopping_as_unhealthy())
+                    || task.status.is_unconfirmed();
                 let error = has_error.then(|| error(task, next));
                 steps.push(Step::unguarded(status_report(task, next, error.as_deref(), now)));
             } else {
@@ -124,6 +125,7 @@ impl Agents {
         let timing = self.timings.get(image(task)).unwrap_or(&self.timing);
         let may_start = state == Ready || (state < Ready && self.skips_ready);
         match self.behaviours.get(image(task)).copied().unwrap_or_default() {
+            _ if task.is_stopping_as_unhealthy() => Some((Failed, timing.stop)),
             _ if desired >= Shutdown => Some((Shutdown, timing.stop)),
             _ if task.status.is_unconfirmed() => Some((Running, Duration::ZERO)),
             Behaviour::Slow => (state < Preparing).then_some((Preparing, Duration::ZERO)),

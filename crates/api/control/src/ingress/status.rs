@@ -246,7 +246,7 @@ fn of_route(
             .or(route.url().map(str::to_owned))
             .unwrap_or_default(),
         ready_tasks: serving(state, service.id)
-            .filter(|(_, node)| !state.is_node_lost(*node))
+            .filter(|(task, node)| task.status.is_healthy() && !state.is_node_lost(*node))
             .count() as u32,
         weight: route.weight.map(u32::from),
         responses,

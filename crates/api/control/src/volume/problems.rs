@@ -46,7 +46,14 @@ pub(crate) fn hint(state: &State, task: &Task) -> Option<String> {
 fn waiting(state: &State, volume: &str, task: &Task) -> Option<pb::VolumeProblem> {
     let cause = cause_of_wait(state, task).filter(|cause| cause.volume == volume)?;
     let why = crate::task::stranded(state, task).unwrap_or_else(|| task.status.err.to_string());
-    let message = format!("task {} is not running: {why}", short_name(task));
+
+    // A node is also down while its engine hangs, and its containers then keep running.
+    let name = short_name(task);
+    let message = if state.is_stranded(task) {
+        format!("the state of task {name} is unknown: {why}")
+    } else {
+        format!("task {name} is not running: {why}")
+    };
     Some(problem("waiting", message, cause.hint))
 }
 

@@ -25,6 +25,9 @@ const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 const UNHEALTHY_REMEDY: &str = "an unhealthy task gets no traffic and is replaced; correct the \
     check, raise its `start_period`, or turn it off with `healthcheck: {disable: true}`";
 
+const TURNED_UNHEALTHY_REMEDY: &str = "the task passed its check at first; correct the service or \
+    what it depends on, or raise the check's `retries`";
+
 const UNHEALTHY_MEMBER_REMEDY: &str = "an unhealthy member keeps running, and the others wait for \
     it; correct the member or its check, or raise its `start_period`";
 
@@ -118,6 +121,7 @@ pub(super) async fn find(
         TaskState::Complete => "exited with code 0".to_owned(),
         TaskState::Starting if target.job => "is still starting".to_owned(),
         TaskState::Starting => "is not healthy yet".to_owned(),
+        TaskState::Running if why.starts_with(UNHEALTHY) => format!("is unhealthy: {why}"),
         TaskState::Running => "is still running".to_owned(),
         _ => format!("failed: {why}"),
     };
@@ -131,10 +135,10 @@ pub(super) async fn find(
             _ => Box::pin(last_lines(client, &task.id)).await,
         },
         hint: format!("`swarmctl logs {id}` shows all output of this task"),
-        remedy: why.starts_with(UNHEALTHY).then_some(if state(task) > TaskState::Running {
-            UNHEALTHY_REMEDY
-        } else {
-            UNHEALTHY_MEMBER_REMEDY
+        remedy: why.starts_with(UNHEALTHY).then_some(match state(task) {
+            TaskState::Starting => UNHEALTHY_MEMBER_REMEDY,
+            TaskState::Running => TURNED_UNHEALTHY_REMEDY,
+            _ => UNHEALTHY_REMEDY,
         }),
     })
 }

@@ -409,3 +409,30 @@ fn every_terminal_state_has_a_reason() {
         assert_eq!(reason_after(&outcome, |_| {}), Some(reason));
     }
 }
+
+#[test]
+fn a_replica_that_is_stopped_while_it_is_unhealthy_has_failed() {
+    for (recovers, state, error) in
+        [(false, Failed, "its health check failed: no disk"), (true, Shutdown, "")]
+    {
+        let mut rig = connected();
+        let id = task_id(1);
+        let mut assignment = std::sync::Arc::new(task(id, &[]));
+        types::assignment::Order::KeepUnhealthy.add_to(&mut assignment);
+        rig.assign(types::Task::clone(&assignment));
+        rig.settle();
+
+        let mut changes = vec![CommandOutcome::Unhealthy("no disk".to_owned())];
+        changes.extend(recovers.then_some(CommandOutcome::Recovered));
+        for change in changes {
+            let attempt = rig.in_flight.remove(&id).unwrap().attempt;
+            rig.answer(id, attempt, change);
+            assert_eq!(rig.state(id), Running);
+        }
+
+        rig.desire(id, Shutdown);
+        rig.settle();
+        let status = rig.status(id);
+        assert_eq!((status.state, &*status.err), (state, error));
+    }
+}

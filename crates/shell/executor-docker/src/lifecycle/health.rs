@@ -1,4 +1,4 @@
-//! Follows the health of a member of a set, which keeps running while its check fails.
+//! Follows the health of a task that keeps running while its check fails.
 
 use executor::Health;
 use types::TaskId;
@@ -18,12 +18,15 @@ impl Lifecycle {
                 continue;
             };
 
+            let has_check = container.state.as_ref().is_some_and(|state| state.health.is_some());
             match Phase::of(&container) {
                 Phase::Running(_) if was_failing => return Health::Passing,
                 Phase::Unhealthy(..) if !was_failing => {
                     let output = container.state.as_ref().and_then(inspect::failed_check);
                     return Health::Failing(output.unwrap_or_default());
                 }
+                // A container without a check need not be inspected again.
+                Phase::Running(_) if !has_check => return std::future::pending().await,
                 _ => wait_for_change(&mut changes, RECHECK_INTERVAL).await,
             }
         }
