@@ -395,6 +395,20 @@ fn the_last_endpoints_keep_the_name_until_a_better_task_runs() {
 }
 
 #[test]
+fn a_member_whose_check_fails_is_never_a_last_endpoint() {
+    let mut harness = Harness::new();
+    let mut member = harness.task(1, "db", HERE, &[0], None);
+    let options = &mut Arc::make_mut(&mut member.service_spec).options;
+    options.members = Some(types::members::Members::Named("pair".to_owned()));
+    harness.apply(Action::Create(Object::from(member)));
+    harness.run(2, "client", HERE, &[0], None);
+    assert_eq!(harness.resolve("10.0.0.11", "tasks.db"), addresses(&["10.0.0.10"]));
+
+    harness.fail_check(1);
+    assert_eq!(harness.resolve("10.0.0.11", "tasks.db"), addresses(&[]));
+}
+
+#[test]
 fn resolves_names_only_on_networks_of_the_client() {
     let mut harness = Harness::new();
     harness.run(1, "proxy", HERE, &[0, 1], None);
