@@ -390,6 +390,8 @@ impl Cluster {
             }
         };
         let node = &self.nodes[node];
+        // The load of the test machine must not make its nodes impaired.
+        command.env("SWARMD_SIMULATED_ROOT", "/nonexistent");
         command.envs(node.environment.iter().map(|(k, v)| (k, v)));
         command.args(verb);
         command.arg("--state-dir").arg(&node.state_dir);

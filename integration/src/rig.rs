@@ -187,6 +187,15 @@ impl Rig {
         self.hosts(&["delay", &host, &ms, &jitter]).map(drop)
     }
 
+    /// Limits the memory of a host to what it uses now, plus `spare_mib`. The rig needs cgroup v1
+    /// for this.
+    ///
+    /// # Errors
+    /// If the script fails.
+    pub fn leave_memory(&self, host: usize, spare_mib: u64) -> anyhow::Result<()> {
+        self.hosts(&["spare", &host.to_string(), &(spare_mib << 20).to_string()]).map(drop)
+    }
+
     /// Removes all network faults.
     ///
     /// # Errors

@@ -42,6 +42,14 @@ groups:
           severity: warning
         annotations:
           summary: "Node {{ $labels.object }} reports a network problem."
+      - alert: SwarmdNodeImpaired
+        expr: >-
+          max by (job, object, kind) (swarm_problem{kind=~"node-impaired|node-out-of-memory"})
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Node {{ $labels.object }} has the problem {{ $labels.kind }}."
       - alert: SwarmdNodeDiskFull
         expr: >-
           max by (job, object) (swarm_problem{kind=~"node-disk-full|mount-full"})

@@ -21,8 +21,8 @@ use crate::{open_files, report};
 /// The hidden subcommand under which a task of the process executor runs.
 const SHIM: &str = "task-shim";
 
-/// If this process is a task's shim, applies the tasks' limit of open files and returns the task's
-/// directory.
+/// If this process is a task's shim, applies the tasks' limit of open files and OOM score, and
+/// returns the task's directory.
 pub(crate) fn become_shim() -> Option<PathBuf> {
     let args: Vec<OsString> = std::env::args_os().collect();
     let (limit, dir) = match &args[..] {
@@ -33,6 +33,7 @@ pub(crate) fn become_shim() -> Option<PathBuf> {
         // Lowering a soft limit is always allowed.
         let _before = open_files::set_soft(limit);
     }
+    sandbox::reset_oom_score(std::process::id());
     Some(PathBuf::from(dir))
 }
 

@@ -17,6 +17,7 @@ mod journal;
 mod keep_alive;
 mod leave;
 mod lifecycle;
+mod locked_pages;
 mod log_writer;
 mod logging;
 #[cfg(test)]
@@ -134,6 +135,7 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Proxy => {
             // Close the raft log's files, which this process inherited across `exec`.
             executor_process::inherited::close();
+            locked_pages::lock_before_dropping_root();
             ingress_proxy::process::main().context("cannot run the ingress proxy")?;
             Ok(exit::DONE)
         }

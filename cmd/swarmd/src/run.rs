@@ -25,6 +25,7 @@ pub(crate) fn node(
     }
     logging::start(&common)?;
     open_files::raise();
+    crate::locked_pages::lock();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()

@@ -36,6 +36,7 @@ mod follow;
 mod forcing;
 mod idle;
 mod images;
+mod impaired;
 mod ingress;
 mod ingress_middleware;
 mod ingress_sites;

@@ -26,6 +26,7 @@ mod generations;
 mod host_paths;
 mod hosts;
 mod images;
+mod impaired;
 mod import;
 mod ingress;
 mod ipv6;

@@ -29,6 +29,7 @@ pub(crate) async fn run(client: &Client, args: &StatusArgs) -> Result<()> {
     if status.has_quorum {
         crate::node::problems::warn_of_all(client).await;
         super::encryption::warn(&super::encryption::status(client).await.unwrap_or_default());
+        crate::node::problems::warn_of_impaired(&status.impaired_nodes);
         crate::node::problems::warn_of_disks(&status.nodes_with_full_disk);
         crate::volume::warn::print_cluster_problems(client, pins_volumes(&status)).await;
         crate::volume::backup::show::warn(&crate::volume::backup::show::health(client).await);

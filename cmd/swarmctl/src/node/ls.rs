@@ -80,6 +80,9 @@ pub(super) async fn run(client: &Client, args: &LsArgs) -> Result<()> {
     let mut listing = listing(&nodes, &status.node_id);
     add_encryption(&mut listing, &nodes, &encryption);
     for (row, node) in listing.rows.iter_mut().zip(&nodes) {
+        let impaired = status.impaired_nodes.iter().find(|impaired| impaired.node_id == node.id);
+        row.insert("Impaired".into(), impaired.map_or("", |it| it.reason.as_str()).into());
+
         let summary = provision::reboot::summary(&reboots, &node.id);
         row.insert("Reboot".into(), summary.into());
         if !summary.is_empty() {
@@ -91,6 +94,7 @@ pub(super) async fn run(client: &Client, args: &LsArgs) -> Result<()> {
 
     encryption::warn(&encryption);
     problems::warn(&nodes);
+    problems::warn_of_impaired(&status.impaired_nodes);
     problems::warn_of_disks(&status.nodes_with_full_disk);
     Ok(())
 }
@@ -114,6 +118,7 @@ fn listing(nodes: &[Node], local_node_id: &str) -> Listing {
             ("Encryption", "ENCRYPTION"),
             ("DataPathAddr", "DATA PATH ADDRESS"),
             ("Reboot", "REBOOT"),
+            ("Impaired", "IMPAIRED"),
         ],
         table: Some(TABLE),
         rows: nodes.iter().map(|node| row(node, local_node_id)).collect(),

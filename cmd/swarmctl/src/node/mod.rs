@@ -83,9 +83,14 @@ pub(crate) async fn run(client: &Client, selection: &Selection, command: Command
         }
         Command::Inspect { nodes, args } => {
             let mut found = Vec::new();
+            let mut ids = Vec::new();
             for name in &nodes {
-                found.push(resolve::node(client, name).await.map(|n| show::node::node(&n)));
+                let node = resolve::node(client, name).await;
+                ids.extend(node.iter().map(|node| node.id.clone()));
+                found.push(node.map(|n| show::node::node(&n)));
             }
+
+            problems::warn_if_impaired(client, &ids).await;
             inspect::print(found, &args)
         }
         Command::Ps { query: args, nodes } => {

@@ -1,9 +1,10 @@
-//! Warnings about the network and disk problems that nodes report.
+//! Warnings about impaired nodes, and the network and disk problems that nodes report.
 
 use std::time::Duration;
 
 use types::conditions::{EngineLabel, NodeConditions};
 use wire::api::{self, Node};
+use wire::swarm::v1::{ImpairedNode, StatusRequest};
 
 use crate::client::Client;
 use crate::out;
@@ -43,6 +44,29 @@ pub(crate) fn warn_of_disks(names: &[String]) {
     }
     if let more @ 1.. = names.len().saturating_sub(LINES_MAX) {
         out::note(&format!("warning: the disks of {more} more nodes are almost full"));
+    }
+}
+
+/// Warns of these impaired nodes.
+pub(crate) fn warn_of_impaired(nodes: &[ImpairedNode]) {
+    for node in nodes.iter().take(LINES_MAX) {
+        let name = out::escape::line(&node.name);
+        let reason = out::escape::line(&node.reason);
+        out::note(&format!("warning: node {name} is impaired: {reason}"));
+    }
+    if nodes.len() > LINES_MAX {
+        out::note("warning: more nodes are impaired");
+    }
+}
+
+/// Warns of those nodes with these IDs that are impaired. Docker's form of a node cannot say so.
+pub(crate) async fn warn_if_impaired(client: &Client, ids: &[String]) {
+    let status =
+        tokio::time::timeout(REQUEST_TIMEOUT, client.cluster().status(StatusRequest {})).await;
+    if let Ok(Ok(status)) = status {
+        let mut impaired = status.into_inner().impaired_nodes;
+        impaired.retain(|node| ids.contains(&node.node_id));
+        warn_of_impaired(&impaired);
     }
 }
 

@@ -4,7 +4,7 @@
 //! hidden values is not enough. Of a node's error, only a known opening is shown.
 
 use cluster_state::State;
-use types::task::{DEADLINE_EXCEEDED, DISPLACED, EVICTED};
+use types::task::{DEADLINE_EXCEEDED, DISPLACED, EVICTED, LEFT_IMPAIRED_NODE};
 use types::{Task, TaskState, message};
 use wire::swarm::v1::Event;
 
@@ -12,7 +12,7 @@ use super::Principal;
 use super::mask::HIDDEN;
 
 /// The openings of errors that quote nothing hidden before their first colon and space.
-const PUBLIC_OPENINGS: [&str; 17] = [
+const PUBLIC_OPENINGS: [&str; 18] = [
     message::NON_ZERO_EXIT,
     message::OUT_OF_MEMORY,
     message::UNHEALTHY,
@@ -29,6 +29,7 @@ const PUBLIC_OPENINGS: [&str; 17] = [
     "pull access denied",
     DISPLACED,
     EVICTED,
+    LEFT_IMPAIRED_NODE,
     DEADLINE_EXCEEDED,
 ];
 

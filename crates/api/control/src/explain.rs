@@ -54,6 +54,7 @@ pub fn of(state: &State, task: &Task, examples_max: usize, now: Timestamp) -> pb
     }
 
     reply.hints.splice(..0, network_advice::hints(state, task));
+    reply.hints.extend(crate::impairment::hints(state, task));
     reply.hints.extend(advice::termination_hint(state, task));
     reply.hints.extend(skipped_runs(state, task));
     reply
@@ -239,6 +240,9 @@ fn to_score(ranked: scheduling::Ranked, strategy: Strategy) -> pb::NodeScore {
 fn describe_ranking(ranked: &scheduling::Ranked, strategy: Strategy) -> String {
     let mut parts: Vec<String> =
         ranked.branches.iter().map(|(name, tasks)| format!("{tasks} in branch {name:?}")).collect();
+    if ranked.is_avoided {
+        parts.push("impaired or short of disk space".to_owned());
+    }
     if !ranked.missed.is_empty() {
         parts.push(format!("does not fulfil {}", ranked.missed.join(", ")));
     }

@@ -28,6 +28,7 @@ pub mod filter;
 pub mod full_disk;
 pub mod hint;
 pub mod image;
+pub mod impairment;
 pub mod ingress;
 pub mod member_sets;
 pub mod network;

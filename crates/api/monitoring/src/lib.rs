@@ -19,5 +19,6 @@ pub mod overview;
 mod problem;
 pub mod problems;
 pub mod replication;
+mod sick_nodes;
 pub mod usage;
 pub mod webhook;

@@ -22,7 +22,7 @@ use super::problem::problem;
 const UPDATE_TIME_MAX: Duration = Duration::from_secs(30 * 60);
 
 /// The hint for problems that `swarmctl doctor` can diagnose.
-const DOCTOR: &str = "`swarmctl doctor` examines the nodes and suggests a fix";
+pub(super) const DOCTOR: &str = "`swarmctl doctor` examines the nodes and suggests a fix";
 
 /// The managers as one of them sees them.
 #[derive(Debug, Clone, Default)]
@@ -52,6 +52,7 @@ pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> 
     let mut problems = of_managers(state, managers);
     problems.extend(managers.observed.iter().cloned());
     problems.extend(of_nodes(state));
+    problems.extend(super::sick_nodes::problems(state, now));
     problems.extend(of_encryption(state));
     problems.retain(|problem| !reboots::is_expected(state, problem));
     problems.extend(reboots::problems(state, now));

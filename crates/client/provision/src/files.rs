@@ -26,7 +26,7 @@ enum Kind {
 }
 
 /// The files to install, at the same paths as in the packages.
-pub(crate) static FILES: [File; 6] = [
+pub(crate) static FILES: [File; 7] = [
     File {
         path: "/usr/lib/systemd/system/swarmd-driver.socket",
         content: include_str!("../../../../packaging/swarmd-driver.socket"),
@@ -35,6 +35,11 @@ pub(crate) static FILES: [File; 6] = [
     File {
         path: "/usr/lib/systemd/system/swarmd-driver@.service",
         content: include_str!("../../../../packaging/swarmd-driver@.service"),
+        kind: Kind::Unit,
+    },
+    File {
+        path: "/usr/lib/systemd/system/system.slice.d/10-swarmd.conf",
+        content: include_str!("../../../../packaging/system.slice.conf"),
         kind: Kind::Unit,
     },
     File {

@@ -108,7 +108,7 @@ struct User {
     holder: Holder,
     /// Whether the task is stopping or being replaced, and two tasks may list one address.
     hands_over: bool,
-    /// Whether the task is stopping or being replaced, on a node that is down or removed.
+    /// Whether the task is stopping or being replaced, on a node that is down, removed or stuck.
     is_node_lost: bool,
 }
 
@@ -120,7 +120,8 @@ impl User {
 
     fn read(view: &State, task: &Task) -> Self {
         let is_stopping = task.desired_state >= TaskState::Shutdown;
-        let is_absent = (is_stopping || task.status.is_unconfirmed()) && is_node_lost(view, task);
+        let is_unreachable = is_node_lost(view, task) || view.is_left_on_stuck_engine(task);
+        let is_absent = (is_stopping || task.status.is_unconfirmed()) && is_unreachable;
         Self {
             hands_over: (is_stopping || is_absent) && view.feature_level() >= ADDRESS_HANDOVER,
             is_node_lost: is_absent,

@@ -151,6 +151,7 @@ fn fields_level(object: &Object) -> Option<u32> {
         Object::Ingress(ingress) if !ingress.former_bindings.is_empty() => {
             Some(types::level::FORMER_BINDINGS)
         }
+        Object::Node(node) if node.outages != <_>::default() => Some(types::level::NODE_OUTAGES),
         Object::Claim(claim) if claim.left_by.is_some() || !claim.former_writers.is_empty() => {
             Some(types::level::ADMISSION)
         }

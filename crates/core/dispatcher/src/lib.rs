@@ -20,6 +20,7 @@ mod labels;
 pub mod limits;
 mod listening;
 mod node;
+mod outages;
 mod repairs;
 mod session_id;
 

@@ -10,6 +10,7 @@
 //! - A task that stays on a drained node until its replacement runs must still fit there. Nothing
 //!   is evicted from a paused node.
 //! - Tasks that [share a network namespace](crate::shared_networks) are kept on one node.
+//! - Tasks that have not started [leave an impaired node](crate::impaired_nodes).
 //!
 //! An eviction sets the desired state to `Shutdown` and records the reason. The replacement waits
 //! until the task has ended, or the slot would run two containers. (SwarmKit reports the task as
@@ -22,13 +23,14 @@ use cluster_state::{Action, Change, Diff, Guard, Plan, State, Step};
 use members::Purpose;
 use spec_diff::Difference;
 use types::service::UpdateState;
-use types::task::{EVICTED, TaskStatus};
+use types::task::{EVICTED, LEFT_IMPAIRED_NODE, TaskStatus};
 use types::{
     Availability, GenericResource, Node, NodeId, Resources, Service, ServiceId, ServiceMode, Task,
     TaskSpec, TaskState, Timestamp,
 };
 
 use crate::budget::{Budget, Guarded};
+use crate::impaired_nodes::ImpairedNodes;
 use crate::node_fit;
 use crate::service_view::ServiceView;
 use crate::shared_networks::{SEPARATED, SharedNetworks};
@@ -50,6 +52,7 @@ pub struct Enforcer {
     /// Whether the first plan is still to come.
     is_first_plan: bool,
     shared_networks: SharedNetworks,
+    impaired_nodes: ImpairedNodes,
 }
 
 impl Enforcer {
@@ -58,6 +61,7 @@ impl Enforcer {
         Self {
             is_first_plan: !view.nodes().is_empty(),
             shared_networks: SharedNetworks::new(view),
+            impaired_nodes: ImpairedNodes::new(view),
             ..Self::default()
         }
     }
@@ -65,6 +69,7 @@ impl Enforcer {
     /// Marks the nodes and services that a change affects.
     pub fn observe(&mut self, change: &Change) {
         self.shared_networks.observe(change);
+        self.impaired_nodes.observe(change);
 
         let planned = &self.planned;
         match change {
@@ -130,6 +135,17 @@ impl Enforcer {
         for (task, node) in self.shared_networks.misplaced(view) {
             let eviction = Eviction { task, crowded_by: Vec::new() };
             budget.push(eviction.step(view, node, SEPARATED, now));
+        }
+
+        let departures = self.impaired_nodes.departures(view, now);
+        retry_times.extend(departures.next_at);
+        for (task, node) in departures.due {
+            // The applied steps cause the next plan, which finds the remaining tasks.
+            if budget.is_spent() {
+                break;
+            }
+            let eviction = Eviction { task, crowded_by: Vec::new() };
+            budget.push(eviction.step(view, node, LEFT_IMPAIRED_NODE, now));
         }
 
         let mut plan = budget.into_plan();

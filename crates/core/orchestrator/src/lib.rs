@@ -36,6 +36,7 @@ mod dependencies;
 mod enforcer;
 mod evacuation;
 mod failure_action;
+mod impaired_nodes;
 mod in_place;
 mod inspector;
 mod job_deadline;

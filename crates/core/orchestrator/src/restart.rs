@@ -16,6 +16,7 @@ use types::{
     NodeId, Service, ServiceSpec, SlotKey, Task, TaskId, TaskReason, TaskState, Timestamp,
 };
 
+use crate::impaired_nodes::is_left_behind;
 use crate::policies::retention;
 use crate::service_view::ServiceView;
 use crate::slot::{Slot, ended_by_itself, reached_at};
@@ -258,7 +259,7 @@ pub(crate) fn start_at(
         }
     };
     let stop_deadlines = others()
-        .filter(|task| service_view.occupies(task))
+        .filter(|task| service_view.occupies(task) && !is_left_behind(service_view.view, task))
         .map(|task| wait_start(task).plus(wait_max(task, service_view.service)));
     stop_deadlines.chain([after_delay]).max()
 }

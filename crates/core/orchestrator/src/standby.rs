@@ -23,14 +23,14 @@ pub(crate) fn is_needed(service_view: &ServiceView<'_>, old: &Task) -> bool {
 
 /// Returns the node for a standby. It is normally the node of `old`, because the scheduler would
 /// count both tasks and spread them. Returns `None`, which lets the scheduler choose, if the update
-/// is meant to move the task, its volumes decide, or the node's disk is full.
+/// is meant to move the task, its volumes decide, or the scheduler avoids the node.
 pub(crate) fn choose_node(service_view: &ServiceView<'_>, old: &Task) -> Option<NodeId> {
     let spec = &service_view.service.spec;
     let node = service_view.node_of(old)?;
 
     let is_eligible = node.effective_availability() == Availability::Active
         && matches!(node.status.state, NodeState::Ready | NodeState::Unknown)
-        && !service_view.view.has_full_disk(node)
+        && !service_view.view.is_avoided(node)
         && node_fit::constraints_hold(node, &spec.task);
     (is_eligible && in_place::keeps_node(&old.service_spec, spec)).then_some(node.id)
 }

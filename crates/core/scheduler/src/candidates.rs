@@ -42,7 +42,7 @@ const DRAWS_PER_TASK_MAX: usize = 8;
 #[derive(Clone, Copy)]
 pub(crate) enum Nodes {
     All,
-    WithDiskSpace,
+    NotAvoided,
 }
 
 /// The candidate search for one group.

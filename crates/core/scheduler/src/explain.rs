@@ -152,9 +152,16 @@ pub struct Ranked {
     pub service_tasks: u32,
     /// The number of all active tasks on the node.
     pub tasks: u32,
+    /// Whether the node gets the task only if no other node fits.
+    pub is_avoided: bool,
 }
 
 impl Explanation {
+    /// Whether the scheduler has a node for the task that it has no reason to avoid.
+    pub fn has_good_node(&self) -> bool {
+        self.ranked.iter().any(|ranked| !ranked.is_avoided && ranked.failures == 0)
+    }
+
     /// Returns the pending reason as in the task's status, or an empty string if a node fits.
     pub fn reason(&self) -> String {
         if self.suitable > 0 {
@@ -238,7 +245,7 @@ struct Closeness {
 /// The sort key of a suitable node; lower is better.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Score {
-    has_full_disk: bool,
+    is_avoided: bool,
     /// The service's tasks in each branch that contains the node, outermost first.
     branch_tasks: Vec<u64>,
     rank: Rank,
@@ -335,6 +342,7 @@ impl<'a> Explainer<'a> {
                 .map(|image| images::held(node).any(|held| held == image)),
             service_tasks,
             tasks: usage.active,
+            is_avoided: self.view.is_avoided(node),
         };
 
         let rank = Rank {
@@ -349,15 +357,7 @@ impl<'a> Explainer<'a> {
             ),
             pulls: ranked.holds_image == Some(false),
         };
-        (
-            Score {
-                has_full_disk: self.view.has_full_disk(node),
-                branch_tasks,
-                rank,
-                node: node.id,
-            },
-            ranked,
-        )
+        (Score { is_avoided: ranked.is_avoided, branch_tasks, rank, node: node.id }, ranked)
     }
 
     /// Why the volumes of the task exclude a node.

@@ -47,7 +47,7 @@ struct Member<'a> {
 struct NodeRank {
     is_unavailable: bool,
     is_full: bool,
-    has_full_disk: bool,
+    is_avoided: bool,
     /// The soft expressions of the members that the node does not satisfy.
     misses: u32,
     /// The active tasks of other services.
@@ -191,7 +191,7 @@ impl<'a> Planner<'a> {
         NodeRank {
             is_unavailable: !node.accepts_tasks(),
             is_full,
-            has_full_disk: self.view.has_full_disk(node),
+            is_avoided: self.view.is_avoided(node),
             misses,
             tasks,
         }

@@ -17,12 +17,12 @@
 //! - A *standby* is a replacement task that pulls its image while its *predecessor* still runs.
 
 mod affinities;
+mod avoided_nodes;
 mod candidates;
 mod classes;
 pub mod explain;
 mod failures;
 mod filter;
-mod full_disks;
 pub mod groups;
 mod index;
 mod member_nodes;

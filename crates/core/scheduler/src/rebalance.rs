@@ -564,7 +564,7 @@ impl<'a> ServiceTasks<'a> {
         let constraints = filter::parse_constraints(&requirements);
         let fits = |node: &Node| {
             penalty(failed, node.id) == 0
-                && !node_loads.view.has_full_disk(node)
+                && !node_loads.view.is_avoided(node)
                 && filter::check_node(&requirements, &constraints, node).is_none()
         };
         let nodes = || node_loads.nodes.iter().map(|projected| projected.node);

@@ -25,10 +25,10 @@ use types::{
     Timestamp,
 };
 
+use crate::avoided_nodes::AvoidedNodes;
 use crate::candidates::{Nodes, Search, seed_of};
 use crate::classes::{ClassId, Classes, Verdict};
 use crate::failures::{Failures, SpecKey};
-use crate::full_disks::FullDisks;
 use crate::index::{NodeIndex, NodePos, ServiceKey, occupied};
 use crate::pinned_tasks::PinnedTasks;
 use crate::preempt::{AWAITING_VICTIMS, Nomination, PREEMPTIONS_MAX, Preemption};
@@ -53,7 +53,7 @@ pub struct Scheduler {
     queue: Queue,
     pins: PinnedTasks,
     failures: Failures,
-    full_disks: FullDisks,
+    avoided: AvoidedNodes,
     /// Classes in which groups wait because nothing fits.
     waiting: BTreeSet<ClassId>,
     /// The nominations, by preemptor.
@@ -114,7 +114,7 @@ impl Scheduler {
             queue: Queue::default(),
             pins: PinnedTasks::default(),
             failures: Failures::default(),
-            full_disks: FullDisks::new(view),
+            avoided: AvoidedNodes::new(view),
             waiting: BTreeSet::new(),
             nominations: BTreeMap::new(),
             has_tried_preemption: false,
@@ -140,7 +140,7 @@ impl Scheduler {
         }
 
         self.pins.observe(change);
-        self.full_disks.observe(change);
+        self.avoided.observe(change);
         match change {
             Change::Node(diff) => self.node_changed(diff),
             Change::Service(diff) => self.service_changed(diff),
@@ -155,7 +155,7 @@ impl Scheduler {
     /// `entropy` only generates claim IDs; the `random` strategy is seeded from task IDs.
     pub fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
         self.failures.expire(now);
-        self.full_disks.refresh(view);
+        self.avoided.refresh(view);
         let mut cycle = Cycle {
             view,
             now,
@@ -650,8 +650,8 @@ impl Scheduler {
     /// Places the tasks of a group in order until one does not fit. Returns the number placed.
     fn place_tasks(&mut self, key: GroupKey, tasks: &[TaskId], cycle: &mut Cycle) -> usize {
         let mut placed = 0;
-        if !self.full_disks.nodes().is_empty() {
-            placed = self.place_among(Nodes::WithDiskSpace, key, tasks, cycle);
+        if !self.avoided.nodes().is_empty() {
+            placed = self.place_among(Nodes::NotAvoided, key, tasks, cycle);
             if placed == tasks.len() {
                 return placed;
             }
@@ -685,7 +685,7 @@ impl Scheduler {
         };
         let mut tree = match nodes {
             Nodes::All => search.build_tree(&mut self.index, tasks.len()),
-            Nodes::WithDiskSpace => search.build_tree_without(&self.index, self.full_disks.nodes()),
+            Nodes::NotAvoided => search.build_tree_without(&self.index, self.avoided.nodes()),
         };
 
         for (placed, id) in tasks.iter().enumerate() {

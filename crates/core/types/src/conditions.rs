@@ -48,6 +48,10 @@ pub enum EngineLabel {
     FullStateDisk,
     /// The other almost full disks that tasks write to, through bind mounts or volumes.
     FullMountDisks,
+    /// Why the node's engine makes it [impaired](crate::impairment).
+    ImpairedEngine,
+    /// Why the node's disk, memory or processors make it impaired.
+    ImpairedMachine,
 }
 
 impl EngineLabel {
@@ -65,6 +69,8 @@ impl EngineLabel {
             Self::FullEngineDisks => "swarm.full-disk.engine",
             Self::FullStateDisk => "swarm.full-disk.state",
             Self::FullMountDisks => "swarm.full-disk.mounts",
+            Self::ImpairedEngine => "swarm.impaired.engine",
+            Self::ImpairedMachine => "swarm.impaired.machine",
         }
     }
 
@@ -140,6 +146,16 @@ impl<'a> NodeConditions<'a> {
     /// See [`EngineLabel::FullMountDisks`].
     pub fn mount_shortages(self) -> Option<&'a str> {
         self.get(EngineLabel::FullMountDisks)
+    }
+
+    /// See [`EngineLabel::ImpairedEngine`].
+    pub fn engine_impairment(self) -> Option<&'a str> {
+        self.get(EngineLabel::ImpairedEngine)
+    }
+
+    /// See [`EngineLabel::ImpairedMachine`].
+    pub fn machine_impairment(self) -> Option<&'a str> {
+        self.get(EngineLabel::ImpairedMachine)
     }
 }
 

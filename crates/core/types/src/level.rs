@@ -117,6 +117,9 @@ pub const PROJECT_BUILDS: u32 = 6;
 /// A manager may be a witness. An older leader would give it images, logs and a proxy.
 pub const WITNESSES: u32 = 6;
 
+/// A node's record has its latest outages.
+pub const NODE_OUTAGES: u32 = 6;
+
 /// A stored image records the stacks whose releases have used it.
 pub const IMAGE_RETENTION: u32 = 5;
 

@@ -25,6 +25,7 @@ pub mod first_start;
 pub mod hash;
 pub mod id;
 pub mod image;
+pub mod impairment;
 pub mod ingress;
 pub mod kept_logs;
 pub mod level;

@@ -18,6 +18,10 @@ pub const NON_ZERO_EXIT: &str = "task: non-zero exit (";
 /// Begins the error of a task that exceeded its memory limit.
 pub const OUT_OF_MEMORY: &str = "killed for using more memory";
 
+/// Begins the error of a task without a memory limit that has used up its node's memory. It begins
+/// with [`OUT_OF_MEMORY`], so that older managers recognize it.
+pub const NODE_OUT_OF_MEMORY: &str = "killed for using more memory than its node had left";
+
 /// Begins the error of a task whose container was stopped through its engine.
 pub const STOPPED: &str = "its container was told to stop";
 

@@ -8,6 +8,7 @@ use crate::compat;
 use crate::conditions::EngineLabel;
 use crate::data_path::DataPath;
 use crate::id::NodeId;
+use crate::impairment::Outages;
 use crate::meta::{Annotations, Labels, Meta};
 use crate::network::NetworkAttachment;
 use crate::reboot::NodeReboot;
@@ -104,6 +105,8 @@ pub struct Node {
     pub data_path: DataPath,
     /// Whether its machine needs a reboot, or is getting one.
     pub reboot: NodeReboot,
+    /// When it last went down.
+    pub outages: Outages,
 }
 
 impl Node {
@@ -121,6 +124,7 @@ impl Node {
             vxlan_udp_port: 0,
             data_path: DataPath::default(),
             reboot: NodeReboot::default(),
+            outages: Outages::default(),
         }
     }
 

@@ -19,7 +19,7 @@ pub enum TaskReason {
     Finished,
     /// It exited with an error, or could not be started.
     Failed,
-    /// The kernel killed it at its memory limit.
+    /// The kernel killed it at its memory limit, or when its node ran out of memory.
     OutOfMemory,
     /// Its health check failed and it was stopped.
     Unhealthy,
@@ -99,6 +99,12 @@ impl TaskStatus {
     pub fn fails_health_check(&self) -> bool {
         matches!(self.state, TaskState::Starting | TaskState::Running)
             && self.err.starts_with(message::UNHEALTHY)
+    }
+
+    /// Returns whether the task was killed because its node ran out of memory. Nodes report that
+    /// only as a message.
+    pub fn has_exhausted_node_memory(&self) -> bool {
+        self.state == TaskState::Failed && self.err.starts_with(message::NODE_OUT_OF_MEMORY)
     }
 
     /// Returns whether the task runs, and passes its health check if it has one.

@@ -328,6 +328,10 @@ pub const DISPLACED: &str = "displaced by ";
 /// like [`DISPLACED`].
 pub const EVICTED: &str = "assigned node no longer meets constraints";
 
+/// The `status.err` of a task that left an impaired node before it had started. It is preserved
+/// like [`DISPLACED`].
+pub const LEFT_IMPAIRED_NODE: &str = "moved because its node is impaired";
+
 /// The prefix of `status.err` of a task that was stopped at its job's deadline. It is preserved
 /// like [`DISPLACED`].
 pub const DEADLINE_EXCEEDED: &str = "the run exceeded its deadline";
@@ -361,7 +365,7 @@ impl TaskStatus {
 
     /// Returns whether the error message describes an eviction.
     pub fn has_eviction_message(&self) -> bool {
-        self.err.starts_with(DISPLACED) || &*self.err == EVICTED
+        self.err.starts_with(DISPLACED) || [EVICTED, LEFT_IMPAIRED_NODE].contains(&&*self.err)
     }
 
     /// Copies the error of an eviction, a deadline or a stopped service from the `known` status

@@ -270,7 +270,9 @@ fn exit_outcome(exit: Exit) -> CommandOutcome {
 
     match exit.cause {
         ExitCause::Ended => CommandOutcome::Ended(ended),
-        ExitCause::OutOfMemory => CommandOutcome::Killed(TaskReason::OutOfMemory, ended),
+        ExitCause::OutOfMemory | ExitCause::NodeOutOfMemory => {
+            CommandOutcome::Killed(TaskReason::OutOfMemory, ended)
+        }
         ExitCause::Unhealthy => CommandOutcome::Killed(TaskReason::Unhealthy, ended),
         ExitCause::Stopped => CommandOutcome::Killed(TaskReason::Stopped, ended),
         ExitCause::Interrupted | ExitCause::OwnerEnded => CommandOutcome::Interrupted(ended),

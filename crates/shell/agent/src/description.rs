@@ -11,6 +11,9 @@ use types::{EngineLabel, NodeId};
 
 use crate::limits::{ADOPT_TIMEOUT, DESCRIBE_PERIOD, DESCRIBE_TIMEOUT, EXECUTOR_OUTAGE_MAX};
 
+/// How long the executor may fail before its node is impaired. A restart of the engine takes less.
+const IMPAIRED_AFTER: Duration = Duration::from_secs(10);
+
 /// The latest node description.
 pub(crate) struct DescriptionCache {
     pub(crate) description: watch::Sender<NodeDescription>,
@@ -68,9 +71,24 @@ impl DescriptionCache {
                     tracing::warn!(reason, "the executor cannot describe the node");
                     self.failing_since = Some(Instant::now());
                 }
+                if self.failing_since.is_some_and(|since| since.elapsed() >= IMPAIRED_AFTER) {
+                    self.mark_impaired();
+                }
                 Err(reason)
             }
         }
+    }
+
+    /// Adds to the last description what a silent executor cannot report itself.
+    fn mark_impaired(&self) {
+        self.description.send_if_modified(|last| {
+            let is_news = last.engine.conditions().engine_impairment().is_none();
+            if is_news {
+                let reason = "its executor has stopped answering";
+                EngineLabel::ImpairedEngine.set(&mut last.engine.labels, reason);
+            }
+            is_news
+        });
     }
 }
 

@@ -60,7 +60,7 @@ impl Phase {
             }
             _ => Self::Ended {
                 // A member that exits while it is unhealthy was not stopped for that.
-                exit: exit(state, if is_set_member(inspect) { None } else { health }, container),
+                exit: exit(inspect, if is_set_member(inspect) { None } else { health }, container),
                 has_check: !matches!(health, None | Some(Health::NONE | Health::EMPTY)),
             },
         }
@@ -146,12 +146,21 @@ fn grace(inspect: &ContainerInspectResponse) -> Duration {
 /// The exit code of a process that SIGKILL has ended.
 const KILLED: i32 = 137;
 
-fn exit(state: &ContainerState, health: Option<Health>, container: ContainerStatus) -> Exit {
+fn exit(
+    inspect: &ContainerInspectResponse,
+    health: Option<Health>,
+    container: ContainerStatus,
+) -> Exit {
+    let default = ContainerState::default();
+    let state = inspect.state.as_ref().unwrap_or(&default);
     let code = int32(state.exit_code);
+    let limit = inspect.host_config.as_ref().and_then(|config| config.memory);
+    let has_limit = limit.is_some_and(|bytes| bytes > 0);
+
     // The kernel may have killed only a child, and the main process exited later by itself.
     let was_short_of_memory = state.oom_killed == Some(true) && code != 0;
     let cause = if was_short_of_memory && code == KILLED {
-        ExitCause::OutOfMemory
+        if has_limit { ExitCause::OutOfMemory } else { ExitCause::NodeOutOfMemory }
     } else if health == Some(Health::UNHEALTHY) {
         ExitCause::Unhealthy
     } else {
@@ -163,8 +172,12 @@ fn exit(state: &ContainerState, health: Option<Health>, container: ContainerStat
         cause,
         detail: match cause {
             ExitCause::Unhealthy => failed_check(state).unwrap_or_default(),
-            ExitCause::Ended if was_short_of_memory => {
+            ExitCause::Ended if was_short_of_memory && has_limit => {
                 "one of its processes was killed earlier for exceeding the memory limit".to_owned()
+            }
+            ExitCause::Ended if was_short_of_memory => {
+                "one of its processes was killed earlier, when the node ran out of memory"
+                    .to_owned()
             }
             _ => state.error.clone().unwrap_or_default(),
         },
@@ -287,6 +300,8 @@ mod tests {
         };
         assert!(exit.to_string().contains("killed earlier"), "{exit}");
         oom.state.as_mut().unwrap().exit_code = Some(137);
+        assert_eq!(cause(&oom), (137, ExitCause::NodeOutOfMemory));
+        oom.host_config.get_or_insert_default().memory = Some(1 << 20);
         assert_eq!(cause(&oom), (137, ExitCause::OutOfMemory));
     }
 

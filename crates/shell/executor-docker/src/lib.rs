@@ -34,6 +34,7 @@ mod quirks;
 mod repeated_lines;
 mod secret_files;
 mod spec;
+mod stall;
 mod standalone;
 mod stored_images;
 mod tasks;
@@ -72,6 +73,7 @@ use crate::image_list::ImageList;
 use crate::lifecycle::Lifecycle;
 use crate::networks::Networks;
 use crate::plugins::Plugins;
+use crate::stall::{SLOW_DESCRIPTION, SLOW_TASK, StallMonitor};
 
 /// The default directory for the secrets and configs of tasks. `/run` is a tmpfs.
 const FILES_DIR_DEFAULT: &str = "/run/swarmd/files";
@@ -119,6 +121,7 @@ pub struct DockerExecutor {
     local_networks: local_networks::Prerequisites,
     networks: Arc<Networks>,
     disk: DiskMonitor,
+    stalls: StallMonitor,
     _tasks: [AbortOnDropHandle<()>; 4],
 }
 
@@ -153,6 +156,7 @@ impl DockerExecutor {
 
         Ok(Self {
             disk: DiskMonitor::watch(engine.clone(), lifecycle.clone(), pulled),
+            stalls: StallMonitor::start(engine.clone()),
             lifecycle,
             engine,
             image_list: ImageList::default(),
@@ -177,7 +181,8 @@ impl Executor for DockerExecutor {
         Box::pin(async move {
             let images = self.image_list.names(&self.engine);
             let lists = join(images, self.plugins.drivers(&self.engine)).map(Ok);
-            let (info, (images, drivers)) = try_join(self.lifecycle.info(), lists).await?;
+            let answers = Box::pin(try_join(self.lifecycle.info(), lists));
+            let (info, (images, drivers)) = self.stalls.watch(SLOW_DESCRIPTION, answers).await?;
             let is_rootless = describe::is_rootless(&info);
             let root = info.docker_root_dir.as_deref();
             self.networks.attachments.hosts.set_engine_dir(root);
@@ -187,6 +192,7 @@ impl Executor for DockerExecutor {
             self.lifecycle.offer.describe(facts, &mut description);
             self.networks.describe(&self.engine, &mut description.engine, is_rootless);
             self.disk.describe(&mut description.engine.labels);
+            self.stalls.describe(&mut description.engine.labels);
 
             let controls_machine = self.is_local() && !is_rootless;
             let plugins = &mut description.engine.plugins;
@@ -214,7 +220,7 @@ impl Executor for DockerExecutor {
         if run.task.is_standalone() {
             Box::pin(std::future::ready(Ok(())))
         } else {
-            Box::pin(self.lifecycle.prepare(run))
+            Box::pin(self.stalls.watch(SLOW_TASK, Box::pin(self.lifecycle.prepare(run))))
         }
     }
 
@@ -222,7 +228,7 @@ impl Executor for DockerExecutor {
         if run.task.is_standalone() {
             Box::pin(standalone::wait_until_created(&self.engine, run.id()))
         } else {
-            Box::pin(self.lifecycle.start(run))
+            Box::pin(self.stalls.watch(SLOW_TASK, Box::pin(self.lifecycle.start(run))))
         }
     }
 
@@ -363,7 +369,12 @@ impl EngineAccess for DockerExecutor {
     }
 
     fn description_changed(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.networks.created_by_client.notified())
+        Box::pin(async move {
+            tokio::select! {
+                () = self.networks.created_by_client.notified() => {}
+                () = self.stalls.changed() => {}
+            }
+        })
     }
 
     fn set_attacher(&self, managers: Arc<dyn Attacher>) {

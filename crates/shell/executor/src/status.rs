@@ -54,6 +54,9 @@ impl fmt::Display for Exit {
             ExitCause::OutOfMemory => {
                 write!(f, "{} than its limit ({})", message::OUT_OF_MEMORY, self.code)?;
             }
+            ExitCause::NodeOutOfMemory => {
+                write!(f, "{} ({})", message::NODE_OUT_OF_MEMORY, self.code)?;
+            }
             ExitCause::Unhealthy => f.write_str(message::UNHEALTHY)?,
             ExitCause::Stopped => f.write_str(message::STOPPED)?,
             ExitCause::Interrupted if self.code < 0 => {
@@ -81,6 +84,8 @@ pub enum ExitCause {
     Ended,
     /// The kernel killed it at its memory limit.
     OutOfMemory,
+    /// It has no memory limit, and the kernel killed it when the node ran out of memory.
+    NodeOutOfMemory,
     /// Its health check failed and it was stopped.
     Unhealthy,
     /// It was stopped, so exit code 0 does not mean that its work is done.

@@ -21,6 +21,7 @@ mod images;
 mod ingress;
 mod keep_alive;
 mod leave;
+mod machine_health;
 mod node;
 mod not_ready;
 mod observability;

@@ -378,6 +378,8 @@ fn description_amender(
 ) -> Arc<dyn Fn(&mut NodeDescription) + Send + Sync> {
     let config = config.clone();
     let state_disk = crate::state_disk::StateDisk::default();
+    let machine =
+        config.executor.is_local().then(|| crate::machine_health::MachineHealth::new(&config));
     Arc::new(move |description| {
         if let Some(hostname) = &config.hostname {
             description.hostname.clone_from(hostname);
@@ -386,6 +388,9 @@ fn description_amender(
         let labels = &mut description.engine.labels;
         labels.extend(config.labels.iter().map(|(key, value)| (key.clone(), value.clone())));
         state_disk.describe(&config.state_dir, labels);
+        if let Some(machine) = &machine {
+            machine.describe(labels);
+        }
         if config.plane.get().is_some()
             && let Some(mtu) = data_path::link_mtu(data_path.as_deref(), &addresses)
         {

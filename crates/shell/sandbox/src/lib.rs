@@ -2,6 +2,7 @@
 //! unexpectedly cannot expose the node. It does not stop a hostile program that runs as
 //! root. See `design/external-programs.md`.
 
+mod oom_score;
 mod process_group;
 mod restrictions;
 #[cfg(test)]
@@ -13,6 +14,7 @@ use std::path::PathBuf;
 use tokio::process::{Child, Command};
 use tokio::runtime::Handle;
 
+pub use oom_score::reset_oom_score;
 pub use process_group::ProcessGroup;
 
 /// Where a program may create, write and delete files.
@@ -46,5 +48,9 @@ pub fn spawn(mut command: Command, writable: &Writable) -> io::Result<(Child, Pr
         let result = std::thread::Builder::new().spawn_scoped(scope, start)?.join();
         result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })?;
+
+    if let Some(pid) = child.id() {
+        reset_oom_score(pid);
+    }
     Ok((child, group))
 }

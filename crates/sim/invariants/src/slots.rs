@@ -129,16 +129,20 @@ fn one_runnable(service: &Service, task: &Task, slot: &[&Arc<Task>], beside: boo
 
 /// O5: a task may start only when the slot's other tasks have ended, lost their node or timed out.
 /// A task that is created to start first is exempt, but one that was held at `Ready` is not.
+/// Nothing waits for a task that was evicted from a stuck engine before it ran.
 fn slot_is_free(after: &State, task: &Task, slot: &[&Arc<Task>], commit: &Commit) -> Verdict {
     for other in slot.iter().filter(|t| t.id != task.id && t.is_active()) {
         let node = other.node_id.and_then(|n| after.nodes().get(n));
         let lost = node.is_none_or(|n| n.status.state == NodeState::Down);
+        let is_left_behind = other.status.state <= TaskState::Starting
+            && after.eviction(other).is_some()
+            && node.is_some_and(|n| n.conditions().engine_impairment().is_some());
         let container = other.spec().container();
         let grace = container.and_then(|c| c.stop_grace_period);
         let grace = grace.unwrap_or(STOP_GRACE_PERIOD) + STOP_WAIT_SLACK;
         let until = task.meta.created_at.plus(OLD_TASK_WAIT_MAX.max(grace));
         must!(
-            lost || commit.at >= until,
+            lost || is_left_behind || commit.at >= until,
             "O5",
             "task {} may start beside task {}, which is {}: {}",
             task.id,

@@ -11,7 +11,8 @@ use types::entropy::SeededEntropy;
 use types::node::{NodeDescription, Platform};
 use types::options::Rebalancing;
 use types::{
-    Availability, Cluster, Node, NodeId, NodeSpec, NodeState, Resources, ServiceSpec, TaskState,
+    Availability, Cluster, EngineLabel, Node, NodeId, NodeSpec, NodeState, Resources, ServiceSpec,
+    TaskState,
 };
 
 use crate::parse::{duration, number, pair, split};
@@ -141,6 +142,7 @@ fn node(world: &mut World, words: &[String]) -> Outcome {
         "drain" => node.spec.availability = Availability::Drain,
         "pause" => node.spec.availability = Availability::Pause,
         "activate" => node.spec.availability = Availability::Active,
+        "stuck" | "strained" | "sound" => set_impairment(&mut node, verb),
         "label" => {
             let labels = attributes.iter().map(|w| pair(w));
             let labels = labels.map(|(k, v)| (k.to_owned(), v.to_owned()));
@@ -150,6 +152,22 @@ fn node(world: &mut World, words: &[String]) -> Outcome {
     }
     world.update(node)?;
     settled(world)
+}
+
+/// Makes a node report a stuck engine, a strained machine, or neither.
+fn set_impairment(node: &mut Node, condition: &str) {
+    let description = std::sync::Arc::make_mut(node.description.get_or_insert_default());
+    let labels = &mut description.engine.labels;
+
+    for (label, name) in
+        [(EngineLabel::ImpairedEngine, "stuck"), (EngineLabel::ImpairedMachine, "strained")]
+    {
+        if name == condition {
+            label.set(labels, format!("it is {name}"));
+        } else {
+            labels.remove(label.key());
+        }
+    }
 }
 
 // === settings ===

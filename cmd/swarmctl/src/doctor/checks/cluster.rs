@@ -130,6 +130,13 @@ fn check_node_record(evidence: &Evidence, node: &SurveyedNode, report: &mut Doct
         report.notes.push(note);
     }
 
+    let mut impaired = evidence.status.iter().flat_map(|status| &status.impaired_nodes);
+    if let Some(impaired) = impaired.find(|impaired| impaired.node_id == node.id) {
+        let problem = format!("the node is impaired: {}", impaired.reason);
+        let fix = "see \"A node is impaired\" in the manual; this ends after five good minutes";
+        report.check(Check::Nodes, name).warn(problem, fix);
+    }
+
     if evidence.examined.contains_key(&node.id) {
         return;
     }

@@ -58,6 +58,10 @@ pub(crate) fn termination_hint(view: &State, task: &Task) -> Option<String> {
 
     let service = &task.service_annotations().name;
     Some(match ended.status.reason()? {
+        TaskReason::OutOfMemory if ended.status.has_exhausted_node_memory() => format!(
+            "it has no memory limit, and its node ran out of memory; \
+             `swarmctl service update --limit-memory SIZE {service}` protects the other tasks"
+        ),
         TaskReason::OutOfMemory => {
             format!("`swarmctl service update --limit-memory SIZE {service}` allows it more memory")
         }

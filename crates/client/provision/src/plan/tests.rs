@@ -82,6 +82,7 @@ fn a_bare_machine_gets_everything_before_it_joins() {
         "copy the programs to /usr/bin",
         "install /usr/lib/systemd/system/swarmd-driver.socket",
         "install /usr/lib/systemd/system/swarmd-driver@.service",
+        "install /usr/lib/systemd/system/system.slice.d/10-swarmd.conf",
         "install /usr/lib/systemd/system/swarmd.service",
         "install /etc/default/swarmd",
         "install /etc/ufw/applications.d/swarmd",

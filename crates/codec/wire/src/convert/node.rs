@@ -82,6 +82,7 @@ impl TryFrom<api::Node> for Node {
             vxlan_udp_port: node.vxlanudp_port,
             data_path: types::data_path::DataPath::default(),
             reboot: types::reboot::NodeReboot::default(),
+            outages: types::impairment::Outages::default(),
         })
     }
 }

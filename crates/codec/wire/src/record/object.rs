@@ -190,7 +190,7 @@ fn node(node: &types::Node) -> object_record::Object {
     let data_path = Some(&node.data_path).filter(|path| **path != Default::default());
     let reboot = reboot::node(&node.reboot);
     match &node.certificate.previous_key[..] {
-        [] if data_path.is_none() && reboot.is_none() => {
+        [] if data_path.is_none() && reboot.is_none() && node.outages == Default::default() => {
             object_record::Object::Node(Box::new(node.into()))
         }
         key => object_record::Object::NodeRecord(Box::new(v1::NodeRecord {
@@ -198,6 +198,8 @@ fn node(node: &types::Node) -> object_record::Object {
             previous_key: Bytes::copy_from_slice(key),
             data_path: data_path.map(Into::into),
             reboot,
+            outages_ns: node.outages.began_at.iter().map(|time| time.0).collect(),
+            flapping_since_ns: node.outages.flapping_since.map(|time| time.0),
         })),
     }
 }
@@ -207,6 +209,10 @@ fn read_node(record: v1::NodeRecord) -> Result<types::Node> {
     node.certificate.previous_key = record.previous_key.into();
     node.data_path = record.data_path.unwrap_or_default().try_into()?;
     node.reboot = reboot::read_node(record.reboot.unwrap_or_default())?;
+    node.outages = types::impairment::Outages {
+        began_at: record.outages_ns.into_iter().map(types::Timestamp).collect(),
+        flapping_since: record.flapping_since_ns.map(types::Timestamp),
+    };
     Ok(node)
 }
 

@@ -427,6 +427,7 @@ impl Gen {
             vxlan_udp_port: self.number_u32(),
             data_path: types::data_path::DataPath::default(),
             reboot: types::reboot::NodeReboot::default(),
+            outages: types::impairment::Outages::default(),
         }
     }
 

@@ -43,6 +43,8 @@ fn object(g: &mut Gen) -> Object {
             node.certificate.previous_key = node.certificate.csr.clone();
             node.data_path = g.maybe(data_path).unwrap_or_default();
             node.reboot = g.maybe(Gen::node_reboot).unwrap_or_default();
+            node.outages.began_at.extend(g.maybe(Gen::timestamp));
+            node.outages.flapping_since = g.maybe(Gen::timestamp);
             node.into()
         }
         2 => types::Service { guards: g.maybe(guards).unwrap_or_default(), ..g.service() }.into(),

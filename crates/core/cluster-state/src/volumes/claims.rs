@@ -88,4 +88,18 @@ impl State {
         node.conditions().system_shortages().next().is_some()
             || crate::compat::has_full_disk_in_inventory(self, node.id)
     }
+
+    /// Whether a node gets a new task only if no other node fits.
+    pub fn is_avoided(&self, node: &types::Node) -> bool {
+        node.is_impaired() || self.has_full_disk(node)
+    }
+
+    /// Whether a task was evicted before it ran, from a node whose engine cannot confirm its end.
+    pub fn is_left_on_stuck_engine(&self, task: &types::Task) -> bool {
+        let node = || task.node_id.and_then(|id| self.nodes().get(id));
+
+        task.status.state <= types::TaskState::Starting
+            && self.eviction(task).is_some()
+            && node().is_some_and(|node| node.conditions().engine_impairment().is_some())
+    }
 }

@@ -121,7 +121,7 @@ impl Dispatcher {
             return;
         };
 
-        if !desired.matches(node) {
+        if !desired.matches(node) || crate::outages::is_recovery_due(node, cx.now) {
             // If an update is in flight, this runs again when its batch settles.
             if entry.in_flight.is_none() {
                 self.batcher.add_node_update(id);

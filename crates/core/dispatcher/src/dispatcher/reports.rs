@@ -77,10 +77,11 @@ impl Dispatcher {
             let Some(desired) = entry.desired_record(node) else {
                 continue;
             };
-            if desired.matches(node) {
+            if desired.matches(node) && !crate::outages::is_recovery_due(node, cx.now) {
                 continue;
             }
-            let updated = desired.applied_to(node);
+            let mut updated = desired.applied_to(node);
+            crate::outages::record(cx.view, node, &mut updated, cx.now);
 
             entry.in_flight = Some(self.batcher.next_id());
             planned.push(*id);

@@ -214,6 +214,11 @@ impl Dispatcher {
         }
         self.heartbeats.set(node, cx.listened.plus(timeout));
 
+        let record = cx.view.nodes().get(node);
+        if record.is_some_and(|record| crate::outages::is_recovery_due(record, cx.now)) {
+            self.reconcile_node(node, cx);
+        }
+
         Ok(Answer::Heartbeat { period })
     }
 

@@ -1,21 +1,22 @@
-//! Tracks the nodes whose disks are almost full, which get a task only if no other node fits.
+//! Tracks the nodes that are impaired or whose disks are almost full. They get a task only if no
+//! other node fits.
 
 use std::collections::BTreeSet;
 
 use cluster_state::{Change, State};
 use types::NodeId;
 
-/// A cache of [`State::has_full_disk`], so that a plan need not visit every node.
+/// A cache of [`State::is_avoided`], so that a plan need not visit every node.
 #[derive(Debug, Default)]
-pub(crate) struct FullDisks {
+pub(crate) struct AvoidedNodes {
     nodes: BTreeSet<NodeId>,
     changed: BTreeSet<NodeId>,
 }
 
-impl FullDisks {
+impl AvoidedNodes {
     pub(crate) fn new(view: &State) -> Self {
-        let full = view.nodes().iter().filter(|node| view.has_full_disk(node));
-        Self { nodes: full.map(|node| node.id).collect(), changed: BTreeSet::new() }
+        let avoided = view.nodes().iter().filter(|node| view.is_avoided(node));
+        Self { nodes: avoided.map(|node| node.id).collect(), changed: BTreeSet::new() }
     }
 
     pub(crate) fn observe(&mut self, change: &Change) {
@@ -29,7 +30,7 @@ impl FullDisks {
     /// Applies the observed changes.
     pub(crate) fn refresh(&mut self, view: &State) {
         for id in std::mem::take(&mut self.changed) {
-            if view.nodes().get(id).is_some_and(|node| view.has_full_disk(node)) {
+            if view.nodes().get(id).is_some_and(|node| view.is_avoided(node)) {
                 self.nodes.insert(id);
             } else {
                 self.nodes.remove(&id);
