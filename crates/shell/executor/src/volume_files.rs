@@ -19,11 +19,21 @@ fn search(root: &Path) -> io::Result<bool> {
         for entry in directory.read_dir()? {
             let entry = entry?;
             directories += 1;
-            if directories > DIRECTORIES_MAX || !entry.file_type()?.is_dir() {
+            if directories > DIRECTORIES_MAX {
                 return Ok(true);
             }
-            unread.push(entry.path());
+            if entry.file_type()?.is_dir() {
+                unread.push(entry.path());
+            } else if !is_link_to_own_directory(&entry.path()) {
+                return Ok(true);
+            }
         }
     }
     Ok(false)
+}
+
+/// PostgreSQL 18.0 has such a link at the data directory of 17. If it counted as a file, its volume
+/// would stay mounted after a rollback, and would redirect the mount of the database.
+fn is_link_to_own_directory(path: &Path) -> bool {
+    path.read_link().is_ok_and(|target| target == Path::new("."))
 }

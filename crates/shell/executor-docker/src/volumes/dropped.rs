@@ -173,6 +173,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let root = root.path();
         fs::create_dir_all(root.join("inner/only/directories")).unwrap();
+        std::os::unix::fs::symlink(".", root.join("inner/data")).unwrap();
         assert!(kept_paths(root, OUTER, 1).is_empty());
 
         write(&root.join("inner/only/PG_VERSION"), 2);
