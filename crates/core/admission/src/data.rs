@@ -3,6 +3,7 @@
 use cluster_state::{Record, State};
 use types::container::Mount;
 use types::{ServiceSpec, image_volume};
+use volume_claims::ImageData;
 use volume_claims::continuity::{holds_data, is_same_data, mount_at, mounts_data, mounts_of};
 
 use super::{Data, Effect, Protection, ServiceChange};
@@ -52,6 +53,27 @@ pub(super) fn unprotected(after: &State, change: &ServiceChange<'_>) -> Vec<Effe
         }
     }
 
+    effects
+}
+
+/// Returns the image volumes with files that stay in use, but are no longer backed up.
+pub(super) fn unprotected_images(
+    before: &State,
+    after: &State,
+    change: &ServiceChange<'_>,
+) -> Vec<Effect> {
+    let prefix = image_volume::service_prefix(change.name);
+    let mut effects = Vec::new();
+    for claim in before.claims_with_prefix(&prefix) {
+        let (Some(old), Some(new)) = (ImageData::of(before, claim), ImageData::of(after, claim))
+        else {
+            continue;
+        };
+        if old.holds_files && old.backup_mount().is_some() && new.backup_mount().is_none() {
+            let data = Data::whole_volume(&claim.volume);
+            effects.push(Effect::ProtectionEnded(data, Protection::Backups));
+        }
+    }
     effects
 }
 

@@ -79,6 +79,7 @@ pub fn review(before: &State, after: &State, changes: &[ServiceChange<'_>]) -> V
     for change in changes {
         let mut effects = data::left(before, after, change);
         effects.extend(data::unprotected(after, change));
+        effects.extend(data::unprotected_images(before, after, change));
         effects.extend(other_projects::shared(after, change));
         effects.extend(images::downgrade(before, after, change));
         effects.extend(logins::weakened(before, after, change));

@@ -82,6 +82,30 @@ fn a_rollback_keeps_the_backup_of_the_project() {
 }
 
 #[test]
+fn an_image_volume_is_named_when_the_backup_of_its_project_ends() {
+    let name = image_volume::name("db", 1, "/data");
+    let state = |spec: &ServiceSpec| {
+        let claim = types::Claim::new(types::ClaimId::MIN, &name, 1, types::NodeId::MIN);
+        let cluster = test_cluster::cluster_object(ClusterId::MIN);
+        let db = Service::new(ServiceId::MIN, spec.clone());
+        test_state::state_with(Timestamp::ZERO, [cluster.into(), db.into(), claim.into()])
+    };
+    let effects = |old: &ServiceSpec, new: &ServiceSpec| {
+        let change = ServiceChange { name: "db", old: Some(old), wanted: None, new: Some(new) };
+        sentences(&review(&state(old), &state(new), &[change])).join("\n")
+    };
+
+    let bare = from_compose(service("db", []));
+    let mut backed_up = bare.clone();
+    let labels = &mut backed_up.annotations.labels;
+    labels.insert(types::backup::PROJECT_LABEL.to_owned(), format!("{BACKUP_LABEL}=offsite"));
+
+    let ended = format!("service db: volume {name} loses its backup schedule");
+    assert_eq!(effects(&backed_up, &bare), ended);
+    assert_eq!(effects(&backed_up, &backed_up), "");
+}
+
+#[test]
 fn a_new_writer_is_told_of_another_project_unless_the_volume_is_external() {
     let of_project = |project: &str, name: &str, labels: &[(&str, &str)]| {
         let mut spec = service(name, [volume("app-db", labels)]);
