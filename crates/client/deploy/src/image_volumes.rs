@@ -315,3 +315,24 @@ fn plan_adoptions(spec: &ServiceSpec, tasks: Vec<InspectedTask>) -> Result<Vec<U
     }
     Ok(volumes)
 }
+
+#[cfg(test)]
+mod tests {
+    use wire::swarm::v1::{LocalVolume, MirrorStatus};
+
+    use super::*;
+
+    #[test]
+    fn the_warning_says_what_the_protection_of_an_image_volume_lacks() {
+        let warning = |has_backups: bool, mirror: Option<MirrorStatus>| {
+            let outer = LocalVolume { name: "data".to_owned(), mirror, ..<_>::default() };
+            let details =
+                ImageVolume { outer_volume: outer.name.clone(), has_backups, ..<_>::default() };
+            protection_warning("db", "/pg/data", &details, &Volumes(vec![outer]))
+        };
+
+        assert!(warning(false, None).contains("no backup has these files"));
+        assert!(warning(true, None).contains("restored under its own name"));
+        assert!(warning(true, Some(MirrorStatus::default())).contains("cannot fail over"));
+    }
+}

@@ -97,13 +97,14 @@ async fn add_inner_volumes(client: &Client, args: &mut BackupArgs) {
     let found = inner::find(client, &args.volumes).await;
     for volume in found {
         // The slot of a request applies to all its volumes, and an image volume has only one.
-        if volume.details.has_backups && args.repository.slot.is_none() {
+        let can_join = volume.is_on_same_node && args.repository.slot.is_none();
+        if volume.details.has_backups && can_join {
             let path = &volume.details.path;
             out::note(&format!("{path} is in volume {}, which is backed up too", volume.name));
             args.volumes.push(volume.name);
         } else if volume.details.holds_files {
             let warning = volume.missing_from_backup();
-            out::note_with_hints(&format!("{warning}\nhint: name that volume too"));
+            out::note_with_hints(&format!("{warning}\nhint: back it up by its own name"));
         }
     }
 }

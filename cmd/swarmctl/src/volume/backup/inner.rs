@@ -1,7 +1,7 @@
 //! Finds the image volumes that cover a part of other volumes. A snapshot of the outer volume lacks
 //! their files.
 
-use wire::swarm::v1::{ImageVolume, ListLocalVolumesRequest};
+use wire::swarm::v1::{ImageVolume, ListLocalVolumesRequest, LocalVolume};
 
 use crate::client::Client;
 
@@ -9,17 +9,34 @@ use crate::client::Client;
 pub(super) struct InnerVolume {
     pub(super) name: String,
     pub(super) details: ImageVolume,
+    /// False after the outer volume has failed over, or has moved while this one had no replica.
+    pub(super) is_on_same_node: bool,
 }
 
 /// Returns the volumes inside these, other than those among them. A failed listing must not prevent
 /// a backup or a restore, so it counts as empty.
 pub(super) async fn find(client: &Client, outer: &[String]) -> Vec<InnerVolume> {
     let listed = crate::volume::list(client, ListLocalVolumesRequest::default()).await;
-    let others = listed.into_iter().flatten().filter(|volume| !outer.contains(&volume.name));
+    inside(&listed.unwrap_or_default(), outer)
+}
+
+fn inside(listed: &[LocalVolume], outer: &[String]) -> Vec<InnerVolume> {
+    let others = listed.iter().filter(|volume| !outer.contains(&volume.name));
     others
-        .filter_map(|volume| Some(InnerVolume { details: volume.image_volume?, name: volume.name }))
+        .filter_map(|volume| {
+            let details = volume.image_volume.clone()?;
+            let around = listed.iter().find(|other| other.name == details.outer_volume)?;
+            let nodes = claimed_nodes(around);
+            let is_on_same_node = claimed_nodes(volume).iter().any(|node| nodes.contains(node));
+            Some(InnerVolume { name: volume.name.clone(), details, is_on_same_node })
+        })
         .filter(|inner| outer.contains(&inner.details.outer_volume))
         .collect()
+}
+
+fn claimed_nodes(volume: &LocalVolume) -> Vec<&str> {
+    let claimed = volume.locations.iter().filter(|location| !location.slots.is_empty());
+    claimed.map(|location| location.node_id.as_str()).collect()
 }
 
 impl InnerVolume {
@@ -30,5 +47,39 @@ impl InnerVolume {
             "warning: the backup of {outer_volume} lacks {path}, whose files are in volume {}",
             self.name
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::swarm::v1::VolumeLocation;
+
+    use super::*;
+
+    fn volume(name: &str, node: &str, outer: Option<&str>) -> LocalVolume {
+        let location =
+            VolumeLocation { node_id: node.to_owned(), slots: vec![1], ..<_>::default() };
+        let inside_of =
+            |outer: &str| ImageVolume { outer_volume: outer.to_owned(), ..<_>::default() };
+        LocalVolume {
+            name: name.to_owned(),
+            locations: vec![location],
+            image_volume: outer.map(inside_of),
+            ..<_>::default()
+        }
+    }
+
+    #[test]
+    fn an_inner_volume_on_another_node_is_told_apart() {
+        let listed = [
+            volume("data", "a", None),
+            volume("here", "a", Some("data")),
+            volume("there", "b", Some("data")),
+            volume("beside", "a", Some("")),
+        ];
+        let found = inside(&listed, &["data".to_owned()]);
+        let found: Vec<_> =
+            found.iter().map(|inner| (inner.name.as_str(), inner.is_on_same_node)).collect();
+        assert_eq!(found, [("here", true), ("there", false)]);
     }
 }
