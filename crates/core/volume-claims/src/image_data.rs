@@ -6,7 +6,6 @@
 
 use cluster_state::State;
 use types::backup::{PROJECT_LABEL, label as backup};
-use types::claim::Copies;
 use types::container::Mount;
 use types::image_volume::{self, normalized};
 use types::{Claim, ServiceSpec, host_path};
@@ -48,15 +47,9 @@ impl<'a> ImageData<'a> {
     }
 
     /// Whether the files are lasting data, which a task must not start without. That holds if they
-    /// are backed up or lie in a pinned mount. It also holds beside a volume that keeps the task on
-    /// its node anyway, so that a recovery does not pass them over.
+    /// are backed up or lie in a pinned mount.
     pub fn is_protected(&self) -> bool {
-        let is_pinned = |mount: &Mount| Protection::Pinning.covers(mount);
-        let keeps_task_here = |mount: &Mount| {
-            is_pinned(mount) && mount.copies() == Some(Copies::One) && !mount.is_replicated()
-        };
-        self.outer.is_some_and(is_pinned)
-            || written_mounts(self.spec).any(keeps_task_here)
+        self.outer.is_some_and(|mount| Protection::Pinning.covers(mount))
             || self.backup_mount().is_some()
     }
 

@@ -6,6 +6,7 @@ use cluster_state::State;
 use types::backup::Method;
 use types::operation::OperationKind;
 use types::{Claim, NodeId, Operation, Service, Timestamp, host_path, image_volume};
+use volume_claims::ImageData;
 
 use crate::history::History;
 use crate::schedule::{FIRST_COPY, Subject, lasting_services, tasks_of};
@@ -136,6 +137,24 @@ impl<'a> Copies<'a> {
             (copy.backup.is_some() || claims.iter().any(|claim| claim.pinned)).then_some(copy)
         });
         copies.collect()
+    }
+
+    /// The image volumes with files that a recovery of the `held` copies would leave on their node.
+    pub fn left_out(&self, node: NodeId, held: &[HeldCopy]) -> Vec<HeldCopy> {
+        let services: BTreeSet<_> = held.iter().flat_map(|copy| &copy.services).collect();
+        let is_left_out = |claim: &Claim| {
+            claim.node == node
+                && !volume_claims::is_awaited(self.view, claim)
+                && ImageData::of(self.view, claim).is_some_and(|data| {
+                    data.holds_files && services.contains(&data.spec.annotations.name)
+                })
+        };
+
+        let claims = self.view.claims().iter().map(|claim| &**claim);
+        claims
+            .filter(|claim| is_left_out(claim))
+            .map(|claim| self.describe_copy(&claim.volume, &[claim]))
+            .collect()
     }
 
     fn describe_copy(&self, volume: &str, claims: &[&Claim]) -> HeldCopy {

@@ -176,6 +176,7 @@ impl Forecast<'_> {
         volumes.retain(|copy| {
             !copy.is_in_memory && !effects.iter().any(|effect| effect.keeps(&copy.volume))
         });
+        volumes.extend(self.copies.left_out(node.id, &volumes));
         let mut replicated: Vec<_> =
             effects.iter().flat_map(|effect| effect.impacts(before)).collect();
 

@@ -108,20 +108,26 @@ fn a_task_waits_for_the_files_inside_a_pinned_mount() {
 }
 
 #[test]
-fn a_recovery_covers_the_files_beside_a_single_copy_unless_that_is_replicated() {
-    let mut world = World::with_image_volume(&[], OUTSIDE);
-    world.set(2, NodeState::Down);
-    let label = |world: &mut World, key: &str, value: &str| {
-        world.edit_spec(|spec| {
-            let mount = &mut spec.task.container_mut().unwrap().mounts[0];
-            mount.volume.as_mut().unwrap().labels.insert(key.to_owned(), value.to_owned());
-        });
+fn files_beside_a_pinned_mount_hold_back_no_recovery_but_are_named() {
+    let left_out = |world: &World| -> Vec<String> {
+        let copies = Copies::of(&world.state);
+        let left_out = copies.left_out(node(2), &copies.on(node(2)));
+        left_out.into_iter().map(|copy| copy.volume).collect()
     };
+    assert!(left_out(&World::with_image_volume(&[], INSIDE)).is_empty());
 
-    label(&mut world, types::claim::COPIES_LABEL, "one");
-    assert_eq!(world.awaited_volumes(), ["data".to_owned(), image_volume_at(OUTSIDE)]);
-    label(&mut world, types::replication::REPLICATED_LABEL, "1073741824");
+    let mut world = World::with_image_volume(&[], OUTSIDE);
+    world.edit_spec(|spec| {
+        let mount = &mut spec.task.container_mut().unwrap().mounts[0];
+        let labels = &mut mount.volume.as_mut().unwrap().labels;
+        labels.insert(types::claim::COPIES_LABEL.to_owned(), "one".to_owned());
+    });
+    world.set(2, NodeState::Down);
     assert_eq!(world.awaited_volumes(), ["data"]);
+    assert_eq!(left_out(&world), [image_volume_at(OUTSIDE)]);
+
+    world.report_empty(OUTSIDE);
+    assert!(left_out(&world).is_empty());
 }
 
 #[test]
