@@ -21,6 +21,7 @@
 //! | `drain`, `conntrack` | connection draining, and removal of stale flows |
 //! | `probe`, `firewall`, `problems` | detection of network problems |
 //! | `silence` | steers traffic away from peers that miss their probes |
+//! | `changes` | lets periodic checks pause while the kernel announces no change |
 //! | `diagnosis` | measurements for `swarmctl doctor` |
 //! | `script` | pure generators of `ip`, `bridge` and `nft` scripts |
 //! | `host`, `reserved` | the host's configuration, and swarmd's reserved names and marks |
@@ -29,6 +30,7 @@
 //! The kernel state outlives the process. Tasks keep communicating, and the next process adopts it.
 //! See `design/networks.md`.
 
+mod changes;
 mod conntrack;
 mod diagnosis;
 mod dns;
@@ -55,6 +57,7 @@ mod silence;
 mod uplink;
 mod wireguard;
 
+pub use changes::ChangeWatch;
 pub use diagnosis::{KernelSettings, PathProbe, probe_encrypted_paths, probe_paths};
 pub use dns::{SnapshotResolver, name_servers};
 pub use family::has_ipv6;

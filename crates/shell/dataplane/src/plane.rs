@@ -34,6 +34,7 @@ use types::{
     Capability, Driver, EngineLabel, Meta, Network, NetworkId, NetworkSpec, NodeId, TaskId,
 };
 
+use crate::changes::ChangeWatch;
 use crate::firewall::{self, Firewall};
 use crate::mesh::{self, DesiredMesh, Gateway};
 use crate::mtu::{self, Link};
@@ -446,6 +447,7 @@ struct Reconciler {
     uplinks: Uplinks,
     link: Link,
     firewall: Firewall,
+    changes: ChangeWatch,
     /// Whether the obsolete networks of an earlier process are gone.
     are_leftovers_removed: bool,
     problems: Problems,
@@ -460,6 +462,7 @@ impl Reconciler {
             uplinks: Uplinks::default(),
             link: Link::default(),
             firewall: Firewall::default(),
+            changes: ChangeWatch::routing().with_firewall(),
             are_leftovers_removed: false,
             problems,
             channels,
@@ -639,28 +642,41 @@ impl Reconciler {
 
     /// Looks for what other programs have changed, so that the next pass restores it.
     async fn check(&mut self) {
+        // The kernel does not announce listening sockets, but reading them starts no program.
+        check_address_conflicts(&self.channels.desired, self.problems.clone()).await;
+        if !self.changes.is_check_due() {
+            return;
+        }
+
         self.gateway.check().await;
         self.uplinks.invalidate();
         self.link.invalidate();
         self.firewall =
-            check_host_conflicts(&self.channels.desired, self.problems.clone(), self.firewall)
-                .await;
+            check_firewall(&self.channels.desired, self.problems.clone(), self.firewall).await;
     }
 }
 
-/// Checks for conflicts with the host's routes, ports and firewall.
-async fn check_host_conflicts(
+/// Checks for conflicts with the host's routes and ports.
+async fn check_address_conflicts(
+    desired: &watch::Receiver<Option<NodeNetworks>>,
+    problems: Problems,
+) {
+    let Some(attached) = desired.borrow().clone() else { return };
+    let check = move || {
+        problems.set(Topic::Routes, problems::route_conflict(&attached));
+        problems.set(Topic::Ports, problems::port_conflict(&attached));
+    };
+    let _repeated_later = tokio::task::spawn_blocking(check).await;
+}
+
+/// Checks for conflicts with the host's firewall.
+async fn check_firewall(
     desired: &watch::Receiver<Option<NodeNetworks>>,
     problems: Problems,
     mut firewall: Firewall,
 ) -> Firewall {
     let attached = desired.borrow().clone();
     let check = move || {
-        if let Some(attached) = &attached {
-            problems.set(Topic::Routes, problems::route_conflict(attached));
-            problems.set(Topic::Ports, problems::port_conflict(attached));
-        }
-
         let has_mesh = attached.is_some_and(|attached| attached.mesh.is_some());
         problems.set(Topic::Firewall, firewall.check(has_mesh));
         problems.set(Topic::BlockedMesh, firewall::blocked_mesh());

@@ -28,6 +28,7 @@ use types::NodeId;
 
 pub use self::address::replication_address;
 pub(crate) use self::device::exists;
+use crate::changes::ChangeWatch;
 use crate::namespace::on_own_thread;
 use crate::problems::{Problems, Topic};
 
@@ -100,6 +101,7 @@ pub(crate) async fn run(
     let mut ends = link.ends.subscribe();
     let mut device = device::Device::default();
     let mut is_removed = false;
+    let mut changes = ChangeWatch::interfaces().with_firewall().with_neighbors_of(address::INDEX);
     loop {
         let applied = desired_link(&mut ends, &mut desired);
         let result = match applied.clone() {
@@ -120,16 +122,22 @@ pub(crate) async fn run(
             }
         };
 
-        let pause = if result.is_ok() { CHECK_PERIOD } else { RETRY_PAUSE };
+        let has_failed = result.is_err();
+        let pause = if has_failed { RETRY_PAUSE } else { CHECK_PERIOD };
         let problem = result.err().map(|error| format!("cannot replicate volumes: {error}"));
         problems.set(Topic::ReplicationLink, problem);
 
         // Wait for the next check, or for an update that concerns the link.
-        let next_check = Instant::now() + pause;
+        let mut next_check = Instant::now() + pause;
         while desired_link(&mut ends, &mut desired) == applied {
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = sleep_until(next_check) => break,
+                () = sleep_until(next_check) => {
+                    if has_failed || changes.is_check_due() {
+                        break;
+                    }
+                    next_check = Instant::now() + CHECK_PERIOD;
+                }
                 Ok(()) = ends.changed() => {}
                 Ok(()) = desired.changed() => {}
             }

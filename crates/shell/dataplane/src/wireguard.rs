@@ -29,13 +29,14 @@ pub(crate) use self::device::remove_all;
 pub use self::device::{USERSPACE_LAUNCHER, check_wireguard, run_userspace_wireguard};
 use self::keys::KeyPair;
 use self::peers::{Endpoints, Handshakes};
+use crate::changes::ChangeWatch;
 use crate::namespace::{CommandError, on_own_thread, wireguard_namespace};
 use crate::probe::Prober;
 use crate::problems::{Problems, Topic};
 use crate::replication_link;
 use crate::silence::Silence;
 
-/// How often the interface is reconciled.
+/// How often the interface is reconciled, unless it is seen to work and the host has not changed.
 const CHECK_PERIOD: Duration = Duration::from_secs(5);
 
 /// How long a node keeps using its old key after the new one is published. The delay lets the peers
@@ -107,6 +108,19 @@ struct DesiredInterface {
     encryption: Option<Encryption>,
 }
 
+impl DesiredInterface {
+    /// Whether there are live peers, and all of them answer. The kernel announces no changes of
+    /// WireGuard's configuration, but an answer proves the interface, its key and its address.
+    fn is_proven_by(&self, answering: &[NodeId]) -> bool {
+        let peers = self.encryption.iter().flat_map(|encryption| &encryption.peers);
+        let live: Vec<NodeId> = peers
+            .filter(|(node, peer)| **node != self.node && peer.is_up)
+            .map(|(node, _)| *node)
+            .collect();
+        !live.is_empty() && live.iter().all(|node| answering.contains(node))
+    }
+}
+
 /// Returns the desired state, or `None` before the first update from the managers.
 fn desired_interface(desired: &mut DesiredState) -> Option<DesiredInterface> {
     desired.borrow_and_update().as_ref().map(|attached| DesiredInterface {
@@ -124,19 +138,28 @@ async fn maintain(
     stop: &CancellationToken,
 ) {
     let mut interface = Interface::default();
+    let mut host_changes = ChangeWatch::routing();
     loop {
         let applied = desired_interface(&mut desired);
         let answered = answering.borrow_and_update().clone();
+        let is_proven = applied.as_ref().is_some_and(|wanted| wanted.is_proven_by(&answered));
         if let Some(wanted) = &applied {
             interface.reconcile(wanted, answered, status, problems).await;
         }
 
         let pause = if interface.key_switch.is_some() { HANDSHAKE_TIMEOUT } else { CHECK_PERIOD };
-        let next_check = Instant::now() + pause;
+        let mut next_check = Instant::now() + pause;
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = sleep_until(next_check) => break,
+                () = sleep_until(next_check) => {
+                    // Without the namespace, no probe is sent, so the last answers would stay.
+                    let works = is_proven && interface.is_settled && wireguard_namespace().exists();
+                    if host_changes.is_check_due() || !works {
+                        break;
+                    }
+                    next_check = Instant::now() + CHECK_PERIOD;
+                }
                 Ok(()) = answering.changed() => break,
                 Ok(()) = desired.changed() => {
                     if desired_interface(&mut desired) != applied {
@@ -158,6 +181,8 @@ struct Interface {
     /// The last change of the key, until the handshakes after it are checked.
     key_switch: Option<KeySwitch>,
     is_removed: bool,
+    /// Whether the last pass has succeeded, and has left nothing for the next one.
+    is_settled: bool,
 }
 
 struct KeySwitch {
@@ -176,6 +201,8 @@ impl Interface {
     ) {
         if let Some(encryption) = &wanted.encryption {
             let report = self.apply(wanted.node, encryption, answering).await;
+            self.is_settled =
+                self.key_switch.is_none() && report.as_ref().is_ok_and(|report| !report.is_pending);
             status.can_encrypt.store(report.is_ok(), Ordering::Relaxed);
             let problem =
                 report.as_ref().err().map(|error| format!("cannot encrypt traffic: {error}"));
@@ -197,7 +224,7 @@ impl Interface {
         status.publish(None);
 
         // The operator may have installed WireGuard in the meantime.
-        if !status.can_encrypt() {
+        if !status.can_encrypt() && device::has_tools() {
             let is_installed = on_own_thread(check_wireguard).await.is_ok();
             status.can_encrypt.store(is_installed, Ordering::Relaxed);
         }
@@ -352,5 +379,41 @@ async fn probe_peers(
             )
         });
         problems.set(Topic::EncryptedPeers, text);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use overlay::{EncryptionSettings, Peer};
+    use types::data_path::PublicKey;
+
+    use super::*;
+
+    fn node(number: u8) -> NodeId {
+        NodeId::from_u128(number.into()).unwrap()
+    }
+
+    /// The interface of node 1, in a cluster of three nodes.
+    fn interface(live: &[u8]) -> DesiredInterface {
+        let peer = |number: u8| Peer {
+            key: PublicKey([number; 32]),
+            address: [100, 64, 0, number].into(),
+            endpoint: None,
+            is_up: live.contains(&number),
+            is_key_due: false,
+        };
+        let encryption = Encryption {
+            settings: EncryptionSettings { mode: TrafficEncryption::Preparing, port: 4790 },
+            peers: (1..=3).map(|number| (node(number), peer(number))).collect(),
+        };
+        DesiredInterface { node: node(1), encryption: Some(encryption) }
+    }
+
+    #[test]
+    fn only_answers_from_all_live_peers_prove_the_interface() {
+        assert!(interface(&[1, 2, 3]).is_proven_by(&[node(2), node(3)]));
+        assert!(interface(&[1, 2]).is_proven_by(&[node(2)]));
+        assert!(!interface(&[1, 2, 3]).is_proven_by(&[node(2)]));
+        assert!(!interface(&[1]).is_proven_by(&[]));
     }
 }

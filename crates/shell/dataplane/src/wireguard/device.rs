@@ -35,9 +35,18 @@ pub(super) struct DeviceConfig {
     pub(super) peers: Configured,
 }
 
-fn has_userspace() -> bool {
+fn is_installed(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).any(|dir| dir.join(USERSPACE).is_file())
+    std::env::split_paths(&path).any(|dir| dir.join(program).is_file())
+}
+
+fn has_userspace() -> bool {
+    is_installed(USERSPACE)
+}
+
+/// Whether `wg` is installed, without which [`check_wireguard`] fails. It starts no program.
+pub(super) fn has_tools() -> bool {
+    is_installed("wg")
 }
 
 fn no_implementation() -> CommandError {

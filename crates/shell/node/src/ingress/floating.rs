@@ -77,9 +77,13 @@ pub(super) async fn run(
         let shared = machine.clone();
         let step = move || {
             let mut machine = shared.lock().unwrap_or_else(PoisonError::into_inner);
-            (machine.step(&latest), machine.is_idle())
+            (machine.step(&latest), machine.next_step_in())
         };
-        let (mut new_reports, is_idle) = spawn_blocking(step).await.unwrap_or_default();
+        let (mut new_reports, mut pause) =
+            spawn_blocking(step).await.unwrap_or((None, Some(STEP_PERIOD)));
+        if drains.is_any_running() {
+            pause = Some(STEP_PERIOD);
+        }
 
         for report in new_reports.iter_mut().flatten() {
             let key = CheckKey { address: report.address, generation: report.generation };
@@ -92,7 +96,7 @@ pub(super) async fn run(
 
         tokio::select! {
             _ = assignments.changed() => {}
-            () = sleep(STEP_PERIOD), if !is_idle => {}
+            () = sleep(pause.unwrap_or_default()), if pause.is_some() => {}
         }
     }
 }

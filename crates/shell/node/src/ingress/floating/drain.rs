@@ -74,6 +74,11 @@ impl Drains {
         }
     }
 
+    /// Returns whether a drain still needs calls of [`Self::follow`].
+    pub(super) fn is_any_running(&self) -> bool {
+        !self.by_address.is_empty()
+    }
+
     /// Returns whether the address can move now.
     pub(super) fn is_drained(&self, address: IpAddr) -> bool {
         self.by_address.get(&address).is_some_and(|drain| drain.is_drained.load(Ordering::Relaxed))

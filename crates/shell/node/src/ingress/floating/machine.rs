@@ -8,13 +8,14 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use dataplane::ChangeWatch;
 use dataplane::floating::{Interfaces, Location, Mark, NeighborSocket, Site};
 use ingress_entry::floating::keeper::{Claim, Effect, Keeper, Observation, Placement};
-use types::ingress::address::AddressReport;
+use types::ingress::address::{AddressReport, Duty};
 
-use super::{Assignments, read_if_any};
+use super::{Assignments, STEP_PERIOD, read_if_any};
 
-/// How often the kernel's addresses and carriers are read again.
+/// How often the kernel's addresses and carriers are read again, if they may have changed.
 const READ_PERIOD: Duration = Duration::from_secs(5);
 
 /// The floating addresses of this machine.
@@ -25,8 +26,9 @@ pub(super) struct Machine {
     is_loopback_only: bool,
     started: Instant,
     interfaces: Interfaces,
-    /// When `interfaces` was read; `None` if it must be read again.
+    /// When `interfaces` was last known to be current; `None` if it must be read again.
     read_at: Option<Instant>,
+    changes: ChangeWatch,
     addresses: BTreeMap<IpAddr, AddressState>,
 }
 
@@ -94,13 +96,27 @@ impl Machine {
             started: Instant::now(),
             interfaces: Interfaces::default(),
             read_at: None,
+            changes: ChangeWatch::interfaces(),
             addresses: BTreeMap::new(),
         }
     }
 
-    /// Returns whether nothing can happen before the next assignments arrive.
-    pub(super) fn is_idle(&self) -> bool {
-        self.addresses.is_empty()
+    /// Returns when the next step is due, or `None` if nothing can happen before the next
+    /// assignments arrive.
+    pub(super) fn next_step_in(&self) -> Option<Duration> {
+        if self.addresses.is_empty() {
+            return None;
+        }
+
+        // A standby without the address has nothing to hear or send. It only reports on its link.
+        let only_stands_by = self.addresses.iter().all(|(address, state)| {
+            state.keeper.duty() == Duty::Standby
+                && self.interfaces.site(*address, self.mark).location.is_none()
+        });
+        Some(match self.read_at {
+            Some(read_at) if only_stands_by => READ_PERIOD.saturating_sub(read_at.elapsed()),
+            _ => STEP_PERIOD,
+        })
     }
 
     /// Does what is due. Returns the reports, or `None` if the leader has said nothing yet.
@@ -135,9 +151,7 @@ impl Machine {
             }
         }
 
-        if self.read_at.is_none_or(|time| time.elapsed() >= READ_PERIOD) {
-            self.read_interfaces();
-        }
+        self.refresh_interfaces();
 
         // Until the leader has sent a list, every address that the kernel has is kept.
         let is_wanted = |ip: IpAddr| {
@@ -149,6 +163,20 @@ impl Machine {
                 continue;
             }
             self.addresses.entry(address).or_insert_with(|| AddressState::new(address));
+        }
+    }
+
+    /// Reads the interfaces if that is due, and they may have changed.
+    fn refresh_interfaces(&mut self) {
+        if self.read_at.is_some_and(|time| time.elapsed() < READ_PERIOD) {
+            return;
+        }
+
+        let is_known = self.read_at.is_some() && self.interfaces != Interfaces::default();
+        if self.changes.is_check_due() || !is_known {
+            self.read_interfaces();
+        } else {
+            self.read_at = Some(Instant::now());
         }
     }
 
@@ -240,5 +268,36 @@ impl Machine {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+    use std::path::Path;
+
+    use types::ingress::address::AddressAssignment;
+
+    use super::*;
+
+    #[test]
+    fn only_a_standby_pauses_until_the_next_read() {
+        let address = IpAddr::from([192, 0, 2, 1]);
+        let mut machine = Machine::new(Mark::of(Path::new("/")), Ipv4Addr::LOCALHOST.into());
+        // A read that lies in the future makes the pause independent of the test's speed.
+        machine.read_at = Some(Instant::now() + Duration::from_secs(3_600));
+        assert_eq!(machine.next_step_in(), None);
+
+        for (duty, pause) in [
+            (Duty::Standby, READ_PERIOD),
+            (Duty::Hold, STEP_PERIOD),
+            (Duty::Probe, STEP_PERIOD),
+            (Duty::Keep, STEP_PERIOD),
+        ] {
+            let mut state = AddressState::new(address);
+            state.keeper.assign(AddressAssignment { address, generation: 1, duty }, true);
+            machine.addresses.insert(address, state);
+            assert_eq!(machine.next_step_in(), Some(pause), "{duty:?}");
+        }
     }
 }
