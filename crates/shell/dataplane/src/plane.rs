@@ -250,6 +250,11 @@ impl Plane {
         }
     }
 
+    /// Completes when the silent peers in [`Self::describe`] have changed.
+    pub async fn silent_peers_changed(&self) {
+        self.silence.lasting_changed().await;
+    }
+
     /// Subscribes to reports about the WireGuard interface. Returns `None` before the first one.
     pub fn tunnel(&self) -> Option<watch::Receiver<Option<TunnelReport>>> {
         self.wireguard.report()

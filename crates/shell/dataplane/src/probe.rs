@@ -34,7 +34,11 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of consecutive failed probes before traffic avoids a peer.
 const MISSES_TO_AVOID: u8 = 2;
 
-/// The number of consecutive failed probes before a peer is reported. This leaves time for a new
+/// The number of consecutive failed probes before the leader learns of a silent peer. They take up
+/// to 15 seconds, so that a floating address has moved after 20.
+const MISSES_TO_REPORT: u8 = 3;
+
+/// The number of consecutive failed probes that count as a problem. This leaves time for a new
 /// peer to learn about this node, and for a dead peer to be marked as down.
 const MISSES_MIN: u8 = 4;
 
@@ -208,7 +212,7 @@ impl Prober {
     /// Returns how long a host has been silent, if it is.
     pub(crate) fn silence_of(&self, host: Ipv4Addr) -> Option<Silent> {
         let misses = *self.misses.get(&host)?;
-        if misses >= MISSES_MIN {
+        if misses >= MISSES_TO_REPORT {
             return Some(Silent::Lastingly);
         }
         (misses >= MISSES_TO_AVOID).then_some(Silent::Briefly)
@@ -313,13 +317,12 @@ mod tests {
     fn a_peer_is_avoided_before_it_is_reported_and_until_it_answers() {
         let host = Ipv4Addr::new(192, 0, 2, 1);
         let mut prober = Prober::default();
-        let found = [false, false, false, false, true].map(|has_answered| {
+        let found = [false, false, false, true].map(|has_answered| {
             prober.record(host, has_answered);
             prober.silence_of(host)
         });
 
-        let briefly = Some(Silent::Briefly);
-        assert_eq!(found, [None, briefly, briefly, Some(Silent::Lastingly), None]);
+        assert_eq!(found, [None, Some(Silent::Briefly), Some(Silent::Lastingly), None]);
     }
 
     #[test]

@@ -1,9 +1,10 @@
 //! Tracks the peers that miss this node's probes, and steers traffic away from them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use overlay::{NodeNetworks, SilentPeers};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use types::NodeId;
 
@@ -26,7 +27,10 @@ struct Paths {
 
 /// The findings of both probers. Clones share them.
 #[derive(Debug, Clone)]
-pub(crate) struct Silence(watch::Sender<Paths>);
+pub(crate) struct Silence {
+    paths: watch::Sender<Paths>,
+    report_changed: Arc<Notify>,
+}
 
 /// Replaces `known`, and returns whether that changed it.
 fn replace(known: &mut SilentNodes, nodes: SilentNodes) -> bool {
@@ -37,20 +41,32 @@ fn replace(known: &mut SilentNodes, nodes: SilentNodes) -> bool {
 
 impl Silence {
     pub(crate) fn new() -> Self {
-        Self(watch::Sender::new(Paths::default()))
+        Self { paths: watch::Sender::new(Paths::default()), report_changed: Arc::default() }
     }
 
     pub(crate) fn set_plain(&self, nodes: SilentNodes) {
-        self.0.send_if_modified(|paths| replace(&mut paths.plain, nodes));
+        self.update(|paths| replace(&mut paths.plain, nodes));
     }
 
     pub(crate) fn set_encrypted(&self, nodes: SilentNodes) {
-        self.0.send_if_modified(|paths| replace(&mut paths.encrypted, nodes));
+        self.update(|paths| replace(&mut paths.encrypted, nodes));
+    }
+
+    fn update(&self, modify: impl FnOnce(&mut Paths) -> bool) {
+        let reported = self.lasting();
+        if self.paths.send_if_modified(modify) && self.lasting() != reported {
+            self.report_changed.notify_one();
+        }
+    }
+
+    /// Completes when [`Self::lasting`] has changed since the last call completed.
+    pub(crate) async fn lasting_changed(&self) {
+        self.report_changed.notified().await;
     }
 
     /// Returns the peers that the node reports to the leader.
     pub(crate) fn lasting(&self) -> BTreeSet<NodeId> {
-        let paths = self.0.borrow();
+        let paths = self.paths.borrow();
         let all = paths.plain.iter().chain(&paths.encrypted);
         all.filter(|(_, silent)| **silent == Silent::Lastingly).map(|(node, _)| *node).collect()
     }
@@ -62,7 +78,7 @@ impl Silence {
         steered: watch::Sender<Option<NodeNetworks>>,
         stop: CancellationToken,
     ) {
-        let mut paths = self.0.subscribe();
+        let mut paths = self.paths.subscribe();
         loop {
             let silent = paths.borrow_and_update().silent_peers();
             let networks = desired.borrow_and_update().as_ref().map(|all| all.avoiding(&silent));
@@ -86,5 +102,34 @@ impl Paths {
             plain: self.plain.keys().copied().collect(),
             encrypted: self.encrypted.keys().copied().collect(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    fn has_news(silence: &Silence) -> bool {
+        pin!(silence.lasting_changed()).poll(&mut Context::from_waker(Waker::noop())).is_ready()
+    }
+
+    #[test]
+    fn each_change_of_the_reported_peers_is_announced_once() {
+        let silence = Silence::new();
+        let peer = NodeId::from_u128(1).unwrap();
+        silence.set_plain([(peer, Silent::Briefly)].into());
+        assert!(!has_news(&silence));
+
+        silence.set_plain([(peer, Silent::Lastingly)].into());
+        assert!(has_news(&silence));
+        silence.set_encrypted([(peer, Silent::Lastingly)].into());
+        silence.set_plain(SilentNodes::new());
+        assert!(!has_news(&silence));
+
+        silence.set_encrypted(SilentNodes::new());
+        assert!(has_news(&silence));
     }
 }

@@ -371,7 +371,7 @@ impl EngineAccess for DockerExecutor {
     fn description_changed(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             tokio::select! {
-                () = self.networks.created_by_client.notified() => {}
+                () = self.networks.description_changed() => {}
                 () = self.stalls.changed() => {}
             }
         })

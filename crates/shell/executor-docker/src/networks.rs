@@ -133,6 +133,17 @@ impl Networks {
         }
     }
 
+    /// Completes when the node's description has news that should not wait for its next refresh.
+    pub(crate) async fn description_changed(&self) {
+        let Ok(plane) = self.plane() else {
+            return self.created_by_client.notified().await;
+        };
+        tokio::select! {
+            () = self.created_by_client.notified() => {}
+            () = plane.silent_peers_changed() => {}
+        }
+    }
+
     /// Removes the networks of the cluster from engine and kernel.
     pub(crate) async fn tear_down(&self, engine: &Engine) -> Result<(), ExecError> {
         let Ok(plugin) = &self.plugin else {

@@ -55,7 +55,7 @@ pub trait EngineAccess: Send + Sync {
     /// Returns the ID of the container that this process has prepared or found for a task.
     fn container_id(&self, task: TaskId) -> Option<String>;
 
-    /// Completes when a client has created something that the node's description may list.
+    /// Completes when the node's description may have changed, and should be refreshed at once.
     fn description_changed(&self) -> BoxFuture<'_, ()>;
 
     /// Returns the proxy for clients' requests, or `None` until the engine has been reached.
