@@ -8,7 +8,7 @@
 //! ```text
 //! serving ── failure ──> on trial ── keeps failing, and a sibling does not ──> ejected
 //!    ^                    │    ^                                                  │
-//!    └───── success ──────┘    └──────────────── the time is over ────────────────┘
+//!    └───── success ──────┘    └────────────── the ejection is over ──────────────┘
 //! ```
 //!
 //! The proxy counts successes by itself, and calls the [`Detector`] only after a failure. See
@@ -36,6 +36,10 @@ const TRIAL_LENGTH: u64 = 4;
 
 const FIRST_EJECTION: Duration = Duration::from_secs(10);
 const EJECTION_MAX: Duration = Duration::from_secs(60);
+
+/// An ejection outlasts its time until the route has had this many successes, or a sibling fails.
+/// Otherwise, it would end between two visitors of a quiet site, and spare nobody.
+pub const EJECTION_SUCCESSES_MIN: usize = 100;
 
 /// Returns how many requests are assigned by lot after a failure, unless the task succeeds first.
 /// The limit lets the load balancer avoid a task that has stopped answering altogether.

@@ -254,7 +254,7 @@ async fn try_once(
             if is_error {
                 ejection::record_failure(choice.service, endpoint, choice.basis);
             } else {
-                endpoint.standing.record_success(choice.basis);
+                ejection::record_success(choice.service, endpoint, choice.basis);
 
                 // An error sets no cookie, which would bind the visitor to a task that fails.
                 if route.owner.is_sticky && choice.basis != Basis::Cookie {

@@ -2,6 +2,7 @@
 //!
 //! Different releases exchange them as JSON, so add only fields that have a default.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -44,6 +45,8 @@ pub struct RouteMetrics {
     pub span_micros: u64,
     /// The code of the cause of the last request that failed in the proxy; empty if none did.
     pub cause: String,
+    /// The IDs of the tasks that were ejected.
+    pub ejected_tasks: BTreeSet<String>,
 }
 
 /// Counts of requests.
@@ -60,6 +63,8 @@ pub struct RequestCounts {
     pub buckets: [u64; BUCKET_MILLIS.len()],
     /// The total time until responses began, in microseconds.
     pub wait_micros: u64,
+    /// How often a task was ejected.
+    pub ejections: u64,
 }
 
 impl RequestCounts {
@@ -70,6 +75,7 @@ impl RequestCounts {
         let more = [other.begun, other.open_micros, other.wait_micros];
         let more = more.into_iter().chain(other.classes).chain(other.buckets);
         totals.zip(more).for_each(|(sum, n)| *sum = sum.saturating_add(n));
+        self.ejections = self.ejections.saturating_add(other.ejections);
     }
 
     /// Returns the number of responses.
@@ -97,6 +103,7 @@ struct MeterState {
     summed_at: Instant,
     taken_at: Instant,
     cause: Option<Cause>,
+    ejected_tasks: BTreeSet<String>,
 }
 
 /// Counts a request as open on its route until it is dropped.
@@ -131,6 +138,7 @@ impl Meter {
                 summed_at: Instant::now(),
                 taken_at: Instant::now(),
                 cause: None,
+                ejected_tasks: BTreeSet::new(),
             }))
         };
         let reading = before.map_or_else(fresh, |before| before.reading.clone());
@@ -156,6 +164,12 @@ impl Meter {
         }
     }
 
+    pub(crate) fn record_ejection(&self, task: &str) {
+        let mut reading = lock(&self.reading);
+        reading.counts.ejections += 1;
+        reading.ejected_tasks.insert(task.to_owned());
+    }
+
     /// Returns and resets the metrics. Returns `None` if there was no traffic.
     pub(crate) fn take(&self) -> Option<RouteMetrics> {
         let mut reading = lock(&self.reading);
@@ -169,6 +183,7 @@ impl Meter {
             open: reading.open,
             span_micros: micros(now - since),
             cause: reading.cause.take().map_or("", Cause::code).to_owned(),
+            ejected_tasks: std::mem::take(&mut reading.ejected_tasks),
         })
     }
 }

@@ -69,6 +69,10 @@ async fn a_failing_task_is_ejected_until_no_other_is_left() {
     let mut pair = Pair::breaking(["GET", "/broken"]).await;
     assert!(pair.failures(TRIAL, "GET /", "").await >= 16);
 
+    let metrics = crate::take_metrics(pair.entry.dir.path()).remove(0).routes.remove(0);
+    assert!(metrics.counts.ejections > 0);
+    assert_eq!(Vec::from_iter(metrics.ejected_tasks), ["a"]);
+
     // The ejection outlives a new table. If it ends meanwhile, a few requests fail before the next.
     pair.edit(|entry| entry.has_access_log = true);
     assert!(pair.failures(100, "GET /", "").await < 15);

@@ -36,6 +36,12 @@ fn write(out: &mut String, totals: &[Total], log_dropped: u64) -> fmt::Result {
         writeln!(out, "{name}{{{labels}}} {}", total.open)?;
     }
 
+    let name = "swarm_route_ejections_total";
+    head(out, name, "counter", "Ejections of a task that fails while the others succeed.");
+    for (labels, total) in &rows {
+        writeln!(out, "{name}{{{labels}}} {}", total.counts.ejections)?;
+    }
+
     let name = "swarm_route_response_seconds";
     head(out, name, "histogram", "Time until a response begins.");
     for (labels, Total { counts, .. }) in &rows {

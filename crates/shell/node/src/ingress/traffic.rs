@@ -123,6 +123,14 @@ impl Inner {
                 };
                 total.counts.add(&sample.counts);
                 total.open = total.open.saturating_add(sample.open);
+                for task in &sample.ejected_tasks {
+                    tracing::warn!(
+                        service = %total.service,
+                        route = %hide_keys(&key.route),
+                        %task,
+                        "the ingress ejected a task that fails requests while the others succeed"
+                    );
+                }
 
                 let mean_open_milli =
                     sample.counts.open_micros.saturating_mul(1_000) / sample.span_micros.max(1);
