@@ -109,6 +109,17 @@ fn an_interrupted_create_leaves_a_listed_machine_and_no_driver() -> Result<()> {
 }
 
 #[test]
+fn no_witness_is_created_without_a_cluster() -> Result<()> {
+    let laptop = Laptop::new()?;
+    laptop.install_driver("true")?;
+
+    laptop.expect(&format!("{CREATE} --witness -d files w1"), 2, "cannot be used with")?;
+    laptop.expect("create --from programs --witness -d files w1", 1, "")?;
+    assert_eq!(laptop.read("orders"), "");
+    Ok(())
+}
+
+#[test]
 fn a_broken_driver_is_reported_with_its_cause() -> Result<()> {
     let laptop = Laptop::new()?;
     let create = format!("{CREATE} -d files w1");

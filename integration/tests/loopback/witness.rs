@@ -7,6 +7,7 @@ use integration::{Binaries, Cluster, Output, Release, Role};
 
 use crate::images::archive;
 use crate::support::SOON;
+use crate::users::Site;
 
 /// The index of the witness. The full managers are 0 and 1.
 const WITNESS: usize = 2;
@@ -76,6 +77,22 @@ fn a_witness_gets_no_work_and_stays_one() -> Result<()> {
         let refused = cluster.ctl(0, line)?.refused(1)?;
         assert!(refused.contains(cause), "{refused}");
     }
+    Ok(())
+}
+
+#[test]
+fn a_deployer_works_beside_a_witness() -> Result<()> {
+    let mut site = Site::new()?;
+    let witness = start_witness(&mut site.cluster, Role::Manager)?;
+    site.cluster.ready(witness)?;
+
+    site.ok("root user token ci > ci.token")?;
+    site.eventually("as ci service create -d --name shop_all --mode global busybox")?;
+    site.cluster.wait_running(0, "shop_all", 2, SOON)?;
+
+    // A node that runs host processes would get no new session now.
+    site.cluster.stop(witness)?;
+    site.cluster.resume(witness)?;
     Ok(())
 }
 

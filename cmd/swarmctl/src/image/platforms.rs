@@ -5,7 +5,8 @@ use std::fmt;
 use types::node::normalize_arch;
 use wire::api;
 
-use crate::client::{Client, call};
+use crate::client::Client;
+use crate::list;
 
 /// The first major version of Docker Engine that reads layers which are compressed with zstd.
 const ZSTD_ENGINE_MIN: u32 = 23;
@@ -65,10 +66,8 @@ pub(crate) struct Nodes {
 impl Nodes {
     /// Asks the cluster. A failure yields no nodes, because the command's next call reports it.
     pub(crate) async fn fetch(client: &Client) -> Self {
-        let mut control = client.control();
-        let listed = control.list_nodes(api::ListNodesRequest::default());
-        let listed = call("list the nodes", listed).await.unwrap_or_default();
-        Self::of(listed.nodes.into_iter().filter_map(|node| node.description))
+        let listed = list::nodes_for_tasks(client).await.unwrap_or_default();
+        Self::of(listed.into_iter().filter_map(|node| node.description))
     }
 
     fn of(descriptions: impl Iterator<Item = api::NodeDescription>) -> Self {

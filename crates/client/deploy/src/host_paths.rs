@@ -51,7 +51,7 @@ pub(crate) async fn survey(client: &Client, plan: &Plan) -> Result<Vec<Record>> 
         return Ok(Vec::new());
     }
 
-    let listed_nodes = list::nodes(client, Vec::new()).await?;
+    let listed_nodes = list::nodes_for_tasks(client).await?;
     let nodes: Vec<_> = listed_nodes.into_iter().flat_map(Node::try_from).collect();
     let volumes = Volumes::list(client).await?.0;
     let survey = Survey::new(&specs, &nodes, &volumes);

@@ -90,7 +90,7 @@ async fn ask<'a>(
 
 /// Asks all nodes for the containers of a project. Also returns the failures.
 async fn search<'a>(client: &'a Client, project: &str) -> Result<(Vec<Found<'a>>, Vec<String>)> {
-    let nodes = list::nodes(client, Vec::new()).await?.into_iter();
+    let nodes = list::nodes_for_tasks(client).await?.into_iter();
     let mut found = Vec::new();
     let mut failures = Vec::new();
     for answer in

@@ -88,6 +88,26 @@ pub async fn nodes(client: &Client, ids: Vec<String>) -> Result<Vec<api::Node>> 
     Ok(listed.nodes)
 }
 
+/// All nodes except the witnesses, which have no engine and never run a task.
+///
+/// # Errors
+/// Fails if the request fails.
+pub async fn nodes_for_tasks(client: &Client) -> Result<Vec<api::Node>> {
+    nodes(client, Vec::new()).await.map(without_witnesses)
+}
+
+fn without_witnesses(mut nodes: Vec<api::Node>) -> Vec<api::Node> {
+    nodes.retain(|node| !is_witness(node));
+    nodes
+}
+
+/// Returns whether a node is a witness.
+pub fn is_witness(node: &api::Node) -> bool {
+    let annotations = node.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
+    let label = annotations.and_then(|annotations| annotations.labels.get(types::witness::LABEL));
+    types::witness::is_marked(&node.id, label)
+}
+
 /// Returns a service's lowest-ranked task, without its spec. Skips tasks whose rank is `None`.
 ///
 /// # Errors
@@ -184,4 +204,20 @@ pub async fn configs(
         configs.push(config);
     }
     Ok(configs)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_node_whose_label_has_its_own_id_is_left_out_as_a_witness() {
+        let labelled = |id: &str| {
+            let mut node = api::Node { id: id.to_owned(), ..<_>::default() };
+            let annotations = node.spec.get_or_insert_default().annotations.get_or_insert_default();
+            annotations.labels.insert(types::witness::LABEL.to_owned(), "a".to_owned());
+            node
+        };
+        assert_eq!(without_witnesses(vec![labelled("a"), labelled("b")]), [labelled("b")]);
+    }
 }

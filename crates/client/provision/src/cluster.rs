@@ -37,11 +37,12 @@ pub(crate) fn version(node: &Node) -> Option<&str> {
     NodeConditions::of(&engine.labels).agent_version()
 }
 
-/// Whether a node is a witness.
-pub(crate) fn is_witness(node: &Node) -> bool {
-    let annotations = node.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
-    let label = annotations.and_then(|annotations| annotations.labels.get(types::witness::LABEL));
-    types::witness::is_marked(&node.id, label)
+/// Fails if the cluster's feature level allows no witnesses.
+pub(crate) fn require_witnesses(status: &StatusResponse) -> Result<()> {
+    if status.feature_level < types::level::WITNESSES {
+        return Err(CliError::Failed(types::witness::LEVEL_TOO_LOW.to_owned()));
+    }
+    Ok(())
 }
 
 /// The login that was used to add a node.

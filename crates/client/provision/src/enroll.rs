@@ -189,7 +189,7 @@ async fn finish(client: &Client, machine: &Machine, id: &str, args: &Common) -> 
     inventory::record_node(&machine.login, id)?;
     let node = cluster::wait_until_ready(client, id).await?;
     // Commands do not fall back to a witness, which has no engine and may be far away.
-    let is_witness = cluster::is_witness(&node);
+    let is_witness = list::is_witness(&node);
     if node.role() == NodeRole::Manager && !is_witness {
         record(Some(cluster::status(client).await?.cluster_id))?;
     }
@@ -220,8 +220,8 @@ pub(crate) async fn add(selection: &Selection, args: &AddArgs) -> Result<()> {
     let source = args.common.source.load()?;
     let (endpoint, client) = selection.reach().await?;
     let status = cluster::status(&client).await?;
-    if args.witness && status.feature_level < types::level::WITNESSES {
-        return Err(CliError::Failed(types::witness::LEVEL_TOO_LOW.to_owned()));
+    if args.witness {
+        cluster::require_witnesses(&status)?;
     }
     let is_manager = args.manager || args.witness;
     let settings = resolve::current_cluster(&client).await?;

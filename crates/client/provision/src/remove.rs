@@ -8,7 +8,7 @@ use manager_client::error::{CliError, Result};
 use manager_client::resolve::Named;
 use manager_client::wait::WaitArgs;
 use manager_client::wait::removal::{self, Tasks};
-use manager_client::{out, replication};
+use manager_client::{list, out, replication};
 use wire::api::node_spec::Availability;
 use wire::api::{Node, NodeRole, NodeSpec, RemoveNodeRequest, node_status};
 use wire::swarm::v1::volume_location::Status;
@@ -102,8 +102,8 @@ async fn reach(config: &Config, node: &Node, force: bool) -> Result<Option<Machi
 /// node are redirected to a remaining manager, if one has a recorded login.
 async fn staying_manager(client: Client, config: &Config, leaving: &[String]) -> Result<Client> {
     let status = cluster::status(&client).await?;
-    let nodes = manager_client::list::nodes(&client, Vec::new()).await?;
-    let is_witness = |id: &str| nodes.iter().any(|node| node.id == id && cluster::is_witness(node));
+    let nodes = list::nodes(&client, Vec::new()).await?;
+    let is_witness = |id: &str| nodes.iter().any(|node| node.id == id && list::is_witness(node));
 
     // A witness can neither be the only manager nor serve a context.
     let staying: Vec<_> = status
@@ -115,7 +115,7 @@ async fn staying_manager(client: Client, config: &Config, leaving: &[String]) ->
     if staying.is_empty() && loses_manager {
         let hint = "promote another node first; to delete the cluster, see \"Uninstall\" in the \
                     manual";
-        let has_witness = nodes.iter().any(cluster::is_witness);
+        let has_witness = nodes.iter().any(list::is_witness);
         let which = if has_witness { " that is not a witness" } else { "" };
         return Err(failed(format!("cannot remove the last manager{which}"), hint));
     }

@@ -360,3 +360,18 @@ fn a_websocket_must_name_the_console_as_its_origin() {
         assert_eq!(login.is_same_origin(&Method::GET, &headers), is_own);
     }
 }
+
+#[test]
+fn a_witness_cannot_be_activated() {
+    let offers_activation = |mark: &str| {
+        let mut snapshot = sample("web");
+        let node = &mut snapshot.overview.nodes[0];
+        node.availability = "drain".into();
+        node.labels.insert(types::witness::LABEL.into(), mark.into());
+
+        let page = cluster::node(&snapshot, &snapshot.overview.nodes[0], None, &[]);
+        page.render().unwrap().contains("node/activate")
+    };
+    assert!(offers_activation("true"));
+    assert!(!offers_activation("n"));
+}

@@ -115,7 +115,7 @@ pub fn contested_port(
     let placement = spec.task.placement.as_ref();
     let constraints = placement.map_or(&[][..], |placement| &placement.constraints);
     let is_apart = || {
-        let mut nodes = state.nodes().iter();
+        let mut nodes = state.nodes().iter().filter(|node| !node.is_witness());
         !settings.constraints.is_empty()
             && !constraints.is_empty()
             && !nodes.any(|node| {

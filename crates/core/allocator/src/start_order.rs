@@ -135,7 +135,7 @@ fn is_job_of_earlier_release(view: &State, dependent: &ServiceSpec, job: &Depend
 /// zero replicas.
 fn is_for_no_node(view: &State, spec: &ServiceSpec) -> bool {
     let placement = spec.task.placement.as_ref().filter(|_| spec.mode.is_global());
-    let mut nodes = view.nodes().iter();
+    let mut nodes = view.nodes().iter().filter(|node| !node.is_witness());
     placement.is_some_and(|p| !nodes.any(|node| constraint::check_all(&p.constraints, node)))
 }
 

@@ -190,7 +190,8 @@ pub fn task(view: &State, id: TaskId, now: Timestamp) -> Option<Explanation> {
             explainer.evaluate(node);
         }
     } else {
-        for node in view.nodes().iter() {
+        // No change would let a witness take the task.
+        for node in view.nodes().iter().filter(|node| !node.is_witness()) {
             explainer.evaluate(node);
         }
     }

@@ -285,3 +285,24 @@ pub(crate) fn choose_manager(view: &State, failed: Option<NodeId>) -> Option<Nod
     });
     best.map(|node| node.id)
 }
+
+#[cfg(test)]
+mod tests {
+    use test_state::{node_id, state_with};
+    use types::{Node, NodeSpec};
+
+    use super::*;
+
+    #[test]
+    fn a_witness_does_no_work_on_a_repository() {
+        let manager = |number| Node {
+            role: NodeRole::Manager,
+            ..Node::new(node_id(number), NodeSpec::default())
+        };
+        let nodes = [manager(1).into_witness().into(), manager(2).into()];
+        let state = state_with(Timestamp::ZERO, nodes);
+
+        assert_eq!(choose_manager(&state, None), Some(node_id(2)));
+        assert_eq!(choose_manager(&state, Some(node_id(2))), Some(node_id(2)));
+    }
+}

@@ -119,9 +119,10 @@ fn check_node_record(evidence: &Evidence, node: &SurveyedNode, report: &mut Doct
     if node.is_down {
         let fix = "start the machine and its daemon, and run this command there; if the machine \
                    is gone, run `swarmctl node recover NODE`, and remove the node";
-        // A drained node was probably switched off on purpose, so it only gets a warning.
+        // A drained node was probably switched off on purpose, so it only gets a warning. That
+        // does not hold for a witness, which is always drained.
         let severity = match node.availability.as_str() {
-            "drain" => Severity::Warning,
+            "drain" if !node.is_witness => Severity::Warning,
             _ => Severity::Error,
         };
         recorder.add(severity, format!("the node is down: {}", node.message), fix);

@@ -11,7 +11,9 @@ use crate::doctor::report::{Check, DoctorReport};
 /// Replication is optional, so an obstacle is an error only on a node that has a copy.
 pub(super) fn evaluate(evidence: &Evidence, report: &mut DoctorReport) {
     let mut nodes_by_obstacle = BTreeMap::<_, Vec<_>>::new();
-    for (id, node) in &evidence.examined {
+    let is_witness =
+        |id: &str| evidence.survey.nodes.iter().any(|node| node.id == id && node.is_witness);
+    for (id, node) in evidence.examined.iter().filter(|(id, _)| !is_witness(id)) {
         let facts = node.replication.as_ref();
         let Some(facts) = facts.filter(|facts| !facts.unsupported.is_empty()) else {
             continue;

@@ -100,6 +100,28 @@ fn a_node_that_cannot_replicate_is_an_error_only_if_it_has_a_copy() {
 }
 
 #[test]
+fn a_witness_that_is_down_is_an_error_although_it_is_drained() {
+    let lose = |evidence: &mut Evidence, is_witness| {
+        let lost = &mut evidence.survey.nodes[2];
+        (lost.is_down, lost.is_witness, lost.availability) = (true, is_witness, "drain".into());
+    };
+    finds("warning: c: the node is down", |e| lose(e, false));
+    finds("error: c: the node is down", |e| lose(e, true));
+}
+
+#[test]
+fn a_witness_is_not_expected_to_replicate_volumes() {
+    let mut evidence = healthy();
+    evidence.survey.nodes[2].is_witness = true;
+    let unsupported = "drbdadm is not installed".to_owned();
+    node(&mut evidence, "c").replication =
+        Some(wire::swarm::v1::ReplicationFacts { unsupported, copies: 0 });
+
+    let text = text(&evaluate(&evidence));
+    assert!(!text.contains("drbdadm"), "{text}");
+}
+
+#[test]
 fn warns_about_low_manager_fault_tolerance() {
     fn members(evidence: &mut Evidence) -> &mut Vec<Member> {
         &mut evidence.status.as_mut().unwrap().members

@@ -81,8 +81,8 @@ pub(crate) fn termination_hint(view: &State, task: &Task) -> Option<String> {
 /// often pin a task to its data, so removing them would start it without that data.
 fn unavailable_node_hint(view: &State, task: &Task) -> Option<String> {
     let constraints = &task.spec().placement.as_ref()?.constraints;
-    let matching: Vec<_> =
-        view.nodes().iter().filter(|node| constraint::check_all(constraints, node)).collect();
+    let nodes = view.nodes().iter().filter(|node| !node.is_witness());
+    let matching: Vec<_> = nodes.filter(|node| constraint::check_all(constraints, node)).collect();
     let is_ready = |node: &Node| node.status.state == NodeState::Ready;
     let takes_tasks =
         |node: &Node| is_ready(node) && node.spec.availability == Availability::Active;
@@ -303,6 +303,15 @@ mod tests {
             let found = advice(|_| {}, constrained(expression));
             let drop = format!("`swarmctl service update --constraint-rm '{expression}' web`");
             assert_eq!(found, [format!("{drop} does without it")]);
+        }
+    }
+
+    #[test]
+    fn no_hint_suggests_activating_a_witness() {
+        let witness = |node: &mut Node| *node = node.clone().into_witness();
+        for found in [advice(witness, |_| {}), advice(witness, constrained("node.hostname==rack1"))]
+        {
+            assert!(found.iter().all(|hint| !hint.contains("--availability")), "{found:?}");
         }
     }
 

@@ -13,8 +13,8 @@ use super::power;
 use crate::config::Config;
 use crate::context::{self, Selection};
 use crate::enroll::{self, AddArgs, Common, InitArgs};
-use crate::failed;
 use crate::login::{Login, is_plain};
+use crate::{cluster, failed};
 
 /// Flags of `machine create`.
 #[derive(Debug, clap::Args)]
@@ -28,6 +28,9 @@ pub struct CreateArgs {
     /// Join as managers instead of workers
     #[arg(long)]
     manager: bool,
+    /// Join the selected cluster as witnesses: managers that vote, and run no tasks
+    #[arg(long, conflicts_with_all = ["manager", "name"])]
+    witness: bool,
     /// Create a new cluster with a context of this name (default: only if no cluster is selected,
     /// and named after the first machine)
     #[arg(long, value_parser = context::new_name)]
@@ -144,6 +147,10 @@ async fn choose_cluster(
     if let Some(first) = records.first()
         && (args.name.is_some() || !selection.has_cluster()?)
     {
+        if args.witness {
+            let cause = "a witness cannot be the first machine of a cluster";
+            return Err(failed(cause, "select a cluster, or create its managers first"));
+        }
         let name = context::new_name(args.name.as_ref().unwrap_or(&first.name))
             .map_err(|why| failed(format!("invalid context name: {why}"), "use --name"))?;
         let url = first.login.as_ref().map(Login::url).unwrap_or_default();
@@ -151,7 +158,11 @@ async fn choose_cluster(
         return Ok(Some(name));
     }
 
-    for node in list::nodes(&selection.connect().await?, Vec::new()).await? {
+    let client = selection.connect().await?;
+    if args.witness {
+        cluster::require_witnesses(&cluster::status(&client).await?)?;
+    }
+    for node in list::nodes(&client, Vec::new()).await? {
         if records.iter().any(|record| record.name == node.name() && record.id.is_none()) {
             let cause = format!("the cluster already has a node named {}", node.name());
             return Err(failed(cause, "choose another name"));
@@ -221,7 +232,11 @@ async fn enroll_all(
     if logins.is_empty() {
         return Ok(());
     }
-    let add =
-        AddArgs { manager: args.manager, witness: false, common: args.common.clone(), logins };
+    let add = AddArgs {
+        manager: args.manager,
+        witness: args.witness,
+        common: args.common.clone(),
+        logins,
+    };
     Box::pin(enroll::add(target, &add)).await
 }

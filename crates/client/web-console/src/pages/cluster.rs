@@ -125,7 +125,17 @@ pub(super) fn map(snapshot: &Snapshot) -> Part {
 }
 
 fn role<'a>(snapshot: &Snapshot, node: &'a pb::NodeSummary) -> &'a str {
-    if snapshot.status.leader_node_id == node.id { "leader" } else { &node.role }
+    if snapshot.status.leader_node_id == node.id {
+        "leader"
+    } else if is_witness(node) {
+        "witness"
+    } else {
+        &node.role
+    }
+}
+
+fn is_witness(node: &pb::NodeSummary) -> bool {
+    types::witness::is_marked(&node.id, node.labels.get(types::witness::LABEL))
 }
 
 fn node_state(node: &pb::NodeSummary) -> (&'static str, &str) {
@@ -216,6 +226,7 @@ pub(crate) fn node(
     let object = (node.name.as_str(), node.id.as_str());
     let mut buttons = Vec::from_iter(match &*node.availability {
         "active" => snapshot.button("Drain", "node/drain", object),
+        _ if is_witness(node) => None,
         _ => snapshot.button("Activate", "node/activate", object),
     });
 

@@ -452,3 +452,14 @@ fn a_drain_needs_a_connected_successor_and_its_report_a_connected_holder() {
     world.set(2, NodeState::Ready);
     assert_eq!(world.last_holder(), 1);
 }
+
+#[test]
+fn a_witness_is_no_entry_node_and_has_no_duty_for_an_address() {
+    let mut world = World::serving(1);
+    assert!(world.duty(3).is_some());
+
+    world.edit_node(3, |node| *node = node.clone().into_witness());
+    let witness = world.state.nodes().get(id(3)).unwrap();
+    assert!(!crate::eligibility::is_entry(world.state.ingress().unwrap(), witness));
+    assert_eq!(world.duty(3), None);
+}

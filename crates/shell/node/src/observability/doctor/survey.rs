@@ -69,6 +69,7 @@ fn survey_node(state: &State, node: &Node) -> pb::SurveyedNode {
         link_mtu: node.conditions().link_mtu().map_or(0, u32::from),
         may_send_cleartext: may_send_cleartext(state, node),
         is_disconnected: is_disconnected(node),
+        is_witness: node.is_witness(),
         proxy_addr: proxy_addr(state, node).unwrap_or_default(),
         is_stock_engine: description.is_some_and(|description| !description.runs_swarmd()),
         answers_probes: node.conditions().answers_probes(),
