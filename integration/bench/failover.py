@@ -7,24 +7,18 @@ Each system has three managers with real containers. Both get the same calls of 
 their leaders get the same fault at the same time.
 """
 
-import http.client
 import json
 import os
-import socket
 import statistics
 import sys
 import time
-from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
-from typing import Any
 
 import rig
+from polling import CALL_SECS_MAX, POLL_SECS, call, wait
 
 TASKS = 6
-POLL_SECS = 0.1
-CALL_SECS_MAX = 5
-WAIT_SECS_MAX = 180
 POWER_CUT, KILL = "Power cut", "SIGKILL of the daemon"
 
 CONTAINER = {"Image": "busybox:latest", "Command": ["sleep", "3600"], "StopSignal": "SIGKILL"}
@@ -40,32 +34,6 @@ class System:
     # The Docker API socket of each host.
     sockets: dict[int, str]
     pid_file: str
-
-
-def call(path: str, url: str, body: object = None) -> Any:
-    """Calls the Docker API. Returns None if the call fails."""
-    connection = http.client.HTTPConnection("localhost")
-    with socket.socket(socket.AF_UNIX) as stream:
-        try:
-            stream.settimeout(CALL_SECS_MAX)
-            stream.connect(path)
-            connection.sock = stream
-            method, text = ("POST", json.dumps(body)) if body else ("GET", None)
-            connection.request(method, url, text, {"Content-Type": "application/json"})
-            response = connection.getresponse()
-            return json.load(response) if response.status < 300 else None
-        except (OSError, http.client.HTTPException):
-            return None
-
-
-def wait(what: str, holds: Callable[[], bool]) -> float:
-    """Polls a condition, and returns the time at which it holds."""
-    deadline = time.monotonic() + WAIT_SECS_MAX
-    while not holds():
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"not within {WAIT_SECS_MAX} s: {what}")
-        time.sleep(POLL_SECS)
-    return time.monotonic()
 
 
 def nodes_of_tasks(path: str) -> list[str]:
@@ -162,6 +130,7 @@ def main(programs: str, rounds: str) -> None:
     print(json.dumps({"peer": f"Docker {runs[0][0]}", "rows": rows}))
 
 
-if len(sys.argv) != 3:
-    sys.exit(__doc__)
-main(*sys.argv[1:])
+if __name__ == "__main__":
+    if len(sys.argv) != 3:
+        sys.exit(__doc__)
+    main(*sys.argv[1:])

@@ -40,6 +40,11 @@ def swarmd_socket(host: int) -> str:
     return str(Path(engine_socket(host)).with_name("swarmd.sock"))
 
 
+def directory() -> Path:
+    """Returns the directory of the rig, which all hosts see."""
+    return Path(engine_socket(1)).parent.parent
+
+
 def engine_version(host: int) -> str:
     return on(host, "docker version --format {{.Server.Version}}")
 
@@ -57,7 +62,18 @@ def hosts(count: int) -> Iterator[None]:
         run(HOSTS, "down")
 
 
-def form_swarmd(programs: str, members: Sequence[int], role: str = "worker") -> None:
+def cgroup(controller: str) -> Path:
+    """Returns the rig's cgroup in a hierarchy of version 1. Each host has a child, `hN`."""
+    for line in (directory() / "cg").read_text().splitlines():
+        _, controllers, path = line.split(":", 2)
+        if controller in controllers.split(","):
+            return Path(f"/sys/fs/cgroup/{controller}{path}") / os.environ["RIG"]
+    raise RuntimeError(f"this machine has no cgroup hierarchy {controller}")
+
+
+def form_swarmd(
+    programs: str, members: Sequence[int], role: str = "worker", init_flags: str = ""
+) -> None:
     """Creates a cluster on the first host. The others join it with this role."""
 
     def start(host: int, verb: str) -> None:
@@ -68,16 +84,22 @@ def form_swarmd(programs: str, members: Sequence[int], role: str = "worker") -> 
         )
 
     first, *others = members
-    start(first, "init")
+    start(first, f"init {init_flags}")
     token = on(first, f"{programs}/swarmctl join-token {role} -q")
     for host in others:
         start(host, f"join --token {token} {address(first)}:2377")
 
 
-def form_swarm_mode(members: Sequence[int], role: str = "worker") -> None:
+def form_swarm_mode(
+    members: Sequence[int], role: str = "worker", port: int = 2377, init_flags: str = ""
+) -> None:
     """Does the same as `form_swarmd` with Docker's swarm mode."""
+
+    def listen(host: int) -> str:
+        return f"--advertise-addr {address(host)}:{port} --listen-addr 0.0.0.0:{port}"
+
     first, *others = members
-    on(first, f"docker swarm init --advertise-addr {address(first)}")
+    on(first, f"docker swarm init {listen(first)} {init_flags}")
     token = on(first, f"docker swarm join-token {role} -q")
     for host in others:
-        on(host, f"docker swarm join --token {token} {address(first)}:2377")
+        on(host, f"docker swarm join {listen(host)} --token {token} {address(first)}:{port}")

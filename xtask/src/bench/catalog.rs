@@ -27,6 +27,19 @@ pub(super) const BENCHMARKS: &[Benchmark] = &[
         }],
     },
     Benchmark {
+        name: "slow",
+        commands: &["integration/bench/slow.py $PROGRAMS --json --rows all|replica --pauses 100"],
+        tables: &[Table {
+            rows: &["/rows"],
+            columns: &[
+                ("Fault", "/fault", 0),
+                ("Target", "/target", 0),
+                ("swarmd", "/ours", 0),
+                ("Docker Swarm", "/peers", 0),
+            ],
+        }],
+    },
+    Benchmark {
         name: "deploy",
         commands: &["integration/bench/deploy.py $PROGRAMS ROUNDS"],
         tables: &[Table {
