@@ -1,6 +1,7 @@
 //! Clusters on hosts with their own Docker Engines. The tests are skipped if the machine cannot
 //! create such hosts; see `integration/rig/hosts.sh`.
 
+mod absences;
 mod addresses;
 mod applications;
 mod attachable;

@@ -214,6 +214,21 @@ fn an_engine_receives_task_dependencies_and_reports_task_status() -> anyhow::Res
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
+fn an_engine_that_returns_keeps_a_replica_that_is_starting_or_running() -> anyhow::Result<()> {
+    let Some(mut cluster) = empty_cluster(3)? else {
+        return Ok(());
+    };
+    cluster.form(1, 1)?;
+    worker(&cluster, 0, 3)?;
+
+    crate::absences::start_original(&cluster, &[])?;
+    crate::absences::outlive_absence(&cluster)?;
+    crate::absences::make_original_healthy(&cluster)?;
+    crate::absences::outlive_absence(&cluster).map(drop)
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn an_engine_is_never_a_manager() -> anyhow::Result<()> {
     let Some(mut cluster) = empty_cluster(2)? else {
         return Ok(());

@@ -12,8 +12,10 @@ use types::level::{ABSENT_TASKS, KEPT_TASKS};
 use types::task::{LOST_WITH_NODE, RestartCondition};
 use types::{Availability, Task, TaskState, Timestamp};
 
+use crate::node_fit;
 use crate::restart::restart_policy;
 use crate::service_view::ServiceView;
+use crate::slot::age;
 
 /// How long a job waits for its node. That outlasts a pause or a flapping link, and delays the next
 /// attempt on a dead machine by little.
@@ -26,7 +28,7 @@ const NEW_LEADER_WAIT: Duration = Duration::from_secs(15);
 /// How an unfinished task is treated while its node is down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Absence {
-    /// It waits for its node, because its data or its constraints let no replacement start.
+    /// It waits for its node, because its data, its constraints or its set let no replacement start.
     Bound,
     /// It stays, because it gets no replacement: it is global, or never restarted.
     Kept,
@@ -90,19 +92,37 @@ impl ServiceView<'_> {
 
         let is_running = task.status.state == TaskState::Running;
         let is_last = restart_policy(&task.service_spec).condition == RestartCondition::None;
-        // Placing a replacement moves the slot's claims, or gives a member's identity away.
-        let is_handed_over = volumes.iter().any(|used| used.slot.is_some())
-            || types::members::is_member(&task.service_spec);
+        // Placing a replacement moves the slot's claims.
+        let has_claims = volumes.iter().any(|used| used.slot.is_some());
 
         if self.mode.is_job() || (is_last && !is_running) {
             Absence::Timed
         } else if is_last {
             Absence::Kept
-        } else if is_running && !is_handed_over {
+        } else if has_claims || !task.status.has_process() {
+            Absence::Lost
+        } else if types::members::is_member(&task.service_spec) {
+            // A replacement takes the member's identity, so the two must never meet.
+            if self.has_node_for_member(task) { Absence::Lost } else { Absence::Bound }
+        } else if is_running || !self.has_older_sibling(task) {
             Absence::Replaced
         } else {
             Absence::Lost
         }
+    }
+
+    /// Whether a node that could take a member's replacement has no other member of its set.
+    fn has_node_for_member(&self, task: &Task) -> bool {
+        let occupied = members::occupied_nodes(self.view, task);
+        let mut free = self.view.nodes().iter().filter(|node| !occupied.contains_key(&node.id));
+        free.any(|node| node_fit::is_available(node, &self.service.spec.task))
+    }
+
+    /// Whether a replica is starting in order to take over from another, which has the better claim
+    /// to the slot.
+    fn has_older_sibling(&self, task: &Task) -> bool {
+        let mut slot = self.view.tasks().of_slot(self.service.id, task.slot);
+        slot.any(|other| other.is_runnable() && age(other) < age(task))
     }
 
     /// Returns when an unfinished task is lost, if it waits for its node for a limited time. Going

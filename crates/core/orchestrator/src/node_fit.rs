@@ -18,7 +18,10 @@ pub(crate) fn wants_task(node: &Node, spec: &TaskSpec) -> bool {
 
 /// Whether any node that is not down accepts new tasks and satisfies the constraints.
 pub(crate) fn has_available_node(view: &cluster_state::State, spec: &TaskSpec) -> bool {
-    let mut nodes = view.nodes().iter();
-    nodes
-        .any(|node| node.effective_availability() == Availability::Active && keeps_task(node, spec))
+    view.nodes().iter().any(|node| is_available(node, spec))
+}
+
+/// Whether a node is not down, accepts new tasks and satisfies the constraints.
+pub(crate) fn is_available(node: &Node, spec: &TaskSpec) -> bool {
+    node.effective_availability() == Availability::Active && keeps_task(node, spec)
 }

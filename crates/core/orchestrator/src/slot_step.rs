@@ -96,7 +96,7 @@ impl<'a, 'g> SlotStep<'a, 'g> {
         self.remove(replacement);
     }
 
-    /// Records that nothing is known of a running task until its node reports on it.
+    /// Records that nothing is known of a started task until its node reports on it.
     pub(crate) fn mark_unconfirmed(&mut self, task: &Task) {
         self.set_error(task, UNCONFIRMED);
     }

@@ -180,9 +180,13 @@ impl SlotUpdate {
         // task does not show that it ran, but the previous summary does.
         let previous_of = |task: &Task| previous.filter(|update| update.task == task.id);
         let known_start = |task: &Task| previous_of(task)?.ran_at;
+        let is_passed_over = |task: &Task| {
+            let is_running = task.status.state == TaskState::Running;
+            was_stopped(task) || (task.status.is_unconfirmed() && !is_running)
+        };
         let first = created
             .iter()
-            .find(|task| !was_stopped(task) || known_start(task).is_some())
+            .find(|task| !is_passed_over(task) || known_start(task).is_some())
             .or(created.last())?;
         let is_running = first.status.state == TaskState::Running;
         let ran_at = known_start(first).or_else(|| is_running.then(|| reached_at(first)));

@@ -343,14 +343,19 @@ pub const SERVICE_STOPPED: &str = "the service was stopped";
 /// The prefix of `status.err` of a task that was given up after it had waited for its node.
 pub const LOST_WITH_NODE: &str = "lost with node ";
 
-/// The `status.err` of a running task whose node went down, and has not reported on it since. The
+/// The `status.err` of a started task whose node went down, and has not reported on it since. The
 /// leader writes it when it begins to replace the task, and the node's next report removes it.
 pub const UNCONFIRMED: &str = "its node is down";
 
 impl TaskStatus {
-    /// Returns whether the task was running when its node went down, and nothing is known since.
+    /// Returns whether the task had started when its node went down, and nothing is known since.
     pub fn is_unconfirmed(&self) -> bool {
-        self.state == TaskState::Running && &*self.err == UNCONFIRMED
+        self.has_process() && &*self.err == UNCONFIRMED
+    }
+
+    /// Returns whether the task has been started and has not ended. It need not be healthy yet.
+    pub fn has_process(&self) -> bool {
+        matches!(self.state, TaskState::Starting | TaskState::Running)
     }
 
     /// Returns whether the task was given up after it had waited for its node.

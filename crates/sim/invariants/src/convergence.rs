@@ -296,7 +296,9 @@ fn classify_slot(
             return Ok(SlotCondition::Taken);
         }
         must!(
-            crate::volumes::may_be_kept(state, kept) || awaits_replacement(state, service, tasks),
+            crate::volumes::may_be_kept(state, kept)
+                || members::may_be_kept(state, kept)
+                || awaits_replacement(state, service, tasks),
             "L1",
             "task {} is kept on a node that is down, although another could run it",
             kept.id

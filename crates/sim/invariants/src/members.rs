@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use cluster_state::{Diff, State};
 use types::members::{SetId, is_member, slots};
-use types::{NodeId, Service, ServiceId, Task, TaskState};
+use types::{Node, NodeId, Service, ServiceId, Task, TaskState};
 
+use crate::convergence::constraints;
 use crate::{Verdict, must, volumes};
 
 /// How long the orchestrator may take to notice a change of a service.
@@ -151,6 +152,25 @@ fn check_own_copy(after: &State, task: &Task) -> Verdict {
 /// Whether updates, drains and evictions may be waiting for a member of the service's set.
 pub(crate) fn has_member_away(state: &State, service: &Service) -> bool {
     members_of(state, service).iter().any(|member| !member.serves(state))
+}
+
+/// Whether a member may stay on a node that is down, because no node is certainly free for it.
+pub(crate) fn may_be_kept(state: &State, task: &Task) -> bool {
+    let service = task.service_id.and_then(|id| state.services().get(id));
+    let asked = constraints(service.map_or(task.spec(), |service| &service.spec.task));
+    let could_replace = |node: &Arc<Node>| {
+        node.accepts_tasks() && constraint::check_all(&asked, node) && is_free(state, task, node.id)
+    };
+    is_member(&task.service_spec) && !state.nodes().iter().any(could_replace)
+}
+
+/// Whether the other members run on all other nodes, so that no replacement could be placed.
+pub(crate) fn is_irreplaceable(state: &State, task: &Task) -> bool {
+    let others = peers(state, task).into_iter().flat_map(|peer| peer.tasks(state));
+    let taken: Vec<_> = others.filter(|other| serves(state, other)).map(|t| t.node_id).collect();
+
+    let mut nodes = state.nodes().iter().map(|node| Some(node.id));
+    nodes.all(|node| node == task.node_id || taken.contains(&node))
 }
 
 /// Whether a node certainly has nothing of the other members of a task's set.

@@ -1,5 +1,6 @@
 //! Invariants of the tasks in one slot (O5, O7, O8, O9).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster_state::{Commit, Diff, State};
@@ -72,7 +73,7 @@ pub(crate) fn is_standby(task: &Task, slot: &[&Arc<Task>]) -> bool {
         && slot.iter().any(|old| serves(old) && has_other_image(old, task))
 }
 
-/// Whether a replica that was running stays on a node that is down, while it is being replaced.
+/// Whether a replica that had started stays on a node that is down, while it is being replaced.
 pub(crate) fn is_absent_replica(state: &State, task: &Task) -> bool {
     task.status.is_unconfirmed() && state.is_stranded(task)
 }
@@ -272,7 +273,8 @@ fn respects_parallelism(
             && !after.is_absent_global(t)
             && is_step_of_current_update(checker, service, t)
     });
-    let in_flight = in_flight.count() as u64;
+    // A slot has two such tasks while one that was starting on an absent node is being replaced.
+    let in_flight = in_flight.map(|t| SlotKey::of(t)).collect::<BTreeSet<_>>().len() as u64;
     must!(
         in_flight <= parallelism,
         "O7",

@@ -1,5 +1,5 @@
 //! A running task is stopped only for a valid reason (O12). The absence of its node is not one,
-//! unless its replacement serves.
+//! unless its replacement serves. That also holds for a task that is still starting.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,9 +24,14 @@ pub(crate) fn check((before, after): (&State, &State), diff: &Diff<Task>) -> Ver
     let (Some(old), Some(task)) = (&diff.old, &diff.new) else {
         return Ok(());
     };
-    let runs = |t: &Task| t.status.state == TaskState::Running && t.is_runnable();
-    let stops = task.desired_state > TaskState::Complete && task.status.state == TaskState::Running;
-    if !runs(old) || !stops {
+    let is_absent = before.is_stranded(old) || old.status.is_unconfirmed();
+    let is_protected = |t: &Task| match t.status.state {
+        TaskState::Running => true,
+        TaskState::Starting => is_absent && !takes_over_from_another(before, old),
+        _ => false,
+    };
+    let stops = old.is_runnable() && task.desired_state > TaskState::Complete;
+    if !stops || !is_protected(old) || !is_protected(task) {
         return Ok(());
     }
     let reason = |state: &State| {
@@ -34,7 +39,6 @@ pub(crate) fn check((before, after): (&State, &State), diff: &Diff<Task>) -> Ver
         service.is_none_or(|s| service_justifies_stop(state, s, task))
             || node_justifies_stop(state, task)
     };
-    let is_absent = before.is_stranded(old) || old.status.is_unconfirmed();
     let is_replaced = if is_absent {
         [before, after].iter().any(|state| absence_justifies_stop(state, task))
     } else {
@@ -56,6 +60,14 @@ pub(crate) fn check((before, after): (&State, &State), diff: &Diff<Task>) -> Ver
         task.service_id
     );
     Ok(())
+}
+
+/// Whether the task's slot has an older task that is still meant to run.
+fn takes_over_from_another(state: &State, task: &Task) -> bool {
+    let slot = task.service_id.map(|service| records(state, service, SlotKey::of(task)));
+    slot.into_iter().flatten().any(|other| {
+        other.id != task.id && other.is_runnable() && other.meta.created_at <= task.meta.created_at
+    })
 }
 
 /// Whether a pending task validly preempts this one.
@@ -100,19 +112,34 @@ fn absence_justifies_stop(state: &State, task: &Task) -> bool {
     };
 
     let serves = |other: &Task| other.is_runnable() && other.status.state == TaskState::Running;
-    let is_long_absent_job =
-        service.spec.mode.is_job() && state.time().since(node.meta.updated_at) >= JOB_ABSENCE;
+    let policy = task.spec().restart.clone().unwrap_or_default();
+    let is_only_attempt =
+        policy.condition == RestartCondition::None && task.status.state < TaskState::Running;
+    let has_waited = (service.spec.mode.is_job() || is_only_attempt)
+        && state.time().since(node.meta.updated_at) >= JOB_ABSENCE;
 
-    // The replacement takes over a claim or an identity, so the task must not come back.
-    let has_unpinned_volume = crate::volumes::sources(task).next().is_some()
-        && !crate::volumes::is_pinned_to_its_node(state, task);
-    let is_fenced = has_unpinned_volume || types::members::is_member(&task.service_spec);
+    // A change of a set can replace its members, although their task spec is the same.
+    let is_updated_member = types::members::is_member(&task.service_spec)
+        && task.spec_version != Some(service.spec_version);
 
     state.feature_level() < ABSENT_TASKS
         || has_successor(state, task, serves)
-        || is_long_absent_job
-        || is_fenced
+        || has_waited
+        || is_updated_member
+        || is_fenced(state, task)
         || node.is_in_maintenance()
+}
+
+/// Whether a task must not come back, because its claim or its identity passes to a successor.
+fn is_fenced(state: &State, task: &Task) -> bool {
+    let is_handed_over = if crate::volumes::sources(task).next().is_some() {
+        !crate::volumes::is_pinned_to_its_node(state, task)
+    } else {
+        types::members::is_member(&task.service_spec)
+            && !crate::members::is_irreplaceable(state, task)
+    };
+    crate::volumes::lacks_claim_here(state, task)
+        || (is_handed_over && has_successor(state, task, Task::is_runnable))
 }
 
 /// Whether the node violates the service's constraints or is overcommitted.
@@ -262,6 +289,17 @@ mod tests {
         Action::Update(Object::from(node))
     }
 
+    /// Marks the node as down, at the level that keeps its tasks, and applies further actions.
+    fn lose_node(state: &mut State, further: &[Action]) {
+        let cluster = types::Cluster {
+            feature_level: ABSENT_TASKS,
+            ..types::Cluster::new(types::ClusterId::MIN, types::ClusterSpec::default())
+        };
+        let down = edit_node(state, |n| n.status.state = NodeState::Down);
+        let actions = [&[Action::Create(cluster.into()), down], further].concat();
+        assert_eq!(apply(state, actions), Ok(()));
+    }
+
     #[test]
     fn detects_unjustified_stop() {
         let mut state = two_that_run();
@@ -296,14 +334,19 @@ mod tests {
         ];
         for (replacement, verdict) in replacements {
             let mut state = two_that_run();
-            let cluster = types::Cluster {
-                feature_level: ABSENT_TASKS,
-                ..types::Cluster::new(types::ClusterId::MIN, types::ClusterSpec::default())
-            };
-            let down = edit_node(&state, |n| n.status.state = NodeState::Down);
-            let actions = [&[Action::Create(cluster.into()), down], replacement].concat();
-            assert_eq!(apply(&mut state, actions), Ok(()));
+            lose_node(&mut state, replacement);
             assert_eq!(apply(&mut state, vec![stop(1)]).map_err(|v| v.rule), verdict);
+        }
+    }
+
+    #[test]
+    fn a_starting_task_on_a_node_that_is_down_is_protected_unless_it_is_a_replacement() {
+        for (slot, verdict) in [(3, Err("O12")), (1, Ok(()))] {
+            let mut state = two_that_run();
+            lose_node(&mut state, &[created(3, slot), report(3, TaskState::Starting)]);
+            let scaled = edit_service(&state, |s| s.mode = ServiceMode::Replicated { replicas: 3 });
+            assert_eq!(apply(&mut state, vec![scaled]), Ok(()));
+            assert_eq!(apply(&mut state, vec![stop(3)]).map_err(|v| v.rule), verdict);
         }
     }
 

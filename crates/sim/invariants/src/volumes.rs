@@ -68,6 +68,11 @@ pub(crate) fn is_pinned_to_its_node(state: &State, task: &Task) -> bool {
         && all.any(|one| one.is_pinned && claim_node(state, &one) == task.node_id)
 }
 
+/// Whether a volume of the task is not claimed on its node, so that its copy may be outdated.
+pub(crate) fn lacks_claim_here(state: &State, task: &Task) -> bool {
+    required_claims(state, task).iter().any(|one| claim_node(state, one) != task.node_id)
+}
+
 /// Whether two tasks wait for a volume of the same name.
 pub(crate) fn have_common_volume(state: &State, task: &Task, other: &Task) -> bool {
     let pinned = |task: &Task| required_claims(state, task).into_iter().filter(|one| one.is_pinned);

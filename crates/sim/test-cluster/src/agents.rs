@@ -127,7 +127,7 @@ impl Agents {
         match self.behaviours.get(image(task)).copied().unwrap_or_default() {
             _ if task.is_stopping_as_unhealthy() => Some((Failed, timing.stop)),
             _ if desired >= Shutdown => Some((Shutdown, timing.stop)),
-            _ if task.status.is_unconfirmed() => Some((Running, Duration::ZERO)),
+            _ if task.status.is_unconfirmed() => Some((state, Duration::ZERO)),
             Behaviour::Slow => (state < Preparing).then_some((Preparing, Duration::ZERO)),
             Behaviour::Missing if state < Ready => Some((Rejected, Duration::ZERO)),
             _ if may_start && desired >= Running => Some((Running, timing.start)),

@@ -1,12 +1,12 @@
-//! Replaces a running replica whose node is down, and keeps it if that node returns first.
+//! Replaces a started replica whose node is down, and keeps it if that node returns first.
 //!
 //! The replica is the *original*. It stays wanted, and is marked as *unconfirmed* while a
 //! *replacement* starts beside it. The mark is an error in its status. Every agent reports a status
 //! that differs from the stored one, so the mark lasts until the node has said what the task does.
 //!
 //! ```text
-//! running ─node down─> unconfirmed ─┬─ the replacement runs ──> the original is stopped
-//!                                   ├─ reported as running ───> the replacement is removed
+//! started ─node down─> unconfirmed ─┬─ the replacement runs ──> the original is stopped
+//!                                   ├─ reported as started ───> the replacement is removed
 //!                                   └─ reported as ended ─────> the replacement continues
 //! ```
 //!
@@ -113,7 +113,7 @@ impl SlotReconciler<'_, '_> {
         self.step.unmark_unconfirmed(original);
     }
 
-    /// Removes the replacement among equivalent tasks, if the original has been reported as running
+    /// Removes the replacement among equivalent tasks, if the original has been reported as started
     /// since it was created. A start-first move has no such report, and has a second address.
     fn hand_back(&mut self, tasks: &[&Arc<Task>]) -> bool {
         let [original, replacement] = tasks else {
@@ -122,7 +122,9 @@ impl SlotReconciler<'_, '_> {
 
         let is_confirmed = original.status.applied_at > replacement.meta.created_at
             || original.shares_address_with(replacement);
-        let is_back = original.status.state == TaskState::Running
+        let is_overtaken = original.status.state < replacement.status.state;
+        let is_back = original.status.has_process()
+            && !is_overtaken
             && !self.service_view.is_lost(original)
             && is_confirmed;
         if is_back {

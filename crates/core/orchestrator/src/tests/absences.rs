@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use types::service::{UpdateConfig, UpdateOrder};
+use types::members::Members;
+use types::service::{UpdateConfig, UpdateOrder, UpdateState};
 use types::task::RestartCondition;
 use types::{Availability, NodeState, ServiceSpec, TaskId, TaskState};
 
@@ -26,15 +27,32 @@ impl Outage {
         cluster.set_history_and_level(5, types::level::ABSENT_TASKS);
         cluster.agents.timing.start = 30 * SECOND;
         cluster.run(40 * SECOND);
+        Self::of_newest_task(cluster)
+    }
 
-        let original = cluster.running()[0].clone();
-        let node = cluster.nodes.iter().position(|id| Some(*id) == original.node_id).unwrap();
+    /// Like [`Self::new`], but the original belongs to an update, and has not become healthy yet.
+    fn while_starting() -> Self {
+        let mut cluster = Cluster::new(3, replicated(1));
+        cluster.set_history_and_level(5, types::level::ABSENT_TASKS);
+        cluster.agents.timing.start = 30 * SECOND;
+        cluster.run(40 * SECOND);
+
+        cluster.update(|spec| set_image(spec, "v2"));
+        cluster.run(15 * SECOND);
+        let new = cluster.tasks()[1].id;
+        report(&mut cluster, new, TaskState::Starting);
+        Self::of_newest_task(cluster)
+    }
+
+    fn of_newest_task(mut cluster: Cluster) -> Self {
+        let original = cluster.tasks().last().unwrap().id;
+        let node = node_of(&cluster, original);
         cluster.set_node_state(node, NodeState::Down);
         cluster.run(10 * SECOND);
 
-        let replacement = cluster.tasks()[1].id;
-        let outage = Self { cluster, node, original: original.id, replacement };
-        assert_eq!(outage.wanted(), [outage.original, replacement]);
+        let replacement = cluster.tasks().last().unwrap().id;
+        let outage = Self { cluster, node, original, replacement };
+        assert_eq!(outage.wanted(), [original, replacement]);
         outage
     }
 
@@ -46,8 +64,24 @@ impl Outage {
     }
 
     fn wanted(&self) -> Vec<TaskId> {
-        self.cluster.tasks().iter().filter(|task| task.is_runnable()).map(|task| task.id).collect()
+        wanted(&self.cluster)
     }
+}
+
+fn wanted(cluster: &Cluster) -> Vec<TaskId> {
+    cluster.tasks().iter().filter(|task| task.is_runnable()).map(|task| task.id).collect()
+}
+
+fn node_of(cluster: &Cluster, task: TaskId) -> usize {
+    let node = cluster.state.tasks().get(task).unwrap().node_id;
+    cluster.nodes.iter().position(|id| Some(*id) == node).unwrap()
+}
+
+/// Reports a state without an error. The simulated agents leave a task that is `Starting` alone.
+fn report(cluster: &mut Cluster, task: TaskId, state: TaskState) {
+    let task = cluster.state.tasks().get(task).unwrap();
+    let action = test_cluster::status_report(task, state, Some(""), cluster.now);
+    cluster.act(action);
 }
 
 fn start_first(spec: &mut ServiceSpec) {
@@ -124,4 +158,92 @@ fn a_node_that_flaps_for_an_hour_keeps_its_replica_and_leaves_no_records() {
         outage.cluster.run(15 * SECOND);
         assert_eq!((outage.wanted().len(), outage.cluster.tasks().len()), (2, 2));
     }
+}
+
+#[test]
+fn attempts_from_an_earlier_absence_do_not_count() {
+    let mut outage = Outage::new(|spec| spec.task.restart = restart(RestartCondition::Any, 1));
+    for _ in 0..2 {
+        let attempt = outage.wanted()[1];
+        outage.cluster.fail(attempt);
+        outage.cluster.run(20 * SECOND);
+    }
+    assert_eq!(outage.wanted(), [outage.original], "the attempts are used up");
+
+    outage.register();
+    outage.cluster.run(SECOND);
+    outage.cluster.set_node_state(outage.node, NodeState::Down);
+    outage.cluster.run(40 * SECOND);
+
+    let running = outage.cluster.running();
+    assert_eq!(running.len(), 1, "the second absence gets a replacement");
+    assert_eq!(outage.wanted(), [running[0].id]);
+}
+
+#[test]
+fn a_replica_that_is_starting_stays_and_completes_its_update() {
+    let mut outage = Outage::while_starting();
+    outage.register();
+    outage.cluster.run(SECOND);
+    assert_eq!(outage.wanted(), [outage.original]);
+    assert!(outage.cluster.state.tasks().get(outage.replacement).is_none());
+
+    report(&mut outage.cluster, outage.original, TaskState::Running);
+    outage.cluster.run(40 * SECOND);
+    assert_eq!(outage.cluster.update_state(), UpdateState::Completed);
+}
+
+#[test]
+fn a_replica_that_is_starting_yields_to_a_replacement_that_runs() {
+    let mut outage = Outage::while_starting();
+    outage.register();
+
+    // Both reports arrive before the next plan.
+    outage.cluster.now = outage.cluster.now.plus(SECOND);
+    report(&mut outage.cluster, outage.original, TaskState::Starting);
+    report(&mut outage.cluster, outage.replacement, TaskState::Running);
+    outage.cluster.run(SECOND);
+    assert_eq!(outage.wanted(), [outage.replacement]);
+}
+
+#[test]
+fn an_update_fails_with_the_replacement_of_a_replica_that_is_starting() {
+    let mut outage = Outage::while_starting();
+    outage.cluster.fail(outage.replacement);
+    outage.cluster.run(SECOND);
+    assert_eq!(outage.cluster.update_state(), UpdateState::Paused);
+}
+
+#[test]
+fn a_replacement_that_is_starting_on_another_absent_node_does_not_displace_the_original() {
+    let mut outage = Outage::new(|_| {});
+    report(&mut outage.cluster, outage.replacement, TaskState::Starting);
+    let second_node = node_of(&outage.cluster, outage.replacement);
+    outage.cluster.set_node_state(second_node, NodeState::Down);
+    outage.cluster.run(10 * SECOND);
+
+    outage.register();
+    outage.cluster.run(SECOND);
+    assert_eq!(outage.wanted(), [outage.original]);
+}
+
+#[test]
+fn a_member_stays_for_as_long_as_no_node_is_free_for_its_replacement() {
+    let mut spec = replicated(3);
+    spec.options.members = Some(Members::Replicas);
+    let mut cluster = Cluster::new(3, spec);
+    cluster.set_history_and_level(5, types::level::ABSENT_TASKS);
+    cluster.run(20 * SECOND);
+    let members = wanted(&cluster);
+    let node = node_of(&cluster, members[0]);
+
+    cluster.set_node_state(node, NodeState::Down);
+    cluster.run(120 * SECOND);
+    assert_eq!(wanted(&cluster), members);
+
+    // The member is given up before its identity goes to the new node.
+    cluster.add_node();
+    cluster.run(20 * SECOND);
+    assert!(!wanted(&cluster).contains(&members[0]));
+    assert_eq!((wanted(&cluster).len(), cluster.running().len()), (3, 3));
 }

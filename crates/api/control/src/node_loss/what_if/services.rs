@@ -188,6 +188,10 @@ impl Comparison<'_> {
         let mut mounts = volume_claims::named_volumes(&task.service_spec);
         match mounts.find(|mount| volume_claims::is_exclusive(mount)) {
             Some(mount) => Verdict::new(Outcome::Waits, format!("volume {}", mount.source)),
+            None if types::members::is_member(&task.service_spec) => Verdict::new(
+                Outcome::NoRoom,
+                "every other node that could run it has a member of its set",
+            ),
             None => Verdict::new(
                 Outcome::NoRoom,
                 "no other node is active and satisfies its constraints",
