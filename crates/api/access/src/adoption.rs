@@ -11,7 +11,7 @@ use admission::traefik;
 use cluster_state::{Action, Draft, Key, Record, State};
 use control_base::crud;
 use control_base::error::ControlError;
-use control_base::stacks::{label_of, owner, services_of};
+use control_base::stacks::{label_of, service_owner, services_of};
 use privileges::adoption::{adoptable_images, take_objects};
 use privileges::escalation::privilege;
 use privileges::{shared_logins, spec};
@@ -233,8 +233,7 @@ pub(super) fn obstacles(state: &State, name: &str) -> Vec<String> {
     };
 
     let is_unowned = |service: &&Arc<Service>| {
-        label_of(&***service) == Some(name)
-            && owner(state, |owned| owned.services.contains(&service.id)).is_none()
+        label_of(&***service) == Some(name) && service_owner(state, service.id).is_none()
     };
     let unowned: Vec<_> = state.services().iter().filter(is_unowned).collect();
     let missing = ungranted(stack, services_of(state, stack).chain(unowned.iter().copied()));

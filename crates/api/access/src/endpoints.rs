@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use cluster_state::{Draft, Record, State};
 use control_base::error::ControlError;
+use control_base::stacks::service_owner;
 use control_base::stacks::services_of;
-use privileges::hosts::{foreign_routes, has_host, hosts, is_member, new_hosts, ports, stack_of};
+use privileges::hosts::{foreign_routes, has_host, hosts, is_member, new_hosts, ports};
 use privileges::spec::covers;
 use types::access::Stack;
 use types::service::Protocol;
@@ -39,7 +40,7 @@ pub(super) fn admit(draft: &mut Draft, old: Option<&Service>, service: &Service)
         return Ok(());
     }
 
-    let is_owned = stack_of(&state, service).is_some();
+    let is_owned = service_owner(&state, service.id).is_some();
     let stacks = state.stacks().iter();
     for stack in stacks.filter(|stack| !is_member(&state, stack, service)) {
         let name = stack.name();
@@ -73,7 +74,9 @@ pub(super) fn grant(draft: &mut Draft, old: &Stack, new: &Stack) -> Result<Vec<S
     for (served, service) in foreign_routes(&state, new) {
         let name = service.name();
         for host in &gained {
-            if *host == served || (covers(host, served) && stack_of(&state, service).is_some()) {
+            if *host == served
+                || (covers(host, served) && service_owner(&state, service.id).is_some())
+            {
                 return refuse(format!(
                     "service {name:?} has a route for host {served}, and is not in stack {}\n\
                      hint: remove that route first",

@@ -1,8 +1,8 @@
 //! Grants a stack the login services that admins run. `privileges::shared_logins` has the rules.
 
 use cluster_state::{Record, State};
+use control_base::stacks::service_owner;
 use control_base::{ControlError, crud};
-use privileges::shared_logins::owner_of;
 use types::Service;
 use types::access::Stack;
 use wire::swarm::v1 as pb;
@@ -20,7 +20,7 @@ pub(super) fn change(state: &State, stack: &mut Stack, request: &pb::GrantReques
         let Some(service) = state.services().by_name(name).next() else {
             return Err(ControlError::not_found(Service::KIND, name));
         };
-        if let Some(other) = owner_of(state, service) {
+        if let Some(other) = service_owner(state, service.id) {
             return Err(ControlError::Precondition(format!(
                 "service {name:?} belongs to stack {}, whose deployers could let anybody in; grant \
                  a login service that only admins can change",

@@ -15,7 +15,7 @@ pub fn owning_stack<'a>(
 ) -> Option<&'a Arc<Stack>> {
     let mut stacks = state.stacks().iter();
     match (id, spec.annotations.labels.get(STACK_LABEL)) {
-        (Some(id), _) => stacks.find(|stack| stack.owned.services.contains(&id)),
+        (Some(id), _) => service_owner(state, id),
         (None, Some(label)) => stacks.find(|stack| stack.name() == label),
         (None, None) => stacks.find(|stack| is_within(stack.name(), &spec.annotations.name)),
     }
@@ -35,6 +35,11 @@ pub fn label_of<T: Record>(row: &T) -> Option<&str> {
 /// Returns the stack whose record has the object that `is_in` looks for.
 pub fn owner(state: &State, is_in: impl Fn(&Owned) -> bool) -> Option<&Arc<Stack>> {
     state.stacks().iter().find(|stack| is_in(&stack.owned))
+}
+
+/// Returns the stack that owns a service.
+pub fn service_owner(state: &State, id: ServiceId) -> Option<&Arc<Stack>> {
+    owner(state, |owned| owned.services.contains(&id))
 }
 
 /// Returns the services that a stack owns.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use cluster_state::{Record, State, Table};
 use control_base::error::ControlError;
-use control_base::stacks::{is_within, owner, services_of};
+use control_base::stacks::{is_within, service_owner, services_of};
 use types::access::Stack;
 use types::image;
 use types::naming::STACK_LABEL;
@@ -50,8 +50,7 @@ pub fn privilege(state: &State, stack: &Stack, spec: &ServiceSpec) -> Option<Str
 /// Returns whether a deployer may have written `current`, while `next` has privileges.
 pub fn gains_privilege(state: &State, current: &ServiceSpec, next: &ServiceSpec) -> bool {
     let mut services = state.services().by_name(&current.annotations.name);
-    let stack =
-        services.find_map(|service| owner(state, |owned| owned.services.contains(&service.id)));
+    let stack = services.find_map(|service| service_owner(state, service.id));
     let Some(stack) = stack else {
         return false;
     };
@@ -170,7 +169,7 @@ fn rollback_target<'a>(old: &'a Service, new: &Service) -> Option<&'a ServiceSpe
 /// can set that label beside any image.
 fn check_kept_image(state: &State, old: &Service, new: &ServiceSpec) -> Result<()> {
     let image = image_of(new);
-    if let Some(stack) = owner(state, |owned| owned.services.contains(&old.id))
+    if let Some(stack) = service_owner(state, old.id)
         && let Some(declared) = new.annotations.labels.get(IMAGE_LABEL)
         && image == image_of(&old.spec)
         && !resolves_to(declared, image)

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster_state::{Record, State};
-use control_base::stacks::{label_of, owner, services_of};
+use control_base::stacks::{label_of, service_owner, services_of};
 use types::access::Stack;
 use types::route::Route;
 use types::{Service, ServiceSpec};
@@ -38,11 +38,6 @@ pub fn has_host(stack: &Stack, host: &str) -> bool {
     stack.hosts.iter().any(|granted| covers(granted, host))
 }
 
-/// Returns the stack that owns a service.
-pub fn stack_of<'a>(state: &'a State, service: &Service) -> Option<&'a Arc<Stack>> {
-    owner(state, |owned| owned.services.contains(&service.id))
-}
-
 /// Decides whether labels may give a route to a service of `stack`, or to one of no stack. Nobody
 /// asks for such a route, so the rights of a stack's deployers apply whoever makes the change.
 pub fn may_route(state: &State, stack: Option<&Stack>, route: &Route) -> Verdict {
@@ -66,7 +61,7 @@ pub fn may_route(state: &State, stack: Option<&Stack>, route: &Route) -> Verdict
 
 /// Returns whether a service belongs to a stack, or will when the stack adopts it.
 pub fn is_member(state: &State, stack: &Stack, service: &Service) -> bool {
-    match stack_of(state, service) {
+    match service_owner(state, service.id) {
         Some(owner) => owner.id == stack.id,
         None => label_of(service) == Some(stack.name()),
     }

@@ -3,10 +3,8 @@
 //! A grant names a service that no stack owns. The stack's routes may then ask that service for
 //! forward authentication, and use the middlewares without credentials that its labels define.
 
-use std::sync::Arc;
-
 use cluster_state::{Record, State};
-use control_base::stacks::owner;
+use control_base::stacks::service_owner;
 use ingress_routes::middleware::ForwardAuth;
 use ingress_rules::{auth_service, traefik_specs};
 use types::Service;
@@ -15,14 +13,9 @@ use types::route::Route;
 
 use super::verdict::{Verdict, admin_only};
 
-/// Returns the stack that owns a service.
-pub fn owner_of<'a>(state: &'a State, service: &Service) -> Option<&'a Arc<Stack>> {
-    owner(state, |owned| owned.services.contains(&service.id))
-}
-
 /// Returns whether a stack may use a service outside it for logins.
 pub fn is_granted(state: &State, stack: &Stack, service: &Service) -> bool {
-    stack.logins.contains(service.name()) && owner_of(state, service).is_none()
+    stack.logins.contains(service.name()) && service_owner(state, service.id).is_none()
 }
 
 /// Keeps the forward authentication of a route within the stack and its grants.
@@ -70,11 +63,12 @@ fn check_host(state: &State, stack: &Stack, login: &ForwardAuth) -> Verdict {
 pub fn in_use(before: &State, stack: &Stack) -> Vec<String> {
     let resolver = auth_service::Resolver::new(before);
     let adopted = control_base::stacks::services_of(before, stack)
-        .filter(|service| owner_of(before, service).is_none());
+        .filter(|service| service_owner(before, service.id).is_none());
 
     let is_grantable = |name: &String| {
         before.services().by_name(name).any(|service| {
-            owner_of(before, service).is_none() && !stack.owned.services.contains(&service.id)
+            service_owner(before, service.id).is_none()
+                && !stack.owned.services.contains(&service.id)
         })
     };
     adopted.flat_map(|service| resolver.providers(service)).filter(is_grantable).collect()

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use cluster_state::{Record, State};
 use control_base::error::ControlError;
-use control_base::stacks::{is_within, owner, services_of};
+use control_base::stacks::{is_within, service_owner, services_of};
 use types::access::Stack;
 use types::shared_network::{LABEL, is_owner, joined, namespace};
 use types::{Service, ServiceSpec};
@@ -86,7 +86,7 @@ pub(super) fn stays_in_stack(state: &State, stack: &Stack, spec: &ServiceSpec) -
 pub fn warning(state: &State, spec: &ServiceSpec) -> Option<String> {
     let name = joined(spec)?;
     let service = state.services().by_name(name).next()?;
-    let stack = owner(state, |owned| owned.services.contains(&service.id))?;
+    let stack = service_owner(state, service.id)?;
 
     let is_open = own_privilege(state, stack, &service.spec).is_none();
     let is_privileged = own_privilege(state, stack, spec).is_some();
