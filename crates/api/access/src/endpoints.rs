@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use cluster_state::{Draft, Record, State};
 use control_base::error::ControlError;
-use control_base::stacks::service_owner;
-use control_base::stacks::services_of;
+use control_base::stacks::{service_owner, services_of};
 use privileges::hosts::{foreign_routes, has_host, hosts, is_member, new_hosts, ports};
 use privileges::spec::covers;
 use types::access::Stack;

@@ -14,14 +14,10 @@ use types::{
 use crate::{ChangeKind, Controller, Decision, NodeTraffic, PERIOD, RouteTraffic};
 
 /// Rolls back without the checks of the control API.
+#[expect(clippy::unnecessary_wraps, reason = "it is a `RollBack`")]
 fn roll_back(failed: orchestrator::FailedUpdate<'_>) -> Result<Vec<Action>, &'static str> {
     let mut service = failed.service.clone();
-    let previous = service.previous_spec.as_deref().ok_or("no previous spec")?.clone();
-
-    orchestrator::return_to_previous(failed.view, &mut service, previous);
-    service.previous_spec = None;
-    service.previous_spec_version = None;
-    service.update_status = Some(failed.status);
+    failed.begin_rollback(&mut service, failed.previous.clone());
     Ok(vec![Action::Update(service.into())])
 }
 

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use cluster_state::{Action, Guard, State, Step};
 use types::message::{update_paused, update_rolled_back};
 use types::service::{FailureAction, UpdateState, UpdateStatus};
-use types::{Service, Timestamp, UpdateOrigin};
+use types::{Service, ServiceSpec, Timestamp, UpdateOrigin};
 
 use crate::dependencies;
+use crate::previous_spec::return_to_previous;
 use crate::service_view::ServiceView;
 use crate::update_plan::UpdatePlan;
 
@@ -24,10 +25,40 @@ pub struct FailedUpdate<'a> {
     pub view: &'a State,
     /// The service, with the spec that has failed.
     pub service: &'a Service,
+    /// The spec to return to. Its secrets, configs and networks exist.
+    pub previous: &'a ServiceSpec,
     /// The update status with which the rollback begins.
-    pub status: UpdateStatus,
+    status: UpdateStatus,
     /// The leader's time.
     pub now: Timestamp,
+}
+
+impl<'a> FailedUpdate<'a> {
+    /// Describes the rollback of a service, which begins with `status`.
+    ///
+    /// # Errors
+    /// If there is no previous spec, or no task of it could start.
+    pub fn new(
+        view: &'a State,
+        service: &'a Service,
+        status: UpdateStatus,
+        now: Timestamp,
+    ) -> Result<Self, String> {
+        let previous = service.previous_spec.as_deref().ok_or("there is no previous spec")?;
+        match dependencies::removed(view, previous) {
+            Some(why) => Err(why),
+            None => Ok(Self { view, service, previous, status, now }),
+        }
+    }
+
+    /// Gives a copy of the service the admitted form of its previous spec. The spec that has failed
+    /// is discarded, so that no rollback returns to it.
+    pub fn begin_rollback(&self, service: &mut Service, admitted: ServiceSpec) {
+        return_to_previous(self.view, service, admitted);
+        service.previous_spec = None;
+        service.previous_spec_version = None;
+        service.update_status = Some(self.status.clone());
+    }
 }
 
 /// Plans the failure action. `reason` completes the messages "update paused" and "update rolled
@@ -76,12 +107,6 @@ pub(crate) fn roll_back_or_pause(
         pause(service, UpdateState::Paused, update_paused(&format!("{reason}; {obstacle}")))
     };
 
-    let Some(previous_spec) = &service.previous_spec else {
-        return pause_with("there is no previous spec to go to");
-    };
-    if let Some(why) = dependencies::removed(view, previous_spec) {
-        return pause_with(&format!("it cannot be rolled back: {why}"));
-    }
     let Some(roll_back) = roll_back else {
         return pause_with("it cannot be rolled back");
     };
@@ -94,7 +119,8 @@ pub(crate) fn roll_back_or_pause(
         message: update_rolled_back(reason),
         ..service.update_status.clone().unwrap_or_default()
     };
-    match roll_back(FailedUpdate { view, service, status, now }) {
+    let failed = FailedUpdate::new(view, service, status, now);
+    match failed.and_then(|failed| Ok(roll_back(failed)?)) {
         Ok(actions) => Step {
             guards: [Guard::service(service)].into_iter().collect(),
             actions: actions.into(),

@@ -11,18 +11,20 @@ use types::{Service, ServiceSpec, Timestamp, UpdateOrigin};
 
 use super::Result;
 use super::checks::Check;
-use super::storing::{self, Admitted, Entrance, Refused};
+use super::storing::{self, Entrance, Refused};
 use crate::error::ControlError;
 
 /// Starts `service rollback`. The current spec becomes the next rollback target.
 pub(super) fn on_request(draft: &mut Draft, old: &Service, now: Timestamp) -> Result<Arc<Service>> {
     let state = draft.state().clone();
     let name = &old.spec.annotations.name;
-    let Some(admitted) = admit_previous(&state, old) else {
+    let (Some(previous), Some(_)) = (old.previous_spec.as_deref(), old.previous_spec_version)
+    else {
         let text = format!("service {name} does not have a previous spec");
         return Err(ControlError::Precondition(text));
     };
-    let admitted = admitted.map_err(|refused| explain(name, refused))?;
+    let admitted = storing::admit(&state, Entrance::Rollback(old), previous.clone())
+        .map_err(|refused| explain(name, refused))?;
 
     storing::replace(draft, old, admitted, now, |service, spec| {
         orchestrator::return_to_previous(&state, service, spec);
@@ -50,46 +52,35 @@ fn explain(name: &str, Refused { check, error }: Refused) -> ControlError {
 /// If the rollback is refused. The text quotes nothing from the cluster state, because it is stored
 /// where the service's deployers can read it.
 pub fn after_failure(failed: FailedUpdate<'_>) -> std::result::Result<Vec<Action>, &'static str> {
-    let FailedUpdate { view, service: old, status, now } = failed;
-    let admitted = admit_previous(view, old).ok_or("there is no previous spec")?;
-    let admitted = admitted.map_err(|refused| summary(refused.check))?;
+    let FailedUpdate { view, service: old, previous, now, .. } = failed;
+    let admitted = storing::admit(view, Entrance::Rollback(old), previous.clone())
+        .map_err(|refused| summary(refused.check))?;
 
     let mut draft = Draft::new(view, now);
-    let stored = storing::replace(&mut draft, old, admitted, now, |service, spec| {
-        orchestrator::return_to_previous(view, service, spec);
-        service.previous_spec = None;
-        service.previous_spec_version = None;
-        service.update_status = Some(status);
-    });
-    stored
-        .and_then(|_| access::authorize(&mut draft, view, 0, &Principal::Unrestricted))
-        .map_err(|_| "its previous spec is no longer allowed")?;
+    let revise = |service: &mut Service, spec| failed.begin_rollback(service, spec);
+    storing::replace(&mut draft, old, admitted, now, revise)
+        .map_err(|_| "its previous spec cannot be stored")?;
+    access::authorize(&mut draft, view, 0, &Principal::Unrestricted)
+        .map_err(|_| "the rules for deployers refuse a host or a privilege of its previous spec")?;
 
     Ok(draft.finish().0.actions)
 }
 
-/// Returns why a service could not be rolled back now, in words that every user may read.
-pub fn obstacle(state: &State, service: &Service) -> Option<&'static str> {
+/// Returns why a service could not be rolled back now, in words that every user may read. This
+/// costs as much as one update of the service.
+pub fn obstacle(state: &State, service: &Service) -> Option<String> {
     service.previous_spec.as_ref()?;
     let status = started(state, UpdateOrigin::Failure, "");
-    after_failure(FailedUpdate { view: state, service, status, now: state.time() }).err()
+    let failed = FailedUpdate::new(state, service, status, state.time());
+    failed.and_then(|failed| Ok(after_failure(failed)?)).err()
 }
 
 fn summary(check: Check) -> &'static str {
     match check {
         Check::Volumes => "its previous volumes would put data at risk",
         Check::Routes => "its previous routes are taken, or could not be protected",
-        _ => "an object or a port of its previous spec is gone or taken",
+        _ => "its previous ports or addresses are taken, or its dependencies cannot be met",
     }
-}
-
-/// Admits the previous spec of a service. Returns `None` if there is none.
-fn admit_previous(
-    state: &State,
-    service: &Service,
-) -> Option<std::result::Result<Admitted, Refused>> {
-    let (previous, _) = service.previous_spec.as_deref().zip(service.previous_spec_version)?;
-    Some(storing::admit(state, Entrance::Rollback(service), previous.clone()))
 }
 
 /// Starts a rollback to `spec`, which is from one of the releases of the service's stack. It

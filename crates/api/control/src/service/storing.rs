@@ -45,37 +45,28 @@ pub(super) enum Entrance<'a> {
 }
 
 impl<'a> Entrance<'a> {
-    /// Returns the checks that do not apply. A new check applies everywhere until it is named here.
-    fn skipped_checks(self) -> &'static [Check] {
+    /// Returns whether a check does not apply. A new check applies to every whole spec until it is
+    /// named here.
+    fn skips(self, check: Check) -> bool {
         match self {
-            Self::Create(_) | Self::Update(..) => &[],
+            Self::Create(_) | Self::Update(..) => false,
             // A volume keeps the size that it has grown to.
-            Self::Restore(..) => &[Check::VolumeSize],
+            Self::Restore(..) => check == Check::VolumeSize,
             // The previous spec was valid once, and a refusal would leave a broken version running.
             // So only the checks that protect data or access remain.
-            Self::Rollback(_) => &[
-                Check::Counts,
-                Check::Fields,
-                Check::Level,
-                Check::Immutable,
-                Check::Image,
-                Check::Scaling,
-                Check::Policies,
-                Check::VolumeSize,
-            ],
+            Self::Rollback(_) => matches!(
+                check,
+                Check::Counts
+                    | Check::Fields
+                    | Check::Level
+                    | Check::Immutable
+                    | Check::Image
+                    | Check::Scaling
+                    | Check::Policies
+                    | Check::VolumeSize
+            ),
             // The rest of the spec stays as it is.
-            Self::Routes(_) => &[
-                Check::Counts,
-                Check::Fields,
-                Check::Level,
-                Check::Immutable,
-                Check::References,
-                Check::Volumes,
-                Check::Image,
-                Check::Scaling,
-                Check::Policies,
-                Check::VolumeSize,
-            ],
+            Self::Routes(_) => check != Check::Routes,
         }
     }
 
@@ -127,14 +118,15 @@ pub(super) fn admit(
 ) -> std::result::Result<Admitted, Refused> {
     let old = entrance.service();
     let run = |check: Check, spec: &ServiceSpec| {
-        if entrance.skipped_checks().contains(&check) {
+        if entrance.skips(check) {
             return Ok(());
         }
         check.run(state, old, spec, entrance.check_mode()).map_err(|error| Refused { check, error })
     };
 
     normalize(entrance, &mut wanted);
-    // The limits come first, because admission compares every mount with every other.
+    // Admission compares every mount with every other, so the limits are checked before it. They
+    // are checked again below, because admission and Traefik's labels add entries.
     run(Check::Counts, &wanted)?;
 
     let wanted_mounts = mounts_of(&wanted).to_vec();

@@ -167,7 +167,7 @@ fn attempt(path: Path, state: &State, wanted: &ServiceSpec) -> Option<String> {
         Path::SetRoutes => service::set_routes(draft, &old, wanted.options.routes),
         Path::FailureAction => {
             let status = UpdateStatus { state: UpdateState::RollbackStarted, ..Default::default() };
-            let failed = FailedUpdate { view: state, service: &old, status, now };
+            let failed = FailedUpdate::new(state, &old, status, now).unwrap();
             return rollback::after_failure(failed).err().map(str::to_owned);
         }
     };
