@@ -21,6 +21,6 @@ mod set;
 pub use health::{Fault, Health, Transition};
 pub use identity::add_identity;
 pub use overrides::Override;
-pub use placement::{may_have_foreign_copy, occupied_nodes};
+pub use placement::{may_have_foreign_copy, occupied_nodes, set_for_placement};
 pub use rule::{Permit, Purpose, Wait, may_stop, may_stop_node};
 pub use set::{Member, Set};

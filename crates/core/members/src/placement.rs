@@ -9,15 +9,24 @@ use volume_claims::VolumeUse;
 
 use crate::set::{Member, Set};
 
+/// Returns the set whose members a task must avoid. If the set was renamed while the task waited
+/// for a node, no service has the name in the task's own spec any more.
+pub fn set_for_placement<'a>(view: &'a State, task: &'a Task) -> Option<Set<'a>> {
+    let own = SetId::of(&task.service_spec)?;
+    let service = task.service_id.and_then(|id| view.services().get(id));
+    let current = service.and_then(|service| SetId::of(&service.spec));
+    Some(Set::read(view, current.unwrap_or(own)))
+}
+
 /// Returns the nodes that the other members of a task's set occupy, each with that member's name.
 /// A member occupies the node of its data even while it does not run.
 pub fn occupied_nodes(view: &State, task: &Task) -> BTreeMap<NodeId, String> {
-    let Some(id) = SetId::of(&task.service_spec) else {
+    let Some(set) = set_for_placement(view, task) else {
         return BTreeMap::new();
     };
 
-    let mut occupied = nodes_of_surplus_members(view, id);
-    for member in Set::read(view, id).members.iter().filter(|member| !member.has(task)) {
+    let mut occupied = nodes_of_surplus_members(view, set.id);
+    for member in set.members.iter().filter(|member| !member.has(task)) {
         let tasks = view.tasks().of_slot(member.service.id, member.slot);
         let assigned = tasks.filter(|task| task.is_active()).filter_map(|task| task.node_id);
 

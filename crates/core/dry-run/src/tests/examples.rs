@@ -225,6 +225,19 @@ fn members_wait_for_one_that_is_away() {
 }
 
 #[test]
+fn renaming_a_set_does_not_put_a_waiting_member_beside_another() {
+    let (mut world, db) = renamed_set();
+    world.edit_node(3, |node| node.spec.availability = Availability::Drain);
+    world.run();
+    let before = world.tasks("db");
+
+    world.deploy(&db);
+    let after = world.tasks("db");
+    assert_eq!((after[0].id, after[1].id), (before[0].id, before[1].id));
+    assert_eq!(after[2].node_id, None);
+}
+
+#[test]
 fn tasks_that_an_update_does_not_reach_are_not_kept() {
     let mut world = World::with_nodes(1);
     let mut web = spec("web", 2);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use cluster_state::{Guard, Step};
 use types::level::VOLUME_CLAIMS;
-use types::members::{SetId, is_member};
+use types::members::is_member;
 use types::{NodeId, NodeState, ServiceId, ServiceMode, Task};
 use volume_claims::{Binding, Group};
 
@@ -88,8 +88,7 @@ impl Scheduler {
             return (Some(VolumePin::Blocked), review);
         }
 
-        if let Some(id) = SetId::of(&task.service_spec) {
-            let set = members::Set::read(cycle.view, id);
+        if let Some(set) = members::set_for_placement(cycle.view, task) {
             let claims = set.members.iter().flat_map(|member| member.claims(cycle.view));
             review.volumes.extend(claims.map(|claim| claim.volume.clone()));
             review.nodes.extend(cycle.view.nodes().iter().map(|node| node.id));
