@@ -17,6 +17,7 @@ mod measure;
 mod package;
 mod proto;
 mod rings;
+mod shared_build;
 mod sim;
 mod soak;
 mod source;

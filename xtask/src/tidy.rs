@@ -32,6 +32,7 @@ const EXCEPTIONS: [(&str, &str); 1] = [("xtask/src/tidy.rs", "banned words are n
 pub(crate) fn run() -> ExitCode {
     let root = root();
     let mut findings = rings::check();
+    findings.extend(crate::shared_build::check());
     findings.extend(crate::manual::check(&root));
     for path in rust_files(&root) {
         let name = path.strip_prefix(&root).unwrap_or(&path).display().to_string();
