@@ -145,3 +145,21 @@ fn withdrawing_what_was_never_granted_leaves_an_admins_route() {
     assert_eq!(world.withdraw_host("shop", "a.test"), "");
     assert_eq!(world.routes("shop_db"), ["a.test"]);
 }
+
+#[test]
+fn a_failed_update_does_not_return_to_a_host_that_a_stack_now_serves() {
+    let (mut world, shop) = (World::new(), deployer("shop"));
+    world.create(&ADMIN, routed("site", "a.test/admin")).unwrap();
+    world.update(&ADMIN, "site", |spec| spec.options.routes.clear()).unwrap();
+    assert_eq!(service::rollback::obstacle(&world.state, &world.service("site")), None);
+
+    world.grant_host("shop", "a.test").unwrap();
+    world.create(&shop, routed("shop_web", "a.test")).unwrap();
+    world.fail_update("site");
+
+    let site = world.service("site");
+    assert_eq!(site.update_status.as_ref().unwrap().state, UpdateState::Paused);
+    assert!(world.routes("site").is_empty());
+    let obstacle = service::rollback::obstacle(&world.state, &site).unwrap();
+    assert!(obstacle.contains("rules for deployers"), "{obstacle}");
+}
