@@ -1201,6 +1201,12 @@ pub struct NodeRecord {
     pub data_path: ::core::option::Option<DataPathRecord>,
     #[prost(message, optional, tag = "930")]
     pub reboot: ::core::option::Option<NodeRebootRecord>,
+    /// When its latest outages began, oldest first.
+    #[prost(fixed64, repeated, tag = "1140")]
+    pub outages_ns: ::prost::alloc::vec::Vec<u64>,
+    /// When it returned, for as long as its outages make it impaired.
+    #[prost(fixed64, optional, tag = "1141")]
+    pub flapping_since_ns: ::core::option::Option<u64>,
 }
 /// How the traffic of tasks reaches a node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2577,8 +2583,8 @@ pub struct BackupHealth {
     /// When the last successful backup began; 0 if there is none.
     #[prost(fixed64, tag = "5")]
     pub last_success_ns: u64,
-    /// For programs: failed, overdue, retention, invalid, damaged, repaired, unchecked; empty if all
-    /// is well.
+    /// For programs: failed, overdue, retention, invalid, damaged, repaired, unchecked, missing; empty
+    /// if all is well.
     #[prost(string, tag = "6")]
     pub problem: ::prost::alloc::string::String,
     #[prost(string, tag = "7")]
@@ -2861,6 +2867,18 @@ pub struct StatusResponse {
     /// See SetNodeRemoval.
     #[prost(uint64, tag = "51")]
     pub remove_down_nodes_after_secs: u64,
+    /// At most 100 of the nodes that get a new task only if no other node fits.
+    #[prost(message, repeated, tag = "1140")]
+    pub impaired_nodes: ::prost::alloc::vec::Vec<ImpairedNode>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImpairedNode {
+    #[prost(string, tag = "1")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetNodeRemovalRequest {
@@ -3982,6 +4000,9 @@ pub struct SurveyedNode {
     pub may_send_cleartext: bool,
     #[prost(bool, tag = "272")]
     pub is_disconnected: bool,
+    /// It only votes, and is always drained.
+    #[prost(bool, tag = "1180")]
+    pub is_witness: bool,
 }
 /// No error text: that can quote the output of the task.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4724,6 +4745,9 @@ pub struct CommitImageResponse {
     /// built it, has its plain name. It would run the image on a node whose engine has that tag.
     #[prost(bool, tag = "460")]
     pub is_name_exposed: bool,
+    /// Says that fewer managers have stored the image than should. Empty otherwise.
+    #[prost(string, tag = "1180")]
+    pub warning: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListImagesRequest {}
@@ -4771,6 +4795,10 @@ pub struct FindImageRequest {
     /// The project that asks. Without one, a name means its newest build or push.
     #[prost(string, tag = "1020")]
     pub project: ::prost::alloc::string::String,
+    /// Whether the project's file has a build section for the name. It is then not offered the build
+    /// of a project that is deployed.
+    #[prost(bool, tag = "1220")]
+    pub has_build: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FindImageResponse {
@@ -4831,8 +4859,12 @@ pub struct SetImagePolicyResponse {
     #[prost(bool, tag = "1")]
     pub changed: bool,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ReplicateBlobsResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplicateBlobsResponse {
+    /// From CommitContent: says that fewer managers have stored the archive than should.
+    #[prost(string, tag = "1180")]
+    pub warning: ::prost::alloc::string::String,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HoldingsRequest {}
 /// Why a name means an image.
@@ -4846,7 +4878,7 @@ pub enum ImageOrigin {
     /// The project has built it or runs it.
     Own = 2,
     /// The project does not use the name yet, and only other projects have built it. The reference is
-    /// empty if their builds differ.
+    /// empty if their builds differ, or as described for `has_build`.
     Foreign = 3,
 }
 impl ImageOrigin {
@@ -7491,6 +7523,28 @@ pub struct LocalVolume {
     /// Set if the volume is replicated.
     #[prost(message, optional, tag = "480")]
     pub mirror: ::core::option::Option<MirrorStatus>,
+    /// Set if only the image of a deployed service declares the volume.
+    #[prost(message, optional, tag = "1240")]
+    pub image_volume: ::core::option::Option<ImageVolume>,
+}
+/// The place and the protection of a volume that only an image declares.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImageVolume {
+    /// Its path in the container; empty if that is unknown.
+    #[prost(string, tag = "1")]
+    pub path: ::prost::alloc::string::String,
+    /// The volume of the mount that it lies in, if any.
+    #[prost(string, tag = "2")]
+    pub outer_volume: ::prost::alloc::string::String,
+    /// False if its node has reported that it has no files.
+    #[prost(bool, tag = "3")]
+    pub holds_files: bool,
+    /// Whether it is backed up on a schedule while it holds files.
+    #[prost(bool, tag = "4")]
+    pub has_backups: bool,
+    /// Whether its task waits for a lost node while it holds files.
+    #[prost(bool, tag = "5")]
+    pub is_protected: bool,
 }
 /// A node that holds a volume, or is supposed to.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
