@@ -100,7 +100,7 @@ pub(crate) fn fault_tolerance(s: &StatusResponse) -> Option<usize> {
     }
     let voters = || s.members.iter().filter(|m| m.role() != Role::Learner);
     let reachable = voters().filter(|member| member.is_up()).count();
-    let spare = reachable.saturating_sub(voters().count() / 2 + 1);
+    let spare = types::quorum::margin(reachable, voters().count());
     Some(if s.has_quorum { spare } else { 0 })
 }
 

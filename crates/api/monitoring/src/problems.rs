@@ -42,7 +42,7 @@ impl Managers {
     pub fn margin(&self) -> usize {
         let voters = || self.members.iter().filter(|member| member.voter);
         let there = voters().filter(|member| member.reachable).count();
-        there.saturating_sub(voters().count() / 2 + 1) * usize::from(self.has_quorum)
+        types::quorum::margin(there, voters().count()) * usize::from(self.has_quorum)
     }
 }
 

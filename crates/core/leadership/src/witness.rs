@@ -63,7 +63,7 @@ pub struct Copies {
 impl Copies {
     /// Returns the numbers for a group of `voters`, of which `full` are full managers.
     pub fn of(voters: usize, full: usize) -> Self {
-        let majority = voters / 2 + 1;
+        let majority = types::quorum::majority(voters);
         let witnesses = voters.saturating_sub(full);
         Self {
             required: majority.saturating_sub(witnesses).max(1),

@@ -81,7 +81,7 @@ impl<'a> Set<'a> {
 
     /// Returns the number of members that are a majority.
     pub fn majority(&self) -> usize {
-        self.members.len() / 2 + 1
+        types::quorum::majority(self.members.len())
     }
 }
 

@@ -28,7 +28,7 @@ const NEW_LEADER_WAIT: Duration = Duration::from_secs(15);
 /// How an unfinished task is treated while its node is down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Absence {
-    /// It waits for its node, because its data, its constraints or its set let no replacement start.
+    /// It waits for its node, because its data, constraints or set let no replacement start.
     Bound,
     /// It stays, because it gets no replacement: it is global, or never restarted.
     Kept,

@@ -41,7 +41,7 @@ const ROUTING_GROUPS: [u32; 6] = [
 /// the netlink header.
 const NEIGHBOR_DEVICE_OFFSET: usize = 20;
 
-/// These files list the tables of the legacy `iptables`, whose changes are not announced.
+/// These files show whether the legacy `iptables` is in use, whose changes are not announced.
 const LEGACY_TABLES: [&str; 2] =
     ["/proc/thread-self/net/ip_tables_names", "/proc/thread-self/net/ip6_tables_names"];
 

@@ -122,7 +122,7 @@ impl Monitor {
     }
 }
 
-/// Writes a file that has no name. A full disk is no failure, because it has its own report.
+/// Writes a file that has no name. A full disk is not a failure, because it has its own report.
 fn test_write(dir: &Path) -> io::Result<()> {
     let written = tempfile::tempfile_in(dir).and_then(|mut file| {
         file.write_all(b"test")?;

@@ -73,7 +73,7 @@ fn check_quorum(evidence: &Evidence, status: &StatusResponse, report: &mut Docto
 
     let mut recorder = report.check(Check::Quorum, "");
     if !status.has_quorum {
-        let needed = voters / 2 + 1;
+        let needed = types::quorum::majority(voters);
         let mut problem =
             format!("the cluster has no quorum: it needs {needed} of {voters} managers");
         if !missing.is_empty() {

@@ -119,7 +119,7 @@ pub fn find(state: &State, request: &pb::FindImageRequest) -> pb::FindImageRespo
     pb::FindImageResponse { newer_in: newer_in.collect(), ..found }
 }
 
-/// A project that only builds, such as one with a directory's default name, is no environment.
+/// A project that only builds, such as one with a directory's default name, is not deployed.
 fn has_deployed_builder(state: &State, image: &StoredImage) -> bool {
     let mut deployed = state.services().iter().filter_map(|service| project_of(&service.spec));
     deployed.any(|project| image.tagged_at(project).is_some())
