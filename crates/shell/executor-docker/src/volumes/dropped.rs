@@ -1,6 +1,6 @@
 //! Keeps mounting an image volume that holds files after the next image has dropped its `VOLUME`.
 //!
-//! PostgreSQL 18 declares another path than 17. Without the earlier volume, it would find no
+//! PostgreSQL 18 declares a different path from 17. Without the earlier volume, it would find no
 //! database and create an empty one. With it, it refuses to start, and the release is undone.
 
 use std::path::{Path, PathBuf};
