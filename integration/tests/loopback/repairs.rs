@@ -8,27 +8,25 @@ use integration::Cluster;
 const PATIENCE: Duration = Duration::from_secs(120);
 
 #[test]
-fn an_unhealthy_task_runs_until_its_replacement_does_and_has_then_failed() -> Result<()> {
+fn an_unhealthy_task_fails_when_it_is_replaced_and_stays_when_it_is_not() -> Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
     let create = "service create -d --name web --label sim.healthy-ms=0 \
-        --label sim.start-delay-ms=3000 --no-resolve-image web";
+        --restart-max-attempts 1 --no-resolve-image web";
     cluster.ctl_ok(0, &create.split(' ').collect::<Vec<_>>())?;
 
-    let unhealthy = cluster.wait("an unhealthy task beside a new one", PATIENCE, |cluster| {
-        let mut tasks = cluster.list_tasks(0, "web")?;
-        tasks.retain(|task| task.desired == "running");
-        ensure!(tasks.len() == 2, "{tasks:?}");
-        Ok(tasks.into_iter().find(|task| task.error.contains("its health check failed")))
-    })?;
-
-    cluster.wait("its failure", PATIENCE, |cluster| {
+    // The second task has no attempts left, so this state is final.
+    cluster.wait("one failed task and one that runs", PATIENCE, |cluster| {
         let tasks = cluster.list_tasks(0, "web")?;
-        let task = tasks.iter().find(|task| task.id == unhealthy.id);
-        let has_failed = task.is_some_and(|task| {
-            task.state == "failed" && task.error.contains("the simulated check failed")
-        });
-        ensure!(has_failed, "{tasks:?}");
+        let has_unhealthy = |desired: &str, state: &str| {
+            tasks.iter().any(|task| {
+                task.desired == desired
+                    && task.state == state
+                    && task.error.contains("the simulated check failed")
+            })
+        };
+        ensure!(tasks.len() == 2 && has_unhealthy("shutdown", "failed"), "{tasks:?}");
+        ensure!(has_unhealthy("running", "running"), "{tasks:?}");
         Ok(Some(()))
     })
 }

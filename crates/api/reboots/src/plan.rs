@@ -13,7 +13,7 @@ use leadership::member::Member;
 use leadership::member::member_of;
 use types::level::REBOOTS;
 use types::reboot::{Options, Run, Step};
-use types::{Node, NodeId, NodeRole, Refusal, Task, TaskState};
+use types::{Node, NodeId, NodeRole, Refusal, Task};
 use wire::swarm::v1 as pb;
 
 use super::{Result, obstacles, queue};
@@ -146,9 +146,7 @@ pub(super) fn exclusion(
 pub(super) fn runs_elsewhere(state: &State, task: &Task) -> bool {
     let mut tasks = task.service_id.into_iter().flat_map(|id| state.tasks().of_service(id));
     tasks.any(|other| {
-        other.node_id != task.node_id
-            && other.is_runnable()
-            && other.status.state == TaskState::Running
+        other.node_id != task.node_id && other.is_runnable() && other.status.is_healthy()
     })
 }
 

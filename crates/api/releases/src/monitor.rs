@@ -55,7 +55,7 @@ pub(super) struct Monitor {
     stable_since: Option<Timestamp>,
     /// The IDs of the latest tasks of each replica. The task history is too short to count them.
     attempts: BTreeMap<Replica, BTreeSet<String>>,
-    /// The number of exits in each slot since the service converged.
+    /// How often a task of each slot has exited or turned unhealthy since the service converged.
     relapses: BTreeMap<SlotKey, usize>,
     pub check_deadlines: CheckDeadlines,
 }
@@ -87,7 +87,8 @@ impl Monitor {
             && let (Some(old), Some(new)) = (&diff.old, &diff.new)
             && new.service_id == Some(self.service_id)
             && old.is_runnable()
-            && has_crashed(new)
+            && !old.is_unhealthy_replica()
+            && (has_crashed(new) || new.is_unhealthy_replica())
         {
             *self.relapses.entry(SlotKey::of(new)).or_default() += 1;
         }

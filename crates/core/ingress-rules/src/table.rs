@@ -81,17 +81,22 @@ fn serves(state: &State, task: &Task) -> bool {
 
 /// The tasks of a service that are to get requests, each with its node.
 pub fn serving(state: &State, service: ServiceId) -> impl Iterator<Item = (&Task, NodeId)> {
+    endpoints(state, service).filter_map(move |task| {
+        let node = task.node_id.filter(|node| state.proxies().contains(*node))?;
+        Some((task, node))
+    })
+}
+
+/// The tasks of a service that are to get requests if their nodes have a proxy.
+fn endpoints(state: &State, service: ServiceId) -> impl Iterator<Item = &Task> {
     // A task that is lost is about to be stopped, perhaps because its data has moved on.
     let last_endpoints: BTreeSet<_> = (state.last_endpoints(service).into_iter())
         .filter(|task| absence(state, task) != Some(Absence::Lost))
         .map(|task| task.id)
         .collect();
 
-    state.tasks().of_service(service).filter_map(move |task| {
-        let node = task.node_id.filter(|node| state.proxies().contains(*node))?;
-        let gets_requests = serves(state, task) || last_endpoints.contains(&task.id);
-        gets_requests.then_some((&**task, node))
-    })
+    let tasks = state.tasks().of_service(service).map(|task| &**task);
+    tasks.filter(move |task| serves(state, task) || last_endpoints.contains(&task.id))
 }
 
 fn peers(state: &State, ingress: &Ingress) -> BTreeMap<String, Peer> {
@@ -395,6 +400,32 @@ mod tests {
         Availability, Cluster, ClusterId, Node, NodeId, NodeSpec, NodeState, Service, ServiceId,
         ServiceMode, ServiceSpec, Task, TaskId, TaskState, Timestamp,
     };
+
+    #[test]
+    fn an_unhealthy_task_gets_requests_only_while_it_is_wanted_and_none_is_healthy() {
+        let endpoints = |other_state, desired_state| {
+            let node = Node::new(NodeId::MIN, NodeSpec::default());
+            let service = Service::new(ServiceId::MIN, ServiceSpec::default());
+            let [mut unhealthy, mut other] = [TaskId::MIN, TaskId::MAX].map(|id| Task {
+                service_id: Some(service.id),
+                node_id: Some(node.id),
+                desired_state: TaskState::Running,
+                ..Task::new(id, service.spec.clone())
+            });
+            unhealthy.desired_state = desired_state;
+            unhealthy.status.state = TaskState::Running;
+            unhealthy.status.err = types::message::UNHEALTHY.into();
+            other.status.state = other_state;
+
+            let objects = [node.into(), service.into(), unhealthy.into(), other.into()];
+            let state = test_state::state_with(Timestamp::ZERO, objects);
+            super::endpoints(&state, ServiceId::MIN).map(|task| task.id).collect::<Vec<_>>()
+        };
+
+        assert_eq!(endpoints(TaskState::Starting, TaskState::Running), [TaskId::MIN]);
+        assert_eq!(endpoints(TaskState::Running, TaskState::Running), [TaskId::MAX]);
+        assert!(endpoints(TaskState::Starting, TaskState::Shutdown).is_empty());
+    }
 
     #[test]
     fn a_task_on_a_node_that_is_down_gets_requests_only_if_no_other_node_can_run_it() {

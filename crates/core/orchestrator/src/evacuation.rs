@@ -10,7 +10,7 @@ use types::reboot::Step;
 use types::service::UpdateOrder;
 use types::shared_network::Role;
 use types::task::RestartCondition;
-use types::{ServiceMode, Task};
+use types::{ServiceMode, ServiceSpec, Task};
 
 use crate::restart::restart_policy;
 use crate::service_view::ServiceView;
@@ -18,19 +18,23 @@ use crate::service_view::ServiceView;
 /// Returns whether a replacement can start on another node while the task still runs.
 pub fn moves_without_gap(view: &State, task: &Task) -> bool {
     let spec = &task.service_spec;
-    let mut mounts = spec.task.container().into_iter().flat_map(|container| &container.mounts);
-    let writes_files = mounts.any(|mount| !mount.readonly && mount.kind != MountKind::Tmpfs);
     let starts_first = spec.update.is_some_and(|update| update.order == UpdateOrder::StartFirst);
 
     matches!(spec.mode, ServiceMode::Replicated { .. })
         && !task.is_unmanaged()
-        && (starts_first || !writes_files)
+        && (starts_first || !writes_files(spec))
         && restart_policy(spec).condition != RestartCondition::None
         && Role::of(spec).is_none()
         && !types::static_address::has_any(spec)
         && !types::members::is_member(spec)
         && !volume_claims::has_image_volumes(view, spec)
         && volume_claims::pinned_volume(view, task).is_none()
+}
+
+/// Returns whether a spec has a writable mount that outlives its task.
+pub(crate) fn writes_files(spec: &ServiceSpec) -> bool {
+    let mut mounts = spec.task.container().into_iter().flat_map(|container| &container.mounts);
+    mounts.any(|mount| !mount.readonly && mount.kind != MountKind::Tmpfs)
 }
 
 impl ServiceView<'_> {

@@ -7,6 +7,7 @@ use types::{Service, SlotKey, Task, Timestamp};
 
 use crate::job_deadline::Deadline;
 use crate::mode::{intent, takes_updates};
+use crate::repair::beyond_repair;
 use crate::service_view::ServiceView;
 use crate::slot::Slot;
 use crate::slot_index::SlotSummary;
@@ -62,6 +63,16 @@ impl<'a> TaskInspector<'a> {
             .is_some_and(|deadline| deadline.at <= last.meta.updated_at);
         let stays_empty = (summary.held || has_expired) && !awaits_update;
         stays_empty.then_some(last)
+    }
+
+    /// Whether a task is unhealthy, and neither its restart policy nor an update will replace it.
+    pub fn is_beyond_repair(&self, task: &Task) -> bool {
+        if !task.is_unhealthy_replica() || self.awaits_update(task) {
+            return false;
+        }
+
+        let slot = Slot::read(&self.service_view, SlotKey::of(task));
+        beyond_repair(&self.service_view, &slot).is_some_and(|kept| kept.id == task.id)
     }
 
     /// Returns the failed replacement of an outdated task, if there will be no further attempt.

@@ -184,7 +184,7 @@ struct ScaleDownRank {
     /// Whether its last task ended and will not be restarted.
     has_ended: bool,
     is_running: bool,
-    /// The node of its task, if it has exactly one and that node is not down.
+    /// The node of its task, if it has exactly one, which is neither unhealthy nor on a down node.
     node: Option<types::NodeId>,
     /// How many of the service's slots on that node rank before this one.
     position_on_node: Option<u64>,
@@ -194,7 +194,7 @@ impl ScaleDownRank {
     fn of(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> Self {
         let wanted: Vec<_> = slot.tasks().filter(|task| service_view.is_wanted(task)).collect();
         let single = match wanted.as_slice() {
-            [task] if !service_view.is_lost(task) => Some(*task),
+            [task] if !service_view.is_lost(task) && !task.is_unhealthy_replica() => Some(*task),
             _ => None,
         };
         Self {

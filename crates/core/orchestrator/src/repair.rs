@@ -10,6 +10,8 @@
 //!                     └─ stop-first, unless it recovers within `RECOVERY_TIME`
 //! ```
 //!
+//! A task whose restart policy allows no replacement is kept, because it may still recover.
+//!
 //! [`plan`] gives out the turns, and the slot reconciler decides between the two tasks of a slot.
 //! Nothing is stored, so a new leader continues. See "Unhealthy tasks" in
 //! `design/orchestration.md`.
@@ -20,13 +22,14 @@ use std::time::Duration;
 use cluster_state::Step;
 use types::{Entropy, Task, TaskReason, TaskState, Timestamp};
 
-use crate::evacuation::moves_without_gap;
+use crate::evacuation::{moves_without_gap, writes_files};
 use crate::mode::{self, SlotIntent};
 use crate::restart::{may_restart_after_failure, retry_at};
 use crate::service_view::ServiceView;
 use crate::slot::{Slot, ended_by_itself, is_unschedulable, reached_at, version_after};
 use crate::slot_reconciler::SlotPlan;
 use crate::slot_step::SlotStep;
+use crate::standby::may_lack_capacity;
 
 /// How long a task may take to recover if it has to stop before its replacement can start.
 const RECOVERY_TIME: Duration = Duration::from_secs(60);
@@ -51,7 +54,7 @@ enum Method {
     StartFirst(u64),
     /// It is stopped, and then a task of this spec version starts.
     StopFirst(u64),
-    /// It is stopped, because it is in the way of its replacement or gets none.
+    /// It is stopped, because it is in the way of its replacement or its spec cannot start again.
     Stop,
 }
 
@@ -68,6 +71,16 @@ struct Turns {
 /// Returns the oldest unhealthy task of a slot that is still meant to run.
 pub(crate) fn unhealthy_task<'a>(slot: &Slot<'a>) -> Option<&'a Arc<Task>> {
     slot.tasks().find(|task| task.is_runnable() && task.is_unhealthy_replica())
+}
+
+/// Returns the only wanted task of a slot, if it is unhealthy and gets no replacement.
+pub(crate) fn beyond_repair<'a>(
+    service_view: &ServiceView<'_>,
+    slot: &Slot<'a>,
+) -> Option<&'a Arc<Task>> {
+    let task = unhealthy_task(slot)?;
+    let is_alone = slot.tasks().all(|other| other.id == task.id || !service_view.is_wanted(other));
+    (is_alone && !may_restart_after_failure(task, slot)).then_some(task)
 }
 
 /// Plans the step that is due first. Returns `None` if no task is unhealthy.
@@ -127,7 +140,8 @@ impl Planner<'_, '_> {
 
         let mut wanted = slot.tasks().filter(|other| self.service_view.is_wanted(other));
         match wanted.find(|other| other.id != task.id) {
-            Some(replacement) => self.give_way(task, replacement),
+            Some(replacement) => self.give_way(slot, task, replacement),
+            None if !may_restart_after_failure(task, slot) => None,
             None => Some(self.begin(slot, task)),
         }
     }
@@ -137,9 +151,8 @@ impl Planner<'_, '_> {
         let turn = self.turns.next_for(unhealthy_since);
         let stop_at = turn.max(unhealthy_since.plus(RECOVERY_TIME));
 
-        let version = match version_after(self.service_view, task) {
-            Some(version) if may_restart_after_failure(task, slot) => version,
-            _ => return Repair { method: Method::Stop, due: stop_at },
+        let Some(version) = version_after(self.service_view, task) else {
+            return Repair { method: Method::Stop, due: stop_at };
         };
         if !self.starts_first(task) {
             return Repair { method: Method::StopFirst(version), due: stop_at };
@@ -152,9 +165,8 @@ impl Planner<'_, '_> {
     }
 
     /// Returns when a task stops for a replacement that does not start beside it.
-    fn give_way(&self, task: &Task, replacement: &Task) -> Option<Repair> {
-        let due = if is_unschedulable(replacement) {
-            // The task may hold the ports or reservations that the replacement needs.
+    fn give_way(&self, slot: &Slot<'_>, task: &Task, replacement: &Task) -> Option<Repair> {
+        let due = if may_lack_capacity(replacement, slot) {
             replacement.meta.created_at.plus(RECOVERY_TIME)
         } else if self.is_isolated_fault && replacement.status.state != TaskState::Running {
             reached_at(task).plus(OVERLAP_MAX)
@@ -167,8 +179,15 @@ impl Planner<'_, '_> {
     /// Whether the replacement may run beside the task: it writes no data, or its service says so.
     fn starts_first(&self, task: &Task) -> bool {
         let service_view = self.service_view;
-        !service_view.mode.is_global()
-            && (service_view.starts_first() || moves_without_gap(service_view.view, task))
+        let (view, spec) = (service_view.view, &task.service_spec);
+        let is_stateless = moves_without_gap(view, task) && !writes_files(spec);
+
+        // The order of a newer spec says nothing about the data that an outdated task writes.
+        let is_ordered = service_view.starts_first() && !service_view.restarts_with_own_spec(task);
+
+        (is_stateless || is_ordered)
+            && !service_view.mode.is_global()
+            && !volume_claims::blocks_successor(view, task, spec)
     }
 }
 

@@ -27,7 +27,7 @@ pub(crate) struct SlotSummary {
 /// availability. Unschedulable slots come last, because their replacements may block the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Outdated {
-    /// Nothing runs in it.
+    /// Nothing runs in it, or only an unhealthy task.
     Idle,
     /// An outdated task runs in it.
     Running,

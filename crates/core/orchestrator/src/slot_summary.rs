@@ -133,13 +133,17 @@ impl Outdated {
             service_view.is_wanted(task) && service_view.condition(task) != TaskCondition::Absent
         };
         let wanted: Vec<_> = slot.tasks().filter(counts).collect();
+        let works = |task: &&Arc<Task>| {
+            task.status.state == TaskState::Running && !task.is_unhealthy_replica()
+        };
+
         // An update empties and refills an `Unplaced` slot, so the restart policy must allow that.
         if !wanted.is_empty()
             && wanted.iter().all(|task| is_unschedulable(task))
             && may_restart(newest, slot)
         {
             Self::Unplaced
-        } else if wanted.iter().any(|task| task.status.state == TaskState::Running) {
+        } else if wanted.iter().any(works) {
             Self::Running
         } else {
             Self::Idle

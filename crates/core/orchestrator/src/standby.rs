@@ -43,15 +43,18 @@ pub(crate) fn is_awaited(standby: &Task, slot: &Slot<'_>) -> bool {
         return false;
     }
 
-    let holds_devices = || slot.tasks().any(|task| !task.assigned_generic_resources.is_empty());
-    let needs_capacity =
-        is_unplaceable(standby) && (competes_for_node(&standby.service_spec) || holds_devices());
-    if !needs_capacity {
+    if !may_lack_capacity(standby, slot) {
         return true;
     }
 
     slot.tasks()
         .any(|task| task.spec() == standby.spec() && task.status.state == TaskState::Rejected)
+}
+
+/// Whether a new task fits no node, and may need what the old task of its slot holds.
+pub(crate) fn may_lack_capacity(new: &Task, slot: &Slot<'_>) -> bool {
+    let holds_devices = || slot.tasks().any(|task| !task.assigned_generic_resources.is_empty());
+    is_unplaceable(new) && (competes_for_node(&new.service_spec) || holds_devices())
 }
 
 /// Whether other tasks on a node can prevent a task of this spec from being placed there.

@@ -395,6 +395,36 @@ fn the_last_endpoints_keep_the_name_until_a_better_task_runs() {
 }
 
 #[test]
+fn the_last_endpoints_keep_their_published_port() {
+    let mut harness = Harness::new();
+    let mut ingress = Network::clone(&network(3, "ingress"));
+    ingress.spec.ingress = true;
+    harness.apply(Action::Create(Object::from(ingress)));
+    for (n, on) in [(1, HERE), (2, THERE)] {
+        let mut task = harness.task(n, "web", on, &[0], None);
+        let ports = vec![types::service::PortConfig { published_port: 80, ..<_>::default() }];
+        task.endpoint = Some(Arc::new(Endpoint { ports, ..Endpoint::default() }));
+        harness.apply(Action::Create(Object::from(task)));
+    }
+    let serving = |harness: &Harness| {
+        let backends = &harness.registry.mesh.as_ref().unwrap().backends;
+        [1, 2].map(|n| backends[&TaskId::from_u128(n).unwrap()].serves)
+    };
+
+    harness.fail_check(1);
+    assert_eq!(serving(&harness), [false, true]);
+    harness.set_node(THERE, NodeState::Down, "192.0.2.2");
+    assert_eq!(serving(&harness), [true, false]);
+
+    let stop =
+        |n| Action::Desire { task: TaskId::from_u128(n).unwrap(), state: TaskState::Shutdown };
+    harness.apply(stop(1));
+    assert_eq!(serving(&harness), [false, true]);
+    harness.apply(stop(2));
+    assert_eq!(serving(&harness), [false, false]);
+}
+
+#[test]
 fn a_member_whose_check_fails_is_never_a_last_endpoint() {
     let mut harness = Harness::new();
     let mut member = harness.task(1, "db", HERE, &[0], None);

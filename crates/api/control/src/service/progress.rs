@@ -337,7 +337,9 @@ impl<'a> Summary<'a> {
 
     fn why_given_up(&self) -> String {
         let Self { given_up, desired, .. } = self;
-        let what = format!("{given_up} of {desired} tasks ended and may not be tried again");
+        let are_unhealthy = self.tally.given_up.values().all(|task| task.is_unhealthy_replica());
+        let fate = if are_unhealthy { "are unhealthy" } else { "ended" };
+        let what = format!("{given_up} of {desired} tasks {fate} and may not be tried again");
         let mut reasons = self.tally.given_up.values().map(|t| &*t.status.err);
         match reasons.find(|err| !err.is_empty()) {
             Some(why) => format!("{what}: {why}"),
@@ -652,6 +654,26 @@ mod tests {
         assert_eq!(tried_again.phase(), Phase::Converging);
         let starts = progress_of(&[&[TaskState::Starting], &[fails, fails]]);
         assert_eq!(starts.phase(), Phase::Converging);
+    }
+
+    #[test]
+    fn a_service_has_failed_when_an_unhealthy_task_gets_no_replacement() {
+        let progress_under = |condition| {
+            let edit = |spec: &mut Arc<ServiceSpec>| {
+                let spec = Arc::make_mut(spec);
+                spec.mode = ServiceMode::Replicated { replicas: 1 };
+                spec.task.restart = Some(RestartPolicy { condition, ..RestartPolicy::default() });
+            };
+            let mut task = task(TaskState::Running, TaskState::Running, types::message::UNHEALTHY);
+            edit(&mut task.service_spec);
+            (task.slot, task.node_id) = (1, None);
+            progress_with(vec![task], |service| edit(&mut service.spec))
+        };
+
+        let failed = progress_under(RestartCondition::None);
+        assert_eq!(failed.phase(), Phase::Failed);
+        assert!(failed.failure.starts_with("1 of 1 tasks are unhealthy"), "{}", failed.failure);
+        assert_eq!(progress_under(RestartCondition::Any).phase(), Phase::Converging);
     }
 
     #[test]

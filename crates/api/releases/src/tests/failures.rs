@@ -189,3 +189,26 @@ fn a_service_that_never_gets_a_node_ends_its_release_after_an_hour() {
     assert_eq!(release.outcome, "rolled back");
     assert!(release.failure.contains("no suitable node"), "{}", release.failure);
 }
+
+#[test]
+fn a_service_that_turns_unhealthy_while_another_starts_fails_its_release() {
+    let mut shop = Shop::new();
+    let mut slow = shop.0.agents.timing;
+    slow.start = 60 * SECOND;
+    shop.0.agents.set_timing("slow", slow);
+
+    let mut web = spec("web", "app:1");
+    web.task.restart.get_or_insert_default().condition = types::task::RestartCondition::None;
+    shop.start(&[web, spec("worker", "slow")]);
+    shop.0.run(20 * SECOND).unwrap();
+
+    let service = shop.service("web").unwrap();
+    let task = shop.0.state.tasks().of_service(service.id).next().unwrap();
+    let error = types::message::UNHEALTHY;
+    let report = test_cluster::status_report(task, TaskState::Running, Some(error), shop.0.now);
+    shop.0.act(report).unwrap();
+
+    let release = shop.finish();
+    assert_eq!(release.outcome, "failed");
+    assert!(release.failure.contains(error), "{}", release.failure);
+}

@@ -79,8 +79,10 @@ pub(super) async fn ended_tasks(client: &Client, service_ids: Vec<String>) -> BT
 /// Returns how well a task explains a failure. A higher rank is better.
 fn rank(task: &Task, is_job: bool) -> Option<u8> {
     let has_error = task.status.as_ref().is_some_and(|s| !s.err.is_empty());
+    let is_unhealthy = task.status.as_ref().is_some_and(|s| s.err.starts_with(UNHEALTHY));
     match state(task) {
         TaskState::Failed | TaskState::Rejected => Some(3),
+        TaskState::Running if is_unhealthy => Some(2),
         TaskState::Complete if !is_job => Some(2),
         TaskState::Shutdown if has_error => Some(2),
         TaskState::Starting => Some(1),
@@ -201,6 +203,17 @@ mod tests {
     use types::entropy::{Entropy, SeededEntropy};
 
     use super::*;
+
+    #[test]
+    fn a_running_task_explains_a_failure_only_if_it_is_unhealthy() {
+        let rank_of = |state: TaskState, err: &str| {
+            let mut status = api::TaskStatus { err: err.to_owned(), ..<_>::default() };
+            status.set_state(state);
+            rank(&Task { status: Some(status), ..<_>::default() }, false)
+        };
+        assert_eq!(rank_of(TaskState::Running, ""), None);
+        assert!(rank_of(TaskState::Running, UNHEALTHY) > rank_of(TaskState::Starting, ""));
+    }
 
     #[test]
     fn output_loses_its_colors_and_shows_other_control_characters() {

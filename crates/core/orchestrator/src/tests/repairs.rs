@@ -7,7 +7,7 @@ use types::container::{Mount, MountKind};
 use types::message::UNHEALTHY;
 use types::service::{UpdateConfig, UpdateOrder, UpdateState};
 use types::task::RestartCondition;
-use types::{ServiceSpec, TaskId, TaskReason, TaskState};
+use types::{ServiceMode, ServiceSpec, TaskId, TaskReason, TaskState};
 
 use super::fixture::*;
 
@@ -158,9 +158,9 @@ fn the_restart_policy_limits_repairs() {
             cluster.run(2 * MINUTE);
         }
 
-        assert!(running(&cluster).is_empty());
+        assert_eq!(running(&cluster).len(), 1, "a task that gets no replacement stays");
         assert_eq!(cluster.created().len() as u64, attempts + 1);
-        assert_eq!(failures(&cluster), cluster.created().len());
+        assert_eq!(failures(&cluster) as u64, attempts);
     }
 }
 
@@ -184,5 +184,67 @@ fn an_update_fails_if_its_task_turns_unhealthy_while_it_is_monitored() {
         assert_eq!(cluster.update_state(), UpdateState::Paused);
         assert!(cluster.update_message().contains(UNHEALTHY), "{}", cluster.update_message());
         assert_eq!(survivors(&cluster, &originals), left);
+    }
+}
+
+#[test]
+fn a_writer_stops_first_if_its_service_no_longer_says_otherwise() {
+    let (mut cluster, originals) = site(1, |spec| {
+        writer(spec);
+        start_first(spec);
+    });
+    cluster.update(|spec| spec.update = None);
+    cluster.run(SECOND);
+
+    report(&mut cluster, &originals, UNHEALTHY);
+    cluster.run(59 * SECOND);
+    assert_eq!(cluster.created().len(), 1);
+}
+
+#[test]
+fn a_hung_database_alone_is_restarted() {
+    let (mut cluster, originals) = site(1, writer);
+    report(&mut cluster, &originals, UNHEALTHY);
+    cluster.run(2 * MINUTE);
+    assert_eq!((survivors(&cluster, &originals), running(&cluster).len()), (0, 1));
+}
+
+#[test]
+fn a_task_gives_way_to_an_unplaceable_replacement_only_if_that_may_make_room() {
+    for (max_replicas, left) in [(0, 1), (1, 0)] {
+        let (mut cluster, originals) =
+            site(1, |spec| spec.task.placement.get_or_insert_default().max_replicas = max_replicas);
+        cluster.leader.placer.full = true;
+        stall(&mut cluster, &originals);
+        cluster.run(59 * SECOND);
+        assert_eq!(survivors(&cluster, &originals), 1);
+
+        cluster.run(MINUTE);
+        assert_eq!(survivors(&cluster, &originals), left);
+    }
+}
+
+#[test]
+fn scaling_down_keeps_the_healthy_replica() {
+    for unhealthy in 0..2 {
+        let (mut cluster, mut originals) = site(2, |_| {});
+        stall(&mut cluster, &[originals.remove(unhealthy)]);
+        cluster.update(|spec| spec.mode = ServiceMode::Replicated { replicas: 1 });
+        cluster.run(10 * SECOND);
+        assert_eq!(running(&cluster), originals);
+    }
+}
+
+#[test]
+fn an_update_begins_with_the_unhealthy_replica() {
+    for unhealthy in 0..2 {
+        let (mut cluster, mut originals) = site(2, |spec| {
+            writer(spec);
+            spec.update = update_config(1);
+        });
+        report(&mut cluster, &[originals.remove(unhealthy)], UNHEALTHY);
+        cluster.update(|spec| set_image(spec, "v2"));
+        cluster.run(10 * SECOND);
+        assert_eq!(running(&cluster), originals);
     }
 }

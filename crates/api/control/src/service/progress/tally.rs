@@ -40,7 +40,7 @@ pub(super) struct Tally {
     pub(super) undecided: u64,
     /// Slots that stay empty because their last task completed. Jobs have none.
     pub(super) finished: u64,
-    /// Slots that have used up their restarts, with their last tasks.
+    /// Slots that have used up their restarts, with their last tasks, which ended or are unhealthy.
     pub(super) given_up: BTreeMap<SlotKey, Arc<Task>>,
     /// Outdated tasks that keep running, with the failed tasks that were to replace them.
     pub(super) left_behind: BTreeMap<TaskId, Arc<Task>>,
@@ -98,7 +98,7 @@ impl Tally {
         sign: Sign,
         inspector: &TaskInspector<'_>,
         slot: &Slot<'_>,
-        task: &Task,
+        task: &Arc<Task>,
     ) {
         let is_completion = slot.is_completion(task);
         // `Complete` is the desired state of a job's tasks.
@@ -110,6 +110,10 @@ impl Tally {
         if !task.is_runnable() {
             // If it should still run, it has terminated and the orchestrator has yet to react.
             return sign.count(&mut self.undecided, should_run);
+        }
+
+        if inspector.is_beyond_repair(task) {
+            return self.count_end(sign, task);
         }
 
         let is_running = task.status.is_healthy() && !slot.state.is_stranded(task);
@@ -157,10 +161,10 @@ impl Tally {
 }
 
 impl Slot<'_> {
-    fn tasks_of_current_run(&self) -> impl Iterator<Item = &Task> {
+    fn tasks_of_current_run(&self) -> impl Iterator<Item = &Arc<Task>> {
         let is_job = self.service.spec.mode.is_job();
         let run = self.service.job_status.map(|job| job.iteration);
-        let records = self.records.iter().map(|task| &***task);
+        let records = self.records.iter().copied();
         records.filter(move |task| !is_job || task.job_iteration == run)
     }
 
@@ -188,7 +192,7 @@ impl Slot<'_> {
 
     /// Returns the failed tasks in the slot's history.
     pub(super) fn failures(&self) -> impl Iterator<Item = &Task> {
-        self.tasks_of_current_run().filter(|task| self.is_failure(task))
+        self.tasks_of_current_run().map(Arc::as_ref).filter(|task| self.is_failure(task))
     }
 
     /// Returns the slot's key if it has no live task, and one of its tasks has terminated or was
@@ -199,7 +203,7 @@ impl Slot<'_> {
     fn key_if_ended(&self) -> Option<SlotKey> {
         let mut records = self.records.iter();
         let ended = records.find(|task| !task.is_runnable() && !self.is_completion(task))?;
-        (!self.tasks_of_current_run().any(Task::is_runnable)).then(|| SlotKey::of(ended))
+        (!self.tasks_of_current_run().any(|task| task.is_runnable())).then(|| SlotKey::of(ended))
     }
 
     /// Returns what blocks a task. For a task that waits to restart, the last failure is more
