@@ -72,4 +72,15 @@ mod tests {
     fn a_daemon_that_was_stopped_has_no_outage() {
         assert!(!after(&[Disconnected, Down, Ready].repeat(3)).is_impaired());
     }
+
+    #[test]
+    fn a_planned_reboot_is_no_outage() {
+        let mut old = after(&[]);
+        old.reboot.maintenance = Some(types::reboot::Step::HandOver);
+
+        let mut new = old.clone();
+        new.status.state = Down;
+        follow_state(&old, &mut new, Timestamp::from_secs(1));
+        assert!(new.outages.began_at.is_empty());
+    }
 }

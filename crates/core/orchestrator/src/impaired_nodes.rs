@@ -3,7 +3,7 @@
 //! The verdict on the node may be wrong, so a move must cost little and must not repeat itself:
 //!
 //! - Only a task that has not started moves, and only if a node without a fault fits it.
-//! - It first has [`START_TIME`] to start where it is.
+//! - It first has [`START_TIME`] to start where it is, and its node has [`REPORT_TIME`] to say so.
 //! - A slot moves once, unless the engine hangs. A large pull causes pressure on each node that it
 //!   moves to, and would otherwise never finish.
 
@@ -21,6 +21,10 @@ use crate::slot::records;
 
 /// How old a task must be to leave an impaired node.
 const START_TIME: Duration = Duration::from_secs(20);
+
+/// How long a node's record must have been unchanged. A node that returns registers first, and then
+/// reports the tasks that it has started meanwhile, such as a migration.
+const REPORT_TIME: Duration = Duration::from_secs(5);
 
 /// The nodes that are impaired.
 #[derive(Debug, Default)]
@@ -62,8 +66,10 @@ impl ImpairedNodes {
 
         let nodes = self.0.iter().filter_map(|id| view.nodes().get(*id));
         for node in nodes.filter(|node| node.accepts_tasks()) {
+            let reported_at = node.meta.updated_at.plus(REPORT_TIME);
+
             for task in view.tasks().on_node(node.id).filter(|task| may_move(view, task, node)) {
-                let due_at = task.meta.created_at.plus(START_TIME);
+                let due_at = task.meta.created_at.plus(START_TIME).max(reported_at);
                 if due_at > now {
                     departures.next_at = departures.next_at.into_iter().chain([due_at]).min();
                     continue;
@@ -98,7 +104,8 @@ fn may_move(view: &State, task: &Task, node: &Node) -> bool {
 /// may as well wait for the container, so it counts as not started if it can safely run twice.
 fn has_started(view: &State, task: &Task, node: &Node) -> bool {
     if task.status.state == TaskState::Starting {
-        return !(has_stuck_engine(node) && moves_without_gap(view, task));
+        let can_run_twice = moves_without_gap(view, task) && !task.has_lan_address();
+        return !(has_stuck_engine(node) && can_run_twice);
     }
     task.status.state > TaskState::Starting
 }

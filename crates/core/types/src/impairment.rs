@@ -42,9 +42,11 @@ impl Outages {
         self.flapping_since = (recent.count() >= OUTAGES_MIN).then_some(now);
     }
 
-    /// Whether a node that flapped has since been up for long enough.
+    /// Whether a node that flapped has since been up for long enough. A return that lies far in the
+    /// future was recorded by a wrong clock, and must not prolong the condition.
     pub fn has_recovered(&self, now: Timestamp) -> bool {
-        self.flapping_since.is_some_and(|since| now.since(since) >= RECOVERY_TIME)
+        let distance = |returned_at: Timestamp| now.since(returned_at).max(returned_at.since(now));
+        self.flapping_since.map(distance).is_some_and(|time| time >= RECOVERY_TIME)
     }
 }
 
@@ -107,6 +109,14 @@ mod tests {
         assert_eq!(outages.began_at.len(), 3);
         assert!(!outages.has_recovered(minute(64)));
         assert!(outages.has_recovered(minute(65)));
+    }
+
+    #[test]
+    fn a_clock_that_was_ahead_does_not_prolong_the_condition() {
+        let outages = after([601, 603, 605]);
+
+        assert!(!outages.has_recovered(minute(605)));
+        assert!(outages.has_recovered(minute(10)));
     }
 
     #[test]

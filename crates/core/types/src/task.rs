@@ -280,6 +280,16 @@ impl Task {
         self.desired_state <= TaskState::Complete && !self.status.state.is_terminal()
     }
 
+    /// Whether it has an address on a LAN, which the cluster cannot take from its container.
+    pub fn has_lan_address(&self) -> bool {
+        self.networks.iter().any(|attached| {
+            let spec = &attached.network.spec;
+            spec.is_local()
+                && spec.driver_name() != crate::local_network::BRIDGE
+                && !attached.addresses.is_empty()
+        })
+    }
+
     /// Whether both tasks list the same address on some network.
     pub fn shares_address_with(&self, other: &Self) -> bool {
         self.networks.iter().any(|ours| {

@@ -67,15 +67,20 @@ impl DescriptionCache {
                 Ok(())
             }
             Err(reason) => {
-                if self.failing_since.is_none() {
-                    tracing::warn!(reason, "the executor cannot describe the node");
-                    self.failing_since = Some(Instant::now());
-                }
-                if self.failing_since.is_some_and(|since| since.elapsed() >= IMPAIRED_AFTER) {
-                    self.mark_impaired();
-                }
+                self.record_failure(&reason);
                 Err(reason)
             }
+        }
+    }
+
+    fn record_failure(&mut self, reason: &str) {
+        let failing_since = *self.failing_since.get_or_insert_with(|| {
+            tracing::warn!(reason, "the executor cannot describe the node");
+            Instant::now()
+        });
+
+        if failing_since.elapsed() >= IMPAIRED_AFTER {
+            self.mark_impaired();
         }
     }
 
@@ -138,5 +143,24 @@ mod tests {
         let never = std::future::pending::<Result<(), ExecError>>();
         let reason = with_timeout("docker", ADOPT_TIMEOUT, never).await.unwrap_err();
         assert_eq!(reason, "the docker executor does not answer within 60 s");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_executor_impairs_its_node_until_it_answers() {
+        let is_impaired = |cache: &DescriptionCache| {
+            cache.description.borrow().engine.conditions().engine_impairment().is_some()
+        };
+        let mut cache = DescriptionCache::new(NodeDescription::default());
+
+        cache.record_failure("it is restarting");
+        assert!(!is_impaired(&cache));
+
+        tokio::time::sleep(IMPAIRED_AFTER).await;
+        cache.record_failure("it hangs");
+        assert!(is_impaired(&cache));
+
+        let executor = executor_sim::SimExecutor::new(executor_sim::SimConfig::default());
+        cache.refresh(&executor, &|_: &mut NodeDescription| {}).await.unwrap();
+        assert!(!is_impaired(&cache));
     }
 }

@@ -1,8 +1,8 @@
 //! Finds the faults of a machine that make its node [impaired](types::impairment).
 //!
 //! It has no timer. Each time that the agent describes the node, it reads three files of `/proc`,
-//! and at most once a minute it starts a test write. The reasons have no figures, because each
-//! change of them is a write to the log.
+//! and about once a minute it starts a test write, for which nothing waits. The reasons have no
+//! figures, because each change of them is a write to the log.
 
 use std::collections::BTreeMap;
 use std::fs::read_to_string;
@@ -30,6 +30,9 @@ const STALL_PERCENT_MAX: u128 = 10;
 const STEAL_PERCENT_MAX: u64 = 30;
 
 const WRITE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// A test write that takes this long confirms I/O pressure.
+const SLOW_WRITE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Symptom {
@@ -61,7 +64,7 @@ struct Monitor {
     last: Sample,
     history: History,
     /// The test write, which has its own thread because a frozen disk blocks it.
-    write: Option<JoinHandle<io::Result<()>>>,
+    write: Option<JoinHandle<WriteResult>>,
     written_at: Instant,
 }
 
@@ -88,7 +91,8 @@ impl MachineHealth {
         if now.duration_since(monitor.last.at) >= SAMPLE_INTERVAL_MIN {
             let sample = Sample::read(&self.proc_dir, now);
             let mut symptoms = sample.symptoms_since(&monitor.last);
-            symptoms.extend(monitor.check_write(&self.state_dir, now));
+            let is_suspect = symptoms.contains(&Symptom::IoPressure);
+            monitor.check_write(&self.state_dir, is_suspect, now).amend(&mut symptoms);
 
             monitor.history.record(&symptoms, now);
             monitor.last = sample;
@@ -102,23 +106,55 @@ impl MachineHealth {
 
 impl Monitor {
     /// Collects the result of the last test write, and starts the next one if it is due.
-    fn check_write(&mut self, dir: &Path, now: Instant) -> Option<Symptom> {
+    fn check_write(&mut self, dir: &Path, is_suspect: bool, now: Instant) -> WriteResult {
         if self.write.as_ref().is_some_and(|write| !write.is_finished()) {
-            return Some(Symptom::FailedWrite);
+            return WriteResult::Failed;
         }
 
-        let error = self.write.take().and_then(|write| write.join().ok()?.err());
-        if let Some(error) = &error {
-            tracing::debug!(%error, "a test write has failed");
-        }
+        let finished = self.write.take().and_then(|write| write.join().ok());
+        let result = finished.unwrap_or(WriteResult::Good);
 
-        // A failed write is repeated at once, so that each sample has a result.
-        if error.is_some() || now.duration_since(self.written_at) >= WRITE_INTERVAL {
+        // While anything is wrong, each sample needs a result.
+        let is_due = now.duration_since(self.written_at) >= WRITE_INTERVAL;
+        if is_due || is_suspect || result == WriteResult::Failed {
             let dir = dir.to_owned();
-            self.write = std::thread::Builder::new().spawn(move || test_write(&dir)).ok();
+            self.write = std::thread::Builder::new().spawn(move || time_write(&dir)).ok();
             self.written_at = now;
         }
-        error.map(|_| Symptom::FailedWrite)
+        result
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum WriteResult {
+    Good,
+    Slow,
+    /// It has returned an error, or still hangs.
+    Failed,
+}
+
+impl WriteResult {
+    /// Corrects the symptoms that the kernel's figures suggest. On an otherwise idle machine, any
+    /// backup or pull stalls "all" tasks, so I/O pressure counts only if it delays other writes.
+    fn amend(self, symptoms: &mut Vec<Symptom>) {
+        match self {
+            Self::Good => symptoms.retain(|symptom| *symptom != Symptom::IoPressure),
+            Self::Slow => {}
+            Self::Failed => symptoms.push(Symptom::FailedWrite),
+        }
+    }
+}
+
+fn time_write(dir: &Path) -> WriteResult {
+    let start = Instant::now();
+
+    match test_write(dir) {
+        Ok(()) if start.elapsed() < SLOW_WRITE => WriteResult::Good,
+        Ok(()) => WriteResult::Slow,
+        Err(error) => {
+            tracing::debug!(%error, "a test write has failed");
+            WriteResult::Failed
+        }
     }
 }
 
@@ -267,6 +303,19 @@ mod tests {
     }
 
     #[test]
+    fn a_backup_that_delays_no_other_write_is_no_symptom() {
+        let amended = |write: WriteResult| {
+            let mut found = symptoms(&[("pressure/io", "full total=0", "full total=18000000")]);
+            write.amend(&mut found);
+            found
+        };
+
+        assert!(amended(WriteResult::Good).is_empty());
+        assert_eq!(amended(WriteResult::Slow), [Symptom::IoPressure]);
+        assert_eq!(amended(WriteResult::Failed), [Symptom::IoPressure, Symptom::FailedWrite]);
+    }
+
+    #[test]
     fn a_kernel_without_the_figures_has_no_symptoms() {
         assert!(symptoms(&[]).is_empty());
         assert!(
@@ -300,6 +349,6 @@ mod tests {
 
         test_write(dir.path()).unwrap();
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
-        test_write(&dir.path().join("missing")).unwrap_err();
+        assert_eq!(time_write(&dir.path().join("missing")), WriteResult::Failed);
     }
 }

@@ -137,6 +137,7 @@ fn slot_is_free(after: &State, task: &Task, slot: &[&Arc<Task>], commit: &Commit
         let lost = node.is_none_or(|n| n.status.state == NodeState::Down);
         let is_left_behind = other.status.state <= TaskState::Starting
             && after.eviction(other).is_some()
+            && !other.has_lan_address()
             && node.is_some_and(|n| n.conditions().engine_impairment().is_some());
         let container = other.spec().container();
         let grace = container.and_then(|c| c.stop_grace_period);

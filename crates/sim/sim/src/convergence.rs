@@ -210,6 +210,7 @@ impl World {
     /// Checks that the leader's controllers have nothing left to do.
     fn controllers_settled(&self) -> Verdict {
         self.members_settled()?;
+        self.outages_settled()?;
         self.roots_settled()?;
         self.keys_settled()?;
         self.traffic_keys_settled()?;
@@ -237,6 +238,17 @@ impl World {
             let young = |t: &&Arc<Task>| t.status.state == TaskState::Running && !settled(t);
             if let Some(task) = tasks.find(young) {
                 let text = format!("task {} may be followed by another move", task.id);
+                return Err(Violation::new("L1", text));
+            }
+        }
+        Ok(())
+    }
+
+    /// L1: no node is still impaired by its outages. Its recovery is a write, and may move tasks.
+    fn outages_settled(&self) -> Verdict {
+        for node in self.oracle.state().nodes().iter() {
+            if node.status.state == NodeState::Ready && node.outages.flapping_since.is_some() {
+                let text = format!("node {} is still impaired by its outages", node.id);
                 return Err(Violation::new("L1", text));
             }
         }

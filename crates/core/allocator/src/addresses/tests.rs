@@ -216,6 +216,41 @@ fn a_replacement_gets_the_address_of_an_unconfirmed_task_only_while_its_node_is_
 }
 
 #[test]
+fn a_task_on_a_stuck_engine_hands_over_its_address_unless_that_is_on_a_lan() {
+    use types::EngineLabel::{ImpairedEngine, ImpairedMachine};
+
+    for (label, driver, passes) in [
+        (ImpairedEngine, "overlay", true),
+        (ImpairedEngine, "macvlan", false),
+        (ImpairedMachine, "overlay", false),
+    ] {
+        let mut harness = Harness::new("10.0.1.0/24");
+        harness.network.spec.driver = Some(types::Driver { name: driver.into(), ..<_>::default() });
+        let cluster = Cluster::new(ClusterId::MIN, ClusterSpec::default());
+        let feature_level = types::level::NEWEST;
+        harness.apply(Action::Create(Object::from(Cluster { feature_level, ..cluster })));
+
+        let mut description = types::node::NodeDescription::default();
+        label.set(&mut description.engine.labels, "it is sick");
+        let mut node = types::Node::new(types::NodeId::MIN, types::NodeSpec::default());
+        node.status.state = types::NodeState::Ready;
+        node.description = Some(Arc::new(description));
+        harness.apply(Action::Create(node.into()));
+
+        let starting = |task: &mut Task| {
+            task.node_id = Some(types::NodeId::MIN);
+            task.status.state = TaskState::Starting;
+        };
+        let (task, original) = harness.create(1, starting).unwrap();
+        harness.apply(Action::Evict { task, cause: types::task::Eviction::NodeUnfit });
+        harness.apply(Action::Desire { task, state: TaskState::Shutdown });
+
+        assert_eq!(harness.start(1).unwrap().1 == original, passes, "{label:?} {driver}");
+        assert_ne!(harness.start(1).unwrap().1, original, "it passes once");
+    }
+}
+
+#[test]
 fn full_pool_reclaims_addresses_of_idle_slots() {
     let mut harness = Harness::new("10.0.1.0/29");
     let (one, first) = harness.start(1).unwrap();

@@ -94,12 +94,14 @@ impl State {
         node.is_impaired() || self.has_full_disk(node)
     }
 
-    /// Whether a task was evicted before it ran, from a node whose engine cannot confirm its end.
+    /// Whether a task was evicted before it ran, from a node whose engine cannot confirm its end,
+    /// and can lose its addresses although its container may exist.
     pub fn is_left_on_stuck_engine(&self, task: &types::Task) -> bool {
         let node = || task.node_id.and_then(|id| self.nodes().get(id));
 
         task.status.state <= types::TaskState::Starting
             && self.eviction(task).is_some()
+            && !task.has_lan_address()
             && node().is_some_and(|node| node.conditions().engine_impairment().is_some())
     }
 }
