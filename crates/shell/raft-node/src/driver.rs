@@ -29,7 +29,7 @@ use consensus::{
 };
 use disk_storage::{SnapshotError, SnapshotInfo, SnapshotMark, SnapshotStore};
 use tokio::sync::{mpsc, watch};
-use tokio::time::MissedTickBehavior;
+use tokio::time::{self, sleep_until};
 
 use crate::api::{Config, Disk, Failure, ProposeError, Status, Stopped};
 use crate::apply_thread::ApplyTask;
@@ -39,6 +39,7 @@ use crate::log_thread::{DiskGauge, LogTask, Space};
 use crate::peers::Peers;
 use crate::requests::{Requests, Waiter};
 use crate::snapshotter::{self, SnapshotPolicy};
+use crate::ticker::Ticker;
 
 /// The maximum number of inputs drained from one queue, so that it cannot starve the others.
 const DRAIN_MAX: usize = 1_024;
@@ -93,7 +94,7 @@ pub(crate) struct Driver {
 pub(crate) type Ended = Result<(), Failure>;
 
 enum Wakeup {
-    Tick,
+    Timer,
     Event(Event),
     Message(Message),
     Control(Control),
@@ -107,9 +108,7 @@ enum Wakeup {
 impl Driver {
     /// Runs until asked to stop, until every handle is gone, or until something fails.
     pub(crate) async fn run(&mut self, inbox: &mut Inbox) -> Ended {
-        let mut ticker = tokio::time::interval(self.config.tick);
-        // Catching up on missed ticks after a pause would start a needless election.
-        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticker = Ticker::new(self.config.tick, time::Instant::now());
 
         self.perform_effects()?;
         self.connect_to_voters();
@@ -118,7 +117,7 @@ impl Driver {
             let batching = self.is_batching();
             let wakeup = tokio::select! {
                 biased;
-                _ = ticker.tick() => Wakeup::Tick,
+                () = sleep_until(ticker.deadline()) => Wakeup::Timer,
                 Some(event) = inbox.events.recv() => Wakeup::Event(event),
                 Some(message) = inbox.messages.recv() => Wakeup::Message(message),
                 control = inbox.controls.recv() => control.map_or(Wakeup::Closed, Wakeup::Control),
@@ -126,7 +125,7 @@ impl Driver {
                 Some(read) = inbox.reads.recv() => Wakeup::Read(read),
             };
 
-            if self.handle_inputs(wakeup, inbox)?.is_break() {
+            if self.handle_inputs(wakeup, inbox, &mut ticker)?.is_break() {
                 return Ok(());
             }
             self.perform_effects()?;
@@ -147,18 +146,30 @@ impl Driver {
         }
     }
 
-    /// Handles the input that woke the thread, and all other pending inputs.
+    /// Handles the due ticks, the input that woke the thread, and all other pending inputs.
     fn handle_inputs(
         &mut self,
         wakeup: Wakeup,
         inbox: &mut Inbox,
+        ticker: &mut Ticker,
     ) -> Result<ControlFlow<()>, Failure> {
+        let now = time::Instant::now();
+        let due_ticks = ticker.take_due(now);
+        for _ in 0..due_ticks {
+            self.tick();
+        }
+
         let mut readers = Vec::new();
-        let takes_proposals = matches!(wakeup, Wakeup::Tick | Wakeup::Proposal(_));
+        let takes_proposals = due_ticks > 0 || matches!(wakeup, Wakeup::Proposal(_));
         match wakeup {
-            Wakeup::Tick => self.tick(),
+            Wakeup::Timer => {}
             Wakeup::Event(event) => self.event(event)?,
-            Wakeup::Message(message) => self.message(message),
+            Wakeup::Message(message) => {
+                if self.is_heartbeat_of_leader(&message) {
+                    ticker.defer(now);
+                }
+                self.message(message);
+            }
             Wakeup::Control(control) => {
                 if self.control(control).is_break() {
                     return Ok(ControlFlow::Break(()));
@@ -171,6 +182,8 @@ impl Driver {
 
         // Take whatever else is queued, so that it shares one round of effects.
         while let Ok(event) = inbox.events.try_recv() {
+            // The leader may have exited, and then the next tick starts an election.
+            ticker.resume();
             self.event(event)?;
         }
         for message in drain(&mut inbox.messages) {
@@ -186,6 +199,11 @@ impl Driver {
             self.consensus.handle(Input::ReadIndex { id });
         }
         Ok(ControlFlow::Continue(()))
+    }
+
+    fn is_heartbeat_of_leader(&self, message: &Message) -> bool {
+        message.kind == MessageKind::Heartbeat
+            && self.status.borrow().leader_id == Some(message.from)
     }
 
     fn tick(&mut self) {

@@ -31,6 +31,7 @@ mod requests;
 mod snapshotter;
 mod start;
 mod threads;
+mod ticker;
 
 pub use api::{
     Applied, ChangeError, Config, Disk, Failure, ProposeError, ReadError, RestoreError, Retention,
