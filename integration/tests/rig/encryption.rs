@@ -1,5 +1,7 @@
 //! Encrypted networks and the encrypted routing mesh, checked by packet capture on the switch.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, ensure};
 use integration::{Binaries, Cluster, Release, Role};
 
@@ -142,6 +144,37 @@ fn an_encrypted_network_shows_nothing_on_the_wire_and_takes_no_cleartext() -> Re
     cluster.stop(0)?;
     cluster.swarmd(0, &["leave", "--force"])?.ok()?;
     ensure!(sh(&cluster, 1, "ip netns; ss -Hlun sport = 4790")?.trim().is_empty());
+    Ok(())
+}
+
+/// Prints how many processes and threads a host starts during the longest period of a check.
+const COUNT_STARTS: &str =
+    "first=$(sh -c 'echo $$'); sleep 31; last=$(sh -c 'echo $$'); echo $((last - first))";
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn an_idle_node_pauses_its_checks_and_still_repairs_its_network() -> Result<()> {
+    let Some(cluster) = cluster(1, 1)? else {
+        return Ok(());
+    };
+    serve(&cluster, "web", "n2", "-p=8080:80")?;
+    ctl(&cluster, "cluster update --encrypt-traffic")?;
+
+    let url = format!("http://{}:8080/", cluster.rig()?.address(1));
+    for damage in ["nft delete table ip swarmd_mesh", "ip -n swarmd-wg link del swarmd-wg"] {
+        // One check of the mesh starts more than this, and so do two of WireGuard.
+        cluster.wait("the checks to pause", Duration::from_secs(300), |cluster| {
+            let starts: u32 = sh(cluster, 1, COUNT_STARTS)?.trim().parse()?;
+            ensure!(starts < 12, "{starts} processes and threads have started");
+            Ok(Some(()))
+        })?;
+
+        sh(&cluster, 1, damage)?;
+        cluster.wait("the repair", Duration::from_secs(60), |cluster| {
+            let page = cluster.rig()?.client(&["curl", "-sm2", &url])?;
+            Ok(page.contains(PAYLOAD).then_some(()))
+        })?;
+    }
     Ok(())
 }
 

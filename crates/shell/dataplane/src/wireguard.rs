@@ -153,8 +153,7 @@ async fn maintain(
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = sleep_until(next_check) => {
-                    // Without the namespace, no probe is sent, so the last answers would stay.
-                    let works = is_proven && interface.is_settled && wireguard_namespace().exists();
+                    let works = is_proven && interface.is_settled;
                     if host_changes.is_check_due() || !works {
                         break;
                     }
@@ -352,8 +351,12 @@ async fn probe_peers(
 
         let ProbeTargets { peers, port } = probe_targets(&mut desired).unwrap_or_default();
         let due = prober.select_due(&peers.keys().map(|address| (*address, true)).collect());
-        let probed = prober.probe(wireguard_namespace(), due).await.unwrap_or_default();
-        for (address, has_answered) in probed {
+        let probed = prober.probe(wireguard_namespace(), due).await;
+        if probed.is_err() {
+            // Earlier answers must not keep the interface from being checked.
+            answering.clear();
+        }
+        for (address, has_answered) in probed.unwrap_or_default() {
             prober.record(address, has_answered);
             answering.insert(address, has_answered);
         }
