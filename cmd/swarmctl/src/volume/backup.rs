@@ -3,6 +3,7 @@
 pub(crate) mod create;
 mod inner;
 pub(super) mod restore;
+mod same_run;
 pub(crate) mod show;
 mod target;
 mod verify;

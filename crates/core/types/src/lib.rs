@@ -104,5 +104,5 @@ pub use time::Timestamp;
 pub use timers::Timers;
 pub use volumes::{
     backup, claim, generation, host_path, image_volume, local_snapshot, operation, replication,
-    seed,
+    seed, snapshot_choice,
 };

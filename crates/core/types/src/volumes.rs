@@ -10,3 +10,4 @@ pub mod local_snapshot;
 pub mod operation;
 pub mod replication;
 pub mod seed;
+pub mod snapshot_choice;

@@ -56,9 +56,17 @@ volumes: {data: {x-backup: disk}}";
 
     run(&shop, "echo third > /var/db/rows")?;
     let restore = shop.ctl("volume restore shop_data")?;
+    has(&restore.err, &format!("volume {inner} lies inside it, and is restored too"));
+    assert_eq!(restore.ok()?.trim(), "shop_data");
+    shop.sees("shop_db", ROWS, "second\n")?;
+
+    // With a slot, the backup has only the outer volume.
+    run(&shop, "echo fourth > /var/db/rows")?;
+    shop.ctl("volume backup --slot 1 shop_data")?.ok()?;
+    let restore = shop.ctl("volume restore shop_data")?;
     has(&restore.err, &format!("lacks /var/db, whose files are in volume {inner}"));
     restore.ok()?;
-    shop.sees("shop_db", ROWS, "third\n")?;
+    shop.sees("shop_db", ROWS, "fourth\n")?;
 
     shop.cluster.cut_power(1)?;
     shop.says("node ls", "Down")?;

@@ -4,6 +4,7 @@
 use wire::swarm::v1::{ImageVolume, ListLocalVolumesRequest, LocalVolume};
 
 use crate::client::Client;
+use crate::error::Result;
 
 /// A volume that only an image declares, inside the mount of another.
 pub(super) struct InnerVolume {
@@ -14,10 +15,28 @@ pub(super) struct InnerVolume {
 }
 
 /// Returns the volumes inside these, other than those among them. A failed listing must not prevent
-/// a backup or a restore, so it counts as empty.
+/// a backup, so it counts as empty.
 pub(super) async fn find(client: &Client, outer: &[String]) -> Vec<InnerVolume> {
     let listed = crate::volume::list(client, ListLocalVolumesRequest::default()).await;
     inside(&listed.unwrap_or_default(), outer)
+}
+
+/// Returns the volumes inside one copy of a volume. Slot 0 stands for its only copy.
+pub(super) async fn of_copy(client: &Client, outer: &str, slot: u64) -> Result<Vec<InnerVolume>> {
+    let listed = crate::volume::list(client, ListLocalVolumesRequest::default()).await?;
+    Ok(inside_copy(listed, outer, slot))
+}
+
+fn inside_copy(mut listed: Vec<LocalVolume>, outer: &str, slot: u64) -> Vec<InnerVolume> {
+    let mut has_other_copies = false;
+    if let Some(volume) = listed.iter_mut().find(|volume| volume.name == outer && slot > 0) {
+        has_other_copies = claimed_nodes(volume).len() > 1;
+        volume.locations.retain(|location| location.slots.contains(&slot));
+    }
+
+    let mut found = inside(&listed, &[outer.to_owned()]);
+    found.retain(|inner| inner.is_on_same_node || !has_other_copies);
+    found
 }
 
 fn inside(listed: &[LocalVolume], outer: &[String]) -> Vec<InnerVolume> {
@@ -81,5 +100,17 @@ mod tests {
         let found: Vec<_> =
             found.iter().map(|inner| (inner.name.as_str(), inner.is_on_same_node)).collect();
         assert_eq!(found, [("here", true), ("there", false)]);
+    }
+
+    #[test]
+    fn a_copy_does_not_contain_the_volumes_of_other_replicas() {
+        let mut outer = volume("data", "a", None);
+        let second = VolumeLocation { node_id: "b".to_owned(), slots: vec![2], ..<_>::default() };
+        outer.locations.push(second);
+        let listed =
+            vec![outer, volume("one", "a", Some("data")), volume("two", "b", Some("data"))];
+
+        let found = inside_copy(listed, "data", 2);
+        assert_eq!(found.iter().map(|inner| inner.name.as_str()).collect::<Vec<_>>(), ["two"]);
     }
 }

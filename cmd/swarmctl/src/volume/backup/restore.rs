@@ -7,13 +7,14 @@ use rpc::Refusal;
 use wire::swarm::v1::start_operation_request::Kind;
 use wire::swarm::v1::{OperationStatus, StartOperationRequest};
 
-use super::{RepositoryArgs, inner};
+use super::{RepositoryArgs, same_run};
 use crate::client::{Client, call};
 use crate::error::Result;
 use crate::member_sets::{MemberArgs, Scope};
+use crate::out::inspect::combine_errors;
 use crate::volume::moves::move_group;
 use crate::volume::names;
-use crate::volume::operation::follow;
+use crate::volume::operation::{follow, list_operations};
 use crate::{listing, out, resolve};
 
 /// Flags of `volume restore`. An empty value, as from an unset variable, must not mean the default.
@@ -43,7 +44,7 @@ pub(crate) struct RestoreArgs {
     volume: String,
 }
 
-/// Restores a volume, and prints its name.
+/// Restores a volume with the image volumes inside it, and prints its name.
 pub(crate) async fn run(client: &Client, mut args: RestoreArgs) -> Result<()> {
     args.volume = names::resolve_path(client, &args.volume).await?;
 
@@ -51,21 +52,51 @@ pub(crate) async fn run(client: &Client, mut args: RestoreArgs) -> Result<()> {
         Some(name) => resolve::node(client, name).await.map(|node| node.id),
         None => Ok(String::new()),
     };
-    let request = StartOperationRequest {
-        snapshot: args.snapshot.unwrap_or_default(),
+    let mut request = StartOperationRequest {
+        snapshot: args.snapshot.unwrap_or_default().to_ascii_lowercase(),
         new_name: args.new_name.unwrap_or_default(),
         node_id: id_of(&args.node).await?,
         abandoned_node_id: id_of(&args.abandon).await?,
         ..args.repository.request(Kind::Restore, &args.volume)
     };
-    let attempt = format!("restore volume {}", args.volume);
+    let warnings = Box::pin(same_run::add_inner_volumes(client, &mut request)).await?;
+
     args.members.give_for_slot(client, Scope::Volume, &args.volume, request.slot).await?;
-    let started = start(client, &attempt, request).await?;
-    Box::pin(warn_of_inner_volumes(client, &args.volume)).await;
+    for volume in &request.other_volumes {
+        args.members.give(client, Scope::Volume, volume).await?;
+        out::note(&format!("volume {volume} lies inside it, and is restored too"));
+    }
+    let started = start(client, &format!("restore volume {}", args.volume), request).await?;
+    for warning in &warnings {
+        out::note_with_hints(warning);
+    }
     if args.detach {
         return out::print(&started.id);
     }
-    let done = follow(client, &attempt, started).await?;
+
+    let name = started.volume.clone();
+    Box::pin(finish_all(client, &args.volume, started)).await?;
+    out::print(&name)
+}
+
+/// Waits for a restore of `source`, and for those that have started with it.
+async fn finish_all(client: &Client, source: &str, started: OperationStatus) -> Result<()> {
+    let mut others = Vec::new();
+    for id in &started.other_ids {
+        others.extend(list_operations(client, id).await?);
+    }
+
+    let mut errors = Vec::from_iter(finish(client, source, started).await.err());
+    for other in others {
+        let source = other.volume.clone();
+        errors.extend(finish(client, &source, other).await.err());
+    }
+    combine_errors(errors)
+}
+
+/// Waits for one restore, and describes its result.
+async fn finish(client: &Client, source: &str, started: OperationStatus) -> Result<()> {
+    let done = follow(client, &format!("restore volume {source}"), started).await?;
     let (outcome, node) = (done.outcome.unwrap_or_default(), done.hostname);
     for snapshot in &outcome.snapshots {
         let (id, time) = (&snapshot.id, listing::time(snapshot.time_ns));
@@ -76,18 +107,7 @@ pub(crate) async fn run(client: &Client, mut args: RestoreArgs) -> Result<()> {
         out::note(&format!("the previous data is kept in volume {kept}"));
         Box::pin(crate::volume::host_paths::note_paths(client, &node, &kept)).await;
     }
-    out::print(&done.volume)
-}
-
-/// Names the volumes inside this one, which the restore leaves as they are.
-async fn warn_of_inner_volumes(client: &Client, volume: &str) {
-    let found = inner::find(client, &[volume.to_owned()]).await;
-    for volume in found.iter().filter(|volume| volume.details.holds_files) {
-        out::note_with_hints(&format!(
-            "{}; that volume keeps its current data\nhint: restore it by its own name",
-            volume.missing_from_backup()
-        ));
-    }
+    Ok(())
 }
 
 /// Starts the restore. Volumes that must be on the same node move to the new node first, with their

@@ -2,6 +2,7 @@
 
 mod recover;
 mod replication;
+mod restores;
 mod what_if;
 
 use std::sync::Arc;

@@ -34,7 +34,7 @@ const TEXT_MAX: usize = 2_000;
 /// Length of a snapshot ID, and the maximum stored length of a snapshot's host name.
 const SNAPSHOT_ID_LEN: usize = 64;
 
-/// Maximum number of volumes in one request for a backup.
+/// Maximum number of volumes in one request for a backup or a restore.
 const VOLUMES_MAX: usize = 32;
 
 type Result<T> = std::result::Result<T, ControlError>;
@@ -136,7 +136,8 @@ fn check_group(state: &State, request: &OperationRequest) -> Result<()> {
     }
 }
 
-/// Starts the backups of several volumes in one transaction, so that they share one pause.
+/// Starts the operations of several volumes in one transaction. Backups then share one pause, and
+/// restores form a batch.
 fn start_together(
     draft: &mut Draft,
     request: &pb::StartOperationRequest,
@@ -144,9 +145,16 @@ fn start_together(
 ) -> Result<pb::OperationStatus> {
     let mut single_request = request.clone();
     let others = std::mem::take(&mut single_request.other_volumes);
+    let mut snapshots = std::mem::take(&mut single_request.other_snapshots).into_iter();
+    let is_restore = request.kind() == WireKind::Restore;
+    if is_restore && (snapshots.len() != others.len() || !request.new_name.is_empty()) {
+        return invalid("restore several volumes in place, each from its snapshot".to_owned());
+    }
+
+    let can_name_several = is_restore || request.kind() == WireKind::Backup;
     let names: BTreeSet<_> = others.iter().chain([&request.volume]).collect();
-    if request.kind() != WireKind::Backup || names.iter().any(|name| name.is_empty()) {
-        return invalid("only a backup of volumes can name several".to_owned());
+    if !can_name_several || names.iter().any(|name| name.is_empty()) {
+        return invalid("only a backup or a restore of volumes can name several".to_owned());
     }
     let has_duplicates = names.len() < others.len() + 1;
     if has_duplicates || names.len() > VOLUMES_MAX {
@@ -156,6 +164,11 @@ fn start_together(
     let mut first = start(draft, &single_request, entropy)?;
     for volume in others {
         single_request.volume = volume;
+        if is_restore {
+            single_request.snapshot = snapshots.next().unwrap_or_default();
+            // The slot selects a copy of the first volume. An image volume has only one.
+            single_request.slot = 0;
+        }
         let other = start(draft, &single_request, entropy)?;
 
         let operations = draft.state().operations();
@@ -164,7 +177,8 @@ fn start_together(
                 "volume {:?} is on node {}, but volume {:?} is on node {}",
                 first.volume, first.hostname, other.volume, other.hostname
             );
-            return refuse(cause, "back up the volumes of each node separately");
+            let verb = if is_restore { "restore" } else { "back up" };
+            return refuse(cause, &format!("{verb} the volumes of each node separately"));
         }
         first.other_ids.push(other.id);
     }

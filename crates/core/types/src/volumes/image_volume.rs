@@ -91,9 +91,16 @@ pub fn parse(name: &str) -> Option<Name<'_>> {
     let (owner, suffix) = name.split_once(INFIX)?;
     let (service, digits) = owner.split_once('.')?;
     let slot = digits.parse().ok().filter(|n: &u64| n.to_string() == digits)?;
-    let (_, hash) = suffix.rsplit_once('-')?;
-    let is_hash = hash.len() == 8 && hash.bytes().all(|b| b.is_ascii_hexdigit());
-    is_hash.then_some(Name { service, slot, suffix })
+
+    // A restore keeps the previous data in `NAME.before-ID`, and the ID may look like a hash.
+    let is_spare = suffix.rsplit_once(".before-").is_some_and(|(name, _)| ends_with_hash(name));
+    (ends_with_hash(suffix) && !is_spare).then_some(Name { service, slot, suffix })
+}
+
+fn ends_with_hash(suffix: &str) -> bool {
+    suffix
+        .rsplit_once('-')
+        .is_some_and(|(_, hash)| hash.len() == 8 && hash.bytes().all(|b| b.is_ascii_hexdigit()))
 }
 
 /// A path in a container as the engine reads it: absolute, and without empty or dot components.
@@ -169,5 +176,11 @@ mod tests {
             assert!(parts.target().is_none_or(|read| read == target), "{target}");
             assert_eq!(*paths.entry(volume).or_insert(target.clone()), target);
         }
+    }
+
+    #[test]
+    fn the_previous_data_of_a_restore_is_no_image_volume() {
+        assert!(parse(&format!("{}.before-0123abcd", name("db", 1, "/data"))).is_none());
+        assert!(parse(&name("db", 1, "/data/before")).is_some());
     }
 }
