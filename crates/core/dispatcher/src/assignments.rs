@@ -226,6 +226,11 @@ fn mark_required_volumes(view: &State, task: &Task, sent: &mut Arc<Task>) {
     for source in volume_claims::must_exist(view, task) {
         Order::RequireVolume(source).add_to(sent);
     }
+
+    let names = volume_claims::required_image_volumes(view, task);
+    if !names.is_empty() {
+        Order::RequireImageVolumes(&names).add_to(sent);
+    }
 }
 
 /// Gives a stopping task the grace period that applies now, which a service update may have

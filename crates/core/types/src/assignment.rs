@@ -15,6 +15,9 @@ const FIRST_START_LABEL: &str = "swarmd.first-start";
 /// The service label of [`Order::AllowLocalImage`], with an empty value.
 const LOCAL_IMAGE_LABEL: &str = "swarmd.local-image-fallback";
 
+/// The service label of [`Order::RequireImageVolumes`], with the names, separated by commas.
+const REQUIRED_VOLUMES_LABEL: &str = "swarmd.required-volumes";
+
 /// The container label of [`Order::Member`], with the name. The container has it too.
 pub const MEMBER_LABEL: &str = "swarmd.member";
 
@@ -39,6 +42,8 @@ pub enum Order<'a> {
     KeepUnhealthy,
     /// The node must not create the volume of the mounts with this source.
     RequireVolume(&'a str),
+    /// The node must not create the [image volumes](crate::image_volume) with these names.
+    RequireImageVolumes(&'a [String]),
 }
 
 impl Order<'_> {
@@ -64,6 +69,9 @@ impl Order<'_> {
                     container.labels.insert(KEEP_UNHEALTHY_LABEL.to_owned(), String::new());
                 }
             }
+            Self::RequireImageVolumes(names) => {
+                spec.annotations.labels.insert(REQUIRED_VOLUMES_LABEL.to_owned(), names.join(","));
+            }
             Self::RequireVolume(source) => {
                 let mounts = spec.task.container_mut().into_iter().flat_map(|c| &mut c.mounts);
                 for mount in mounts.filter(|mount| mount.source == source) {
@@ -73,6 +81,15 @@ impl Order<'_> {
             }
         }
     }
+}
+
+/// Reads [`Order::RequireImageVolumes`]. A user can set the label too, so only the task's own
+/// volumes count.
+pub fn required_image_volumes(assignment: &Task) -> Vec<&str> {
+    let service = assignment.service_annotations();
+    let prefix = crate::image_volume::slot_prefix(&service.name, assignment.slot);
+    let names = service.labels.get(REQUIRED_VOLUMES_LABEL).map_or("", String::as_str);
+    names.split(',').filter(|name| name.starts_with(&prefix)).collect()
 }
 
 /// The orders that an agent has received for a task as a whole.
@@ -158,5 +175,15 @@ mod tests {
         };
         assert_eq!(AssignmentOptions::of(&sent), expected);
         assert_eq!(AssignmentOptions::of(&stored), AssignmentOptions::default());
+    }
+
+    #[test]
+    fn only_the_image_volumes_of_the_task_can_be_required() {
+        let mut sent = task_with_volumes(["data", "cache"]);
+        assert!(required_image_volumes(&sent).is_empty());
+
+        let own = crate::image_volume::name(&sent.service_annotations().name, sent.slot, "/data");
+        Order::RequireImageVolumes(&["other".to_owned(), own.clone()]).add_to(&mut sent);
+        assert_eq!(required_image_volumes(&sent), [own.as_str()]);
     }
 }

@@ -6,6 +6,7 @@ use types::one_off::OneOff;
 use types::{ServiceSpec, Task};
 
 use crate::continuity::{writes, written_places};
+use crate::image_data::ImageData;
 use crate::mounts::{VolumeUse, is_exclusive, named_volumes, uses};
 
 /// Whether the task waits for this volume, and the volume is pinned to the task's node.
@@ -84,4 +85,18 @@ pub fn must_exist<'a>(view: &State, task: &'a Task) -> Vec<&'a str> {
         .map(|used| used.mount);
 
     external.chain(with_data).map(|mount| mount.source.as_str()).collect()
+}
+
+/// The names of a task's protected image volumes, which its node must not create again.
+pub fn required_image_volumes(view: &State, task: &Task) -> Vec<String> {
+    let has_lasting_data = |used: &VolumeUse<'_>| {
+        let created = used.claim(view).filter(|claim| claim.created);
+        created.and_then(|claim| ImageData::of(view, claim)).is_some_and(|data| data.is_protected())
+    };
+
+    crate::image::uses(view, task)
+        .into_iter()
+        .filter(|used| is_pinned_here(view, task, used) && has_lasting_data(used))
+        .map(|used| used.volume)
+        .collect()
 }

@@ -42,7 +42,9 @@ mod tests;
 pub use assignment::claim_step;
 pub use binding::{Binding, RequiredNodes, VolumeConflict, binding, holders};
 pub use copies::{FIRST_COPY, is_single_copy, separate_copies};
-pub use fence::{blocks_successor, must_exist, pinned_volume, stopping_writer};
+pub use fence::{
+    blocks_successor, must_exist, pinned_volume, required_image_volumes, stopping_writer,
+};
 pub use generations::{
     Data, GenerationKeeper, Obstacle, is_current_copy, is_report_due, next_generation, obstacle,
     pinned_generation, record_updates, start_obstacle,

@@ -51,7 +51,7 @@ use crate::limiter::CallLimiter;
 use crate::networks::Networks;
 use crate::secret_files::FileStore;
 use crate::tasks::{Entry, Observed, TaskTable};
-use crate::volumes::check::check_mounts;
+use crate::volumes::check::{check_image_volumes, check_mounts};
 use crate::volumes::{adopt, copies::Copies, gate::Gate, host_path, seed::Seeder, writers};
 use crate::{describe, exec, logs, spec};
 
@@ -274,6 +274,7 @@ impl Lifecycle {
         gate.wait().await?;
         // Check before each attempt, because a volume can be removed during a pull.
         check_mounts(&self.engine, mounts).await?;
+        Box::pin(check_image_volumes(&self.engine, &run.task)).await?;
         host_path::prepare(&self.engine, mounts, self.files.offset()).await?;
 
         let _copies_held = self.copies.hold(mounts).await;

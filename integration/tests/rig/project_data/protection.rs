@@ -138,3 +138,30 @@ fn an_absolute_path_keeps_its_data_when_the_deploy_comes_from_elsewhere() -> Res
     shop.up("--force-recreate")?;
     shop.sees("shop_db", ROWS, "first\n")
 }
+
+#[test]
+#[ignore = "soak: runs restic several times"]
+fn a_deleted_image_volume_is_awaited_until_it_is_restored() -> Result<()> {
+    let services = "services:
+  db: {<<: *base, command: sleep 900, volumes: ['data:/var']}
+volumes: {data: {x-backup: disk}}";
+    let Some(shop) = shop_with_target(services)? else {
+        return Ok(());
+    };
+    let inner = image_volume();
+    run(&shop, "echo first > /var/db/rows")?;
+    shop.says(STATUS, &format!("{inner}=ok"))?;
+    shop.says(STATUS, "shop_data=ok")?;
+    shop.ctl("volume backup shop_data")?.ok()?;
+
+    shop.ctl("service scale shop_db=0")?.ok()?;
+    for container in shop.docker(2, &format!("ps -aq --filter volume={inner}"))?.lines() {
+        shop.docker(2, &format!("rm -f {container}"))?;
+    }
+    shop.docker(2, &format!("volume rm {inner}"))?;
+    shop.ctl("service scale --detach shop_db=1")?.ok()?;
+    shop.says("service ps --no-trunc shop_db", "does not exist on this node")?;
+
+    shop.ctl("volume restore shop_data")?.ok()?;
+    shop.sees("shop_db", ROWS, "first\n")
+}

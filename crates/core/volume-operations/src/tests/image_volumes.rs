@@ -159,3 +159,13 @@ fn a_backup_whose_node_has_seen_covered_files_is_not_ok() {
     world.write(actions);
     assert_eq!(world.problems(), ["missing"]);
 }
+
+#[test]
+fn a_node_must_not_create_a_protected_image_volume_again() {
+    let required = |path: &str| {
+        let world = World::with_image_volume(&[], path);
+        volume_claims::required_image_volumes(&world.state, world.task())
+    };
+    assert_eq!(required(INSIDE), [image_volume_at(INSIDE)]);
+    assert!(required(OUTSIDE).is_empty());
+}

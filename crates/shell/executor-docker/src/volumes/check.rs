@@ -6,9 +6,9 @@
 use std::collections::{BTreeSet, HashMap};
 
 use executor::ExecError;
-use types::Labels;
 use types::claim::EXTERNAL_LABEL;
 use types::container::{Mount, MountKind, VolumeOptions};
+use types::{Labels, Task};
 
 use super::LOCAL_DRIVER;
 use crate::engine::{Engine, is_not_found};
@@ -23,6 +23,23 @@ pub(crate) async fn check_mounts(engine: &Engine, mounts: &[Mount]) -> Result<()
     for mount in mounts.iter().filter(is_named) {
         if let Some(volume) = &mount.volume {
             check_one(engine, mount, volume).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the node still has the protected volumes of a task's image.
+///
+/// # Errors
+/// [`ExecError::Retry`] while one is missing.
+pub(crate) async fn check_image_volumes(engine: &Engine, task: &Task) -> Result<(), ExecError> {
+    for name in types::assignment::required_image_volumes(task) {
+        match engine.docker().inspect_volume(name).await {
+            Ok(_) => {}
+            Err(error) if is_not_found(&error) => {
+                return Err(missing(name, &VolumeOptions::default()));
+            }
+            Err(error) => return Err(engine.query_error("cannot inspect the volume", &error)),
         }
     }
     Ok(())
