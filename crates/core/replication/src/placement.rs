@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use cluster_state::State;
 use types::replication::{GroupPhase, MemberStage, ReplicationGroup};
 use types::{Availability, Node, NodeId};
-use volume_claims::{FIRST_COPY, Group};
+use volume_claims::{FIRST_COPY, Group, ImageData};
 
 use crate::Refusal;
 
@@ -177,6 +177,30 @@ fn find_unreplicated_volume(
     None
 }
 
+/// Names the data that the standby lacks. An image's volume has no mount that could ask for
+/// replication, and the user may believe that the mount around it has its files.
+fn explain_unreplicated(view: &State, volume: &str) -> Refusal {
+    let data = view.claim(volume, FIRST_COPY).and_then(|claim| ImageData::of(view, claim));
+    if let Some(ImageData { spec, path: Some(path), .. }) = data {
+        let service = &spec.annotations.name;
+        return Refusal::new(
+            format!(
+                "{path} of service {service} is not replicated: it is in volume {volume:?}, which \
+                 only the image declares"
+            ),
+            format!(
+                "mount a replicated volume at {path}, and copy the files into it; if you do not \
+                 need them, mount a tmpfs there"
+            ),
+        );
+    }
+
+    Refusal::new(
+        format!("its tasks also need volume {volume:?}, which is not replicated with it"),
+        "replicate that volume too, or mount a tmpfs in its place",
+    )
+}
+
 /// Why the standby must not become the primary, even if its copy is current. A lack of resources
 /// does not prevent that, because some of the tasks may fit.
 pub fn failover_obstacle(view: &State, group: &ReplicationGroup) -> Option<Refusal> {
@@ -187,10 +211,7 @@ pub fn failover_obstacle(view: &State, group: &ReplicationGroup) -> Option<Refus
 
     let colocated = colocated_with(view, group);
     if let Some(volume) = find_unreplicated_volume(view, group, &colocated) {
-        return Some(Refusal::new(
-            format!("its tasks also need volume {volume:?}, which is not replicated with it"),
-            "replicate that volume too, or mount a tmpfs in its place",
-        ));
+        return Some(explain_unreplicated(view, &volume));
     }
 
     let reason = rejects_tasks(&colocated, standby)?;

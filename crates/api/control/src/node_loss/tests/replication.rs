@@ -13,8 +13,12 @@ use crate::node_loss::recover;
 
 /// Service `db` on `n1`, whose volume `data` has its standby on `n2`.
 fn world(phase: GroupPhase, volumes: &[&str]) -> World {
+    world_with(phase, service("db", volumes))
+}
+
+fn world_with(phase: GroupPhase, service: ServiceSpec) -> World {
     let mut world = World::new();
-    world.deploy_on(1, service("db", volumes));
+    world.deploy_on(1, service);
     let member = Member { size: 1 << 30, stage: MemberStage::Active };
     let spec = GroupSpec {
         term: 1,
@@ -100,6 +104,37 @@ fn a_volume_that_cannot_fail_over_is_predicted_with_the_cause() {
         assert!(loss.summary.contains("replicated volume data becomes unavailable"));
         assert!(!loss.remedy.is_empty());
     }
+}
+
+#[test]
+fn a_volume_stays_with_the_files_of_an_image_volume_inside_it() {
+    let mut spec = service("db", &["data"]);
+    let labels = &mut spec.task.container_mut().unwrap().labels;
+    labels.insert(types::image_volume::LABEL.to_owned(), true.to_string());
+    let mut world = world_with(GroupPhase::Paired, spec);
+    let inner = types::image_volume::name("db", 1, "/data/pg");
+    let mut claim = types::Claim::new(types::ClaimId::MIN, &inner, 1, id(1));
+    (claim.pinned, claim.created) = (true, true);
+    world.create(claim);
+
+    let group = world.state.replication_group_of("data").unwrap().clone();
+    let status = ::replication::status(&world.state, &group);
+    assert!(!status.can_fail_over);
+    assert!(status.problem.unwrap().cause.contains("/data/pg of service db is not replicated"));
+
+    let loss = world.loss_of(1, &managers(&[true; 3]));
+    assert!(loss.replicated_volumes[0].successor.is_empty());
+    assert!(loss.volumes.iter().any(|volume| volume.name == inner));
+    assert!(loss.remedy.contains("mount a replicated volume at /data/pg"), "{}", loss.remedy);
+
+    let request = (Some(id(2)), false);
+    assert!(
+        ::replication::promote(&world.state, "data", request, NOW, &mut world.entropy).is_err()
+    );
+
+    // The loss of its node does not make the task give up the inner volume.
+    world.set(1, NodeState::Down);
+    assert!(::replication::failover_obstacle(&world.state, &group).is_some());
 }
 
 #[test]
