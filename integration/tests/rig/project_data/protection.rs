@@ -6,6 +6,7 @@ use anyhow::Result;
 use integration::program_or_skip;
 
 use super::{Shop, has};
+use crate::backups::import_postgres;
 use crate::support::{IMAGE, cluster};
 
 const STATUS: &str = "backup status --format={{.Volume}}={{.Status}}";
@@ -164,4 +165,55 @@ volumes: {data: {x-backup: disk}}";
 
     shop.ctl("volume restore shop_data")?.ok()?;
     shop.sees("shop_db", ROWS, "first\n")
+}
+
+/// The mount that the page of the official image advises, with the layout of its version 17.
+const POSTGRES_17: &str = "services:
+  db:
+    image: postgres:17-layout
+    user: postgres
+    command: [sh, -c, '[ -e $$PGDATA/PG_VERSION ] || initdb --no-sync; exec postgres']
+    stop_signal: SIGINT
+    volumes: ['data:/var/lib/postgresql']
+volumes: {data: {x-backup: disk}}";
+
+const PGDATA: &str = "/var/lib/postgresql/data";
+
+/// Builds that image on the only host.
+fn build_postgres_17(shop: &Shop) -> Result<()> {
+    import_postgres(&shop.cluster, 1)?;
+    let docker = |line: &[&str]| shop.cluster.rig()?.docker(1, line)?.ok();
+    let script = format!("busybox mkdir -p {PGDATA} && busybox chown 999:999 {PGDATA}");
+    docker(&["run", "--name=layout", "--network=none", "postgres:test", "sh", "-c", &script])?;
+
+    let volume = format!("--change=VOLUME {PGDATA}");
+    let variable = format!("--change=ENV PGDATA={PGDATA}");
+    docker(&["commit", &volume, &variable, "layout", "postgres:17-layout"]).map(drop)
+}
+
+#[test]
+#[ignore = "soak: runs PostgreSQL and restic"]
+fn a_restore_of_the_mount_brings_back_the_rows_of_postgresql_17() -> Result<()> {
+    let (Some(_), Some(cluster)) = (program_or_skip("restic")?, cluster(1, 0)?) else {
+        return Ok(());
+    };
+    let store = cluster.dir().join("store");
+    fs::create_dir(&store)?;
+    let shop = Shop::new(cluster, POSTGRES_17)?;
+    build_postgres_17(&shop)?;
+    shop.ctl(&format!("backup target add disk {} --cron=@yearly", store.display()))?.ok()?;
+    shop.up("")?;
+
+    let sql = |statement: &str, rows: &str| {
+        shop.sees("shop_db", &format!("psql -qAtc '{statement}'"), rows)
+    };
+    sql("create table orders as select generate_series(1, 3) as id", "")?;
+    shop.says(STATUS, &format!("{}=ok", types::image_volume::name("shop_db", 1, PGDATA)))?;
+    shop.says(STATUS, "shop_data=ok")?;
+    sql("insert into orders values (4)", "")?;
+    shop.ctl("volume backup shop_data")?.ok()?;
+    sql("insert into orders values (5)", "")?;
+
+    shop.ctl("volume restore shop_data")?.ok()?;
+    sql("select id from orders order by id", "1\n2\n3\n4\n")
 }
