@@ -19,6 +19,7 @@ pub mod overview;
 mod problem;
 pub mod problems;
 pub mod replication;
+mod shortfall;
 mod sick_nodes;
 pub mod usage;
 pub mod webhook;

@@ -17,8 +17,9 @@ use wire::swarm::v1::{self as pb, Problem};
 use super::census::{Census, ServiceTasks};
 pub use super::problem::key;
 use super::problem::problem;
+use super::shortfall;
 
-/// An update that has run this long is reported.
+/// An update that has made no progress for this long is reported.
 const UPDATE_TIME_MAX: Duration = Duration::from_secs(30 * 60);
 
 /// The hint for problems that `swarmctl doctor` can diagnose.
@@ -207,7 +208,10 @@ fn of_service(state: &State, tasks: &ServiceTasks<'_>, now: Timestamp) -> Vec<Pr
     };
 
     let TaskCounts { desired, running, .. } = tasks.counts;
-    if !service.spec.mode.is_job() && running < desired {
+    if !service.spec.mode.is_job()
+        && running < desired
+        && running + shortfall::expected(state, service, now) < desired
+    {
         add("replicas-missing", running == 0, format!("runs {running} of {desired} tasks"));
     }
 
@@ -215,13 +219,17 @@ fn of_service(state: &State, tasks: &ServiceTasks<'_>, now: Timestamp) -> Vec<Pr
         add("crash-loop", false, "has tasks that keep failing".to_owned());
     }
 
+    let is_overdue = |at: Timestamp| now.since(at) > UPDATE_TIME_MAX;
     let update_state = service.update_status.as_ref().map(|status| status.state);
     match update_state {
         Some(UpdateState::Paused | UpdateState::RollbackPaused) => {
             add("update-paused", false, "has a paused update".to_owned());
         }
-        _ if working_since(service).is_some_and(|at| now.since(at) > UPDATE_TIME_MAX) => {
-            add("update-stuck", false, "has been updating for over 30 minutes".to_owned());
+        _ if working_since(service).is_some_and(is_overdue)
+            && shortfall::last_progress(state, service).is_none_or(is_overdue) =>
+        {
+            let what = "has been updating for over 30 minutes without progress";
+            add("update-stuck", false, what.to_owned());
         }
         _ => {}
     }

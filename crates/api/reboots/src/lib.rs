@@ -34,7 +34,7 @@ pub use plan::plan;
 pub use queue::{advance, is_idle, must_transfer_leadership};
 pub use requests::{cancel, is_news, order, report, report_patch, set_window, start};
 pub use status::status;
-pub use status::{is_expected, problems};
+pub use status::{is_expected, is_rebooting, problems};
 use types::reboot::{Reboots, Run, Step, Turn};
 use types::{Cluster, Node, NodeState};
 

@@ -109,11 +109,22 @@ pub fn problems(state: &State, now: Timestamp) -> Vec<Problem> {
 /// Returns whether a problem only says that a node is away for its planned reboot. Nobody should be
 /// woken for that, and `reboot-stalled` follows if the node stays away.
 pub fn is_expected(state: &State, problem: &Problem) -> bool {
+    if problem.kind == "volume-waiting" {
+        let mut claims = state.claims_of(&problem.object_name);
+        return claims.any(|claim| claim.pinned && is_rebooting(state, claim.node));
+    }
+
     let turn = current_run(state).and_then(|run| run.turn.as_ref());
     matches!(problem.kind.as_str(), "node-down" | "manager-unreachable")
         && turn.is_some_and(|turn| {
             turn.is_under_way() && state.node_name(turn.node) == problem.object_name
         })
+}
+
+/// Returns whether a node is in a planned reboot that is still within its deadline.
+pub fn is_rebooting(state: &State, node: NodeId) -> bool {
+    let turn = current_run(state).and_then(|run| run.turn.as_ref());
+    turn.is_some_and(|turn| turn.node == node && turn.is_under_way())
 }
 
 fn overdue_reboot(node: &Node, now: Timestamp) -> Option<Refusal> {

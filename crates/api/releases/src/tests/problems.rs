@@ -1,6 +1,7 @@
 //! The problems that failing releases, jobs and services cause, and when they end.
 
 use monitoring::problems::Managers;
+use test_cluster::Timing;
 use types::options::{Concurrency, MissedRuns, Schedule};
 
 use super::*;
@@ -114,4 +115,45 @@ fn a_crash_every_hour_is_a_problem_until_an_update() {
 
     shop.deploy(&[spec("web", "app:2")]);
     assert_eq!(kinds(&shop), "");
+}
+
+#[test]
+fn a_finished_setup_is_no_problem_unless_it_has_a_route() {
+    let mut shop = Shop::new();
+    let mut setup = once(spec("setup", "schema:1"));
+    shop.deploy(&[setup.clone()]);
+    assert_lasts(&mut shop, "");
+
+    setup.options.routes.insert("shop".to_owned(), "shop.test:80".parse().unwrap());
+    let mut service = Service::clone(&shop.service("setup").unwrap());
+    service.spec = setup;
+    shop.0.update(service).unwrap();
+    assert!(kinds(&shop).contains("replicas-missing"));
+}
+
+#[test]
+fn a_first_deploy_is_a_problem_only_once_it_stops_making_progress() {
+    for (specs, patience) in [
+        (vec![spec("web", "slow")], 10 * MINUTE),
+        (vec![migration("hangs"), migrated(spec("web", "app:1"))], 30 * MINUTE),
+    ] {
+        let mut shop = Shop::new();
+        shop.0.agents.set_timing("slow", Timing { pull: 600 * MINUTE, ..Timing::default() });
+        shop.start(&specs);
+        shop.0.run(2 * MINUTE).unwrap();
+        assert_eq!(kinds(&shop), "");
+
+        shop.0.run(patience).unwrap();
+        assert_ne!(kinds(&shop), "");
+    }
+}
+
+#[test]
+fn a_slow_start_after_a_crash_is_a_problem() {
+    let mut shop = Shop::new();
+    shop.deploy(&[spec("web", "app:1")]);
+    shop.0.agents.set_timing("app:1", Timing { start: 5 * MINUTE, ..Timing::default() });
+    shop.0.agents.set_behaviour("app:1", Behaviour::Crashes);
+    shop.0.run(2 * MINUTE).unwrap();
+    assert_eq!(kinds(&shop), "replicas-missing");
 }
