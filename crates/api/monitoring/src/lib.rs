@@ -4,6 +4,7 @@ mod causes;
 mod census;
 pub mod clock_jumps;
 mod compat;
+pub mod context;
 pub mod counters;
 mod crashes;
 mod credentials;

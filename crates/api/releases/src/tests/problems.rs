@@ -157,3 +157,17 @@ fn a_slow_start_after_a_crash_is_a_problem() {
     shop.0.run(2 * MINUTE).unwrap();
     assert_eq!(kinds(&shop), "replicas-missing");
 }
+
+#[test]
+fn a_failed_release_names_its_cause_and_itself() {
+    let mut shop = Shop::new();
+    shop.0.agents.set_behaviour("typo", Behaviour::Missing);
+    shop.deploy(&[spec("web", "app:1")]);
+    shop.deploy(&[spec("web", "typo")]);
+
+    let problems = monitoring::problems::list(&shop.0.state, &Managers::default(), shop.0.now);
+    let failed = problems.iter().find(|problem| problem.kind == "release-failed").unwrap();
+    let context = monitoring::context::Context::of(&shop.0.state, failed);
+    assert_eq!(context.cause.unwrap(), "service shop_web: No such image: typo");
+    assert_eq!(context.release.unwrap(), "2 of stack shop, by ann");
+}

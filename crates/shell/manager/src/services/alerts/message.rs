@@ -1,6 +1,9 @@
 //! The forms in which people and programs read a report.
 
+use std::collections::BTreeMap;
+
 use cluster_state::State;
+use monitoring::context::Context;
 use monitoring::notifier::Report;
 use monitoring::problems;
 use serde_json::{Value, json};
@@ -10,17 +13,37 @@ use wire::swarm::v1::Problem;
 /// The length limit of the text for chat services. Discord allows 2,000 characters.
 const CHAT_CHARS_MAX: usize = 1_900;
 
+/// Only this many problems have details in a chat, which leaves room for the other headlines.
+const CHAT_DETAILS_MAX: usize = 3;
+
 /// A report, and who sends it.
 pub(super) struct Message<'a> {
     report: &'a Report,
     cluster: Option<String>,
     manager: String,
+    /// The contexts of the open problems, by key.
+    contexts: BTreeMap<String, Context>,
 }
 
 impl<'a> Message<'a> {
     pub(super) fn new(state: &State, manager: NodeId, report: &'a Report) -> Self {
         let cluster = state.cluster().map(|cluster| cluster.id.to_string());
-        Self { report, cluster, manager: state.node_name(manager) }
+        let context = |problem: &Problem| (problems::key(problem), Context::of(state, problem));
+        let contexts = report.open.iter().map(context).collect();
+        Self { report, cluster, manager: state.node_name(manager), contexts }
+    }
+
+    fn context(&self, problem: &Problem) -> Context {
+        self.contexts.get(&problems::key(problem)).cloned().unwrap_or_default()
+    }
+
+    /// Returns the lines that follow the headline of a problem.
+    fn details(&self, problem: &Problem) -> impl Iterator<Item = String> + use<> {
+        let Context { cause, release, link } = self.context(problem);
+        let details = [("cause", cause), ("release", release), ("link", link)];
+        details
+            .into_iter()
+            .filter_map(|(label, text)| Some(format!("{label}: {}", one_line(&text?))))
     }
 
     fn new_problems(&self) -> impl Iterator<Item = &Problem> {
@@ -56,9 +79,13 @@ impl<'a> Message<'a> {
 
     /// Returns the whole report with its hints, for receivers that interpret no markup.
     pub(super) fn plain_text(&self) -> String {
-        let with_hint = |problem: &Problem| match problem.hint.as_str() {
-            "" => headline(problem),
-            hint => format!("{}\nhint: {}", headline(problem), one_line(hint)),
+        let with_hint = |problem: &Problem| {
+            let mut lines = vec![headline(problem)];
+            lines.extend(self.details(problem));
+            if !problem.hint.is_empty() {
+                lines.push(format!("hint: {}", one_line(&problem.hint)));
+            }
+            lines.join("\n")
         };
         let mut paragraphs: Vec<_> = self.new_problems().map(with_hint).collect();
         paragraphs.extend(self.resolutions());
@@ -78,12 +105,22 @@ impl<'a> Message<'a> {
 
     pub(super) fn chat_text(&self) -> String {
         let mut text = self.title();
-        text.extend(self.changes().map(|line| format!("\n{}", escape_markup(&line))));
+        let mut lines = Vec::new();
+        for (at, problem) in self.new_problems().enumerate() {
+            lines.push(headline(problem));
+            if at < CHAT_DETAILS_MAX {
+                lines.extend(self.details(problem));
+            }
+        }
+        lines.extend(self.resolutions());
+
+        text.extend(lines.iter().map(|line| format!("\n{}", escape_markup(line))));
         text.chars().take(CHAT_CHARS_MAX).collect()
     }
 
     pub(super) fn json(&self) -> Value {
         let to_json = |problem: &Problem| {
+            let Context { cause, release, link } = self.context(problem);
             json!({
                 "key": problems::key(problem),
                 "kind": problem.kind,
@@ -92,6 +129,9 @@ impl<'a> Message<'a> {
                 "object_name": problem.object_name,
                 "message": problem.message,
                 "hint": problem.hint,
+                "cause": cause,
+                "release": release,
+                "link": link,
                 "new": self.report.is_new(problem),
             })
         };
@@ -133,6 +173,25 @@ fn escape_markup(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_form_has_the_cause_the_release_and_the_link() {
+        let report = Report::of_all(vec![Problem::default()]);
+        let mut message = Message::new(&State::default(), NodeId::MIN, &report);
+        let link = "https://console.test/service?id=shop_web";
+        let context = Context {
+            cause: Some("a task ran out of memory".to_owned()),
+            release: Some("7 of stack shop".to_owned()),
+            link: Some(link.to_owned()),
+        };
+        message.contexts.insert(problems::key(&report.open[0]), context);
+
+        let lines =
+            format!("cause: a task ran out of memory\nrelease: 7 of stack shop\nlink: {link}");
+        assert!(message.plain_text().contains(&lines));
+        assert!(message.chat_text().contains(&lines));
+        assert_eq!(message.json()["problems"][0]["link"], link);
+    }
 
     #[test]
     fn names_add_no_lines_headers_or_mentions() {
