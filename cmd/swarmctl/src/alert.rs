@@ -133,7 +133,11 @@ async fn manage(
     match command {
         Manage::Ls(args) => list_webhooks(client, &args, kind).await,
         Manage::Test { name } => {
-            call(&format!("deliver to {name}"), alerts.test_webhook(named(&name))).await?;
+            let tested =
+                call(&format!("deliver to {name}"), alerts.test_webhook(named(&name))).await?;
+            if !tested.answer.is_empty() {
+                out::note(&format!("note: the receiver answered: {}", tested.answer));
+            }
             out::print(&name)
         }
         Manage::Rm { name } => {

@@ -15,6 +15,9 @@ use tokio::time::{Instant, timeout_at};
 /// can report the error.
 pub(crate) const POST_TIMEOUT: Duration = Duration::from_secs(8);
 
+/// How long the body of a response may take after its status.
+const BODY_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// A longer error response is not quoted.
 const RESPONSE_BYTES_MAX: usize = 16 << 10;
 
@@ -67,12 +70,12 @@ impl Url {
     }
 
     /// Posts `json`, with a bearer token if there is one. Fails unless the receiver returns a
-    /// success status in time.
+    /// success status in time. Returns the start of its answer, without secrets.
     pub(crate) async fn post(
         &self,
         json: String,
         token: Option<&str>,
-    ) -> Result<(), DeliveryError> {
+    ) -> Result<String, DeliveryError> {
         self.deliver(json_request(Method::POST), json, token).await
     }
 
@@ -82,7 +85,7 @@ impl Url {
         request: Builder,
         body: String,
         token: Option<&str>,
-    ) -> Result<(), DeliveryError> {
+    ) -> Result<String, DeliveryError> {
         let origin = self.origin();
         let deadline = Instant::now() + POST_TIMEOUT;
         let sent = Box::pin(self.exchange(request.uri(&self.path), token, body));
@@ -92,22 +95,21 @@ impl Url {
             .map_err(|error| unanswered(format!("cannot reach {origin}: {error}")))?
             .into_parts();
 
-        if head.status.is_success() {
-            return Ok(());
-        }
-
-        let mut message = format!("{origin} answered {}", head.status);
         let read = https_client::read_body(body, RESPONSE_BYTES_MAX);
-        if let Ok(Ok(bytes)) = timeout_at(deadline, read).await {
+        let mut answer = None;
+        if let Ok(Ok(bytes)) = timeout_at(deadline.min(Instant::now() + BODY_TIMEOUT), read).await {
             let mut text = String::from_utf8_lossy(&bytes).into_owned();
             if let Some(token) = token {
                 text = text.replace(token, "(hidden)");
             }
-            if let Some(explanation) = self.explanation(&text) {
-                message = format!("{message}: {explanation}");
-            }
+            answer = self.explanation(&text);
+        }
+        if head.status.is_success() {
+            return Ok(answer.unwrap_or_default());
         }
 
+        let answer = answer.map(|text| format!(": {text}")).unwrap_or_default();
+        let message = format!("{origin} answered {}{answer}", head.status);
         Err(DeliveryError {
             message,
             status: Some(head.status.as_u16()),

@@ -185,7 +185,7 @@ impl rpc::v1::alerts_server::Alerts for Alerts {
         channels::check(&request).map_err(Status::invalid_argument)?;
         let add = |draft: &mut _| webhook::add(draft, &request, &mut SystemEntropy);
         self.control.edit(add).await?;
-        Ok(Response::new(pb::WebhookResponse {}))
+        Ok(Response::new(pb::WebhookResponse::default()))
     }
 
     async fn remove_webhook(
@@ -194,7 +194,7 @@ impl rpc::v1::alerts_server::Alerts for Alerts {
     ) -> Reply<pb::WebhookResponse> {
         let remove = |draft: &mut _| webhook::remove(draft, &request.get_ref().name);
         self.control.edit(remove).await?;
-        Ok(Response::new(pb::WebhookResponse {}))
+        Ok(Response::new(pb::WebhookResponse::default()))
     }
 
     async fn test_webhook(
@@ -209,7 +209,8 @@ impl rpc::v1::alerts_server::Alerts for Alerts {
         let report = Report::of_all(current);
         let message = message::Message::new(&state, self.node_id, &report);
         let sent = Box::pin(channels::send(webhook, &message, POST_TIMEOUT)).await;
-        sent.map_err(|error| Status::failed_precondition(with_hint(webhook, error)))?;
+        let answer =
+            sent.map_err(|error| Status::failed_precondition(with_hint(webhook, error)))?;
 
         // The receiver works again, so a waiting report need not wait for its retry.
         self.failures().remove(&webhook.id);
@@ -217,7 +218,7 @@ impl rpc::v1::alerts_server::Alerts for Alerts {
             let record = |draft: &mut _| webhook::set_failing(draft, webhook.id, false);
             self.control.edit(record).await?;
         }
-        Ok(Response::new(pb::WebhookResponse {}))
+        Ok(Response::new(pb::WebhookResponse { answer }))
     }
 
     async fn list_webhooks(

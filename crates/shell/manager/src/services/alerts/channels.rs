@@ -37,12 +37,12 @@ pub(super) fn origin(webhook: &Webhook) -> Option<String> {
     }
 }
 
-/// Delivers a message. A heartbeat does not include it.
+/// Delivers a message. A heartbeat does not include it. Returns the answer of a web server.
 pub(super) async fn send(
     webhook: &Webhook,
     message: &Message<'_>,
     mail_timeout: Duration,
-) -> Result<(), DeliveryError> {
+) -> Result<String, DeliveryError> {
     let address = String::from_utf8_lossy(webhook.url.expose());
     let password = String::from_utf8_lossy(webhook.password.expose());
     let url = || address.parse::<Url>().map_err(unanswered);
@@ -53,7 +53,8 @@ pub(super) async fn send(
         }
         Channel::Json => url()?.post(message.json().to_string(), None).await,
         Channel::Heartbeat => {
-            url()?.deliver(Request::builder().method(Method::GET), String::new(), None).await
+            let request = Request::builder().method(Method::GET);
+            check_heartbeat(url()?.deliver(request, String::new(), None).await?)
         }
         Channel::Ntfy => {
             let request = Request::builder()
@@ -70,7 +71,28 @@ pub(super) async fn send(
             let server: MailServer = address.parse().map_err(unanswered)?;
             let sent = Box::pin(server.send(account, &password, message));
             let sent = tokio::time::timeout(mail_timeout, sent).await;
-            sent.map_err(|_| unanswered(format!("{address} did not answer in time")))?
+            sent.map_err(|_| unanswered(format!("{address} did not answer in time")))??;
+            Ok(String::new())
         }
+    }
+}
+
+/// Healthchecks.io answers with status 200 even if it has not recorded the heartbeat.
+fn check_heartbeat(answer: String) -> Result<String, DeliveryError> {
+    if !["OK (not found)", "OK (rate limited)"].contains(&answer.as_str()) {
+        return Ok(answer);
+    }
+    let message = format!("the receiver has ignored the heartbeat: {answer}");
+    Err(DeliveryError { message, ..DeliveryError::default() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_heartbeat_to_an_unknown_check_fails() {
+        assert!(check_heartbeat("OK".to_owned()).is_ok());
+        assert!(check_heartbeat("OK (not found)".to_owned()).is_err());
     }
 }
