@@ -5,8 +5,8 @@ mod channels;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use clap::Subcommand;
-use types::level::WEBHOOK_DELIVERY;
+use clap::{Args, Subcommand};
+use types::level::{ALERT_FILTERS, WEBHOOK_DELIVERY};
 use wire::swarm::v1 as pb;
 
 use crate::client::{Client, call};
@@ -49,6 +49,8 @@ pub(crate) enum Webhook {
         /// The fields to post; "text" is for receivers that reject others, such as Google Chat
         #[arg(long, value_parser = ["full", "text"], default_value = "full")]
         payload: String,
+        #[command(flatten)]
+        filter: FilterArgs,
         /// Name of the webhook
         name: String,
         /// The URL that the leader posts JSON to, or "-" to read it from standard input
@@ -56,6 +58,24 @@ pub(crate) enum Webhook {
     },
     #[command(flatten)]
     Manage(Manage),
+}
+
+/// The options that limit what a receiver is told about.
+#[derive(Debug, Args)]
+pub(crate) struct FilterArgs {
+    /// Report only the problems of this stack and of the cluster itself; the name may end in "*"
+    #[arg(long = "stack", value_name = "STACK", value_delimiter = ',')]
+    stacks: Vec<String>,
+    /// The lowest severity that is reported
+    #[arg(long, value_parser = ["warning", "critical"], default_value = "warning")]
+    severity: String,
+}
+
+impl FilterArgs {
+    fn apply(self, request: pb::AddWebhookRequest) -> pb::AddWebhookRequest {
+        let is_critical_only = self.severity == "critical";
+        pb::AddWebhookRequest { stacks: self.stacks, is_critical_only, ..request }
+    }
 }
 
 /// The commands that all kinds of receivers have.
@@ -95,12 +115,12 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
         Command::Ntfy(command) => Box::pin(command.run(client)).await,
         Command::Heartbeat(command) => Box::pin(command.run(client)).await,
         Command::Webhook(Webhook::Manage(command)) => manage(client, command, None).await,
-        Command::Webhook(Webhook::Add { delay, payload, name, url }) => {
+        Command::Webhook(Webhook::Add { delay, payload, filter, name, url }) => {
             let is_text_only = payload == "text";
             if is_text_only {
                 require_level(client, WEBHOOK_DELIVERY, "--payload text").await?;
             }
-            let request = add_request(name, url, delay)?;
+            let request = filter.apply(add_request(name, url, delay)?);
             add(client, pb::AddWebhookRequest { is_text_only, ..request }).await
         }
     }
@@ -115,6 +135,10 @@ fn add_request(name: String, url: String, delay: Duration) -> Result<pb::AddWebh
 }
 
 async fn add(client: &Client, request: pb::AddWebhookRequest) -> Result<()> {
+    if request.is_critical_only || !request.stacks.is_empty() {
+        require_level(client, ALERT_FILTERS, "--stack or --severity").await?;
+    }
+
     let name = request.name.clone();
     let noun = if request.channel.is_some() { "receiver" } else { "webhook" };
     call(&format!("add {noun} {name}"), client.alerts().add_webhook(request)).await?;
@@ -214,6 +238,13 @@ async fn list_webhooks(
     let response =
         call("list webhooks", client.alerts().list_webhooks(pb::ListWebhooksRequest {})).await?;
 
+    for webhook in &response.webhooks {
+        for pattern in &webhook.unmatched_stacks {
+            let name = &webhook.name;
+            out::note(&format!("warning: --stack {pattern} of receiver {name} matches no stack"));
+        }
+    }
+
     let to_row = |webhook: pb::WebhookSummary| {
         let channel = webhook.channel.unwrap_or_default();
         row([
@@ -224,6 +255,8 @@ async fn list_webhooks(
             ("Origin", webhook.origin),
             ("Delay", out::human::go_duration(Duration::from_secs(webhook.delay_secs))),
             ("Error", webhook.error),
+            ("Stacks", webhook.stacks.join(", ")),
+            ("Severity", if webhook.is_critical_only { "critical" } else { "warning" }.to_owned()),
             ("Payload", if webhook.is_text_only { "text" } else { "full" }.to_owned()),
         ])
     };
@@ -237,7 +270,14 @@ async fn list_webhooks(
 
     let listing = Listing {
         columns: &[("Name", "NAME"), ("Origin", "ORIGIN"), ("Delay", "DELAY"), ("Error", "ERROR")],
-        extra: &[("ID", "ID"), ("Payload", "PAYLOAD"), ("Type", "TYPE"), ("To", "TO")],
+        extra: &[
+            ("ID", "ID"),
+            ("Payload", "PAYLOAD"),
+            ("Type", "TYPE"),
+            ("To", "TO"),
+            ("Stacks", "STACKS"),
+            ("Severity", "SEVERITY"),
+        ],
         table: None,
         rows: webhooks.map(to_row).collect(),
     };

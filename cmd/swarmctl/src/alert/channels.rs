@@ -7,7 +7,7 @@ use types::level::ALERT_CHANNELS;
 use types::webhook::{self, Channel};
 use wire::swarm::v1::{AddWebhookRequest, AlertChannelKind};
 
-use super::{Manage, add_request, manage, require_level};
+use super::{FilterArgs, Manage, add_request, manage, require_level};
 use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::parse::scalar;
@@ -18,6 +18,8 @@ pub(crate) struct Receiver {
     /// How long a problem must last, or be gone, before that is reported
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = scalar::duration)]
     delay: Duration,
+    #[command(flatten)]
+    filter: FilterArgs,
     /// Name of the receiver
     name: String,
 }
@@ -88,7 +90,8 @@ impl Email {
         match self {
             Self::Manage(command) => manage(client, command, Some(AlertChannelKind::Email)).await,
             Self::Add { server, from, user, password_stdin, receiver, mut to } => {
-                let mut request = add_request(receiver.name, server, receiver.delay)?;
+                let mut request =
+                    receiver.filter.apply(add_request(receiver.name, server, receiver.delay)?);
                 if password_stdin {
                     request.password = read_secret("password")?;
                 }
@@ -107,7 +110,8 @@ impl Ntfy {
         match self {
             Self::Manage(command) => manage(client, command, Some(AlertChannelKind::Ntfy)).await,
             Self::Add { token_stdin, receiver, url } => {
-                let mut request = add_request(receiver.name, url, receiver.delay)?;
+                let mut request =
+                    receiver.filter.apply(add_request(receiver.name, url, receiver.delay)?);
                 if token_stdin {
                     request.password = read_secret("token")?;
                 }

@@ -11,6 +11,7 @@ mod credentials;
 mod deploys;
 mod downgrades;
 pub mod events;
+pub mod filters;
 pub mod history;
 mod jobs;
 mod member_sets;

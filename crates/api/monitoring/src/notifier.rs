@@ -222,6 +222,7 @@ mod tests {
                 is_failing: false,
                 channel: Channel::Json,
                 password: SecretBytes::default(),
+                filter: <_>::default(),
             };
             Self { webhook, notifier: Notifier::default(), is_receiver_down: false }
         }

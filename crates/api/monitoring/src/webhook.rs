@@ -76,6 +76,7 @@ pub fn add(
         is_failing: false,
         channel: channel_of(draft.state(), request)?,
         password: SecretBytes::new(request.password.as_bytes()),
+        filter: super::filters::from_request(draft.state(), request)?,
     };
     crud::run(draft, Action::Create(webhook.into()))
 }

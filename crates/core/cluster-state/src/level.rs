@@ -184,6 +184,9 @@ fn fields_level(object: &Object) -> Option<u32> {
         Object::StoredImage(image) if !image.released_by.is_empty() => {
             Some(types::level::IMAGE_RETENTION)
         }
+        Object::Webhook(webhook) if webhook.filter != types::webhook::Filter::default() => {
+            Some(types::level::ALERT_FILTERS)
+        }
         Object::Webhook(webhook) if webhook.channel != types::webhook::Channel::Json => {
             Some(types::level::ALERT_CHANNELS)
         }

@@ -31,6 +31,17 @@ pub struct Webhook {
     pub channel: Channel,
     /// The password for a mail server, or the access token for ntfy. It may be empty.
     pub password: SecretBytes,
+    /// The problems that it is told about.
+    pub filter: Filter,
+}
+
+/// Limits the problems that a receiver is told about. The default is all of them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Filter {
+    /// Names of stacks, each of which may end in `*`; empty for all.
+    pub stacks: Vec<String>,
+    /// Whether warnings are left out.
+    pub is_critical_only: bool,
 }
 
 /// The protocol of a receiver.

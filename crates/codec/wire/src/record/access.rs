@@ -7,7 +7,7 @@ use bytes::Bytes;
 use types::access::{Credential, CredentialKind, Login, Owned, Quota, Stack, User, UserAuthority};
 use types::id::{AuthorityId, StackId, UserId, WebhookId};
 use types::image::Sha256;
-use types::webhook::{Channel, Email, Webhook};
+use types::webhook::{Channel, Email, Filter, Webhook};
 use types::{Annotations, ConfigId, NetworkId, SecretBytes, SecretId, ServiceId, Timestamp};
 
 use crate::record::field::{RecordError, Result, column, id, id_bytes, meta, read_meta};
@@ -146,6 +146,8 @@ pub(crate) fn webhook(webhook: &Webhook) -> v1::WebhookRecord {
         is_failing: webhook.is_failing,
         channel: (webhook.channel != Channel::Json).then(|| (&webhook.channel).into()),
         password: Bytes::copy_from_slice(webhook.password.expose()),
+        stacks: webhook.filter.stacks.clone(),
+        is_critical_only: webhook.filter.is_critical_only,
     }
 }
 
@@ -160,6 +162,7 @@ pub(crate) fn read_webhook(record: v1::WebhookRecord) -> Result<Webhook> {
         is_text_only: record.is_text_only,
         is_failing: record.is_failing,
         channel: record.channel.unwrap_or_default().try_into()?,
+        filter: Filter { stacks: record.stacks, is_critical_only: record.is_critical_only },
         password: SecretBytes::new(&record.password[..]),
     })
 }

@@ -8,7 +8,7 @@ use types::access::{
 };
 use types::id::{AuthorityId, StackId, UserId, WebhookId};
 use types::image::Sha256;
-use types::webhook::{Channel, Email, Webhook};
+use types::webhook::{Channel, Email, Filter, Webhook};
 use types::{Annotations, ConfigId, NetworkId, SecretId, ServiceId};
 
 use super::Gen;
@@ -91,6 +91,10 @@ impl Gen {
                 }),
             },
             password: self.secret_bytes(),
+            filter: Filter {
+                stacks: vec![self.text()],
+                is_critical_only: self.pick(&[false, true]),
+            },
         }
     }
 }

@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use control::image::newer::ImageChecks;
 use monitoring::counters::Counters;
+use monitoring::filters;
 use monitoring::notifier::{PROBLEMS_MAX, Report};
 use monitoring::problems;
 use monitoring::problems::Managers;
@@ -204,7 +205,7 @@ impl rpc::v1::alerts_server::Alerts for Alerts {
         let state = self.control.read().await?;
         let webhook = webhook::find(&state, &request.get_ref().name).or_status()?;
 
-        let mut current = self.problems();
+        let mut current = filters::select(&state, webhook, &self.problems());
         current.truncate(PROBLEMS_MAX);
         let report = Report::of_all(current);
         let message = message::Message::new(&state, self.node_id, &report);
@@ -237,6 +238,9 @@ impl rpc::v1::alerts_server::Alerts for Alerts {
                 .unwrap_or_default(),
             is_text_only: webhook.is_text_only,
             channel: Some((&webhook.channel).into()),
+            stacks: webhook.filter.stacks.clone(),
+            is_critical_only: webhook.filter.is_critical_only,
+            unmatched_stacks: filters::unmatched(&state, &webhook.filter),
         };
         let webhooks = state.webhooks().by_name_prefix("").map(summary).collect();
         Ok(Response::new(pb::ListWebhooksResponse { webhooks }))

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use cluster_state::Draft;
 use control::ControlError;
+use monitoring::filters;
 use monitoring::notifier::{Notifier, PROBLEMS_MAX, Report, Role};
 use monitoring::webhook;
 use monitoring::webhook::Failures;
@@ -66,7 +67,6 @@ impl Alerts {
 
     fn sample(&self) -> Sample {
         let mut problems = self.problems();
-        problems.truncate(PROBLEMS_MAX);
 
         let members = self.quorum.members();
         let role =
@@ -125,10 +125,13 @@ impl Sender {
     }
 
     async fn report_changes(&mut self, webhook: &Webhook, sample: &Sample) {
+        let mut problems = filters::select(&self.alerts.store.state(), webhook, &sample.problems);
+        problems.truncate(PROBLEMS_MAX);
+
         let now = self.clock.now();
         let is_backing_off =
             self.alerts.failures().get(&webhook.id).is_some_and(|failed| failed.next > now);
-        if let Some(report) = self.notifier.due(webhook, sample.role, &sample.problems, now)
+        if let Some(report) = self.notifier.due(webhook, sample.role, &problems, now)
             && !is_backing_off
             && self.send(webhook, &report).await
         {
