@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use types::level::{ALERT_FILTERS, WEBHOOK_DELIVERY};
+use types::level::{ALERT_FILTERS, MUTES, WEBHOOK_DELIVERY};
 use wire::swarm::v1 as pb;
 
 use crate::client::{Client, call};
@@ -23,6 +23,22 @@ pub(crate) enum Command {
     /// List the current problems of the cluster
     #[command(alias = "list")]
     Ls(ListArgs),
+    /// Keep an open problem from being reported for a time
+    Mute {
+        /// How long the mute lasts, up to 7d
+        #[arg(long = "for", value_name = "DURATION")]
+        #[arg(value_parser = crate::parse::scalar::duration_with_days)]
+        duration: Duration,
+        /// Kind of the problem and name of its object, such as "node-down n1"
+        #[arg(required = true)]
+        problem: Vec<String>,
+    },
+    /// End the mute of a problem
+    Unmute {
+        /// Kind of the problem and name of its object, such as "node-down n1"
+        #[arg(required = true)]
+        problem: Vec<String>,
+    },
     /// Manage the webhooks that are told when the list of problems changes
     #[command(subcommand)]
     Webhook(Webhook),
@@ -111,6 +127,10 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::History(args) => crate::history::problems::run(client, &args).await,
         Command::Ls(args) => list_problems(client, &args).await,
+        Command::Mute { duration, problem } => {
+            Box::pin(mute(client, problem.join(" "), duration)).await
+        }
+        Command::Unmute { problem } => Box::pin(unmute(client, problem.join(" "))).await,
         Command::Email(command) => Box::pin(command.run(client)).await,
         Command::Ntfy(command) => Box::pin(command.run(client)).await,
         Command::Heartbeat(command) => Box::pin(command.run(client)).await,
@@ -124,6 +144,20 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
             add(client, pb::AddWebhookRequest { is_text_only, ..request }).await
         }
     }
+}
+
+async fn mute(client: &Client, problem: String, duration: Duration) -> Result<()> {
+    require_level(client, MUTES, "a mute").await?;
+    let request = pb::MuteProblemRequest { problem, duration_secs: duration.as_secs() };
+    let muted = call("mute the problem", client.alerts().mute_problem(request)).await?;
+    out::print(&muted.key)
+}
+
+async fn unmute(client: &Client, problem: String) -> Result<()> {
+    require_level(client, MUTES, "a mute").await?;
+    let request = pb::UnmuteProblemRequest { problem };
+    let unmuted = call("end the mute", client.alerts().unmute_problem(request)).await?;
+    out::print(&unmuted.key)
 }
 
 fn add_request(name: String, url: String, delay: Duration) -> Result<pb::AddWebhookRequest> {
@@ -190,9 +224,12 @@ async fn list_problems(client: &Client, args: &ListArgs) -> Result<()> {
     let response =
         call("list problems", client.alerts().list_problems(pb::ListProblemsRequest {})).await?;
 
+    let time_left = |secs: &u64| out::human::go_duration(Duration::from_secs(*secs));
     let to_row = |problem: pb::Problem| {
+        let key = monitoring::problems::key(&problem);
         row([
-            ("ID", monitoring::problems::key(&problem)),
+            ("Muted", response.muted_secs.get(&key).map(time_left).unwrap_or_default()),
+            ("ID", key),
             ("Severity", if problem.critical { "critical" } else { "warning" }.to_owned()),
             ("Kind", problem.kind),
             ("Object", problem.object_name),
@@ -214,7 +251,7 @@ async fn list_problems(client: &Client, args: &ListArgs) -> Result<()> {
 
     let listing = Listing {
         columns: &[("Severity", "SEVERITY"), ("Kind", "KIND"), ("Message", "MESSAGE")],
-        extra: &[("ID", "ID"), ("Object", "OBJECT"), ("Hint", "HINT")],
+        extra: &[("ID", "ID"), ("Object", "OBJECT"), ("Hint", "HINT"), ("Muted", "MUTED")],
         table: None,
         rows: problems.into_iter().map(to_row).collect(),
     };
@@ -225,6 +262,9 @@ async fn list_problems(client: &Client, args: &ListArgs) -> Result<()> {
     out::list(&listing, args)?;
     if args.format.is_none() && !args.quiet {
         hints.iter().for_each(|hint| out::note(hint));
+        for (key, secs) in &response.muted_secs {
+            out::note(&format!("note: {} is muted for {}", key.trim(), time_left(secs)));
+        }
     }
     Ok(())
 }

@@ -712,6 +712,7 @@ async fn the_table_of_problems_is_followed_by_each_hint_once() {
     let problems = |_: ListProblemsRequest| {
         let with = |hint: &str| Problem { hint: hint.into(), ..<_>::default() };
         Ok(ListProblemsResponse {
+            muted_secs: <_>::default(),
             problems: vec![with("start it"), with(""), with("start it")],
             ..<_>::default()
         })

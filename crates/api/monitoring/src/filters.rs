@@ -5,21 +5,30 @@ use std::collections::BTreeSet;
 use cluster_state::State;
 use control_base::crud;
 use control_base::error::ControlError;
+use types::Timestamp;
 use types::level::ALERT_FILTERS;
 use types::webhook::{Filter, Webhook};
 use wire::swarm::v1::{self as pb, Problem};
 
 use super::context;
 use super::history::stack_of;
+use super::mutes;
 use super::problem::key;
 
 const STACKS_MAX: usize = 50;
 
 /// Returns the problems for a receiver. Those that it knows stay until they end, because their
 /// absence would be reported as a recovery.
-pub fn select(state: &State, webhook: &Webhook, problems: &[Problem]) -> Vec<Problem> {
+pub fn select(
+    state: &State,
+    webhook: &Webhook,
+    problems: &[Problem],
+    now: Timestamp,
+) -> Vec<Problem> {
     let is_selected = |problem: &&Problem| {
-        webhook.reported.contains(&key(problem)) || passes(state, &webhook.filter, problem)
+        webhook.reported.contains(&key(problem))
+            || (passes(state, &webhook.filter, problem)
+                && mutes::remaining(state, problem, now).is_none())
     };
     problems.iter().filter(is_selected).cloned().collect()
 }
@@ -79,7 +88,7 @@ pub(super) fn from_request(
 #[cfg(test)]
 mod tests {
     use types::naming::STACK_LABEL;
-    use types::{Cluster, ClusterId, Service, ServiceId, ServiceSpec, Timestamp};
+    use types::{Cluster, ClusterId, Service, ServiceId, ServiceSpec};
 
     use super::*;
     use crate::problem::problem;

@@ -15,6 +15,7 @@ pub mod filters;
 pub mod history;
 mod jobs;
 mod member_sets;
+pub mod mutes;
 pub mod notifier;
 pub mod observed;
 pub mod overview;

@@ -52,6 +52,9 @@ impl State {
     /// Rejects an action that some manager in the cluster might not support.
     pub(crate) fn check_level(&self, action: &Action) -> Result<(), ApplyError> {
         let allowed = match action {
+            Action::Update(Object::Cluster(new)) if !new.mutes.is_empty() => {
+                types::level::MUTES..=NEWEST
+            }
             Action::Update(Object::Cluster(new)) if new.kept_logs != Default::default() => {
                 types::level::KEPT_LOGS..=NEWEST
             }

@@ -279,7 +279,7 @@ pub const TABLE: &[Row] = rows! {
     "swarm.v1.Alerts" {
         // Served without a leader, so that it can report that the cluster has no leader.
         VIEWERS Local: ListProblems;
-        OPERATORS Leader: AddWebhook RemoveWebhook TestWebhook;
+        OPERATORS Leader: MuteProblem UnmuteProblem AddWebhook RemoveWebhook TestWebhook;
         OPERATORS Read: ListWebhooks;
         VIEWERS Read: ListNewerImages;
     }

@@ -101,6 +101,8 @@ pub struct Cluster {
     pub fips: bool,
     /// For how long logs are kept, and on which managers.
     pub kept_logs: crate::kept_logs::KeptLogs,
+    /// The muted problems. Some mutes may have ended.
+    pub mutes: Vec<crate::webhook::Mute>,
     /// The address pools from which subnets are allocated.
     pub default_address_pool: Vec<String>,
     /// The prefix length of those subnets.
@@ -139,6 +141,7 @@ impl Cluster {
             unlock_keys: Vec::new(),
             fips: false,
             kept_logs: crate::kept_logs::KeptLogs::default(),
+            mutes: Vec::new(),
             default_address_pool: Vec::new(),
             subnet_size: 0,
             vxlan_udp_port: 0,

@@ -205,6 +205,9 @@ pub const FORMER_BINDINGS: u32 = 6;
 /// A receiver of alerts may be limited to stacks and to critical problems.
 pub const ALERT_FILTERS: u32 = 6;
 
+/// The cluster stores which problems are muted.
+pub const MUTES: u32 = 6;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = 6;
 

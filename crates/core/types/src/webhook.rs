@@ -68,3 +68,14 @@ pub struct Email {
     /// The user at the mail server; empty if it needs no login.
     pub user: String,
 }
+
+/// Keeps one problem from being reported for a time.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Mute {
+    /// The key of the problem.
+    pub key: String,
+    /// When the mute ends.
+    pub until: crate::time::Timestamp,
+    /// Whether the problem was critical when it was muted.
+    pub is_critical: bool,
+}

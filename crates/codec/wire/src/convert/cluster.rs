@@ -240,6 +240,7 @@ impl TryFrom<api::Cluster> for Cluster {
             vxlan_udp_port: cluster.vxlanudp_port,
             traffic_encryption: types::data_path::TrafficEncryption::Off,
             kept_logs: types::kept_logs::KeptLogs::default(),
+            mutes: Vec::new(),
             traffic_key_generation: 0,
             feature_level: 0,
             volume_policy: types::claim::VolumePolicy::default(),

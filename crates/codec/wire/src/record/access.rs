@@ -7,7 +7,7 @@ use bytes::Bytes;
 use types::access::{Credential, CredentialKind, Login, Owned, Quota, Stack, User, UserAuthority};
 use types::id::{AuthorityId, StackId, UserId, WebhookId};
 use types::image::Sha256;
-use types::webhook::{Channel, Email, Filter, Webhook};
+use types::webhook::{Channel, Email, Filter, Mute, Webhook};
 use types::{Annotations, ConfigId, NetworkId, SecretBytes, SecretId, ServiceId, Timestamp};
 
 use crate::record::field::{RecordError, Result, column, id, id_bytes, meta, read_meta};
@@ -165,6 +165,18 @@ pub(crate) fn read_webhook(record: v1::WebhookRecord) -> Result<Webhook> {
         filter: Filter { stacks: record.stacks, is_critical_only: record.is_critical_only },
         password: SecretBytes::new(&record.password[..]),
     })
+}
+
+pub(crate) fn mute(mute: &Mute) -> v1::MuteRecord {
+    v1::MuteRecord { key: mute.key.clone(), until_ns: mute.until.0, is_critical: mute.is_critical }
+}
+
+pub(crate) fn read_mute(record: &v1::MuteRecord) -> Mute {
+    Mute {
+        key: record.key.clone(),
+        until: Timestamp(record.until_ns),
+        is_critical: record.is_critical,
+    }
 }
 
 impl From<&Channel> for v1::AlertChannel {

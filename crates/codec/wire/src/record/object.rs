@@ -140,6 +140,7 @@ fn read_service(
 fn cluster(cluster: &Cluster) -> v1::ClusterRecord {
     v1::ClusterRecord {
         cluster: Some(cluster.into()),
+        mutes: cluster.mutes.iter().map(access::mute).collect(),
         keep_logs_secs: cluster.kept_logs.age.as_secs(),
         keep_logs_bytes: cluster.kept_logs.bytes,
         log_keepers: cluster.kept_logs.keepers.iter().map(ToString::to_string).collect(),
@@ -163,6 +164,7 @@ fn read_cluster(record: v1::ClusterRecord) -> Result<Cluster> {
     let encryption = encryption.map_err(|_| RecordError::Unknown("traffic_encryption"))?;
     let keeper = |id: &String| id.parse().map_err(|_| RecordError::Unknown("log_keepers"));
     Ok(Cluster {
+        mutes: record.mutes.iter().map(access::read_mute).collect(),
         kept_logs: types::kept_logs::KeptLogs {
             age: std::time::Duration::from_secs(record.keep_logs_secs),
             bytes: record.keep_logs_bytes,

@@ -195,6 +195,7 @@ impl Gen {
             remove_down_nodes_after: None,
             traffic_encryption: types::data_path::TrafficEncryption::Off,
             kept_logs: types::kept_logs::KeptLogs::default(),
+            mutes: Vec::new(),
             traffic_key_generation: 0,
         }
     }

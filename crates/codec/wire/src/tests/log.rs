@@ -29,6 +29,11 @@ fn object(g: &mut Gen) -> Object {
             cluster.keep_images = g.pick(&[false, true]);
             let week = std::time::Duration::from_secs(604_800);
             cluster.remove_down_nodes_after = g.pick(&[None, Some(week)]);
+            cluster.mutes = vec![types::webhook::Mute {
+                key: "node-down node n1".to_owned(),
+                until: types::Timestamp(7),
+                is_critical: true,
+            }];
             cluster.kept_logs = types::kept_logs::KeptLogs {
                 age: week,
                 bytes: g.pick(&[0, 1 << 30]),

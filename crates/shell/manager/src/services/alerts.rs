@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use control::image::newer::ImageChecks;
 use monitoring::counters::Counters;
 use monitoring::filters;
+use monitoring::mutes;
 use monitoring::notifier::{PROBLEMS_MAX, Report};
 use monitoring::problems;
 use monitoring::problems::Managers;
@@ -167,7 +168,33 @@ impl rpc::v1::alerts_server::Alerts for Alerts {
         let omitted =
             u32::try_from(problems.len().saturating_sub(PROBLEMS_MAX)).unwrap_or(u32::MAX);
         problems.truncate(PROBLEMS_MAX);
-        Ok(Response::new(pb::ListProblemsResponse { problems, omitted }))
+
+        let state = self.store.state();
+        let muted = |problem: &pb::Problem| {
+            let remaining = mutes::remaining(&state, problem, clock::now())?;
+            Some((problems::key(problem), remaining.as_secs()))
+        };
+        let muted_secs = problems.iter().filter_map(muted).collect();
+        Ok(Response::new(pb::ListProblemsResponse { problems, omitted, muted_secs }))
+    }
+
+    async fn mute_problem(
+        &self,
+        request: Request<pb::MuteProblemRequest>,
+    ) -> Reply<pb::MuteResponse> {
+        let open = self.problems();
+        let mute = |draft: &mut _| mutes::mute(draft, request.get_ref(), &open, clock::now());
+        let key = self.control.edit(mute).await?.into_inner();
+        Ok(Response::new(pb::MuteResponse { key }))
+    }
+
+    async fn unmute_problem(
+        &self,
+        request: Request<pb::UnmuteProblemRequest>,
+    ) -> Reply<pb::MuteResponse> {
+        let unmute = |draft: &mut _| mutes::unmute(draft, &request.get_ref().problem, clock::now());
+        let key = self.control.edit(unmute).await?.into_inner();
+        Ok(Response::new(pb::MuteResponse { key }))
     }
 
     async fn list_newer_images(
@@ -205,7 +232,7 @@ impl rpc::v1::alerts_server::Alerts for Alerts {
         let state = self.control.read().await?;
         let webhook = webhook::find(&state, &request.get_ref().name).or_status()?;
 
-        let mut current = filters::select(&state, webhook, &self.problems());
+        let mut current = filters::select(&state, webhook, &self.problems(), clock::now());
         current.truncate(PROBLEMS_MAX);
         let report = Report::of_all(current);
         let message = message::Message::new(&state, self.node_id, &report);

@@ -13,7 +13,7 @@ use monitoring::filters;
 use monitoring::notifier::{Notifier, PROBLEMS_MAX, Report, Role};
 use monitoring::webhook;
 use monitoring::webhook::Failures;
-use replicated_store::clock::MonotonicClock;
+use replicated_store::clock::{self, MonotonicClock};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -125,7 +125,8 @@ impl Sender {
     }
 
     async fn report_changes(&mut self, webhook: &Webhook, sample: &Sample) {
-        let mut problems = filters::select(&self.alerts.store.state(), webhook, &sample.problems);
+        let mut problems =
+            filters::select(&self.alerts.store.state(), webhook, &sample.problems, clock::now());
         problems.truncate(PROBLEMS_MAX);
 
         let now = self.clock.now();
