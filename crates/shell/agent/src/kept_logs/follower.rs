@@ -30,6 +30,9 @@ const BATCH_DELAY: Duration = Duration::from_secs(1);
 /// How often a silent task checks for a missing keeper, and for a clock that was set back.
 const IDLE_CHECK_PERIOD: Duration = Duration::from_secs(30);
 
+/// A silent log is examined after 1, 2, 4 and 8 idle checks, and then after each this many.
+const IDLE_CHECKS_PER_PROBE_MAX: u32 = 16;
+
 /// For how long the engine may take to end the log of a task that has ended.
 const END_GRACE: Duration = Duration::from_millis(250);
 
@@ -63,6 +66,21 @@ pub(super) struct Follower {
 struct Target {
     link: Arc<Link>,
     batcher: Batcher,
+}
+
+/// The time in which a followed log has delivered nothing.
+struct Silence {
+    /// The time of the last line.
+    since: Timestamp,
+    checks: u32,
+}
+
+impl Silence {
+    /// Counts an idle check, and returns whether to ask the engine for missed lines.
+    fn is_probe_due(&mut self) -> bool {
+        self.checks += 1;
+        self.checks.is_power_of_two() || self.checks.is_multiple_of(IDLE_CHECKS_PER_PROBE_MAX)
+    }
 }
 
 #[derive(PartialEq, Eq)]
@@ -218,11 +236,19 @@ impl Follower {
         let mut timer = std::pin::pin!(sleep(BATCH_DELAY));
         let mut is_idle = false;
         let mut has_ended = false;
+        let mut silence = Silence { since: options.since, checks: 0 };
+        let mut is_catching_up = false;
 
         while !targets.is_empty() {
             tokio::select! {
                 line = stream.next() => {
-                    let Some(line) = line.transpose()? else { return Ok(PassEnd::Complete) };
+                    let Some(line) = line.transpose()? else {
+                        if is_catching_up {
+                            break;
+                        }
+                        return Ok(PassEnd::Complete);
+                    };
+                    silence = Silence { since: silence.since.max(line.timestamp), checks: 0 };
                     for Target { batcher, .. } in targets.iter_mut() {
                         batcher.push(line.timestamp.0, line.output == Output::Stderr, &line.data);
                     }
@@ -241,6 +267,15 @@ impl Follower {
                     if has_ended || hides_new_lines || (options.follow && has_new_keeper) {
                         break;
                     }
+
+                    let is_followed = options.follow && options.tail.is_none() && !is_catching_up;
+                    if is_idle
+                        && is_followed
+                        && silence.is_probe_due()
+                        && let Some(missed) = Box::pin(self.missed_lines(silence.since)).await
+                    {
+                        (stream, is_catching_up) = (missed, true);
+                    }
                     is_idle = true;
                     timer.as_mut().reset(Instant::now() + IDLE_CHECK_PERIOD);
                 }
@@ -255,6 +290,25 @@ impl Follower {
             }
         }
         Ok(PassEnd::Interrupted)
+    }
+
+    /// Returns the lines after `last` that a followed log has not delivered. The engine keeps that
+    /// stream open and silent once its file has been truncated.
+    async fn missed_lines(&self, last: Timestamp) -> Option<LogStream> {
+        let probe = async {
+            // Reading by time scans the whole log, so the last line is asked for first.
+            let tail = LogOptions { tail: Some(1), ..LogOptions::default() };
+            let newest = self.executor.logs(self.task, tail).await.ok()?.next().await;
+            if matches!(newest, Some(Ok(line)) if line.timestamp <= last) {
+                return None;
+            }
+
+            let since = Timestamp(last.0.saturating_add(1));
+            let later = LogOptions { since, ..LogOptions::default() };
+            self.executor.logs(self.task, later.clone()).await.ok()?.next().await?.ok()?;
+            self.executor.logs(self.task, later).await.ok()
+        };
+        timeout(IDLE_CHECK_PERIOD, probe).await.ok()?
     }
 
     /// Sends each keeper its batch, and drops those that fail.
