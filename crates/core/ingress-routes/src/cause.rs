@@ -39,10 +39,12 @@ pub enum Cause {
     ServerForbidden,
     /// The route's stack is in maintenance.
     Maintenance,
+    /// The client left after a long wait, in which the task answered no request.
+    NoResponse,
 }
 
 impl Cause {
-    const ALL: [Self; 17] = [
+    const ALL: [Self; 18] = [
         Self::NoTask,
         Self::NotAccepting,
         Self::TaskUnreachable,
@@ -60,6 +62,7 @@ impl Cause {
         Self::ServerUntrusted,
         Self::ServerForbidden,
         Self::Maintenance,
+        Self::NoResponse,
     ];
 
     /// Returns the cause with this code, or `None` if it is of a later release.
@@ -87,6 +90,7 @@ impl Cause {
             Self::ServerUntrusted => "server-untrusted",
             Self::ServerForbidden => "server-forbidden",
             Self::Maintenance => "maintenance",
+            Self::NoResponse => "no-response",
         }
     }
 
@@ -116,6 +120,9 @@ impl Cause {
                 "the route's URL leads to a port of the cluster or to a link-local address"
             }
             Self::Maintenance => "the stack is in maintenance",
+            Self::NoResponse => {
+                "visitors left after a long wait, in which the task answered nothing"
+            }
         }
     }
 
@@ -135,6 +142,7 @@ impl Cause {
             | Self::NotHttp2 => Failure::Unsent,
             Self::ConnectionClosed
             | Self::NodeLost
+            | Self::NoResponse
             | Self::ServerUnreachable
             | Self::InvalidResponse
             | Self::UnexpectedUpgrade

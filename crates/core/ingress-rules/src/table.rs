@@ -287,6 +287,7 @@ fn entry_route(state: &State, served: &Served<'_>) -> ingress_routes::Route {
             stack: stack.map(|stack| stack.annotations.name.clone()),
             weight: route.weight,
             is_sticky: route.sticky,
+            has_long_polls: route.long_poll,
             may_sleep: (service.spec.options.autoscale).is_some_and(|policy| policy.min == 0),
             is_updating: is_updating(service),
             has_error_limit: service.spec.options.error_margin > 0,

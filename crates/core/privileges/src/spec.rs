@@ -198,6 +198,7 @@ pub(super) fn route(state: &State, stack: &Stack, route: &Route) -> Verdict {
         challenge: _,
         weight: _,
         sticky: _,
+        long_poll: _,
         tls: _,
         scheme: _,
         rule: _,

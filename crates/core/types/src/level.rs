@@ -208,6 +208,9 @@ pub const ALERT_FILTERS: u32 = 6;
 /// The cluster stores which problems are muted.
 pub const MUTES: u32 = 6;
 
+/// A route may say that its tasks hold requests on purpose.
+pub const LONG_POLLS: u32 = 6;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = 6;
 

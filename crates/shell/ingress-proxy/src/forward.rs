@@ -17,12 +17,13 @@ use ingress_routes::retry::{Attempts, Failure};
 use ingress_routes::{Cause, Miss, Owner, Route, header_name, path};
 use tokio::time::{Instant, timeout};
 
+use crate::abandonment::{Unserved, Watch};
 use crate::body::{Body, Payload, plain};
 use crate::ejection;
 use crate::h2_pool::StreamSlot;
 use crate::headers;
 use crate::limits::{UPDATE_WAIT_TIMEOUT, WAIT_TIMEOUT, WAKE_TIMEOUT};
-use crate::load_balancer::{self, Basis, ServiceRoute};
+use crate::load_balancer::{self, Basis, Choice, ServiceRoute};
 use crate::local::Lease;
 use crate::metrics::MeterGuard;
 use crate::relay::{StreamEnd, relay};
@@ -235,6 +236,7 @@ async fn try_once(
     // Without a task to try, wait for the next table, and then try all tasks again.
     let Some(endpoint) = choice.endpoint else {
         let since = progress.waiting_since.get_or_insert_with(Instant::now);
+        record.unserved = Some(Unserved { since: *since, cause: Cause::NoTask });
         let permit = pool.waiting.try_acquire();
         if permit.is_err() || since.elapsed() >= wait_timeout(&route.owner) {
             record.cause.get_or_insert(Cause::NoTask);
@@ -247,7 +249,17 @@ async fn try_once(
     };
 
     record.set_task(&endpoint.task);
-    let failure = match attempt(proxy, route, endpoint, open, exchange).await {
+    record.unserved = None;
+
+    // A task may be waiting for the rest of a streamed body, which is up to the client.
+    let must_answer = !route.owner.has_long_polls && matches!(exchange.payload, Payload::Whole(_));
+    let watch = must_answer
+        .then_some(&mut record.unserved)
+        .map(|verdict| Watch::begin(&endpoint.load, open.since, verdict));
+    let outcome = attempt(proxy, route, endpoint, open, exchange).await;
+    watch.into_iter().for_each(Watch::end);
+
+    let failure = match outcome {
         Ok(mut response) => {
             let is_error = response.status().is_server_error();
             endpoint.load.record_response(is_error);
@@ -267,21 +279,25 @@ async fn try_once(
         Err(cause) => record.cause.insert(cause).failure(),
     };
 
-    // A broken request may be the client's fault, which must not count against the task.
-    match failure {
-        Failure::Unsent => endpoint.load.fail(),
-        Failure::Broken if matches!(exchange.payload, Payload::Whole(_)) => {
-            endpoint.load.record_response(true);
-            ejection::record_failure(choice.service, endpoint, choice.basis);
-        }
-        Failure::Broken => {}
-    }
-
+    count_failure(failure, &choice, endpoint, &exchange.payload);
     progress.tried.push(endpoint.task.clone());
     let method = exchange.head.method.as_str();
     let can_resend_body = exchange.payload.reclaim();
     let may_retry = progress.attempts.may_retry(failure, method, can_resend_body);
     (!may_retry).then(|| plain(StatusCode::BAD_GATEWAY, "the task did not answer\n"))
+}
+
+/// Counts a failed attempt against its task.
+fn count_failure(failure: Failure, choice: &Choice<'_>, endpoint: &Endpoint, payload: &Payload) {
+    // A broken request may be the client's fault, which must not count against the task.
+    match failure {
+        Failure::Unsent => endpoint.load.fail(),
+        Failure::Broken if matches!(payload, Payload::Whole(_)) => {
+            endpoint.load.record_response(true);
+            ejection::record_failure(choice.service, endpoint, choice.basis);
+        }
+        Failure::Broken => {}
+    }
 }
 
 /// Sets the cookie that sends the client's next requests to the same task.

@@ -13,6 +13,7 @@
 //! request makes a *hop* to that node's proxy. The *table* is the routing configuration from the
 //! leader. A *retired* proxy accepts no connections, and exits when its open ones have ended.
 
+mod abandonment;
 mod access_log;
 mod activity;
 mod body;

@@ -107,7 +107,11 @@ struct MeterState {
 }
 
 /// Counts a request as open on its route until it is dropped.
-pub(crate) struct MeterGuard(Arc<Mutex<MeterState>>);
+pub(crate) struct MeterGuard {
+    reading: Arc<Mutex<MeterState>>,
+    /// When it was opened.
+    pub(crate) since: Instant,
+}
 
 fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
@@ -147,10 +151,10 @@ impl Meter {
 
     pub(crate) fn open(&self) -> MeterGuard {
         let mut reading = lock(&self.reading);
-        reading.accumulate();
+        let since = reading.accumulate();
         reading.open += 1;
         reading.counts.begun += 1;
-        MeterGuard(self.reading.clone())
+        MeterGuard { reading: self.reading.clone(), since }
     }
 
     pub(crate) fn record_response(&self, status: u16, wait: Duration, cause: Option<Cause>) {
@@ -190,7 +194,7 @@ impl Meter {
 
 impl Drop for MeterGuard {
     fn drop(&mut self) {
-        let mut reading = lock(&self.0);
+        let mut reading = lock(&self.reading);
         reading.accumulate();
         reading.open -= 1;
     }

@@ -10,12 +10,16 @@ use ingress_routes::{Cause, Entry};
 use serde::Serialize;
 use tokio::time::Instant;
 
+use crate::abandonment::Unserved;
 use crate::limits::LOG_FIELD_BYTES_MAX;
 use crate::metrics::Meter;
 use crate::state::Proxy;
 
 /// The status that nginx logs for a client that disconnects before the response.
 const STATUS_ABANDONED: u16 = 499;
+
+/// The metrics count a request that was abandoned after a long wait like a gateway timeout.
+const STATUS_UNSERVED: u16 = 504;
 
 /// Records a request on drop, so that it also counts if the client disconnects.
 pub(crate) struct RequestRecord<'a> {
@@ -29,6 +33,8 @@ pub(crate) struct RequestRecord<'a> {
     task: String,
     /// Why the request has no response from a task.
     pub(crate) cause: Option<Cause>,
+    /// The wait that makes the request a failure if the client leaves.
+    pub(crate) unserved: Option<Unserved>,
 }
 
 /// The request's fields in the access log. The query is omitted, since it often holds tokens.
@@ -98,6 +104,7 @@ impl<'a> RequestRecord<'a> {
             meter: None,
             task: String::new(),
             cause: None,
+            unserved: None,
         }
     }
 
@@ -118,7 +125,10 @@ impl Drop for RequestRecord<'_> {
     fn drop(&mut self) {
         let meter = self.meter.as_ref().unwrap_or(&self.proxy.unmatched);
         let wait = self.since.elapsed();
-        meter.record_response(self.status, wait, self.cause);
+        let unserved = self.unserved.filter(|_| self.status == STATUS_ABANDONED);
+        let failure = unserved.and_then(|unserved| unserved.failure(self.since + wait));
+        let cause = failure.or(self.cause);
+        meter.record_response(failure.map_or(self.status, |_| STATUS_UNSERVED), wait, cause);
 
         let Some(fields) = &self.fields else { return };
         let line = Line {
@@ -128,7 +138,7 @@ impl Drop for RequestRecord<'_> {
             route: &meter.route,
             service: &meter.owner.name,
             task: &self.task,
-            error: self.cause.map(Cause::code),
+            error: cause.map(Cause::code),
         };
         if let Ok(line) = serde_json::to_string(&line) {
             self.proxy.log.push(&line);

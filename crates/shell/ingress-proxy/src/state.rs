@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -130,6 +130,8 @@ pub(crate) struct Load {
     cooldown: Deadline,
     /// The numbers of responses and errors since the last collection.
     outcomes: Mutex<(u64, u64)>,
+    /// The number of all responses. It is written only while `outcomes` is locked.
+    answers: AtomicU64,
 }
 
 /// Counts a request as open on its task until it is dropped.
@@ -149,6 +151,11 @@ impl Load {
         let (responses, errors) = &mut *lock(&self.outcomes);
         *responses += 1;
         *errors += u64::from(is_error);
+        self.answers.store(self.answers().wrapping_add(1), Ordering::Relaxed);
+    }
+
+    pub(crate) fn answers(&self) -> u64 {
+        self.answers.load(Ordering::Relaxed)
     }
 
     /// Makes the load balancer avoid this task for [`FAILURE_COOLDOWN`].

@@ -55,7 +55,7 @@ fn text(item: &Field<'_>) -> Result<String> {
     let mut pairs = Vec::new();
     for (key, value) in item.map()? {
         let values = match key {
-            "strip" | "sticky" => vec![value.boolean()?.to_string()],
+            "strip" | "sticky" | "long-poll" => vec![value.boolean()?.to_string()],
             _ if MIDDLEWARES.contains(&key) && *value.value == false => Vec::new(),
             "request-header" | "response-header" => headers(&value)?,
             _ if value.is_null() && MIDDLEWARES.contains(&key) => vec![String::new()],

@@ -33,7 +33,7 @@ const WEIGHT_MAX: u16 = 1_000;
 
 /// The keys other than those of middleware, for errors.
 const KEYS: &str = "host, path, port, protocol, scheme, match, priority, strip, check, drain, \
-                    certificate, challenge, redirect, weight, sticky";
+                    certificate, challenge, redirect, weight, sticky, long-poll";
 
 /// The schemes over which a route is served.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -89,6 +89,8 @@ pub struct Route {
     pub weight: Option<u16>,
     /// Whether a cookie keeps a client with one task.
     pub sticky: bool,
+    /// Whether the tasks hold requests on purpose, so that an abandoned one is no failure.
+    pub long_poll: bool,
     /// Whether the tasks speak HTTPS.
     pub tls: bool,
     /// The schemes that clients may use.
@@ -178,6 +180,10 @@ impl Route {
     /// Returns the feature level that the route's keys need, with their name in errors, if it is
     /// above that of routes.
     pub fn level(&self) -> Option<(u32, &'static str)> {
+        if self.long_poll {
+            return Some((level::LONG_POLLS, "a route with long-poll"));
+        }
+
         let is_new =
             |key: &str| key == USERS_SECRET || [URL, ERROR_PAGE].contains(&middleware::kind(key));
         if self.middlewares.iter().any(|(key, _)| is_new(key)) {
@@ -257,6 +263,9 @@ impl Route {
                 self.weight = Some(weight.ok_or_else(invalid)?);
             }
             "sticky" => self.sticky = value.parse().map_err(|_| "sticky must be true or false")?,
+            "long-poll" => {
+                self.long_poll = value.parse().map_err(|_| "long-poll must be true or false")?;
+            }
             _ => self.set_extended(key, value)?,
         }
         Ok(())
@@ -366,7 +375,9 @@ impl FromStr for Route {
             match value {
                 Some(value) => route.set(key, &value)?,
                 None if at == 0 => route.set_short(key)?,
-                None if ["strip", "sticky"].contains(&key) => route.set(key, "true")?,
+                None if ["strip", "sticky", "long-poll"].contains(&key) => {
+                    route.set(key, "true")?
+                }
                 None => route.set(key, "")?,
             }
         }
@@ -396,6 +407,7 @@ impl Route {
             ("challenge", self.challenge.map(|c| c.name().to_owned())),
             ("weight", self.weight.map(|weight| weight.to_string())),
             ("sticky", self.sticky.then(|| "true".to_owned())),
+            ("long-poll", self.long_poll.then(|| "true".to_owned())),
         ];
 
         let present = fields.into_iter().filter_map(|(key, value)| Some((key, value?)));

@@ -66,3 +66,10 @@ fn accepted_values_round_trip() {
     }
     assert!(accepted > 100, "{accepted}");
 }
+
+#[test]
+fn long_poll_is_read_back_and_needs_its_level() {
+    let route: Route = "a.test/events:80,long-poll".parse().unwrap();
+    assert!(route.to_string().parse::<Route>().unwrap().long_poll);
+    assert_eq!(route.level().unwrap().0, crate::level::LONG_POLLS);
+}
