@@ -7,6 +7,7 @@ mod advice;
 mod alert_channels;
 mod alert_failures;
 mod alert_inbox;
+mod alert_mutes;
 mod alerts;
 mod apt;
 mod audit;
