@@ -131,9 +131,9 @@ stage_reboot() {
     ((${largest:-$volume_kib} < volume_kib / 4)) || miss "the replicated volume had no partial resync"
 }
 
-# The machines reach no mirror. They get a package whose upgrade restarts the engine, as that of
-# docker.io does, and asks for a reboot on m1. There it also restarts the daemon, as needrestart does,
-# which locks the manager that swarmctl is connected to.
+# The machines reach no mirror. They get a package whose upgrade replaces the engine's program and
+# leaves the old one running, as that of docker.io does. On m1 it asks for a reboot, and restarts the
+# daemon, as the package swarmd does, which locks the manager that swarmctl is connected to.
 offer_upgrade() {
     on "$1" bash -e <<'END'
 mkdir -p /srv/repo/package/DEBIAN && cd /srv/repo
@@ -142,7 +142,8 @@ build() {
     dpkg-deb --build package patch.deb
 }
 build 1 && dpkg -i patch.deb
-printf '%s\n' '#!/bin/sh' 'systemctl restart docker' '[ "$(hostname)" = m1 ] || exit 0' \
+printf '%s\n' '#!/bin/sh' 'dockerd=$(command -v dockerd)' 'cp "$dockerd" "$dockerd.new"' \
+    'mv "$dockerd.new" "$dockerd"' '[ "$(hostname)" = m1 ] || exit 0' \
     'systemctl restart swarmd' 'touch /run/reboot-required' >package/DEBIAN/postinst
 chmod 755 package/DEBIAN/postinst
 build 2
@@ -160,6 +161,8 @@ stage_patch() {
 
     under_load ctl machine patch --all
     [[ $(on_each dpkg-query -W engine-patch | grep -c '2$') == 3 ]] || die "a machine was not upgraded"
+    # shellcheck disable=SC2016 # The machines expand it.
+    [[ $(on_each 'readlink /proc/$(cat /run/docker.pid)/exe') != *deleted* ]] || die "an old engine still runs"
     [[ $(comm -12 <(echo "$before") <(boot_ids) | wc -l) == 2 ]] || miss "only m1 needed a reboot"
 }
 

@@ -383,11 +383,33 @@ step_unlock() {
     [[ $(swarmd status 2>&1) != *locked* ]] || echo "$key" | swarmctl cluster unlock
 }
 
-# Debian creates the file only if unattended-upgrades is installed, so kernels are checked too.
+uses_old_library() { grep -qsE '[.]so([.;][^/]*)? [(]deleted[)]$' "/proc/$1/maps"; }
+
+# Whether the engine or containerd runs a program or a library that an upgrade has replaced.
+has_old_engine() {
+    local pid
+    for pid in $(cat /run/docker.pid 2>/dev/null) $(has_systemd && systemctl show -p MainPID --value containerd); do
+        if [[ $(readlink "/proc/$pid/exe") == *' (deleted)' ]] || uses_old_library "$pid"; then return 0; fi
+    done
+    return 1
+}
+
+# The package docker.io does not restart the engine. If a restart does not help, a reboot does.
+renew_engine() {
+    local units=(docker.service)
+    if has_systemd && has_old_engine; then
+        ! systemctl -q is-active containerd.service || units+=(containerd.service)
+        (quietly systemctl restart "${units[@]}") || die "the upgraded engine does not start" "$1"
+    fi
+    ! has_old_engine || say reboot
+}
+
+# Debian creates the file only if unattended-upgrades is installed, so kernels and the daemon's
+# libraries are checked too.
 reboot_facts() {
     local booted
     booted=$(sed -n 's/^btime //p' /proc/stat)
-    if [ -e /run/reboot-required ] ||
+    if [ -e /run/reboot-required ] || uses_old_library "$(daemon_pid)" ||
         [ "$(find /boot -maxdepth 1 -name 'vmlinu[xz]-*' -newerct "@$booted" 2>/dev/null)" ] ||
         { ! has apt-get && [[ $(dnf needs-restarting -r 2>&1) == *'Reboot is required'* ]]; }; then
         say reboot
@@ -407,6 +429,8 @@ step_download() {
     else
         die "the machine has neither apt-get nor dnf" "hint: upgrade its packages yourself"
     fi
+    # An earlier upgrade that the engine does not use yet needs a turn too.
+    ! has_old_engine || say upgrades
     reboot_facts
 }
 
@@ -419,6 +443,7 @@ step_patch() {
     else
         (quietly dnf -y upgrade </dev/null) || die "$hint"
     fi
+    renew_engine "$hint"
     reboot_facts
 }
 
