@@ -142,6 +142,10 @@ install_node() {
     if [ -e "$work/usr/share/doc/swarmd/swarmd.logrotate" ] && [ ! -e "$root/etc/logrotate.d/swarmd" ]; then
         put "$work/usr/share/doc/swarmd/swarmd.logrotate" "$root/etc/logrotate.d/swarmd"
     fi
+    # Archives before 0.6.0 lack this file.
+    if [ -e "$work/usr/share/doc/swarmd/swarmd.needrestart" ] && [ ! -e "$root/etc/needrestart/conf.d/swarmd.conf" ]; then
+        put "$work/usr/share/doc/swarmd/swarmd.needrestart" "$root/etc/needrestart/conf.d/swarmd.conf"
+    fi
     remember_url "$root/usr"
     echo "Installed swarmd and $version in $root/usr/bin."
     [ -z "$root" ] || return 0

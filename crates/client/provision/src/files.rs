@@ -26,7 +26,7 @@ enum Kind {
 }
 
 /// The files to install, at the same paths as in the packages.
-pub(crate) static FILES: [File; 7] = [
+pub(crate) static FILES: [File; 8] = [
     File {
         path: "/usr/lib/systemd/system/swarmd-driver.socket",
         content: include_str!("../../../../packaging/swarmd-driver.socket"),
@@ -50,6 +50,12 @@ pub(crate) static FILES: [File; 7] = [
     File {
         path: "/etc/default/swarmd",
         content: include_str!("../../../../packaging/swarmd.default"),
+        kind: Kind::Settings,
+    },
+    // needrestart may be installed later, so every machine gets this.
+    File {
+        path: "/etc/needrestart/conf.d/swarmd.conf",
+        content: include_str!("../../../../packaging/swarmd.needrestart"),
         kind: Kind::Settings,
     },
     File {

@@ -85,6 +85,7 @@ fn a_bare_machine_gets_everything_before_it_joins() {
         "install /usr/lib/systemd/system/system.slice.d/10-swarmd.conf",
         "install /usr/lib/systemd/system/swarmd.service",
         "install /etc/default/swarmd",
+        "install /etc/needrestart/conf.d/swarmd.conf",
         "install /etc/ufw/applications.d/swarmd",
         "install restic",
         "install drbd-utils",
@@ -118,6 +119,14 @@ fn the_files_of_a_package_and_edited_settings_are_never_overwritten() {
     let mut facts = node();
     facts.checksums.insert("/etc/default/swarmd".into(), "edited".into());
     assert!(step_descriptions(&facts, &source(1), UPGRADE).is_empty());
+}
+
+#[test]
+fn an_upgrade_keeps_needrestart_from_restarting_the_daemon() {
+    let path = "/etc/needrestart/conf.d/swarmd.conf";
+    let mut facts = node();
+    facts.checksums.remove(path);
+    assert!(step_descriptions(&facts, &source(2), UPGRADE).contains(&format!("install {path}")));
 }
 
 #[test]
