@@ -125,6 +125,9 @@ pub(super) fn exclusion(
              machine, and restart swarmd",
         ));
     }
+    if let Some(refusal) = node.reboot.report.kernel_refusal() {
+        return Some(refusal);
+    }
     if returns_locked(state, node) && !run.options.allows_locked {
         return Some(Refusal::new(
             "autolock is on, so this manager would come back locked",

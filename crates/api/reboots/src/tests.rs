@@ -482,6 +482,32 @@ fn a_window_spares_managers_that_are_locked_or_indispensable() {
 }
 
 #[test]
+fn a_node_whose_next_kernel_lacks_drbd_is_skipped() {
+    let mut world = World::new();
+    world.start(&[1, 2]);
+    world.report(1, |report| report.kernel_without_drbd = "7.1".into());
+    assert_eq!(world.finish(), [2]);
+    assert!(world.run().finished[0].skipped.contains("kernel 7.1 lacks DRBD 8.4"));
+}
+
+#[test]
+fn a_kernel_without_drbd_that_a_patch_installs_is_not_booted() {
+    let mut world = World::new();
+    world.deploy("db", with_volume);
+    world.start_with(&[1], |request| request.patch = true);
+    world.reach(Step::Patch);
+
+    world.report(1, |report| report.kernel_without_drbd = "7.1".into());
+    let request = pb::ReportPatchRequest {
+        started_at_ns: world.run().started_at.0,
+        progress: Progress::NeedsReboot.into(),
+    };
+    world.cluster.write(|draft, _| super::report_patch(draft, &request)).unwrap();
+    assert!(world.finish().is_empty());
+    assert_eq!(world.running("db"), 1);
+}
+
+#[test]
 fn tasks_return_however_a_patch_ends() {
     for progress in [Progress::Done, Progress::NeedsReboot, Progress::Failed, Progress::Working] {
         let mut world = World::new();

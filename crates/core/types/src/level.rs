@@ -211,6 +211,9 @@ pub const MUTES: u32 = 6;
 /// A route may say that its tasks hold requests on purpose.
 pub const LONG_POLLS: u32 = 6;
 
+/// A node's report about reboots names a kernel that replicated volumes cannot use.
+pub const NEXT_KERNELS: u32 = 6;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = 6;
 

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{Availability, Node, NodeId, ServiceId, Timestamp};
+use crate::{Availability, Node, NodeId, Refusal, ServiceId, Timestamp};
 
 /// What a node reports about its machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -20,9 +20,22 @@ pub struct Report {
     pub has_automatic_reboot: bool,
     /// Why the ordered reboot has failed, or empty.
     pub error: String,
+    /// The release of the kernel that would boot, if replicated volumes would stop working with it.
+    pub kernel_without_drbd: String,
 }
 
 impl Report {
+    /// Returns why the machine must not boot its newest kernel.
+    pub fn kernel_refusal(&self) -> Option<Refusal> {
+        let kernel = &self.kernel_without_drbd;
+        (!kernel.is_empty()).then(|| {
+            Refusal::new(
+                format!("its next kernel {kernel} lacks DRBD 8.4, which replicated volumes need"),
+                "install that kernel's module, or remove drbd-dkms or that kernel",
+            )
+        })
+    }
+
     /// Returns whether the machine is known to have booted since it had this boot ID.
     pub fn follows_boot(&self, boot_id: &str) -> bool {
         !boot_id.is_empty() && !self.boot_id.is_empty() && self.boot_id != boot_id

@@ -119,8 +119,13 @@ pub(crate) async fn check_module(programs: &Programs) -> Result<()> {
     Ok(())
 }
 
+/// Returns whether replicated volumes work with this version of the kernel's module.
+pub fn is_supported_version(version: &str) -> bool {
+    version.starts_with("8.4.")
+}
+
 fn check_version(version: &str) -> Result<()> {
-    if version.starts_with("8.4.") {
+    if is_supported_version(version) {
         Ok(())
     } else {
         Err(format!(

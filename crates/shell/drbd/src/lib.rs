@@ -38,6 +38,7 @@ mod support;
 mod testing;
 mod volumes;
 
+pub use device::is_supported_version;
 pub use driver::{Config, run};
 pub use leave::{StoredCopy, release_copies, stored_copies};
 pub use support::obstacle;

@@ -22,6 +22,7 @@ mod ingress;
 mod keep_alive;
 mod leave;
 mod machine_health;
+mod next_kernel;
 mod node;
 mod not_ready;
 mod observability;

@@ -20,6 +20,7 @@ use tonic::{Code, Status};
 use types::reboot::Report;
 use wire::swarm::v1::RebootReport;
 
+use crate::next_kernel::NextKernel;
 use crate::session::{Session, with_each_session};
 
 /// How often the machine is examined.
@@ -76,9 +77,15 @@ async fn follow_orders(
     let mut client = RebootsClient::new(channel);
     let mut attempt = attempt.lock().await;
     let mut acknowledged = None;
+    let mut next_kernel = NextKernel::default();
 
     loop {
         let mut report = options.examine_machine();
+        // A kernel that is being installed has no modules yet.
+        if options.is_allowed && !report.is_installing {
+            let kernel = next_kernel.without_drbd(options.root()).await;
+            report.kernel_without_drbd = kernel.unwrap_or_default();
+        }
         if let Attempt::Failed(error) = &*attempt {
             report.error.clone_from(error);
         }
@@ -102,8 +109,7 @@ async fn follow_orders(
         if !is_ordered {
             *attempt = Attempt::None;
         } else if matches!(*attempt, Attempt::None) && !report.is_installing {
-            tracing::info!("rebooting the machine, as the cluster has ordered");
-            *attempt = options.reboot().await;
+            *attempt = options.reboot(&report).await;
         }
 
         acknowledged = Some(report);
@@ -113,8 +119,12 @@ async fn follow_orders(
 }
 
 impl RebootOptions {
+    fn root(&self) -> &Path {
+        self.simulated_root.as_deref().unwrap_or(Path::new("/"))
+    }
+
     fn examine_machine(&self) -> Report {
-        let root = self.simulated_root.as_deref().unwrap_or(Path::new("/"));
+        let root = self.root();
         let mut report = Report {
             is_required: root.join("run/reboot-required").exists(),
             has_automatic_reboot: has_automatic_reboot(&root.join("etc/apt/apt.conf.d")),
@@ -129,7 +139,13 @@ impl RebootOptions {
         report
     }
 
-    async fn reboot(&self) -> Attempt {
+    async fn reboot(&self, report: &Report) -> Attempt {
+        // The order may be older than the kernel, or come from a leader that ignores kernels.
+        if let Some(refusal) = report.kernel_refusal() {
+            return Attempt::Failed(refusal.cause);
+        }
+
+        tracing::info!("rebooting the machine, as the cluster has ordered");
         let mut systemctl = match &self.simulated_root {
             Some(root) => Command::new(root.join("bin/systemctl")),
             None => Command::new("systemctl"),
@@ -185,6 +201,16 @@ fn has_automatic_reboot(dir: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn an_order_to_boot_a_kernel_without_drbd_is_not_followed() {
+        let root = tempfile::tempdir().unwrap();
+        let options = RebootOptions { is_allowed: true, simulated_root: Some(root.path().into()) };
+        let report = Report { kernel_without_drbd: "7.1".into(), ..Report::default() };
+
+        let attempt = options.reboot(&report).await;
+        assert!(matches!(attempt, Attempt::Failed(cause) if cause.contains("lacks DRBD")));
+    }
 
     #[test]
     fn only_the_last_active_setting_of_automatic_reboots_counts() {

@@ -46,10 +46,12 @@ pub(super) fn evaluate(
 
     if !node.kernel_without_drbd.is_empty() {
         let kernel = &node.kernel_without_drbd;
-        let problem = format!("kernel {kernel} has no drbd module for replicated volumes");
+        let problem =
+            format!("kernel {kernel} has no drbd module of version 8.4 for replicated volumes");
         let fix = format!(
             "before the next reboot, install linux-modules-extra-{kernel}, and a metapackage such \
-             as linux-image-extra-virtual for later kernels"
+             as linux-image-extra-virtual for later kernels; if the module has another version, \
+             remove drbd-dkms or that kernel"
         );
         report.check(Check::Disks, name).fail(problem, &fix);
     }

@@ -29,16 +29,43 @@ impl v1::RebootStep {
 
 impl From<Report> for v1::RebootReport {
     fn from(report: Report) -> Self {
-        let Report { boot_id, is_required, is_installing, has_automatic_reboot, error } = report;
-        Self { boot_id, is_required, is_installing, has_automatic_reboot, error }
+        let Report {
+            boot_id,
+            is_required,
+            is_installing,
+            has_automatic_reboot,
+            error,
+            kernel_without_drbd,
+        } = report;
+        Self {
+            boot_id,
+            is_required,
+            is_installing,
+            has_automatic_reboot,
+            error,
+            kernel_without_drbd,
+        }
     }
 }
 
 impl From<v1::RebootReport> for Report {
     fn from(report: v1::RebootReport) -> Self {
-        let v1::RebootReport { boot_id, is_required, is_installing, has_automatic_reboot, error } =
-            report;
-        Self { boot_id, is_required, is_installing, has_automatic_reboot, error }
+        let v1::RebootReport {
+            boot_id,
+            is_required,
+            is_installing,
+            has_automatic_reboot,
+            error,
+            kernel_without_drbd,
+        } = report;
+        Self {
+            boot_id,
+            is_required,
+            is_installing,
+            has_automatic_reboot,
+            error,
+            kernel_without_drbd,
+        }
     }
 }
 

@@ -15,6 +15,7 @@ impl Gen {
                 is_installing: self.flip(),
                 has_automatic_reboot: self.flip(),
                 error: self.text(),
+                kernel_without_drbd: self.text(),
             },
             required_since: self.timestamp(),
             is_still_required: self.flip(),

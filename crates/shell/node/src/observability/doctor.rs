@@ -2,7 +2,6 @@
 //! needed.
 
 mod engine;
-mod kernels;
 mod machine;
 mod managers;
 mod survey;
@@ -21,6 +20,7 @@ use types::node::NodeDescription;
 use wire::swarm::v1 as pb;
 
 use crate::config::NodeConfig;
+use crate::next_kernel::NextKernel;
 
 /// The maximum number of addresses of each kind that one request probes.
 const TARGETS_MAX: usize = 64;
@@ -98,7 +98,9 @@ impl Doctor {
             kernel,
             network_problem: network_problem.unwrap_or_default(),
             firewall: machine::firewall().to_owned(),
-            kernel_without_drbd: kernels::newest_without_drbd(std::path::Path::new("/"))
+            kernel_without_drbd: NextKernel::default()
+                .without_drbd(std::path::Path::new("/"))
+                .await
                 .unwrap_or_default(),
             managers,
             peers,
