@@ -1,7 +1,10 @@
 //! A minimal HTTP/1.1 client for servers outside the cluster: ACME CAs, external CAs and webhooks.
 //!
-//! Each request opens its own connection. The client follows no redirects, uses no proxy and never
-//! retries. Callers set their own timeouts: dropping a request or a response closes the connection.
+//! Each request opens its own connection. The client follows no redirects, never retries, and uses
+//! a proxy only if asked to. Callers set their own timeouts: dropping a request or a response
+//! closes the connection.
+
+mod proxy;
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -18,6 +21,8 @@ use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+
+use crate::proxy::Proxy;
 
 /// An I/O, TLS or HTTP error. Its message never contains the request's path, which may be secret.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
@@ -49,6 +54,7 @@ pub fn system_roots() -> RootCertStore {
 #[derive(Clone)]
 pub struct Client {
     tls: Option<TlsConnector>,
+    proxy: Option<Arc<Proxy>>,
 }
 
 impl Client {
@@ -66,12 +72,19 @@ impl Client {
             None => builder.with_no_client_auth(),
         };
         let tls = Some(Arc::new(config).into());
-        Ok(Self { tls })
+        Ok(Self { tls, proxy: None })
     }
 
     /// Creates a client for unencrypted HTTP.
     pub fn plaintext() -> Self {
-        Self { tls: None }
+        Self { tls: None, proxy: None }
+    }
+
+    /// Makes the client honor `HTTPS_PROXY` and `NO_PROXY`. Unencrypted requests never use a proxy,
+    /// which could read their secrets.
+    #[must_use]
+    pub fn with_system_proxy(self) -> Self {
+        Self { proxy: Proxy::of_process(), ..self }
     }
 
     /// Sends a request to `server`, and returns when the response's headers have arrived. The
@@ -86,11 +99,16 @@ impl Client {
     ) -> Result<Response, Error> {
         request.headers_mut().insert(HOST, server.as_str().parse()?);
         let (host, port) = self.endpoint(server);
-        let tcp = TcpStream::connect((host, port)).await?;
         let Some(tls) = &self.tls else {
+            let tcp = TcpStream::connect((host, port)).await?;
             return exchange(tcp, request).await;
         };
+
         let name = ServerName::try_from(host.to_owned())?;
+        let tcp = match &self.proxy {
+            Some(proxy) => Box::pin(proxy.connect(host, port)).await?,
+            None => TcpStream::connect((host, port)).await?,
+        };
         let stream = Box::pin(tls.connect(name, tcp)).await?;
         Box::pin(exchange(stream, request)).await
     }

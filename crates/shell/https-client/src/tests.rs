@@ -11,6 +11,8 @@ use tokio_rustls::TlsAcceptor;
 
 use super::*;
 
+mod proxied;
+
 const OK_HEADERS: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\n";
 
 type PendingResponse = JoinHandle<Result<Response, Error>>;

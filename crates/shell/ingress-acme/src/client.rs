@@ -46,7 +46,9 @@ impl Client {
             return Err(Error::transient(why));
         }
         Ok(Self {
-            https: https_client::Client::https(roots, None).map_err(Error::transient)?,
+            https: https_client::Client::https(roots, None)
+                .map_err(Error::transient)?
+                .with_system_proxy(),
             retry_after: Arc::default(),
         })
     }

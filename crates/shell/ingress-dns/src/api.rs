@@ -48,7 +48,9 @@ impl Api {
                         "the leader has no root certificates; install the package ca-certificates",
                     ));
                 }
-                https_client::Client::https(roots, None).map_err(Error::of_zone)?
+                https_client::Client::https(roots, None)
+                    .map_err(Error::of_zone)?
+                    .with_system_proxy()
             }
         };
 

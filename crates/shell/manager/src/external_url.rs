@@ -165,7 +165,7 @@ impl Url {
             .body(body.into())?;
 
         let client = if self.is_tls {
-            Client::https(https_client::system_roots(), None)?
+            Client::https(https_client::system_roots(), None)?.with_system_proxy()
         } else {
             Client::plaintext()
         };
