@@ -93,19 +93,20 @@ impl Images {
         is_native.then_some(copy)
     }
 
-    /// Asks a registry for the digest of a tag, with the node's credentials if none are given.
+    /// Asks a registry for the digest of a tag, with the credentials in the same order as a pull.
     pub(crate) async fn resolve(
         &self,
         engine: &Engine,
         image: &str,
         login: &PullOptions,
     ) -> Result<Option<ResolvedImage>, ExecError> {
-        let own = if login.registry_auth.is_empty() {
-            self.own_login(image).await.ok().flatten()
-        } else {
-            None
-        };
-        resolve(engine, image, own.as_ref().unwrap_or(login)).await
+        if let Ok(Some(own)) = self.own_login(image).await {
+            let found = resolve(engine, image, &own).await;
+            if found.is_ok() || login.registry_auth.is_empty() {
+                return found;
+            }
+        }
+        resolve(engine, image, login).await
     }
 
     async fn own_login(&self, image: &str) -> Result<Option<PullOptions>, String> {

@@ -889,6 +889,36 @@ async fn a_tag_is_resolved_to_the_digest_and_the_platforms_that_the_registry_nam
 }
 
 #[tokio::test]
+async fn a_tag_is_resolved_with_the_login_of_the_node_before_that_of_the_service() {
+    let engine = StubEngine::open(|call| match call {
+        "GET /distribution/host:5000/app/json" => {
+            Some((200, r#"{"Descriptor": {"digest": "sha256:00"}, "Platforms": []}"#.to_owned()))
+        }
+        _ => Some((401, r#"{"message": "not logged in"}"#.to_owned())),
+    });
+    let file = tempfile::NamedTempFile::new().unwrap();
+    // The login is `node:token`.
+    std::fs::write(&file, r#"{"auths": {"host:5000": {"auth": "bm9kZTp0b2tlbg=="}}}"#).unwrap();
+    let node = TestNode::new();
+    let mut config = engine.config(&node);
+    config.registry_config = Some(file.path().into());
+    let executor = DockerExecutor::connect(config, &LazyPlane::default()).await.unwrap();
+
+    let json = r#"{"username":"service","password":"expired"}"#;
+    let login = PullOptions { registry_auth: URL_SAFE.encode(json) };
+    assert!(within(executor.resolve("host:5000/app", &login)).await.is_ok());
+    assert!(within(executor.resolve("host:5000/denied", &login)).await.is_err());
+
+    let user = |sent: String| {
+        let login: serde_json::Value =
+            serde_json::from_slice(&URL_SAFE.decode(sent).unwrap()).unwrap();
+        login["username"].as_str().unwrap().to_owned()
+    };
+    let users: Vec<_> = engine.logins().into_iter().map(user).collect();
+    assert_eq!(users, ["node", "node", "service"]);
+}
+
+#[tokio::test]
 async fn an_interrupted_pull_is_temporary() {
     let engine = StubEngine::open(|call| match call {
         "POST /images/create" => Some((HANGS_UP, String::new())),
