@@ -187,7 +187,7 @@ impl Consensus {
 
         let remaining_voters = self.membership.voters.iter().filter(|voter| **voter != id);
         let active = remaining_voters.clone().filter(|voter| self.is_active(**voter)).count();
-        let needed = types::quorum::majority(remaining_voters.count());
+        let needed = remaining_voters.count() / 2 + 1;
         if active < needed {
             return Err(ChangeRefused::BreaksQuorum { id, active, needed });
         }

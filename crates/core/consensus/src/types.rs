@@ -679,7 +679,7 @@ impl Persist {
 impl Membership {
     /// Voters that must agree: a majority.
     pub fn quorum(&self) -> usize {
-        types::quorum::majority(self.voters.len())
+        self.voters.len() / 2 + 1
     }
 
     /// The member that runs on a node.
