@@ -31,6 +31,16 @@ pub mod alerts_client {
             self.0.unary("/swarm.v1.Alerts/ListProblems", request.into_request())
         }
 
+        /// Both need feature level 6.
+        pub fn mute_problem(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::MuteProblemRequest>) -> Call<'_, wire::swarm::v1::MuteResponse> {
+            self.0.unary("/swarm.v1.Alerts/MuteProblem", request.into_request())
+        }
+
+        /// Calls `/swarm.v1.Alerts/UnmuteProblem`.
+        pub fn unmute_problem(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::UnmuteProblemRequest>) -> Call<'_, wire::swarm::v1::MuteResponse> {
+            self.0.unary("/swarm.v1.Alerts/UnmuteProblem", request.into_request())
+        }
+
         /// Calls `/swarm.v1.Alerts/AddWebhook`.
         pub fn add_webhook(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::AddWebhookRequest>) -> Call<'_, wire::swarm::v1::WebhookResponse> {
             self.0.unary("/swarm.v1.Alerts/AddWebhook", request.into_request())
@@ -66,6 +76,12 @@ pub mod alerts_server {
     pub trait Alerts: Send + Sync + 'static {
         /// Answered from the state of the called manager, also without a quorum.
         fn list_problems(&self, request: Request<wire::swarm::v1::ListProblemsRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::ListProblemsResponse>, Status>> + Send;
+
+        /// Both need feature level 6.
+        fn mute_problem(&self, request: Request<wire::swarm::v1::MuteProblemRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::MuteResponse>, Status>> + Send;
+
+        /// Serves `/swarm.v1.Alerts/UnmuteProblem`.
+        fn unmute_problem(&self, request: Request<wire::swarm::v1::UnmuteProblemRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::MuteResponse>, Status>> + Send;
 
         /// Serves `/swarm.v1.Alerts/AddWebhook`.
         fn add_webhook(&self, request: Request<wire::swarm::v1::AddWebhookRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::WebhookResponse>, Status>> + Send;
@@ -134,6 +150,12 @@ pub mod alerts_server {
             match request.uri().path() {
                 "/swarm.v1.Alerts/ListProblems" => self.0.unary(request, |service, request| {
                     Box::pin(async move { reply(T::list_problems(&service, decode(request)?).await) })
+                }),
+                "/swarm.v1.Alerts/MuteProblem" => self.0.unary(request, |service, request| {
+                    Box::pin(async move { reply(T::mute_problem(&service, decode(request)?).await) })
+                }),
+                "/swarm.v1.Alerts/UnmuteProblem" => self.0.unary(request, |service, request| {
+                    Box::pin(async move { reply(T::unmute_problem(&service, decode(request)?).await) })
                 }),
                 "/swarm.v1.Alerts/AddWebhook" => self.0.unary(request, |service, request| {
                     Box::pin(async move { reply(T::add_webhook(&service, decode(request)?).await) })

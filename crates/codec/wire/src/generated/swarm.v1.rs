@@ -537,6 +537,8 @@ pub struct RebootReport {
     pub has_automatic_reboot: bool,
     #[prost(string, tag = "5")]
     pub error: ::prost::alloc::string::String,
+    #[prost(string, tag = "1290")]
+    pub kernel_without_drbd: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeRebootRecord {
@@ -1009,6 +1011,8 @@ pub struct ClusterRecord {
     /// The node IDs of the managers that keep them.
     #[prost(string, repeated, tag = "962")]
     pub log_keepers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "1270")]
+    pub mutes: ::prost::alloc::vec::Vec<MuteRecord>,
     /// How often the cluster state was restored or forced.
     #[prost(uint64, tag = "230")]
     pub recoveries: u64,
@@ -1787,6 +1791,15 @@ pub struct AlertChannel {
     pub mail_user: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MuteRecord {
+    #[prost(string, tag = "1")]
+    pub key: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "2")]
+    pub until_ns: u64,
+    #[prost(bool, tag = "3")]
+    pub is_critical: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WebhookRecord {
     #[prost(bytes = "bytes", tag = "1")]
     pub id: ::prost::bytes::Bytes,
@@ -1809,6 +1822,10 @@ pub struct WebhookRecord {
     pub channel: ::core::option::Option<AlertChannel>,
     #[prost(bytes = "bytes", tag = "941")]
     pub password: ::prost::bytes::Bytes,
+    #[prost(string, repeated, tag = "1270")]
+    pub stacks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "1271")]
+    pub is_critical_only: bool,
 }
 /// How far the canaries of an update are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -2232,6 +2249,30 @@ pub struct ListProblemsResponse {
     pub problems: ::prost::alloc::vec::Vec<Problem>,
     #[prost(uint32, tag = "2")]
     pub omitted: u32,
+    /// For the key of each muted problem, the seconds until the mute ends.
+    #[prost(btree_map = "string, uint64", tag = "1270")]
+    pub muted_secs: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MuteProblemRequest {
+    /// The key of an open problem, or its kind and the name of its object.
+    #[prost(string, tag = "1")]
+    pub problem: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub duration_secs: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UnmuteProblemRequest {
+    #[prost(string, tag = "1")]
+    pub problem: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MuteResponse {
+    #[prost(string, tag = "1")]
+    pub key: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Problem {
@@ -2270,14 +2311,23 @@ pub struct AddWebhookRequest {
     pub channel: ::core::option::Option<AlertChannel>,
     #[prost(string, tag = "941")]
     pub password: ::prost::alloc::string::String,
+    /// Both need feature level 6. The name of a stack may end in `*`.
+    #[prost(string, repeated, tag = "1270")]
+    pub stacks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "1271")]
+    pub is_critical_only: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WebhookRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct WebhookResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WebhookResponse {
+    /// What the receiver of a test has answered, as one short line.
+    #[prost(string, tag = "1270")]
+    pub answer: ::prost::alloc::string::String,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListWebhooksRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2301,6 +2351,13 @@ pub struct WebhookSummary {
     pub is_text_only: bool,
     #[prost(message, optional, tag = "940")]
     pub channel: ::core::option::Option<AlertChannel>,
+    #[prost(string, repeated, tag = "1270")]
+    pub stacks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "1271")]
+    pub is_critical_only: bool,
+    /// Those of `stacks` that match no stack now.
+    #[prost(string, repeated, tag = "1272")]
+    pub unmatched_stacks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListNewerImagesRequest {}
@@ -2463,8 +2520,12 @@ pub struct StartOperationRequest {
     #[prost(string, repeated, tag = "100")]
     pub avoided_node_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Of a backup: more volumes of the same node, which are captured at the same moment.
+    /// Of a restore: more volumes of the same node. None is replaced before all are downloaded.
     #[prost(string, repeated, tag = "250")]
     pub other_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Of a restore: the snapshot of each of `other_volumes`, in that order.
+    #[prost(string, repeated, tag = "1240")]
+    pub other_snapshots: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `StartOperationRequest`.
 pub mod start_operation_request {
@@ -4074,7 +4135,7 @@ pub struct Examination {
     /// "ufw" or "firewalld" if one is active.
     #[prost(string, tag = "14")]
     pub firewall: ::prost::alloc::string::String,
-    /// The newest installed kernel, if it lacks the DRBD module that the running one has loaded.
+    /// The newest installed kernel, if it lacks DRBD 8.4, which the running one has loaded.
     #[prost(string, tag = "970")]
     pub kernel_without_drbd: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "15")]
