@@ -52,12 +52,6 @@ impl State {
     /// Rejects an action that some manager in the cluster might not support.
     pub(crate) fn check_level(&self, action: &Action) -> Result<(), ApplyError> {
         let allowed = match action {
-            Action::Update(Object::Cluster(new)) if !new.mutes.is_empty() => {
-                types::level::MUTES..=NEWEST
-            }
-            Action::Update(Object::Cluster(new)) if new.kept_logs != Default::default() => {
-                types::level::KEPT_LOGS..=NEWEST
-            }
             Action::Raise { level } if *level > NEWEST => {
                 return Err(ApplyError::UnknownLevel(*level));
             }
@@ -151,6 +145,10 @@ fn service_level(service: &types::Service) -> Option<u32> {
 /// Returns the level of the fields that an object has gained after its kind was introduced.
 fn fields_level(object: &Object) -> Option<u32> {
     match object {
+        Object::Cluster(cluster) if !cluster.mutes.is_empty() => Some(types::level::MUTES),
+        Object::Cluster(cluster) if cluster.kept_logs != Default::default() => {
+            Some(types::level::KEPT_LOGS)
+        }
         Object::Ingress(ingress) if !ingress.former_bindings.is_empty() => {
             Some(types::level::FORMER_BINDINGS)
         }

@@ -126,7 +126,7 @@ fn a_finished_setup_is_no_problem_unless_it_has_a_route() {
 
     setup.options.routes.insert("shop".to_owned(), "shop.test:80".parse().unwrap());
     let mut service = Service::clone(&shop.service("setup").unwrap());
-    service.spec = setup;
+    service.spec = setup.into();
     shop.0.update(service).unwrap();
     assert!(kinds(&shop).contains("replicas-missing"));
 }
