@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use cluster_state::State;
 use ingress_routes::rule::hide_keys;
+use types::message::WAITS_FOR_SERVICE;
 use types::{Service, Task, TaskReason};
 use wire::swarm::v1::Problem;
 
@@ -103,8 +104,19 @@ fn explain(state: &State, task: &Task) -> Option<String> {
         return Some(format!("node {} is down", state.node_name(node)));
     }
 
+    if task.status.fails_health_check() {
+        return Some("a task fails its health check".to_owned());
+    }
+    if task.status.fails_route_check() {
+        return Some("a task does not answer the check of its route".to_owned());
+    }
+
     let exit_code = task.status.container.as_ref().map_or(0, |container| container.exit_code);
     let cause = match task.status.reason()? {
+        // The rest quotes the error of the other service's task.
+        TaskReason::Unallocated if task.status.err.starts_with(WAITS_FOR_SERVICE) => {
+            task.status.err.split(": ").next()?.to_owned()
+        }
         TaskReason::Unallocated | TaskReason::Unplaceable | TaskReason::Rejected => {
             format!("{:.200}", task.status.err)
         }
@@ -151,4 +163,27 @@ fn link(state: &State, problem: &Problem) -> Option<String> {
         "route" | "address" | "dns" => format!("{origin}/routes"),
         _ => format!("{origin}/"),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use types::message::UNHEALTHY;
+    use types::{ServiceSpec, TaskId, TaskState};
+
+    use super::*;
+
+    #[test]
+    fn a_cause_quotes_no_output_of_the_task_or_of_its_dependency() {
+        let unhealthy = format!("{UNHEALTHY}: password hunter2");
+        let waiting = format!("{WAITS_FOR_SERVICE}db to be healthy: 0 of 1 tasks are, {unhealthy}");
+        for (state, error, expected) in [
+            (TaskState::Running, unhealthy, "a task fails its health check"),
+            (TaskState::New, waiting, "waits for service db to be healthy"),
+        ] {
+            let mut task = Task::new(TaskId::MIN, ServiceSpec::default());
+            task.status.state = state;
+            task.status.err = error.into();
+            assert_eq!(explain(&State::default(), &task).as_deref(), Some(expected));
+        }
+    }
 }

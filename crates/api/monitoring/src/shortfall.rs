@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster_state::State;
-use types::options::DependencyCondition;
+use types::options::{Dependency, DependencyCondition};
 use types::service::UpdateState;
 use types::task::RestartCondition;
 use types::{Service, ServiceId, SlotKey, Task, TaskReason, TaskState, Timestamp};
@@ -34,7 +34,7 @@ pub(super) fn expected(state: &State, service: &Service, now: Timestamp) -> u64 
     let mut count = 0;
     for mut tasks in slots.into_values() {
         tasks.sort_by_key(|task| std::cmp::Reverse(task.meta.created_at));
-        let slot = Slot { state, service, newest: tasks[0], previous: tasks.get(1).copied() };
+        let slot = Slot { state, service, newest: tasks[0], older: &tasks[1..] };
         count += u64::from(slot.is_counted_as_missing() && slot.is_expected(now));
     }
     count
@@ -54,10 +54,15 @@ struct Slot<'a> {
     state: &'a State,
     service: &'a Service,
     newest: &'a Task,
-    previous: Option<&'a Task>,
+    /// The other tasks, newest first.
+    older: &'a [&'a Task],
 }
 
 impl Slot<'_> {
+    fn previous(&self) -> Option<&Task> {
+        self.older.first().copied()
+    }
+
     /// Whether the slot adds more to the desired tasks than to the running ones.
     fn is_counted_as_missing(&self) -> bool {
         let is_wanted = |task: &Task| task.desired_state < TaskState::Shutdown;
@@ -70,31 +75,27 @@ impl Slot<'_> {
                 && !self.state.is_absent_global(self.newest)
                 && !runs(self.newest)
         } else {
-            !runs(self.newest) && !self.previous.is_some_and(runs)
+            !runs(self.newest) && !self.previous().is_some_and(runs)
         }
     }
 
     fn is_expected(&self, now: Timestamp) -> bool {
-        (is_done(self.newest) && !is_server(self.service))
+        (is_done(self.newest) && !is_server(self.state, self.service))
             || self.waits_for_reboot()
-            || (self.was_asked_for() && self.is_on_its_way(now))
+            || (self.was_asked_for() && !self.follows_failure() && self.is_on_its_way(now))
     }
 
     /// Whether the slot's node is in a planned reboot, which has its own deadline.
     fn waits_for_reboot(&self) -> bool {
-        let node = self.newest.node_id.or_else(|| self.previous?.node_id);
-        let is_broken = |task: &Task| {
-            use TaskReason::{Failed, OutOfMemory, Rejected, Unhealthy};
-            matches!(task.status.reason(), Some(Failed | OutOfMemory | Rejected | Unhealthy))
-        };
+        let node = self.newest.node_id.or_else(|| self.previous()?.node_id);
         node.is_some_and(|node| reboots::is_rebooting(self.state, node))
             && !is_broken(self.newest)
-            && !self.previous.is_some_and(is_broken)
+            && !self.previous().is_some_and(is_broken)
     }
 
     /// Whether the newest task follows from a deploy, a scaling or a drain, and not from a failure.
     fn was_asked_for(&self) -> bool {
-        let Some(previous) = self.previous else {
+        let Some(previous) = self.previous() else {
             // The task history may be too short to show a failure, so the change must be evident.
             let follows = |at: Timestamp| self.newest.meta.created_at.since(at) < REACTION_TIME_MAX;
             let node = self.newest.node_id.and_then(|id| self.state.nodes().get(id));
@@ -114,10 +115,19 @@ impl Slot<'_> {
             && !previous.node_id.is_some_and(|node| self.state.is_node_lost(node))
     }
 
+    /// Whether a task failed shortly before the newest was created. A deploy that is meant to end
+    /// an outage must not be reported as its end.
+    fn follows_failure(&self) -> bool {
+        let created_at = self.newest.meta.created_at;
+        let is_recent = |task: &Task| created_at < task.meta.updated_at.plus(STEP_TIME_MAX);
+        self.older.iter().any(|task| is_broken(task) && is_recent(task))
+    }
+
     fn is_on_its_way(&self, now: Timestamp) -> bool {
         let task = self.newest;
         if !task.is_runnable()
             || task.status.state >= TaskState::Running
+            || is_broken(task)
             || self.state.is_stranded(task)
         {
             return false;
@@ -130,11 +140,18 @@ impl Slot<'_> {
         }
 
         // It has no node yet. The previous task may still hold its port or its resources.
-        (self.previous.is_some_and(Task::is_active) && age < STEP_TIME_MAX)
+        (self.previous().is_some_and(Task::is_active) && age < STEP_TIME_MAX)
             || (age < DEPENDENCY_TIME_MAX
                 && task.status.state == TaskState::New
                 && has_working_dependency(self.state, self.service, &mut BTreeSet::new()))
     }
+}
+
+/// Whether a task has a fault of its own, as opposed to one of its node.
+fn is_broken(task: &Task) -> bool {
+    use TaskReason::{Failed, OutOfMemory, Rejected, Unhealthy};
+    task.status.fails_health_check()
+        || matches!(task.status.reason(), Some(Failed | OutOfMemory | Rejected | Unhealthy))
 }
 
 /// Whether a task has succeeded, and its policy does not restart it.
@@ -145,9 +162,16 @@ fn is_done(task: &Task) -> bool {
 }
 
 /// Whether clients expect the service to answer, so that its work is never done.
-fn is_server(service: &Service) -> bool {
+fn is_server(state: &State, service: &Service) -> bool {
+    let mut dependencies = state.services().iter().flat_map(|other| &other.spec.options.depends_on);
+    let needs_it = |dependency: &Dependency| {
+        dependency.condition == DependencyCondition::Healthy
+            && dependency.service == service.spec.annotations.name
+    };
+
     !service.spec.options.routes.is_empty()
         || service.spec.endpoint.as_ref().is_some_and(|endpoint| !endpoint.ports.is_empty())
+        || dependencies.any(needs_it)
 }
 
 /// Whether a direct or indirect dependency is still starting or running to completion, without a
@@ -172,7 +196,80 @@ fn has_working_dependency(
         tasks().filter(|task| task.is_runnable()).any(|task| match task.status.state {
             TaskState::New => has_working_dependency(state, other, seen),
             TaskState::Running => must_complete && !state.is_stranded(task),
-            _ => task.is_active() && !state.is_stranded(task),
+            _ => task.is_active() && !is_broken(task) && !state.is_stranded(task),
         })
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use types::message::UNHEALTHY;
+    use types::task::RestartPolicy;
+    use types::{NodeId, ServiceSpec, TaskId};
+
+    use super::*;
+
+    const NOW: Timestamp = Timestamp(3_600 * 1_000_000_000);
+
+    fn task(state: TaskState, at: Timestamp) -> Task {
+        let mut spec = ServiceSpec::default();
+        spec.task.restart =
+            Some(RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() });
+
+        let mut task = Task::new(TaskId::MIN, spec);
+        task.node_id = Some(NodeId::MIN);
+        task.status.state = state;
+        task.meta.created_at = at;
+        task.meta.updated_at = at;
+        task
+    }
+
+    fn is_expected(state: &State, newest: &Task, older: &[&Task]) -> bool {
+        let mut spec = ServiceSpec::default();
+        spec.annotations.name = "db".into();
+        let service = Service::new(ServiceId::MIN, spec);
+        Slot { state, service: &service, newest, older }.is_expected(NOW)
+    }
+
+    #[test]
+    fn a_deploy_does_not_end_an_outage_before_its_task_runs() {
+        let (new, stopped) = (task(TaskState::Preparing, NOW), task(TaskState::Shutdown, NOW));
+        for (failed_at, expected) in [(Timestamp::ZERO, true), (NOW, false)] {
+            let failed = task(TaskState::Failed, failed_at);
+            assert_eq!(is_expected(&State::default(), &new, &[&stopped, &failed]), expected);
+        }
+    }
+
+    #[test]
+    fn a_failed_health_check_ends_the_allowance_of_a_start() {
+        let state = State::default();
+        let (mut new, stopped) = (task(TaskState::Starting, NOW), task(TaskState::Shutdown, NOW));
+        assert!(is_expected(&state, &new, &[&stopped]));
+
+        new.status.err = UNHEALTHY.into();
+        assert!(!is_expected(&state, &new, &[&stopped]));
+    }
+
+    #[test]
+    fn the_repair_of_an_unhealthy_task_has_no_allowance() {
+        let new = task(TaskState::Preparing, NOW);
+        for state in [TaskState::Running, TaskState::Failed] {
+            let mut unhealthy = task(state, Timestamp::ZERO);
+            unhealthy.status.err = UNHEALTHY.into();
+            assert!(!is_expected(&State::default(), &new, &[&unhealthy]));
+        }
+    }
+
+    #[test]
+    fn a_service_that_must_be_healthy_for_another_is_never_done() {
+        for (condition, expected) in
+            [(DependencyCondition::Started, true), (DependencyCondition::Healthy, false)]
+        {
+            let mut web = ServiceSpec::default();
+            web.annotations.name = "web".into();
+            web.options.depends_on.push(Dependency { service: "db".to_owned(), condition });
+            let state = test_state::state_with(NOW, [Service::new(ServiceId::MAX, web).into()]);
+            assert_eq!(is_expected(&state, &task(TaskState::Complete, NOW), &[]), expected);
+        }
+    }
 }

@@ -152,7 +152,7 @@ pub struct Owner {
     /// Whether its updates roll back if the new tasks fail too many requests.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_error_limit: bool,
-    /// Whether its tasks hold requests on purpose, so that an abandoned one is no failure.
+    /// Whether its tasks hold requests on purpose, so that an abandoned one does not fail.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_long_polls: bool,
     /// Whether it is meant to have no task, so that a request need not wait for one.

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::state::Load;
 
 /// A client that leaves sooner says nothing about the site.
-const WAIT_MIN: Duration = Duration::from_secs(10);
+pub(crate) const WAIT_MIN: Duration = Duration::from_secs(10);
 
 /// A wait during which the route has shown no sign of life.
 #[derive(Clone, Copy)]

@@ -1,5 +1,6 @@
 //! Two proxies on loopback, each on a thread, in front of a task that describes its requests.
 
+mod abandonment;
 mod certificates;
 mod early_responses;
 mod ejection;

@@ -89,7 +89,7 @@ pub struct Route {
     pub weight: Option<u16>,
     /// Whether a cookie keeps a client with one task.
     pub sticky: bool,
-    /// Whether the tasks hold requests on purpose, so that an abandoned one is no failure.
+    /// Whether the tasks hold requests on purpose, so that an abandoned one does not fail.
     pub long_poll: bool,
     /// Whether the tasks speak HTTPS.
     pub tls: bool,
