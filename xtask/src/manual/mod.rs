@@ -29,9 +29,10 @@ pub(crate) fn check(root: &Path) -> Vec<String> {
 }
 
 fn markdown_files(root: &Path) -> Vec<PathBuf> {
-    let dirs = ["docs", "design", "packaging", "crates", "integration"];
+    let dirs = ["docs", "design", "packaging", "crates", "integration", "changelog"];
     let mut files = files_below(&dirs.map(|dir| root.join(dir)), "md");
-    files.extend(["README.md", "CHANGELOG.md", "CONTRIBUTING.md"].map(|name| root.join(name)));
+    let top = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"];
+    files.extend(top.map(|name| root.join(name)));
     files
 }
 
