@@ -491,6 +491,17 @@ fn a_node_whose_next_kernel_lacks_drbd_is_skipped() {
 }
 
 #[test]
+fn the_next_kernel_is_not_stored_below_its_level() {
+    let mut world = World::new();
+    world.change_cluster(|cluster| cluster.feature_level = types::level::NEXT_KERNELS - 1);
+    let report = Report { kernel_without_drbd: "7.1".into(), ..world.node(1).reboot.report };
+    assert!(!super::is_news(&world.cluster.state, id(1), &report));
+
+    world.report(1, |stored| *stored = report);
+    assert_eq!(world.node(1).reboot.report.kernel_without_drbd, "");
+}
+
+#[test]
 fn a_kernel_without_drbd_that_a_patch_installs_is_not_booted() {
     let mut world = World::new();
     world.deploy("db", with_volume);
