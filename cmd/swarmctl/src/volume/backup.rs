@@ -1,9 +1,7 @@
 //! `backup …`: backup targets, snapshots and operations.
 
 pub(crate) mod create;
-mod inner;
 pub(super) mod restore;
-mod same_run;
 pub(crate) mod show;
 mod target;
 mod verify;

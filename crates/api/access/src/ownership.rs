@@ -472,7 +472,10 @@ impl<'a> Authorizer<'a> {
     fn record_spare(&mut self, restore: &Operation) -> Result<()> {
         let before = self.before;
         let spare = restore.spare_volume();
-        let stack = owner(before, |owned| owned.volumes.contains(&restore.volume));
+        let stack = before.stacks().iter().find(|stack| {
+            stack.owned.volumes.contains(&restore.volume)
+                || image_volumes::is_owned(before, stack, &restore.volume)
+        });
         let Some(stack) = stack else { return Ok(()) };
         if !is_new_volume(before, &spare) {
             return Ok(());

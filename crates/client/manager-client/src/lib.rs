@@ -9,6 +9,7 @@
 //! - [`root_ca`]: CA rotation. [`leave`]: leaving the cluster.
 //! - [`node_engine`]: requests to the engine of a node.
 //! - [`operation`]: backups and restores. [`recovery`]: the volumes of a lost node.
+//! - [`inner_volumes`]: the image volumes inside a volume.
 //! - [`replication`]: replicated volumes.
 //! - [`worst_case`]: the worst effect of losing one node.
 
@@ -21,6 +22,7 @@ pub mod error;
 pub mod field_source;
 pub mod history;
 pub mod https;
+pub mod inner_volumes;
 pub mod input;
 pub mod leave;
 mod level;

@@ -214,6 +214,9 @@ pub const LONG_POLLS: u32 = 6;
 /// A node's report about reboots names a kernel that replicated volumes cannot use.
 pub const NEXT_KERNELS: u32 = 6;
 
+/// The record of a backup names the image volumes inside its volume.
+pub const INNER_VOLUMES: u32 = 6;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = 6;
 

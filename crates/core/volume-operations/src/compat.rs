@@ -22,9 +22,14 @@ pub(crate) fn is_unreported_origin(origin: &str) -> bool {
     origin.is_empty()
 }
 
-/// Drops the integrity if older managers cannot store it. The message still describes any damage.
+/// Drops what older managers cannot store. The message still describes any damage.
 pub(crate) fn fit_to_level(view: &State, outcome: &mut OperationOutcome) {
     if view.feature_level() < types::level::BACKUP_CHECKS {
         outcome.integrity = Integrity::Unknown;
+    }
+    if view.feature_level() < types::level::INNER_VOLUMES {
+        for snapshot in &mut outcome.snapshots {
+            snapshot.inner_volumes.clear();
+        }
     }
 }

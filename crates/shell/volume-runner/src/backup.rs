@@ -98,6 +98,8 @@ pub(crate) async fn run(
         is_dump: tags.is_dump,
         is_scheduled: tags.is_scheduled,
         origin: job.order.origin.clone(),
+        // Only listings are asked for these.
+        inner_volumes: Vec::new(),
     });
 
     // The backup is stored. What fails from here on is only noted in the outcome.

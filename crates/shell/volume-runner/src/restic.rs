@@ -39,6 +39,7 @@ const WRONG_PASSWORD: i32 = 12;
 const TAG_SCHEDULED: &str = "scheduled";
 const TAG_DUMP: &str = "dump";
 const TAG_ORIGIN: &str = "origin=";
+const TAG_INNER: &str = "inner=";
 
 /// The maximum number of retries while opening a repository. By itself, restic would retry for 15
 /// minutes.
@@ -180,6 +181,8 @@ impl Restic<'_> {
         }
         if tags.is_dump {
             names.push(TAG_DUMP.to_owned());
+        } else {
+            names.extend(self.order.inner_volumes.iter().map(|name| format!("{TAG_INNER}{name}")));
         }
         let tags = format!("--tag={}", names.join(","));
         let host = format!("--host={}", self.order.hostname);
@@ -435,6 +438,7 @@ fn read_snapshots(json: &[u8]) -> Result<Vec<Snapshot>> {
             entry.time.parse::<prost_types::Timestamp>().cannot("read the time of a snapshot")?;
         let has_tag = |wanted: &str| entry.tags.iter().flatten().any(|tag| tag == wanted);
         let origin = entry.tags.iter().flatten().find_map(|tag| tag.strip_prefix(TAG_ORIGIN));
+        let inner = entry.tags.iter().flatten().filter_map(|tag| tag.strip_prefix(TAG_INNER));
 
         snapshots.push(Snapshot {
             time: Timestamp::from_parts(time.seconds, time.nanos),
@@ -442,6 +446,7 @@ fn read_snapshots(json: &[u8]) -> Result<Vec<Snapshot>> {
             is_dump: has_tag(TAG_DUMP),
             is_scheduled: has_tag(TAG_SCHEDULED),
             origin: origin.unwrap_or_default().to_owned(),
+            inner_volumes: inner.map(str::to_owned).collect(),
             host: entry.hostname,
             id: entry.id,
         });
@@ -462,6 +467,12 @@ mod tests {
         assert!(check_version("restic 0.17.0-dev (compiled manually)").is_ok());
         assert!(check_version("restic 1.0.0").is_ok());
         assert!(check_version("").is_err());
+    }
+
+    #[test]
+    fn a_snapshot_names_its_inner_volumes() {
+        let json = br#"[{"id": "a", "time": "2026-01-01T09:00:00Z", "tags": ["x", "inner=pg"]}]"#;
+        assert_eq!(read_snapshots(json).unwrap()[0].inner_volumes, ["pg"]);
     }
 
     #[test]

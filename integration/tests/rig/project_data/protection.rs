@@ -167,6 +167,35 @@ volumes: {data: {x-backup: disk}}";
     shop.sees("shop_db", ROWS, "first\n")
 }
 
+#[test]
+#[ignore = "soak: runs restic several times"]
+fn a_restore_after_down_brings_back_the_image_volume() -> Result<()> {
+    let services = "services:
+  db: {<<: *base, command: sleep 900, volumes: ['data:/var']}
+volumes: {data: {x-backup: disk}}";
+    let Some(shop) = shop_with_target(services)? else {
+        return Ok(());
+    };
+    let inner = image_volume();
+    run(&shop, "echo first > /var/db/rows")?;
+    shop.says(STATUS, &format!("{inner}=ok"))?;
+    shop.says(STATUS, "shop_data=ok")?;
+    let snapshot = shop.ctl("volume backup shop_data")?.ok()?;
+
+    for down in ["down", "down -v"] {
+        run(&shop, "echo later > /var/db/rows")?;
+        shop.compose(down)?.ok()?;
+        let line = format!("volume restore --node n2 --snapshot {} shop_data", snapshot.trim());
+        let restore = shop.ctl(&line)?;
+        has(&restore.err, &format!("volume {inner} lies inside it, and is restored too"));
+        restore.ok()?;
+
+        shop.up("")?;
+        shop.sees("shop_db", ROWS, "first\n")?;
+    }
+    Ok(())
+}
+
 /// The mount that the page of the official image advises, with the layout of its version 17.
 const POSTGRES_17: &str = "services:
   db:

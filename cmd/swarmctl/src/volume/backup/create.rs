@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use manager_client::inner_volumes;
 use wire::swarm::v1::start_operation_request::Kind;
 use wire::swarm::v1::{OperationStatus, StartOperationRequest};
 
-use super::{RepositoryArgs, inner};
+use super::RepositoryArgs;
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 use crate::out;
@@ -94,7 +95,7 @@ pub(crate) async fn run(client: &Client, mut args: BackupArgs) -> Result<()> {
 
 /// Adds the image volumes that are backed up with the named ones, and warns of the others.
 async fn add_inner_volumes(client: &Client, args: &mut BackupArgs) {
-    let found = inner::find(client, &args.volumes).await;
+    let found = inner_volumes::find(client, &args.volumes).await;
     for volume in found {
         // The slot of a request applies to all its volumes, and an image volume has only one.
         let can_join = volume.is_on_same_node && args.repository.slot.is_none();

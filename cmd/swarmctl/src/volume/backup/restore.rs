@@ -2,12 +2,13 @@
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use manager_client::inner_volumes;
 use manager_client::recovery::abandon;
 use rpc::Refusal;
 use wire::swarm::v1::start_operation_request::Kind;
 use wire::swarm::v1::{OperationStatus, StartOperationRequest};
 
-use super::{RepositoryArgs, same_run};
+use super::RepositoryArgs;
 use crate::client::{Client, call};
 use crate::error::Result;
 use crate::member_sets::{MemberArgs, Scope};
@@ -59,7 +60,7 @@ pub(crate) async fn run(client: &Client, mut args: RestoreArgs) -> Result<()> {
         abandoned_node_id: id_of(&args.abandon).await?,
         ..args.repository.request(Kind::Restore, &args.volume)
     };
-    let warnings = Box::pin(same_run::add_inner_volumes(client, &mut request)).await?;
+    let gaps = Box::pin(inner_volumes::add_to_restore(client, &mut request)).await?;
 
     args.members.give_for_slot(client, Scope::Volume, &args.volume, request.slot).await?;
     for volume in &request.other_volumes {
@@ -67,8 +68,8 @@ pub(crate) async fn run(client: &Client, mut args: RestoreArgs) -> Result<()> {
         out::note(&format!("volume {volume} lies inside it, and is restored too"));
     }
     let started = start(client, &format!("restore volume {}", args.volume), request).await?;
-    for warning in &warnings {
-        out::note_with_hints(warning);
+    for warning in gaps.warnings() {
+        out::note_with_hints(&warning);
     }
     if args.detach {
         return out::print(&started.id);

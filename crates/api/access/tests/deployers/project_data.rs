@@ -57,3 +57,39 @@ fn a_deployer_may_delete_an_image_volume_of_their_stack_but_never_fill_it() {
         forbidden(send(method, adopt, query), "only an admin");
     }
 }
+
+#[test]
+fn a_restore_of_several_volumes_stays_in_the_stack_which_owns_the_previous_data() {
+    use types::operation::{OperationKind, Phase, Restore};
+    let restore = |id, volume: &str| types::Operation {
+        id,
+        meta: <_>::default(),
+        volume: volume.into(),
+        slot: 1,
+        node: types::NodeId::MIN,
+        target: "s3".into(),
+        work: OperationKind::Restore(Restore {
+            source: volume.into(),
+            source_slot: 1,
+            snapshot: "aa".into(),
+            abandoned: None,
+        }),
+        phase: Phase::Assigned,
+        outcome: <_>::default(),
+    };
+
+    for (service, is_allowed) in [("shop_cache", true), ("blog_cache", false)] {
+        let (mut world, shop) = (World::new(), deployer("shop"));
+        let volume = leave_volume(&mut world, &deployer(&service[..4]), service);
+        let outer = restore(types::OperationId::MIN, "shop_data");
+        let inner = restore(types::OperationId::MAX, &volume);
+        let spare = inner.spare_volume();
+
+        let started = world.edit(&shop, |d, _| {
+            crud::run(d, Action::Create(outer.into()))?;
+            crud::run(d, Action::Create(inner.into()))
+        });
+        assert_eq!(started.is_ok(), is_allowed, "{service}");
+        assert_eq!(shop.require_volume(&world.state, &spare).is_ok(), is_allowed, "{service}");
+    }
+}

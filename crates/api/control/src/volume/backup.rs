@@ -294,6 +294,13 @@ pub fn report(
         }
     }
 
+    // Only a listing needs these names, and only managers list.
+    if !matches!(operation.work, OperationKind::List) {
+        for snapshot in &mut outcome.snapshots {
+            snapshot.inner_volumes.clear();
+        }
+    }
+
     let actions =
         volume_operations::report(draft.state(), (operation, node), (phase, outcome), entropy);
     actions.into_iter().try_for_each(|action| crud::run(draft, action))
@@ -328,6 +335,8 @@ fn truncate_outcome(mut outcome: OperationOutcome) -> OperationOutcome {
         truncate(&mut snapshot.id, SNAPSHOT_ID_LEN);
         truncate(&mut snapshot.host, SNAPSHOT_ID_LEN);
         truncate(&mut snapshot.origin, SNAPSHOT_ID_LEN);
+        snapshot.inner_volumes.retain(|name| is_volume_name(name));
+        snapshot.inner_volumes.truncate(VOLUMES_MAX);
     }
     outcome
 }

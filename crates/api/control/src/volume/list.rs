@@ -189,7 +189,7 @@ fn describe_volume(
     }
 }
 
-fn describe_image_volume(state: &State, name: &str) -> Option<pb::ImageVolume> {
+pub(super) fn describe_image_volume(state: &State, name: &str) -> Option<pb::ImageVolume> {
     let slot = types::image_volume::parse(name)?.slot.to_string();
     let data = volume_claims::ImageData::of(state, state.claims_of(name).next()?)?;
     let outer = data.outer.filter(|mount| mount.kind == types::container::MountKind::Volume);

@@ -2,6 +2,7 @@
 
 use manager_client::client::{Client, call};
 use manager_client::error::{CliError, Result};
+use manager_client::inner_volumes;
 use manager_client::operation::origin;
 use wire::swarm::v1::{self as pb, start_operation_request::Kind};
 
@@ -104,10 +105,37 @@ impl VolumeAction {
             }
         };
         request.set_kind(kind);
+        Box::pin(add_inner_volumes(client, &mut request)).await?;
 
         let started = call(attempt, client.backups().start(request)).await?;
         Ok(path("operation", &started.id))
     }
+}
+
+/// Extends a backup, or a restore in place, to the image volumes inside its volume.
+async fn add_inner_volumes(client: &Client, request: &mut pb::StartOperationRequest) -> Result<()> {
+    // The slot of a backup applies to all its volumes, and an image volume has only the first.
+    if request.kind() == Kind::Backup && request.slot <= 1 {
+        let mut found = inner_volumes::of_copy(client, &request.volume, request.slot).await;
+        found.retain(|inner| inner.details.has_backups && inner.is_on_same_node);
+        request.other_volumes = found.into_iter().map(|inner| inner.name).collect();
+    }
+
+    if request.kind() == Kind::Restore && request.new_name.is_empty() {
+        // The next page cannot show a warning, and a part of the data must not look like all of it.
+        let gaps = inner_volumes::add_to_restore(client, request).await?;
+        if let Some(error) = gaps.unread {
+            return Err(error);
+        }
+        if let Some(inner) = gaps.left_out.first() {
+            return Err(CliError::Failed(format!(
+                "cannot restore volume {} from this snapshot alone, because {} is in volume {}\n\
+                 hint: choose another snapshot, or restore this one on the command line",
+                request.volume, inner.details.path, inner.name
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the name of the new volume, or an empty string to replace the live one. Nothing but an
@@ -162,6 +190,12 @@ fn restore_form(snapshot: &Snapshot, list: &pb::OperationStatus, id: &str) -> Re
     if origin(chosen, &list.origin) == "other" {
         let text = "This snapshot was taken of another volume that had the same name.";
         form.warnings.push(text.into());
+    }
+    for name in &chosen.inner_volumes {
+        form.warnings.push(format!(
+            "Some of the files are in volume {name}. Replacing the live volume replaces that one \
+             too, but a new volume lacks those files."
+        ));
     }
     form.text = text.into();
     form.button = "Restore";

@@ -191,6 +191,9 @@ pub struct BackupSnapshot {
     /// Snapshots of the same data have the same origin. Empty if it is unknown.
     #[prost(string, tag = "230")]
     pub origin: ::prost::alloc::string::String,
+    /// The image volumes that held a part of the volume's directory. They have their own repositories.
+    #[prost(string, repeated, tag = "1290")]
+    pub inner_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -2706,6 +2709,9 @@ pub struct OperationOrder {
     /// Of a backup: whether an earlier one has succeeded, so that the repository should exist.
     #[prost(bool, tag = "252")]
     pub has_predecessor: bool,
+    /// Of a backup: the image volumes with files inside the volume, which its snapshot is to name.
+    #[prost(string, repeated, tag = "1290")]
+    pub inner_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VolumeDefinition {

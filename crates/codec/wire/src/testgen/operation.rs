@@ -43,6 +43,7 @@ impl Gen {
             is_dump: g.flip(),
             is_scheduled: g.flip(),
             origin: g.text(),
+            inner_volumes: g.list(Self::text),
         };
         Operation {
             id: OperationId::random(self.entropy()),

@@ -147,6 +147,8 @@ pub struct Snapshot {
     pub is_scheduled: bool,
     /// The [origin](crate::Claim::origin) of its data; empty if that is unknown.
     pub origin: String,
+    /// The [image volumes](crate::image_volume) that held a part of the volume's directory.
+    pub inner_volumes: Vec<String>,
 }
 
 /// How many backups are kept for each period. It always keeps at least one.

@@ -38,6 +38,8 @@ impl Words {
             .slot(request.slot)
             .value("target", &request.target)
             .value("snapshot", &request.snapshot)
+            .each("other-volume", &request.other_volumes)
+            .each("other-snapshot", &request.other_snapshots)
             .value("new-name", &request.new_name)
             .value("node", &request.node_id)
             .value("abandoned-node", &request.abandoned_node_id)

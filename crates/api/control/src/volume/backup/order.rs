@@ -7,6 +7,7 @@ use volume_operations::snapshots::Snapshot;
 use wire::swarm::v1 as pb;
 
 use super::target::repository_of;
+use crate::volume::list::describe_image_volume;
 
 /// Returns the work orders for a node's active operations. An order contains the password of only
 /// the repository that it uses.
@@ -96,6 +97,7 @@ fn repository_order(state: &State, operation: &Operation) -> Option<pb::Operatio
         captured_together: together.iter().map(ToString::to_string).collect(),
         is_read_only: target.is_read_only,
         has_predecessor: volume_operations::has_predecessor(state, operation),
+        inner_volumes: inner_volumes(state, operation),
         location: target.location.clone(),
         credentials: wire::operation::credentials(target),
         repository: Some(repository_of(target, volume, slot)),
@@ -103,6 +105,22 @@ fn repository_order(state: &State, operation: &Operation) -> Option<pb::Operatio
         origin,
         ..pb::OperationOrder::default()
     })
+}
+
+/// Returns the image volumes that hold a part of the files of a backup's volume.
+fn inner_volumes(state: &State, backup: &Operation) -> Vec<String> {
+    if backup.volume.is_empty() || !matches!(backup.work, OperationKind::Backup { .. }) {
+        return Vec::new();
+    }
+
+    let is_inside = |name: &&String| {
+        describe_image_volume(state, name)
+            .is_some_and(|inner| inner.holds_files && inner.outer_volume == backup.volume)
+    };
+    let claims = state.claims().iter().filter(|claim| claim.node == backup.node);
+    let mut names: Vec<_> = claims.map(|claim| &claim.volume).filter(is_inside).collect();
+    names.sort();
+    names.into_iter().cloned().collect()
 }
 
 /// Returns the driver options of those volumes of an operation that stand for host paths.

@@ -292,6 +292,7 @@ impl From<&OperationOutcome> for v1::OperationOutcome {
             dump: snapshot.is_dump,
             scheduled: snapshot.is_scheduled,
             origin: snapshot.origin.clone(),
+            inner_volumes: snapshot.inner_volumes.clone(),
         };
         Self {
             integrity: RepositoryIntegrity::from(outcome.integrity).into(),
@@ -315,6 +316,7 @@ impl From<v1::OperationOutcome> for OperationOutcome {
             is_dump: snapshot.dump,
             is_scheduled: snapshot.scheduled,
             origin: snapshot.origin,
+            inner_volumes: snapshot.inner_volumes,
         };
         Self {
             integrity: outcome.integrity().into(),

@@ -1,32 +1,50 @@
 //! Finds the image volumes that cover a part of other volumes. A snapshot of the outer volume lacks
 //! their files.
 
+mod same_run;
+
 use wire::swarm::v1::{ImageVolume, ListLocalVolumesRequest, LocalVolume};
 
-use crate::client::Client;
+pub use self::same_run::{Gaps, add_to_restore};
+use crate::client::{Client, call};
 use crate::error::Result;
 
 /// A volume that only an image declares, inside the mount of another.
-pub(super) struct InnerVolume {
-    pub(super) name: String,
-    pub(super) details: ImageVolume,
+#[derive(Debug)]
+pub struct InnerVolume {
+    /// The name of the volume.
+    pub name: String,
+    /// Its place and its protection.
+    pub details: ImageVolume,
     /// False after the outer volume has failed over, or has moved while this one had no replica.
-    pub(super) is_on_same_node: bool,
+    pub is_on_same_node: bool,
 }
 
 /// Returns the volumes inside these, other than those among them. A failed listing must not prevent
 /// a backup, so it counts as empty.
-pub(super) async fn find(client: &Client, outer: &[String]) -> Vec<InnerVolume> {
-    let listed = crate::volume::list(client, ListLocalVolumesRequest::default()).await;
-    inside(&listed.unwrap_or_default(), outer)
+pub async fn find(client: &Client, outer: &[String]) -> Vec<InnerVolume> {
+    inside(&list_volumes(client).await.unwrap_or_default(), outer)
+}
+
+/// Like [`find`], for one copy of a volume. Slot 0 stands for its only copy.
+pub async fn of_copy(client: &Client, outer: &str, slot: u64) -> Vec<InnerVolume> {
+    inside_copy(list_volumes(client).await.unwrap_or_default(), outer, slot)
+}
+
+async fn list_volumes(client: &Client) -> Result<Vec<LocalVolume>> {
+    let mut volumes = client.volumes();
+    let collect = async {
+        let mut stream = volumes.list(ListLocalVolumesRequest::default()).await?.into_inner();
+        let mut all = Vec::new();
+        while let Some(volume) = stream.message().await? {
+            all.push(volume);
+        }
+        Ok::<_, tonic::Status>(tonic::Response::new(all))
+    };
+    call("list volumes", collect).await
 }
 
 /// Returns the volumes inside one copy of a volume. Slot 0 stands for its only copy.
-pub(super) async fn of_copy(client: &Client, outer: &str, slot: u64) -> Result<Vec<InnerVolume>> {
-    let listed = crate::volume::list(client, ListLocalVolumesRequest::default()).await?;
-    Ok(inside_copy(listed, outer, slot))
-}
-
 fn inside_copy(mut listed: Vec<LocalVolume>, outer: &str, slot: u64) -> Vec<InnerVolume> {
     let mut has_other_copies = false;
     if let Some(volume) = listed.iter_mut().find(|volume| volume.name == outer && slot > 0) {
@@ -60,7 +78,7 @@ fn claimed_nodes(volume: &LocalVolume) -> Vec<&str> {
 
 impl InnerVolume {
     /// Says that a backup of the outer volume lacks these files.
-    pub(super) fn missing_from_backup(&self) -> String {
+    pub fn missing_from_backup(&self) -> String {
         let ImageVolume { path, outer_volume, .. } = &self.details;
         format!(
             "warning: the backup of {outer_volume} lacks {path}, whose files are in volume {}",
@@ -75,7 +93,7 @@ mod tests {
 
     use super::*;
 
-    fn volume(name: &str, node: &str, outer: Option<&str>) -> LocalVolume {
+    pub(super) fn volume(name: &str, node: &str, outer: Option<&str>) -> LocalVolume {
         let location =
             VolumeLocation { node_id: node.to_owned(), slots: vec![1], ..<_>::default() };
         let inside_of =
