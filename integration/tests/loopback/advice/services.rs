@@ -179,7 +179,13 @@ fn commands_for_services_work_as_they_are_written() -> Result<()> {
             "web",
             "web.1",
         ),
-        (advice("`swarmctl service update --limit-memory SIZE {service}`"), "1G web", "web"),
+        (advice("`swarmctl service update --limit-memory SIZE {service}` allows"), "1G web", "web"),
+        (advice("`swarmctl service update --limit-memory SIZE {service}` sets"), "2G web", "web"),
+        (
+            advice("`swarmctl service update --limit-memory SIZE {service}` protects"),
+            "3G web",
+            "web",
+        ),
         (
             advice("`swarmctl service update --health-start-period DURATION {service}`"),
             "1m web",

@@ -229,10 +229,12 @@ fn a_replacement_that_is_starting_on_another_absent_node_does_not_displace_the_o
 
 #[test]
 fn a_member_stays_for_as_long_as_no_node_is_free_for_its_replacement() {
-    let mut spec = replicated(3);
-    spec.options.members = Some(Members::Replicas);
-    let mut cluster = Cluster::new(3, spec);
+    let mut cluster = Cluster::new(3, replicated(0));
     cluster.set_history_and_level(5, types::level::ABSENT_TASKS);
+    cluster.update(|spec| {
+        spec.mode = replicated(3).mode;
+        spec.options.members = Some(Members::Replicas);
+    });
     cluster.run(20 * SECOND);
     let members = wanted(&cluster);
     let node = node_of(&cluster, members[0]);

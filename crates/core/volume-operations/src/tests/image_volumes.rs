@@ -81,7 +81,7 @@ fn an_image_volume_is_backed_up_with_the_mount_around_it_while_it_holds_files() 
     }
 
     world.report_empty(INSIDE);
-    world.wait(24 * HOUR);
+    world.wait(21 * HOUR);
     assert_eq!(world.finish(), ["data"]);
 }
 
