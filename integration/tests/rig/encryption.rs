@@ -162,10 +162,10 @@ fn an_idle_node_pauses_its_checks_and_still_repairs_its_network() -> Result<()> 
 
     let url = format!("http://{}:8080/", cluster.rig()?.address(1));
     for damage in ["nft delete table ip swarmd_mesh", "ip -n swarmd-wg link del swarmd-wg"] {
-        // One check of the mesh starts more than this, and so do two of WireGuard.
+        // The engine starts up to 20 in order to describe itself. The checks would add about 80.
         cluster.wait("the checks to pause", Duration::from_secs(300), |cluster| {
             let starts: u32 = sh(cluster, 1, COUNT_STARTS)?.trim().parse()?;
-            ensure!(starts < 12, "{starts} processes and threads have started");
+            ensure!(starts < 35, "{starts} processes and threads have started");
             Ok(Some(()))
         })?;
 

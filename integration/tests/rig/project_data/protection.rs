@@ -3,9 +3,9 @@
 use std::fs;
 
 use anyhow::Result;
-use integration::program_or_skip;
+use integration::{Output, program_or_skip};
 
-use super::{Shop, has};
+use super::{SLOW, Shop, has};
 use crate::backups::import_postgres;
 use crate::support::{IMAGE, cluster};
 
@@ -36,6 +36,14 @@ fn run(shop: &Shop, script: &str) -> Result<()> {
     shop.sees("shop_db", script, "")
 }
 
+/// Backs up the mount, as soon as the scheduled backup that its image volume has caused is over.
+fn back_up(shop: &Shop) -> Result<Output> {
+    shop.cluster.wait("the scheduled backup to end", SLOW, |_| {
+        let output = shop.ctl("volume backup shop_data")?;
+        Ok((!output.err.contains("is already active")).then_some(output))
+    })
+}
+
 #[test]
 #[ignore = "soak: runs restic several times, and loses a node"]
 fn the_backup_of_a_mount_covers_the_image_volume_inside_it() -> Result<()> {
@@ -51,7 +59,7 @@ volumes: {data: {x-backup: disk}}";
     shop.says(STATUS, "shop_data=ok")?;
 
     run(&shop, "echo second > /var/db/rows")?;
-    let backup = shop.ctl("volume backup shop_data")?;
+    let backup = back_up(&shop)?;
     has(&backup.err, &format!("volume {inner} has snapshot"));
     assert_eq!(backup.ok()?.lines().count(), 1);
 
@@ -153,7 +161,7 @@ volumes: {data: {x-backup: disk}}";
     run(&shop, "echo first > /var/db/rows")?;
     shop.says(STATUS, &format!("{inner}=ok"))?;
     shop.says(STATUS, "shop_data=ok")?;
-    shop.ctl("volume backup shop_data")?.ok()?;
+    back_up(&shop)?.ok()?;
 
     shop.ctl("service scale shop_db=0")?.ok()?;
     for container in shop.docker(2, &format!("ps -aq --filter volume={inner}"))?.lines() {
@@ -180,7 +188,7 @@ volumes: {data: {x-backup: disk}}";
     run(&shop, "echo first > /var/db/rows")?;
     shop.says(STATUS, &format!("{inner}=ok"))?;
     shop.says(STATUS, "shop_data=ok")?;
-    let snapshot = shop.ctl("volume backup shop_data")?.ok()?;
+    let snapshot = back_up(&shop)?.ok()?;
 
     for down in ["down", "down -v"] {
         run(&shop, "echo later > /var/db/rows")?;
@@ -240,7 +248,7 @@ fn a_restore_of_the_mount_brings_back_the_rows_of_postgresql_17() -> Result<()> 
     shop.says(STATUS, &format!("{}=ok", types::image_volume::name("shop_db", 1, PGDATA)))?;
     shop.says(STATUS, "shop_data=ok")?;
     sql("insert into orders values (4)", "")?;
-    shop.ctl("volume backup shop_data")?.ok()?;
+    back_up(&shop)?.ok()?;
     sql("insert into orders values (5)", "")?;
 
     shop.ctl("volume restore shop_data")?.ok()?;
