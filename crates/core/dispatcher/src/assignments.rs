@@ -19,6 +19,7 @@ use crate::compat;
 use crate::first_start::mark_first_start;
 use crate::input::{AssignmentChange, AssignmentKind, Assignments, Item, ItemId, StreamId};
 use crate::limits::ASSIGNMENTS_TASKS_MAX;
+use crate::repairs::RepairableSpecs;
 
 /// The part of a task's assignment that is out of date.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,6 +56,7 @@ struct Message {
     tasks: Vec<AssignmentChange>,
     /// The secrets and configs that lost their last user. A later task may acquire one again.
     released: BTreeSet<ItemId>,
+    repairable: RepairableSpecs,
 }
 
 impl AssignmentSet {
@@ -171,8 +173,8 @@ impl AssignmentSet {
         self.sync_dependencies(view, task, message);
         debug_assert!(is_for_node(task), "a node sees only what was committed to it");
         self.sent.insert(task.id);
-        let update = AssignmentChange::Update(Item::Task(prepare_for_agent(view, task)));
-        message.tasks.push(update);
+        let sent = prepare_for_agent(view, task, &mut message.repairable);
+        message.tasks.push(AssignmentChange::Update(Item::Task(sent)));
     }
 
     /// Acquires the dependencies of an active task, or releases those of a finished one.
@@ -254,15 +256,18 @@ fn update_stop_grace_period(view: &State, task: &Task, sent: &mut Arc<Task>) {
 }
 
 /// Returns the task as its agent receives it. The task is copied only if it must be adjusted.
-fn prepare_for_agent(view: &State, task: &Arc<Task>) -> Arc<Task> {
-    let mut sent = task.clone();
+fn prepare_for_agent(
+    view: &State,
+    task: &Arc<Task>,
+    repairable: &mut RepairableSpecs,
+) -> Arc<Task> {
+    let mut sent = repairable.mark(view, task);
     update_stop_grace_period(view, task, &mut sent);
     mark_required_volumes(view, task, &mut sent);
     compat::restore_binds(view, task, &mut sent);
     members::add_identity(view, &mut sent);
     crate::image_fallback::mark_image_fallback(view, &mut sent);
     mark_first_start(view, &mut sent);
-    crate::repairs::mark_repairable(view, task, &mut sent);
     sent
 }
 
