@@ -279,9 +279,14 @@ async fn a_port_left_to_the_engine_is_reported_with_its_number() {
     });
     within(executor.prepare(&run)).await.unwrap();
     let started = within(executor.start(&run)).await.unwrap();
-    assert_eq!(started.ports.len(), 1, "{:?}", started.ports);
-    assert_eq!(started.ports[0].target_port, 80);
-    assert!(started.ports[0].published_port > 0);
+
+    // Docker 20.10 chooses a number for each IP version. They differ if another program has one.
+    let numbers: Vec<_> = started.ports.iter().map(|port| port.published_port).collect();
+    assert!(
+        matches!(numbers[..], [_]) || matches!(numbers[..], [v4, v6] if v4 != v6),
+        "{numbers:?}"
+    );
+    assert!(started.ports.iter().all(|port| port.target_port == 80 && port.published_port > 0));
     within(executor.remove(run.id())).await.unwrap();
 }
 
