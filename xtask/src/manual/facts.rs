@@ -10,7 +10,7 @@ const LIMITS: &str = "docs/reference/limits.md";
 const EXIT_CODES: &str = "docs/reference/exit-codes.md";
 
 /// Keys that look like labels, but that users neither set nor need to read.
-const INTERNAL_KEYS: [&str; 10] = [
+const INTERNAL_KEYS: [&str; 11] = [
     "swarm.localhost",
     "swarm.only:",
     "swarm.option.",
@@ -18,6 +18,7 @@ const INTERNAL_KEYS: [&str; 10] = [
     "swarmd.first-start",
     "swarmd.local-image-fallback",
     "swarmd.preferred-address",
+    "swarmd.required-volumes",
     "swarmd.hostname",
     "swarmd.internal/",
     "swarmd.nameservers",
