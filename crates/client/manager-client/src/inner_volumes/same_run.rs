@@ -6,11 +6,10 @@
 
 use types::backup::Snapshot;
 use types::message::NO_REPOSITORY;
-use types::{Refusal, Timestamp, image_volume, snapshot_choice};
+use types::operation::OperationOutcome;
+use types::{Refusal, image_volume, snapshot_choice};
 use wire::swarm::v1::start_operation_request::Kind;
-use wire::swarm::v1::{
-    BackupSnapshot, ImageVolume, LocalVolume, OperationStatus, StartOperationRequest,
-};
+use wire::swarm::v1::{ImageVolume, LocalVolume, OperationStatus, StartOperationRequest};
 
 use super::{InnerVolume, claimed_nodes, inside_copy, list_volumes};
 use crate::client::{Client, call};
@@ -174,17 +173,7 @@ async fn list(client: &Client, volume: &str, slot: u64, target: &str) -> Result<
     let OperationStatus { target, origin, outcome, .. } =
         Box::pin(follow(client, &attempt, started, |_| {})).await?;
 
-    let convert = |snapshot: BackupSnapshot| Snapshot {
-        id: snapshot.id,
-        time: Timestamp(snapshot.time_ns),
-        bytes: snapshot.bytes,
-        host: snapshot.host,
-        is_dump: snapshot.dump,
-        is_scheduled: snapshot.scheduled,
-        origin: snapshot.origin,
-        inner_volumes: snapshot.inner_volumes,
-    };
-    let snapshots = outcome.unwrap_or_default().snapshots.into_iter().map(convert).collect();
+    let snapshots = OperationOutcome::from(outcome.unwrap_or_default()).snapshots;
     Ok(Listing { target, origin, snapshots })
 }
 
@@ -216,7 +205,11 @@ mod tests {
     use super::*;
 
     fn at(secs: u64) -> Snapshot {
-        Snapshot { id: secs.to_string(), time: Timestamp::from_secs(secs), ..Snapshot::default() }
+        Snapshot {
+            id: secs.to_string(),
+            time: types::Timestamp::from_secs(secs),
+            ..Snapshot::default()
+        }
     }
 
     /// One snapshot with data for each origin, at the seconds 1, 2 and so on.
