@@ -230,9 +230,10 @@ impl Cluster {
             Testbed::Rig(rig) => rig.address(number),
         };
         let path = |suffix: &str| self.dir().join(format!("{name}{suffix}"));
+        let state_dir = self.rig().ok().and_then(Rig::state_dir_on_disk);
         self.nodes.push(Node {
             address,
-            state_dir: path(""),
+            state_dir: state_dir.unwrap_or_else(|| path("")),
             socket: path(".sock"),
             log: path(".log"),
             stdout: path(".out"),
@@ -522,6 +523,31 @@ impl Cluster {
                 self.ended(node, STOP_TIME_MAX).map(drop)
             }
         }
+    }
+
+    /// Cuts the power of several nodes of a rig at once. With a `trigger`, it first waits until
+    /// that glob pattern matches a file on one of their [disks](Rig::up_with_disks), relative to
+    /// the engine's data directory. The node's state directory is `swarmd` there.
+    ///
+    /// # Errors
+    /// If a node is not running, or no file matches within two minutes.
+    pub fn cut_power_of(&mut self, nodes: &[usize], trigger: Option<&str>) -> anyhow::Result<()> {
+        self.rig()?.cut_power_of(nodes.iter().map(|node| node + 1), trigger)?;
+        nodes.iter().try_for_each(|node| self.ended(*node, STOP_TIME_MAX).map(drop))
+    }
+
+    /// Starts several nodes of a rig again. A manager becomes ready only together with a quorum.
+    ///
+    /// # Errors
+    /// If a node does not become ready.
+    pub fn power_on_all(&mut self, nodes: &[usize]) -> anyhow::Result<()> {
+        for node in nodes {
+            self.rig()?.boot(node + 1)?;
+        }
+        for node in nodes {
+            self.start(*node, &["run"])?;
+        }
+        nodes.iter().try_for_each(|node| self.ready(*node).map(drop))
     }
 
     /// Starts a node again after a power cut.

@@ -39,6 +39,6 @@ pub use docker::{Background, Docker, missing_keys};
 pub use loopback::{TaskProcess, loopback_dir};
 pub use process::{cpu_secs, peak_resident_bytes, resident_bytes, signal};
 pub use releases::Release;
-pub use rig::{Engine, Rig, rig_or_skip, rig_with_or_skip};
+pub use rig::{Engine, Rig, rig_or_skip, rig_with_disks_or_skip, rig_with_or_skip};
 pub use targets::report_missed_target;
 pub use waiting::wait_for;

@@ -25,6 +25,17 @@ const DISK_PREFIX: &str = "swarmrig-";
 /// and rigs in different lanes run concurrently.
 const LANE: &str = "RIG_LANE";
 
+/// Where a host mounts its disk.
+const DISK_MOUNT: &str = "/var/lib/docker";
+
+/// What the hosts of a rig have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Equipment {
+    Bare,
+    Engines,
+    EnginesAndDisks,
+}
+
 /// The Docker Engine of a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Engine {
@@ -51,7 +62,7 @@ impl Engine {
 #[derive(Debug)]
 pub struct Rig {
     name: String,
-    engines: bool,
+    equipment: Equipment,
     _lane_lock: Flock<File>,
 }
 
@@ -83,7 +94,17 @@ impl Rig {
     /// # Errors
     /// If the hosts fail to boot.
     pub fn up(hosts: usize) -> anyhow::Result<Self> {
-        Self::create_hosts(hosts, true, &[])
+        Self::create_hosts(hosts, Equipment::Engines, &[])
+    }
+
+    /// Like [`Rig::up`], but each host keeps its engine and its node's state on its own file
+    /// system, which loses all unflushed writes in a power cut. Tests reach those files only
+    /// through [`Rig::on`].
+    ///
+    /// # Errors
+    /// If the hosts fail to boot.
+    pub fn up_with_disks(hosts: usize) -> anyhow::Result<Self> {
+        Self::create_hosts(hosts, Equipment::EnginesAndDisks, &[])
     }
 
     /// Creates one host for each engine, ignoring `RIG_ENGINES`. The first use of Docker 28 on a
@@ -92,7 +113,7 @@ impl Rig {
     /// # Errors
     /// If the hosts fail to boot.
     pub fn up_with(engines: &[Engine]) -> anyhow::Result<Self> {
-        Self::create_hosts(engines.len(), true, engines)
+        Self::create_hosts(engines.len(), Equipment::Engines, engines)
     }
 
     /// Creates hosts without Docker Engines, which boot faster.
@@ -100,10 +121,10 @@ impl Rig {
     /// # Errors
     /// If the hosts fail to boot.
     pub fn up_bare(hosts: usize) -> anyhow::Result<Self> {
-        Self::create_hosts(hosts, false, &[])
+        Self::create_hosts(hosts, Equipment::Bare, &[])
     }
 
-    fn create_hosts(hosts: usize, engines: bool, chosen: &[Engine]) -> anyhow::Result<Self> {
+    fn create_hosts(hosts: usize, equipment: Equipment, chosen: &[Engine]) -> anyhow::Result<Self> {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let count = COUNT.fetch_add(1, Ordering::Relaxed);
         let prefix = name_prefix()?;
@@ -113,7 +134,7 @@ impl Rig {
             Flock::lock(lane_lock, FlockArg::LockExclusive).map_err(|(_, error)| error)?;
         let name = format!("{prefix}{}x{count}", std::process::id());
         remove_stale_rigs(&prefix)?;
-        let rig = Self { name, engines, _lane_lock: lane_lock };
+        let rig = Self { name, equipment, _lane_lock: lane_lock };
         let mut script = rig.script();
         if !chosen.is_empty() {
             let names: Vec<_> = chosen.iter().map(|engine| engine.name()).collect();
@@ -129,12 +150,39 @@ impl Rig {
     }
 
     /// Cuts the power of a host: its link goes down and all its processes die. Peers are not
-    /// notified, so their connections stay half-open.
+    /// notified, so their connections stay half-open. The page cache survives, unless the rig comes
+    /// from [`Rig::up_with_disks`].
     ///
     /// # Errors
     /// If the script fails.
     pub fn cut_power(&self, host: usize) -> anyhow::Result<()> {
         self.hosts(&["kill", &host.to_string()]).map(drop)
+    }
+
+    /// Cuts the power of several hosts at once. With a `trigger`, it first waits until that glob
+    /// pattern matches a file on one of their disks, relative to the engine's data directory.
+    pub(crate) fn cut_power_of(
+        &self,
+        hosts: impl Iterator<Item = usize>,
+        trigger: Option<&str>,
+    ) -> anyhow::Result<()> {
+        let hosts: Vec<String> = hosts.map(|host| host.to_string()).collect();
+        let mut args = vec!["kill-at", trigger.unwrap_or_default()];
+        args.extend(hosts.iter().map(String::as_str));
+        self.hosts(&args).map(drop)
+    }
+
+    /// Returns the state directory for nodes, if the hosts have their own disks.
+    pub(crate) fn state_dir_on_disk(&self) -> Option<PathBuf> {
+        (self.equipment == Equipment::EnginesAndDisks).then(|| Path::new(DISK_MOUNT).join("swarmd"))
+    }
+
+    /// Writes everything to a host's disk, such as images that a test has imported.
+    ///
+    /// # Errors
+    /// If the host is down.
+    pub fn flush(&self, host: usize) -> anyhow::Result<()> {
+        self.on(host, &["sync", "-f", DISK_MOUNT]).map(drop)
     }
 
     /// Boots a host from its existing disk.
@@ -314,8 +362,11 @@ impl Rig {
 
     pub(crate) fn script(&self) -> Command {
         let mut command = script(&self.name);
-        if !self.engines {
+        if self.equipment == Equipment::Bare {
             command.env("NODOCKER", "1");
+        }
+        if self.equipment == Equipment::EnginesAndDisks {
+            command.env("RIG_DISKS", "1");
         }
         command
     }
@@ -396,6 +447,17 @@ pub fn rig_or_skip(hosts: usize) -> anyhow::Result<Option<Rig>> {
 /// If a prerequisite is missing and `CI` is set.
 pub fn rig_with_or_skip(engines: &[Engine]) -> anyhow::Result<Option<Rig>> {
     or_skip(|| Rig::up_with(engines))
+}
+
+/// Like [`rig_or_skip`], with the hosts of [`Rig::up_with_disks`].
+///
+/// # Errors
+/// If the hosts fail to boot.
+///
+/// # Panics
+/// If a prerequisite is missing and `CI` is set.
+pub fn rig_with_disks_or_skip(hosts: usize) -> anyhow::Result<Option<Rig>> {
+    or_skip(|| Rig::up_with_disks(hosts))
 }
 
 fn or_skip(up: impl FnOnce() -> anyhow::Result<Rig>) -> anyhow::Result<Option<Rig>> {

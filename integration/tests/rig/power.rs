@@ -4,7 +4,9 @@ use std::time::{Duration, Instant};
 
 use integration::{Cluster, TaskRow};
 
-use crate::support::{SOON, cluster, count_on, sleepers, wait_containers_match};
+use crate::support::{
+    SOON, cluster, cluster_with_disks, count_on, sleepers, wait_containers_match,
+};
 
 /// Waits until all tasks run on nodes other than `away`, and prints the elapsed time. `swarm-bench
 /// failover --power-cut` measures the documented failover times.
@@ -22,7 +24,7 @@ fn wait_rescheduled(cluster: &Cluster, via: usize, away: &str) -> anyhow::Result
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn leader_worker_and_then_everything_lose_power_and_the_service_comes_back() -> anyhow::Result<()> {
-    let Some(mut cluster) = cluster(3, 2)? else {
+    let Some(mut cluster) = cluster_with_disks(3, 2)? else {
         return Ok(());
     };
     sleepers(&cluster, 0, "web", 10)?;
@@ -55,18 +57,9 @@ fn leader_worker_and_then_everything_lose_power_and_the_service_comes_back() -> 
     })?;
 
     let dead = cluster.wait_running(witness, "web", 10, SOON)?;
-    for node in 0..5 {
-        cluster.cut_power(node)?;
-    }
-    for host in 1..=5 {
-        cluster.rig()?.boot(host)?;
-    }
-    for node in 0..5 {
-        cluster.start(node, &["run"])?;
-    }
-    for node in 0..5 {
-        cluster.ready(node)?;
-    }
+    let all = [0, 1, 2, 3, 4];
+    cluster.cut_power_of(&all, None)?;
+    cluster.power_on_all(&all)?;
     // Dead tasks are listed as running until their nodes report them.
     let tasks = cluster.wait("all tasks to be replaced", 2 * SOON, |cluster| {
         let tasks = cluster.wait_running(0, "web", 10, Duration::ZERO)?;
