@@ -6,6 +6,7 @@
 //! - [`masked`] returns the cluster state as a viewer or a deployer may read it.
 //! - [`Principal`] authorizes the calls that neither write nor read the state, such as `exec`.
 //! - [`users`] manages users and grants, and [`logins`] their sessions in the published console.
+//! - [`variables`] reads and changes the variables of projects.
 //!
 //! See `design/security.md`.
 
@@ -28,6 +29,7 @@ mod reuse;
 mod route_changes;
 mod unchanged;
 pub mod users;
+pub mod variables;
 pub mod violations;
 mod withdrawal;
 

@@ -119,6 +119,9 @@ impl<'a> Authorizer<'a> {
             // This follows from the change of a service, which is authorized by itself.
             Change::Ingress(diff) if former::is_only_change(diff) => Ok(()),
             Change::Ingress(diff) => crate::maintenance::authorize(before, principal, diff),
+            Change::ProjectVariables(diff) => {
+                crate::variables::require_writer(before, principal, diff.latest().name())
+            }
             Change::Operation(diff) => self.authorize_operation(diff),
             // This follows from the change of a service, which is authorized by itself.
             Change::Claim(Diff { old: Some(old), new: Some(new) })

@@ -31,6 +31,15 @@ pub(super) fn before_new_deployer(
         )));
     }
 
+    // Deleting them could lose the only copy of a password, so the admin must decide.
+    if state.project_variables(name).is_some() {
+        return Err(control_base::error::ControlError::Precondition(format!(
+            "stack {name} has no services, volumes or deployers, but still has stored variables, \
+             which the new deployer could read\nhint: remove them with `swarmctl compose -p \
+             {name} env rm --all`, and set those that are needed after you have added the user"
+        )));
+    }
+
     let mut fresh = Stack::clone(stack);
     fresh.hosts.clear();
     fresh.ports.clear();

@@ -141,6 +141,7 @@ fn to_api(change: &Change) -> (Option<ApiObject>, Option<ApiObject>) {
         Change::Config(diff) => both(diff, |c| ApiObject::Config(c.into())),
         Change::Volume(diff) => both(diff, |v| ApiObject::Volume(v.into())),
         // SwarmKit's Watch API has no messages for these kinds of object.
+        Change::ProjectVariables(_) => (None, None),
         Change::Claim(_) | Change::Inventory(_) | Change::StoredImage(_) => (None, None),
         Change::User(_) | Change::Stack(_) | Change::UserAuthority(_) | Change::Webhook(_) => {
             (None, None)
@@ -183,6 +184,7 @@ fn id_and_name(change: &Change) -> (String, String) {
         Change::User(diff) => of(diff),
         Change::Stack(diff) => of(diff),
         Change::UserAuthority(diff) => of(diff),
+        Change::ProjectVariables(diff) => of(diff),
         Change::Webhook(diff) => of(diff),
         Change::Release(diff) => of(diff),
         Change::Claim(diff) => of(diff),

@@ -32,6 +32,7 @@ use rpc::v1::releases_client::ReleasesClient;
 use rpc::v1::scaling_client::ScalingClient;
 use rpc::v1::usage_client::UsageClient;
 use rpc::v1::users_client::UsersClient;
+use rpc::v1::variables_client::VariablesClient;
 use rpc::v1::volumes_client::VolumesClient;
 use tokio::net::UnixStream;
 use tonic::service::interceptor::InterceptedService;
@@ -195,6 +196,11 @@ impl Client {
     /// Users and the grants of stacks.
     pub fn users(&self) -> UsersClient<Channel> {
         UsersClient::new(self.channel.clone())
+    }
+
+    /// The stored variables of projects.
+    pub fn variables(&self) -> VariablesClient<Channel> {
+        VariablesClient::new(self.channel.clone())
     }
 
     /// Problems and webhooks.

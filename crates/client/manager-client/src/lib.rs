@@ -11,6 +11,7 @@
 //! - [`operation`]: backups and restores. [`recovery`]: the volumes of a lost node.
 //! - [`inner_volumes`]: the image volumes inside a volume.
 //! - [`replication`]: replicated volumes.
+//! - [`variables`]: the stored variables of projects.
 //! - [`worst_case`]: the worst effect of losing one node.
 
 pub mod check;
@@ -42,5 +43,6 @@ pub mod secret_config;
 pub mod service;
 pub mod ssh;
 mod unknown_tag;
+pub mod variables;
 pub mod wait;
 pub mod worst_case;

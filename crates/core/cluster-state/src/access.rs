@@ -1,9 +1,10 @@
-//! Users, stacks and webhooks. All these tables are small.
+//! Users, stacks, variables and webhooks. All these tables are small.
 
 use std::sync::Arc;
 
 use types::Timestamp;
 use types::access::{Login, Stack, User, UserAuthority};
+use types::variables::ProjectVariables;
 use types::webhook::Webhook;
 
 use crate::state::State;
@@ -37,6 +38,22 @@ impl State {
     /// Returns the CA that signs user certificates, if it has been created.
     pub fn user_authority(&self) -> Option<&Arc<UserAuthority>> {
         self.user_authorities.iter().next()
+    }
+
+    /// The stored variables of all projects.
+    pub fn variables(&self) -> &Table<ProjectVariables> {
+        &self.variables
+    }
+
+    /// Returns the stored variables of a project. The match is case-sensitive.
+    pub fn project_variables(&self, project: &str) -> Option<&Arc<ProjectVariables>> {
+        let mut found = self.variables.by_name(project);
+        found.find(|variables| variables.annotations.name == project)
+    }
+
+    /// Returns a number that changes whenever a variable of a project does; 0 if it has none.
+    pub fn variables_version(&self, project: &str) -> u64 {
+        self.project_variables(project).map_or(0, |variables| variables.meta.version)
     }
 
     /// Webhooks.

@@ -3,11 +3,14 @@
 use std::sync::Arc;
 
 use types::access::{Stack, User, UserAuthority};
-use types::id::{AuthorityId, ReleaseId, ReplicationGroupId, StackId, UserId, WebhookId};
+use types::id::{
+    AuthorityId, ReleaseId, ReplicationGroupId, StackId, UserId, VariablesId, WebhookId,
+};
 use types::ingress::{HostCertificate, Ingress, Proxy};
 use types::release::Release;
 use types::replication::ReplicationGroup;
 use types::task::VolumeAttachment;
+use types::variables::ProjectVariables;
 use types::webhook::Webhook;
 use types::{CertificateId, IngressId};
 use types::{
@@ -214,6 +217,7 @@ objects! {
     User(UserId),
     Stack(StackId),
     UserAuthority(AuthorityId),
+    ProjectVariables(VariablesId),
     Webhook(WebhookId),
     Release(ReleaseId),
     Claim(ClaimId),

@@ -7,6 +7,7 @@ use types::access::{Stack, User, UserAuthority};
 use types::ingress::{HostCertificate, Ingress, Proxy};
 use types::release::Release;
 use types::replication::ReplicationGroup;
+use types::variables::ProjectVariables;
 use types::webhook::Webhook;
 use types::{
     Claim, Cluster, Config, Extension, Inventory, Network, Node, Resource, Secret, Service,
@@ -107,6 +108,7 @@ changes! {
     User,
     Stack,
     UserAuthority,
+    ProjectVariables,
     Webhook,
     Release,
     Claim,
@@ -129,6 +131,9 @@ impl Change {
             Self::Config(diff) => diff.latest().spec.data.len(),
             Self::HostCertificate(diff) => diff.latest().issued.as_ref().map_or(0, |i| i.pem.len()),
             Self::Resource(diff) => diff.latest().payload.len(),
+            Self::ProjectVariables(diff) => {
+                diff.latest().values.values().map(|variable| variable.value.len()).sum()
+            }
             Self::StoredImage(diff) => size_of_val(&diff.latest().manifest.layers[..]),
             Self::Operation(diff) => size_of_val(&diff.latest().outcome.snapshots[..]),
             Self::Inventory(diff) => {

@@ -49,6 +49,8 @@ pub enum Kind {
     Stack,
     /// A user CA.
     UserAuthority,
+    /// The variables of a project.
+    ProjectVariables,
     /// A webhook.
     Webhook,
     /// A release of a stack.
@@ -74,6 +76,7 @@ impl Kind {
             Self::User => "user",
             Self::Stack => "stack",
             Self::UserAuthority => "user CA",
+            Self::ProjectVariables => "set of variables",
             Self::Webhook => "webhook",
             Self::Release => "release",
             Self::Claim => "volume claim",

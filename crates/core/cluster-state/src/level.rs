@@ -99,6 +99,7 @@ impl State {
             Action::Create(Object::User(_) | Object::Stack(_) | Object::UserAuthority(_)) => {
                 types::level::USERS..=NEWEST
             }
+            Action::Create(Object::ProjectVariables(_)) => types::level::VARIABLES..=NEWEST,
             Action::Create(Object::Webhook(_)) => types::level::WEBHOOKS..=NEWEST,
             Action::Create(Object::Release(_)) => types::level::RELEASES..=NEWEST,
             Action::Create(Object::StoredImage(_)) => STORED_IMAGES..=NEWEST,

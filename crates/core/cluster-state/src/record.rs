@@ -3,10 +3,13 @@
 use std::fmt::Display;
 
 use types::access::{Stack, User, UserAuthority};
-use types::id::{AuthorityId, ReleaseId, ReplicationGroupId, StackId, UserId, WebhookId};
+use types::id::{
+    AuthorityId, ReleaseId, ReplicationGroupId, StackId, UserId, VariablesId, WebhookId,
+};
 use types::ingress::{HostCertificate, Ingress, Proxy};
 use types::release::Release;
 use types::replication::ReplicationGroup;
+use types::variables::ProjectVariables;
 use types::webhook::Webhook;
 use types::{
     Annotations, Claim, ClaimId, Cluster, ClusterId, Config, ConfigId, Extension, ExtensionId,
@@ -105,6 +108,7 @@ record!(Resource, ResourceId, Resource, true, annotations);
 record!(User, UserId, User, true, annotations);
 record!(Stack, StackId, Stack, true, annotations);
 record!(UserAuthority, AuthorityId, UserAuthority, false);
+record!(ProjectVariables, VariablesId, ProjectVariables, true, annotations);
 record!(Webhook, WebhookId, Webhook, true, annotations);
 record!(Release, ReleaseId, Release, false, annotations);
 record!(Claim, ClaimId, Claim, false);

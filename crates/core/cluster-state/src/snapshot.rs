@@ -67,6 +67,7 @@ impl State {
             .chain(self.users.iter().cloned().map(Object::User))
             .chain(self.stacks.iter().cloned().map(Object::Stack))
             .chain(self.user_authorities.iter().cloned().map(Object::UserAuthority))
+            .chain(self.variables.iter().cloned().map(Object::ProjectVariables))
             .chain(self.webhooks.iter().cloned().map(Object::Webhook))
             .chain(self.releases.iter().cloned().map(Object::Release))
             .chain(self.replication_groups.iter().cloned().map(Object::ReplicationGroup))
@@ -139,6 +140,7 @@ impl StateBuilder {
             Object::User(row) => load!(users, row),
             Object::Stack(row) => load!(stacks, row),
             Object::UserAuthority(row) => load!(user_authorities, row),
+            Object::ProjectVariables(row) => load!(variables, row),
             Object::Webhook(row) => load!(webhooks, row),
             Object::Release(row) => load!(releases, row),
             Object::ReplicationGroup(row) => load!(replication_groups, row),

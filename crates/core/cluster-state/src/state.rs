@@ -5,6 +5,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use types::access::{Stack, User, UserAuthority};
 use types::release::Release;
+use types::variables::ProjectVariables;
 use types::webhook::Webhook;
 use types::{
     Claim, Cluster, Config, ConfigId, Extension, Inventory, Network, NetworkId, Node, NodeId,
@@ -46,6 +47,7 @@ pub struct State {
     pub(crate) users: Table<User>,
     pub(crate) stacks: Table<Stack>,
     pub(crate) user_authorities: Table<UserAuthority>,
+    pub(crate) variables: Table<ProjectVariables>,
     pub(crate) webhooks: Table<Webhook>,
     pub(crate) releases: Table<Release>,
     pub(crate) claims: Table<Claim>,

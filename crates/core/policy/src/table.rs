@@ -241,6 +241,11 @@ pub const TABLE: &[Row] = rows! {
         OPERATORS Leader: Start Cancel SetWindow ReportPatch;
         MEMBERS Leader: Report;
     }
+    "swarm.v1.Variables" {
+        VIEWERS Read: List;
+        DEPLOYERS Read: Read;
+        DEPLOYERS Leader: Change;
+    }
     "swarm.v1.Releases" {
         VIEWERS Read: List Watch Compare;
         DEPLOYERS Leader: Start Rollback;

@@ -180,6 +180,8 @@ ids! {
     StackId,
     /// The ID of the user CA.
     AuthorityId,
+    /// The ID of the variables of a project.
+    VariablesId,
     /// The ID of a webhook.
     WebhookId,
     /// The ID of a release.

@@ -114,6 +114,9 @@ pub const ALERT_CHANNELS: u32 = 5;
 /// Each project has its own tags for the images that it builds.
 pub const PROJECT_BUILDS: u32 = 6;
 
+/// The cluster stores the variables of projects.
+pub const VARIABLES: u32 = 6;
+
 /// A manager may be a witness. An older leader would give it images, logs and a proxy.
 pub const WITNESSES: u32 = 6;
 

@@ -63,6 +63,7 @@ pub mod text;
 pub mod time;
 pub mod timers;
 pub mod user_port;
+pub mod variables;
 mod volumes;
 pub mod waiting_labels;
 pub mod webhook;

@@ -58,6 +58,7 @@ use crate::services::releases::ReleasesApi;
 use crate::services::scaling::Scaling;
 use crate::services::usage::{UsageApi, UsageTable};
 use crate::services::users::UsersApi;
+use crate::services::variables::VariablesApi;
 use crate::services::view::{View, track_access_changes, track_leader};
 use crate::services::watch::WatchApi;
 use crate::volumes::backup::BackupsApi;
@@ -543,11 +544,13 @@ impl Manager {
         let events = self.services.events.clone();
         let node_loss = NodeLossApi::new(self.services.control.clone());
         let reboots = RebootsApi { control: self.services.control.clone() };
+        let variables = VariablesApi { control: self.services.control.clone() };
         let releases = ReleasesApi::new(self.services.control.clone(), self.store.clone());
 
         Routes::default()
             .with(rpc::v1::node_loss_server::NodeLossServer::new(node_loss))
             .with(rpc::v1::reboots_server::RebootsServer::new(reboots))
+            .with(rpc::v1::variables_server::VariablesServer::new(variables))
             .with(rpc::v1::releases_server::ReleasesServer::new(releases))
             .with(rpc::v1::events_server::EventsServer::new(events))
             .with(rpc::v1::history_server::HistoryServer::new(self.history.clone()))

@@ -25,5 +25,6 @@ pub mod scaling;
 pub(crate) mod unlock_key;
 pub mod usage;
 pub(crate) mod users;
+pub(crate) mod variables;
 pub mod view;
 pub mod watch;

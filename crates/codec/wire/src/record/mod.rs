@@ -17,6 +17,7 @@ mod object;
 mod reboot;
 mod release;
 mod task;
+mod variables;
 pub(crate) mod volumes;
 
 pub use field::RecordError;

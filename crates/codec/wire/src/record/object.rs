@@ -36,6 +36,7 @@ pub(crate) fn object_with(object: &Object, known: impl Fn(&Task) -> bool) -> v1:
         Object::User(row) => Record::User(access::user(row)),
         Object::Stack(row) => Record::Stack(access::stack(row)),
         Object::UserAuthority(row) => Record::UserAuthority(access::authority(row)),
+        Object::ProjectVariables(row) => Record::Variables(super::variables::write(row)),
         Object::Webhook(row) => Record::Webhook(access::webhook(row)),
         Object::Release(row) => Record::Release(super::release::release(row)),
         Object::ReplicationGroup(row) => {
@@ -96,6 +97,7 @@ pub(crate) fn read_object(record: v1::ObjectRecord, shared: &mut dyn Shared) -> 
         Record::User(row) => access::read_user(row)?.into(),
         Record::Stack(row) => access::read_stack(row)?.into(),
         Record::UserAuthority(row) => access::read_authority(row)?.into(),
+        Record::Variables(row) => super::variables::read(row)?.into(),
         Record::Webhook(row) => access::read_webhook(row)?.into(),
         Record::Release(row) => super::release::read_release(row)?.into(),
         Record::Mirror(row) => super::volumes::replication::read_group(row)?.into(),
@@ -234,6 +236,7 @@ pub(crate) fn key(key: Key) -> v1::ObjectKey {
         Key::User(id) => (ObjectKind::User, id.to_bytes()),
         Key::Stack(id) => (ObjectKind::Stack, id.to_bytes()),
         Key::UserAuthority(id) => (ObjectKind::UserAuthority, id.to_bytes()),
+        Key::ProjectVariables(id) => (ObjectKind::Variables, id.to_bytes()),
         Key::Webhook(id) => (ObjectKind::Webhook, id.to_bytes()),
         Key::Release(id) => (ObjectKind::Release, id.to_bytes()),
         Key::ReplicationGroup(id) => (ObjectKind::Mirror, id.to_bytes()),
@@ -267,6 +270,9 @@ pub(crate) fn read_key(key: &v1::ObjectKey) -> Result<Key> {
         ObjectKind::Resource => Key::Resource(id("id", bytes, types::ResourceId::from_bytes)?),
         ObjectKind::User => Key::User(id("id", bytes, types::id::UserId::from_bytes)?),
         ObjectKind::Stack => Key::Stack(id("id", bytes, types::id::StackId::from_bytes)?),
+        ObjectKind::Variables => {
+            Key::ProjectVariables(id("id", bytes, types::id::VariablesId::from_bytes)?)
+        }
         ObjectKind::UserAuthority => {
             Key::UserAuthority(id("id", bytes, types::id::AuthorityId::from_bytes)?)
         }

@@ -6,8 +6,9 @@ use std::time::Duration;
 use types::access::{
     Credential, CredentialKind, Login, Owned, Quota, Role, Stack, User, UserAuthority,
 };
-use types::id::{AuthorityId, StackId, UserId, WebhookId};
+use types::id::{AuthorityId, StackId, UserId, VariablesId, WebhookId};
 use types::image::Sha256;
+use types::variables::{ProjectVariables, Variable};
 use types::webhook::{Channel, Email, Filter, Webhook};
 use types::{Annotations, ConfigId, NetworkId, SecretId, ServiceId};
 
@@ -56,6 +57,25 @@ impl Gen {
                 volumes: self.ordered(|g| g.text()),
                 images: self.ordered(|g| g.text()),
             },
+        }
+    }
+
+    /// The variables of a project.
+    pub fn project_variables(&mut self) -> ProjectVariables {
+        let values = self.list(|g| {
+            let variable = Variable {
+                value: g.secret_bytes(),
+                changed_at: g.timestamp(),
+                changed_by: g.text(),
+                is_confined: g.pick(&[false, true]),
+            };
+            (g.text(), variable)
+        });
+        ProjectVariables {
+            id: VariablesId::random(self.entropy()),
+            meta: self.meta(),
+            annotations: Annotations::named(self.text()),
+            values: values.into_iter().collect(),
         }
     }
 

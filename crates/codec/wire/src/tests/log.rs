@@ -18,7 +18,8 @@ use crate::testgen::Gen;
 
 fn object(g: &mut Gen) -> Object {
     let kind = g.pick(&[
-        0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 45, 55, 56, 75, 76, 77, 140, 141, 142, 143, 300, 480,
+        0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 45, 55, 56, 75, 76, 77, 140, 141, 142, 143, 144, 300,
+        480,
     ]);
     match kind {
         0 => {
@@ -65,6 +66,7 @@ fn object(g: &mut Gen) -> Object {
         140 => g.user().into(),
         141 => g.stack().into(),
         142 => g.user_authority().into(),
+        144 => g.project_variables().into(),
         143 => g.webhook().into(),
         300 => g.release().into(),
         480 => g.replication_group().into(),

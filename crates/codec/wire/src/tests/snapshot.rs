@@ -35,7 +35,7 @@ fn of_service(g: &mut Gen, service: Service, tasks: usize) -> State {
         let id = TaskId::random(g.entropy());
         add(SnapshotItem::Object(Task { id, ..shared.clone() }.into()));
     }
-    let others: [Object; 24] = [
+    let others: [Object; 25] = [
         g.cluster().into(),
         g.node().into(),
         service.into(),
@@ -52,6 +52,7 @@ fn of_service(g: &mut Gen, service: Service, tasks: usize) -> State {
         g.user().into(),
         g.stack().into(),
         g.user_authority().into(),
+        g.project_variables().into(),
         g.webhook().into(),
         g.release().into(),
         g.replication_group().into(),

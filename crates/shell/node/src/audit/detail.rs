@@ -124,6 +124,16 @@ impl Words {
             .flag("ignore-members", options.ignores_members)
     }
 
+    /// Names the variables, but never their values.
+    fn variables(&mut self, request: &pb::ChangeVariablesRequest) -> &mut Self {
+        // An invalid name may be a mistyped value.
+        let is_name = |name: &&String| types::variables::check_name(name).is_ok();
+        self.each("set", request.set.iter().map(|assignment| &assignment.name).filter(is_name))
+            .each("remove", request.remove.iter().filter(is_name))
+            .flag("remove-all", request.remove_all)
+            .flag("dry-run", request.dry_run)
+    }
+
     fn rotation(&mut self, rotation: &api::KeyRotation) -> &mut Self {
         self.flag("rotate-worker-token", rotation.worker_join_token)
             .flag("rotate-manager-token", rotation.manager_join_token)
@@ -155,6 +165,7 @@ pub(super) fn describe_request(call: &str, bytes: &[u8]) -> Option<String> {
             words.value("node", &request.node_id).flag("force", request.force);
             words.flag("dry-run", request.dry_run)
         }
+        "Variables/Change" => words.variables(&Message::decode(bytes).ok()?),
         "Reboots/Start" => words.reboot(&Message::decode(bytes).ok()?),
         "NodeLoss/Recover" => {
             let request = pb::RecoveryRequest::decode(bytes).ok()?;

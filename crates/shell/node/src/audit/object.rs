@@ -115,6 +115,7 @@ impl FirstMessage {
             | "Releases/Start"
             | "Releases/Rollback"
             | "Scaling/Promote"
+            | "Variables/Change"
             | "Volumes/Pin"
             | "Volumes/Release" => ById::decode(bytes).ok()?.id,
             name if name.starts_with("Backups/") => ById::decode(bytes).ok()?.id,

@@ -1,0 +1,49 @@
+//! The variables that the cluster stores for compose projects.
+
+use types::level::VARIABLES;
+use wire::swarm::v1 as pb;
+
+use crate::client::{Client, call};
+use crate::error::{CliError, Result};
+
+/// Lists the variables of a project without their values.
+///
+/// # Errors
+/// If the call fails.
+pub async fn list(client: &Client, project: &str) -> Result<Vec<pb::StoredVariable>> {
+    let request = pb::ListVariablesRequest { project: project.to_owned() };
+    or_none(call("list the stored variables", client.variables().list(request)).await)
+}
+
+/// Lists the variables of a project with their values.
+///
+/// # Errors
+/// If the call fails, or the caller may not deploy the project.
+pub async fn read(client: &Client, project: &str) -> Result<Vec<pb::StoredVariable>> {
+    let request = pb::ListVariablesRequest { project: project.to_owned() };
+    or_none(call("read the stored variables", client.variables().read(request)).await)
+}
+
+/// A cluster stores no variables while any of its managers lacks these calls.
+fn or_none(answer: Result<pb::ListVariablesResponse>) -> Result<Vec<pb::StoredVariable>> {
+    match answer {
+        Err(error) if error.is_unimplemented() => Ok(Vec::new()),
+        answer => Ok(answer?.variables),
+    }
+}
+
+/// Sets and removes variables.
+///
+/// # Errors
+/// If the change is refused.
+pub async fn change(
+    client: &Client,
+    request: pb::ChangeVariablesRequest,
+) -> Result<pb::ChangeVariablesResponse> {
+    match call("change the stored variables", client.variables().change(request)).await {
+        Err(error) if error.is_unimplemented() => Err(CliError::Failed(format!(
+            "a stored variable needs feature level {VARIABLES}; upgrade all managers"
+        ))),
+        answer => answer,
+    }
+}
