@@ -170,6 +170,9 @@ fn hcloud_manages_only_the_servers_that_it_has_created() -> Result<()> {
     laptop.expect("ip w1", 0, "127.0.0.101\n")?;
     laptop.expect("inspect -f {{.Driver.ID}}/{{.Driver.State}} w1", 0, "101/running")?;
 
+    laptop.expect("kill w1", 0, "w1: stopped")?;
+    assert_eq!(project().servers["101"]["status"], "off");
+
     // In another project, the machine seems to be gone, and must stay listed.
     let servers = std::mem::take(&mut project().servers);
     laptop.expect("rm --destroy -y w1", 1, "does not find machine w1")?;
@@ -177,5 +180,77 @@ fn hcloud_manages_only_the_servers_that_it_has_created() -> Result<()> {
 
     laptop.expect("rm --destroy -y w1", 0, "w1: destroyed")?;
     assert_eq!(Vec::from_iter(project().servers.keys()), ["100"]);
+    Ok(())
+}
+
+#[test]
+fn env_points_a_shell_at_a_machine_and_active_names_it() -> Result<()> {
+    let laptop = Laptop::new()?;
+    laptop.install_driver("true")?;
+    laptop.expect(&format!("{CREATE} -d files w1"), 1, "ssh-keygen -R")?;
+    laptop.expect("active", 1, "no machine is active")?;
+    laptop.expect("env --shell fish w1", 0, "set -gx DOCKER_HOST 'ssh://127.0.0.1';")?;
+    laptop.expect("env w1';id;'", 2, "is not a host name")?;
+
+    let session = r#"
+        machine() { "$0" --socket none.sock machine "$@"; }
+        export DOCKER_TLS_VERIFY=1
+        eval $(machine env --swarm w1); echo "$DOCKER_HOST ${DOCKER_TLS_VERIFY-plain}"
+        machine active
+        (export DOCKER_HOST=ssh://other; machine active || echo moved)
+        eval "$(machine env -u)"; echo "${DOCKER_HOST-none}"
+    "#;
+    let dir = laptop.dir.path();
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", session]).arg(Binaries::built()?.swarmctl());
+    let output = shell.current_dir(dir).env_clear().env("HOME", dir).output()?;
+    let expected = "ssh://127.0.0.1/run/swarmd/docker.sock plain\nw1\nmoved\nnone\n";
+    assert_eq!(String::from_utf8(output.stdout)?, expected);
+    Ok(())
+}
+
+#[test]
+fn a_label_that_would_fail_later_is_refused_before_a_machine_is_ordered() -> Result<()> {
+    let laptop = Laptop::new()?;
+    laptop.install_driver("true")?;
+    for (flag, cause) in [
+        ("--label containerslots=many", "expected a number of tasks"),
+        ("--engine-label containerslots=-1", "expected a number of tasks"),
+        ("--engine-label zone=a,b", "cannot contain a comma"),
+        ("--engine-label owner=o'clock", "an apostrophe"),
+    ] {
+        laptop.expect(&format!("{CREATE} -d files {flag} w1"), 2, cause)?;
+    }
+    assert_eq!(laptop.read("orders"), "");
+    Ok(())
+}
+
+/// The disk is empty, so this covers the emulator's process and files, but not the system in it.
+#[test]
+#[ignore = "soak: needs QEMU, which the gate does not install"]
+fn qemu_starts_kills_and_destroys_a_local_machine() -> Result<()> {
+    if program_or_skip("qemu-system-x86_64")?.is_none() {
+        return Ok(());
+    }
+    let laptop = Laptop::new()?;
+    let dir = laptop.dir.path();
+    let create = format!("{CREATE} -d qemu -o memory=64 -o disk=1");
+    laptop.expect(&format!("{create} w1"), 1, "there is no public SSH key")?;
+    fs::create_dir(dir.join(".ssh"))?;
+    fs::write(dir.join(".ssh/id_ed25519.pub"), "ssh-ed25519 AAAA \"me\": laptop\r\n")?;
+    laptop.expect(&format!("{create} w1"), 1, "--opt image=FILE")?;
+    laptop.expect(&format!("{create} -o forward=80 w1"), 1, "is not LOCAL_PORT:PORT")?;
+
+    fs::write(dir.join("empty,disk.raw"), vec![0; 1 << 20])?;
+    let created = laptop.expect(&format!("{create} -o image=empty,disk.raw w1"), 1, "ssh-keygen");
+    let state = "inspect -f {{.Driver.State}} w1";
+    let was_running = laptop.expect(state, 0, "running");
+    laptop.expect("kill w1", 0, "w1: stopped")?;
+    created.and(was_running)?;
+
+    laptop.expect(state, 0, "stopped")?;
+    laptop.expect("rm --destroy -y w1", 0, "w1: destroyed")?;
+    let left = fs::read_dir(dir.join(".local/share/swarmctl/qemu"))?;
+    assert_eq!(left.flatten().filter(|entry| entry.path().is_dir()).count(), 0);
     Ok(())
 }

@@ -114,8 +114,11 @@ fn two_commands_make_a_cluster_that_is_upgraded_without_restarting_a_task() -> R
     };
     lab.ok("machine init --name lab deploy@198.18.0.1")?;
     let label = r#"--label "note=\$(touch /run/owned); 'a b'""#;
+    let label = format!(r#"{label} --engine-label "rack=\$(id) b" --engine-label disk=ssd"#);
     lab.ok(&format!("machine add --manager {label} root@198.18.0.2 deploy@198.18.0.3"))?;
     let (second, third) = (lab.name(2)?, lab.name(3)?);
+    let rack = "'{{.Description.Engine.Labels.rack}}/{{.Description.Engine.Labels.disk}}'";
+    assert_eq!(lab.ok(&format!("node inspect --format {rack} {third}"))?.trim(), "$(id) b/ssd");
     let labels = lab.ok(&format!("node inspect --format '{{{{.Spec.Labels.note}}}}' {third}"))?;
     assert_eq!(labels.trim(), "$(touch /run/owned); 'a b'");
     let rows = lab.ok("machine ls --format '{{.Role}} {{.Status}} {{.Login}}'")?;

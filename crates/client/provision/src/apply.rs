@@ -23,6 +23,8 @@ pub(crate) struct Values<'a> {
     pub advertise_addr: &'a str,
     pub manager_addr: &'a str,
     pub token: &'a str,
+    /// Labels as `KEY=VALUE`, separated by commas.
+    pub engine_labels: &'a str,
     pub unlock_key: &'a str,
     pub keeps_newer_version: bool,
     pub encrypts_traffic: bool,
@@ -101,6 +103,9 @@ impl Machine {
             Step::InstallRestic(bundled) => self.install_restic(&attempt, *bundled).await,
             Step::InstallDrbdUtils => self.install_drbd_utils(&attempt).await,
             Step::Init | Step::Join => {
+                if !values.engine_labels.is_empty() {
+                    run(&["labels", values.engine_labels]).await?;
+                }
                 let encrypts = flag(values.encrypts_traffic);
                 let witness = flag(values.is_witness);
                 let Values { advertise_addr, manager_addr, token, .. } = *values;

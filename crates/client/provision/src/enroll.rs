@@ -66,8 +66,11 @@ pub(crate) struct Common {
     #[arg(long, value_name = "HOST|INTERFACE", value_parser = advertise_addr)]
     advertise_addr: Option<String>,
     /// Add a node label; repeatable
-    #[arg(long = "label", value_name = "KEY=VALUE", value_parser = keyed::label)]
+    #[arg(long = "label", value_name = "KEY=VALUE", value_parser = node_label)]
     labels: Vec<(String, String)>,
+    /// Add an engine label, which the node reports about itself; repeatable
+    #[arg(long = "engine-label", value_name = "KEY=VALUE", value_parser = engine_label)]
+    engine_labels: Vec<String>,
     /// Check the machines and print the steps, without changing anything
     #[arg(long)]
     pub(crate) dry_run: bool,
@@ -78,6 +81,22 @@ fn advertise_addr(text: &str) -> Result<String, &'static str> {
         Some((_, None)) => Ok(text.to_owned()),
         _ => Err("expected an IP address, a host name or a network interface, without a port"),
     }
+}
+
+/// Refuses a value that the leader would refuse only after the machine has been set up.
+fn node_label(text: &str) -> Result<(String, String), String> {
+    let (key, value) = keyed::label(text)?;
+    types::capacity::check_label(&key, &value)?;
+    Ok((key, value))
+}
+
+/// The label becomes part of a quoted list, in a file that both a shell and systemd read.
+fn engine_label(text: &str) -> Result<String, String> {
+    if text.contains(|c: char| c.is_control() || matches!(c, ',' | '\'' | '\\')) {
+        return Err("an engine label cannot contain a comma, an apostrophe or a backslash".into());
+    }
+    let (key, value) = node_label(text)?;
+    Ok(format!("{key}={value}"))
 }
 
 /// Sets up the first machine of a cluster, and makes that cluster the current context.
@@ -107,6 +126,7 @@ pub(crate) async fn init(selection: &Selection, args: &InitArgs) -> Result<()> {
     if let Some(id) = &machine.facts.cluster {
         machine.report(format_args!("is already in cluster {id}"));
     }
+    let engine_labels = args.common.engine_labels.join(",");
     for step in &steps {
         let advertise_addr = match (step, &args.common.advertise_addr) {
             (Step::Init, Some(given)) => given.clone(),
@@ -115,6 +135,7 @@ pub(crate) async fn init(selection: &Selection, args: &InitArgs) -> Result<()> {
         };
         let values = Values {
             advertise_addr: &advertise_addr,
+            engine_labels: &engine_labels,
             encrypts_traffic: args.encrypt_traffic,
             ..Values::default()
         };
@@ -202,6 +223,8 @@ async fn finish(client: &Client, machine: &Machine, id: &str, args: &Common) -> 
         cluster::change(client, id, "label", add).await?;
     }
 
+    warn_of_missing_engine_labels(machine, &node, &args.engine_labels);
+
     let role =
         if is_witness { "witness".to_owned() } else { docker_cli::show::node::role(node.role()) };
     machine.report(format_args!("node {} is ready as a {role}", node.name()));
@@ -213,6 +236,22 @@ async fn finish(client: &Client, machine: &Machine, id: &str, args: &Common) -> 
         ));
     }
     Ok(node)
+}
+
+/// Engine labels are written only for a machine that joins, and a flag of its daemon overrides them.
+fn warn_of_missing_engine_labels(machine: &Machine, node: &Node, wanted: &[String]) {
+    let Some(engine) = node.description.as_ref().and_then(|facts| facts.engine.as_ref()) else {
+        return;
+    };
+    for (key, value) in wanted.iter().filter_map(|label| label.split_once('=')) {
+        if engine.labels.get(key).is_none_or(|reported| reported != value) {
+            out::note_with_hints(&format!(
+                "warning: {}: the node does not report the engine label {key}={value}\n\
+                 hint: add it to SWARMD_LABELS in /etc/default/swarmd, and restart the daemon",
+                machine.login
+            ));
+        }
+    }
 }
 
 /// Joins machines to the selected cluster. All are checked before the first is changed.
@@ -255,7 +294,9 @@ pub(crate) async fn add(selection: &Selection, args: &AddArgs) -> Result<()> {
     Config::update(|_| Ok(()))?;
 
     let tokens = settings.root_ca.and_then(|root| root.join_tokens).unwrap_or_default();
+    let engine_labels = args.common.engine_labels.join(",");
     let values = Values {
+        engine_labels: &engine_labels,
         advertise_addr: args.common.advertise_addr.as_deref().unwrap_or_default(),
         manager_addr: &seed.addr,
         token: if is_manager { &tokens.manager } else { &tokens.worker },

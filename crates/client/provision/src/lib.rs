@@ -7,7 +7,8 @@
 //! - `login`, `session`: who to log in as, and how a step reaches a machine.
 //! - `facts`, `source`, `release`, `files`: what a machine has, and what can be installed.
 //! - `plan`, `address`: the decisions. `apply`, `ports`: their execution.
-//! - `enroll`, `upgrade`, `remove`, `list`, `inspect`: commands. `cluster`: calls to a manager.
+//! - `enroll`, `upgrade`, `remove`, `list`, `inspect`, `environment`: commands.
+//! - `cluster`: calls to a manager.
 //! - `provider`: machines that a driver creates. [`reboot`]: reboots and patches, one at a time.
 //! - `config`, [`context`]: the settings that are stored on the user's machine.
 
@@ -17,6 +18,7 @@ mod cluster;
 mod config;
 pub mod context;
 mod enroll;
+mod environment;
 mod facts;
 mod files;
 mod inspect;
@@ -62,10 +64,16 @@ pub enum Command {
     },
     /// Show details of machines
     Inspect(inspect::MachineInspectArgs),
+    /// Print the shell commands that point Docker's clients at a machine
+    Env(environment::EnvArgs),
+    /// Print the machine that Docker's clients use in this shell
+    Active,
     /// Start created machines
     Start(provider::power::StartArgs),
     /// Drain created machines and shut them down
     Stop(provider::power::StopArgs),
+    /// Cut the power of created machines, without a drain or a shutdown
+    Kill(provider::power::KillArgs),
     /// Upgrade the distribution's packages one machine at a time, and reboot where needed
     Patch(reboot::patch::PatchArgs),
     /// Upgrade nodes one at a time; their tasks keep running
@@ -91,6 +99,9 @@ pub async fn run(selection: &Selection, command: Command) -> Result<()> {
         Command::Inspect(args) => Box::pin(inspect::inspect(selection, &args)).await,
         Command::Start(args) => Box::pin(provider::power::start(selection, &args)).await,
         Command::Stop(args) => Box::pin(provider::power::stop(selection, &args)).await,
+        Command::Kill(args) => Box::pin(provider::power::kill(selection, &args)).await,
+        Command::Env(args) => Box::pin(environment::env(selection, &args)).await,
+        Command::Active => Box::pin(environment::active(selection)).await,
         Command::Patch(args) => Box::pin(reboot::patch::run(selection, &args)).await,
         Command::Ip { machines } => Box::pin(inspect::ip(selection, &machines)).await,
         Command::Rm(args) if args.destroy => {

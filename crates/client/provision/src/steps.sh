@@ -325,6 +325,18 @@ drop_unknown_permission() {
     knows_reboots || sed -i '/^SWARMD_ALLOW=reboot$/d' $settings
 }
 
+# Adds engine labels to those in the settings. Of two assignments or two labels, the last one counts.
+step_labels() {
+    local labels present
+    take labels
+    lock
+    # shellcheck source=/dev/null
+    present=$(set +u; [ ! -f $settings ] || . $settings >/dev/null; printf %s "$SWARMD_LABELS")
+    [[ ,$present != *,"$labels" ]] || return 0
+    [[ $present != *[\'\\]* ]] || die "SWARMD_LABELS in $settings has an apostrophe or a backslash" "hint: add the labels there yourself"
+    printf "\nSWARMD_LABELS='%s'\n" "${present:+$present,}$labels" >>$settings
+}
+
 # Creates a cluster, or joins the one with this manager.
 step_enter() {
     local advertise manager token encrypt witness flags=(--detach)

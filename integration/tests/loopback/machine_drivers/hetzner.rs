@@ -100,7 +100,7 @@ impl Project {
                 self.servers.remove(*id);
                 json!({"action": action()})
             }
-            ("POST", ["servers", id, "actions", verb @ ("poweron" | "shutdown")]) => {
+            ("POST", ["servers", id, "actions", verb @ ("poweron" | "poweroff" | "shutdown")]) => {
                 let status = if *verb == "poweron" { "running" } else { "off" };
                 self.servers
                     .entry((*id).to_owned())

@@ -19,7 +19,7 @@ use crate::{cluster, failed};
 /// Flags of `machine create`.
 #[derive(Debug, clap::Args)]
 pub struct CreateArgs {
-    /// Driver: hcloud, NAME for swarmctl-driver-NAME in your PATH, or the path of a program
+    /// Driver: hcloud, qemu, NAME for swarmctl-driver-NAME in your PATH, or the path of a program
     #[arg(short, long, value_name = "NAME", value_parser = driver)]
     driver: String,
     /// Option for the driver; repeatable

@@ -18,6 +18,7 @@ use crate::login::Login;
 use crate::session::explanation;
 
 const HCLOUD: &str = include_str!("../../../../../packaging/drivers/swarmctl-driver-hcloud");
+const QEMU: &str = include_str!("../../../../../packaging/drivers/swarmctl-driver-qemu");
 
 /// How much a driver may print to each of its outputs.
 const OUTPUT_BYTES_MAX: u64 = 1 << 20;
@@ -97,7 +98,7 @@ impl Drivers {
                 Err(fail(&cause, hint.as_deref().unwrap_or(again), output.status.code().is_none()))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let hint = "use hcloud, the path of a driver, or NAME for a program called \
+                let hint = "use hcloud, qemu, the path of a driver, or NAME for a program called \
                             swarmctl-driver-NAME in your PATH";
                 Err(fail("the driver or its interpreter was not found", hint, false))
             }
@@ -226,11 +227,9 @@ impl ProcessGroup {
 
 fn command(record: &Record, operation: &str) -> Command {
     let mut command = match record.driver.as_str() {
-        "hcloud" => {
-            let mut shell = Command::new("/bin/sh");
-            shell.args(["-c", HCLOUD, "swarmctl-driver-hcloud"]);
-            shell
-        }
+        "hcloud" => built_in(HCLOUD, "swarmctl-driver-hcloud"),
+        // Machines from before this driver was built in belong to the user's program of its name.
+        "qemu" if !is_in_path("swarmctl-driver-qemu") => built_in(QEMU, "swarmctl-driver-qemu"),
         path if path.contains('/') => Command::new(path),
         name => Command::new(format!("swarmctl-driver-{name}")),
     };
@@ -242,6 +241,17 @@ fn command(record: &Record, operation: &str) -> Command {
         .env("MACHINE_ID", record.id.as_deref().unwrap_or_default());
     command.args(record.options.iter().map(|(key, value)| format!("{key}={value}")));
     command
+}
+
+fn built_in(script: &str, name: &str) -> Command {
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", script, name]);
+    shell
+}
+
+fn is_in_path(program: &str) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&path).any(|dir| dir.join(program).is_file())
 }
 
 fn parse_description(output: &str) -> Result<Description, String> {

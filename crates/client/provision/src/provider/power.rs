@@ -1,4 +1,4 @@
-//! `machine start` and `machine stop`.
+//! `machine start`, `machine stop` and `machine kill`.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -49,6 +49,16 @@ pub struct StopArgs {
     machines: Vec<String>,
 }
 
+/// Flags of `machine kill`.
+#[derive(Debug, clap::Args)]
+pub struct KillArgs {
+    #[command(flatten)]
+    drivers: Drivers,
+    /// Names of created machines
+    #[arg(required = true, value_name = "MACHINE")]
+    machines: Vec<String>,
+}
+
 /// Starts all machines before it waits for their nodes, because a quorum may need several.
 pub(crate) async fn start(selection: &Selection, args: &StartArgs) -> Result<()> {
     let mut records = inventory::named(selection, &args.machines).await?;
@@ -92,16 +102,7 @@ pub(crate) async fn start(selection: &Selection, args: &StartArgs) -> Result<()>
 
 /// Drains machines and shuts them down.
 pub(crate) async fn stop(selection: &Selection, args: &StopArgs) -> Result<()> {
-    let mut records = inventory::named(selection, &args.machines).await?;
-    let mut running = Vec::new();
-    for record in &mut records {
-        match args.drivers.inspect(record).await? {
-            State::Absent => return Err(driver::vanished(record)),
-            State::Stopped => record.report("is already stopped"),
-            State::Pending | State::Running => running.push(record.clone()),
-        }
-    }
-
+    let mut running = Box::pin(running_among(selection, &args.drivers, &args.machines)).await?;
     if !args.force && running.iter().any(|record| record.contents != inventory::Contents::New) {
         let client = Box::pin(selection.connect()).await?;
         Box::pin(drain_all(&client, &mut running)).await?;
@@ -113,6 +114,36 @@ pub(crate) async fn stop(selection: &Selection, args: &StopArgs) -> Result<()> {
         record.report("stopped");
     }
     Ok(())
+}
+
+/// Cuts the power of machines. It does not ask the cluster, which may be what hangs.
+pub(crate) async fn kill(selection: &Selection, args: &KillArgs) -> Result<()> {
+    let mut running = Box::pin(running_among(selection, &args.drivers, &args.machines)).await?;
+    for record in &running {
+        args.drivers.call(record, "kill").await?;
+    }
+    for record in &mut running {
+        args.drivers.wait_for(record, State::Stopped).await?;
+        record.report("stopped");
+    }
+    Ok(())
+}
+
+/// Returns the named machines that are not stopped, and reports the others.
+async fn running_among(
+    selection: &Selection,
+    drivers: &Drivers,
+    names: &[String],
+) -> Result<Vec<Record>> {
+    let mut running = Vec::new();
+    for mut record in inventory::named(selection, names).await? {
+        match drivers.inspect(&mut record).await? {
+            State::Absent => return Err(driver::vanished(&record)),
+            State::Stopped => record.report("is already stopped"),
+            State::Pending | State::Running => running.push(record),
+        }
+    }
+    Ok(running)
 }
 
 /// Returns a machine's node in the connected cluster.
