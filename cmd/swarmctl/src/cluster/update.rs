@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use manager_client::root_ca;
+use types::capacity::{OVERCOMMIT_LABEL, Overcommit};
 use types::level::{LevelPolicy, POLICY_LABEL};
 use types::options::ClusterOptions;
 use types::user_port::{self, UserPort};
@@ -67,6 +68,9 @@ pub(crate) struct UpdateArgs {
     /// Whether tasks may evict those with a lower priority
     #[arg(long, value_name = "SWITCH", value_parser = ["on", "off"])]
     preemption: Option<String>,
+    /// Ratio by which reservations may exceed each node's processors and memory, such as 0.25
+    #[arg(long, value_name = "RATIO", allow_negative_numbers = true)]
+    overcommit: Option<Overcommit>,
     /// Whether a stored image is deleted with the last release that uses it
     #[arg(long, value_name = "SWITCH", value_parser = ["on", "off"])]
     prune_images: Option<String>,
@@ -278,6 +282,9 @@ fn apply_label_flags(spec: &mut ClusterSpec, args: &UpdateArgs) -> Result<()> {
     }
     options.put(labels);
 
+    if let Some(ratio) = args.overcommit {
+        labels.insert(OVERCOMMIT_LABEL.into(), ratio.to_string());
+    }
     if let Some(switch) = &args.prune_images {
         labels.insert(types::image::PRUNE_LABEL.into(), switch.clone());
     }

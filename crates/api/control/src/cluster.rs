@@ -1,6 +1,7 @@
 //! The cluster object: settings and join tokens.
 
 pub mod lock;
+mod overcommit;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -60,6 +61,7 @@ pub fn update(
         keep_ticks(&cluster.spec, &mut spec)?;
         check_supported(&cluster.spec, &spec)?;
         check_user_port(draft.state(), &cluster.spec, &spec)?;
+        overcommit::admit(draft.state(), &cluster.spec, &mut spec)?;
         cluster.spec = spec;
     }
     lock::update_unlock_key(&mut cluster, rotation.manager_unlock_key, entropy)?;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use cluster_state::{Action, Draft, Key, State};
 use policy::NodeMembership;
+use types::capacity;
 use types::node::{IssuanceState, Membership};
 use types::task::message;
 use types::{
@@ -85,6 +86,7 @@ pub fn update(
     let mut node = Node::clone(crud::find(draft.state().nodes(), id)?);
     validate::counts(&spec.annotations, Some(&node.spec.annotations))?;
     crate::ingress::address::check_label(&spec, &node.spec)?;
+    check_slots(&node.spec, &spec)?;
     witness::check_update(&node, &spec)?;
 
     if node.spec.desired_role != spec.desired_role {
@@ -100,6 +102,15 @@ pub fn update(
     node.meta.version = version;
     node.spec = spec;
     crud::update(draft, node, State::nodes)
+}
+
+/// Checks a changed limit on the node's tasks. An earlier release may have stored any value.
+fn check_slots(old: &NodeSpec, new: &NodeSpec) -> Result<()> {
+    let [old, new] = [old, new].map(|spec| spec.annotations.labels.get(capacity::SLOTS_LABEL));
+    match new.filter(|_| new != old) {
+        Some(text) => capacity::parse_slots(text).map(drop).map_err(ControlError::Argument),
+        None => Ok(()),
+    }
 }
 
 /// Refuses to drain the node with the only current copy of a replicated volume. A drain usually

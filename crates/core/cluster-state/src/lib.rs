@@ -22,6 +22,7 @@ mod error;
 mod ingress;
 mod level;
 mod members;
+mod overcommit;
 mod plan;
 mod ports;
 mod record;

@@ -164,9 +164,7 @@ impl Search<'_> {
 
     fn rank(&self, index: &NodeIndex, pos: NodePos, service_tasks: u32, last_draw: u32) -> Rank {
         let entry = index.entry(pos);
-        let weight = || {
-            entry.node.as_ref().map_or(0, |node| entry.usage.weight(&self.class.requirements, node))
-        };
+        let weight = || entry.usage.weight(&self.class.requirements);
         let next_draw = || draw(self.seed, entry.id, last_draw);
 
         Rank {

@@ -227,7 +227,7 @@ impl Class {
             return None;
         }
 
-        let weight = || entry.usage.weight(&self.requirements, node);
+        let weight = || entry.usage.weight(&self.requirements);
         Some(RankEntry {
             leaf: self.leaf(pos)?,
             misses: self.misses.get(pos as usize).copied().unwrap_or(0),

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use cluster_state::State;
 use constraint::{affinity, images};
 use types::capabilities::{Capability, Plugin};
+use types::capacity::{Capacity, Overcommit, SLOTS_LABEL};
 use types::options::Strategy;
 use types::{Node, NodeId, Task, TaskId, TaskState, Timestamp};
 
@@ -316,6 +317,10 @@ impl<'a> Explainer<'a> {
             let detail = format!("port {}/{} is taken", port.number, port.protocol.name());
             return self.reject(Filter::HostPorts, node, detail);
         }
+        if let Some(slots) = usage.capacity.slots.filter(|_| !usage.has_free_slot()) {
+            let detail = format!("{} of at most {slots} tasks ({SLOTS_LABEL}={slots})", usage.held);
+            return self.reject(Filter::Slots, node, detail);
+        }
         if !self.requirements.allows_another_replica(service_tasks.into()) {
             let limit = self.requirements.max_replicas;
             let detail = format!("{service_tasks} of at most {limit} tasks of the service");
@@ -336,7 +341,7 @@ impl<'a> Explainer<'a> {
             branches: path.into_iter().zip(branch_tasks.iter().copied()).collect(),
             failures: penalty(self.failures.of(SpecKey::of(self.task)), node.id),
             missed: self.unmet_soft_expressions(node),
-            weight: usage.weight(&self.requirements, node),
+            weight: usage.weight(&self.requirements),
             holds_image: self
                 .image
                 .as_ref()
@@ -456,7 +461,7 @@ impl<'a> Explainer<'a> {
     /// tasks that belong to the same service.
     fn usage_without_task(&mut self, node: &Node) -> (NodeUsage, u32) {
         let view = self.view;
-        let mut usage = NodeUsage::default();
+        let mut usage = NodeUsage::empty(Capacity::of(node, view.overcommit()));
         let mut service_tasks = 0;
         let mut other_preemptors: BTreeMap<TaskId, &Task> = BTreeMap::new();
         let mut ending = Vec::new();
@@ -519,8 +524,15 @@ impl<'a> Explainer<'a> {
     }
 
     fn reject_for_shortage(&mut self, shortage: Exhausted, node: &Node) {
+        let is_overcommitted = matches!(shortage.resource.as_str(), "cpu" | "memory");
+        let rule = match self.view.overcommit() {
+            ratio if is_overcommitted && ratio != Overcommit::NONE => {
+                format!(" with an overcommit of {ratio}")
+            }
+            _ => String::new(),
+        };
         let detail = format!(
-            "{}: {} wanted, {} free",
+            "{}: {} wanted, {} free{rule}",
             shortage.resource,
             amount(&shortage.resource, shortage.wanted),
             amount(&shortage.resource, shortage.free_max)

@@ -42,12 +42,14 @@ pub enum Filter {
     Resources,
     /// Fixed ports on the node.
     HostPorts,
+    /// The limit on the node's tasks.
+    Slots,
     /// The limit on the service's replicas per node.
     MaxReplicas,
 }
 
 /// All filters, in evaluation order.
-pub const FILTERS: [Filter; 14] = [
+pub const FILTERS: [Filter; 15] = [
     Filter::Volumes,
     Filter::Pinning,
     Filter::Ready,
@@ -61,6 +63,7 @@ pub const FILTERS: [Filter; 14] = [
     Filter::Affinity,
     Filter::Resources,
     Filter::HostPorts,
+    Filter::Slots,
     Filter::MaxReplicas,
 ];
 
@@ -81,6 +84,7 @@ impl Filter {
             Self::Affinity => "affinity",
             Self::Resources => "resources",
             Self::HostPorts => "host-ports",
+            Self::Slots => "container-slots",
             Self::MaxReplicas => "max-replicas",
         }
     }
@@ -108,6 +112,7 @@ impl Filter {
             Self::Affinity => format!("affinity not satisfied on {nodes} node{plural}"),
             Self::Resources => format!("insufficient resources on {nodes} node{plural}"),
             Self::HostPorts => format!("host-mode port already in use on {nodes} node{plural}"),
+            Self::Slots => format!("no free container slot on {nodes} node{plural}"),
             Self::MaxReplicas => {
                 format!("max replicas per node reached on {nodes} node{plural}")
             }
@@ -285,7 +290,7 @@ pub(crate) fn check_run_options(
     Some(RunOptionRejection { filter: Filter::Consent, reason })
 }
 
-/// Checks resources and host ports. The caller checks [`Filter::Affinity`] and
+/// Checks resources, host ports and slots. The caller checks [`Filter::Affinity`] and
 /// [`Filter::MaxReplicas`], which need task counts per service.
 pub(crate) fn check_capacity(
     requirements: &Requirements,
@@ -295,8 +300,10 @@ pub(crate) fn check_capacity(
     if usage.shortage(requirements, node).is_some() {
         return Some(Filter::Resources);
     }
-    let clash = requirements.ports.iter().any(|port| usage.uses(port));
-    clash.then_some(Filter::HostPorts)
+    if requirements.ports.iter().any(|port| usage.uses(port)) {
+        return Some(Filter::HostPorts);
+    }
+    (!usage.has_free_slot()).then_some(Filter::Slots)
 }
 
 fn matches_platform(requirements: &Requirements, description: &NodeDescription) -> bool {

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::State;
+use types::capacity::Capacity;
 use types::{Availability, Node, NodeId, NodeState, Task};
 use volume_claims::{Binding, Group, VolumeConflict};
 
@@ -175,7 +176,7 @@ impl<'a> Planner<'a> {
             |task: &Task| members.iter().any(|member| member.task.service_id == task.service_id);
         let on_node = self.view.tasks().on_node(node.id).map(|task| &**task);
         let staying = on_node.filter(|task| task.is_active() && !is_member(task));
-        let mut usage = NodeUsage::default();
+        let mut usage = NodeUsage::empty(Capacity::of(node, self.view.overcommit()));
         for task in staying.chain(self.planned.get(&node.id).into_iter().flatten()) {
             usage.add(&Load::of(task));
         }

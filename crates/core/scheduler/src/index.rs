@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use constraint::images;
+use types::capacity::{Capacity, Overcommit};
 use types::{Node, NodeId, ServiceId, Task};
 
 use crate::requirements::Load;
@@ -62,6 +63,8 @@ pub(crate) struct NodeIndex {
     /// The nodes that report each image.
     holders: BTreeMap<String, Arc<BTreeSet<NodePos>>>,
     dirty: Vec<NodePos>,
+    /// The ratio that the capacities of the nodes include.
+    overcommit: Overcommit,
 }
 
 impl NodeIndex {
@@ -121,6 +124,7 @@ impl NodeIndex {
         let pos = self.position_or_insert(node.id);
         let entry = &mut self.entries[pos as usize];
         let old = entry.node.replace(node.clone());
+        entry.usage.capacity = Capacity::of(node, self.overcommit);
 
         let described = |node: &Arc<Node>| node.description.as_ref().map(Arc::as_ptr);
         if old.as_ref().and_then(described) != described(node) {
@@ -130,10 +134,23 @@ impl NodeIndex {
         pos
     }
 
+    /// Changes the capacity of all nodes, unless the ratio is the same as before.
+    pub(crate) fn set_overcommit(&mut self, overcommit: Overcommit) {
+        if std::mem::replace(&mut self.overcommit, overcommit) == overcommit {
+            return;
+        }
+        let nodes: Vec<_> = self.entries.iter().filter_map(|entry| entry.node.clone()).collect();
+        for node in &nodes {
+            self.set_node(node);
+        }
+    }
+
     /// Removes a node. Its usage remains until its tasks are gone too.
     pub(crate) fn remove_node(&mut self, id: NodeId) -> Option<NodePos> {
         let pos = self.position(id)?;
-        self.entries[pos as usize].node = None;
+        let entry = &mut self.entries[pos as usize];
+        entry.node = None;
+        entry.usage.capacity = Capacity::default();
         self.set_images(pos, Vec::new());
         self.mark_changed(pos);
         self.release_if_unused(pos);

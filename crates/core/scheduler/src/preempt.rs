@@ -170,10 +170,10 @@ impl Preemption<'_> {
 
     /// Whether the node has enough CPU and memory for the task once `freed` has been released.
     fn suffices(&self, node: &Node, usage: &NodeUsage, freed: Share) -> bool {
-        let Some(description) = &node.description else {
+        if node.description.is_none() {
             return true;
-        };
-        let capacity = &description.resources;
+        }
+        let capacity = usage.capacity;
         let free_cpus = capacity.nano_cpus - usage.nano_cpus + freed.nano_cpus;
         let free_memory = capacity.memory_bytes - usage.memory_bytes + freed.memory_bytes;
 

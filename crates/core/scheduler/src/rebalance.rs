@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use cluster_state::State;
 use constraint::affinity;
+use types::capacity::Capacity;
 use types::options::Strategy;
 use types::{Node, NodeId, Service, ServiceId, ServiceMode, Task, TaskId, TaskState, Timestamp};
 
@@ -357,11 +358,13 @@ impl Moves {
 
 impl<'a> NodeLoads<'a> {
     fn new(view: &'a State, failures: &'a Failures) -> Self {
+        let overcommit = view.overcommit();
         let mut nodes = Vec::new();
         let mut positions = BTreeMap::new();
         for node in view.nodes().iter() {
             positions.insert(node.id, nodes.len());
-            nodes.push(ProjectedNode { node, usage: NodeUsage::default() });
+            let usage = NodeUsage::empty(Capacity::of(node, overcommit));
+            nodes.push(ProjectedNode { node, usage });
         }
 
         for task in view.tasks().iter() {

@@ -156,6 +156,7 @@ impl Scheduler {
     pub fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
         self.failures.expire(now);
         self.avoided.refresh(view);
+        self.index.set_overcommit(view.overcommit());
         let mut cycle = Cycle {
             view,
             now,

@@ -1,6 +1,7 @@
 //! Tests of the scheduler as a whole.
 
 mod affinities;
+mod capacity;
 mod explaining;
 mod filters;
 pub(crate) mod fixtures;

@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 
 use run_options::{GPU_KIND, Gpus};
-use types::{GenericResource, Node, Resources};
+use types::capacity::Capacity;
+use types::{GenericResource, Node};
 
 use crate::requirements::{HostPort, Load, Requirements};
 
-/// The total reservations of the tasks on one node.
+/// The capacity of one node, and the total reservations of its tasks.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct NodeUsage {
+    /// What the tasks may take together.
+    pub(crate) capacity: Capacity,
     /// Tasks that occupy the node.
     pub(crate) held: u32,
     /// Tasks that occupy the node and have not been asked to stop.
@@ -49,6 +52,11 @@ struct PriorityShare {
 }
 
 impl NodeUsage {
+    /// Returns the usage of a node without tasks.
+    pub(crate) fn empty(capacity: Capacity) -> Self {
+        Self { capacity, ..Self::default() }
+    }
+
     /// Adds the load of a task.
     pub(crate) fn add(&mut self, load: &Load) {
         debug_assert!(!(load.nominated && load.active), "what is only set aside does not run");
@@ -116,7 +124,7 @@ impl NodeUsage {
             "a task is active or leaving, not both"
         );
         debug_assert!(
-            self.held > 0 || *self == Self::default(),
+            self.held > 0 || *self == Self::empty(self.capacity),
             "a node without tasks has nothing taken"
         );
     }
@@ -163,10 +171,8 @@ impl NodeUsage {
 
     /// Returns classic Swarm's binpack score: percent of CPU plus percent of memory, including the
     /// new task. A resource that the task does not reserve counts as 100.
-    pub(crate) fn weight(&self, requirements: &Requirements, node: &Node) -> u32 {
-        let nothing = Resources::default();
-        let capacity =
-            node.description.as_ref().map_or(&nothing, |description| &description.resources);
+    pub(crate) fn weight(&self, requirements: &Requirements) -> u32 {
+        let capacity = self.capacity;
         let score = |needed: i64, used: i64, total: i64| -> u32 {
             if needed <= 0 || total <= 0 {
                 return 100;
@@ -177,6 +183,11 @@ impl NodeUsage {
 
         score(requirements.nano_cpus, self.nano_cpus, capacity.nano_cpus)
             + score(requirements.memory_bytes, self.memory_bytes, capacity.memory_bytes)
+    }
+
+    /// Whether the node's limit on tasks allows another one.
+    pub(crate) fn has_free_slot(&self) -> bool {
+        self.capacity.slots.is_none_or(|slots| self.held < slots)
     }
 
     /// Whether a port of the node is taken.
@@ -197,9 +208,7 @@ impl NodeUsage {
             return None;
         }
 
-        let nothing = Resources::default();
-        let capacity =
-            node.description.as_ref().map_or(&nothing, |description| &description.resources);
+        let capacity = self.capacity;
         let shortage = |resource, wanted, free| Shortage { resource, wanted, free };
 
         let cpus_free = capacity.nano_cpus - self.nano_cpus;
@@ -211,16 +220,18 @@ impl NodeUsage {
             return Some(shortage("memory", requirements.memory_bytes, memory_free));
         }
 
+        let description = node.description.as_deref();
+        let generic = description.map_or(&[][..], |description| &description.resources.generic);
         if let Some(gpus) = requirements.gpus() {
-            let wanted = gpus.wanted(&capacity.generic);
-            let free = self.free_gpus(gpus, &capacity.generic).count();
+            let wanted = gpus.wanted(generic);
+            let free = self.free_gpus(gpus, generic).count();
             if free < wanted {
                 let units = |count| i64::try_from(count).unwrap_or(i64::MAX);
                 return Some(shortage(GPU_KIND, units(wanted), units(free)));
             }
         }
         requirements.generic.iter().find_map(|(kind, wanted)| {
-            let free = self.generic_free(kind, &capacity.generic);
+            let free = self.generic_free(kind, generic);
             (free < *wanted).then(|| shortage(kind, *wanted, free))
         })
     }

@@ -211,6 +211,9 @@ pub const ALERT_FILTERS: u32 = 6;
 /// The cluster stores which problems are muted.
 pub const MUTES: u32 = 6;
 
+/// Reservations may exceed the resources of a node. An earlier leader would evict such tasks.
+pub const OVERCOMMIT: u32 = 6;
+
 /// A route may say that its tasks hold requests on purpose.
 pub const LONG_POLLS: u32 = 6;
 

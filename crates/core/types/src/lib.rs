@@ -9,6 +9,7 @@ pub mod assignment;
 pub mod attachment;
 pub mod autoscale;
 pub mod capabilities;
+pub mod capacity;
 pub mod cluster;
 pub mod compat;
 pub mod conditions;

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use cluster_state::State;
 use constraint::Constraint;
+use types::capacity::{Capacity, SLOTS_LABEL};
 use types::node::Membership;
 use types::resources::{count_by_kind, required_by_kind};
 use types::service::{Protocol, PublishMode, UpdateConfig, UpdateOrder};
@@ -217,9 +218,17 @@ fn capacity(
     if let Some(max) = placement.map(|rules| rules.max_replicas).filter(|max| *max > 0) {
         limits.push((max, format!("at most {max} tasks per node are allowed")));
     }
-    let available = node.description.as_ref().map(|description| &description.resources);
+    let room = Capacity::of(node, view.overcommit());
+    if let Some(slots) = room.slots {
+        limits.push((slots.into(), format!("a node has the label {SLOTS_LABEL}={slots}")));
+    }
+    let available = node.description.as_ref().map(|description| Resources {
+        nano_cpus: room.nano_cpus,
+        memory_bytes: room.memory_bytes,
+        generic: description.resources.generic.clone(),
+    });
     if let (Some(available), Some(wanted)) = (available, spec.task.reservations()) {
-        limits.extend(by_resources(available, wanted));
+        limits.extend(by_resources(&available, wanted));
     }
 
     let least = limits.into_iter().min_by_key(|(tasks, _)| *tasks);

@@ -215,3 +215,32 @@ fn commands_for_services_work_as_they_are_written() -> Result<()> {
     scale.run(cluster, 0)?;
     cluster.wait_running(0, "web", 20, SOON).map(drop)
 }
+
+#[test]
+fn slots_and_overcommit_are_explained_and_lowering_them_evicts_nothing() -> Result<()> {
+    let cluster = &mut single_node("sim")?;
+    let host = cluster.row(0, 0)?.hostname;
+    let set_slots = |count: &str| format!("node update --label-add containerslots={count} {host}");
+    assert_has(ctl(cluster, &set_slots("ten"))?.refused(1)?, "expected a number of tasks");
+    assert_has(ctl(cluster, "cluster update --overcommit 25%")?.refused(2)?, "such as 0.25");
+
+    ctl(cluster, &set_slots("1"))?.ok()?;
+    let output = create_pending(cluster, "web", "--replicas=2 --reserve-cpu=5", "cpu")?;
+    ensure!(!output.contains("overcommit"), "{output}");
+    ctl(cluster, "cluster update --overcommit 0.1")?.ok()?;
+    wait_explained(cluster, "web", "with an overcommit of 0.1")?;
+    ctl(cluster, "cluster update --overcommit 0.25")?.ok()?;
+    let output = wait_explained(cluster, "web", "containerslots=1")?;
+    let more = advice("`swarmctl node update --label-add containerslots=N {host}`");
+    more.printed_in(&output)?.with(&["containerslots=2"]).run(cluster, 0)?;
+    let before = crate::support::ids(&cluster.wait_running(0, "web", 2, SOON)?);
+
+    // A change of the node makes the leader check its tasks, before it places the next one.
+    ctl(cluster, "cluster update --overcommit 0")?.ok()?;
+    ctl(cluster, "cluster update --label-rm swarmd.overcommit-highest")?.ok()?;
+    ctl(cluster, &set_slots("1"))?.ok()?;
+    create_pending(cluster, "late", "--replicas=1", "2 of at most 1 tasks")?;
+    let tasks = cluster.list_tasks(0, "web")?;
+    assert_eq!(crate::support::ids(&tasks), before);
+    Ok(())
+}

@@ -161,7 +161,9 @@ impl Scheduler {
             // A new leader has not heard from the node yet.
             Some(Filter::Ready) => known.status.state == NodeState::Unknown,
             // The task that it replaces may still hold the capacity.
-            Some(Filter::Resources | Filter::HostPorts) => entry.usage.stopping().tasks > 0,
+            Some(Filter::Resources | Filter::HostPorts | Filter::Slots) => {
+                entry.usage.stopping().tasks > 0
+            }
             Some(_) => false,
         }
     }

@@ -117,7 +117,7 @@ impl Scheduler {
         }
 
         let preemption = match failed {
-            Filter::Resources | Filter::HostPorts if !is_standby => {
+            Filter::Resources | Filter::HostPorts | Filter::Slots if !is_standby => {
                 self.try_preempt_on(&pending, pos, nominated, cycle)
             }
             _ => {

@@ -483,6 +483,21 @@ pub static SETTINGS: &[Setting] = &[
         role: CLUSTER_ADMIN,
         codec: Codec::Verbatim,
     },
+    // Parsed by `capacity::Overcommit`.
+    Setting {
+        key: crate::capacity::OVERCOMMIT_LABEL,
+        carrier: Carrier::ClusterLabel,
+        level: Level::Custom(level::OVERCOMMIT),
+        role: CLUSTER_ADMIN,
+        codec: Codec::Verbatim,
+    },
+    Setting {
+        key: crate::capacity::HIGHEST_OVERCOMMIT_LABEL,
+        carrier: Carrier::ClusterLabel,
+        level: Level::Custom(level::OVERCOMMIT),
+        role: CLUSTER_ADMIN,
+        codec: Codec::Verbatim,
+    },
     Setting {
         key: waiting_labels::PREFIX,
         carrier: Carrier::ClusterLabel,

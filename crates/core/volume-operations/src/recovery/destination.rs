@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::State;
+use types::capacity::Capacity;
 use types::{Node, NodeId, Task};
 
 use super::applications::Applications;
@@ -46,11 +47,10 @@ impl Load {
         }
     }
 
-    fn fits(self, node: &Node) -> bool {
-        node.description.as_ref().is_none_or(|facts| {
-            self.nano_cpus <= facts.resources.nano_cpus
-                && self.memory_bytes <= facts.resources.memory_bytes
-        })
+    fn fits(self, view: &State, node: &Node) -> bool {
+        let capacity = Capacity::of(node, view.overcommit());
+        node.description.is_none()
+            || (self.nano_cpus <= capacity.nano_cpus && self.memory_bytes <= capacity.memory_bytes)
     }
 }
 
@@ -230,7 +230,7 @@ impl<'a> Destinations<'a> {
             let service = &task.service_annotations().name;
             Some(format!("node {name} cannot run service {service} now: {why}"))
         });
-        let is_full = !load.plus(demand.load).fits(node);
+        let is_full = !load.plus(demand.load).fits(self.view, node);
         let full = || format!("node {name} has no room for all reservations of these services");
         let warning = rejection.or_else(|| is_full.then(full));
 
