@@ -230,9 +230,8 @@ fn slots_and_overcommit_are_explained_and_lowering_them_evicts_nothing() -> Resu
     ctl(cluster, "cluster update --overcommit 0.1")?.ok()?;
     wait_explained(cluster, "web", "with an overcommit of 0.1")?;
     ctl(cluster, "cluster update --overcommit 0.25")?.ok()?;
-    let output = wait_explained(cluster, "web", "containerslots=1")?;
-    let more = advice("`swarmctl node update --label-add containerslots=N {host}`");
-    more.printed_in(&output)?.with(&["containerslots=2"]).run(cluster, 0)?;
+    assert_has(wait_explained(cluster, "web", "containerslots=1")?, "raise its label");
+    ctl(cluster, &set_slots("2"))?.ok()?;
     let before = crate::support::ids(&cluster.wait_running(0, "web", 2, SOON)?);
 
     // A change of the node makes the leader check its tasks, before it places the next one.

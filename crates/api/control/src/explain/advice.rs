@@ -214,10 +214,9 @@ fn filter_hint(task: &Task, explanation: &Explanation, nearest: &Nearest) -> Opt
             "{}each node has a port only once: publish another one, or run fewer replicas",
             join(", or ")
         ),
-        Filter::Slots => format!(
-            "{}`swarmctl node update --label-add containerslots=N {host}` allows more tasks there",
-            join(", or: ")
-        ),
+        Filter::Slots => {
+            format!("{}stop a task on {host}, or raise its label containerslots", join(", or "))
+        }
         Filter::MaxReplicas => format!(
             "{}{} allows more on each node",
             join(", or: "),
