@@ -36,6 +36,7 @@ const BOXED_FIELDS: &[&str] = &[
     ".swarm.v1.Action.action.create",
     ".swarm.v1.Action.action.update",
     ".swarm.v1.ObjectRecord.object.cluster",
+    ".swarm.v1.ObjectRecord.object.git_source",
     ".swarm.v1.ObjectRecord.object.node",
     ".swarm.v1.ObjectRecord.object.node_record",
     ".swarm.v1.ObjectRecord.object.service",

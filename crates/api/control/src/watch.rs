@@ -147,6 +147,7 @@ fn to_api(change: &Change) -> (Option<ApiObject>, Option<ApiObject>) {
             (None, None)
         }
         Change::Target(_) | Change::Operation(_) | Change::Release(_) => (None, None),
+        Change::GitSource(_) => (None, None),
         Change::ReplicationGroup(_) => (None, None),
         Change::Ingress(_) | Change::Proxy(_) | Change::HostCertificate(_) => (None, None),
     }
@@ -187,6 +188,7 @@ fn id_and_name(change: &Change) -> (String, String) {
         Change::ProjectVariables(diff) => of(diff),
         Change::Webhook(diff) => of(diff),
         Change::Release(diff) => of(diff),
+        Change::GitSource(diff) => of(diff),
         Change::Claim(diff) => of(diff),
         Change::Inventory(diff) => of(diff),
         Change::Ingress(diff) => of(diff),

@@ -17,6 +17,7 @@ use rpc::v1::cluster_client::ClusterClient;
 use rpc::v1::doctor_client::DoctorClient;
 use rpc::v1::events_client::EventsClient;
 use rpc::v1::exec_client::ExecClient;
+use rpc::v1::git_sources_client::GitSourcesClient;
 use rpc::v1::history_client::HistoryClient;
 use rpc::v1::image_store_client::ImageStoreClient;
 use rpc::v1::images_client::ImagesClient;
@@ -251,6 +252,11 @@ impl Client {
     /// The reboot queue.
     pub fn reboots(&self) -> RebootsClient<Channel> {
         RebootsClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// The repositories from which stacks are deployed.
+    pub fn git_sources(&self) -> GitSourcesClient<Channel> {
+        GitSourcesClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// The releases of stacks.

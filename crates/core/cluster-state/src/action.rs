@@ -220,6 +220,7 @@ objects! {
     ProjectVariables(VariablesId),
     Webhook(WebhookId),
     Release(ReleaseId),
+    GitSource(types::id::GitSourceId),
     Claim(ClaimId),
     Inventory(NodeId),
     Ingress(IngressId),

@@ -174,6 +174,7 @@ impl<'a> Applier<'a> {
             Object::ProjectVariables(row) => created(&mut state.variables, row, stamp)?,
             Object::Webhook(row) => created(&mut state.webhooks, row, stamp)?,
             Object::Release(row) => created(&mut state.releases, row, stamp)?,
+            Object::GitSource(row) => created(&mut state.git_sources, row, stamp)?,
             Object::ReplicationGroup(row) => created(&mut state.replication_groups, row, stamp)?,
             Object::Ingress(row) => created(&mut state.ingresses, row, stamp)?,
             Object::Proxy(row) => created(&mut state.proxies, row, stamp)?,
@@ -216,6 +217,7 @@ impl<'a> Applier<'a> {
             Object::ProjectVariables(row) => updated(&mut state.variables, row, stamp)?,
             Object::Webhook(row) => updated(&mut state.webhooks, row, stamp)?,
             Object::Release(row) => updated(&mut state.releases, row, stamp)?,
+            Object::GitSource(row) => updated(&mut state.git_sources, row, stamp)?,
             Object::ReplicationGroup(row) => updated(&mut state.replication_groups, row, stamp)?,
             Object::Claim(row) => {
                 state.claim_index.check(row)?;
@@ -261,6 +263,7 @@ impl<'a> Applier<'a> {
             Key::ProjectVariables(id) => removed(&mut state.variables, id)?,
             Key::Webhook(id) => removed(&mut state.webhooks, id)?,
             Key::Release(id) => removed(&mut state.releases, id)?,
+            Key::GitSource(id) => removed(&mut state.git_sources, id)?,
             Key::ReplicationGroup(id) => removed(&mut state.replication_groups, id)?,
             Key::Claim(id) => removed(&mut state.claims, id)?,
             Key::Inventory(id) => removed(&mut state.inventories, id)?,

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use types::access::{Stack, User, UserAuthority};
+use types::git::GitSource;
 use types::ingress::{HostCertificate, Ingress, Proxy};
 use types::release::Release;
 use types::replication::ReplicationGroup;
@@ -111,6 +112,7 @@ changes! {
     ProjectVariables,
     Webhook,
     Release,
+    GitSource,
     Claim,
     Inventory,
     Ingress,

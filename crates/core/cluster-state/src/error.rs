@@ -55,6 +55,8 @@ pub enum Kind {
     Webhook,
     /// A release of a stack.
     Release,
+    /// The repository from which a stack is deployed.
+    GitSource,
     /// The two copies of replicated volumes.
     ReplicationGroup,
 }
@@ -79,6 +81,7 @@ impl Kind {
             Self::ProjectVariables => "set of variables",
             Self::Webhook => "webhook",
             Self::Release => "release",
+            Self::GitSource => "Git source",
             Self::Claim => "volume claim",
             Self::Inventory => "volume inventory",
             Self::Ingress => "ingress",

@@ -102,6 +102,7 @@ impl State {
             Action::Create(Object::ProjectVariables(_)) => types::level::VARIABLES..=NEWEST,
             Action::Create(Object::Webhook(_)) => types::level::WEBHOOKS..=NEWEST,
             Action::Create(Object::Release(_)) => types::level::RELEASES..=NEWEST,
+            Action::Create(Object::GitSource(_)) => types::level::GIT_SOURCES..=NEWEST,
             Action::Create(Object::StoredImage(_)) => STORED_IMAGES..=NEWEST,
             Action::Update(Object::Cluster(new)) if new.keep_images => STORED_IMAGES..=NEWEST,
             Action::Update(Object::Cluster(new)) if new.remove_down_nodes_after.is_some() => {

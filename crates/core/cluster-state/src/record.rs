@@ -3,6 +3,8 @@
 use std::fmt::Display;
 
 use types::access::{Stack, User, UserAuthority};
+use types::git::GitSource;
+use types::id::GitSourceId;
 use types::id::{
     AuthorityId, ReleaseId, ReplicationGroupId, StackId, UserId, VariablesId, WebhookId,
 };
@@ -111,6 +113,7 @@ record!(UserAuthority, AuthorityId, UserAuthority, false);
 record!(ProjectVariables, VariablesId, ProjectVariables, true, annotations);
 record!(Webhook, WebhookId, Webhook, true, annotations);
 record!(Release, ReleaseId, Release, false, annotations);
+record!(GitSource, GitSourceId, GitSource, true, annotations);
 record!(Claim, ClaimId, Claim, false);
 record!(Inventory, NodeId, Inventory, false);
 record!(Ingress, IngressId, Ingress, false);

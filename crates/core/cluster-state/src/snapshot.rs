@@ -70,6 +70,7 @@ impl State {
             .chain(self.variables.iter().cloned().map(Object::ProjectVariables))
             .chain(self.webhooks.iter().cloned().map(Object::Webhook))
             .chain(self.releases.iter().cloned().map(Object::Release))
+            .chain(self.git_sources.iter().cloned().map(Object::GitSource))
             .chain(self.replication_groups.iter().cloned().map(Object::ReplicationGroup))
             .chain(self.claims.iter().cloned().map(Object::Claim))
             .chain(self.inventories.iter().cloned().map(Object::Inventory))
@@ -143,6 +144,7 @@ impl StateBuilder {
             Object::ProjectVariables(row) => load!(variables, row),
             Object::Webhook(row) => load!(webhooks, row),
             Object::Release(row) => load!(releases, row),
+            Object::GitSource(row) => load!(git_sources, row),
             Object::ReplicationGroup(row) => load!(replication_groups, row),
             Object::Claim(row) => {
                 state.claim_index.insert(&row);

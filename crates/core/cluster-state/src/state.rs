@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use types::access::{Stack, User, UserAuthority};
+use types::git::GitSource;
 use types::release::Release;
 use types::variables::ProjectVariables;
 use types::webhook::Webhook;
@@ -50,6 +51,7 @@ pub struct State {
     pub(crate) variables: Table<ProjectVariables>,
     pub(crate) webhooks: Table<Webhook>,
     pub(crate) releases: Table<Release>,
+    pub(crate) git_sources: Table<GitSource>,
     pub(crate) claims: Table<Claim>,
     pub(crate) inventories: Table<Inventory>,
     pub(crate) ingresses: Table<types::ingress::Ingress>,

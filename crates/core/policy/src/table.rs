@@ -252,6 +252,11 @@ pub const TABLE: &[Row] = rows! {
         // It changes nothing in the cluster state, and may be repeated.
         DEPLOYERS Read: Lease;
     }
+    "swarm.v1.GitSources" {
+        VIEWERS Read: List;
+        DEPLOYERS Leader: Sync Pause Resume;
+        OPERATORS Leader: Add Update Remove;
+    }
     "swarm.v1.Doctor" {
         // Restricted because the caller chooses addresses that this machine connects to.
         MACHINE Local: Survey Examine;

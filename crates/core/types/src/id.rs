@@ -186,6 +186,8 @@ ids! {
     WebhookId,
     /// The ID of a release.
     ReleaseId,
+    /// The ID of a Git source.
+    GitSourceId,
     /// The ID of a volume claim.
     ClaimId,
     /// The ID of the ingress.

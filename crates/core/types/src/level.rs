@@ -208,6 +208,9 @@ pub const FORMER_BINDINGS: u32 = 6;
 /// A receiver of alerts may be limited to stacks and to critical problems.
 pub const ALERT_FILTERS: u32 = 6;
 
+/// The leader deploys stacks from Git repositories.
+pub const GIT_SOURCES: u32 = 6;
+
 /// The cluster stores which problems are muted.
 pub const MUTES: u32 = 6;
 

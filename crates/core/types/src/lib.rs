@@ -23,6 +23,7 @@ pub mod dual_stack;
 pub mod entropy;
 mod extension;
 pub mod first_start;
+pub mod git;
 pub mod hash;
 pub mod id;
 pub mod image;

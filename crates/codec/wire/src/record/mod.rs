@@ -9,6 +9,7 @@
 mod access;
 mod dns_zone;
 mod field;
+mod git;
 mod guards;
 mod image;
 mod ingress;

@@ -39,6 +39,7 @@ pub(crate) fn object_with(object: &Object, known: impl Fn(&Task) -> bool) -> v1:
         Object::ProjectVariables(row) => Record::Variables(super::variables::write(row)),
         Object::Webhook(row) => Record::Webhook(access::webhook(row)),
         Object::Release(row) => Record::Release(super::release::release(row)),
+        Object::GitSource(row) => Record::GitSource(super::git::source(row).into()),
         Object::ReplicationGroup(row) => {
             Record::Mirror(super::volumes::replication::replication_group(row))
         }
@@ -100,6 +101,7 @@ pub(crate) fn read_object(record: v1::ObjectRecord, shared: &mut dyn Shared) -> 
         Record::Variables(row) => super::variables::read(row)?.into(),
         Record::Webhook(row) => access::read_webhook(row)?.into(),
         Record::Release(row) => super::release::read_release(row)?.into(),
+        Record::GitSource(row) => super::git::read_source(*row)?.into(),
         Record::Mirror(row) => super::volumes::replication::read_group(row)?.into(),
         Record::Claim(row) => claim::read_claim(row)?.into(),
         Record::Inventory(row) => claim::read_inventory(row)?.into(),
@@ -239,6 +241,7 @@ pub(crate) fn key(key: Key) -> v1::ObjectKey {
         Key::ProjectVariables(id) => (ObjectKind::Variables, id.to_bytes()),
         Key::Webhook(id) => (ObjectKind::Webhook, id.to_bytes()),
         Key::Release(id) => (ObjectKind::Release, id.to_bytes()),
+        Key::GitSource(id) => (ObjectKind::GitSource, id.to_bytes()),
         Key::ReplicationGroup(id) => (ObjectKind::Mirror, id.to_bytes()),
         Key::Claim(id) => (ObjectKind::Claim, id.to_bytes()),
         Key::Inventory(id) => (ObjectKind::Inventory, id.to_bytes()),
@@ -278,6 +281,9 @@ pub(crate) fn read_key(key: &v1::ObjectKey) -> Result<Key> {
         }
         ObjectKind::Webhook => Key::Webhook(id("id", bytes, types::id::WebhookId::from_bytes)?),
         ObjectKind::Release => Key::Release(id("id", bytes, types::id::ReleaseId::from_bytes)?),
+        ObjectKind::GitSource => {
+            Key::GitSource(id("id", bytes, types::id::GitSourceId::from_bytes)?)
+        }
         ObjectKind::Mirror => {
             Key::ReplicationGroup(id("id", bytes, types::id::ReplicationGroupId::from_bytes)?)
         }

@@ -19,7 +19,7 @@ use crate::testgen::Gen;
 fn object(g: &mut Gen) -> Object {
     let kind = g.pick(&[
         0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 45, 55, 56, 75, 76, 77, 140, 141, 142, 143, 144, 300,
-        480,
+        480, 1420,
     ]);
     match kind {
         0 => {
@@ -69,6 +69,7 @@ fn object(g: &mut Gen) -> Object {
         144 => g.project_variables().into(),
         143 => g.webhook().into(),
         300 => g.release().into(),
+        1420 => g.git_source().into(),
         480 => g.replication_group().into(),
         55 => g.target().into(),
         56 => g.operation().into(),

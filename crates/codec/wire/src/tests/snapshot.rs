@@ -35,7 +35,7 @@ fn of_service(g: &mut Gen, service: Service, tasks: usize) -> State {
         let id = TaskId::random(g.entropy());
         add(SnapshotItem::Object(Task { id, ..shared.clone() }.into()));
     }
-    let others: [Object; 25] = [
+    let others: [Object; _] = [
         g.cluster().into(),
         g.node().into(),
         service.into(),
@@ -55,6 +55,7 @@ fn of_service(g: &mut Gen, service: Service, tasks: usize) -> State {
         g.project_variables().into(),
         g.webhook().into(),
         g.release().into(),
+        g.git_source().into(),
         g.replication_group().into(),
         g.target().into(),
         g.operation().into(),
