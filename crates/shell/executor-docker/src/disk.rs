@@ -139,7 +139,7 @@ async fn is_short(dir: PathBuf, percent: u64) -> bool {
 }
 
 /// Returns the directory of the images if the engine uses the containerd image store.
-async fn containerd_root(info: &SystemInfo) -> Option<PathBuf> {
+pub(crate) async fn containerd_root(info: &SystemInfo) -> Option<PathBuf> {
     let mut driver_status = info.driver_status.iter().flatten().flatten();
     if !driver_status.any(|value| value == "io.containerd.snapshotter.v1") {
         return None;

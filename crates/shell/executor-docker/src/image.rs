@@ -2,6 +2,7 @@
 
 pub(crate) mod local_copy;
 mod origin;
+pub(crate) mod unsynced;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -20,6 +21,7 @@ use types::container::PullOptions;
 use types::message::{PULL_FAILED, PULL_STALLED};
 use types::node::{Platform, UNKNOWN_TAG};
 
+use self::unsynced::UnsyncedImages;
 use crate::engine::{Engine, is_not_found, root_cause};
 use crate::image_gc::PulledImages;
 
@@ -68,6 +70,7 @@ pub(crate) struct Images {
     /// The file with the node's own registry credentials.
     pub(crate) registry_config: OnceLock<std::path::PathBuf>,
     pulled: Arc<PulledImages>,
+    unsynced: UnsyncedImages,
 }
 
 /// A lock that is held during a pull. It keeps the last result for the tasks that waited.
@@ -83,13 +86,14 @@ struct LastPull {
 }
 
 impl Images {
-    pub(crate) fn new(pulled: Arc<PulledImages>) -> Self {
+    pub(crate) fn new(pulled: Arc<PulledImages>, unsynced: UnsyncedImages) -> Self {
         Self {
             pulls: Mutex::default(),
             architecture: OnceLock::new(),
             loader: crate::stored_images::Loader::default(),
             registry_config: OnceLock::new(),
             pulled,
+            unsynced,
         }
     }
 
@@ -248,7 +252,8 @@ impl Images {
             return Ok(());
         }
 
-        let pull = Box::pin(self.obtain(engine, spec));
+        let obtain = Box::pin(self.obtain(engine, spec));
+        let pull = Box::pin(self.unsynced.sync_after(engine, &spec.image, obtain));
         let result = self.pulled.track(engine, &spec.image, pull).await;
         *last = Some(LastPull {
             at: Instant::now(),

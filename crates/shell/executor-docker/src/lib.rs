@@ -16,6 +16,7 @@ mod dns_search;
 mod engine;
 mod events;
 mod exec;
+mod flush;
 mod forward;
 mod image;
 mod image_gc;
@@ -68,6 +69,8 @@ pub use networks::LABEL_NETWORK_ID;
 use crate::attach::Proxy;
 use crate::disk::DiskMonitor;
 use crate::engine::Engine;
+use crate::image::Images;
+use crate::image::unsynced::UnsyncedImages;
 use crate::image_gc::PulledImages;
 use crate::image_list::ImageList;
 use crate::lifecycle::Lifecycle;
@@ -77,6 +80,9 @@ use crate::stall::{SLOW_DESCRIPTION, SLOW_TASK, StallMonitor};
 
 /// The default directory for the secrets and configs of tasks. `/run` is a tmpfs.
 const FILES_DIR_DEFAULT: &str = "/run/swarmd/files";
+
+/// The directory that records the pulls in progress, beside the list of pulled images.
+const PULLS_DIR: &str = "pulls";
 
 /// The configuration of a [`DockerExecutor`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -136,6 +142,8 @@ impl DockerExecutor {
     pub async fn connect(config: DockerConfig, plane: &LazyPlane) -> Result<Self, ConnectError> {
         let engine = Engine::connect(config.address).await?;
         let networks = Arc::new(Networks::start(&engine, plane, &config.plugin_dir).await);
+        let markers = config.pulled_images_file.as_ref().map(|file| file.with_file_name(PULLS_DIR));
+        let unsynced = Box::pin(UnsyncedImages::recover(&engine, markers)).await;
         let pulled = Arc::new(PulledImages::open(config.pulled_images_file));
         let lifecycle = Arc::new(Lifecycle::new(
             engine.clone(),
@@ -143,7 +151,7 @@ impl DockerExecutor {
             config.pull,
             config.offer,
             networks.clone(),
-            pulled.clone(),
+            Images::new(pulled.clone(), unsynced),
         ));
         if let Some(file) = config.registry_config {
             lifecycle.images.registry_config.get_or_init(|| file);

@@ -44,7 +44,6 @@ use self::volumes::ImageVolumes;
 use crate::attach::{self, Proxy};
 use crate::engine::{Engine, is_conflict, is_not_found, root_cause};
 use crate::image::{self, Images, PullPolicy};
-use crate::image_gc::PulledImages;
 use crate::info::InfoCache;
 use crate::inspect::{Phase, task_of};
 use crate::limiter::CallLimiter;
@@ -121,12 +120,12 @@ impl Lifecycle {
         pull: PullPolicy,
         offer: Offer,
         networks: Arc<Networks>,
-        pulled: Arc<PulledImages>,
+        images: Images,
     ) -> Self {
         Self {
             engine,
             tasks: Arc::default(),
-            images: Images::new(pulled),
+            images,
             info: InfoCache::default(),
             pull,
             offer,

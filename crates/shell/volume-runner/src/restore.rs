@@ -142,6 +142,11 @@ async fn swap(job: &Job, journal: &mut Journal) -> Result<String> {
         Box::pin(swap_in_group(job, journal, &spare)).await?;
     } else if !journal.is_swapped() {
         exchange(job, journal, &spare).await?;
+    } else if let Some(destination) = &journal.record.destination
+        && let Err(error) = disk::sync(destination).await
+    {
+        // The earlier daemon may have ended between the exchange and its sync.
+        tracing::warn!(%error, volume = job.operation.volume, "cannot sync a restored volume");
     }
     // The data has been swapped in, so later errors must not fail the restore.
     let previous = job.node.volumes().directory(&spare).await;

@@ -73,6 +73,20 @@ pub(super) fn unpack(archive: impl Read, root: &str, (dir, name): (&Path, &str))
     for (path, mode) in directory_modes.into_iter().rev() {
         fs::set_permissions(path, Permissions::from_mode(mode))?;
     }
+    sync_disk(dir)
+}
+
+/// Makes the copy durable. Syncing each file would take much longer.
+fn sync_disk(dir: &Path) -> io::Result<()> {
+    // A directory may allow writing, but not reading.
+    let Ok(dir) = fs::File::open(dir) else {
+        return Ok(());
+    };
+
+    #[cfg(target_os = "linux")]
+    nix::unistd::syncfs(&dir)?;
+    #[cfg(not(target_os = "linux"))]
+    nix::unistd::sync();
     Ok(())
 }
 

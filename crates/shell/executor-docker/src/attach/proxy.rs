@@ -105,6 +105,7 @@ impl Proxy {
             ("POST", ["networks", name, "disconnect"]) => {
                 Box::pin(self.disconnect(name, request)).await
             }
+            ("PUT", ["containers", name, "archive"]) => Box::pin(self.copy_in(name, request)).await,
             ("GET", ["containers", "json"] | ["containers", _, "json"]) => {
                 Box::pin(self.inspect_or_list(request)).await
             }
@@ -121,6 +122,18 @@ impl Proxy {
                 Ok(json_response(status, &json!({"message": why})))
             }
         }
+    }
+
+    /// Extracts an archive in a container, and responds only when its files are durable.
+    async fn copy_in(&self, container: &str, request: Request) -> Result<Response, ProxyError> {
+        let response = self.send_unchanged(request).await?;
+        if response.status().is_success()
+            && let Err(error) = crate::flush::container(&self.engine, container).await
+        {
+            let why = format!("cannot write the copied files to the disk: {error}");
+            return Err(ProxyError::Refused(StatusCode::INTERNAL_SERVER_ERROR, why));
+        }
+        Ok(response)
     }
 
     /// Raises the API version in a request's path to the oldest one that the engine supports.
