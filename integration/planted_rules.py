@@ -62,6 +62,11 @@ BUGS = [
     Bug("first-start-is-killed", CLAIMS, "upgrades", "is_first_start", "false"),
     Bug("conversion-downgraded", CLAIMS, "upgrades", "was_killed", "false"),
     Bug("upgrade-is-undone", CLAIMS, "upgrades", "changes_image_on_data", "false"),
+    Bug("application-waits", CLAIMS, "applications", "ordinary_deadline", "None"),
+    Bug("harmless-build-stays", CLAIMS, "applications", "has_kept_files", "false"),
+    Bug("converting-build-returns", CLAIMS, "applications", "has_kept_files", "true"),
+    Bug("web-waits-for-worker", CLAIMS, "co_writers", "of", "vec![]"),
+    Bug("any-service-overlaps", CLAIMS, "co_writers", "one_release_had_both", "true"),
     Bug("peer-starts-empty", CLAIMS, "image", "is_awaited", "false"),
     Bug("left-data-unnamed", ADMISSION, "data", "left", "vec![]"),
     Bug(
@@ -171,7 +176,7 @@ BUGS = [
         RELEASES,
         "checks",
         "time_allowed",
-        "Some(FAILING_TIME_MAX)",
+        "Some(failing_checks::FAILING_TIME_MAX)",
     ),
     Bug(
         "checks-end-any-release", RELEASES, "watch", "has_check_deadline", "true"

@@ -63,6 +63,7 @@ mod stack;
 mod stock_engine;
 mod support;
 mod tutorial;
+mod uploads;
 mod users;
 mod volumes;
 mod witness;

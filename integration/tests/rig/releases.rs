@@ -36,7 +36,11 @@ const DOCKERFILE: &str =
     "FROM busybox\nARG VERSION\nRUN mkdir /www; echo $VERSION > /www/index.html\n";
 
 /// Runs a `compose` command with the host's engine as the local one. Returns its code and messages.
-fn compose(cluster: &Cluster, version: &str, line: &str) -> Result<(Option<i32>, String)> {
+pub(crate) fn compose(
+    cluster: &Cluster,
+    version: &str,
+    line: &str,
+) -> Result<(Option<i32>, String)> {
     let words: Vec<_> = ["compose"].into_iter().chain(line.split(' ')).collect();
     let engine = format!("unix://{}", cluster.rig()?.engine(1)?.0.display());
     let mut command = cluster.ctl_command(0, &words);

@@ -10,11 +10,14 @@ const LIMITS: &str = "docs/reference/limits.md";
 const EXIT_CODES: &str = "docs/reference/exit-codes.md";
 
 /// Keys that look like labels, but that users neither set nor need to read.
-const INTERNAL_KEYS: [&str; 11] = [
+const INTERNAL_KEYS: [&str; 14] = [
     "swarm.localhost",
     "swarm.only:",
     "swarm.option.",
+    "swarmd.co-writers",
+    "swarmd.compare-files",
     "swarmd.endpoint",
+    "swarmd.enforce-deadline",
     "swarmd.first-start",
     "swarmd.local-image-fallback",
     "swarmd.preferred-address",

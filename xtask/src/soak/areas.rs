@@ -140,7 +140,7 @@ const DOCKER_MODULES: [&str; 10] = [
 ];
 
 /// Modules of the rig's tests that are in `rig-compose`.
-const COMPOSE_MODULES: [&str; 11] = [
+const COMPOSE_MODULES: [&str; 12] = [
     "applications",
     "compose",
     "daily",
@@ -151,6 +151,7 @@ const COMPOSE_MODULES: [&str; 11] = [
     "rollout",
     "run_options",
     "shared_networks",
+    "uploads",
     "users",
 ];
 

@@ -9,7 +9,8 @@ use control::hint;
 use types::naming::STACK_LABEL;
 use types::operation::Phase;
 use types::service::UpdateState;
-use types::{Service, ServiceSpec, TaskState, Timestamp};
+use types::{Service, ServiceSpec, Timestamp};
+use volume_claims::applications::{has_kept_files, may_have_run};
 use volume_claims::upgrades::{changes_image_on_data, compare_versions, image_of};
 use wire::swarm::v1::Problem;
 
@@ -49,7 +50,9 @@ fn is_downgraded(state: &State, service: &Service, now: Timestamp) -> bool {
     let Some(replaced) = spec_that_ran_before(state, service, changed_at) else {
         return false;
     };
-    if !changes_image_on_data(state, replaced, spec) {
+    if !changes_image_on_data(state, replaced, spec)
+        || has_kept_files(state, service, image_of(replaced))
+    {
         return false;
     }
 
@@ -117,11 +120,4 @@ fn released_specs<'a>(state: &'a State, spec: &ServiceSpec) -> Vec<&'a ServiceSp
 
     let releases = state.releases_of(stack).into_iter().rev();
     releases.filter_map(|release| release.member(&spec.annotations.name)?.spec.as_deref()).collect()
-}
-
-fn may_have_run(task: &types::Task) -> bool {
-    match task.status.state {
-        TaskState::Starting | TaskState::Running | TaskState::Complete | TaskState::Failed => true,
-        _ => task.status.container.is_some(),
-    }
 }

@@ -7,10 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_state::State;
-use types::{Service, Task, TaskId, TaskState, Timestamp};
-
-/// How long checks may fail after the start period.
-const FAILING_TIME_MAX: Duration = Duration::from_secs(2 * 60);
+use types::{Service, Task, TaskId, TaskState, Timestamp, failing_checks};
 
 /// The deadlines of the tasks of one service that have not passed their checks.
 #[derive(Debug, Default)]
@@ -47,19 +44,11 @@ impl CheckDeadlines {
 /// Returns how long a starting task may take, or `None` if it is not known to be failing a check.
 /// The managers do not know the start period of a check that only the image declares.
 fn time_allowed(task: &Task) -> Option<Duration> {
-    let check = task.spec().container()?.healthcheck.clone().unwrap_or_default();
-    let has_command = check.test.first().is_some_and(|kind| kind != "NONE");
+    let has_command = failing_checks::has_command(&task.service_spec);
 
     // A task with any other error waits for something, and has no running container.
     let fails_health_check =
         (has_command && task.status.err.is_empty()) || task.status.fails_health_check();
-    if !fails_health_check && !task.status.fails_route_check() {
-        return None;
-    }
-
-    // A check with a long interval gets the time for two attempts.
-    let attempt =
-        check.interval.unwrap_or_default().saturating_add(check.timeout.unwrap_or_default());
-    let failing_time = FAILING_TIME_MAX.max(attempt.saturating_mul(2));
-    Some(check.start_period.unwrap_or_default().saturating_add(failing_time))
+    let is_failing = fails_health_check || task.status.fails_route_check();
+    is_failing.then(|| failing_checks::time_allowed(&task.service_spec))
 }

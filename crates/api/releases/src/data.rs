@@ -8,6 +8,7 @@ use types::release::{MemberState, Release};
 use types::replication::MemberStage;
 use types::task::RestartCondition;
 use types::{Service, ServiceSpec, Task, TaskState};
+use volume_claims::applications::has_kept_files;
 use volume_claims::upgrades::{is_upgrade, written_places};
 
 use super::{image_of, upgrade};
@@ -75,6 +76,7 @@ pub(super) fn may_have_upgraded(
 
     let runs = tasks_on_image(state, service).any(|task| task.status.state == TaskState::Running);
     changes_image
+        && !has_kept_files(state, service, image_of(spec))
         && (runs || was_kept(state, spec) || upgrade::may_be_half_converted(state, service))
 }
 

@@ -1,7 +1,7 @@
 //! What a rollback does with an upgrade: another image that has started on a service's own data.
 //!
 //! The earlier image may not be able to read what the new one has written, so the service keeps its
-//! container.
+//! container. A built image that has changed no existing file returns like any other.
 
 use std::sync::Arc;
 
@@ -9,6 +9,7 @@ use cluster_state::State;
 use control_base::lookup::service_named;
 use types::release::{Member, MemberState, Release};
 use types::{Service, ServiceSpec, Task, TaskState, defaults, first_start};
+use volume_claims::applications::has_kept_files;
 use volume_claims::upgrades::{
     changes_image_on_data, is_upgrade, was_killed, writes, written_places,
 };
@@ -23,7 +24,7 @@ const TRAEFIK_PREFIX: &str = "traefik.";
 /// How far the upgrade of a member has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Upgrade {
-    /// There is none, no task has run, or the new image has failed in a way that can be undone.
+    /// There is none, no task has run, or the new image has done nothing that cannot be undone.
     None,
     /// The new image may be converting the data now.
     Starting,
@@ -44,7 +45,7 @@ impl Upgrade {
             Some(before) => changes_image_on_data(state, before, &service.spec),
             None => is_upgrade(state, release, member),
         };
-        if !changes_image {
+        if !changes_image || has_kept_files(state, service, image_of(&service.spec)) {
             return Self::None;
         }
         if member.state != MemberState::Deploying && may_be_half_converted(state, service) {

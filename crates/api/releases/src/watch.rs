@@ -11,8 +11,8 @@ use cluster_state::{Change, State};
 use control_base::lookup::service_named;
 use orchestrator::{PLACED_DEADLINE, placed_deadline};
 use types::release::{Member, MemberAction, MemberState, Release, ReleaseState};
-use types::service::FailureAction;
-use types::{Service, TaskState, Timestamp};
+use types::{Service, TaskState, Timestamp, failing_checks};
+use volume_claims::applications::ordinary_deadline;
 use volume_claims::upgrades::{is_first_start, was_killed, written_places};
 
 use super::monitor::{Monitor, Verdict};
@@ -168,7 +168,9 @@ impl Watch {
         let mut converging = Vec::new();
 
         let starting = starting_services(view, release);
-        let is_converting_data = starting.iter().any(|service| is_first_start(view, service));
+        let is_converting_data = starting.iter().any(|service| {
+            is_first_start(view, service) && ordinary_deadline(view, &service.spec).is_none()
+        });
 
         for (member_index, member) in release.members.iter().enumerate() {
             let is_rollback = match member.state {
@@ -192,7 +194,7 @@ impl Watch {
                 || starting.iter().any(|other| {
                     !order::conditions_on(&service.spec, &other.spec.annotations.name).is_empty()
                 });
-            if has_check_deadline(release, member, service) && !is_excused {
+            if has_check_deadline(view, release, member, service) && !is_excused {
                 monitor.check_deadlines.update(view, service, now);
             } else {
                 monitor.check_deadlines.clear();
@@ -261,16 +263,10 @@ fn starting_services<'a>(view: &'a State, release: &Release) -> Vec<&'a Arc<Serv
         .collect()
 }
 
-/// Failing checks end a release early only if it is then undone, and the user has set no deadline.
-fn has_check_deadline(release: &Release, member: &Member, service: &Service) -> bool {
-    let failure_action = service.spec.update.map(|policy| policy.failure_action);
-    release.policy.rolls_back
-        && member.state == MemberState::Deploying
-        && member.action != MemberAction::Keep
-        && !member.keeps_failure
-        && failure_action != Some(FailureAction::Continue)
-        && !service.spec.mode.is_job()
-        && service.spec.options.progress_deadline.is_none()
+/// Returns whether the leader times the checks of a member. Its node times a first start, because
+/// only the node sees what that does to the data.
+fn has_check_deadline(view: &State, release: &Release, member: &Member, service: &Service) -> bool {
+    failing_checks::end_release(release, member, &service.spec) && !is_first_start(view, service)
 }
 
 /// Whether a new service was killed when its image first started on existing data, as

@@ -3,6 +3,7 @@
 use cluster_state::State;
 use control_base::lookup::service_named;
 use types::service::{FailureAction, UpdateState};
+use volume_claims::applications::has_kept_files;
 use volume_claims::databases::is_database;
 use volume_claims::upgrades::{changes_image_on_data, image_of, is_older_version};
 
@@ -18,7 +19,9 @@ pub(super) fn downgrade(
     let Some(old) = change.old else {
         return former_writers::had_later_image(after, new).then_some(Effect::ImageDowngraded);
     };
-    if !changes_image_on_data(before, old, new) {
+    let is_untouched = service_named(before, change.name)
+        .is_some_and(|service| has_kept_files(before, service, image_of(old)));
+    if is_untouched || !changes_image_on_data(before, old, new) {
         return None;
     }
 

@@ -8,8 +8,10 @@ use cluster_state::State;
 use control_base::lookup::service_named;
 use types::naming::STACK_LABEL;
 use types::one_off::OneOff;
-use types::release::{Member, MemberAction, Origin, Release, ReleaseState};
+use types::release::Release;
 use types::{ServiceSpec, Task};
+use volume_claims::co_writers::one_release_had_both;
+pub use volume_claims::co_writers::spec_before;
 use volume_claims::continuity::{Place, writes, written_places};
 
 /// Another service that must stop writing before a change can be made.
@@ -103,37 +105,6 @@ fn may_still_write(state: &State, task: &Task, successor: &ServiceSpec) -> bool 
         return volume_claims::blocks_successor(state, task, successor);
     }
     task.is_active() || task.is_runnable()
-}
-
-/// Returns whether the user has asked for two services to write to a place together. A stopped
-/// service does not count: it may be what remains of a rename.
-fn one_release_had_both(state: &State, current: &Release, names: [&str; 2], place: &Place) -> bool {
-    let has_both = |release: &Release, spec_of: fn(&Member) -> Option<&ServiceSpec>| {
-        names.iter().all(|name| {
-            let spec = release.member(name).and_then(spec_of);
-            spec.is_some_and(|spec| spec.options.stopped.is_none() && writes(spec, place))
-        })
-    };
-
-    if current.origin == Origin::Deploy {
-        return has_both(current, spec_after) || has_both(current, spec_before);
-    }
-
-    // The members of a manual rollback include services that its target did not have.
-    let history = state.releases_of(current.stack());
-    has_both(current, spec_after)
-        && history
-            .iter()
-            .any(|release| release.state == ReleaseState::Deployed && has_both(release, spec_after))
-}
-
-fn spec_after(member: &Member) -> Option<&ServiceSpec> {
-    member.spec.as_deref()
-}
-
-/// Returns the spec that a member had before its release, while that is under way.
-pub fn spec_before(member: &Member) -> Option<&ServiceSpec> {
-    if member.action == MemberAction::Keep { spec_after(member) } else { member.before.as_deref() }
 }
 
 impl std::fmt::Display for Conflict {

@@ -16,7 +16,7 @@ use types::task::{ResourceKind, Task};
 use types::{NodeId, TaskId, TaskState, Timestamp};
 
 use crate::compat;
-use crate::first_start::mark_first_start;
+use crate::first_start::{mark_co_writers, mark_first_start};
 use crate::input::{AssignmentChange, AssignmentKind, Assignments, Item, ItemId, StreamId};
 use crate::limits::ASSIGNMENTS_TASKS_MAX;
 use crate::repairs::RepairableSpecs;
@@ -268,6 +268,7 @@ fn prepare_for_agent(
     members::add_identity(view, &mut sent);
     crate::image_fallback::mark_image_fallback(view, &mut sent);
     mark_first_start(view, &mut sent);
+    mark_co_writers(view, &mut sent);
     sent
 }
 

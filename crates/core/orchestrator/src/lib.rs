@@ -89,4 +89,4 @@ pub use slot::records;
 pub use spec_change::{amend, rescale, revise};
 pub use spec_diff::replaces_tasks;
 pub use spec_version::restored_spec_version;
-pub use update::UNPLACED_DEADLINE;
+pub use update::{UNPLACED_DEADLINE, format_duration};

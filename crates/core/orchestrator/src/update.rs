@@ -260,7 +260,7 @@ fn describe_status(task: &Task) -> String {
 }
 
 /// Formats a duration in seconds up to two minutes, and in minutes above that.
-fn format_duration(time: Duration) -> String {
+pub fn format_duration(time: Duration) -> String {
     match time.as_secs() {
         secs @ ..120 => format!("{secs} seconds"),
         secs => format!("{} minutes", secs / 60),

@@ -95,6 +95,13 @@ pub enum CommandOutcome {
     Unhealthy(String),
     /// Such a member passes its health check again.
     Recovered,
+    /// The node has compared the task's files with those from before its start.
+    Compared {
+        /// Whether every file that existed then is unchanged.
+        has_kept_files: bool,
+        /// The result of the command, or `None` if it was interrupted and must be issued again.
+        result: Option<Box<CommandOutcome>>,
+    },
     /// The task has exited.
     Ended(Ended),
     /// The node killed the task. This counts as a failure regardless of the exit code.

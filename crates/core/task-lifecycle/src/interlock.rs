@@ -4,12 +4,17 @@
 //! waits for a conflicting task that is stopping. It waits for one that keeps running only if its
 //! mount is exclusive, or if no manager has said yet which tasks keep running.
 //!
+//! Tasks that write to a volume together on purpose do not conflict over it: the mount allows
+//! several writers, or the leader has named the other service. An exclusive mount on either side
+//! overrules both.
+//!
 //! A task only waits for tasks of a higher [`Presence`], so waits cannot form a cycle. See "Start
 //! interlock" in `design/agent.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use template::spec::{TemplateContext, expand_text};
+use types::assignment::{CoWriter, co_writers};
 use types::claim::EXCLUSIVE_LABEL;
 use types::container::{Mount, MountKind};
 use types::naming::task_name;
@@ -46,6 +51,8 @@ struct ResourceUse {
     resource: Resource,
     /// Whether the task also waits for other users that keep running.
     is_exclusive: bool,
+    /// The index of the mount, if the resource is a volume.
+    mount_index: Option<usize>,
 }
 
 /// Why a task cannot start yet.
@@ -99,12 +106,16 @@ impl Interlock {
     ) -> Option<Conflict> {
         let (_, own_presence) = look_up(task.id)?;
 
-        for ResourceUse { resource, is_exclusive } in self.resources(task) {
-            let users = self.users.get(&resource).into_iter().flatten();
+        for usage in self.resources(task) {
+            let ResourceUse { resource, is_exclusive, .. } = &usage;
+            let users = self.users.get(resource).into_iter().flatten();
             for (other, presence) in users.filter_map(|id| look_up(*id)) {
-                let cannot_share = presence == Presence::Stopping || is_exclusive || !is_current;
-                if presence > own_presence && cannot_share {
-                    let reason = wait_reason(&resource, is_exclusive, other, presence);
+                let cannot_share = presence == Presence::Stopping || *is_exclusive || !is_current;
+                if presence > own_presence
+                    && cannot_share
+                    && !self.writes_beside(task, &usage, other)
+                {
+                    let reason = wait_reason(resource, *is_exclusive, other, presence);
                     return Some(Conflict { with: other.id, reason });
                 }
             }
@@ -112,19 +123,40 @@ impl Interlock {
         None
     }
 
+    /// Returns whether `task` shares the volume of `usage` with `other` on purpose.
+    fn writes_beside(&self, task: &Task, usage: &ResourceUse, other: &Task) -> bool {
+        let Some(mount_index) = usage.mount_index else {
+            return false;
+        };
+        let excludes =
+            |theirs: &ResourceUse| theirs.is_exclusive && theirs.resource == usage.resource;
+        if usage.is_exclusive || self.resources(other).iter().any(excludes) {
+            return false;
+        }
+
+        let writer = CoWriter { mount_index, service: &other.service_annotations().name };
+        mounts(task).get(mount_index).is_some_and(Mount::is_multi_writer)
+            || co_writers(task).any(|named| named == writer)
+    }
+
     /// Returns the volumes that a task writes to, and its slot.
     fn resources(&self, task: &Task) -> Vec<ResourceUse> {
         let mut uses = Vec::new();
-        for mount in writable_mounts(task) {
-            if let Some(name) = self.volume_name(task, mount) {
-                let is_exclusive = mount.volume_flag(EXCLUSIVE_LABEL) == Some(true);
-                uses.push(ResourceUse { resource: Resource::Volume(name), is_exclusive });
+        for (index, mount) in mounts(task).iter().enumerate() {
+            if is_writable(mount)
+                && let Some(name) = self.volume_name(task, mount)
+            {
+                uses.push(ResourceUse {
+                    resource: Resource::Volume(name),
+                    is_exclusive: mount.volume_flag(EXCLUSIVE_LABEL) == Some(true),
+                    mount_index: Some(index),
+                });
             }
         }
 
         if let Some(service) = task.service_id {
             let resource = Resource::Slot(service, task.slot);
-            uses.push(ResourceUse { resource, is_exclusive: false });
+            uses.push(ResourceUse { resource, is_exclusive: false, mount_index: None });
         }
         uses
     }
@@ -140,10 +172,15 @@ impl Interlock {
 
 /// The mounts through which a task can write to a named volume.
 pub(crate) fn writable_mounts(task: &Task) -> impl Iterator<Item = &Mount> {
-    let mounts = task.spec().container().into_iter().flat_map(|container| &container.mounts);
-    mounts.filter(|mount| {
-        mount.kind == MountKind::Volume && !mount.readonly && !mount.source.is_empty()
-    })
+    mounts(task).iter().filter(|mount| is_writable(mount))
+}
+
+fn mounts(task: &Task) -> &[Mount] {
+    task.spec().container().map_or(&[], |container| &container.mounts)
+}
+
+fn is_writable(mount: &Mount) -> bool {
+    mount.kind == MountKind::Volume && !mount.readonly && !mount.source.is_empty()
 }
 
 fn wait_reason(

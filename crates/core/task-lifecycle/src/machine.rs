@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use backoff::Backoff;
 use types::assignment::AssignmentOptions;
-use types::message::{UNHEALTHY, VANISHED};
+use types::message::{KEPT_FILES, UNHEALTHY, VANISHED};
 use types::task::{ContainerStatus, message};
 use types::{Task, TaskReason, TaskState, TaskStatus, Timestamp, defaults};
 
@@ -426,6 +426,37 @@ impl TaskMachine {
         };
 
         self.activity = Activity::Idle;
+        let CommandOutcome::Compared { has_kept_files, result } = outcome else {
+            return self.apply_outcome(operation, outcome, now);
+        };
+
+        // Managers accept no change to the status of a task that has ended.
+        let had_ended = self.status.state.is_terminal();
+        let is_removed = result.is_some_and(|result| self.apply_outcome(operation, *result, now));
+        if !had_ended {
+            self.record_comparison(has_kept_files);
+        }
+        is_removed
+    }
+
+    /// Says in the status whether the task has kept its files. The time stays, because it tells
+    /// users for how long the task has been running.
+    fn record_comparison(&mut self, has_kept_files: bool) {
+        let step = self.status.message.trim_end_matches(KEPT_FILES);
+        let text = if has_kept_files { format!("{step}{KEPT_FILES}") } else { step.to_owned() };
+        if text != *self.status.message {
+            self.status.message = message(text);
+            self.revision += 1;
+        }
+    }
+
+    /// Applies the result of an operation. Returns whether the task has been removed.
+    fn apply_outcome(
+        &mut self,
+        operation: Operation,
+        outcome: CommandOutcome,
+        now: Timestamp,
+    ) -> bool {
         if !matches!(outcome, CommandOutcome::Failed(_)) {
             self.backoff.reset();
         }

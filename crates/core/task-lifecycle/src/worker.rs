@@ -138,6 +138,11 @@ impl Worker {
         self.machines.get(&task).is_some_and(|machine| machine.status.fails_health_check())
     }
 
+    /// Returns whether the status of a task says that it has changed no existing file.
+    pub fn has_kept_files(&self, task: TaskId) -> bool {
+        self.machines.get(&task).is_some_and(|machine| machine.status.has_kept_files())
+    }
+
     /// Returns the number of tasks, including those being removed.
     pub fn len(&self) -> usize {
         self.machines.len()

@@ -12,6 +12,15 @@ use crate::Task;
 /// The service label of [`Order::FirstStart`], with the deadline in milliseconds.
 const FIRST_START_LABEL: &str = "swarmd.first-start";
 
+/// The service label of [`Order::CompareFiles`], with an empty value.
+const COMPARE_FILES_LABEL: &str = "swarmd.compare-files";
+
+/// The service label of [`Order::EnforceDeadline`], with an empty value.
+const ENFORCE_DEADLINE_LABEL: &str = "swarmd.enforce-deadline";
+
+/// The service label of [`Order::WriteBeside`], with `MOUNT:SERVICE` pairs, separated by commas.
+const CO_WRITERS_LABEL: &str = "swarmd.co-writers";
+
 /// The service label of [`Order::AllowLocalImage`], with an empty value.
 const LOCAL_IMAGE_LABEL: &str = "swarmd.local-image-fallback";
 
@@ -28,11 +37,28 @@ pub const KEEP_UNHEALTHY_LABEL: &str = "swarmd.keep-unhealthy";
 /// [`Mount::must_exist`](crate::container::Mount::must_exist).
 pub const MUST_EXIST_LABEL: &str = "swarm.volume.must-exist";
 
+/// Another service that writes to a volume of a task on purpose.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CoWriter<'a> {
+    /// The index of the volume among the task's mounts.
+    pub mount_index: usize,
+    /// The name of the service.
+    pub service: &'a str,
+}
+
 /// An order to the agent of a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order<'a> {
     /// This is a [first start](crate::first_start), which may fail its checks for so long.
     FirstStart(Duration),
+    /// The node lists the files of the task's data before a first start, and reports whether they
+    /// are unchanged. New files do not count.
+    CompareFiles,
+    /// The deadline of a first start is extended only by a change of an existing file. It also
+    /// applies while the health check has retries left.
+    EnforceDeadline,
+    /// The task may start while the tasks of these services are stopping.
+    WriteBeside(&'a [CoWriter<'a>]),
     /// The node may use its own copy of a [pinned tag](crate::pinned_tag) that it cannot pull.
     AllowLocalImage,
     /// The task is the member of a set with this name, and keeps running while it is unhealthy.
@@ -55,6 +81,19 @@ impl Order<'_> {
             Self::FirstStart(deadline) => {
                 let millis = deadline.as_millis().to_string();
                 spec.annotations.labels.insert(FIRST_START_LABEL.to_owned(), millis);
+            }
+            Self::CompareFiles => {
+                spec.annotations.labels.insert(COMPARE_FILES_LABEL.to_owned(), String::new());
+            }
+            Self::EnforceDeadline => {
+                spec.annotations.labels.insert(ENFORCE_DEADLINE_LABEL.to_owned(), String::new());
+            }
+            Self::WriteBeside(writers) => {
+                let pairs: Vec<_> = writers
+                    .iter()
+                    .map(|writer| format!("{}:{}", writer.mount_index, writer.service))
+                    .collect();
+                spec.annotations.labels.insert(CO_WRITERS_LABEL.to_owned(), pairs.join(","));
             }
             Self::AllowLocalImage => {
                 spec.annotations.labels.insert(LOCAL_IMAGE_LABEL.to_owned(), String::new());
@@ -90,6 +129,25 @@ pub fn required_image_volumes(assignment: &Task) -> Vec<&str> {
     let prefix = crate::image_volume::slot_prefix(&service.name, assignment.slot);
     let names = service.labels.get(REQUIRED_VOLUMES_LABEL).map_or("", String::as_str);
     names.split(',').filter(|name| name.starts_with(&prefix)).collect()
+}
+
+/// Reads [`Order::WriteBeside`].
+pub fn co_writers(assignment: &Task) -> impl Iterator<Item = CoWriter<'_>> {
+    let pairs = assignment.service_annotations().labels.get(CO_WRITERS_LABEL);
+    pairs.into_iter().flat_map(|pairs| pairs.split(',')).filter_map(|pair| {
+        let (index, service) = pair.split_once(':')?;
+        Some(CoWriter { mount_index: index.parse().ok()?, service })
+    })
+}
+
+/// Reads [`Order::CompareFiles`].
+pub fn compares_files(assignment: &Task) -> bool {
+    assignment.service_annotations().labels.contains_key(COMPARE_FILES_LABEL)
+}
+
+/// Reads [`Order::EnforceDeadline`].
+pub fn enforces_deadline(assignment: &Task) -> bool {
+    assignment.service_annotations().labels.contains_key(ENFORCE_DEADLINE_LABEL)
 }
 
 /// The orders that an agent has received for a task as a whole.

@@ -117,6 +117,9 @@ pub const PROJECT_BUILDS: u32 = 6;
 /// The cluster stores the variables of projects.
 pub const VARIABLES: u32 = 6;
 
+/// A mount may say that several tasks can write to its volume at the same time.
+pub const MULTI_WRITER_VOLUMES: u32 = 6;
+
 /// A manager may be a witness. An older leader would give it images, logs and a proxy.
 pub const WITNESSES: u32 = 6;
 

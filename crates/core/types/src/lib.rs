@@ -22,6 +22,7 @@ pub mod defaults;
 pub mod dual_stack;
 pub mod entropy;
 mod extension;
+pub mod failing_checks;
 pub mod first_start;
 pub mod git;
 pub mod hash;

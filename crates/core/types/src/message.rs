@@ -70,6 +70,9 @@ pub const WAITS_FOR_CHECK: &str = "waiting for the check ";
 /// Begins the reason of a task that does not listen on the port of its route yet.
 pub const WAITS_FOR_PORT: &str = "waiting for port ";
 
+/// Ends the status message of a task whose node has found every file as it was before the start.
+pub const KEPT_FILES: &str = "; it has changed no existing file";
+
 /// Begins the error of a service whose change in a release was rejected.
 pub const CHANGE_REJECTED: &str = "the change was rejected";
 

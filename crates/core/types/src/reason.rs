@@ -107,6 +107,12 @@ impl TaskStatus {
         self.state == TaskState::Failed && self.err.starts_with(message::NODE_OUT_OF_MEMORY)
     }
 
+    /// Returns whether the task's node has seen that it has changed no existing file of its data.
+    /// Nodes report that only as a message.
+    pub fn has_kept_files(&self) -> bool {
+        self.message.ends_with(message::KEPT_FILES) && self.state != TaskState::Orphaned
+    }
+
     /// Returns whether the task runs, and passes its health check if it has one.
     pub fn is_healthy(&self) -> bool {
         self.state == TaskState::Running && !self.fails_health_check()

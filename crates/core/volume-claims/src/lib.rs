@@ -14,11 +14,14 @@
 //! - [`ClaimKeeper`]: the pipeline stage that updates claims from what nodes report.
 //! - [`next_generation`], [`obstacle`], [`GenerationKeeper`]: which copy is the current one.
 //! - [`continuity`]: the mounts and the protection that a service keeps when its spec changes.
+//! - [`applications`], [`co_writers`]: where the rules for databases do not apply.
 //!
 //! Nothing here copies or deletes data.
 
+pub mod applications;
 mod assignment;
 mod binding;
+pub mod co_writers;
 mod compat;
 pub mod continuity;
 mod copies;

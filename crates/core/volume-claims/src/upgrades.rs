@@ -11,8 +11,9 @@ use types::release::{Member, MemberAction, MemberState, Release};
 use types::service::UpdateState;
 use types::{Service, ServiceSpec, Task, TaskId, TaskReason, TaskState, first_start, image};
 
+use crate::continuity::written_mounts;
 pub use crate::continuity::{Place, writes, written_places};
-use crate::has_image_volumes;
+use crate::{applications, has_image_volumes};
 
 const COMMIT_CHARS_MIN: usize = 7;
 
@@ -62,6 +63,12 @@ fn own_places(view: &State, spec: &ServiceSpec) -> Vec<Place> {
     let mut places = written_places(spec);
     if places.is_empty() || !image::is_stored(image_of(spec)) {
         return places;
+    }
+
+    // The user has said that two versions of the project's code can use such a volume together.
+    if applications::is_built(spec) {
+        let own_mounts = written_mounts(spec).filter(|mount| !mount.is_multi_writer());
+        places = own_mounts.map(Place::of).collect();
     }
 
     for other in view.services().iter().map(|service| &service.spec) {
@@ -131,6 +138,7 @@ pub fn was_killed(view: &State, service: &Service) -> bool {
     };
     tasks_on_image().any(|task| {
         matches!(task.status.reason(), Some(TaskReason::Unhealthy | TaskReason::OutOfMemory))
+            && !task.status.has_kept_files()
     }) && tasks_on_image().all(|task| task.status.state != TaskState::Running)
 }
 

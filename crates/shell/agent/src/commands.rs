@@ -9,12 +9,13 @@ use futures_util::FutureExt;
 use task_lifecycle::{Command, CommandOutcome, Ended, Failure, Run, Started};
 use tokio::sync::watch;
 use tonic::transport::Channel;
-use types::assignment::AssignmentOptions;
+use types::assignment::{AssignmentOptions, compares_files};
 use types::task::RestartCondition;
 use types::{Config, ConfigId, Secret, SecretId, Task, TaskId, TaskReason};
 
 use crate::drain;
 use crate::ingress::{self, Traffic};
+use crate::kept_files::{self, Comparison};
 use crate::kept_logs::LogShipper;
 use crate::networks::NetworkSink;
 use crate::start_check;
@@ -39,6 +40,8 @@ pub(crate) struct CommandSettings {
     health_reports: HealthReports,
     /// Whether the task's status says that it fails its health check.
     pub(crate) is_unhealthy: bool,
+    /// Whether the task's files are compared with those from before its start.
+    pub(crate) comparison: Comparison,
 }
 
 /// The part of a task's life in which the executor keeps it running although its check fails.
@@ -90,6 +93,11 @@ impl CommandSettings {
             reports_exit_early: gets_requests && !runs_once && !task.is_unmanaged(),
             health_reports: HealthReports::of(task),
             is_unhealthy: false,
+            comparison: if compares_files(task) {
+                Comparison::Wanted
+            } else {
+                Comparison::Unwanted
+            },
         }
     }
 }
@@ -113,6 +121,24 @@ pub(crate) struct CommandRunner {
 }
 
 impl CommandRunner {
+    /// Runs a command of a task whose files are compared.
+    pub(crate) async fn execute_and_compare(
+        &mut self,
+        task: TaskId,
+        command: Command,
+        settings: CommandSettings,
+    ) -> CommandOutcome {
+        let executor = self.executor.clone();
+        let is_running = matches!(command, Command::Wait);
+        let next_report = kept_files::next_report(&*executor, task, settings.comparison);
+        let outcome = tokio::select! {
+            biased;
+            outcome = self.execute(task, command, settings) => outcome,
+            report = next_report, if is_running => report,
+        };
+        kept_files::add_to_end(&*executor, task, outcome).await
+    }
+
     /// Runs a command. A panic in the executor fails only this command.
     pub(crate) async fn execute(
         &mut self,

@@ -23,6 +23,7 @@ use types::{Task, TaskId, TaskState, TaskStatus};
 use crate::clock::Clock;
 use crate::commands::{CommandRunner, CommandSettings};
 use crate::database::Writer;
+use crate::kept_files::Comparison;
 use crate::limits::OUTCOME_QUEUE_MAX;
 use crate::removals::Removals;
 
@@ -271,12 +272,19 @@ impl Running {
         let assignment = self.event_loop.worker.assignment(task);
         let mut settings = assignment.map(CommandSettings::of).unwrap_or_default();
         settings.is_unhealthy = self.event_loop.worker.is_unhealthy(task);
+        if self.event_loop.worker.has_kept_files(task) {
+            settings.comparison = Comparison::Reported;
+        }
 
         let work = async move {
             if let Some(previous) = previous {
                 let _abandoned = previous.await;
             }
-            let outcome = runner.execute(task, command, settings).await;
+            let outcome = if settings.comparison == Comparison::Unwanted {
+                runner.execute(task, command, settings).await
+            } else {
+                Box::pin(runner.execute_and_compare(task, command, settings)).await
+            };
             // The event loop exits only when the agent stops.
             let _gone = outcomes.send(FinishedCommand { task, attempt, outcome }).await;
         };

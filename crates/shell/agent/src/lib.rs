@@ -23,6 +23,7 @@ mod event_loop;
 mod exec;
 mod fleet;
 mod ingress;
+mod kept_files;
 mod kept_logs;
 mod limits;
 mod logs;

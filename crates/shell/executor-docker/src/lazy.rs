@@ -277,6 +277,15 @@ impl EngineAccess for LazyDockerExecutor {
         self.connected.get()?.container_id(task)
     }
 
+    fn has_kept_files(&self, task: TaskId) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            match self.connected.get() {
+                Some(docker) => docker.has_kept_files(task).await,
+                None => false,
+            }
+        })
+    }
+
     fn description_changed(&self) -> BoxFuture<'_, ()> {
         match self.connected.get() {
             Some(docker) => docker.description_changed(),

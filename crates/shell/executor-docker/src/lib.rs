@@ -376,6 +376,10 @@ impl EngineAccess for DockerExecutor {
         self.lifecycle.tasks().get(task)?.container()
     }
 
+    fn has_kept_files(&self, task: TaskId) -> BoxFuture<'_, bool> {
+        Box::pin(self.lifecycle.has_kept_files(task))
+    }
+
     fn description_changed(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             tokio::select! {

@@ -3,6 +3,7 @@
 mod exit_cause;
 mod first_start;
 mod health;
+mod kept_files;
 mod leftovers;
 mod one_off;
 mod shared_network;
@@ -394,7 +395,6 @@ impl Lifecycle {
                 }
                 Phase::Starting(_) | Phase::Unhealthy(..) if self.has_lost_owner(&entry).await => {
                     self.stop_member(run.id()).await?;
-                    continue;
                 }
                 Phase::Unhealthy(early, grace) => {
                     let handled = self.handle_failing_start(run, &early.container, grace);
@@ -403,17 +403,16 @@ impl Lifecycle {
                         self.networks.set_process(run.id(), Some(process));
                         wait_for_change(&mut changes, pause).await;
                     }
-                    continue;
                 }
                 // Set up the network path before other nodes learn that the task is ready.
                 Phase::Starting(early) => {
                     let process = (early.container.pid, ProcessStage::Starting);
                     self.networks.set_process(run.id(), Some(process));
+                    let pause = Box::pin(self.handle_pending_check(run, &early.container)).await?;
+                    wait_for_change(&mut changes, pause).await;
                 }
-                Phase::Created => {}
+                Phase::Created => wait_for_change(&mut changes, RECHECK_INTERVAL).await,
             }
-
-            wait_for_change(&mut changes, RECHECK_INTERVAL).await;
         }
     }
 
@@ -453,10 +452,11 @@ impl Lifecycle {
         let _networks_held = self.networks.ensure_created(&self.engine, run).await?;
 
         let id = entry.container().ok_or(ExecError::NotFound(task))?;
+        let baseline = Box::pin(self.take_baseline(run)).await;
         Box::pin(Gate::of(&self.engine, &mounts)).await?.check()?;
         let docker = self.engine.docker();
         let start = docker.start_container(&id, None::<StartContainerOptions>);
-        *entry.observed() = Observed { is_watched: true, ..Observed::default() };
+        *entry.observed() = Observed { is_watched: true, baseline, ..Observed::default() };
         match self.limiter.call(start).await {
             Ok(()) => {
                 cleared.mark();

@@ -8,6 +8,8 @@ use tokio::sync::{Notify, OwnedMutexGuard, watch};
 use types::task::ContainerStatus;
 use types::{TaskId, Timestamp};
 
+use crate::volumes::baseline::Baseline;
+
 /// The tasks that this executor has been called for.
 #[derive(Debug, Default)]
 pub(crate) struct TaskTable {
@@ -43,6 +45,8 @@ pub(crate) struct Observed {
     pub(crate) has_lost_owner: bool,
     /// Its task has ended.
     pub(crate) is_terminated: bool,
+    /// The files of its data before its start, for as long as they are known to be unchanged.
+    pub(crate) baseline: Option<Arc<Baseline>>,
 }
 
 /// The in-memory state of one task.

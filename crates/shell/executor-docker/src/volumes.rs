@@ -2,6 +2,7 @@
 //! operations.
 
 pub(crate) mod adopt;
+pub(crate) mod baseline;
 pub(crate) mod check;
 pub(crate) mod copies;
 pub(crate) mod dropped;

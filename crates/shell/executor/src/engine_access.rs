@@ -55,6 +55,11 @@ pub trait EngineAccess: Send + Sync {
     /// Returns the ID of the container that this process has prepared or found for a task.
     fn container_id(&self, task: TaskId) -> Option<String>;
 
+    /// Returns whether every file of a task's data is as it was before the task's start. That is
+    /// known only for some time, and only for a task with
+    /// [`Order::CompareFiles`](types::assignment::Order::CompareFiles). A `false` is final.
+    fn has_kept_files(&self, task: TaskId) -> BoxFuture<'_, bool>;
+
     /// Completes when the node's description may have changed, and should be refreshed at once.
     fn description_changed(&self) -> BoxFuture<'_, ()>;
 

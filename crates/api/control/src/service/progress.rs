@@ -6,6 +6,7 @@
 //! such as one of the service or of a node, makes it count all tasks again.
 
 mod tally;
+mod wait_limit;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,6 +23,9 @@ use tally::{Sign, Slot, Tally};
 
 /// Rows sent when the client does not say how many it wants.
 const ROWS_DEFAULT: usize = 50;
+
+/// How many tasks are asked for the limit of their wait. Those that do not run come first.
+const WAITING_TASKS_MAX: usize = 4;
 
 /// Tracks the progress of a service incrementally.
 #[derive(Debug)]
@@ -152,6 +156,7 @@ fn message(summary: &Summary<'_>, rows_max: usize) -> pb::ServiceProgress {
         converged: phase == pb::service_progress::Phase::Converged,
         failure: failure_message(service, phase, summary),
         blocked_by: summary.blocked_by(),
+        wait_limit: summary.wait_limit(),
         tasks_desired: summary.desired,
         tasks_running: tally.running,
         tasks_completed: tally.completed,
@@ -352,6 +357,14 @@ impl<'a> Summary<'a> {
         let own_reason = most_common.map(|(reason, _)| reason.clone());
         let wait = orchestrator::update_wait(self.state, self.service, self.state.time());
         wait.or(own_reason).unwrap_or_default()
+    }
+
+    fn wait_limit(&self) -> String {
+        let first_tasks = self.tally.live.iter().take(WAITING_TASKS_MAX);
+        first_tasks
+            .filter_map(|live| self.state.tasks().get(live.id))
+            .find_map(|task| wait_limit::describe(self.state, self.service, task))
+            .unwrap_or_default()
     }
 
     /// Returns the first rows, beginning with the tasks that are not running.

@@ -205,10 +205,11 @@ fn volume_warning(state: &State, spec: &ServiceSpec, volume: &VolumeUse<'_>) -> 
     }
 
     // An update can put two versions of the program on the same data.
-    let writes_pinned_data = volume.waits && !mount.readonly;
+    let writes_pinned_data = volume.waits && !mount.readonly && !mount.is_multi_writer();
     if writes_pinned_data && starts_first(spec) && !replicas_share_one_copy(spec, mount) {
         return Some(format!(
-            "with start-first, the old and the new task write to volume {name:?} at the same time"
+            "with start-first, the old and the new task write to volume {name:?} at the same \
+             time; if that is safe, as for uploads, set x-multi-writer: true"
         ));
     }
     if writes_pinned_data && spec.options.canary > 0 {

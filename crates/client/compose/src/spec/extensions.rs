@@ -41,7 +41,7 @@ const ON_VOLUME_MOUNT_OR_TOP: Place = Place {
 
 /// Each key, its place, and the labels that a deploy's diff shows under it. A label that ends with
 /// a dot is the prefix of those that store the key's fields.
-const KEYS: [(&str, Place, &[&str]); 17] = [
+const KEYS: [(&str, Place, &[&str]); 18] = [
     ("x-backup", ON_VOLUME_MOUNT_OR_TOP, &["swarm.volume.backup."]),
     ("x-canary", IN_UPDATE, &["swarm.update.canary"]),
     ("x-constraints", ON_PORT, &[]),
@@ -52,6 +52,7 @@ const KEYS: [(&str, Place, &[&str]); 17] = [
     ("x-keep-logs", ON_SERVICE, &[]),
     ("x-job-deadline", IN_DEPLOY, &["swarm.schedule.deadline"]),
     ("x-members", ON_SERVICE, &["swarm.update.members"]),
+    ("x-multi-writer", ON_VOLUME_OR_MOUNT, &["swarm.volume.multi-writer"]),
     ("x-pin", ON_VOLUME_OR_MOUNT, &["swarm.volume.pin"]),
     ("x-replicated", ON_VOLUME, &["swarm.volume.replicated"]),
     ("x-rollback-on-errors", IN_UPDATE, &["swarm.update.rollback-on-errors"]),

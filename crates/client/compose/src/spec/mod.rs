@@ -125,6 +125,8 @@ pub struct Service {
     pub(crate) flags: Vec<String>,
     pub(crate) command: Vec<String>,
     pub(crate) places: Vec<Placed>,
+    /// The policies as the file gives them, without the default order.
+    pub(crate) policies: docker_cli::flags::policy::Policies,
 }
 
 impl Service {

@@ -212,6 +212,7 @@ impl Builder<'_> {
             flags: self.flags,
             command: self.container.args,
             places: self.places,
+            policies: self.policies.clone(),
         })
     }
 

@@ -353,3 +353,32 @@ volumes:
         ],
     );
 }
+
+#[test]
+fn a_multi_writer_volume_lets_a_routed_service_start_first() {
+    let file = |on_mount: &str, on_volume: &str| {
+        format!(
+            "
+services:
+  web:
+    IMAGE
+    x-routes: ['shop.test:80']
+    volumes: [{{type: volume, source: uploads, target: /uploads, {on_mount}}}]
+volumes: {{uploads: {{{on_volume}}}}}"
+        )
+    };
+    let starts_first = |on_mount, on_volume| {
+        let spec = stack(&file(on_mount, on_volume)).services.remove(0).spec;
+        let first = wire::api::update_config::UpdateOrder::StartFirst;
+        [spec.update, spec.rollback].map(|policy| policy.is_some_and(|set| set.order() == first))
+    };
+
+    assert_eq!(starts_first("", "x-multi-writer: true"), [true; 2]);
+    assert_eq!(starts_first("x-multi-writer: true", ""), [true; 2]);
+    assert_eq!(starts_first("", ""), [false; 2]);
+    assert_eq!(starts_first("x-exclusive: false", ""), [false; 2]);
+    assert_eq!(starts_first("x-multi-writer: false", "x-multi-writer: true"), [false; 2]);
+
+    let both = load(&file("x-exclusive: true", "x-multi-writer: true"), &Options::default());
+    assert!(both.unwrap_err().to_string().contains("x-exclusive allows one writer"));
+}

@@ -18,6 +18,9 @@ use wire::swarm::v1::{ServiceProgress, TaskProgress};
 
 use crate::plan::{Action, is_scheduled};
 
+/// How long a wait must last before its limit is shown. Most are over sooner.
+const WAIT_LIMIT_DELAY: Duration = Duration::from_secs(15);
+
 /// The symbol of a line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mark {
@@ -67,6 +70,8 @@ pub(super) struct Row {
     has_run_update: bool,
     has_failed: bool,
     stable_since: Option<Duration>,
+    /// Since when the reports have had their present limit of a wait.
+    waiting_since: Duration,
 }
 
 impl Row {
@@ -131,6 +136,10 @@ impl Row {
         }
         if phase == Phase::Converged {
             self.stable_since.get_or_insert(now);
+        }
+
+        if self.progress.as_ref().is_none_or(|last| last.wait_limit != progress.wait_limit) {
+            self.waiting_since = now;
         }
 
         self.progress = Some(progress);
@@ -332,8 +341,21 @@ impl Row {
                 self.status_of(Mark::Done, self.success_verb(), counts)
             }
             Phase::Converged => self.status_of(Mark::Busy, "verifying", counts),
-            _ => self.unfinished_status(progress, rows, counts),
+            _ => {
+                let mut status = self.unfinished_status(progress, rows, counts);
+                if status.mark == Mark::Busy && self.has_lasting_wait(progress, now) {
+                    status.detail = format!("{}; {}", status.detail, progress.wait_limit);
+                }
+                status
+            }
         }
+    }
+
+    /// The final line has no limit, because the command no longer waits.
+    fn has_lasting_wait(&self, progress: &ServiceProgress, now: Duration) -> bool {
+        !progress.wait_limit.is_empty()
+            && now != Duration::MAX
+            && now.saturating_sub(self.waiting_since) >= WAIT_LIMIT_DELAY
     }
 
     fn unfinished_status(

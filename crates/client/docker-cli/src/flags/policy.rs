@@ -27,7 +27,7 @@ pub struct Policy {
 }
 
 /// Both policies.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct Policies {
     /// The update policy.
     pub update: Policy,

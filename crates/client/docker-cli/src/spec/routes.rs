@@ -1,5 +1,6 @@
 //! The routes of a service.
 
+pub use docker_json::order::starts_first_by_default;
 use std::collections::BTreeMap;
 
 use types::route::Route;
@@ -48,7 +49,7 @@ pub(super) fn edit(routes: &mut BTreeMap<String, Route>, edits: &Edits) -> Resul
 /// Makes a new service with routes update start-first, unless an order was given, or two of its
 /// tasks may be unable to run side by side.
 pub fn default_order(spec: &mut ServiceSpec, policies: &Policies) {
-    if policies.update.order.is_some() || !docker_json::order::starts_first_by_default(spec) {
+    if policies.update.order.is_some() || !starts_first_by_default(spec) {
         return;
     }
     let start_first = Policy { order: Some("start-first".to_owned()), ..Policy::default() };

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use types::TaskState::*;
-use types::claim::EXCLUSIVE_LABEL;
+use types::assignment::{CoWriter, Order};
+use types::claim::{EXCLUSIVE_LABEL, MULTI_WRITER_LABEL};
 use types::container::{Mount, MountKind, VolumeOptions};
 use types::{ServiceId, Task, TaskId};
 
@@ -89,6 +90,47 @@ fn a_task_waits_for_a_stopping_task_of_its_slot_or_volume_and_for_no_other() {
             assert_eq!(try_new(&mut rig), "");
         }
     }
+}
+
+/// Returns whether `new` starts while `old` is stopping.
+fn starts_beside(old: Task, new: Task) -> bool {
+    let mut rig = running(old);
+    rig.desire(task_id(OLD), Shutdown);
+    rig.assign(new);
+    try_new(&mut rig).is_empty()
+}
+
+#[test]
+fn a_task_does_not_wait_for_a_service_that_shares_the_volume_on_purpose() {
+    let worker = |access| slot_task(OLD, 0, 1, &[("uploads", access)]);
+    let web = |access, mount_index, service| {
+        let mut task = Arc::new(slot_task(NEW, 1, 1, &[("logs", Write), ("uploads", access)]));
+        Order::WriteBeside(&[CoWriter { mount_index, service }]).add_to(&mut task);
+        Task::clone(&task)
+    };
+
+    assert!(starts_beside(worker(Write), web(Write, 1, "s0")));
+    assert!(!starts_beside(worker(Write), web(Write, 1, "renamed")));
+    assert!(!starts_beside(worker(Write), web(Write, 0, "s0")));
+    assert!(!starts_beside(worker(Write), web(Exclusive, 1, "s0")));
+    assert!(!starts_beside(worker(Exclusive), web(Write, 1, "s0")));
+}
+
+#[test]
+fn a_multi_writer_volume_leaves_only_the_wait_for_the_slot_and_for_an_exclusive_writer() {
+    let old = |access| slot_task(OLD, 0, 1, &[("uploads", access)]);
+    let new = |slot, access| {
+        let mut task = slot_task(NEW, 0, slot, &[("uploads", access)]);
+        let container = Arc::make_mut(&mut task.service_spec).task.container_mut().unwrap();
+        let volume = container.mounts[0].volume.as_mut().unwrap();
+        volume.labels.insert(MULTI_WRITER_LABEL.into(), "true".into());
+        task
+    };
+
+    assert!(starts_beside(old(Write), new(2, Write)));
+    assert!(!starts_beside(old(Write), new(1, Write)));
+    assert!(!starts_beside(old(Exclusive), new(2, Write)));
+    assert!(!starts_beside(old(Write), new(2, Exclusive)));
 }
 
 #[test]

@@ -436,3 +436,29 @@ fn a_replica_that_is_stopped_while_it_is_unhealthy_has_failed() {
         assert_eq!((status.state, &*status.err), (state, error));
     }
 }
+
+#[test]
+fn the_status_follows_the_comparisons_of_the_files_to_the_end() {
+    let mut rig = connected();
+    let id = task_id(1);
+    rig.assign(task(id, &[]));
+    rig.settle();
+    let started_at = rig.status(id).timestamp;
+    rig.pass(Duration::from_secs(2));
+
+    let mut compare = |has_kept_files, result: Option<CommandOutcome>| {
+        let attempt = rig.in_flight.remove(&id).unwrap().attempt;
+        let result = result.map(Box::new);
+        rig.answer(id, attempt, CommandOutcome::Compared { has_kept_files, result });
+        rig.status(id)
+    };
+
+    let kept = compare(true, None);
+    assert!(kept.has_kept_files());
+    assert_eq!((kept.state, kept.timestamp), (Running, started_at));
+    assert_eq!(compare(false, None).message, "started");
+
+    let killed = CommandOutcome::Killed(types::TaskReason::OutOfMemory, Ended::default());
+    let ended = compare(true, Some(killed));
+    assert!(ended.state == Failed && ended.has_kept_files());
+}

@@ -316,6 +316,13 @@ pub static SETTINGS: &[Setting] = &[
         codec: Codec::Boolean,
     },
     Setting {
+        key: claim::MULTI_WRITER_LABEL,
+        carrier: Carrier::VolumeLabel,
+        level: Level::IgnoredBelow(level::MULTI_WRITER_VOLUMES, "a multi-writer volume"),
+        role: Access::Deployer,
+        codec: Codec::Boolean,
+    },
+    Setting {
         key: claim::EXTERNAL_LABEL,
         carrier: Carrier::VolumeLabel,
         level: Level::Custom(level::VOLUME_CLAIMS),

@@ -14,6 +14,15 @@ pub const PIN_LABEL: &str = "swarm.volume.pin";
 /// Volume label: `true` allows only one writer at a time.
 pub const EXCLUSIVE_LABEL: &str = "swarm.volume.exclusive";
 
+/// Volume label: `true` says that several tasks, also of different versions, may write at a time.
+pub const MULTI_WRITER_LABEL: &str = "swarm.volume.multi-writer";
+
+/// Returns whether the labels of a mount allow several writers. Exclusiveness takes precedence,
+/// because a rollback may add it to an earlier spec.
+pub fn allows_several_writers<'a>(label: impl Fn(&str) -> Option<&'a str>) -> bool {
+    label(MULTI_WRITER_LABEL) == Some("true") && label(EXCLUSIVE_LABEL) != Some("true")
+}
+
 /// Volume label: how many [`Copies`] the volume has.
 pub const COPIES_LABEL: &str = "swarm.volume.copies";
 
@@ -176,6 +185,11 @@ impl Mount {
     /// The value of a boolean label of the mounted volume; `None` if it is absent or invalid.
     pub fn volume_flag(&self, label: &str) -> Option<bool> {
         self.volume_label(label)?.parse().ok()
+    }
+
+    /// Whether the user has said that several tasks may write to the volume at the same time.
+    pub fn is_multi_writer(&self) -> bool {
+        allows_several_writers(|key| self.volume_label(key))
     }
 
     /// The value of a label of the mounted volume.

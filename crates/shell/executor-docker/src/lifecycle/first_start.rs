@@ -3,21 +3,22 @@
 //! The leader marks such a task with a deadline. Failing checks do not stop it before then, nor
 //! while it keeps writing. The way in which it then fails tells the leader whether the earlier
 //! image may return: it ends as *unhealthy* unless this node has seen that its data is unchanged.
-//! See `design/releases.md`.
+//! For a built image, only the files that existed before its start count. See `design/releases.md`.
 
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use std::{fs, io};
 
 use bollard::models::ContainerInspectResponse;
 use executor::{ExecError, Exit, ExitCause, TaskRun};
-use types::TaskId;
-use types::assignment::AssignmentOptions;
+use types::assignment::{AssignmentOptions, enforces_deadline};
+use types::failing_checks;
 use types::host_path::is_system;
 use types::task::ContainerStatus;
 
 use super::{Lifecycle, RECHECK_INTERVAL};
 use crate::time;
+use crate::volumes::baseline::expand;
 
 /// After its deadline, a task is stopped once it has written nothing for this long.
 const QUIET_PERIOD: Duration = Duration::from_secs(2 * 60);
@@ -73,7 +74,7 @@ impl Lifecycle {
     ) -> Result<Option<Duration>, ExecError> {
         let task = run.id();
         let decision = match AssignmentOptions::of(&run.task).first_start {
-            Some(deadline) => self.examine_first_start(task, container, deadline).await?,
+            Some(deadline) => self.examine_first_start(run, container, deadline).await?,
             None if self.tasks.entry(task).observed().is_set_member => {
                 Decision::Wait(RECHECK_INTERVAL)
             }
@@ -83,8 +84,15 @@ impl Lifecycle {
             return Ok(Some(time.min(RECHECK_INTERVAL)));
         }
 
+        // The files are compared after the stop, during which the task may still write.
+        let had_baseline = self.tasks.entry(task).observed().baseline.is_some();
         self.stop_unhealthy(task, grace).await?;
-        if decision == Decision::StopAsUnhealthy {
+        let is_unchanged = if had_baseline {
+            self.has_kept_files(task).await
+        } else {
+            decision == Decision::StopAsFailed
+        };
+        if !is_unchanged {
             return Ok(None);
         }
 
@@ -93,6 +101,21 @@ impl Lifecycle {
         Err(ExecError::rejected(format!(
             "it did not become healthy, and has not changed its data{separator}{output}"
         )))
+    }
+
+    /// Applies an enforced deadline to a task whose health check has no verdict yet, and returns how
+    /// long to wait before the next look. The deadline includes only a start period from the spec.
+    pub(super) async fn handle_pending_check(
+        &self,
+        run: &TaskRun,
+        container: &ContainerStatus,
+    ) -> Result<Duration, ExecError> {
+        if !enforces_deadline(&run.task) || !failing_checks::has_command(&run.task.service_spec) {
+            return Ok(RECHECK_INTERVAL);
+        }
+
+        let grace = run.task.spec().stop_grace_period();
+        Ok(self.handle_failing_start(run, container, grace).await?.unwrap_or_default())
     }
 
     /// Applies the deadline to a first start that fails the checks of its routes, and returns
@@ -115,15 +138,21 @@ impl Lifecycle {
 
     async fn examine_first_start(
         &self,
-        task: TaskId,
+        run: &TaskRun,
         container: &ContainerStatus,
         deadline: Duration,
     ) -> Result<Decision, ExecError> {
+        let task = run.id();
         let (_, inspect) = self.inspect_task(task).await?;
         let started_at = start_time(&inspect);
         let remaining = deadline.saturating_sub(age(started_at));
         if !remaining.is_zero() {
             return Ok(Decision::Wait(remaining));
+        }
+
+        // A broken application may write new files for ever, such as a session for each check.
+        if enforces_deadline(&run.task) && self.has_kept_files(task).await {
+            return Ok(Decision::StopAsFailed);
         }
 
         // The data is read through the container's process, which only a local engine shows.
@@ -193,7 +222,7 @@ fn last_modified(roots: Vec<PathBuf>, files_max: usize) -> Option<SystemTime> {
         let Some(path) = pending.pop() else {
             return Some(latest);
         };
-        match visit(&path, &mut pending) {
+        match expand(&path, &mut pending).and_then(|metadata| metadata.modified()) {
             // A file with a date in the future would extend the deadline until that date.
             Ok(modified) if modified > SystemTime::now() + QUIET_PERIOD => {}
             Ok(modified) => latest = latest.max(modified),
@@ -205,19 +234,10 @@ fn last_modified(roots: Vec<PathBuf>, files_max: usize) -> Option<SystemTime> {
     None
 }
 
-/// Returns the modification time of a file, and adds the entries of a directory to `pending`.
-fn visit(path: &Path, pending: &mut Vec<PathBuf>) -> io::Result<SystemTime> {
-    let metadata = fs::symlink_metadata(path)?;
-    if metadata.is_dir() {
-        for entry in fs::read_dir(path)? {
-            pending.push(entry?.path());
-        }
-    }
-    metadata.modified()
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     const MINUTE: Duration = Duration::from_secs(60);

@@ -71,7 +71,7 @@ impl Sources {
 
 /// Whether an entry of `volumes` says that it holds data, as opposed to merely lacking `:ro`.
 fn asks_to_write(project: &Project, bind: &Bind<'_>) -> Result<bool> {
-    let keys = ["x-backup", "x-copies", "x-exclusive", "x-pin"];
+    let keys = ["x-backup", "x-copies", "x-exclusive", "x-multi-writer", "x-pin"];
     let has_key = keys.iter().any(|key| bind.field.value.get(key).is_some());
     let stays_copy = project.deployed.is_lasting_copy(&name_of(project, &bind.source));
 

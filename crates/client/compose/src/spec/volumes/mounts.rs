@@ -1,7 +1,7 @@
 //! Volumes and other mounts of a service.
 
 use docker_cli::parse::mount;
-use types::claim::{COPIES_LABEL, EXCLUSIVE_LABEL, PIN_LABEL};
+use types::claim::{COPIES_LABEL, EXCLUSIVE_LABEL, MULTI_WRITER_LABEL, PIN_LABEL};
 
 use super::{binds, placement, remembered, replication, settings};
 use crate::error::Result;
@@ -253,6 +253,9 @@ fn named_volume(context: &Context<'_>, field: &Field<'_>, name: &str) -> Result<
             }
             "x-exclusive" if value.boolean()? => {
                 pairs.push(("volume-label", format!("{EXCLUSIVE_LABEL}=true")))
+            }
+            "x-multi-writer" if value.boolean()? => {
+                pairs.push(("volume-label", format!("{MULTI_WRITER_LABEL}=true")));
             }
             "x-backup" => pairs.extend(super::backup::labels(context, &value)?),
             "x-replicated" => pairs.push(replication::label(&value)?),

@@ -4,6 +4,7 @@
 //! collects the mounts of places during the conversion. [`Stack::place`] then gives each mount its
 //! final form: a bind mount, or a volume with labels.
 
+use docker_cli::spec::routes::{default_order, starts_first_by_default};
 use types::claim::EXTERNAL_LABEL;
 use types::container::{Mount, MountKind};
 use types::replication::{REPLICATED_LABEL, Replication};
@@ -121,6 +122,7 @@ impl Stack {
         let selected_count = self.services.len();
         for (index, service) in self.services.iter_mut().chain(&mut self.unselected).enumerate() {
             let is_selected = index < selected_count;
+            let started_first = starts_first_by_default(&service.spec);
             for (placed, decision) in service.places.iter_mut().zip(&mut decisions) {
                 if is_selected && let Some(text) = decision.warning {
                     let warning = format!("{}: {text}", placed.declared.path);
@@ -130,9 +132,30 @@ impl Stack {
                 }
                 placed.replace(decision.pairs, &mut service.spec, &mut service.flags)?;
             }
+            if starts_first_by_default(&service.spec) != started_first {
+                service.correct_default_order();
+            }
         }
 
         Ok(self.warnings[first_new_warning..].to_vec())
+    }
+}
+
+impl Service {
+    /// Chooses the orders that the file leaves open again, after the keys of a mount have changed
+    /// whether two tasks may overlap.
+    fn correct_default_order(&mut self) {
+        let Self { spec, policies, .. } = self;
+        let orders =
+            [(&policies.update, &mut spec.update), (&policies.rollback, &mut spec.rollback)];
+        for (given, policy) in orders {
+            if given.order.is_none()
+                && let Some(policy) = policy
+            {
+                policy.set_order(api::update_config::UpdateOrder::StopFirst);
+            }
+        }
+        default_order(spec, policies);
     }
 }
 

@@ -17,7 +17,7 @@
 use std::collections::BTreeMap;
 
 use types::backup::label::{COMMAND as BACKUP_COMMAND, TARGET as BACKUP_TARGET};
-use types::claim::{COPIES_LABEL, Copies, EXCLUSIVE_LABEL, PIN_LABEL};
+use types::claim::{COPIES_LABEL, Copies, EXCLUSIVE_LABEL, MULTI_WRITER_LABEL, PIN_LABEL};
 use types::container::{Mount, MountKind};
 use types::host_path;
 use types::replication::REPLICATED_WITH_LABEL;
@@ -276,7 +276,28 @@ impl Model<'_> {
         self.writers(usage).any(|writer| self.own_placement(writer) == Placement::Kept)
     }
 
+    /// Whether the keys of a place's mounts or of its volume allow several writers.
+    fn is_multi_writer(&self, usage: &Use<'_>) -> bool {
+        let key = self.settings(usage).and_then(|keys| keys.multi_writer);
+        key.or(usage.mount().volume_flag(MULTI_WRITER_LABEL)) == Some(true)
+    }
+
+    fn check_writers(&self, usage: &Use<'_>) -> Result<()> {
+        let key = self.settings(usage).and_then(|keys| keys.exclusive);
+        let is_exclusive = key.or(usage.mount().volume_flag(EXCLUSIVE_LABEL)) == Some(true);
+        if is_exclusive && self.is_multi_writer(usage) {
+            let why = "x-exclusive allows one writer, but x-multi-writer allows several";
+            let error = ComposeError::invalid(&usage.declared.path, why);
+            return Err(
+                error.with_hint("keep x-exclusive for a database, x-multi-writer for uploads")
+            );
+        }
+        Ok(())
+    }
+
     fn decide(&self, usage: &Use<'_>) -> Result<Decision> {
+        self.check_writers(usage)?;
+
         let is_chosen = matches!(self.chosen_placement(usage), Some(Placement::Labelled(_)));
         if !self.has_labels && (is_chosen || self.defaults.settings.copies.is_some()) {
             let error =
@@ -309,7 +330,11 @@ impl Model<'_> {
         if let Placement::Labelled(copies) = placement {
             set_label(&mut pairs, COPIES_LABEL, copies.name());
         }
-        for (key, flag) in [(PIN_LABEL, settings.pin), (EXCLUSIVE_LABEL, settings.exclusive)] {
+        for (key, flag) in [
+            (PIN_LABEL, settings.pin),
+            (EXCLUSIVE_LABEL, settings.exclusive),
+            (MULTI_WRITER_LABEL, settings.multi_writer),
+        ] {
             if let Some(flag) = flag {
                 set_label(&mut pairs, key, flag);
             }
@@ -379,6 +404,11 @@ impl Model<'_> {
                 if usage.is_bind() && self.takes_project_backup(usage) =>
             {
                 "this host path is not pinned, so it is not backed up; set x-copies: one"
+            }
+            Placement::Kept | Placement::Swarm
+                if usage.is_bind() && usage.writes() && self.is_multi_writer(usage) =>
+            {
+                "x-multi-writer has no effect on a host path that is not pinned; set x-copies"
             }
             Placement::Kept if !usage.is_bind() && has_device(usage.mount()) => {
                 "this volume was deployed without a claim, so each node has its own; set x-copies \

@@ -1,4 +1,4 @@
-//! The keys `x-copies`, `x-pin`, `x-exclusive` and `x-backup` of a mount or a project.
+//! The `x-` keys of a mount or a project that say where its data is, and how it is protected.
 
 use types::claim::Copies;
 
@@ -15,6 +15,7 @@ pub(crate) struct Settings {
     pub copies: Option<Copies>,
     pub pin: Option<bool>,
     pub exclusive: Option<bool>,
+    pub multi_writer: Option<bool>,
     /// The backup labels.
     pub backup: Option<Pairs>,
 }
@@ -31,6 +32,7 @@ impl Settings {
                 "x-copies" => settings.copies = Some(copies(value)?),
                 "x-pin" => settings.pin = Some(value.boolean()?),
                 "x-exclusive" => settings.exclusive = Some(value.boolean()?),
+                "x-multi-writer" => settings.multi_writer = Some(value.boolean()?),
                 "x-backup" => settings.backup = Some(backup::labels(context, value)?),
                 "x-replicated" => return Err(replication::misplaced(value)),
                 _ => {}
@@ -86,6 +88,7 @@ impl Settings {
             ("x-copies", agree(&mut self.copies, other.copies.as_ref())),
             ("x-pin", agree(&mut self.pin, other.pin.as_ref())),
             ("x-exclusive", agree(&mut self.exclusive, other.exclusive.as_ref())),
+            ("x-multi-writer", agree(&mut self.multi_writer, other.multi_writer.as_ref())),
             ("x-backup", agree(&mut self.backup, other.backup.as_ref())),
         ];
         let differing = keys.into_iter().find(|(_, agrees)| !agrees);

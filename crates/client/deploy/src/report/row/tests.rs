@@ -153,3 +153,16 @@ fn a_service_that_waits_for_its_data_is_never_shown_as_done() {
     let outcome = logged(&all[0].final_status(&all, false));
     assert_eq!(outcome.unwrap(), "shop_db: not rolled back, 2/2 running");
 }
+
+#[test]
+fn a_wait_that_lasts_shows_its_limit() {
+    let mut all = [row("web", Action::Update)];
+    let wait_limit = "waiting up to 2 minutes for its checks".to_owned();
+    let progress = ServiceProgress { wait_limit, ..report(Phase::Updating, 2) };
+    all[0].apply_report(progress.clone(), SECOND);
+    assert!(!line(&all, 0, 10).contains("up to 2 minutes"));
+
+    all[0].apply_report(progress, 12 * SECOND);
+    assert!(line(&all, 0, 20).ends_with("; waiting up to 2 minutes for its checks"));
+    assert!(!all[0].final_status(&all, false).detail.contains("up to 2 minutes"));
+}

@@ -1,0 +1,193 @@
+//! Applications with uploads. The tests report what the nodes would find out about the files.
+
+use monitoring::problems::{self, Managers};
+use types::claim::MULTI_WRITER_LABEL;
+use types::ingress::IngressSettings;
+use types::message::{KEPT_FILES, OUT_OF_MEMORY};
+use types::{Task, TaskStatus};
+use volume_claims::applications::ordinary_deadline;
+use volume_claims::co_writers;
+
+use super::*;
+
+const ANSWERS_404: &str = "waiting for the check /, which answers 404 Not Found";
+
+fn uploader(name: &str, image: &str) -> ServiceSpec {
+    with_volume(spec(name, image), "uploads")
+}
+
+fn web(image: &str) -> ServiceSpec {
+    let mut web = uploader("web", image);
+    web.options.routes.insert("site".to_owned(), "shop.test:80".parse().unwrap());
+    web
+}
+
+/// A shop with an ingress, and two builds of its application.
+struct Site {
+    shop: Shop,
+    old: String,
+    new: String,
+}
+
+impl Site {
+    fn new() -> Self {
+        let mut shop = Shop::new();
+        let settings = IngressSettings { http_port: 80, https_port: 443, ..Default::default() };
+        shop.edit(&ADMIN, |draft, entropy| control::ingress::enable(draft, settings, entropy))
+            .unwrap();
+        Self { old: shop.push("app:old", 1), new: shop.push("app:new", 2), shop }
+    }
+
+    /// Changes the status of each task of the new build, after they have had time to appear.
+    fn report(&mut self, change: impl Fn(&mut TaskStatus)) {
+        self.shop.0.run(10 * SECOND).unwrap();
+        let state = self.shop.0.state.clone();
+        let is_new = |task: &&Arc<Task>| image_of(&task.service_spec) == self.new;
+        let tasks: Vec<_> = state.tasks().iter().filter(is_new).collect();
+        assert!(!tasks.is_empty());
+
+        for task in tasks {
+            let mut status = TaskStatus { timestamp: self.shop.0.now, ..task.status.clone() };
+            change(&mut status);
+            self.shop.0.act(Action::Report { task: task.id, status: Box::new(status) }).unwrap();
+        }
+    }
+
+    fn fail_route_check(&mut self) {
+        self.report(|status| {
+            (status.state, status.err) = (TaskState::Starting, ANSWERS_404.into())
+        });
+    }
+
+    fn deadline(&self) -> Option<Duration> {
+        ordinary_deadline(&self.shop.0.state, &self.shop.service("web").unwrap().spec)
+    }
+
+    fn reports_downgrade(&self) -> bool {
+        let problems = problems::list(&self.shop.0.state, &Managers::default(), self.shop.0.now);
+        problems.iter().any(|problem| problem.kind == "image-downgraded")
+    }
+
+    fn wait_limit(&self) -> String {
+        let id = self.shop.service("web").unwrap().id;
+        let state = Arc::new(self.shop.0.state.clone());
+        service::progress::Progress::new(id).message(&state, 0).wait_limit
+    }
+}
+
+fn note_files(status: &mut TaskStatus, has_kept_files: bool) {
+    if has_kept_files {
+        status.message = format!("started{KEPT_FILES}").into();
+    }
+}
+
+fn co_writers_of(shop: &Shop, name: &str) -> Vec<String> {
+    let service = shop.service(name).unwrap();
+    let writers = co_writers::of(&shop.0.state, &service.spec);
+    writers.iter().map(|writer| writer.service.to_owned()).collect()
+}
+
+#[test]
+fn only_services_that_one_release_had_on_a_volume_write_beside_each_other() {
+    let mut shop = Shop::new();
+    let db = with_volume(spec("db", "db:1"), "data");
+    shop.deploy(&[uploader("web", "app:1"), uploader("worker", "app:1"), db]);
+    assert_eq!(co_writers_of(&shop, "web"), ["shop_worker"]);
+    assert!(co_writers_of(&shop, "db").is_empty());
+
+    // A worker that is being removed has run beside the web server, unlike a predecessor.
+    shop.start_and_remove(&[uploader("web", "app:2")], "worker");
+    assert_eq!(co_writers_of(&shop, "web"), ["shop_worker"]);
+    shop.finish();
+    shop.start_and_remove(&[with_volume(spec("postgres", "db:1"), "data")], "db");
+    shop.0.run_until(|state: &State| service_named(state, "shop_postgres").is_some()).unwrap();
+    assert!(co_writers_of(&shop, "postgres").is_empty());
+}
+
+#[test]
+fn only_a_built_image_with_routes_and_without_a_deadline_gets_the_ordinary_one() {
+    let deadline = |edit: fn(&mut ServiceSpec)| {
+        let mut site = Site::new();
+        site.shop.deploy(&[web(&site.old)]);
+        let mut next = web(&site.new);
+        edit(&mut next);
+        site.shop.start(&[next]);
+        site.shop.0.run(SECOND).unwrap();
+        site.deadline()
+    };
+
+    assert_eq!(deadline(|_| {}), Some(120 * SECOND));
+    assert_eq!(deadline(|web| web.options.routes.clear()), None);
+    assert_eq!(deadline(|web| web.task.container_mut().unwrap().image = "wiki:2".into()), None);
+    assert_eq!(deadline(|web| web.options.first_start_deadline = Some(600 * SECOND)), None);
+    assert_eq!(deadline(|web| web.options.progress_deadline = Some(600 * SECOND)), None);
+}
+
+#[test]
+fn an_application_keeps_its_patience_while_its_database_is_upgraded() {
+    let mut site = Site::new();
+    let db = |image| with_volume(spec("db", image), "data");
+    site.shop.deploy(&[web(&site.old), db("db:1")]);
+    site.shop.0.agents.set_behaviour(&site.new, Behaviour::Slow);
+    site.shop.start(&[web(&site.new), db("db:2")]);
+    site.fail_route_check();
+
+    assert_eq!(site.deadline(), None);
+    assert!(site.wait_limit().starts_with("waiting up to 10 minutes for the first start"));
+}
+
+#[test]
+fn a_broken_build_returns_unless_it_has_changed_an_existing_file() {
+    for error in ["its health check failed", OUT_OF_MEMORY] {
+        for has_kept_files in [true, false] {
+            let mut site = Site::new();
+            site.shop.deploy(&[web(&site.old)]);
+            site.shop.0.agents.set_behaviour(&site.new, Behaviour::Slow);
+            site.shop.start(&[web(&site.new)]);
+            site.fail_route_check();
+            assert!(site.wait_limit().starts_with("waiting up to 2 minutes for its checks"));
+
+            site.report(|status| {
+                (status.state, status.err) = (TaskState::Failed, error.into());
+                note_files(status, has_kept_files);
+            });
+            let expected = if has_kept_files { "rolled back" } else { "failed" };
+            assert_eq!(site.shop.finish().outcome, expected, "{error}");
+            assert!(!site.reports_downgrade());
+        }
+    }
+}
+
+#[test]
+fn a_working_build_returns_with_its_release_unless_it_has_changed_an_existing_file() {
+    for has_kept_files in [true, false] {
+        let mut site = Site::new();
+        site.shop.deploy(&[uploader("web", &site.old), spec("mailer", "mail:1")]);
+        site.shop.0.agents.set_behaviour("slow", Behaviour::Slow);
+        site.shop.start(&[uploader("web", &site.new), spec("mailer", "slow")]);
+        site.report(|status| note_files(status, has_kept_files));
+
+        site.shop.report_slow_tasks(TaskState::Failed, "task: non-zero exit (1)");
+        site.shop.finish();
+        let expected = if has_kept_files { &site.old } else { &site.new };
+        assert_eq!(site.shop.image("web"), *expected);
+    }
+}
+
+#[test]
+fn a_multi_writer_volume_is_data_of_its_own_only_for_an_image_from_a_registry() {
+    let site = Site::new();
+    let is_upgrade = |old: &str, new: &str| {
+        let [old, new] = [old, new].map(|image| {
+            let mut spec = web(image);
+            let mount = &mut spec.task.container_mut().unwrap().mounts[0];
+            let labels = &mut mount.volume.get_or_insert_default().labels;
+            labels.insert(MULTI_WRITER_LABEL.to_owned(), "true".to_owned());
+            spec
+        });
+        volume_claims::upgrades::changes_image_on_data(&site.shop.0.state, &old, &new)
+    };
+
+    assert!(!is_upgrade(&site.old, &site.new));
+    assert!(is_upgrade("wiki:1", "wiki:2"));
+}
