@@ -96,6 +96,8 @@ remember_url() {
 install_client() {
     if [ -n "$root" ] || [ "$(id -u)" = 0 ]; then prefix=$root/usr/local; else prefix=$HOME/.local; fi
     put "$work/usr/bin/swarmctl" "$prefix/bin/swarmctl"
+    # swarmctl looks there if PATH has no sops. Archives before 0.6.0 lack it.
+    [ ! -f "$work/usr/lib/swarmd/sops" ] || put "$work/usr/lib/swarmd/sops" "$prefix/lib/swarmd/sops"
     remember_url "$prefix"
     echo "Installed $version in $prefix/bin."
     case :$PATH: in

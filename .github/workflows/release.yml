@@ -27,6 +27,7 @@ jobs:
         run: |
           tar -tzf "target/packages/swarmd-${GITHUB_REF_NAME#v}-linux-$(uname -m).tar.gz" >files
           grep -q /usr/lib/swarmd/restic files
+          grep -q /usr/lib/swarmd/sops files
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.runner }}

@@ -44,6 +44,8 @@ pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
         package.env("PACKAGE_GLIBC", GLIBC);
         let restic = Some(tools.join("bundle")).filter(|dir| dir.is_dir());
         package.envs(restic.map(|dir| ("PACKAGE_RESTIC", dir)));
+        let sops = Some(tools.join("bundle-sops")).filter(|dir| dir.is_dir());
+        package.envs(sops.map(|dir| ("PACKAGE_SOPS", dir)));
     }
     finish(package.arg(out).args(&formats))
 }

@@ -5,6 +5,7 @@ mod build_command;
 mod config;
 mod cp;
 mod down;
+mod env;
 mod exec;
 mod history;
 mod images_from;
@@ -24,6 +25,7 @@ mod run;
 mod snapshots;
 mod start;
 mod stop;
+mod stored;
 mod streams;
 mod up;
 mod volumes;
@@ -97,6 +99,9 @@ enum Command {
     Rollback(rollback::RollbackArgs),
     /// List or remove the snapshots that were taken before upgrades
     Snapshots(snapshots::SnapshotsArgs),
+    /// Manage the variables that the cluster stores for the project
+    #[command(subcommand)]
+    Env(env::Command),
     /// List the tasks of the project
     Ps(ps::PsArgs),
     /// Show the output of the services
@@ -158,7 +163,10 @@ pub(crate) async fn run(
 ) -> Result<()> {
     let ComposeArgs { project, dry_run, progress: _, command } = args;
     match command {
-        Command::Config(args) => config::run(&project, &args),
+        Command::Config(args) => Box::pin(config::run(&connect, &project, &args)).await,
+        Command::Env(command) => {
+            Box::pin(env::run(&connect().await?, &project, &command, dry_run)).await
+        }
         Command::Run(_) | Command::Exec(_) | Command::Cp(_) | Command::PortForward(_)
             if dry_run =>
         {
@@ -293,15 +301,15 @@ impl ProjectArgs {
     /// Fetches the project's services that `wanted` names, or all its services if `wanted` is
     /// empty.
     async fn deployed(&self, client: &Client, wanted: &[String]) -> Result<Deployed> {
-        self.identify()?.fetch(client, wanted).await
+        Box::pin(self.identify(client)).await?.fetch(client, wanted).await
     }
 
     /// Reads the name and the files of the project, without asking the cluster for its services.
-    fn identify(&self) -> Result<Deployed> {
+    async fn identify(&self, client: &Client) -> Result<Deployed> {
         let (name, project) = match &self.project_name {
             Some(name) if self.files.is_empty() => (name.clone(), None),
             _ => {
-                let project = self.load(&Host::current(), &[], true)?;
+                let project = self.load_to_identify(client).await?;
                 (project.name.clone(), Some(project))
             }
         };

@@ -48,6 +48,7 @@ port-forward shop_db 5432
 compose logs --follow --tail 10 web
 compose history
 compose history 4
+compose env set DB_PASSWORD
 compose rollback
 compose rollback 4
 stack deploy -c compose.yaml -c production.yaml shop

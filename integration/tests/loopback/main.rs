@@ -94,6 +94,7 @@ mod users_console;
 mod users_engine;
 mod users_limits;
 mod users_walk;
+mod variables;
 mod webhook_proxy;
 mod webhooks;
 mod witness;

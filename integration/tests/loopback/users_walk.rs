@@ -90,7 +90,8 @@ fn no_rpc_shows_a_viewer_or_a_deployer_the_values_of_another_stack() -> Result<(
          --log-opt=splunk-token=telltale --config=site --secret=key busybox echo telltale",
     )?;
     let task = cluster.wait_running(0, "other", 1, SOON)?.remove(0).id;
-    let ids = ["", &service, &task, &config, &secret];
+    root("compose -p blog env set A=telltale")?;
+    let ids = ["", "blog", &service, &task, &config, &secret];
     let runtime = tokio::runtime::Runtime::new()?;
     for (user, rows, is_shown) in [
         ("eye --role=viewer", Role::Viewer, false),

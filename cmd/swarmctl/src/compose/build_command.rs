@@ -3,7 +3,6 @@
 use std::process::Command;
 
 use clap::Args;
-use compose::Host;
 use deploy::release::Lease;
 
 use super::build::{self, Builds, Images};
@@ -71,7 +70,7 @@ pub(super) async fn run(
     args: &BuildArgs,
     dry_run: bool,
 ) -> Result<()> {
-    let host = Host::current();
+    let host = Box::pin(project.host(client)).await?;
     let mut project = project.load_named(&host, &args.services, !args.with_dependencies)?;
     report::unset(&project, "");
     super::up::set_deployed(client, &mut project).await?;

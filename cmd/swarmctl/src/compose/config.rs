@@ -6,6 +6,7 @@ use clap::Args;
 use compose::{ComposeError, Host, Stack};
 
 use super::{ProjectArgs, report};
+use crate::client::Client;
 use crate::error::Result;
 use crate::out;
 
@@ -38,13 +39,21 @@ pub(super) struct ConfigArgs {
     /// Print Traefik's labels as x-routes
     #[arg(long)]
     traefik_labels: bool,
+    /// Use the variables that the cluster stores for the project, as a deploy does
+    #[arg(long)]
+    stored_env: bool,
     /// Only these services and those that they depend on
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
 
-pub(super) fn run(project: &ProjectArgs, args: &ConfigArgs) -> Result<()> {
-    let host = Host::current();
+pub(super) async fn run(
+    connect: &impl AsyncFn() -> Result<Client>,
+    project: &ProjectArgs,
+    args: &ConfigArgs,
+) -> Result<()> {
+    let host =
+        if args.stored_env { project.host(&connect().await?).await? } else { Host::current() };
     let mut project = project.load(&host, &args.services, false)?;
     let refusals = if args.traefik_labels {
         project.translate_traefik(&host).map_err(report::error)?

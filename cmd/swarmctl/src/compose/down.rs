@@ -1,5 +1,7 @@
 //! `compose down`.
 
+use std::io::{IsTerminal, stderr, stdin};
+
 use clap::Args;
 use deploy::release::with_lease;
 use types::level::STOPPED_SERVICES;
@@ -24,6 +26,9 @@ pub(super) struct DownArgs {
     /// Also delete the named and anonymous volumes of the services, on all nodes
     #[arg(short, long)]
     volumes: bool,
+    /// Do not ask before deleting the volumes of a remote cluster
+    #[arg(short, long)]
+    yes: bool,
     /// Only these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
@@ -35,7 +40,7 @@ pub(super) async fn run(
     args: &DownArgs,
     dry_run: bool,
 ) -> Result<()> {
-    let identified = project.identify()?;
+    let identified = Box::pin(project.identify(client)).await?;
     let name = identified.name.clone();
 
     // The services are listed only after the earlier deploys have ended.
@@ -79,6 +84,10 @@ async fn take_down(
         return services.chain(volumes).try_for_each(|line| out::print(&line));
     }
 
+    if !args.yes {
+        confirm_deletion(client, &deployed.name, &volumes)?;
+    }
+
     if args.timeout.is_some() {
         if deploy::feature_level(client).await? < STOPPED_SERVICES {
             out::note(&format!(
@@ -98,6 +107,25 @@ async fn take_down(
         result => result?,
     }
     volume::rm::from_all_nodes(client, volumes).await
+}
+
+/// Asks a person before the data of another machine is deleted, because the same command is routine
+/// in development. A script is never asked.
+fn confirm_deletion(client: &Client, project: &str, volumes: &[String]) -> Result<()> {
+    let Some(url) = client.remote_url() else { return Ok(()) };
+    if volumes.is_empty() || !stdin().is_terminal() || !stderr().is_terminal() {
+        return Ok(());
+    }
+
+    out::note(&format!("This deletes the data of project {project} in the cluster at {url}:"));
+    for volume in volumes {
+        out::note(&format!("  volume {volume}"));
+    }
+    if crate::confirm::ask("Remove the services, and delete these volumes?") {
+        Ok(())
+    } else {
+        Err(CliError::Failed("nothing was changed; --yes does not ask".to_owned()))
+    }
 }
 
 /// Removes the services in `removed`. If the whole project is being removed, also removes its

@@ -13,7 +13,7 @@ pub(super) async fn run(
     args: &ProjectLogsArgs,
     wanted: &[String],
 ) -> Result<()> {
-    let identified = project.identify()?;
+    let identified = Box::pin(project.identify(client)).await?;
     let stack = identified.name.clone();
     let known =
         identified.project.as_ref().map(compose::Project::service_names).unwrap_or_default();

@@ -37,7 +37,7 @@ pub(super) struct PsArgs {
 }
 
 pub(super) async fn run(client: &Client, project: &ProjectArgs, args: &PsArgs) -> Result<()> {
-    let deployed = project.deployed(client, &args.services).await?;
+    let deployed = project.visible(client, &args.services).await?;
     let mut tasks = Vec::new();
     if !deployed.services.is_empty() {
         let service_ids = deployed.services.values().map(|service| service.id.clone()).collect();

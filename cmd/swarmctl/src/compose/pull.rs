@@ -2,7 +2,7 @@
 //! tells the next deploy to use them.
 
 use clap::Args;
-use compose::{Host, Pull, Service};
+use compose::{Pull, Service};
 use manager_client::pin::{self, Wanted};
 use wire::api::ServiceSpec;
 
@@ -55,7 +55,7 @@ pub(super) async fn run(
     args: &PullArgs,
     dry_run: bool,
 ) -> Result<()> {
-    let host = Host::current();
+    let host = Box::pin(project.host(client)).await?;
     let mut project = project.load_named(&host, &args.services, !args.include_deps)?;
     super::up::set_deployed(client, &mut project).await?;
     let stack = compose::Stack::of(&project, &host).map_err(report::error)?;

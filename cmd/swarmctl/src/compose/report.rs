@@ -1,6 +1,7 @@
 //! Errors and warnings about compose files, for `compose` and `stack deploy`.
 
 use compose::{ComposeError, Host, Problem, Project, Stack};
+use rpc::Refusal;
 
 use crate::client::Client;
 use crate::error::{CliError, Result};
@@ -44,6 +45,24 @@ pub(crate) fn unset(project: &Project, remark: &str) {
         let names = project.unset.join(", ");
         out::note(&format!("warning: not set, and taken as empty: {names}{remark}"));
     }
+}
+
+/// Names each running value that the deploy would empty because a variable is not set.
+///
+/// # Errors
+/// If the services cannot be listed.
+pub(crate) async fn emptied(client: &Client, project: &Project, stack: &Stack) -> Result<()> {
+    let services = match deploy::services(client, Some(&project.name)).await {
+        // The plan reports this, or checks the files alone.
+        Err(error) if error.is(Refusal::NoManager) || error.is_transient() => return Ok(()),
+        result => result?,
+    };
+
+    let running: Vec<_> = services.iter().flat_map(|service| &service.spec).collect();
+    for emptied in project.emptied(stack, &running) {
+        out::note(&format!("warning: {}", out::escape::line(&emptied.to_string())));
+    }
+    Ok(())
 }
 
 /// Makes room for the ingress, if it serves Traefik's labels in this cluster.

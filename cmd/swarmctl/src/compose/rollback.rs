@@ -58,10 +58,7 @@ pub(super) async fn stack(client: &Client, project: &ProjectArgs) -> Result<Stri
              swarmd 0.4.0 and the level is not held"
         )));
     }
-    match &project.project_name {
-        Some(name) => Ok(name.clone()),
-        None => Ok(project.load(&Host::current(), &[], true)?.name),
-    }
+    project.name(&Host::current())
 }
 
 pub(super) async fn run(

@@ -185,7 +185,7 @@ pub(super) async fn run(client: &Client, files: &ProjectArgs, args: &RunArgs) ->
         return Ok(());
     };
 
-    let host = Host::current();
+    let host = Box::pin(files.host(client)).await?;
     let mut project = files.load_named(&host, std::slice::from_ref(service), args.no_deps)?;
     let dependencies: Vec<_> =
         project.services().filter(|name| name != service).map(str::to_owned).collect();

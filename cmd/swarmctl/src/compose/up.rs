@@ -181,7 +181,7 @@ pub(super) async fn run(
 ) -> Result<()> {
     args.check_supported()?;
     let report = Report::begin(args.quiet_pull || dry_run);
-    let host = Host::current();
+    let host = Box::pin(host_for(client.as_ref().ok(), project, dry_run)).await?;
     let project = load(&host, project, args)?;
     let client = match client {
         Ok(client) if !dry_run => client,
@@ -319,6 +319,18 @@ async fn apply(
     }
 }
 
+/// Returns this machine with the stored variables. Only a dry run can do without them.
+async fn host_for(client: Option<&Client>, project: &ProjectArgs, dry_run: bool) -> Result<Host> {
+    let Some(client) = client else { return Ok(Host::current()) };
+    match project.host(client).await {
+        // The plan reports this, or checks the files alone.
+        Err(error) if dry_run && (error.is(Refusal::NoManager) || error.is_transient()) => {
+            Ok(Host::current())
+        }
+        result => result,
+    }
+}
+
 fn load(host: &Host, project: &ProjectArgs, args: &UpArgs) -> Result<Project> {
     let mut project = project.load(host, &args.services, args.no_deps)?;
     for (service, replicas) in &args.scale {
@@ -343,7 +355,12 @@ async fn complete(
         }
         report::replace_traefik(client, &mut project, host).await?;
     }
-    report::stack(&project, host)
+
+    let stack = report::stack(&project, host)?;
+    if let Some(client) = client {
+        Box::pin(report::emptied(client, &project, &stack)).await?;
+    }
+    Ok(stack)
 }
 
 pub(super) async fn set_deployed(client: &Client, project: &mut Project) -> Result<()> {

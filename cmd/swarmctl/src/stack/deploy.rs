@@ -132,7 +132,12 @@ async fn read(client: Option<&Client>, args: &DeployArgs) -> Result<Stack> {
     if let Some(client) = client {
         report::replace_traefik(client, &mut project, &host).await?;
     }
-    report::stack(&project, &host)
+
+    let stack = report::stack(&project, &host)?;
+    if let Some(client) = client {
+        Box::pin(report::emptied(client, &project, &stack)).await?;
+    }
+    Ok(stack)
 }
 
 /// Splits `a.yml,b.yml` into two paths, as Docker does, unless a file has exactly that name.

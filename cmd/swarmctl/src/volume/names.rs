@@ -30,8 +30,8 @@ pub(super) async fn resolve(client: &Client, argument: &str) -> Result<String> {
         .into_iter()
         .filter_map(|service| ServiceSpec::try_from(service.spec?).ok())
         .collect();
-    let project = Project::load(&Host::current(), &Options::default()).ok();
-    let project = project.as_ref().map(|project| project.name.as_str());
+    let project = Project::name_of(&Host::current(), &Options::default()).ok();
+    let project = project.as_deref();
 
     match candidates(&specs, argument, project)[..] {
         [] if argument.starts_with('.') => {

@@ -35,8 +35,9 @@ pub(super) fn before_new_deployer(
     if state.project_variables(name).is_some() {
         return Err(control_base::error::ControlError::Precondition(format!(
             "stack {name} has no services, volumes or deployers, but still has stored variables, \
-             which the new deployer could read\nhint: remove them with `swarmctl compose -p \
-             {name} env rm --all`, and set those that are needed after you have added the user"
+             which the new deployer could read\n\
+             hint: remove them with `swarmctl compose -p {name} env rm --all`, and set those that \
+             are needed after you have added the user"
         )));
     }
 

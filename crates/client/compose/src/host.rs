@@ -3,32 +3,72 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Component, Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 use docker_cli::parse::text::{decode, read_bounded};
+
+use crate::placeholder;
+use crate::sops::Encrypted;
 
 /// The file name that stands for standard input.
 pub(crate) const STDIN: &str = "-";
 
+/// The variable with an age key that only `sops` gets. Compose files cannot refer to it.
+pub const AGE_KEY_VARIABLE: &str = "SWARMCTL_AGE_KEY";
+
+/// The variable that turns off decryption and the checks for placeholders, for an application that
+/// handles such files itself.
+const RAW_FILES_VARIABLE: &str = "SWARMCTL_RAW_FILES";
+
 /// Environment variables by name.
 pub(crate) type Variables = BTreeMap<String, String>;
 
+/// A variable that the cluster stores for a project.
+#[derive(Clone)]
+pub struct StoredVariable {
+    /// Its value.
+    pub value: String,
+    /// The deployer who set it, if the caller may do more than a deployer.
+    pub restricted_by: Option<String>,
+}
+
 /// The environment, working directory and standard input of the calling process.
-#[derive(Debug)]
 pub struct Host {
     pub(crate) variables: Variables,
     pub(crate) dir: PathBuf,
     /// A cache of standard input, which can be read only once but may be loaded in both dialects.
     stdin: OnceLock<Vec<u8>>,
+    /// The project whose stored variables have been read, and those variables.
+    pub(crate) stored_project: Option<String>,
+    pub(crate) stored: BTreeMap<String, StoredVariable>,
+    /// Whether the encrypted `env_file`s of services count as empty.
+    pub(crate) skips_encrypted_env_files: bool,
+    age_key: Option<String>,
+    /// A cache of plain texts, because each call of `sops` may ask for a passphrase.
+    decrypted: Mutex<BTreeMap<Encrypted, Vec<u8>>>,
+}
+
+// The other fields hold passwords.
+impl std::fmt::Debug for Host {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Host").field("dir", &self.dir).finish_non_exhaustive()
+    }
 }
 
 impl Host {
     /// A host with this working directory and environment.
     pub fn new(dir: &Path, variables: impl IntoIterator<Item = (String, String)>) -> Self {
+        let mut variables: Variables = variables.into_iter().collect();
+        let age_key = variables.remove(AGE_KEY_VARIABLE);
         Self {
-            variables: variables.into_iter().collect(),
+            variables,
             dir: dir.to_owned(),
             stdin: OnceLock::new(),
+            stored_project: None,
+            stored: BTreeMap::new(),
+            skips_encrypted_env_files: false,
+            age_key,
+            decrypted: Mutex::default(),
         }
     }
 
@@ -40,7 +80,72 @@ impl Host {
         Self::new(&std::env::current_dir().unwrap_or_default(), variables)
     }
 
+    /// Adds the variables that the cluster stores for a project. They take precedence over env
+    /// files, but not over the environment, and they cannot rename the project.
+    pub fn set_stored(&mut self, project: String, variables: BTreeMap<String, StoredVariable>) {
+        self.stored_project = Some(project);
+        self.stored = variables;
+    }
+
+    /// The names of the stored variables to which the environment gives another value.
+    pub fn overridden(&self) -> Vec<&str> {
+        let differs = |(name, stored): &(&String, &StoredVariable)| {
+            self.variables.get(*name).is_some_and(|value| *value != stored.value)
+        };
+        self.stored.iter().filter(differs).map(|(name, _)| name.as_str()).collect()
+    }
+
+    /// Lets a command that deploys nothing work without the key of a service's `env_file`.
+    pub fn skip_encrypted_env_files(&mut self) {
+        self.skips_encrypted_env_files = true;
+    }
+
+    /// The content of each file that has been decrypted, for a caller that hides it in its output.
+    pub fn plain_texts(&self) -> Vec<Vec<u8>> {
+        let decrypted = self.decrypted.lock().unwrap_or_else(PoisonError::into_inner);
+        decrypted.values().cloned().collect()
+    }
+
+    /// Whether files are deployed as they are, even if they are encrypted or placeholders.
+    pub(crate) fn takes_raw_files(&self) -> bool {
+        let value = self.variables.get(RAW_FILES_VARIABLE);
+        value.is_some_and(|value| matches!(&*value.to_lowercase(), "1" | "true"))
+    }
+
+    /// Whether [`Self::bytes`] would decrypt a file.
+    pub(crate) fn is_encrypted(&self, path: &Path) -> bool {
+        let is_recognized = |content: Vec<u8>| Encrypted::recognize(path, &content).is_some();
+        !self.takes_raw_files() && self.raw_bytes(path).is_ok_and(is_recognized)
+    }
+
+    /// Reads a file, and decrypts it if SOPS has encrypted it. A placeholder is an error.
     pub(crate) fn bytes(&self, path: &Path) -> io::Result<Vec<u8>> {
+        let content = self.raw_bytes(path)?;
+        if self.takes_raw_files() {
+            return Ok(content);
+        }
+
+        placeholder::check(&content)?;
+        match Encrypted::recognize(path, &content) {
+            Some(encrypted) => self.decrypt(encrypted),
+            None => Ok(content),
+        }
+    }
+
+    fn decrypt(&self, encrypted: Encrypted) -> io::Result<Vec<u8>> {
+        let mut decrypted = self.decrypted.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(plain) = decrypted.get(&encrypted) {
+            return Ok(plain.clone());
+        }
+
+        let mut environment = self.variables.clone();
+        environment.extend(self.age_key.clone().map(|key| ("SOPS_AGE_KEY".to_owned(), key)));
+        let plain = encrypted.decrypt(&environment)?;
+        decrypted.insert(encrypted, plain.clone());
+        Ok(plain)
+    }
+
+    fn raw_bytes(&self, path: &Path) -> io::Result<Vec<u8>> {
         if path != Path::new(STDIN) {
             return read_bounded(std::fs::File::open(self.dir.join(path))?);
         }

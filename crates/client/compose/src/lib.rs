@@ -10,17 +10,21 @@
 //! a string such as `services.web.ports[0]`.
 
 mod compat;
+mod emptied;
 mod error;
 mod field;
 mod host;
 mod load;
+mod placeholder;
+mod sops;
 mod spec;
 
 #[cfg(test)]
 mod tests;
 
+pub use emptied::Emptied;
 pub use error::{ComposeError, Problem};
-pub use host::Host;
+pub use host::{AGE_KEY_VARIABLE, Host, StoredVariable};
 pub use load::{Dialect, Options, Overrides, Project};
 pub use spec::{
     Build, DIRECTORY_LABEL, EXTERNAL_LABEL, FILES_BYTES_MAX, File, FileKind, IMAGE_LABEL, Network,

@@ -75,6 +75,8 @@ pub struct Client {
     channel: Channel,
     /// The path of the control socket, or `None` for a remote or in-process manager.
     socket: Option<PathBuf>,
+    /// The address of a manager on another machine.
+    remote_url: Option<String>,
 }
 
 impl Client {
@@ -95,12 +97,17 @@ impl Client {
         Ok(Self {
             channel: Channel::new(Link::Connection(channel), Bearer::default()),
             socket: Some(socket.to_owned()),
+            remote_url: None,
         })
     }
 
     /// Creates a client for the manager in this process. `services` carries the caller's identity.
     pub fn direct(services: Services) -> Self {
-        Self { channel: Channel::new(Link::Direct(services), Bearer::default()), socket: None }
+        Self {
+            channel: Channel::new(Link::Direct(services), Bearer::default()),
+            socket: None,
+            remote_url: None,
+        }
     }
 
     /// Connects to a remote manager, over SSH or HTTPS.
@@ -131,6 +138,7 @@ impl Client {
         Ok(Self {
             channel: Channel::new(Link::Connection(channel), Bearer::default()),
             socket: None,
+            remote_url: Some(url),
         })
     }
 
@@ -148,7 +156,16 @@ impl Client {
             let why = std::error::Error::source(&error).unwrap_or(&error);
             CliError::Failed(format!("cannot reach swarmd at {url}: {why}"))
         })?;
-        Ok(Self { channel: Channel::new(Link::Connection(channel), bearer), socket: None })
+        Ok(Self {
+            channel: Channel::new(Link::Connection(channel), bearer),
+            socket: None,
+            remote_url: Some(url.to_owned()),
+        })
+    }
+
+    /// The address of the manager, if it is on another machine.
+    pub fn remote_url(&self) -> Option<&str> {
+        self.remote_url.as_deref()
     }
 
     /// Opens a new connection to the same manager.

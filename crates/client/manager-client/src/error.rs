@@ -121,6 +121,11 @@ impl CliError {
         matches!(self, Self::Call { code: Code::NotFound, .. })
     }
 
+    /// Whether the caller may not make the call.
+    pub fn is_forbidden(&self) -> bool {
+        matches!(self, Self::Call { code: Code::PermissionDenied, .. })
+    }
+
     /// Whether the same call may succeed a little later.
     pub fn is_transient(&self) -> bool {
         let Self::Call { code, .. } = self else {

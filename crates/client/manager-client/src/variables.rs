@@ -12,7 +12,11 @@ use crate::error::{CliError, Result};
 /// If the call fails.
 pub async fn list(client: &Client, project: &str) -> Result<Vec<pb::StoredVariable>> {
     let request = pb::ListVariablesRequest { project: project.to_owned() };
-    or_none(call("list the stored variables", client.variables().list(request)).await)
+    match call("list the stored variables", client.variables().list(request)).await {
+        // A cluster stores no variables while any of its managers lacks this call.
+        Err(error) if error.is_unimplemented() => Ok(Vec::new()),
+        answer => Ok(answer?.variables),
+    }
 }
 
 /// Lists the variables of a project with their values.
@@ -20,16 +24,13 @@ pub async fn list(client: &Client, project: &str) -> Result<Vec<pb::StoredVariab
 /// # Errors
 /// If the call fails, or the caller may not deploy the project.
 pub async fn read(client: &Client, project: &str) -> Result<Vec<pb::StoredVariable>> {
-    let request = pb::ListVariablesRequest { project: project.to_owned() };
-    or_none(call("read the stored variables", client.variables().read(request)).await)
-}
-
-/// A cluster stores no variables while any of its managers lacks these calls.
-fn or_none(answer: Result<pb::ListVariablesResponse>) -> Result<Vec<pb::StoredVariable>> {
-    match answer {
-        Err(error) if error.is_unimplemented() => Ok(Vec::new()),
-        answer => Ok(answer?.variables),
+    // Viewers may not make the second call, but they may work with a project without variables.
+    if list(client, project).await?.is_empty() {
+        return Ok(Vec::new());
     }
+
+    let request = pb::ListVariablesRequest { project: project.to_owned() };
+    Ok(call("read the stored variables", client.variables().read(request)).await?.variables)
 }
 
 /// Sets and removes variables.

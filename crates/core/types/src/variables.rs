@@ -53,11 +53,15 @@ pub fn check_name(name: &str) -> Result<(), String> {
         ));
     }
 
-    // These select the project and its files, which are known before its variables are read.
-    if name.starts_with("COMPOSE_") {
+    if is_reserved(name) {
         return Err(format!("{name} cannot be stored, because it configures the compose command"));
     }
     Ok(())
+}
+
+/// Returns whether a variable selects the project or its files, and so cannot be stored.
+pub fn is_reserved(name: &str) -> bool {
+    name.starts_with("COMPOSE_") || name == "HOME"
 }
 
 /// Returns whether a text contains a value that SOPS has encrypted.

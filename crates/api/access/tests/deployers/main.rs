@@ -21,6 +21,7 @@ mod refusals;
 mod registry_logins;
 mod reuse;
 mod shared_networks;
+mod variables;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -52,6 +52,10 @@ pub(super) fn find(reader: &Reader<'_>, options: &Options) -> Result<Discovered>
         return Ok(Discovered { files, dir: search_dir, variables });
     }
 
+    for (name, stored) in &host.stored {
+        variables.entry(name.clone()).or_insert_with(|| stored.value.clone());
+    }
+
     // Read the variables first, because they may name the compose files.
     let mut env_files = absolute(host, &options.env_files);
     if env_files.is_empty() {
@@ -127,7 +131,7 @@ fn split_path_list(host: &Host, list: Option<&String>, separator: &str) -> Vec<P
 /// Returns the project name. Its sources, in order of precedence, are the flag, the environment,
 /// the `name` key and the name of the project directory.
 pub(super) fn name(reader: &Reader<'_>, options: &Options, found: &Discovered) -> Result<String> {
-    if let Some(name) = &options.name {
+    if let Some(name) = options.name.as_ref().or(reader.host.stored_project.as_ref()) {
         return Ok(name.clone());
     }
     if let Some(name) = found.variables.get(PROJECT_NAME).filter(|name| !name.is_empty()) {

@@ -1,6 +1,7 @@
 //! `.env` and `env_file` in the syntax of Docker Compose.
 
 use super::interpolate::{Interpolator, Lookup};
+use super::restricted;
 use crate::error::{ComposeError, Result};
 use crate::host::Variables;
 
@@ -58,17 +59,23 @@ fn assignment<'a>(
     };
 
     let lookup = |name: &str| outer(name).or_else(|| into.get(name).cloned());
+    let expand = |written: &str| {
+        if outer(name).is_none() {
+            restricted::inherit(interpolator, name, written);
+        }
+        interpolator.text(written, name, &lookup)
+    };
     let rest = rest.trim_start_matches(is_blank);
     let (value, rest) = match rest.chars().next() {
         Some('\'') => quoted(name, &rest[1..], '\'')?,
         Some('"') => {
             let (value, rest) = quoted(name, &rest[1..], '"')?;
-            (interpolator.text(&unescaped(&value), name, &lookup)?, rest)
+            (expand(&unescaped(&value))?, rest)
         }
         _ => {
             let (line, rest) = split_line(rest);
             let value = line.split(" #").next().unwrap_or(line).trim_end();
-            (interpolator.text(value, name, &lookup)?, rest)
+            (expand(value)?, rest)
         }
     };
 

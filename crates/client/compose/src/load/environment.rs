@@ -1,25 +1,27 @@
 //! Resolves the `env_file` and `label_file` keys of a service.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value};
 
 use super::reader::Reader;
 use super::{Dialect, Project, dotenv};
-use crate::error::Result;
+use crate::error::{ComposeError, Result};
 use crate::field::Field;
-use crate::host::{Host, Variables};
+use crate::host::{Host, Variables, clean};
 
 /// An entry of `env_file` or `label_file`.
 pub(crate) struct EnvFile<'a> {
     pub field: Field<'a>,
     pub path: PathBuf,
     is_raw: bool,
+    /// Whether it is the project's `.env`, to which the stored variables are added.
+    has_stored: bool,
 }
 
 impl<'a> EnvFile<'a> {
     /// The entries of a list, without optional files that do not exist.
-    pub(crate) fn list(project: &Project, items: Vec<Field<'a>>) -> Result<Vec<Self>> {
+    pub(crate) fn list(host: &Host, project: &Project, items: Vec<Field<'a>>) -> Result<Vec<Self>> {
         let mut files = Vec::new();
         for field in items {
             let (path, is_required, format) = if field.value.is_object() {
@@ -37,14 +39,25 @@ impl<'a> EnvFile<'a> {
 
             let path = project.path(&field, &path)?;
             let is_raw = format == "raw";
-            if is_required || path.exists() {
-                files.push(Self { field, path, is_raw });
+            let has_stored = !host.stored.is_empty() && clean(&path) == project.dir.join(".env");
+            if is_required || has_stored || path.exists() {
+                files.push(Self { field, path, is_raw, has_stored });
             }
         }
         Ok(files)
     }
 
+    /// Whether the stored variables are all that it has.
+    fn is_replaced(&self) -> bool {
+        self.has_stored && !self.path.exists()
+    }
+
     fn text(&self, host: &Host) -> Result<String> {
+        let is_skipped = host.skips_encrypted_env_files && host.is_encrypted(&self.path);
+        if is_skipped || self.is_replaced() {
+            return Ok(String::new());
+        }
+
         let shown = host.shown(&self.path);
         let unreadable = |why| self.field.fail(format!("cannot read {shown}: {why}"));
         host.text(&self.path).or_else(unreadable)
@@ -57,6 +70,41 @@ impl<'a> EnvFile<'a> {
             docker_cli::parse::env::file(&self.text(host)?, |name| variables.get(name).cloned());
         lines.or_else(|why| self.field.fail(format!("{}: {why}", host.shown(&self.path))))
     }
+}
+
+impl Host {
+    /// Reads an env file whose variables are to be stored.
+    ///
+    /// # Errors
+    /// If it cannot be read or is invalid, or if a value refers to a variable that is not set.
+    pub fn read_env_file(&self, path: &Path) -> Result<Variables> {
+        let reader = Reader::new(self, Dialect::Compose);
+        let shown = self.shown(path);
+        let unreadable = |why| ComposeError::Unreadable(format!("cannot read {shown}: {why}"));
+        let text = self.text(path).map_err(unreadable)?;
+
+        let mut variables = Variables::new();
+        let outer = |name: &str| self.variables.get(name).cloned();
+        dotenv::parse((&shown, &text), &reader.interpolator, &outer, &mut variables)?;
+
+        // The name after a dollar sign may be a part of a password, so the error omits it.
+        let gaps = reader.interpolator.gaps.take();
+        match gaps.first() {
+            Some(gap) => {
+                let why = format!("{shown}: {} refers to a variable that is not set", gap.path);
+                let hint = "put a value with a literal dollar sign in single quotes";
+                Err(ComposeError::invalid("", why).with_hint(hint))
+            }
+            None => Ok(variables),
+        }
+    }
+}
+
+/// Whether a service names the project's `.env` as an `env_file`, and that file is missing.
+pub(super) fn lacks_env_file(host: &Host, project: &Project, name: &str) -> Result<bool> {
+    let service = Field::at(format!("services.{name}"), &project.model["services"][name]);
+    let files = EnvFile::list(host, project, service.items_of("env_file")?)?;
+    Ok(files.iter().any(EnvFile::is_replaced))
 }
 
 /// Merges `env_file` into `environment` and `label_file` into `labels`. The service must be in
@@ -77,7 +125,7 @@ pub(super) fn resolve(reader: &Reader<'_>, project: &Project, name: &str) -> Res
         };
         let items = Field::at(format!("services.{name}"), &service).items_of(files_key)?;
         let mut from_files = Variables::new();
-        for file in EnvFile::list(project, items)? {
+        for file in EnvFile::list(reader.host, project, items)? {
             if file.is_raw || project.dialect == Dialect::Stack {
                 let lines = file.raw(reader.host, variables)?;
                 let pairs = lines.iter().filter_map(|line| line.split_once('='));
@@ -86,6 +134,11 @@ pub(super) fn resolve(reader: &Reader<'_>, project: &Project, name: &str) -> Res
                 let shown = reader.host.shown(&file.path);
                 let text = file.text(reader.host)?;
                 dotenv::parse((&shown, &text), &reader.interpolator, &look_up, &mut from_files)?;
+            }
+
+            if file.has_stored && key == "environment" {
+                let stored = reader.host.stored.iter();
+                from_files.extend(stored.map(|(name, entry)| (name.clone(), entry.value.clone())));
             }
         }
 

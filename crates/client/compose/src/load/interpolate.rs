@@ -1,11 +1,12 @@
 //! `${NAME}` in the values of compose files and env files.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
 use super::Dialect;
+use super::restricted::Origin;
 use crate::compat;
 use crate::error::{ComposeError, Result};
 use crate::field::join;
@@ -22,18 +23,43 @@ const DOLLAR_HINT: &str = "write $$ for a literal dollar sign";
 /// Looks up the value of a variable.
 pub(crate) type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
+/// A text in which variables were taken as empty, because they are not set and have no default.
+#[derive(Debug, Clone)]
+pub(crate) struct Gap {
+    /// The key in a compose file, or the name that a line of an env file sets.
+    pub path: String,
+    /// The text after the interpolation.
+    pub text: String,
+    pub variables: BTreeSet<String>,
+}
+
+/// The sorted names of the variables of all gaps.
+pub(super) fn unset_names(gaps: &[Gap]) -> Vec<String> {
+    let names: BTreeSet<_> = gaps.iter().flat_map(|gap| &gap.variables).collect();
+    names.into_iter().cloned().collect()
+}
+
 /// Replaces variables by their values, and remembers which were missing.
 pub(super) struct Interpolator {
     dialect: Dialect,
-    /// Variables that are not set and have no default.
-    pub unset: RefCell<BTreeSet<String>>,
+    pub gaps: RefCell<Vec<Gap>>,
+    /// The unset variables of the text that is being interpolated.
+    unset: RefCell<BTreeSet<String>>,
+    /// The variables whose values a deployer has chosen. See [`super::restricted`].
+    pub restricted: RefCell<BTreeMap<String, Origin>>,
     /// The number of bytes that variables have inserted so far.
     inserted: Cell<usize>,
 }
 
 impl Interpolator {
     pub(super) fn new(dialect: Dialect) -> Self {
-        Self { dialect, unset: RefCell::default(), inserted: Cell::new(0) }
+        Self {
+            dialect,
+            gaps: RefCell::default(),
+            unset: RefCell::default(),
+            restricted: RefCell::default(),
+            inserted: Cell::new(0),
+        }
     }
 
     /// Interpolates all values of a tree, but not its keys.
@@ -59,6 +85,17 @@ impl Interpolator {
     /// `${NAME:-default}`, `${NAME:?message}`, `${NAME:+replacement}`. Without the colon, an empty
     /// value counts as set.
     pub(super) fn text(&self, text: &str, path: &str, lookup: Lookup<'_>) -> Result<String> {
+        let text = self.expand(text, path, lookup)?;
+
+        let variables = self.unset.take();
+        if !variables.is_empty() {
+            let gap = Gap { path: path.to_owned(), text: text.clone(), variables };
+            self.gaps.borrow_mut().push(gap);
+        }
+        Ok(text)
+    }
+
+    fn expand(&self, text: &str, path: &str, lookup: Lookup<'_>) -> Result<String> {
         let invalid = |why: &str| ComposeError::invalid(path, why).with_hint(DOLLAR_HINT);
         let mut out = String::new();
         let mut rest = text;
@@ -114,7 +151,7 @@ impl Interpolator {
             text if self.dialect == Dialect::Stack && compat::is_literal(text, lookup) => {
                 Ok(text.into())
             }
-            text => self.text(text, path, lookup),
+            text => self.expand(text, path, lookup),
         };
         let invalid = || {
             let why = format!("${{{text}}} is not a valid variable");

@@ -14,6 +14,7 @@ mod origins;
 mod paths;
 mod reader;
 mod render;
+mod restricted;
 mod select;
 pub(crate) mod short;
 mod traefik;
@@ -25,6 +26,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
+use self::interpolate::Gap;
 pub use self::one_off::Overrides;
 use self::origins::Origins;
 use self::reader::{IncludedVariables, Reader, Scope};
@@ -81,6 +83,10 @@ pub struct Project {
     pub(crate) origins: Origins,
     pub(crate) selection: Selection,
     pub(crate) deployed: crate::spec::Deployed,
+    /// The texts in which variables were taken as empty.
+    pub(crate) gaps: Vec<Gap>,
+    /// The services whose `env_file` is the missing `.env`, for which the stored variables stand.
+    pub(crate) without_env_file: BTreeSet<String>,
     files: Vec<PathBuf>,
     included: IncludedVariables,
 }
@@ -120,15 +126,30 @@ impl Project {
             origins: std::mem::take(&mut reader.origins),
             selection: Selection::default(),
             deployed: <_>::default(),
+            gaps: Vec::new(),
+            without_env_file: BTreeSet::new(),
             files: found.files,
             included: std::mem::take(&mut reader.included),
         };
         let finished = project.finish(&mut reader, options);
         finished.map_err(|error| project.located(error))?;
 
-        project.unset = reader.interpolator.unset.take().into_iter().collect();
+        project.gaps = reader.interpolator.gaps.take();
+        project.unset = interpolate::unset_names(&project.gaps);
         project.warnings = reader.warnings;
         Ok(project)
+    }
+
+    /// Finds only the name of the project, by which its stored variables are looked up.
+    ///
+    /// # Errors
+    /// If the name is not given, and the files are missing or do not give a valid one.
+    pub fn name_of(host: &Host, options: &Options) -> Result<String> {
+        if let Some(name) = &options.name {
+            return Ok(name.clone());
+        }
+        let reader = Reader::new(host, options.dialect);
+        discover::name(&reader, options, &discover::find(&reader, options)?)
     }
 
     fn finish(&mut self, reader: &mut Reader<'_>, options: &Options) -> Result<()> {
@@ -143,6 +164,9 @@ impl Project {
     /// The services must be in canonical form.
     fn complete(&mut self, reader: &mut Reader<'_>) -> Result<()> {
         for name in &self.selection.selected {
+            if environment::lacks_env_file(reader.host, self, name)? {
+                self.without_env_file.insert(name.clone());
+            }
             let mut service = environment::resolve(reader, self, name)?;
             canonical::complete((name, &mut service), self.dialect, &mut reader.warnings)?;
             self.model["services"][name] = service;

@@ -11,7 +11,7 @@ use super::canonical::{self, RESOURCES};
 use super::interpolate::Interpolator;
 use super::origins::Origins;
 use super::yaml::{self, Document};
-use super::{Dialect, dotenv, merge, merge_stack, paths};
+use super::{Dialect, dotenv, merge, merge_stack, paths, restricted};
 use crate::error::{ComposeError, Result};
 use crate::field::Field;
 use crate::host::{Host, Variables, clean};
@@ -64,10 +64,12 @@ type Bases = BTreeMap<PathBuf, Rc<Document>>;
 
 impl<'a> Reader<'a> {
     pub(super) fn new(host: &'a Host, dialect: Dialect) -> Self {
+        let interpolator = Interpolator::new(dialect);
+        interpolator.restricted.replace(restricted::of_host(host));
         Self {
             host,
             dialect,
-            interpolator: Interpolator::new(dialect),
+            interpolator,
             origins: Origins::default(),
             warnings: Vec::new(),
             included: IncludedVariables::new(),
@@ -128,6 +130,8 @@ impl<'a> Reader<'a> {
             // Only the error matters: looking up any key fails if the section is not a mapping.
             whole.get(part)?.map(|part| part.get("")).transpose()?;
         }
+        restricted::check(&self.interpolator.restricted.borrow(), value)?;
+
         let lookup = |name: &str| variables.get(name).cloned();
         self.interpolator.tree(value, "", &lookup)?;
         match self.dialect {

@@ -111,7 +111,7 @@ pub(super) fn environment(builder: &mut Builder<'_>, value: &Field<'_>) -> Resul
 pub(super) fn env_files(builder: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     let project = builder.context.project;
     let mut variables = Vec::new();
-    for file in EnvFile::list(project, value.items())? {
+    for file in EnvFile::list(builder.context.host, project, value.items())? {
         builder.flag("env-file", file.path.display());
         variables.extend(file.raw(builder.context.host, project.variables_at(&value.path))?);
     }

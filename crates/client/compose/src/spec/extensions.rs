@@ -81,6 +81,11 @@ const FREE_FORM: &str =
 const ENDINGS: [&str; 13] =
     ["e", "s", "y", "ed", "es", "ys", "ied", "ies", "ing", "ion", "ned", "ning", "ying"];
 
+/// Returns whether an `x-` key is one of ours.
+pub(crate) fn is_own_extension(key: &str) -> bool {
+    KEYS.iter().any(|(name, ..)| *name == key)
+}
+
 /// Returns the path of the `x-` key that a label stores, such as `deploy.x-schedule.timezone`.
 pub fn extension_of_label(label: &str) -> Option<String> {
     if let Some((key, place, _)) = KEYS.iter().find(|(.., labels)| labels.contains(&label)) {

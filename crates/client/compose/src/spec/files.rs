@@ -10,7 +10,7 @@ use wire::api::{ConfigReference, FileTarget, SecretReference, config_reference, 
 
 use super::context::{Context, is_external};
 use super::service::Builder;
-use super::{STACK_LABEL, Service, names};
+use super::{STACK_LABEL, Service, ciphertext, names};
 use crate::error::{ComposeError, Result};
 use crate::field::{Field, keyed};
 
@@ -101,6 +101,13 @@ impl File {
             }
         };
 
+        // Any other file may mention such a value, for example as documentation.
+        let is_value = kind == FileKind::Secret || !matches!(source, Source::File(_));
+        if is_value && ciphertext::is_in(context, &String::from_utf8_lossy(&data)) {
+            let why = format!("the value of {name} {}", ciphertext::CAUSE);
+            return Err(ComposeError::invalid("", why).with_hint(ciphertext::HINT));
+        }
+
         // The cluster rejects empty values, so store a template that expands to an empty string.
         let is_empty = data.is_empty() && context.is_compose();
         if is_empty {
@@ -146,6 +153,26 @@ pub(super) fn name_in_cluster(
     Ok(if may_rename { names::valid_file_name(&full) } else { full })
 }
 
+/// Returns how a declared secret or config is stored. Configs can be read back from the cluster, so
+/// one that is decrypted becomes a secret.
+fn stored_kind(context: &Context<'_>, kind: FileKind, name: &str) -> Result<FileKind> {
+    let file = match context.declared(&kind.key(), name)? {
+        Some(declared) if kind == FileKind::Config && !is_external(&declared)? => {
+            declared.get("file")?
+        }
+        _ => None,
+    };
+    let Some(file) = file else { return Ok(kind) };
+    if !context.host.is_encrypted(&context.project.path(&file, &file.text()?)?) {
+        return Ok(kind);
+    }
+
+    if context.declared(&FileKind::Secret.key(), name)?.is_some() {
+        return file.fail("an encrypted config is stored as a secret, and a secret has its name");
+    }
+    Ok(FileKind::Secret)
+}
+
 /// `secrets` or `configs` of a service.
 pub(super) fn references(builder: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     let kind = match value.key() {
@@ -156,6 +183,7 @@ pub(super) fn references(builder: &mut Builder<'_>, value: &Field<'_>) -> Result
     for item in value.items() {
         let source = if item.value.is_object() { item.text_of("source")? } else { item.text()? };
         let mut pairs = vec![("source", name_in_cluster(builder.context, kind, &source, &item)?)];
+        let stored = stored_kind(builder.context, kind, &source)?;
         // The default target uses the name in the compose file, without the project's prefix.
         let mut target = match kind {
             FileKind::Config => format!("/{source}"),
@@ -170,12 +198,16 @@ pub(super) fn references(builder: &mut Builder<'_>, value: &Field<'_>) -> Result
                 _ => return value.fail("unknown key"),
             }
         }
+        // The relative target of a secret would begin at /run/secrets.
+        if stored != kind && !target.starts_with('/') {
+            target.insert(0, '/');
+        }
         pairs.push(("target", target));
 
         let text = keyed(&pairs);
-        builder.flag(kind.name(), &text);
+        builder.flag(stored.name(), &text);
         let read = reference::file(&text).or_else(|why| item.fail(why))?;
-        refer(builder, kind, read.source, read.file);
+        refer(builder, stored, read.source, read.file);
     }
     Ok(())
 }
@@ -215,11 +247,12 @@ pub(super) fn declared(context: &Context<'_>, services: &[Service]) -> Result<Ve
     let mut files = Vec::new();
     for kind in [FileKind::Secret, FileKind::Config] {
         for (name, field) in context.project.part(&kind.key()).map()? {
+            let stored = stored_kind(context, kind, name)?;
             let name = name_in_cluster(context, kind, name, &field)?;
             if !is_external(&field)?
-                && (!context.is_compose() || used.contains(&(kind, name.as_str())))
+                && (!context.is_compose() || used.contains(&(stored, name.as_str())))
             {
-                files.push(file(context, kind, name, &field)?);
+                files.push(file(context, stored, name, &field)?);
             }
         }
     }

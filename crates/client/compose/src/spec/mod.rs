@@ -1,6 +1,7 @@
 //! Converts the model to specs.
 
 mod build;
+mod ciphertext;
 mod commands;
 mod container;
 mod context;
@@ -30,6 +31,7 @@ use wire::api::{NetworkSpec, ServiceSpec};
 pub use self::build::Build;
 use self::context::Context;
 pub use self::extensions::extension_of_label;
+pub(crate) use self::extensions::is_own_extension;
 pub use self::files::{File, FileKind};
 pub use self::keys::key_table;
 pub use self::volumes::VolumeName;

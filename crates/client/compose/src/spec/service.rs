@@ -78,7 +78,9 @@ pub(super) fn convert<'a>(
     deploy::defaults(&mut builder)?;
     container::swap(&mut builder)?;
 
-    builder.finish()
+    let service = builder.finish()?;
+    super::ciphertext::check(context, name, &service)?;
+    Ok(service)
 }
 
 impl Builder<'_> {

@@ -1,6 +1,7 @@
 //! Tests of loading and converting compose files.
 
 mod build;
+mod encrypted;
 mod loader;
 mod network_modes;
 mod places;
@@ -10,6 +11,7 @@ mod replication;
 mod sources;
 mod stack;
 mod traefik;
+mod variables;
 
 use std::path::{Path, PathBuf};
 

@@ -159,8 +159,9 @@ fn config(
     let context = builder.context;
     let name = binds::name_of(context.project, source);
     // Configs can be read back from the cluster, so a file that is not world-readable becomes a
-    // secret if it fits in one.
-    let kind = if metadata.mode() & 0o004 == 0 && metadata.len() < SECRET_BYTES_MAX {
+    // secret if it fits in one. A decrypted file always does.
+    let is_private = metadata.mode() & 0o004 == 0 && metadata.len() < SECRET_BYTES_MAX;
+    let kind = if is_private || context.host.is_encrypted(&context.project.dir.join(source)) {
         FileKind::Secret
     } else {
         FileKind::Config

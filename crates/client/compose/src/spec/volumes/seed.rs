@@ -13,11 +13,16 @@ use std::path::{Path, PathBuf};
 use tar::{EntryType, Header};
 use types::seed::{FILE, Owner, ROOT, STORED_BYTES_MAX};
 
+use crate::placeholder;
+use crate::sops::Encrypted;
 use crate::spec::files::{File, FileKind, Source};
 use crate::spec::{STACK_LABEL, names};
 
 /// The size of one part of an archive in secrets, below the limit for a secret.
 const PART_BYTES: usize = 480 << 10;
+
+/// Larger files are neither pointers nor small enough for a secret, and are not read twice.
+const CHECKED_BYTES_MAX: u64 = 1 << 20;
 
 const BLOCK_BYTES: u64 = size_of::<Header>() as u64;
 
@@ -35,6 +40,8 @@ pub struct Seed {
     pub shown: String,
     /// Whether the volume is a read-only copy, of which each version has a volume of its own.
     pub is_copy: bool,
+    /// Whether encrypted files and placeholders are packed as they are, instead of being refused.
+    pub(super) takes_raw_files: bool,
     pub(super) path: PathBuf,
     /// Directories below `path` that are mounted but do not exist, so Docker would create them.
     pub(super) missing: BTreeSet<PathBuf>,
@@ -96,7 +103,12 @@ impl Seed {
     /// If a file cannot be read, or the output fails.
     pub fn pack<W: Write>(&self, out: W, with_times: bool) -> io::Result<W> {
         let mut archive = tar::Builder::new(out);
-        self.visit(|entry| entry.append_to(&mut archive, with_times))?;
+        self.visit(|entry| {
+            if !self.takes_raw_files {
+                entry.check_content()?;
+            }
+            entry.append_to(&mut archive, with_times)
+        })?;
         archive.into_inner()
     }
 
@@ -200,6 +212,24 @@ impl Entry {
             .collect::<io::Result<Vec<PathBuf>>>()?;
         names.sort();
         Ok(names)
+    }
+
+    /// Rejects a placeholder, and a file of SOPS, whose plain text would end up on a node's disk.
+    fn check_content(&self) -> io::Result<()> {
+        let Some((path, _)) = &self.source else { return Ok(()) };
+        if self.size == 0 || self.size > CHECKED_BYTES_MAX {
+            return Ok(());
+        }
+
+        let content = fs::read(path)?;
+        placeholder::check(&content)?;
+        if Encrypted::recognize(path, &content).is_some() {
+            return Err(io::Error::other(
+                "it is encrypted with SOPS, and is not decrypted into a volume\nhint: move it out \
+                 of this directory, and mount it by itself with :ro",
+            ));
+        }
+        Ok(())
     }
 
     fn owner(&self) -> Owner {

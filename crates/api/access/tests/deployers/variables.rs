@@ -1,0 +1,113 @@
+//! Who may read and change the stored variables of a project.
+
+use access::variables::{self, Author};
+
+use super::*;
+
+fn setting(project: &str, name: &str, value: &str) -> pb::ChangeVariablesRequest {
+    pb::ChangeVariablesRequest {
+        project: project.to_owned(),
+        set: vec![pb::VariableAssignment { name: name.to_owned(), value: value.to_owned() }],
+        ..pb::ChangeVariablesRequest::default()
+    }
+}
+
+fn change(
+    world: &mut World,
+    who: &Principal,
+    request: &pb::ChangeVariablesRequest,
+) -> Result<pb::ChangeVariablesResponse> {
+    let author = Author { name: "someone".to_owned(), principal: who.clone() };
+    world.edit(who, |draft, entropy| variables::change(draft, request, &author, entropy))
+}
+
+fn is_forbidden<T>(result: &Result<T>) -> bool {
+    matches!(result, Err(ControlError::Forbidden(_)))
+}
+
+#[test]
+fn only_admins_and_the_projects_deployers_get_its_values() {
+    let mut world = World::new();
+    let request = setting("shop", "PASSWORD", "telltale");
+    change(&mut world, &ADMIN, &request).unwrap();
+
+    for who in [ADMIN, deployer("shop")] {
+        assert_eq!(variables::read(&world.state, &who, "shop").unwrap()[0].value, "telltale");
+    }
+    for who in [Principal::VIEWER, deployer("blog")] {
+        assert!(is_forbidden(&variables::read(&world.state, &who, "shop")));
+        // Repeating the value must not confirm a guess.
+        assert!(is_forbidden(&change(&mut world, &who, &request)));
+        assert_eq!(masked(&world.state, &who).variables().len(), 0);
+    }
+    assert_eq!(variables::list(&world.state, "shop")[0].value, "");
+}
+
+#[test]
+fn the_version_changes_exactly_when_a_variable_does() {
+    let mut world = World::new();
+    let shop = deployer("shop");
+    assert_eq!(world.state.variables_version("shop"), 0);
+
+    assert_eq!(change(&mut world, &shop, &setting("shop", "A", "1")).unwrap().added, ["A"]);
+    let first = world.state.variables_version("shop");
+    change(&mut world, &shop, &setting("shop", "A", "1")).unwrap();
+    change(&mut world, &ADMIN, &setting("blog", "A", "2")).unwrap();
+    assert_eq!(world.state.variables_version("shop"), first);
+
+    assert_eq!(change(&mut world, &shop, &setting("shop", "A", "2")).unwrap().changed, ["A"]);
+    assert!(world.state.variables_version("shop") > first);
+
+    let request = pb::ChangeVariablesRequest {
+        set: Vec::new(),
+        remove_all: true,
+        ..setting("shop", "A", "")
+    };
+    assert_eq!(change(&mut world, &shop, &request).unwrap().removed, ["A"]);
+    assert_eq!(world.state.variables_version("shop"), 0);
+}
+
+#[test]
+fn a_deployers_value_is_restricted_for_admins_until_one_stores_it_again() {
+    let mut world = World::new();
+    let request = setting("shop", "DATA", "/");
+    let is_restricted = |world: &World, who: &Principal| {
+        variables::read(&world.state, who, "shop").unwrap()[0].is_restricted
+    };
+
+    change(&mut world, &deployer("shop"), &request).unwrap();
+    assert!(is_restricted(&world, &ADMIN));
+    assert!(!is_restricted(&world, &deployer("shop")));
+
+    change(&mut world, &ADMIN, &request).unwrap();
+    change(&mut world, &deployer("shop"), &request).unwrap();
+    assert!(!is_restricted(&world, &ADMIN));
+}
+
+#[test]
+fn an_invalid_request_changes_nothing_and_quotes_no_value() {
+    let mut world = World::new();
+    let long = "telltale".repeat(10_000);
+    let ciphertext = "ENC[AES256_GCM,data:telltale,iv:a,tag:b,type:str]";
+
+    for request in [
+        setting("shop", "telltale!", ""),
+        setting("shop", "COMPOSE_FILE", "telltale"),
+        setting("shop", "A", "telltale\0"),
+        setting("shop", "A", &long),
+        setting("shop", "A", ciphertext),
+        setting("", "A", "telltale"),
+        pb::ChangeVariablesRequest { remove: vec!["B".to_owned()], ..setting("shop", "A", "1") },
+    ] {
+        let error = change(&mut world, &ADMIN, &request).unwrap_err().to_string();
+        assert!(!error.contains("telltale"), "{error}");
+    }
+    assert_eq!(world.state.variables().len(), 0);
+}
+
+#[test]
+fn variables_need_their_feature_level() {
+    let mut world = World::at_level(types::level::VARIABLES - 1);
+    let error = change(&mut world, &ADMIN, &setting("shop", "A", "1")).unwrap_err();
+    assert!(error.to_string().contains("needs feature level"), "{error}");
+}

@@ -1,0 +1,76 @@
+//! The variables that the cluster stores for a project.
+
+use anyhow::Result;
+
+use crate::advice::advice;
+use crate::users::Site;
+
+const SHOP: &str = r#"
+name: shop
+services:
+  web:
+    image: busybox
+    environment:
+      PASSWORD: ${PASSWORD:?}
+      URL: db://app:${DB_PASSWORD}@db
+"#;
+
+fn site() -> Result<Site> {
+    let site = Site::new()?;
+    std::fs::write(site.cluster.dir().join("compose.yaml"), SHOP)?;
+    site.ok("for u in ci eye boss; do root user token $u > $u.token; done")?;
+    site.eventually("as boss user whoami")?;
+    Ok(site)
+}
+
+#[test]
+fn a_deploy_needs_no_env_file_and_viewers_see_no_value() -> Result<()> {
+    let site = site()?;
+    site.ok("printf 'DB_PASSWORD=telltale-db\\r\\n' > production.env
+        root compose env set --from-file production.env
+        echo 'telltale$1' | as ci compose env set PASSWORD")?;
+
+    let inspected = site.ok("as ci compose up -d; as ci service inspect shop_web")?;
+    assert!(inspected.contains("PASSWORD=telltale$1"), "{inspected}");
+    assert!(inspected.contains("db://app:telltale-db@db"), "{inspected}");
+    let repeated = site.ok("as ci compose env set 'PASSWORD=telltale$1' 2>&1")?;
+    assert!(repeated.contains("unchanged"), "{repeated}");
+
+    let seen = site.ok("as eye compose env ls; as eye compose ps; cat audit first-audit")?;
+    assert!(seen.contains("set=PASSWORD") && !seen.contains("telltale"), "{seen}");
+    site.refuses("as eye compose env ls --values", "a viewer may not")?;
+    site.refuses("as eye compose env rm PASSWORD", "a viewer may not")?;
+    site.refuses("as ci compose -p blog env set A=1", "not one of your stacks")?;
+    site.refuses("as ci compose env rm MISSING", "has no stored variable MISSING")?;
+
+    // They outlive the project, because its backups need the same passwords.
+    let kept = site.ok("as ci compose down -v; as ci compose config --stored-env")?;
+    assert!(kept.contains("telltale-db"), "{kept}");
+    Ok(())
+}
+
+#[test]
+fn a_deploy_names_the_running_value_that_it_empties() -> Result<()> {
+    let site = site()?;
+    site.ok("root compose env set PASSWORD=a DB_PASSWORD=telltale; root compose up -d
+        root compose env rm DB_PASSWORD")?;
+
+    for flag in ["--dry-run", "-d"] {
+        let output = site.ok(&format!("root compose up {flag} 2>&1"))?;
+        let warning = "shop_web loses the value of environment.URL, because DB_PASSWORD is not set";
+        assert!(output.contains(warning) && !output.contains("telltale"), "{output}");
+    }
+    Ok(())
+}
+
+#[test]
+fn the_next_user_of_an_abandoned_stack_does_not_get_its_variables() -> Result<()> {
+    let mut site = site()?;
+    site.ok("as ci compose env set PASSWORD=telltale; root user rm ci")?;
+
+    let add = "root user add stranger --role deployer --stack shop";
+    let error = site.run(add)?.refused(1)?;
+    let remove = advice("remove them with `swarmctl compose -p {name} env rm --all`");
+    remove.printed_in(&error)?.run(&mut site.cluster, 0)?;
+    site.ok(add).map(drop)
+}
