@@ -32,7 +32,7 @@ pub enum SubnetError {
         /// The name of the other network.
         network: String,
     },
-    /// The IPv6 subnet is reserved, or incompatible with the IPv4 subnet.
+    /// The subnet is reserved, or the IPv6 subnet is incompatible with the IPv4 subnet.
     #[error("cannot use subnet {subnet}: {why}")]
     Unfit {
         /// The requested subnet.
@@ -99,7 +99,8 @@ fn subnets(
     let requested_ipv6 = requested().find(|config| config.is_ipv6());
 
     let subnet = match requested_ipv4.and_then(|config| config.subnet.parse::<Subnet>().ok()) {
-        Some(subnet) => check_free(view, subnet)?,
+        Some(subnet) if spec.is_local() || spec.ingress => check_free(view, subnet)?,
+        Some(subnet) => check_gateway_bridges(view, check_free(view, subnet)?)?,
         None => choose_ipv4(view)?,
     };
     debug_assert!(check_free(view, subnet).is_ok(), "subnets never overlap");
@@ -192,6 +193,24 @@ fn check_free(view: &State, subnet: Subnet) -> Result<Subnet, SubnetError> {
             network: network.spec.annotations.name.clone(),
         }),
     }
+}
+
+/// Refuses a subnet on which some node could start no task. That would otherwise show only when a
+/// task gets there, perhaps at a failover.
+fn check_gateway_bridges(view: &State, subnet: Subnet) -> Result<Subnet, SubnetError> {
+    for node in view.nodes().iter() {
+        if let Some(bridge) = node.conditions().gateway_subnet()
+            && bridge.overlaps(subnet)
+        {
+            let why = format!(
+                "node {} has {bridge} on docker_gwbridge; choose another subnet, or drain the node \
+                 and remove that network from its engine",
+                node.hostname()
+            );
+            return Err(SubnetError::Unfit { subnet, why });
+        }
+    }
+    Ok(subnet)
 }
 
 /// Returns the first free subnet of the address pools, preferably one that no node has a route to.

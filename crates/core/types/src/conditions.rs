@@ -31,6 +31,8 @@ pub enum EngineLabel {
     Images,
     /// The subnets that the machine has routes to, separated by spaces.
     Routes,
+    /// The subnet of `docker_gwbridge`. No task can start on a network that overlaps with it.
+    GatewaySubnet,
     /// The MTU of the link that carries the traffic of the node's tasks.
     LinkMtu,
     /// Present on nodes that answer probes of the UDP port between nodes.
@@ -61,6 +63,7 @@ impl EngineLabel {
             Self::Agent => "swarm.agent",
             Self::Images => "swarm.images",
             Self::Routes => "swarm.routes",
+            Self::GatewaySubnet => "swarm.gateway-subnet",
             Self::LinkMtu => "swarm.link-mtu",
             Self::AnswersProbes => "swarm.network-probes",
             Self::SilentPeers => "swarm.silent-peers",
@@ -109,6 +112,11 @@ impl<'a> NodeConditions<'a> {
     pub fn routes(self) -> impl Iterator<Item = Subnet> {
         let routes = self.get(EngineLabel::Routes).unwrap_or_default();
         routes.split(' ').take(ROUTES_MAX).filter_map(|text| text.parse().ok())
+    }
+
+    /// See [`EngineLabel::GatewaySubnet`]. Nodes of 0.5.0 and earlier report none.
+    pub fn gateway_subnet(self) -> Option<Subnet> {
+        self.get(EngineLabel::GatewaySubnet)?.parse().ok()
     }
 
     /// See [`EngineLabel::LinkMtu`]. Nodes before 0.4.0 report none.

@@ -40,6 +40,13 @@ pub const OWNER_ENDED: &str = "stopped with the task whose network namespace it 
 /// Precedes the name of the service whose network namespace a task waits for.
 pub const WAITS_FOR_OWNER: &str = "waits until service ";
 
+/// Precedes the port in the refusal of a connection to a task.
+pub const NOTHING_LISTENS: &str = "nothing listens on its port ";
+
+/// A header of the answer to a connection to a task. It says that clients outside the task's
+/// container could not have connected.
+pub const ONLY_ON_LOOPBACK: &str = "only-on-loopback";
+
 /// Begins the error of a failed pull.
 pub const PULL_FAILED: &str = "cannot pull image";
 

@@ -18,10 +18,10 @@ pub(crate) const DNS_PORT: u16 = 53;
 const EXTERNAL_ADDRESS: &str = "192.0.2.1";
 
 /// State of a listening socket in `/proc/net/tcp`.
-const LISTEN: &str = "0A";
+pub(crate) const LISTEN: &str = "0A";
 
 /// State of a socket in `/proc/net/udp` that takes datagrams from anywhere.
-const UNCONNECTED: &str = "07";
+pub(crate) const UNCONNECTED: &str = "07";
 
 /// The columns of `/proc/net/route`.
 const ROUTE_DESTINATION: usize = 1;
@@ -100,6 +100,16 @@ pub(crate) fn bridge_port_of<'a>(link: &str, ports: &'a str) -> Option<&'a str> 
 /// prefixes shorter than /8, such as the default route and the two /1 routes of a VPN.
 pub fn routes() -> Vec<Subnet> {
     routes_in(&fs::read_to_string("/proc/net/route").unwrap_or_default())
+}
+
+/// Returns the subnet of the bridge that connects tasks to the outside, if the machine has it yet.
+pub(crate) fn gateway_subnet() -> Option<Subnet> {
+    gateway_subnet_in(&fs::read_to_string("/proc/net/route").ok()?)
+}
+
+fn gateway_subnet_in(table: &str) -> Option<Subnet> {
+    let is_gateway = |line: &&str| line.split_whitespace().next() == Some("docker_gwbridge");
+    table.lines().filter(is_gateway).flat_map(routes_in).next()
 }
 
 fn routes_in(table: &str) -> Vec<Subnet> {
@@ -197,6 +207,10 @@ mod tests {
         let found: Vec<_> = routes_in(table).iter().map(Subnet::to_string).collect();
         assert_eq!(found, ["172.17.0.0/16", "10.0.1.0/24"]);
         assert_eq!(default_interface(table), Some("eth0"));
+
+        assert_eq!(gateway_subnet_in(table), None);
+        let gateway = gateway_subnet_in(&table.replace("docker0", "docker_gwbridge"));
+        assert_eq!(gateway, "172.17.0.0/16".parse().ok());
     }
 
     #[test]

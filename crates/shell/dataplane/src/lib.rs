@@ -12,6 +12,7 @@
 //! | `plugin` | Docker's network driver protocol |
 //! | `segment`, `return_path` | one network in the kernel |
 //! | `mesh` | the routing mesh |
+//! | `listeners` | reaches servers that listen only on their host name |
 //! | `mtu` | fits packets to a small link |
 //! | `dns` | the DNS server of each network |
 //! | `uplink`, `family` | external IPv6 connectivity |
@@ -39,6 +40,7 @@ mod family;
 mod firewall;
 pub mod floating;
 mod host;
+mod listeners;
 mod mesh;
 mod mtu;
 mod namespace;
@@ -62,6 +64,7 @@ pub use diagnosis::{KernelSettings, PathProbe, probe_encrypted_paths, probe_path
 pub use dns::{SnapshotResolver, name_servers};
 pub use family::has_ipv6;
 pub use host::{address_of, interface_mtu, is_own_interface, outbound_mtu, routes};
+pub use listeners::{ContainerPort, follow_listeners, listens_only_on_loopback};
 pub use namespace::CommandError;
 pub use plane::{LazyPlane, Plane};
 pub use plugin::{

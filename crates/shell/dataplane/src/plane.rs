@@ -226,6 +226,9 @@ impl Plane {
         let routes: Vec<_> =
             host::routes().into_iter().take(ROUTES_MAX).map(|route| route.to_string()).collect();
         EngineLabel::Routes.set(&mut engine.labels, routes.join(" "));
+        if let Some(subnet) = host::gateway_subnet() {
+            EngineLabel::GatewaySubnet.set(&mut engine.labels, subnet.to_string());
+        }
         EngineLabel::AnswersProbes.set(&mut engine.labels, "1");
 
         let silent: Vec<_> =

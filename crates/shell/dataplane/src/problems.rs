@@ -71,12 +71,22 @@ impl Problems {
 /// 10.0.0.0/8, are ignored, because they do not show where hosts are.
 pub(crate) fn route_conflict(attached: &NodeNetworks) -> Option<String> {
     let routes = host::routes();
+    let gateway = host::gateway_subnet();
     attached.networks.values().find_map(|directory| {
         let subnet: Subnet = directory.network.subnet()?.subnet.parse().ok()?;
+        let name = &directory.network.spec.annotations.name;
+        if let Some(gateway) = gateway
+            && gateway.overlaps(subnet)
+            && !directory.network.spec.internal
+        {
+            return Some(format!(
+                "network {name} ({subnet}) overlaps with docker_gwbridge ({gateway}), so its tasks \
+                 cannot start here; drain the node, and remove that network from its engine"
+            ));
+        }
+
         let route =
             routes.iter().find(|route| route.prefix_len() >= 16 && route.overlaps(subnet))?;
-
-        let name = &directory.network.spec.annotations.name;
         Some(format!(
             "network {name} ({subnet}) overlaps with the machine's route to {route}, so its tasks \
              cannot reach hosts that have such addresses; create it again with another --subnet"

@@ -18,6 +18,7 @@ mod events;
 mod exec;
 mod flush;
 mod forward;
+mod gateway_subnet;
 mod image;
 mod image_gc;
 mod image_list;

@@ -379,6 +379,7 @@ impl Lifecycle {
                     self.record_process(&entry, &started.container);
                     let process = (started.container.pid, ProcessStage::Listening);
                     self.networks.set_process(run.id(), Some(process));
+                    Box::pin(self.networks.follow_listeners(run, started.container.pid)).await;
                     self.networks.wait_until_routed(run.id()).await;
                     return Ok(started);
                 }

@@ -222,6 +222,14 @@ impl Networks {
         }
     }
 
+    /// Makes the published and routed ports of a task reach a server that listens on its host name.
+    pub(crate) async fn follow_listeners(&self, run: &TaskRun, pid: i32) {
+        let is_on_overlay = run.task.networks.iter().any(|attached| address(attached).is_some());
+        if self.plane().is_ok() && is_on_overlay {
+            dataplane::follow_listeners(pid, crate::spec::entry_ports(run)).await;
+        }
+    }
+
     /// Waits until the routing mesh can reach a running task.
     pub(crate) async fn wait_until_routed(&self, task: TaskId) {
         if let Ok(plane) = self.plane() {
@@ -284,7 +292,7 @@ async fn exists(engine: &Engine, name: &str) -> Result<bool, ExecError> {
 
 /// Creates the gateway bridge as the engine would, but with a label, so that leaving the cluster
 /// removes it only if swarmd created it.
-async fn create_gateway(engine: &Engine) {
+async fn create_gateway(engine: &Engine, network: &Network) {
     let bridge_options =
         [("name", GATEWAY_BRIDGE), ("enable_icc", "false"), ("enable_ip_masquerade", "true")];
     let mut options = HashMap::from(
@@ -303,6 +311,7 @@ async fn create_gateway(engine: &Engine) {
         name: GATEWAY_BRIDGE.to_owned(),
         driver: Some("bridge".to_owned()),
         enable_ipv6: Some(false),
+        ipam: Box::pin(crate::gateway_subnet::choose(engine, network)).await,
         options: Some(options),
         labels: Some([(LABEL_GATEWAY.to_owned(), String::new())].into()),
         ..NetworkCreateRequest::default()
@@ -320,7 +329,7 @@ async fn ensure_created(engine: &Engine, name: &str, network: &Network) -> Resul
         return Box::pin(crate::local_networks::create(engine, name, network)).await;
     }
     if !network.spec.internal && !exists(engine, GATEWAY_BRIDGE).await? {
-        create_gateway(engine).await;
+        create_gateway(engine, network).await;
     }
     let id = network.id.to_string();
     let request = NetworkCreateRequest {

@@ -217,6 +217,24 @@ fn prefers_subnets_outside_node_routes() {
 }
 
 #[test]
+fn refuses_the_subnet_of_a_gateway_bridge_but_not_that_of_another_bridge() {
+    let mut description = NodeDescription::default();
+    let labels = &mut description.engine.labels;
+    types::EngineLabel::Routes.set(labels, "172.18.0.0/16 172.19.0.0/16");
+    types::EngineLabel::GatewaySubnet.set(labels, "172.18.0.0/16");
+    let mut node = Node::new(NodeId::from_u128(1).unwrap(), NodeSpec::default());
+    node.description = Some(Arc::new(description));
+    let mut harness = Harness::new();
+    harness.apply(vec![Action::Create(Object::from(node))]);
+
+    for subnet in ["172.18.0.0/16", "172.18.5.0/24", "172.16.0.0/12"] {
+        let refused = harness.network("a", subnet).unwrap_err().to_string();
+        assert!(refused.contains("has 172.18.0.0/16 on docker_gwbridge"), "{refused}");
+    }
+    harness.network("a", "172.19.0.0/16").unwrap();
+}
+
+#[test]
 fn the_mtu_of_a_new_network_fits_the_smallest_link() {
     let mtu_option = types::network::MTU_OPTION;
     for (links, option, ipv6_enabled, expected) in [

@@ -21,6 +21,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tokio_util::io::ReaderStream;
 use types::TaskId;
+use types::message::{NOTHING_LISTENS, ONLY_ON_LOOPBACK};
 
 use super::Lifecycle;
 use crate::exec::is_in_container;
@@ -46,13 +47,18 @@ impl Lifecycle {
         for (socket, address) in sockets.await.map_err(refused)? {
             let connect = socket.connect(SocketAddr::new(address, port));
             if let Ok(Ok(stream)) = timeout(CONNECT_TIMEOUT, connect).await {
+                let mut headers = Vec::new();
+                if dataplane::listens_only_on_loopback(pid, port).await {
+                    headers.push((ONLY_ON_LOOPBACK.to_owned(), true.to_string()));
+                }
+
                 let (running, channels) = RunningCommand::channel();
-                tokio::spawn(relay(stream, channels));
+                tokio::spawn(relay(stream, headers, channels));
                 return Ok(running);
             }
         }
 
-        Err(ExecError::rejected(format!("nothing listens on its port {port}")))
+        Err(ExecError::rejected(format!("{NOTHING_LISTENS}{port}")))
     }
 }
 
@@ -82,11 +88,11 @@ async fn sockets(namespace: File, addresses: Vec<IpAddr>) -> io::Result<Vec<(Tcp
 }
 
 /// Relays both directions until the container closes the connection or the client disconnects.
-async fn relay(stream: TcpStream, channels: CommandChannels) {
+async fn relay(stream: TcpStream, headers: Vec<(String, String)>, channels: CommandChannels) {
     let CommandChannels { mut input, output } = channels;
     let _only_slower = stream.set_nodelay(true);
     let (reader, mut writer) = stream.into_split();
-    let _queue_is_empty = output.try_send(Ok(CommandOutput::Response(0, Vec::new())));
+    let _queue_is_empty = output.try_send(Ok(CommandOutput::Response(0, headers)));
 
     let write = async {
         // A failed write is not reported, because the container may still send a response.

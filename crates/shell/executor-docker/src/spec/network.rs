@@ -1,12 +1,12 @@
 //! Ports and networks of a container.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use bollard::models::{
     ContainerCreateBody, EndpointIpamConfig, EndpointSettings, HostConfig, PortBinding,
 };
-use dataplane::{ADDRESS_OPTION, IPV6_ADDRESS_OPTION, NETWORK_OPTION, TASK_OPTION};
+use dataplane::{ADDRESS_OPTION, ContainerPort, IPV6_ADDRESS_OPTION, NETWORK_OPTION, TASK_OPTION};
 use executor::{ExecError, TaskRun};
 use overlay::engine_network_name;
 use types::Network;
@@ -14,7 +14,24 @@ use types::network::SYSCTLS_OPTION;
 use types::network::{
     NODE_NETWORKS, NetworkAttachment, NetworkAttachmentConfig, ipv4_without_prefix,
 };
-use types::service::{PortConfig, PublishMode};
+use types::service::{PortConfig, Protocol, PublishMode};
+
+/// The ports of a container at which connections arrive from outside its networks.
+pub(crate) fn entry_ports(run: &TaskRun) -> BTreeSet<ContainerPort> {
+    let spec = &run.task.service_spec;
+    let published = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports).filter_map(|port| {
+        let number = u16::try_from(port.target_port).ok()?;
+        Some(ContainerPort { protocol: port.protocol, number })
+    });
+    let routed = spec
+        .options
+        .routes
+        .values()
+        .filter(|route| route.has_tasks())
+        .map(|route| ContainerPort { protocol: Protocol::Tcp, number: route.port });
+
+    published.chain(routed).filter(|port| port.protocol != Protocol::Sctp).collect()
+}
 
 /// The ports of a task that its node publishes.
 pub(crate) fn host_ports(run: &TaskRun) -> Result<Vec<PortConfig>, ExecError> {
