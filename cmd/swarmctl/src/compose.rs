@@ -27,6 +27,7 @@ mod start;
 mod stop;
 mod stored;
 mod streams;
+mod sync;
 mod up;
 mod volumes;
 
@@ -132,6 +133,8 @@ enum Command {
     Build(build_command::BuildArgs),
     /// Copy files between this machine and the containers of a service
     Cp(cp::CpArgs),
+    /// Send edited files into a writable directory, without overwriting the application's changes
+    Sync(sync::SyncArgs),
     /// Forward local ports to a task of a service
     PortForward(PortForwardArgs),
     /// List the projects that run on the cluster
@@ -175,6 +178,9 @@ pub(crate) async fn run(
         Command::Run(args) => Box::pin(run::run(&connect().await?, &project, &args)).await,
         Command::Exec(args) => Box::pin(exec::run(&connect().await?, &project, &args)).await,
         Command::Cp(args) => Box::pin(cp::run(&connect().await?, &project, &args)).await,
+        Command::Sync(args) => {
+            Box::pin(sync::run(&connect().await?, &project, &args, dry_run)).await
+        }
         Command::Ls(args) => Box::pin(ls::run(&connect().await?, &args)).await,
         Command::PortForward(args) => Box::pin(project.forward(&connect().await?, args)).await,
         Command::Restart(args) => {

@@ -43,6 +43,7 @@ compose run --rm web ./manage.py migrate
 compose exec db psql -U postgres
 compose stop --timeout 30 worker
 compose cp web:/app/report.csv .
+compose sync ./dags
 compose port-forward db 15432:5432
 port-forward shop_db 5432
 compose logs --follow --tail 10 web

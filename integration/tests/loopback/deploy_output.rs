@@ -94,13 +94,14 @@ fn a_log_has_short_lines_and_ends_with_the_urls_the_warnings_and_the_release() -
         "shop_web: waiting for migrate\n",
         "shop_web: converged, 1/1 running\n",
         "\n  https://shop.example.com/app  site (the ingress is disabled)\n",
-        "\nWarnings:\n  - not set, and taken as empty: UNSET\n",
+        "\nWarnings:\n  - 1 printed above\n",
         "\nRelease 1 of shop is running (",
     ] {
         assert_has(rest, part);
         rest = rest.split_once(part).unwrap_or_default().1;
     }
     assert_eq!(rest.lines().count(), 1, "{log}");
+    assert_eq!(log.matches("not set, and taken as empty: UNSET").count(), 1, "{log}");
     assert!(!log.contains('\x1b'));
 
     let missing = ctl(&shop.0, "logs web.1")?.refused(1)?;

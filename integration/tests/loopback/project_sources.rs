@@ -45,7 +45,7 @@ fn an_edit_of_a_copied_directory_restarts_nothing_and_is_reported() -> Result<()
         cluster.form(1, 0)?;
         let rows = project(&cluster, "./files:/files")?.join("files/rows");
         fs::write(&rows, vec![b'a'; length])?;
-        assert_has(up(&cluster)?.err, "./files is copied to volume shop_files-");
+        assert_has(up(&cluster)?.err, "./files: copied into a volume only once");
         let again = up(&cluster)?;
         assert!(!again.err.contains("./files") && !again.err.contains("Worst"), "{}", again.err);
         assert_eq!(again.ok()?, "unchanged service shop_web\n");
@@ -61,6 +61,19 @@ fn an_edit_of_a_copied_directory_restarts_nothing_and_is_reported() -> Result<()
         assert_has(up(&cluster)?.err, "./files is not deployed");
         assert_eq!(ctl(&cluster, "secret ls -q")?.ok()?, "");
     }
+    Ok(())
+}
+
+#[test]
+fn all_data_directories_share_one_line_that_is_no_warning() -> Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 0)?;
+    project(&cluster, "./db:/db, ./files:/files, ./logs:/logs")?;
+
+    let preview = compose(&cluster, "--dry-run up --pull never")?;
+
+    assert_has(&preview.err, "not in the project: ./db, ./files, ./logs\n");
+    assert!(!preview.err.contains("warning"), "{}", preview.err);
     Ok(())
 }
 

@@ -43,6 +43,7 @@ mod node_loss;
 mod one_machine;
 mod overlay;
 mod panels;
+mod popular_files;
 mod power;
 mod project_data;
 mod provision;

@@ -140,12 +140,13 @@ const DOCKER_MODULES: [&str; 10] = [
 ];
 
 /// Modules of the rig's tests that are in `rig-compose`.
-const COMPOSE_MODULES: [&str; 12] = [
+const COMPOSE_MODULES: [&str; 13] = [
     "applications",
     "compose",
     "daily",
     "images",
     "one_machine",
+    "popular_files",
     "release_data",
     "releases",
     "rollout",

@@ -2,7 +2,7 @@
 //! of `docker cp`.
 
 mod archive;
-mod remote;
+pub(super) mod remote;
 
 use std::fs::File;
 use std::io::{self, Seek};
@@ -11,7 +11,6 @@ use std::path::Path;
 use clap::Args;
 use tokio_util::io::SyncIoBridge;
 use wire::api::Task;
-use wire::api::task_status::RuntimeStatus;
 
 use self::remote::Container;
 use super::{ProjectArgs, replicas};
@@ -100,10 +99,7 @@ async fn tasks(
         let own = jobs.iter().filter(|(of, _)| *of == origin);
         tasks.extend(replicas::of(client, own.map(|(_, job)| job)).await?);
     }
-    tasks.retain(|task| {
-        let mut statuses = task.status.iter().flat_map(|status| &status.runtime_status);
-        statuses.any(|RuntimeStatus::Container(container)| !container.container_id.is_empty())
-    });
+    tasks.retain(replicas::has_container);
     tasks.sort_by_key(|task| !replicas::runs(task));
     if tasks.is_empty() { Err(no_container(name)) } else { Ok(tasks) }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use wire::api::list_tasks_request::Filters;
+use wire::api::task_status::RuntimeStatus;
 use wire::api::{Service, Task, TaskState, TaskStatus};
 
 use crate::client::Client;
@@ -16,6 +17,11 @@ pub(super) fn state(task: &Task) -> TaskState {
 /// Whether a task runs, and is meant to.
 pub(super) fn runs(task: &Task) -> bool {
     state(task) == TaskState::Running && task.desired_state() <= TaskState::Complete
+}
+
+pub(super) fn has_container(task: &Task) -> bool {
+    let mut statuses = task.status.iter().flat_map(|status| &status.runtime_status);
+    statuses.any(|RuntimeStatus::Container(container)| !container.container_id.is_empty())
 }
 
 /// Returns one task for each replica of the services, in the order of their slots: the one that

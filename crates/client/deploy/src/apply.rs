@@ -149,6 +149,7 @@ impl Plan {
             let id = file.ensure_exists(client).await?;
             self.file_ids.insert((file.kind, file.declared.clone()), id);
         }
+        Box::pin(self.store_baselines(client)).await;
         Ok(())
     }
 

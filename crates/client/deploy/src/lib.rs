@@ -43,6 +43,6 @@ pub use plan::{Options, Plan};
 pub use preserve::names_same_image;
 pub use remove::{remove, remove_in_order, services, stop_order};
 pub use report::{Report, Subject};
-pub use seeds::has_edited_files;
+pub use seeds::{Baseline, Fingerprint, has_edited_files};
 pub use take_over::TakeOver;
 pub use volumes::{feature_level, learn_volumes};

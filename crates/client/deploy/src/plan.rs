@@ -91,6 +91,8 @@ pub struct Plan {
     pub(crate) built: Built,
     /// The resolved image of each service.
     pub(crate) images: Vec<Pinned>,
+    /// The writable sources whose files are copied into new volumes.
+    pub(crate) copied_sources: Vec<compose::Seed>,
     /// The copies of host paths that nodes have, and that the cluster does not know yet.
     pub(crate) host_paths: Vec<host_paths::Record>,
 }
@@ -108,6 +110,7 @@ impl Plan {
             networks: BTreeMap::new(),
             file_ids: FileIds::new(),
             host_paths: Vec::new(),
+            copied_sources: Vec::new(),
             first_nodes: BTreeMap::new(),
             pulled: BTreeSet::new(),
             is_preview: false,

@@ -6,6 +6,7 @@
 mod failure;
 mod layout;
 mod observer;
+mod ports;
 mod row;
 mod screen;
 mod summary;
@@ -16,7 +17,7 @@ use std::time::Duration;
 use docker_cli::spec::options;
 use manager_client::client::Client;
 use manager_client::error::{CliError, Result};
-use manager_client::out::overlay;
+use manager_client::out::{self, overlay};
 use manager_client::resolve::Named;
 use manager_client::wait::WaitArgs;
 use tokio::time::timeout;
@@ -119,13 +120,20 @@ impl Report {
 
         let is_interrupted = matches!(&outcome, Err(CliError::NotConverged(why))
             if why.starts_with("interrupted"));
-        if !is_interrupted && (is_shown || outcome.is_err()) {
+        if !is_interrupted && (!wait.detach || outcome.is_err()) {
             let _stale = timeout(LOOKUP_TIMEOUT, Box::pin(observer.refresh())).await;
         }
         let failures = match &outcome {
             Err(error) if !is_interrupted => Box::pin(observer.failures(&error.to_string())).await,
             _ => Vec::new(),
         };
+
+        if outcome.is_ok() && !wait.detach {
+            let found = timeout(LOOKUP_TIMEOUT, Box::pin(observer.port_warnings())).await;
+            for warning in found.unwrap_or_default() {
+                out::note_with_hints(&warning);
+            }
+        }
 
         screen.close(&observer.final_statuses(outcome.is_ok()));
         match &outcome {

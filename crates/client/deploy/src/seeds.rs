@@ -8,6 +8,7 @@
 //! with the managers, and the service gets a *ticket*: a secret with the archive's key. A read-only
 //! source is the exception to copying once: each of its versions gets a new volume.
 
+mod baseline;
 mod edited;
 mod in_place;
 mod stored;
@@ -24,6 +25,7 @@ use types::seed::{self, FILE, OWNER_LABEL, Owner, PARTS_LABEL};
 use wire::api::{ContainerSpec, FileTarget, SecretReference, secret_reference};
 use wire::swarm::v1::volume_location::Status;
 
+pub use self::baseline::{Baseline, Fingerprint};
 pub use self::edited::has_edited_files;
 pub(crate) use self::stored::{Upload, remove_unused};
 use crate::files::File;
@@ -110,6 +112,31 @@ fn warn(seed: &Seed, text: &str) {
     out::note_with_hints(&format!("warning: {}: {text}", seed.field));
 }
 
+/// The sources that a deploy gives volumes, as messages show them.
+#[derive(Default)]
+struct Summary {
+    /// Those that need no decision, because they are empty or already in their volumes.
+    data: Vec<String>,
+    /// Those whose files are copied once.
+    copied: Vec<String>,
+}
+
+impl Summary {
+    fn print(&self) {
+        if !self.data.is_empty() {
+            let sources = self.data.join(", ");
+            out::note(&format!("kept in volumes of the cluster, not in the project: {sources}"));
+        }
+        if !self.copied.is_empty() {
+            out::note(&format!(
+                "warning: {}: copied into a volume only once; add :ro to deploy every edit, or \
+                 send edits with `compose sync PATH`",
+                self.copied.join(", ")
+            ));
+        }
+    }
+}
+
 impl Plan {
     /// Makes the specs refer to the content of their seeds. Without a client, the cluster counts as
     /// empty.
@@ -118,6 +145,7 @@ impl Plan {
         client: Option<&Client>,
         volumes: &Volumes,
     ) -> Result<()> {
+        let mut summary = Summary::default();
         for seed in std::mem::take(&mut self.stack.seeds) {
             if seed.is_copy {
                 self.attach_copy(client, &seed).await?;
@@ -131,7 +159,7 @@ impl Plan {
             {
                 if self.deployed_content(name).is_none() {
                     let node = &location.hostname;
-                    warn(&seed, &format!("the data of {shown} is kept in {path}, on node {node}"));
+                    summary.data.push(format!("{shown} (in {path} on {node})"));
                 }
                 self.bind_in_place(name, &path)?;
                 continue;
@@ -147,26 +175,37 @@ impl Plan {
                 let is_new_mount = deployed.is_none();
                 let content = deployed.unwrap_or_default();
                 let change = Box::pin(self.change(client, &seed, &content)).await?;
-                // The deploy that added the mount has said where the data is.
-                if is_new_mount || !matches!(change, Change::None) {
-                    warn(&seed, &change.describe(&seed, &location.hostname));
+                match change.describe(&seed, &location.hostname) {
+                    Some(text) => warn(&seed, &text),
+                    // The deploy that added the mount has said where the data is.
+                    None if is_new_mount => summary.data.push(shown.clone()),
+                    None => {}
                 }
                 self.keep_content(name, &content)?;
                 continue;
             }
             let content = Box::pin(self.new_content(client, &seed)).await?;
-            let text = if content.secrets.is_empty() {
-                format!("the data of {shown} is kept in volume {name}, on the node of the task")
-            } else {
-                format!(
-                    "{shown} is copied to volume {name} once, when the volume is created; add :ro \
-                     to deploy every change of its files"
-                )
-            };
-            warn(&seed, &text);
             self.each_container(|container| content.add_to(container, name))?;
+            if content.secrets.is_empty() {
+                summary.data.push(shown.clone());
+            } else {
+                summary.copied.push(shown.clone());
+                self.copied_sources.push(seed);
+            }
         }
+
+        summary.print();
         Ok(())
+    }
+
+    /// Records what the new volumes begin with. Without that record, `compose sync` only asks more
+    /// often, so a failure does not stop the deploy.
+    pub(crate) async fn store_baselines(&self, client: &Client) {
+        for seed in self.copied_sources.iter().filter(|seed| seed.directory().is_some()) {
+            if let Ok(baseline) = Baseline::of_source(seed) {
+                let _best_effort = baseline.store(client, &self.stack.name, &seed.volume).await;
+            }
+        }
     }
 
     fn each_container(&mut self, mut edit: impl FnMut(&mut ContainerSpec)) -> Result<()> {
@@ -257,13 +296,21 @@ impl Plan {
         })
     }
 
-    /// Compares a source with the content that its volume began with.
+    /// Compares a source with what was last sent to its volume.
     async fn change(&self, client: &Client, seed: &Seed, content: &Content) -> Result<Change> {
         let bytes = match seed.size() {
             Ok(SeedSize::Empty(_)) => return Ok(Change::None),
             Ok(SeedSize::Bytes(bytes)) => bytes,
             Err(_) => return Ok(Change::Unknown),
         };
+
+        if let Some(sent) = Baseline::load(client, &seed.volume).await? {
+            return Ok(match Baseline::of_source(seed) {
+                Ok(current) if current == sent => Change::None,
+                Ok(_) => Change::Edited,
+                Err(_) => Change::Unknown,
+            });
+        }
 
         let is_same = match &content.secrets[..] {
             [] => None,
@@ -314,7 +361,7 @@ async fn has_value(client: &Client, name: &str, data: &[u8]) -> Result<Option<bo
     Ok(Some(Kind::Secret.has_value(client, &found, &same).await?))
 }
 
-/// How a source differs from what its volume began with.
+/// How a source differs from what was last sent to its volume.
 enum Change {
     None,
     Edited,
@@ -322,19 +369,24 @@ enum Change {
 }
 
 impl Change {
-    fn describe(&self, seed: &Seed, node: &str) -> String {
+    /// Returns the warning about a source that is not deployed as it is.
+    fn describe(&self, seed: &Seed, node: &str) -> Option<String> {
         let shown = &seed.shown;
-        let name = &seed.volume;
-        let place = format!("kept in volume {name}, on node {node}");
-        match self {
-            Self::None => format!("the data of {shown} is {place}"),
+        let place = format!("kept in volume {}, on node {node}", seed.volume);
+        let what = match self {
+            Self::None => return None,
             Self::Edited => format!(
-                "{shown} has changed, but the change is not deployed, because its data is \
-                 {place}\nhint: add :ro to deploy every change of its files"
+                "{shown} has changed, but the change is not deployed, because its data is {place}"
             ),
             Self::Unknown => {
                 format!("{shown} is not deployed, because its data is already {place}")
             }
-        }
+        };
+
+        let remedy = match seed.directory() {
+            Some(_) => format!("send its files with `compose sync {shown}`, or add :ro"),
+            None => "add :ro".to_owned(),
+        };
+        Some(format!("{what}\nhint: {remedy} to deploy every edit"))
     }
 }

@@ -17,7 +17,9 @@ use crate::engine::ApiVersion;
 use crate::secret_files::PlacedFile;
 
 pub(crate) use host::keep_log_driver;
-pub(crate) use network::{Endpoint, add_search_domains, endpoints, entry_ports, host_ports, port_key};
+pub(crate) use network::{
+    Endpoint, add_search_domains, endpoints, entry_ports, host_ports, port_key,
+};
 
 /// The kernel's limit on the length of a host name.
 const HOSTNAME_BYTES_MAX: usize = 64;

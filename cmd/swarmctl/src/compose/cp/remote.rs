@@ -21,7 +21,7 @@ const MODE_DIR: u64 = 1 << 31;
 const MODE_SYMLINK: u64 = 1 << 27;
 
 /// What is at a path.
-pub(super) struct Stat {
+pub(in crate::compose) struct Stat {
     pub is_dir: bool,
     /// The absolute path that a symbolic link resolves to.
     pub link_target: Option<String>,
@@ -39,14 +39,14 @@ impl Stat {
 }
 
 /// The container of a task.
-pub(super) struct Container<'a> {
+pub(in crate::compose) struct Container<'a> {
     client: &'a Client,
     service: &'a str,
     task: &'a Task,
 }
 
 impl<'a> Container<'a> {
-    pub(super) fn new(client: &'a Client, service: &'a str, task: &'a Task) -> Self {
+    pub(in crate::compose) fn new(client: &'a Client, service: &'a str, task: &'a Task) -> Self {
         Self { client, service, task }
     }
 
@@ -64,36 +64,56 @@ impl<'a> Container<'a> {
     }
 
     /// Describes a path, or returns `None` if the engine finds nothing there.
-    pub(super) async fn stat(&self, path: &str) -> Result<Option<Stat>> {
+    pub(in crate::compose) async fn stat(&self, path: &str) -> Result<Option<Stat>> {
         let attempt = self.attempt("look at", path);
         let channel = self.open(&attempt, "HEAD", &[("path", path)]).await?;
         Ok(Stat::read(&channel.pump(empty(), Vec::<u8>::new()).await?))
     }
 
     /// Describes a path that must exist.
-    pub(super) async fn require(&self, path: &str) -> Result<Stat> {
-        let attempt = self.attempt("read", path);
-        let missing = || CliError::Failed(format!("cannot {attempt}: no such file or directory"));
-        self.stat(path).await?.ok_or_else(missing)
+    pub(in crate::compose) async fn require(&self, path: &str) -> Result<Stat> {
+        self.stat(path).await?.ok_or_else(|| self.missing(path))
     }
 
     /// Writes a tar archive of a path.
-    pub(super) async fn get(&self, path: &str, archive: impl AsyncWrite + Unpin) -> Result<()> {
+    pub(in crate::compose) async fn get(
+        &self,
+        path: &str,
+        archive: impl AsyncWrite + Unpin,
+    ) -> Result<()> {
+        let exists = self.get_if_exists(path, archive).await?;
+        if exists { Ok(()) } else { Err(self.missing(path)) }
+    }
+
+    /// Like [`Self::get`], but returns `false` if the engine says that the path does not exist.
+    pub(in crate::compose) async fn get_if_exists(
+        &self,
+        path: &str,
+        archive: impl AsyncWrite + Unpin,
+    ) -> Result<bool> {
         let attempt = self.attempt("read", path);
         let mut channel = self.open(&attempt, "GET", &[("path", path)]).await?;
         channel.send(Input::End(true)).await;
+
         // The request body has ended already, so `pump` gets an input that never yields or ends.
         let (no_input, _open) = tokio::io::duplex(1);
-        if channel.answer().await?.status == 200 {
-            return channel.pump(no_input, archive).await.map(drop);
+        let status = channel.answer().await?.status;
+        if status == 200 {
+            return channel.pump(no_input, archive).await.map(|_| true);
         }
+
         let mut body = Vec::new();
         channel.pump(no_input, &mut body).await?;
-        Err(refusal(&attempt, body))
+        if status == 404 { Ok(false) } else { Err(refusal(&attempt, body)) }
+    }
+
+    fn missing(&self, path: &str) -> CliError {
+        let attempt = self.attempt("read", path);
+        CliError::Failed(format!("cannot {attempt}: no such file or directory"))
     }
 
     /// Extracts a tar archive in a directory. `chown` gives the files to the container's user.
-    pub(super) async fn put(
+    pub(in crate::compose) async fn put(
         &self,
         dir: &str,
         chown: bool,

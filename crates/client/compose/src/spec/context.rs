@@ -18,6 +18,8 @@ use crate::load::{Dialect, Project};
 pub(super) struct Notes {
     pub ignored: Vec<String>,
     pub warnings: Vec<String>,
+    /// The keys or paths that each warning of [`Context::warn_together`] is about.
+    pub subjects: BTreeMap<&'static str, Vec<String>>,
     pub unsupported: Vec<Problem>,
     /// The project files that are sent to the cluster, by name.
     pub files: BTreeMap<String, File>,
@@ -25,6 +27,16 @@ pub(super) struct Notes {
     pub seeds: BTreeMap<String, Seed>,
     /// The node path or config that each bind source resolved to. See [`remembered`].
     pub meanings: Meanings,
+}
+
+impl Notes {
+    /// Takes all warnings, with one line for those that differ only in their subject.
+    pub(super) fn take_warnings(&mut self) -> Vec<String> {
+        let joined = std::mem::take(&mut self.subjects)
+            .into_iter()
+            .map(|(what, subjects)| format!("{}: {what}", subjects.join(", ")));
+        std::mem::take(&mut self.warnings).into_iter().chain(joined).collect()
+    }
 }
 
 /// The project, and the settings of one service that affect other services. These settings are
@@ -90,6 +102,16 @@ impl<'a> Context<'a> {
         let warnings = &mut self.notes.borrow_mut().warnings;
         if warnings.last() != Some(&warning) {
             warnings.push(warning);
+        }
+    }
+
+    /// Warns of something that files have many times, and that the user decides once.
+    pub(super) fn warn_together(&self, subject: impl Display, what: &'static str) {
+        let subject = subject.to_string();
+        let mut notes = self.notes.borrow_mut();
+        let subjects = notes.subjects.entry(what).or_default();
+        if !subjects.contains(&subject) {
+            subjects.push(subject);
         }
     }
 

@@ -87,9 +87,10 @@ pub(super) fn depends_on(builder: &mut Builder<'_>, value: &Field<'_>) -> Result
         };
 
         if context.is_compose() && options.boolean_of("restart", false)? {
-            context.warn(
-                &options,
-                format_args!("{} is not restarted when {name} is updated", builder.name),
+            context.warn_together(
+                &options.path,
+                "a deploy does not restart a service when its dependency is updated; if it cannot \
+                 reconnect, run `compose restart` afterwards",
             );
         }
 

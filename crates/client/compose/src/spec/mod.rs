@@ -14,6 +14,7 @@ mod health;
 mod keys;
 mod names;
 mod network_mode;
+mod network_options;
 mod networks;
 mod one_machine;
 mod ports;
@@ -41,7 +42,7 @@ use self::volumes::places::Defaults;
 use self::volumes::remembered::Meanings;
 pub use self::volumes::remembered::SOURCES_LABEL;
 use self::volumes::settings::Settings;
-pub use self::volumes::{FILES_BYTES_MAX, Seed, SeedSize};
+pub use self::volumes::{FILES_BYTES_MAX, Seed, SeedFile, SeedSize};
 use self::volumes::{binds, mounts};
 use crate::error::{ComposeError, Result};
 use crate::field::Field;
@@ -201,7 +202,8 @@ impl Stack {
         if context.is_compose() {
             one_machine::check(&context)?;
         }
-        let notes = context.notes.take();
+        let mut notes = context.notes.take();
+        let warnings = notes.take_warnings();
         if !notes.unsupported.is_empty() {
             return Err(ComposeError::Unsupported(notes.unsupported));
         }
@@ -222,7 +224,7 @@ impl Stack {
             aliases: declared::aliases(&context)?,
             built_images: declared::built_images(&context)?,
             ignored: notes.ignored,
-            warnings: notes.warnings,
+            warnings,
         };
         stack.place(&[], types::level::NEWEST)?;
         Ok(stack)

@@ -1,6 +1,7 @@
 //! Networks, and the names that services have on them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv6Addr;
 
 use docker_cli::parse::keyed::labels;
 use serde_json::Value;
@@ -15,7 +16,7 @@ use wire::api::{
 use super::context::{Context, is_external};
 use super::keys::REMOVE_HINT;
 use super::service::Builder;
-use super::{Network, STACK_LABEL, Service, names};
+use super::{Network, STACK_LABEL, Service, names, network_options};
 use crate::error::Result;
 use crate::field::{Field, keyed};
 
@@ -74,6 +75,9 @@ fn attach(builder: &mut Builder<'_>, name: &str, options: &Field<'_>) -> Result<
     } else {
         attachment.aliases = aliases(builder, options)?;
         add_static_addresses(context, options, &mut attachment)?;
+        if let Some(declared) = context.declared("networks", name)? {
+            drop_unrelated_ipv6(context, &declared, options, &mut attachment.addresses)?;
+        }
         builder.flag("network", network_flag(&attachment));
     }
 
@@ -119,6 +123,35 @@ fn add_static_addresses(
         attachment.addresses = addresses;
     } else if !addresses.is_empty() {
         attachment.driver_attachment_opts.insert(PREFERRED_OPTION.to_owned(), addresses.join(" "));
+    }
+    Ok(())
+}
+
+/// Keeps only the IPv4 address if the file names an IPv6 address that does not follow from it, such
+/// as `::42` beside `.42`.
+fn drop_unrelated_ipv6(
+    context: &Context<'_>,
+    network: &Field<'_>,
+    options: &Field<'_>,
+    addresses: &mut Vec<String>,
+) -> Result<()> {
+    let [ipv4, ipv6] = &addresses[..] else {
+        return Ok(());
+    };
+    let Ok(chosen) = ipv6.parse::<Ipv6Addr>() else {
+        return Ok(());
+    };
+
+    if driver_name(network)? == OVERLAY
+        && let Some(derived) = network_options::derived_ipv6(network, ipv4)?
+        && derived != chosen
+    {
+        let what = format!(
+            "the task gets {derived} instead of {chosen}, because that follows from {ipv4}; \
+             change the address wherever it is used"
+        );
+        context.warn(options, what);
+        addresses.truncate(1);
     }
     Ok(())
 }
@@ -205,7 +238,7 @@ fn network(context: &Context<'_>, name: String, field: &Field<'_>) -> Result<Net
         labels(&pairs).or_else(|why| value.fail(why))
     };
     let mut enabled = field.map()?.into_iter().filter(|(key, _)| *key == "enable_ipv6");
-    let has_ipv6 = enabled.next().map_or(Ok(false), |(_, value)| value.boolean())?;
+    let enable_ipv6 = enabled.next().map(|(_, value)| value.boolean()).transpose()?;
 
     for (key, value) in field.map()? {
         match key {
@@ -219,14 +252,8 @@ fn network(context: &Context<'_>, name: String, field: &Field<'_>) -> Result<Net
                 flags.push(format!("--config-from={}", value.text()?));
                 spec.config_from = Some(ConfigFrom::Network(value.text()?));
             }
-            "driver_opts" => {
-                driver.options = pairs("opt", &value, &mut flags)?;
-                for (option, field) in value.named()? {
-                    if context.is_compose() && !is_local && !OPTIONS.contains(&option.as_str()) {
-                        context.refuse(&field, REMOVE_HINT);
-                    }
-                }
-            }
+            "driver_opts" if is_local => driver.options = pairs("opt", &value, &mut flags)?,
+            "driver_opts" => driver.options = overlay_options(context, &value, &mut flags)?,
             "labels" => annotations.labels = pairs("label", &value, &mut flags)?,
             "internal" | "attachable" | "enable_ipv6" if value.boolean()? => {
                 flags.push(format!("--{}", key.trim_start_matches("enable_")));
@@ -235,7 +262,7 @@ fn network(context: &Context<'_>, name: String, field: &Field<'_>) -> Result<Net
                 spec.ipv6_enabled |= key == "enable_ipv6";
             }
             "enable_ipv4" if !value.boolean()? => context.refuse(&value, REMOVE_HINT),
-            "ipam" => spec.ipam = ipam(context, &value, has_ipv6, &mut flags)?,
+            "ipam" => spec.ipam = ipam(context, &value, enable_ipv6, &mut flags)?,
             "name" | "external" | "internal" | "attachable" | "enable_ipv4" | "enable_ipv6" => {}
             _ if key.starts_with("x-") => {}
             _ => return value.fail("unknown key"),
@@ -248,6 +275,33 @@ fn network(context: &Context<'_>, name: String, field: &Field<'_>) -> Result<Net
     spec.annotations = Some(annotations);
     spec.driver_config = Some(driver);
     Ok(Network { name, spec, flags })
+}
+
+/// Returns the driver options of an overlay network, without those that it can ignore.
+fn overlay_options(
+    context: &Context<'_>,
+    field: &Field<'_>,
+    flags: &mut Vec<String>,
+) -> Result<BTreeMap<String, String>> {
+    let mut kept = Vec::new();
+    for pair in field.pairs()? {
+        let (option, value) = pair.split_once('=').unwrap_or((&pair, ""));
+        if network_options::is_harmless(option, value) {
+            network_options::warn_of_ignored(context, option);
+        } else {
+            flags.push(format!("--opt={pair}"));
+            kept.push(pair);
+        }
+    }
+
+    let options = labels(&kept).or_else(|why| field.fail(why))?;
+    for (option, value) in field.named()? {
+        let is_unknown = options.contains_key(&option) && !OPTIONS.contains(&option.as_str());
+        if context.is_compose() && is_unknown {
+            context.refuse(&value, REMOVE_HINT);
+        }
+    }
+    Ok(options)
 }
 
 /// Returns the driver of a network. A plain `bridge` network becomes an overlay network, because
@@ -265,7 +319,7 @@ fn is_ipv6(config: &Value) -> bool {
 fn ipam(
     context: &Context<'_>,
     field: &Field<'_>,
-    has_ipv6: bool,
+    enable_ipv6: Option<bool>,
     flags: &mut Vec<String>,
 ) -> Result<Option<IpamOptions>> {
     for (key, value) in field.map()? {
@@ -276,8 +330,11 @@ fn ipam(
 
     let mut configs = Vec::new();
     for item in field.items_of("config")? {
-        if is_ipv6(item.value) && !has_ipv6 {
-            context.warn(&item, IPV4_ONLY);
+        if is_ipv6(item.value) && enable_ipv6 != Some(true) {
+            // With `enable_ipv6: false`, the user has decided.
+            if enable_ipv6.is_none() {
+                context.warn(&item, IPV4_ONLY);
+            }
             continue;
         }
 

@@ -15,6 +15,7 @@ pub(super) fn check(context: &Context<'_>) -> Result<()> {
     });
     for (_, service) in &services {
         docker_socket(context, service)?;
+        router(context, service)?;
     }
     host_network(context, &services)
 }
@@ -25,8 +26,24 @@ fn docker_socket(context: &Context<'_>, service: &Field<'_>) -> Result<()> {
             let what = "this socket shows only the containers of the task's own node, and they \
                         have no com.docker.compose labels; to route requests to services on all \
                         nodes, use x-routes or the discovery socket (swarmd --api …,read-only)";
-            context.warn(&mount, what);
+            context.warn_together(&mount.path, what);
         }
+    }
+    Ok(())
+}
+
+/// A VPN server forwards packets, and usually masquerades them on `eth0`.
+fn router(context: &Context<'_>, service: &Field<'_>) -> Result<()> {
+    let Some(sysctls) = service.get("sysctls")? else {
+        return Ok(());
+    };
+
+    let forwards = sysctls.pairs()?.iter().any(|pair| pair == "net.ipv4.ip_forward=1");
+    if forwards && service.value["network_mode"].is_null() {
+        let what = "eth0 leads to the project's network, and the last interface to the internet; \
+                    if the service masquerades on eth0, name that interface in its settings, or \
+                    use `network_mode: bridge`";
+        context.warn(&sysctls, what);
     }
     Ok(())
 }

@@ -17,4 +17,4 @@ pub(super) mod settings;
 
 pub use copies::FILES_BYTES_MAX;
 pub use owned::VolumeName;
-pub use seed::{Seed, SeedSize};
+pub use seed::{Seed, SeedFile, SeedSize};

@@ -5,6 +5,7 @@ mod encrypted;
 mod loader;
 mod network_modes;
 mod places;
+mod popular;
 mod project;
 mod properties;
 mod replication;

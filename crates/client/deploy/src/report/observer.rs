@@ -217,6 +217,10 @@ impl<'a> Observer<'a> {
         summary::addresses(self.client, &self.rows).await
     }
 
+    pub(super) async fn port_warnings(&self) -> Vec<String> {
+        super::ports::warnings(self.client, &self.rows).await
+    }
+
     /// Returns the last line of a deploy that has succeeded.
     pub(super) fn conclusion(&self, release: Option<u64>) -> String {
         let stack = &self.stack;

@@ -164,7 +164,8 @@ impl Screen {
         }
     }
 
-    /// Lists all warnings, because the first ones may have scrolled away.
+    /// Lists the warnings. A terminal gets all of them, because the first ones may have scrolled
+    /// away. A log keeps its lines, so those that it has are only counted.
     pub(super) fn print_warnings(&self) {
         let mut state = self.state();
         if !state.was_open || state.warnings.is_empty() {
@@ -172,7 +173,14 @@ impl Screen {
         }
 
         write_err(&format!("\n{}", style().yellow().apply_to("Warnings:")));
-        for Warning { lines, .. } in std::mem::take(&mut state.warnings) {
+        let (logged, listed): (Vec<_>, Vec<_>) = std::mem::take(&mut state.warnings)
+            .into_iter()
+            .partition(|warning| warning.is_printed && !self.is_live);
+        if !logged.is_empty() {
+            write_err(&format!("  - {} printed above", logged.len()));
+        }
+
+        for Warning { lines, .. } in listed {
             for (index, line) in lines.iter().enumerate() {
                 let head = if index == 0 { "  - " } else { "    " };
                 let text = line.strip_prefix(WARNING).unwrap_or(line);

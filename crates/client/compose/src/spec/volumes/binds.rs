@@ -22,6 +22,14 @@ use crate::spec::service::Builder;
 pub(super) const NODE_HINT: &str =
     "put the files into the image, or copy them to the nodes and bind a path outside the project";
 
+const READ_ONLY: &str = "mounted read-only; add :ro to confirm, or :rw to keep it in a volume";
+
+const SEPARATE_COPY: &str =
+    "stays a separate copy, and does not show what a service writes to its directory";
+
+const MISSING: &str =
+    "not found, so an empty directory is mounted; correct the path, or create it to confirm";
+
 /// A bind mount whose source is inside the project.
 pub(in crate::spec) struct Bind<'a> {
     pub field: Field<'a>,
@@ -168,18 +176,17 @@ pub(in crate::spec) fn convert(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<b
         (Ok(metadata), _) if metadata.is_file() => {
             if says_rw(bind)? {
                 keep_as_copy(context, bind);
-            } else if root.is_some() || !bind.is_read_only {
-                context.warn(&bind.field, why_read_only(bind, &shown));
+            } else if !bind.is_read_only {
+                context.warn_together(&shown, READ_ONLY);
+            } else if root.is_some() {
+                context.warn(&bind.field, format_args!("{shown} {SEPARATE_COPY}"));
             }
             copies::file(b, bind, &metadata)?;
         }
         (Ok(_), _) => copies::directory(b, bind)?,
         (Err(why), _) if why.kind() != io::ErrorKind::NotFound => unreadable(why)?,
         (Err(_), _) => {
-            context.warn(
-                &bind.field,
-                format_args!("{shown} does not exist, so an empty directory is mounted"),
-            );
+            context.warn_together(&shown, MISSING);
             copies::empty_directory(b, bind, &bind.target)?;
         }
     }
@@ -251,17 +258,6 @@ pub(super) fn visible_target(
         .any(|other| target.starts_with(other) && !outer.starts_with(other));
 
     Ok((!is_hidden).then(|| target.display().to_string()))
-}
-
-fn why_read_only(bind: &Bind<'_>, shown: &str) -> String {
-    if bind.is_read_only {
-        format!(
-            "{shown} stays a separate copy, and does not show what a service writes to its \
-             directory"
-        )
-    } else {
-        format!("{shown} is mounted read-only; add :ro to confirm, or :rw to keep it in a volume")
-    }
 }
 
 fn may_create(field: &Field<'_>) -> Result<bool> {

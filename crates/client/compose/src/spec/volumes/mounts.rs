@@ -188,9 +188,9 @@ fn options(context: &Context<'_>, field: &Field<'_>, pairs: &mut Pairs) -> Resul
             }
             ("bind", "recursive") => pairs.push(("bind-recursive", value.text()?)),
             ("bind", "selinux") if context.is_compose() => {
-                context.warn(
-                    &value,
-                    "the path is not relabeled; on a node with SELinux, label it yourself",
+                context.warn_together(
+                    "mounts with :z or :Z",
+                    "their paths are not relabeled; on a node with SELinux, label them yourself",
                 );
             }
             ("volume", "labels") => {

@@ -58,6 +58,17 @@ pub enum SeedSize {
     Bytes(u64),
 }
 
+/// A file or link of a source.
+#[derive(Debug)]
+pub struct SeedFile {
+    /// Its path in the volume.
+    pub relative: PathBuf,
+    /// Its path on this machine.
+    pub path: PathBuf,
+    /// Its metadata. A link is not followed.
+    pub metadata: Metadata,
+}
+
 /// An entry of the archive.
 struct Entry {
     name: PathBuf,
@@ -95,6 +106,34 @@ impl Seed {
         })?;
 
         Ok(if has_content { SeedSize::Bytes(bytes) } else { SeedSize::Empty(owner) })
+    }
+
+    /// Returns the source as a canonical path, if it is a directory.
+    pub fn directory(&self) -> Option<PathBuf> {
+        self.path.canonicalize().ok().filter(|path| path.is_dir())
+    }
+
+    /// Lists the files and links that belong in the volume.
+    ///
+    /// # Errors
+    /// If a directory cannot be read.
+    pub fn files(&self) -> io::Result<Vec<SeedFile>> {
+        let mut files = Vec::new();
+        self.visit(|entry| {
+            if let Some((path, metadata)) = &entry.source
+                && let Ok(relative) = entry.name.strip_prefix(ROOT)
+                && !metadata.is_dir()
+                && !self.mount_points.contains(relative)
+            {
+                files.push(SeedFile {
+                    relative: relative.to_owned(),
+                    path: path.clone(),
+                    metadata: metadata.clone(),
+                });
+            }
+            Ok(())
+        })?;
+        Ok(files)
     }
 
     /// Writes the archive. Without modification times, the same files always give the same bytes.

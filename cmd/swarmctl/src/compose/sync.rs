@@ -1,0 +1,271 @@
+//! `compose sync`: sends edited files into the volume of a writable directory.
+//!
+//! Each file has three versions: the project's, the volume's, and the one that was last sent,
+//! which the [`Baseline`] records. [`Step::decide`] compares them. All files are compared before
+//! the first is written, and one conflict stops the command. Nothing is ever deleted.
+
+mod rule;
+mod volume;
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use compose::{Host, Seed, SeedFile, Stack};
+use deploy::release::Lease;
+use deploy::{Baseline, Fingerprint};
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use self::rule::{Preference, Step};
+use self::volume::{Existing, Outgoing, VolumeCopy};
+use super::{ProjectArgs, report, up};
+use crate::client::Client;
+use crate::error::{CliError, Result};
+use crate::out;
+
+/// The most files that are read from a node at a time.
+const READS_MAX: usize = 8;
+
+/// Flags of `compose sync`.
+#[derive(Debug, Args)]
+pub(super) struct SyncArgs {
+    /// Replace the files that the application has changed or removed
+    #[arg(long)]
+    overwrite: bool,
+    /// Leave the files that the application has changed or removed, and send the others
+    #[arg(long, conflicts_with = "overwrite")]
+    keep: bool,
+    /// A directory of the project that a service writes to, or a path in it
+    #[arg(value_name = "PATH")]
+    path: PathBuf,
+}
+
+impl SyncArgs {
+    fn preference(&self) -> Preference {
+        if self.overwrite {
+            Preference::Project
+        } else if self.keep {
+            Preference::Application
+        } else {
+            Preference::None
+        }
+    }
+}
+
+/// The files that the user has named.
+struct Selection<'a> {
+    seed: &'a Seed,
+    /// The directory of the seed.
+    directory: PathBuf,
+    /// The named path, relative to that.
+    inside: PathBuf,
+}
+
+impl<'a> Selection<'a> {
+    /// Finds the innermost writable directory that contains a path.
+    fn find(stack: &'a Stack, path: &Path) -> Result<Self> {
+        let shown = path.display();
+        let unreadable = |why| CliError::Failed(format!("cannot read {shown}: {why}"));
+        let path = path.canonicalize().map_err(unreadable)?;
+
+        let candidates = stack.seeds.iter().filter(|seed| !seed.is_copy).filter_map(|seed| {
+            let directory = seed.directory()?;
+            let inside = path.strip_prefix(&directory).ok()?.to_owned();
+            Some(Self { seed, directory, inside })
+        });
+        candidates.min_by_key(|found| found.inside.components().count()).ok_or_else(|| {
+            CliError::Failed(format!(
+                "{shown} is not in a directory of the project that a service writes to\n\
+                 hint: `compose up` deploys the files of read-only mounts"
+            ))
+        })
+    }
+
+    fn contains(&self, file: &SeedFile) -> bool {
+        file.relative.starts_with(&self.inside)
+    }
+
+    fn shown(&self, file: &SeedFile) -> String {
+        Path::new(&self.seed.shown).join(&file.relative).display().to_string()
+    }
+
+    fn unreadable(&self, why: &std::io::Error) -> CliError {
+        CliError::Failed(format!("cannot read {}: {why}", self.seed.shown))
+    }
+}
+
+/// What happens to one file on one node.
+struct Comparison<'a> {
+    file: &'a SeedFile,
+    in_project: Fingerprint,
+    in_volume: Option<Existing>,
+    step: Step,
+}
+
+pub(super) async fn run(
+    client: &Client,
+    project: &ProjectArgs,
+    args: &SyncArgs,
+    dry_run: bool,
+) -> Result<()> {
+    let host = Host::current();
+    let mut files = project.load(&host, &[], true)?;
+    up::set_deployed(client, &mut files).await?;
+    report::replace_traefik(client, &mut files, &host).await?;
+    let stack = Stack::of(&files, &host).map_err(report::error)?;
+
+    let transfer = Transfer {
+        client,
+        stack: &stack.name,
+        selection: Selection::find(&stack, &args.path)?,
+        preference: args.preference(),
+        dry_run,
+    };
+    if dry_run {
+        return Box::pin(transfer.run(project)).await;
+    }
+
+    // A deploy would replace the containers, and another transfer the baseline.
+    let lease = Lease::new(client, &stack.name, None);
+    Box::pin(lease.hold(Box::pin(transfer.run(project)))).await
+}
+
+struct Transfer<'a> {
+    client: &'a Client,
+    stack: &'a str,
+    selection: Selection<'a>,
+    preference: Preference,
+    dry_run: bool,
+}
+
+impl Transfer<'_> {
+    async fn run(&self, project: &ProjectArgs) -> Result<()> {
+        let Self { client, selection, .. } = self;
+        let seed = selection.seed;
+        let deployed = project.deployed(client, &[]).await?;
+        let copies = VolumeCopy::find_all(client, &deployed.services, &seed.volume).await?;
+        if copies.is_empty() {
+            return Err(CliError::Failed(format!(
+                "no container writes to {}\nhint: deploy the project first",
+                seed.shown
+            )));
+        }
+
+        let files = seed.files().map_err(|why| selection.unreadable(&why))?;
+        let mut baseline = Baseline::load(client, &seed.volume).await?.unwrap_or_default();
+        let mut compared = Vec::new();
+        for copy in &copies {
+            compared.push(Box::pin(self.compare(copy, &files, &baseline)).await?);
+        }
+        self.refuse_conflicts(&compared)?;
+
+        if self.dry_run {
+            out::note("dry run: nothing is sent");
+            return self.print(&compared, Step::verb);
+        }
+        for (copy, comparisons) in copies.iter().zip(&compared) {
+            let outgoing: Vec<_> = comparisons
+                .iter()
+                .filter(|comparison| comparison.step.sends())
+                .map(|comparison| Outgoing {
+                    file: comparison.file,
+                    replaces: comparison.in_volume,
+                })
+                .collect();
+            if !outgoing.is_empty() {
+                Box::pin(copy.write(&selection.directory, &outgoing)).await?;
+            }
+        }
+        self.print(&compared, Step::verb)?;
+
+        // A kept file is recorded too, so that the user is asked again only after another edit.
+        for comparison in compared.iter().flatten() {
+            baseline.set(&comparison.file.relative, comparison.in_project);
+        }
+        self.record(baseline, &files).await
+    }
+
+    async fn compare<'f>(
+        &self,
+        copy: &VolumeCopy<'_>,
+        files: &'f [SeedFile],
+        baseline: &Baseline,
+    ) -> Result<Vec<Comparison<'f>>> {
+        let mut reads = Vec::new();
+        for file in files.iter().filter(|file| self.selection.contains(file)) {
+            let in_project =
+                Fingerprint::of_file(file).map_err(|why| self.selection.unreadable(&why))?;
+            let sent = baseline.get(&file.relative);
+
+            if copy.reaches(&file.relative) {
+                reads.push(async move {
+                    let in_volume = Box::pin(copy.read(&file.relative)).await?;
+                    let fingerprint = in_volume.map(|existing| existing.fingerprint);
+                    let step = Step::decide(in_project, sent, fingerprint, self.preference);
+                    Result::Ok(Comparison { file, in_project, in_volume, step })
+                });
+            } else if sent != Some(in_project) {
+                let shown = self.selection.shown(file);
+                out::note(&format!(
+                    "warning: {shown} is not sent, because another mount covers it"
+                ));
+            }
+        }
+        stream::iter(reads).buffered(READS_MAX).try_collect().await
+    }
+
+    fn refuse_conflicts(&self, compared: &[Vec<Comparison<'_>>]) -> Result<()> {
+        if compared.iter().flatten().all(|comparison| comparison.step != Step::Conflict) {
+            return Ok(());
+        }
+
+        self.print(compared, |step| if step == Step::Conflict { step.verb() } else { None })?;
+        Err(CliError::Failed(
+            "the application may have changed these files, so nothing was sent\nhint: fetch its \
+             versions with `compose cp`, and then add --overwrite or --keep"
+                .to_owned(),
+        ))
+    }
+
+    /// Prints a line for each file whose step has a verb, once for all nodes.
+    fn print(
+        &self,
+        compared: &[Vec<Comparison<'_>>],
+        verb: impl Fn(Step) -> Option<&'static str>,
+    ) -> Result<()> {
+        let mut lines: Vec<_> = compared
+            .iter()
+            .flatten()
+            .filter_map(|comparison| {
+                Some(format!(
+                    "{} {}",
+                    verb(comparison.step)?,
+                    self.selection.shown(comparison.file)
+                ))
+            })
+            .collect();
+        lines.sort();
+        lines.dedup();
+
+        if lines.is_empty() {
+            out::note(&format!("{} is up to date", self.selection.seed.shown));
+        }
+        lines.iter().try_for_each(|line| out::print(&out::escape::line(line)))
+    }
+
+    async fn record(&self, mut baseline: Baseline, files: &[SeedFile]) -> Result<()> {
+        let seed = self.selection.seed;
+        let is_whole = self.selection.inside.as_os_str().is_empty();
+        let removed = if is_whole { baseline.keep_only(files) } else { 0 };
+        if removed > 0 {
+            out::note_with_hints(&format!(
+                "warning: files that you have removed from {} stay in the volume ({removed})\n\
+                 hint: delete them with `compose exec`",
+                seed.shown
+            ));
+        }
+
+        baseline.store(self.client, self.stack, &seed.volume).await.map_err(|error| {
+            CliError::Failed(format!("the files were sent, but that was not recorded: {error}"))
+        })
+    }
+}

@@ -1,0 +1,234 @@
+//! Reads and writes the files of a volume through a container that mounts it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File, Metadata};
+use std::io::{self, Read, Seek};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use compose::SeedFile;
+use deploy::Fingerprint;
+use tar::{EntryType, Header, HeaderMode};
+use wire::api::task_spec::Runtime;
+use wire::api::{Mount, Service, Task};
+
+use crate::client::Client;
+use crate::compose::cp::remote::Container;
+use crate::compose::replicas;
+use crate::error::{CliError, Result};
+
+/// A file as the volume has it.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Existing {
+    pub fingerprint: Fingerprint,
+    uid: u64,
+    gid: u64,
+}
+
+/// A file to send, and what it replaces.
+pub(super) struct Outgoing<'a> {
+    pub file: &'a SeedFile,
+    pub replaces: Option<Existing>,
+}
+
+/// The volume on one node.
+pub(super) struct VolumeCopy<'a> {
+    client: &'a Client,
+    service: &'a str,
+    task: Task,
+    /// Where the container mounts the volume.
+    target: PathBuf,
+    /// The targets below that at which the container has something else.
+    covered: Vec<PathBuf>,
+}
+
+fn mounts(service: &Service) -> &[Mount] {
+    let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
+    match task.and_then(|task| task.runtime.as_ref()) {
+        Some(Runtime::Container(container)) => &container.mounts,
+        _ => &[],
+    }
+}
+
+/// Returns the path in the container at which a mount would have the root of a volume.
+fn root_of<'a>(mount: &'a Mount, volume: &str) -> Option<&'a Path> {
+    let subpath = Path::new(mount.volume_options.as_ref().map_or("", |options| &options.subpath));
+    let target = Path::new(&mount.target);
+    if mount.source != volume || mount.readonly || !target.ends_with(subpath) {
+        return None;
+    }
+    target.ancestors().nth(subpath.components().count())
+}
+
+impl<'a> VolumeCopy<'a> {
+    /// Finds a container that writes to the whole volume on each node that has one. It prefers a
+    /// running one, but a service that fails because of its files must be reachable too.
+    pub(super) async fn find_all(
+        client: &'a Client,
+        services: &'a BTreeMap<String, Service>,
+        volume: &str,
+    ) -> Result<Vec<Self>> {
+        let mut found = Vec::new();
+        for (name, service) in services {
+            let is_whole =
+                |mount: &&Mount| root_of(mount, volume) == Some(Path::new(&mount.target));
+            let Some(mount) = mounts(service).iter().find(is_whole) else {
+                continue;
+            };
+
+            let target = Path::new(&mount.target);
+            let covered: Vec<_> = mounts(service)
+                .iter()
+                .filter(|other| root_of(other, volume) != Some(target))
+                .map(|other| PathBuf::from(&other.target))
+                .filter(|other| other.starts_with(target))
+                .collect();
+            let tasks = replicas::of(client, [service]).await?;
+            found.extend(tasks.into_iter().filter(replicas::has_container).map(|task| Self {
+                client,
+                service: name,
+                task,
+                target: target.to_owned(),
+                covered: covered.clone(),
+            }));
+        }
+
+        // A task that has ended may be on a node that the volume has left since.
+        if found.iter().any(|copy| replicas::runs(&copy.task)) {
+            found.retain(|copy| replicas::runs(&copy.task));
+        }
+
+        found.sort_by_key(|copy| (copy.task.node_id.clone(), copy.covered.len()));
+        found.dedup_by(|a, b| a.task.node_id == b.task.node_id);
+        Ok(found)
+    }
+
+    fn container(&self) -> Container<'_> {
+        Container::new(self.client, self.service, &self.task)
+    }
+
+    fn path_of(&self, relative: &Path) -> Result<String> {
+        let path = self.target.join(relative);
+        let invalid = || CliError::Failed(format!("the name {} is not UTF-8", relative.display()));
+        path.to_str().map(str::to_owned).ok_or_else(invalid)
+    }
+
+    /// Whether the container sees a file of the volume, instead of another mount.
+    pub(super) fn reaches(&self, relative: &Path) -> bool {
+        let path = self.target.join(relative);
+        !self.covered.iter().any(|covered| path.starts_with(covered))
+    }
+
+    /// Reads a file or link, or returns `None` if the volume has nothing at its path.
+    pub(super) async fn read(&self, relative: &Path) -> Result<Option<Existing>> {
+        let path = self.path_of(relative)?;
+        let mut archive = tempfile::tempfile()?;
+        let output = tokio::fs::File::from_std(archive.try_clone()?);
+        if !self.container().get_if_exists(&path, output).await? {
+            return Ok(None);
+        }
+
+        archive.rewind()?;
+        let unreadable = |why| CliError::Failed(format!("cannot compare {path}: {why}"));
+        first_entry(archive).map(Some).map_err(unreadable)
+    }
+
+    /// Writes files, and creates the directories that they need.
+    pub(super) async fn write(&self, source: &Path, files: &[Outgoing<'_>]) -> Result<()> {
+        // An entry for an existing directory would change its owner and mode.
+        let parents: BTreeSet<_> = files
+            .iter()
+            .filter(|outgoing| outgoing.replaces.is_none())
+            .flat_map(|outgoing| outgoing.file.relative.ancestors().skip(1))
+            .filter(|parent| !parent.as_os_str().is_empty())
+            .collect();
+        let mut missing = Vec::new();
+        for parent in parents {
+            if self.container().stat(&self.path_of(parent)?).await?.is_none() {
+                missing.push(parent);
+            }
+        }
+
+        let unreadable = |why| CliError::Failed(format!("cannot read {}: {why}", source.display()));
+        let archive = pack(source, &missing, files).map_err(unreadable)?;
+        let target = self.target.to_string_lossy();
+        self.container().put(&target, false, tokio::fs::File::from_std(archive)).await
+    }
+}
+
+fn first_entry(archive: impl Read) -> io::Result<Existing> {
+    let mut archive = tar::Archive::new(archive);
+    let entry = archive.entries()?.next().ok_or(io::ErrorKind::UnexpectedEof)??;
+    let header = entry.header().clone();
+
+    let fingerprint = match header.entry_type() {
+        EntryType::Regular => Fingerprint::of_content(entry, header.mode()?)?,
+        EntryType::Symlink => Fingerprint::of_link(&entry.link_name()?.unwrap_or_default()),
+        _ => return Err(io::Error::other("it is not a file in the volume")),
+    };
+    Ok(Existing { fingerprint, uid: header.uid()?, gid: header.gid()? })
+}
+
+/// Packs the whole archive before any of it is sent, so that an unreadable file changes nothing.
+fn pack(source: &Path, directories: &[&Path], files: &[Outgoing<'_>]) -> io::Result<File> {
+    let mut archive = tar::Builder::new(tempfile::tempfile()?);
+    for directory in directories {
+        let mut header = header_of(&fs::metadata(source.join(directory))?);
+        archive.append_data(&mut header, directory, io::empty())?;
+    }
+
+    for Outgoing { file, replaces } in files {
+        let mut header = header_of(&file.metadata);
+        // The application must still be able to read and write its file.
+        if let Some(existing) = replaces {
+            header.set_uid(existing.uid);
+            header.set_gid(existing.gid);
+        }
+
+        if file.metadata.is_symlink() {
+            archive.append_link(&mut header, &file.relative, fs::read_link(&file.path)?)?;
+            continue;
+        }
+        let mut content = File::open(&file.path)?.take(file.metadata.len());
+        archive.append_data(&mut header, &file.relative, &mut content)?;
+        if content.limit() > 0 {
+            return Err(io::Error::other("a file changed while it was read"));
+        }
+    }
+
+    let mut file = archive.into_inner()?;
+    file.rewind()?;
+    Ok(file)
+}
+
+fn header_of(metadata: &Metadata) -> Header {
+    let mut header = Header::new_gnu();
+    header.set_metadata_in_mode(metadata, HeaderMode::Complete);
+    header.set_mode(metadata.mode() & 0o7777);
+    header
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sent_file_reads_back_as_itself_and_keeps_the_owner_that_it_had() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("file"), "text").unwrap();
+        std::os::unix::fs::symlink("file", dir.path().join("link")).unwrap();
+
+        for name in ["file", "link"] {
+            let path = dir.path().join(name);
+            let metadata = path.symlink_metadata().unwrap();
+            let file = SeedFile { relative: name.into(), path, metadata };
+            let fingerprint = Fingerprint::of_file(&file).unwrap();
+            let replaces = Some(Existing { fingerprint, uid: 33, gid: 34 });
+
+            let archive = pack(dir.path(), &[], &[Outgoing { file: &file, replaces }]).unwrap();
+
+            let read = first_entry(archive).unwrap();
+            assert_eq!((read.fingerprint, read.uid, read.gid), (fingerprint, 33, 34));
+        }
+    }
+}
