@@ -269,6 +269,22 @@ async fn list_problems(client: &Client, args: &ListArgs) -> Result<()> {
     Ok(())
 }
 
+/// The fields of a receiver. The table has the first ones, and the filters only if they are in use.
+const RECEIVER_COLUMNS: &[(&str, &str)] = &[
+    ("Name", "NAME"),
+    ("Origin", "ORIGIN"),
+    ("Delay", "DELAY"),
+    ("Error", "ERROR"),
+    ("Stacks", "STACKS"),
+    ("Severity", "SEVERITY"),
+    ("ID", "ID"),
+    ("Payload", "PAYLOAD"),
+    ("Type", "TYPE"),
+    ("To", "TO"),
+];
+const COLUMNS_WITHOUT_FILTERS: usize = 4;
+const COLUMNS_WITH_FILTERS: usize = 6;
+
 async fn list_webhooks(
     client: &Client,
     args: &ListArgs,
@@ -284,6 +300,11 @@ async fn list_webhooks(
             out::note(&format!("warning: --stack {pattern} of receiver {name} matches no stack"));
         }
     }
+
+    let has_filters = response
+        .webhooks
+        .iter()
+        .any(|webhook| webhook.is_critical_only || !webhook.stacks.is_empty());
 
     let to_row = |webhook: pb::WebhookSummary| {
         let channel = webhook.channel.unwrap_or_default();
@@ -308,18 +329,8 @@ async fn list_webhooks(
             kind.is_none() || kind == webhook.channel.as_ref().map(pb::AlertChannel::kind)
         });
 
-    let listing = Listing {
-        columns: &[("Name", "NAME"), ("Origin", "ORIGIN"), ("Delay", "DELAY"), ("Error", "ERROR")],
-        extra: &[
-            ("ID", "ID"),
-            ("Payload", "PAYLOAD"),
-            ("Type", "TYPE"),
-            ("To", "TO"),
-            ("Stacks", "STACKS"),
-            ("Severity", "SEVERITY"),
-        ],
-        table: None,
-        rows: webhooks.map(to_row).collect(),
-    };
+    let shown = if has_filters { COLUMNS_WITH_FILTERS } else { COLUMNS_WITHOUT_FILTERS };
+    let (columns, extra) = RECEIVER_COLUMNS.split_at(shown);
+    let listing = Listing { columns, extra, table: None, rows: webhooks.map(to_row).collect() };
     out::list(&listing, args)
 }

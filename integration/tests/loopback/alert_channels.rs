@@ -114,7 +114,8 @@ fn a_mail_server_that_is_down_or_hangs_is_reported_and_no_mail_is_lost() -> Resu
     python.args(["-c", MAIL_SERVER, &address.port().to_string()]).current_dir(cluster.dir());
     let _server = ChildGuard(python.stdout(File::create(&mailbox)?).spawn()?);
     let mails = cluster.wait("both mails", SLOW, |_| {
-        Ok(Some(fs::read_to_string(&mailbox)?).filter(|text| text.contains("Resolved: replicas")))
+        Ok(Some(fs::read_to_string(&mailbox)?)
+            .filter(|text| text.contains("Resolved: service web")))
     })?;
     assert_has(&mails, "['a@shop.test', 'b@shop.test'] swarmd: CRITICAL: service web runs 0 of 1");
 
@@ -142,7 +143,7 @@ fn without_a_quorum_the_survivor_posts_and_the_heartbeat_stops() -> Result<()> {
 
     cluster.resume(leader)?;
     inbox.wait_resolved(&cluster, "no-quorum")?;
-    assert_eq!(inbox.matching("sees it, the cluster has no quorum").len(), 1);
+    assert_eq!(inbox.matching("\"key\":\"no-quorum").len(), 1);
     cluster.wait("heartbeats", SLOW, |_| {
         Ok((inbox.matching("GET /ping").len() > heartbeats + 1).then_some(()))
     })

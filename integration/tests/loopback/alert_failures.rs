@@ -53,7 +53,7 @@ fn every_failure_of_a_job_is_delivered_and_resolved_only_by_a_success() -> Resul
     cluster.resume(0)?;
     ctl(&cluster, "service update -d --container-label-add=sim.exit-code=0 exits")?.ok()?;
     inbox.wait_resolved(&cluster, "job-failed service exits")?;
-    assert_eq!(inbox.matching("Resolved: job-failed").len(), 1);
+    assert_eq!(inbox.count_resolved("job-failed"), 1);
     Ok(())
 }
 

@@ -66,8 +66,25 @@ impl Inbox {
         self.wait(cluster, &format!("\"key\":\"{key}"))
     }
 
+    /// Counts the reports in which a problem whose key begins with `key` has ended.
+    pub(crate) fn count_resolved(&self, key: &str) -> usize {
+        let has_key = |request: &&String| {
+            let list =
+                request.split("\"resolved\":[").nth(1).and_then(|rest| rest.split(']').next());
+            list.is_some_and(|list| list.contains(&format!("\"{key}")))
+        };
+        self.matching("").iter().filter(has_key).count()
+    }
+
     pub(crate) fn wait_resolved(&self, cluster: &Cluster, key: &str) -> Result<()> {
-        self.wait(cluster, &format!("Resolved: {key}")).map(drop)
+        cluster.wait(&format!("the end of {key}"), SLOW, |_| {
+            ensure!(
+                self.count_resolved(key) > 0,
+                "the last request was {:?}",
+                self.matching("").pop()
+            );
+            Ok(Some(()))
+        })
     }
 }
 

@@ -23,6 +23,7 @@ fn a_muted_problem_is_listed_and_is_delivered_only_after_the_mute() -> Result<()
     })?;
 
     assert_has(ctl(&cluster, "alert mute --for=0 replicas-missing web")?.refused(1)?, "7 days");
+    assert_has(ctl(&cluster, "alert mute replicas-missing web")?.refused(2)?, "--for");
     let typo = "alert webhook add --stack=shpo chat http://127.0.0.1:9/";
     assert_has(ctl(&cluster, typo)?.refused(1)?, "no stack matches");
     ctl(&cluster, "alert mute --for=1h replicas-missing web")?.ok()?;
@@ -33,5 +34,13 @@ fn a_muted_problem_is_listed_and_is_delivered_only_after_the_mute() -> Result<()
     assert!(inbox.matching("service web").is_empty());
 
     ctl(&cluster, "alert unmute replicas-missing web")?.ok()?;
-    inbox.wait_open(&cluster, "replicas-missing service web").map(drop)
+    inbox.wait_open(&cluster, "replicas-missing service web")?;
+
+    assert!(!ctl(&cluster, "alert webhook ls")?.ok()?.contains("SEVERITY"));
+    let pager = format!("alert webhook add --severity=critical pager {}", inbox.url);
+    ctl(&cluster, &pager)?.ok()?;
+    let listed = ctl(&cluster, "alert webhook ls")?.ok()?;
+    assert_has(&listed, "STACKS");
+    assert_has(&listed, "critical");
+    Ok(())
 }

@@ -1,7 +1,5 @@
 //! Deletes a volume through the Docker Engine of its node.
 
-use std::fmt::Write;
-
 use manager_client::node_engine::{request, send};
 use serde_json::{Value, json};
 use tonic::{Response, Status};
@@ -45,7 +43,10 @@ pub(super) async fn remove_ended_tasks(
 ) -> Result<Response<()>, Status> {
     let filters = json!({"volume": [name], "status": ["created", "exited", "dead"]});
     let mut list = request(&at.node_id, "GET", "containers/json");
-    list.query = format!("all=1&filters={}", percent_encoded(&filters.to_string()));
+    list.query = form_urlencoded::Serializer::new(String::new())
+        .append_pair("all", "1")
+        .append_pair("filters", &filters.to_string())
+        .finish();
     let listed = send(client, list, None).await?.into_inner().json();
     for id in task_containers(&listed) {
         // Without `force` and `v`, the engine keeps a running container and anonymous volumes.
@@ -63,13 +64,6 @@ fn task_containers(listed: &Value) -> Vec<&str> {
     };
     let tasks = listed.as_array().into_iter().flatten().filter(has_service);
     tasks.filter_map(|one| one["Id"].as_str()).collect()
-}
-
-fn percent_encoded(text: &str) -> String {
-    text.bytes().fold(String::new(), |mut encoded, byte| {
-        let _infallible = write!(encoded, "%{byte:02X}");
-        encoded
-    })
 }
 
 #[cfg(test)]

@@ -3,11 +3,11 @@
 //! The indexes of the task table cost a lookup for each task, which makes them several times slower
 //! than this when every service is asked for.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::State;
 use control::service::TaskCounts;
-use types::{NodeId, Service, ServiceId, Task};
+use types::{NodeId, Service, ServiceId, SlotKey, Task, TaskState};
 
 /// The tasks of one service.
 pub(crate) struct ServiceTasks<'a> {
@@ -15,6 +15,8 @@ pub(crate) struct ServiceTasks<'a> {
     pub(crate) counts: TaskCounts,
     /// The failed tasks that are still on record.
     pub(crate) failed: Vec<&'a Task>,
+    /// The slots with a task that is still starting or has finished. A job has none.
+    pub(crate) starting_or_finished: BTreeSet<SlotKey>,
 }
 
 /// The active tasks of one node, and what they reserve.
@@ -55,13 +57,23 @@ impl<'a> Census<'a> {
 
 impl<'a> ServiceTasks<'a> {
     pub(crate) fn new(service: &'a Service) -> Self {
-        Self { service, counts: TaskCounts::without_tasks(service), failed: Vec::new() }
+        Self {
+            service,
+            counts: TaskCounts::without_tasks(service),
+            failed: Vec::new(),
+            starting_or_finished: BTreeSet::new(),
+        }
     }
 
     fn add(&mut self, state: &State, task: &'a Task) {
         self.counts.add(state, self.service, task);
         if task.status.has_failed() {
             self.failed.push(task);
+        }
+
+        let is_starting = task.is_runnable() && task.status.state < TaskState::Running;
+        if (is_starting || task.status.has_finished()) && !self.service.spec.mode.is_job() {
+            self.starting_or_finished.insert(SlotKey::of(task));
         }
     }
 }

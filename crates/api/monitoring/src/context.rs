@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use cluster_state::State;
 use ingress_routes::rule::hide_keys;
 use types::message::WAITS_FOR_SERVICE;
-use types::{Service, Task, TaskReason};
+use types::{Service, Task, TaskReason, TaskState};
+use volume_claims::upgrades::is_first_start;
 use wire::swarm::v1::Problem;
 
 use super::history::stack_of;
@@ -92,9 +93,33 @@ fn cause(state: &State, problem: &Problem) -> Option<String> {
 
 fn cause_in_service(state: &State, name: &str) -> Option<String> {
     let service = state.services().by_name(name).next()?;
-    let tasks = state.tasks().of_service(service.id);
-    let explained = tasks.filter_map(|task| Some((task.meta.created_at, explain(state, task)?)));
-    explained.max().map(|(_, cause)| cause)
+    let tasks = || state.tasks().of_service(service.id);
+    let starting = tasks()
+        .filter(|task| task.is_runnable() && task.is_active())
+        .filter(|task| task.status.state < TaskState::Running)
+        .max_by_key(|task| task.meta.created_at);
+
+    // The failures of other versions say nothing about a task that does not get through its start.
+    let explained = tasks()
+        .filter(|task| starting.is_none_or(|new| task.is_active() || new.spec() == task.spec()))
+        .filter_map(|task| Some((task.meta.created_at, explain(state, task)?)));
+    explained
+        .max()
+        .map(|(_, cause)| cause)
+        .or_else(|| starting.and_then(|task| describe_start(state, service, task)))
+}
+
+/// Says what a task waits for that has a node, and has not failed.
+fn describe_start(state: &State, service: &Service, task: &Task) -> Option<String> {
+    let awaited = match task.status.state {
+        TaskState::Assigned => "the node to accept it",
+        TaskState::Accepted | TaskState::Preparing => "its image, volumes or secrets",
+        TaskState::Ready => "an earlier task to stop",
+        _ if !task.status.err.is_empty() => "its volumes or networks",
+        _ if is_first_start(state, service) => "the first start of its new image on its data",
+        _ => "its first health check to pass",
+    };
+    Some(format!("a task on node {} is waiting for {awaited}", state.node_name(task.node_id?)))
 }
 
 /// Says why a task does not run. The error of a task that has started may quote its output.
@@ -149,14 +174,10 @@ fn link(state: &State, problem: &Problem) -> Option<String> {
         port => format!("https://{host}:{port}"),
     };
 
-    let encode = |byte: u8| match byte {
-        b'-' | b'_' | b'.' => char::from(byte).to_string(),
-        _ if byte.is_ascii_alphanumeric() => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
     Some(match problem.object_kind.as_str() {
         kind @ ("service" | "node" | "volume" | "stack") => {
-            let id: String = problem.object_name.bytes().map(encode).collect();
+            let id: String =
+                form_urlencoded::byte_serialize(problem.object_name.as_bytes()).collect();
             format!("{origin}/{kind}?id={id}")
         }
         "backup" => format!("{origin}/volumes"),
@@ -168,7 +189,7 @@ fn link(state: &State, problem: &Problem) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use types::message::UNHEALTHY;
-    use types::{ServiceSpec, TaskId, TaskState};
+    use types::{ServiceSpec, TaskId};
 
     use super::*;
 

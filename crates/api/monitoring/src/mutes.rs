@@ -9,7 +9,7 @@ use types::webhook::Mute;
 use types::{Cluster, Timestamp};
 use wire::swarm::v1::{MuteProblemRequest, Problem};
 
-use super::problem::key;
+use super::problem::{Key, key};
 
 type Result<T> = std::result::Result<T, ControlError>;
 
@@ -47,7 +47,7 @@ pub fn mute(
     }
 
     let name = &request.problem;
-    let Some(problem) = open.iter().find(|problem| is_named(&key(problem), name)) else {
+    let Some(problem) = open.iter().find(|problem| Key::of(problem).is_named(name)) else {
         return Err(ControlError::Argument(format!(
             "no open problem is named {name:?}; give its kind and object, as in \"node-down n1\""
         )));
@@ -67,22 +67,14 @@ pub fn mute(
 /// Ends a mute, and returns the key of its problem.
 pub fn unmute(draft: &mut Draft, name: &str, now: Timestamp) -> Result<String> {
     let mut mutes: Vec<_> = active(draft.state(), now).cloned().collect();
-    let Some(at) = mutes.iter().position(|mute| is_named(&mute.key, name)) else {
+    let is_named = |mute: &Mute| Key::parse(&mute.key).is_some_and(|key| key.is_named(name));
+    let Some(at) = mutes.iter().position(is_named) else {
         return Err(ControlError::Argument(format!("no muted problem is named {name:?}")));
     };
 
     let ended = mutes.remove(at);
     store(draft, mutes)?;
     Ok(ended.key)
-}
-
-/// Whether `name` is this key, with or without the kind of its object.
-fn is_named(key: &str, name: &str) -> bool {
-    let mut words: Vec<_> = key.splitn(3, ' ').collect();
-    if words.len() == 3 {
-        words.remove(1);
-    }
-    [key, words.join(" ").as_str()].iter().any(|form| form.trim() == name.trim())
 }
 
 fn store(draft: &mut Draft, mutes: Vec<Mute>) -> Result<()> {

@@ -20,7 +20,7 @@ use types::Timestamp;
 use types::webhook::Webhook;
 use wire::swarm::v1::Problem;
 
-use super::problem::key;
+use super::problem::{Key, key};
 
 /// The most problems in a response or a report.
 pub const PROBLEMS_MAX: usize = 1_000;
@@ -50,12 +50,14 @@ pub struct Report {
     pub after: BTreeSet<String>,
     /// The problems of `after` whose details are known, the critical ones first.
     pub open: Vec<Problem>,
+    /// What the receiver was told about the problems that have ended, by key, if that is known.
+    told: BTreeMap<String, String>,
 }
 
 impl Report {
     /// Returns a report in which all problems are new.
     pub fn of_all(open: Vec<Problem>) -> Self {
-        Self { before: BTreeSet::new(), after: open.iter().map(key).collect(), open }
+        Self { after: open.iter().map(key).collect(), open, ..Self::default() }
     }
 
     /// Whether the receiver does not know a problem yet.
@@ -66,6 +68,15 @@ impl Report {
     /// Returns the keys of the problems that have ended.
     pub fn resolved(&self) -> impl Iterator<Item = &String> {
         self.before.difference(&self.after)
+    }
+
+    /// Describes each problem that has ended, if possible in the words that announced it.
+    pub fn resolved_messages(&self) -> impl Iterator<Item = String> {
+        self.resolved().map(|key| match (self.told.get(key), Key::parse(key)) {
+            (Some(message), _) => message.clone(),
+            (None, Some(key)) => key.describe(),
+            (None, None) => key.clone(),
+        })
     }
 }
 
@@ -81,6 +92,8 @@ pub struct Notifier {
     has_reported_no_quorum: bool,
     /// For each problem that the receiver knows, whether it knows it as critical.
     known_as_critical: BTreeMap<String, bool>,
+    /// The message of each problem that the receiver knows.
+    messages: BTreeMap<String, String>,
 }
 
 impl Notifier {
@@ -107,6 +120,7 @@ impl Notifier {
         };
         current.extend(self.undelivered.keys().cloned());
 
+        self.remember_messages(&before, problems);
         let worsened = self.worsened(&before, role, problems);
         let differing = &(&before ^ &current) | &worsened;
         let changed = self.lasting_differences(differing, webhook.delay, now);
@@ -117,7 +131,11 @@ impl Notifier {
         // A warning that has become critical is reported like a new problem.
         let before = &before - &(&worsened & &changed);
         let after = &before ^ &changed;
-        let report = Report { open: self.details(&after, problems), before, after };
+        let told = before
+            .difference(&after)
+            .filter_map(|key| Some((key.clone(), self.messages.get(key)?.clone())))
+            .collect();
+        let report = Report { open: self.details(&after, problems), before, after, told };
         for problem in problems.iter().filter(|problem| changed.contains(&key(problem))) {
             if report.is_new(problem) && self.undelivered.len() < PROBLEMS_MAX {
                 self.undelivered.insert(key(problem), problem.clone());
@@ -128,8 +146,12 @@ impl Notifier {
 
     /// Notes that the receiver has accepted a report that was due in this role.
     pub fn delivered(&mut self, report: Report, role: Role) {
-        let new = report.open.iter().filter(|problem| report.is_new(problem));
-        self.known_as_critical.extend(new.map(|problem| (key(problem), problem.critical)));
+        for problem in report.open.iter().filter(|problem| report.is_new(problem)) {
+            let key = key(problem);
+            let announced = self.undelivered.get(&key).unwrap_or(problem);
+            self.messages.insert(key.clone(), announced.message.clone());
+            self.known_as_critical.insert(key, problem.critical);
+        }
 
         let Report { before, mut after, .. } = report;
         self.undelivered.clear();
@@ -142,6 +164,17 @@ impl Notifier {
     /// Returns the keys that the leader has yet to store as [`Webhook::reported`].
     pub fn unrecorded(&self) -> Option<&BTreeSet<String>> {
         self.unrecorded.as_ref()
+    }
+
+    /// A new leader assumes that the receiver was told the present messages.
+    fn remember_messages(&mut self, known: &BTreeSet<String>, problems: &[Problem]) {
+        self.messages.retain(|key, _| known.contains(key));
+        for problem in problems {
+            let key = key(problem);
+            if known.contains(&key) {
+                self.messages.entry(key).or_insert_with(|| problem.message.clone());
+            }
+        }
     }
 
     /// Returns the keys of the critical problems that the receiver knows as warnings. A new leader
@@ -250,6 +283,27 @@ mod tests {
             }
             text
         }
+    }
+
+    #[test]
+    fn a_recovery_repeats_the_message_or_else_names_the_problem_in_words() {
+        let Manager { mut webhook, mut notifier, .. } = Manager::with_delay(0);
+        let failed =
+            problem("backup-failed", true, ("backup", "nas/data"), "the backup has failed");
+        let recovery = |notifier: &mut Notifier, webhook: &Webhook| {
+            let report = notifier.due(webhook, Leader, &[], Timestamp::from_secs(1)).unwrap();
+            report.resolved_messages().collect::<Vec<_>>()
+        };
+
+        let report = notifier.due(&webhook, Leader, &[failed], Timestamp::ZERO).unwrap();
+        webhook.reported.clone_from(&report.after);
+        notifier.delivered(report, Leader);
+
+        assert_eq!(recovery(&mut notifier, &webhook), ["the backup has failed"]);
+        assert_eq!(
+            recovery(&mut Notifier::default(), &webhook),
+            ["the problem backup-failed of backup nas/data"]
+        );
     }
 
     #[test]

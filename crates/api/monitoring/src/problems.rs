@@ -50,10 +50,11 @@ impl Managers {
 /// All problems, the critical ones first. None quotes a task's output.
 /// [`access::Principal::may_see_problem`] decides who sees which.
 pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> {
+    let census = Census::of(state);
     let mut problems = of_managers(state, managers);
     problems.extend(managers.observed.iter().cloned());
     problems.extend(of_nodes(state));
-    problems.extend(super::sick_nodes::problems(state, now));
+    problems.extend(super::sick_nodes::problems(state, &census, now));
     problems.extend(of_encryption(state));
     problems.retain(|problem| !reboots::is_expected(state, problem));
     problems.extend(reboots::problems(state, now));
@@ -62,7 +63,7 @@ pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> 
     problems.extend(of_disks(state));
     problems.extend(super::credentials::problems(state, now));
     problems.extend(super::deploys::problems(state, now));
-    for tasks in Census::of(state).services.values() {
+    for tasks in census.services.values() {
         problems.extend(of_service(state, tasks, now));
         problems.extend(super::jobs::problem_of(state, tasks.service, now));
     }
@@ -210,7 +211,7 @@ fn of_service(state: &State, tasks: &ServiceTasks<'_>, now: Timestamp) -> Vec<Pr
     let TaskCounts { desired, running, .. } = tasks.counts;
     if !service.spec.mode.is_job()
         && running < desired
-        && running + shortfall::expected(state, service, now) < desired
+        && running + shortfall::expected(state, tasks, now) < desired
     {
         add("replicas-missing", running == 0, format!("runs {running} of {desired} tasks"));
     }

@@ -4,7 +4,7 @@
 //! change and the new task is on its way. A slot that a failure has emptied never is. See
 //! `design/decisions/0500-report-what-needs-action.md`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_state::State;
@@ -12,6 +12,8 @@ use types::options::{Dependency, DependencyCondition};
 use types::service::UpdateState;
 use types::task::RestartCondition;
 use types::{Service, ServiceId, SlotKey, Task, TaskReason, TaskState, Timestamp};
+
+use super::census::ServiceTasks;
 
 /// The longest time for one step of a start, such as the pull or the first health check.
 const STEP_TIME_MAX: Duration = Duration::from_secs(10 * 60);
@@ -23,19 +25,29 @@ const DEPENDENCY_TIME_MAX: Duration = Duration::from_secs(30 * 60);
 const REACTION_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Counts the slots of a service that are expected to lack a running task.
-pub(super) fn expected(state: &State, service: &Service, now: Timestamp) -> u64 {
-    let mut slots = BTreeMap::<SlotKey, Vec<&Task>>::new();
-    for task in state.tasks().of_service(service.id) {
-        if task.desired_state != TaskState::Remove {
-            slots.entry(SlotKey::of(task)).or_default().push(task);
-        }
+pub(super) fn expected(state: &State, census: &ServiceTasks<'_>, now: Timestamp) -> u64 {
+    let service = census.service;
+
+    // No other slot can have an expected gap.
+    let mut candidates = census.starting_or_finished.clone();
+    for node in state.nodes().iter().filter(|node| reboots::is_rebooting(state, node.id)) {
+        let tasks = state.tasks().of_service_on_node(service.id, node.id);
+        candidates.extend(tasks.into_iter().map(|task| SlotKey::of(task)));
     }
 
     let mut count = 0;
-    for mut tasks in slots.into_values() {
+    for key in candidates {
+        let mut tasks: Vec<&Task> = orchestrator::records(state, service.id, key)
+            .into_iter()
+            .map(|task| &**task)
+            .filter(|task| SlotKey::of(task) == key && task.desired_state != TaskState::Remove)
+            .collect();
         tasks.sort_by_key(|task| std::cmp::Reverse(task.meta.created_at));
-        let slot = Slot { state, service, newest: tasks[0], older: &tasks[1..] };
-        count += u64::from(slot.is_counted_as_missing() && slot.is_expected(now));
+
+        if let [newest, older @ ..] = &tasks[..] {
+            let slot = Slot { state, service, newest, older };
+            count += u64::from(slot.is_counted_as_missing() && slot.is_expected(now));
+        }
     }
     count
 }

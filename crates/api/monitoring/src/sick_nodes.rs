@@ -8,13 +8,14 @@ use types::naming::task_name;
 use types::{NodeId, Task, Timestamp};
 use wire::swarm::v1::Problem;
 
+use super::census::Census;
 use super::problem::problem;
 use super::problems::DOCTOR;
 
 /// How long it is reported that a node ran out of memory.
 const OUT_OF_MEMORY_TIME: Duration = Duration::from_secs(60 * 60);
 
-pub(super) fn problems(state: &State, now: Timestamp) -> Vec<Problem> {
+pub(super) fn problems(state: &State, census: &Census<'_>, now: Timestamp) -> Vec<Problem> {
     let mut problems = Vec::new();
 
     for node in state.nodes().iter() {
@@ -25,7 +26,7 @@ pub(super) fn problems(state: &State, now: Timestamp) -> Vec<Problem> {
         }
     }
 
-    for (node, task) in latest_memory_kills(state, now) {
+    for (node, task) in latest_memory_kills(census, now) {
         let name = state.node_name(node);
         let service = &task.service_annotations().name;
         let text = format!(
@@ -40,13 +41,14 @@ pub(super) fn problems(state: &State, now: Timestamp) -> Vec<Problem> {
 
 /// Returns the last task that each node has recently lost for lack of memory. The kernel kills the
 /// process that uses the most, so that task is the likely cause.
-fn latest_memory_kills(state: &State, now: Timestamp) -> BTreeMap<NodeId, &Task> {
-    let mut killed: Vec<&Task> = Vec::new();
-    for task in state.tasks().iter().filter(|task| task.status.has_exhausted_node_memory()) {
-        if task.service_id.is_some() && now.since(task.meta.updated_at) < OUT_OF_MEMORY_TIME {
-            killed.push(task);
-        }
-    }
+fn latest_memory_kills<'a>(census: &Census<'a>, now: Timestamp) -> BTreeMap<NodeId, &'a Task> {
+    let mut killed: Vec<&Task> = census
+        .services
+        .values()
+        .flat_map(|tasks| tasks.failed.iter().copied())
+        .filter(|task| task.status.has_exhausted_node_memory())
+        .filter(|task| now.since(task.meta.updated_at) < OUT_OF_MEMORY_TIME)
+        .collect();
 
     killed.sort_by_key(|task| task.meta.updated_at);
     killed.into_iter().filter_map(|task| Some((task.node_id?, task))).collect()
@@ -70,7 +72,7 @@ mod tests {
             node.outages.flapping_since = Some(Timestamp::from_secs(1));
 
             let state = test_state::state_with(Timestamp::ZERO, [cluster.into(), node.into()]);
-            let found = problems(&state, Timestamp::ZERO);
+            let found = problems(&state, &Census::of(&state), Timestamp::ZERO);
             found.into_iter().map(|problem| problem.kind).collect::<Vec<_>>()
         };
 

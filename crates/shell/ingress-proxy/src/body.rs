@@ -14,6 +14,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
 use tokio::time::{Sleep, sleep, timeout};
 
+use crate::abandonment::Upload;
 use crate::activity::ActiveRequest;
 use crate::error_page::OwnError;
 use crate::limits::{REPLAY_BYTES_MAX, STALL_TIMEOUT};
@@ -140,6 +141,7 @@ pub(crate) enum Payload {
         size: Option<u64>,
         may_pause: bool,
         limit: Option<Arc<BodyLimit>>,
+        upload: Arc<Upload>,
     },
 }
 
@@ -154,6 +156,15 @@ impl Payload {
             unread: Arc::new(Mutex::new(Some(body))),
             may_pause,
             limit,
+            upload: Upload::begin(),
+        }
+    }
+
+    /// Returns the progress of a streamed body.
+    pub(crate) fn upload(&self) -> Option<Arc<Upload>> {
+        match self {
+            Self::Whole(_) => None,
+            Self::Stream { upload, .. } => Some(upload.clone()),
         }
     }
 
@@ -186,12 +197,13 @@ impl Payload {
     pub(crate) fn body(&self) -> Body {
         match self {
             Self::Whole(bytes) => whole(bytes.clone()),
-            Self::Stream { unread, size, may_pause, limit } => Body::new(Streamed {
+            Self::Stream { unread, size, may_pause, limit, upload } => Body::new(Streamed {
                 unread: unread.clone(),
                 taken: None,
                 size: *size,
                 may_pause: *may_pause,
                 limit: limit.clone(),
+                upload: upload.clone(),
                 stall: None,
             }),
         }
@@ -205,6 +217,7 @@ struct Streamed {
     size: Option<u64>,
     may_pause: bool,
     limit: Option<Arc<BodyLimit>>,
+    upload: Arc<Upload>,
     stall: Option<Pin<Box<Sleep>>>,
 }
 
@@ -223,7 +236,10 @@ impl HttpBody for Streamed {
         let Some(body) = &mut this.taken else {
             return Poll::Ready(Some(Err(io::Error::other("another attempt has the body"))));
         };
-        match poll_nonempty_frame(body, cx) {
+        let polled = poll_nonempty_frame(body, cx);
+        this.upload.record_read(matches!(polled, Poll::Ready(None | Some(Ok(_)))));
+
+        match polled {
             Poll::Ready(frame) => {
                 this.stall = None;
                 if let (Some(Ok(frame)), Some(limit)) = (&frame, &this.limit) {

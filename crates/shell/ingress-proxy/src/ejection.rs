@@ -173,6 +173,7 @@ mod tests {
             cookie: String::new(),
         };
         let pool = Pool {
+            server_load: Arc::default(),
             endpoints: vec![endpoint("a"), endpoint("b")],
             detector: Arc::default(),
             waiting: Arc::new(Semaphore::new(1)),

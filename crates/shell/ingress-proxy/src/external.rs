@@ -12,9 +12,10 @@ use ingress_routes::server_url::{ClusterPorts, Url, is_link_local};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::net::{TcpStream, lookup_host};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 
+use crate::abandonment::Watch;
 use crate::body::{Body, plain};
 use crate::forward::{Exchange, head_for};
 use crate::limits::{CONNECT_TIMEOUT, WAIT_TIMEOUT};
@@ -43,7 +44,18 @@ pub(crate) async fn forward(
     exchange: &mut Exchange,
     record: &mut RequestRecord<'_>,
 ) -> Response<Body> {
-    send(server, cluster, route, exchange).await.unwrap_or_else(|cause| {
+    let (settings, pool) = route;
+    let must_answer = !settings.owner.has_long_polls;
+    let watch = must_answer.then_some(&mut record.unserved).map(|verdict| {
+        Watch::begin(&pool.server_load, Instant::now(), exchange.payload.upload(), verdict)
+    });
+    let outcome = send(server, cluster, route, exchange).await;
+    watch.into_iter().for_each(Watch::end);
+
+    if let Ok(response) = &outcome {
+        pool.server_load.record_response(response.status().is_server_error());
+    }
+    outcome.unwrap_or_else(|cause| {
         record.cause = Some(cause);
         plain(StatusCode::BAD_GATEWAY, "the server did not answer\n")
     })

@@ -251,11 +251,10 @@ async fn try_once(
     record.set_task(&endpoint.task);
     record.unserved = None;
 
-    // A task may be waiting for the rest of a streamed body, which is up to the client.
-    let must_answer = !route.owner.has_long_polls && matches!(exchange.payload, Payload::Whole(_));
-    let watch = must_answer
-        .then_some(&mut record.unserved)
-        .map(|verdict| Watch::begin(&endpoint.load, open.since, verdict));
+    let must_answer = !route.owner.has_long_polls;
+    let watch = must_answer.then_some(&mut record.unserved).map(|verdict| {
+        Watch::begin(&endpoint.load, open.since, exchange.payload.upload(), verdict)
+    });
     let outcome = attempt(proxy, route, endpoint, open, exchange).await;
     watch.into_iter().for_each(Watch::end);
 

@@ -128,7 +128,15 @@ impl Drop for RequestRecord<'_> {
         let unserved = self.unserved.filter(|_| self.status == STATUS_ABANDONED);
         let failure = unserved.and_then(|unserved| unserved.failure(self.since + wait));
         let cause = failure.or(self.cause);
-        meter.record_response(failure.map_or(self.status, |_| STATUS_UNSERVED), wait, cause);
+        let counted_status = if failure.is_some() {
+            STATUS_UNSERVED
+        } else if cause == Some(Cause::RequestBody) {
+            // Any visitor can cancel an upload, which must not make the route look broken.
+            STATUS_ABANDONED
+        } else {
+            self.status
+        };
+        meter.record_response(counted_status, wait, cause);
 
         let Some(fields) = &self.fields else { return };
         let line = Line {

@@ -72,6 +72,8 @@ pub(crate) struct Pool {
     pub(crate) detector: Arc<Mutex<Detector>>,
     /// Limits the number of requests that wait for a task.
     pub(crate) waiting: Arc<Semaphore>,
+    /// Counts the responses of the server of a route with a URL.
+    pub(crate) server_load: Arc<Load>,
     pub(crate) meter: Arc<Meter>,
     /// `None` for a route without middleware.
     pub(crate) chain: Option<Arc<Chain>>,
@@ -385,6 +387,7 @@ impl PoolBuilder<'_> {
         Pool {
             endpoints,
             detector,
+            server_load: before.map(|(_, pool)| pool.server_load.clone()).unwrap_or_default(),
             meter: Meter::new(route.address(), route.owner.clone(), meter),
             waiting: waiting.unwrap_or_else(|| Arc::new(Semaphore::new(WAITING_MAX))),
             chain: same.map_or_else(|| Chain::of(route), |(_, pool)| pool.chain.clone()),

@@ -1,6 +1,7 @@
 //! An ordinary week in simulated time, in which a receiver with the defaults gets no alert.
 
 use leadership::member::Member as RaftMember;
+use monitoring::context::Context;
 use monitoring::notifier::{Notifier, Report, Role};
 use monitoring::problems::Managers;
 use test_cluster::Timing;
@@ -163,4 +164,25 @@ fn an_ordinary_week_sends_no_alert_and_a_crash_after_it_does() {
 
     week.shop.0.agents.set_behaviour("db:1", Behaviour::Crashes);
     assert!(week.first_alert(20 * MINUTE).is_some());
+}
+
+#[test]
+fn a_start_that_hangs_is_reported_with_what_it_waits_for() {
+    for is_first_deploy in [true, false] {
+        let mut week = Week::new();
+        week.shop.0.agents.set_behaviour("slow", Behaviour::Slow);
+        if !is_first_deploy {
+            week.shop.deploy(&[spec("web", "app:1")]);
+        }
+        week.shop.start(&[spec("web", "slow")]);
+
+        // An update keeps its old task during the pull, so the service lacks nothing.
+        let (kind, limit) =
+            if is_first_deploy { ("replicas-missing", 13) } else { ("update-stuck", 33) };
+        let report = week.first_alert(limit * MINUTE).unwrap();
+        assert_eq!(report.open[0].kind, kind);
+
+        let cause = Context::of(&week.shop.0.state, &report.open[0]).cause.unwrap();
+        assert!(cause.ends_with("is waiting for its image, volumes or secrets"), "{cause}");
+    }
 }

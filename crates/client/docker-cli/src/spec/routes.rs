@@ -1,8 +1,8 @@
 //! The routes of a service.
 
-pub use docker_json::order::starts_first_by_default;
 use std::collections::BTreeMap;
 
+pub use docker_json::order::starts_first_by_default;
 use types::route::Route;
 use wire::api::ServiceSpec;
 

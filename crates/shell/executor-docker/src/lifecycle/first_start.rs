@@ -103,8 +103,8 @@ impl Lifecycle {
         )))
     }
 
-    /// Applies an enforced deadline to a task whose health check has no verdict yet, and returns how
-    /// long to wait before the next look. The deadline includes only a start period from the spec.
+    /// Applies an enforced deadline to a task whose health check has no verdict yet. Returns the
+    /// pause before the next look. The deadline includes only a start period from the spec.
     pub(super) async fn handle_pending_check(
         &self,
         run: &TaskRun,

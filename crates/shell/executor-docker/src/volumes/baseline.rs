@@ -1,8 +1,8 @@
 //! Remembers the files of some directories, to tell later whether one was changed or removed.
 //!
-//! Times alone could not tell that: a file that is deleted, or replaced by a rename, leaves the same
-//! trace as a new upload. Owners and permissions do not count, because many images set them at
-//! every start.
+//! Times alone could not tell that: a file that is deleted, or replaced by a rename, leaves the
+//! same trace as a new upload. Owners and permissions do not count, because many images set them
+//! at every start.
 
 use std::collections::HashSet;
 use std::fs::{self, Metadata};

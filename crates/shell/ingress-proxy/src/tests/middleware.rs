@@ -23,7 +23,7 @@ fn options(keys: &str) -> RouteOptions {
 }
 
 impl Pair {
-    async fn with(keys: &str) -> Self {
+    pub(super) async fn with(keys: &str) -> Self {
         let mut pair = Self::new().await;
         pair.set(keys);
         pair

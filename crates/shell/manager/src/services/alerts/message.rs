@@ -65,7 +65,7 @@ impl<'a> Message<'a> {
     }
 
     fn resolutions(&self) -> impl Iterator<Item = String> {
-        self.report.resolved().map(|key| format!("Resolved: {}", one_line(key)))
+        self.report.resolved_messages().map(|message| format!("Resolved: {}", one_line(&message)))
     }
 
     pub(super) fn subject(&self) -> String {

@@ -29,7 +29,7 @@ fn to_gauge_value(value: u64) -> usize {
 /// Appends a manager's alerting metrics.
 pub(super) fn render(out: &mut String, state: &State, alerts: &Alerts) {
     render_quorum(out, alerts);
-    render_problems(out, alerts);
+    render_problems(out, state, alerts);
     render_services(out, state);
     render_certificates(out, state);
     render_counters(out, alerts);
@@ -47,10 +47,18 @@ fn render_quorum(out: &mut String, alerts: &Alerts) {
     single_gauge(out, "swarm_manager_voters", "Managers that vote.", voters.count());
 }
 
-fn render_problems(out: &mut String, alerts: &Alerts) {
+fn render_problems(out: &mut String, state: &State, alerts: &Alerts) {
     let problems = alerts.problems();
     let series = problems.iter().take(SERIES_MAX).map(|problem| (problem_labels(problem), 1));
     gauge(out, "swarm_problem", "1 for each problem of the cluster.", distinct(series));
+
+    let now = manager::clock::now();
+    let muted = problems.iter().take(SERIES_MAX).filter_map(|problem| {
+        let remaining = monitoring::mutes::remaining(state, problem, now)?;
+        Some((problem_labels(problem), to_gauge_value(remaining.as_secs())))
+    });
+    let help = "Seconds for which a problem stays muted.";
+    gauge(out, "swarm_problem_muted_seconds", help, distinct(muted));
 }
 
 /// Scrapes need no login, so they learn no name that a viewer may not see. The series itself stays,
