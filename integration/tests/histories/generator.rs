@@ -116,6 +116,13 @@ pub(crate) fn generate(seed: u64, scope: Scope) -> Result<History> {
     Ok(history)
 }
 
+/// Returns a history that begins with `start`, and continues with `count` of the templates.
+pub(crate) fn draw(seed: u64, start: &str, templates: &[&str], count: usize) -> String {
+    let mut dice = Dice(SeededEntropy::new(seed));
+    let drawn = dice.pick_several(templates, count).join(" ; ");
+    dice.expand(&format!("{start} ; {drawn}"))
+}
+
 struct Dice(SeededEntropy);
 
 impl Dice {

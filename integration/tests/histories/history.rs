@@ -81,27 +81,35 @@ pub(crate) enum NodeEvent {
 
 impl History {
     /// Removes steps until no single one can go without making `still_fails` false.
-    pub(crate) fn shrink(mut self, mut still_fails: impl FnMut(&Self) -> bool) -> Self {
-        let mut chunk = self.0.len().div_ceil(4);
-        loop {
-            let length_before = self.0.len();
+    pub(crate) fn shrink(self, mut still_fails: impl FnMut(&Self) -> bool) -> Self {
+        Self(shrink_steps(self.0, |steps| still_fails(&Self(steps.to_vec()))))
+    }
+}
 
-            let mut start = 0;
-            while start + chunk <= self.0.len() {
-                let mut candidate = self.clone();
-                candidate.0.drain(start..start + chunk);
-                if still_fails(&candidate) {
-                    self = candidate;
-                } else {
-                    start += chunk;
-                }
-            }
+/// Like [`History::shrink`], for steps of any kind.
+pub(crate) fn shrink_steps<T: Clone>(
+    mut steps: Vec<T>,
+    mut still_fails: impl FnMut(&[T]) -> bool,
+) -> Vec<T> {
+    let mut chunk = steps.len().div_ceil(4);
+    loop {
+        let length_before = steps.len();
 
-            if chunk == 1 && self.0.len() == length_before {
-                return self;
+        let mut start = 0;
+        while start + chunk <= steps.len() {
+            let mut candidate = steps.clone();
+            candidate.drain(start..start + chunk);
+            if still_fails(&candidate) {
+                steps = candidate;
+            } else {
+                start += chunk;
             }
-            chunk = chunk.div_ceil(2);
         }
+
+        if chunk == 1 && steps.len() == length_before {
+            return steps;
+        }
+        chunk = chunk.div_ceil(2);
     }
 }
 

@@ -6,15 +6,18 @@
 //!
 //! See "Generated histories" in `design/testing.md`.
 
+mod backups;
 mod container;
 mod engines;
 mod generator;
 mod history;
 mod members;
+mod neighbors;
 mod observer;
 mod oracle;
 mod project;
 mod runner;
+mod script;
 mod site;
 
 use std::env;

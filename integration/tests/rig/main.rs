@@ -44,6 +44,7 @@ mod one_machine;
 mod overlay;
 mod panels;
 mod popular_files;
+mod postgres;
 mod power;
 mod project_data;
 mod provision;

@@ -1,5 +1,7 @@
 //! Hosts that lose power.
 
+mod interrupted;
+
 use std::time::{Duration, Instant};
 
 use integration::{Cluster, TaskRow};

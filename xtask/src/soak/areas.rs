@@ -543,7 +543,7 @@ pub(super) fn of_test(suite: &Suite, test: &Test) -> Option<&'static str> {
         ("integration", "rig") if DOCKER_MODULES.contains(&module) => "rig-docker",
         ("integration", "rig") if COMPOSE_MODULES.contains(&module) => "rig-compose",
         ("integration", "rig") if DATA_MODULES.contains(&module) => "rig-data",
-        ("integration", "rig") if module == "database_upgrades" => "rig-undo",
+        ("integration", "rig") if ["database_upgrades", "postgres"].contains(&module) => "rig-undo",
         ("integration", "rig") if BACKUP_MODULES.contains(&module) => "rig-backups",
         ("integration", "rig") if ["provision", "tutorial"].contains(&module) => "rig-machines",
         ("integration", "rig") => "rig",

@@ -4,7 +4,7 @@ use anyhow::Result;
 use integration::{Cluster, program_or_skip};
 
 use super::{SCRIPTS, SLOW, ctl, deploy, fetch, file, wait_listed};
-use crate::support::cluster;
+use crate::support::{cluster, cluster_with_disks};
 
 const RELAY_PORT: u16 = 14_001;
 
@@ -17,8 +17,14 @@ const STEPS: [&str; 7] =
 /// host 2, except `closed.example.com` and `unknown.example.com`. Returns the paths of the root
 /// certificates of its API and its CA.
 fn pebble(cluster: &Cluster) -> Result<(String, String)> {
+    let rig = cluster.rig()?;
+    pebble_at(cluster, &rig.address(1), &rig.address(2))
+}
+
+/// Like [`pebble`], on host 1 or on the client, and with names that resolve to `entry`.
+fn pebble_at(cluster: &Cluster, own: &str, entry: &str) -> Result<(String, String)> {
     let (rig, dir) = (cluster.rig()?, cluster.dir().display());
-    let (own, entry, closed) = (rig.address(1), rig.address(2), rig.client_address());
+    let closed = rig.client_address();
     let config = serde_json::json!({"pebble": {
         "listenAddress": format!("{own}:14000"), "managementListenAddress": format!("{own}:15000"),
         "certificate": "api.pem", "privateKey": "api.key", "httpPort": 80, "tlsPort": 443,
@@ -36,7 +42,11 @@ fn pebble(cluster: &Cluster) -> Result<(String, String)> {
            pebble -config pebble.json -dnsserver {own}:8053 &
          {SCRIPTS}/acme_relay.py {own} {RELAY_PORT} 14000 2>relay.log &"
     );
-    rig.on(1, &["sh", "-ec", &start])?;
+    if own == closed {
+        rig.client(&["sh", "-ec", &start])?;
+    } else {
+        rig.on(1, &["sh", "-ec", &start])?;
+    }
     let prepare = format!(
         "cd {dir}
          curl -fsS --noproxy '*' --cacert api.pem -o root.pem https://{own}:15000/roots/0
@@ -98,6 +108,39 @@ fn leaders_that_die_at_each_step_of_an_order_leave_one_certificate_that_is_renew
     cluster.wait("a renewal", SLOW, |cluster| {
         Ok((fetch(cluster, "shop.example.com", 3, &root)? != first).then_some(()))
     })
+}
+
+#[test]
+#[ignore = "soak: boots a host twice, and waits for a renewal"]
+fn a_renewal_continues_after_a_power_cut() -> Result<()> {
+    let (Some(_), Some(mut cluster)) = (program_or_skip("pebble")?, cluster_with_disks(1, 0)?)
+    else {
+        return Ok(());
+    };
+    let (own, entry) = (cluster.rig()?.client_address(), cluster.rig()?.address(1));
+    let (api, root) = pebble_at(&cluster, &own, &entry)?;
+    // The relay loses no answer to a step that has a file.
+    for step in STEPS {
+        file(&cluster, &format!("lost/{step}"), "")?;
+    }
+    let enable = format!(
+        "ingress enable --acme-email=ops@example.com --acme-ca={api} \
+         --acme-directory=https://{own}:{RELAY_PORT}/dir"
+    );
+    ctl(&cluster, 0, &enable)?;
+    deploy(&cluster, "[shop.example.com:8000]")?;
+    let served = |cluster: &Cluster| fetch(cluster, "shop.example.com", 1, &root);
+    let first = cluster.wait("a page", SLOW, |cluster| served(cluster).map(Some))?;
+
+    // The power fails when the CA has signed the next certificate, and the node does not know yet.
+    let signed = cluster.dir().join("lost/finalize-order");
+    std::fs::remove_file(&signed)?;
+    cluster.wait("a renewal", SLOW, |_| Ok(signed.exists().then_some(())))?;
+    cluster.cut_power(0)?;
+    cluster.power_on(0)?;
+
+    cluster
+        .wait("the new certificate", SLOW, |cluster| Ok((served(cluster)? != first).then_some(())))
 }
 
 fn missing_certificates_are_explained(cluster: &Cluster) -> Result<()> {
