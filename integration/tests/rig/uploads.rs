@@ -51,7 +51,7 @@ const FAILING_MAILER: &str = r#"
     init: true
     command: [sh, -c, '[ $$VERSION = one ] && exec sleep 9999; exit 3']
     environment: [VERSION]
-    depends_on: {web: {condition: service_healthy}}
+    depends_on: [web]
 "#;
 
 /// Deploys the version `one`, and uploads a picture.

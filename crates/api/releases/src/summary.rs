@@ -25,6 +25,13 @@ pub fn get(state: &State, stack: &str, number: u64) -> Result<pb::Release> {
     find(state, stack, number).map(|release| of(state, release))
 }
 
+fn awaited_writer(state: &State, release: &Release, member: &Member) -> Option<String> {
+    if release.state != ReleaseState::Deploying {
+        return None;
+    }
+    super::handover::conflicts_of(state, release, member).pop().map(|conflict| conflict.writer)
+}
+
 pub(super) fn of(state: &State, release: &Release) -> pb::Release {
     let secrets: BTreeSet<_> = release
         .specs()
@@ -44,6 +51,7 @@ pub(super) fn of(state: &State, release: &Release) -> pb::Release {
         action: pb::ReleaseAction::from(member.action).into(),
         state: pb::ReleaseServiceState::from(member.state).into(),
         error: member.error.clone(),
+        awaited_writer: awaited_writer(state, release, member).unwrap_or_default(),
         service_id: service_named(state, &member.name).map_or(String::new(), |s| s.id.to_string()),
     };
 

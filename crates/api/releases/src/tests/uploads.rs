@@ -100,6 +100,10 @@ fn only_services_that_one_release_had_on_a_volume_write_beside_each_other() {
     assert_eq!(co_writers_of(&shop, "web"), ["shop_worker"]);
     shop.finish();
     shop.start_and_remove(&[with_volume(spec("postgres", "db:1"), "data")], "db");
+    let services = shop.history().remove(0).services;
+    let successor = services.iter().find(|service| service.name == "shop_postgres").unwrap();
+    assert_eq!(successor.awaited_writer, "shop_db");
+
     shop.0.run_until(|state: &State| service_named(state, "shop_postgres").is_some()).unwrap();
     assert!(co_writers_of(&shop, "postgres").is_empty());
 }

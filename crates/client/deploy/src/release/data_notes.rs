@@ -1,6 +1,6 @@
-//! Tells the user about the snapshots that a release takes or restores.
+//! Tells the user about the snapshots that a release takes or restores, and about its handovers.
 
-use wire::swarm::v1::{Release, ReleaseSnapshot, RestoredVolume};
+use wire::swarm::v1::{Release, ReleaseService, ReleaseSnapshot, RestoredVolume};
 
 /// Returns the notes that apply now. With `is_quiet`, it leaves out mere progress.
 pub(super) fn of_release(release: &Release, is_quiet: bool) -> Vec<String> {
@@ -13,6 +13,15 @@ pub(super) fn of_release(release: &Release, is_quiet: bool) -> Vec<String> {
             ));
         } else if !is_quiet {
             notes.push(format!("taking a snapshot of {volumes} on node {hostname}"));
+        }
+    }
+
+    for ReleaseService { name, awaited_writer, .. } in &release.services {
+        if !awaited_writer.is_empty() && !is_quiet {
+            notes.push(format!(
+                "service {name} waits up to an hour for service {awaited_writer} to stop writing \
+                 to its data"
+            ));
         }
     }
 
