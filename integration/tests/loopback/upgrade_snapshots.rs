@@ -128,7 +128,7 @@ fn a_failed_release_restores_no_data_by_itself_and_its_snapshot_survives_a_resta
 }
 
 #[test]
-fn an_undo_after_two_attempts_warns_of_the_first_whose_snapshot_stays() -> Result<()> {
+fn an_undo_after_two_attempts_takes_the_first_unless_the_user_chooses() -> Result<()> {
     let shop = Shop::new(1)?;
     shop.write_file("db:1", "app:2", "sim.run-ms=0, sim.exit-code=1")?;
     // The exit must fall within the monitor period.
@@ -140,9 +140,17 @@ fn an_undo_after_two_attempts_warns_of_the_first_whose_snapshot_stays() -> Resul
     shop.up()?.ok()?;
     assert_eq!(shop.starts(0, "shop_files")?, "app:1 app:2 app:3");
 
-    let declined = shop.compose("rollback --with-data")?.refused(1)?;
-    assert_has(&declined, "was taken after release 2 had begun");
     assert_eq!(shop.snapshot_directories()?.len(), 2);
+
+    let listed = shop.compose("snapshots --format {{.Snapshot}}={{.Images}}")?.ok()?;
+    let second = listed.lines().find_map(|row| row.strip_suffix("=app:2, db:1"));
+    let second = second.context("the snapshot of the second attempt")?;
+    let declined =
+        shop.compose(&format!("rollback --with-data --snapshot {second}"))?.refused(1)?;
+    assert_has(&declined, "was last written by app:2, db:1, which release 1 does not run");
+
+    shop.compose("rollback --with-data --yes")?.ok()?;
+    assert_eq!(shop.starts(0, "shop_files")?, "app:1");
     Ok(())
 }
 
@@ -200,5 +208,47 @@ fn a_snapshot_that_fails_or_is_deleted_is_reported_and_changes_no_data() -> Resu
 
     assert_has(shop.compose("rollback --with-data --yes")?.refused(1)?, "levels deep");
     assert_eq!(shop.starts(0, "shop_data")?, "db:1 db:2 db:3");
+    Ok(())
+}
+
+#[test]
+fn the_snapshot_precedes_a_one_off_command_of_the_new_image() -> Result<()> {
+    let shop = Shop::new(1)?;
+    shop.write_file("db:2", "app:1", "")?;
+
+    let ran = shop.compose("run -d --rm --pull never -l sim.run-ms=0 db migrate")?;
+    assert_has(&ran.err, "a snapshot of shop_data on node n1 precedes this image");
+    ran.ok()?;
+    assert_eq!(shop.starts(0, "shop_data")?, "db:1 db:2");
+
+    shop.up()?.ok()?;
+    shop.compose("rollback --with-data --yes")?.ok()?;
+    assert_eq!(shop.starts(0, "shop_data")?, "db:1");
+    Ok(())
+}
+
+#[test]
+fn an_upgrade_after_down_of_its_service_can_be_undone() -> Result<()> {
+    let shop = Shop::new(1)?;
+    shop.compose("down app")?.ok()?;
+    shop.write_file("db:1", "app:2", "")?;
+    assert_has(shop.up()?.err, "taking a snapshot of shop_data, shop_files");
+    assert_eq!(shop.starts(0, "shop_files")?, "app:1 app:2");
+
+    shop.compose("rollback --with-data --yes 1")?.ok()?;
+    assert_eq!(shop.starts(0, "shop_files")?, "app:1");
+    Ok(())
+}
+
+#[test]
+fn a_required_snapshot_that_fails_keeps_the_new_image_off_the_data() -> Result<()> {
+    let shop = Shop::new(1)?;
+    fs::create_dir_all(shop.home(0, "shop_data").join("_data").join("d/".repeat(300)))?;
+    shop.write_file("db:2", "app:1", "")?;
+    let text = fs::read_to_string(shop.file())?;
+    fs::write(shop.file(), text.replacen("monitor: 1ms", "monitor: 1ms, x-snapshot: required", 1))?;
+
+    assert_has(shop.up()?.refused(1)?, "its required snapshot has failed");
+    assert_eq!(shop.starts(0, "shop_data")?, "db:1");
     Ok(())
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use compose::Host;
 use deploy::{Report, Subject, release};
 use types::Timestamp;
@@ -23,6 +24,11 @@ pub(super) struct RollbackArgs {
     /// Also return the volumes to their snapshots from before the upgrade
     #[arg(long)]
     with_data: bool,
+    /// Restore this snapshot instead of the default one, by its ID in `compose snapshots` (may be
+    /// repeated)
+    #[arg(long, value_name = "ID", requires = "with_data")]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    snapshot: Vec<String>,
     /// Do not ask before the data is replaced
     #[arg(short, long, requires = "with_data")]
     yes: bool,
@@ -70,6 +76,9 @@ pub(super) async fn run(
     if args.with_data {
         require_snapshots(client).await?;
     }
+    if !args.snapshot.is_empty() {
+        super::lifecycle::require_level(client, types::level::WRITERS, "--snapshot").await?;
+    }
 
     let mut report = Report::begin(args.quiet || dry_run);
     let must_ask = args.with_data && !args.yes && !dry_run;
@@ -80,6 +89,7 @@ pub(super) async fn run(
         local_user: release::local_user(),
         with_data: args.with_data,
         previewed: 0,
+        snapshots: args.snapshot.iter().map(|id| id.trim().to_ascii_lowercase()).collect(),
     };
     let mut answer = call("roll back", client.releases().rollback(request.clone())).await?;
     print_warnings(&answer);

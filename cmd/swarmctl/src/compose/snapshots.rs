@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use types::Timestamp;
 use wire::api::Node;
 use wire::api::node_status::State;
 use wire::swarm::v1::{CancelOperationRequest, Release, ReleaseSnapshot, RestoredVolume};
@@ -63,6 +64,8 @@ pub(super) async fn run(
         ("Time", "TIME"),
         ("Size", "SIZE"),
         ("Status", "STATUS"),
+        ("Snapshot", "SNAPSHOT"),
+        ("Images", "IMAGES"),
     ];
     let list = ListArgs { format: args.format.clone(), no_trunc: true, ..ListArgs::default() };
     table(columns, rows.into_iter(), &list)
@@ -96,6 +99,8 @@ fn snapshot_row(release: &Release, snapshot: &ReleaseSnapshot, down_nodes: &[Str
         "Time": if snapshot.is_ready { time(snapshot.captured_at_ns) } else { String::new() },
         "Size": if snapshot.is_ready { human::bytes(snapshot.bytes) } else { String::new() },
         "Status": status,
+        "Snapshot": format!("{:.12}", snapshot.id),
+        "Images": snapshot.images.join(", "),
     })
 }
 
@@ -107,7 +112,28 @@ fn newer_data_row(release: &Release, restored: &RestoredVolume) -> Value {
         "Time": time(release.started_at_ns),
         "Size": "",
         "Status": "newer data, kept until you remove the volume",
+        "Snapshot": "",
+        "Images": "",
     })
+}
+
+/// Tells what has become of the snapshots that a one-off command has caused. Its job was created at
+/// `since`. The command's result does not depend on this, so an error is ignored.
+pub(super) async fn note_for_command(client: &Client, stack: &str, since: Timestamp, quiet: bool) {
+    let releases = deploy::release::list(client, stack).await.unwrap_or_default();
+    let caused = releases
+        .iter()
+        .flat_map(|release| &release.snapshots)
+        .filter(|snapshot| snapshot.outside_release && snapshot.begun_at_ns >= since.0);
+
+    for ReleaseSnapshot { volumes, hostname, error, required, .. } in caused {
+        let volumes = volumes.join(", ");
+        if error.is_empty() && !quiet {
+            out::note(&format!("a snapshot of {volumes} on node {hostname} precedes this image"));
+        } else if !error.is_empty() && !required {
+            out::note(&format!("warning: this image has no snapshot of {volumes}: {error}"));
+        }
+    }
 }
 
 /// Returns the snapshots of a release that exist, or are being taken.

@@ -118,7 +118,13 @@ pub fn report(draft: &mut Draft, node: NodeId, request: pb::ReportVolumesRequest
         empty,
         shared: request.shared.into_iter().collect(),
         is_disk_full: request.disk_full,
-        generations: generations::from_report(state, node, request.copies, request.in_use),
+        generations: generations::from_report(
+            state,
+            node,
+            request.copies,
+            request.in_use,
+            request.last_writes,
+        ),
         replication: stored.map(|stored| stored.replication.clone()).unwrap_or_default(),
     };
 
@@ -190,6 +196,8 @@ pub fn pin(
     claim.generation = volume_claims::pinned_generation(&state, previous, node, is_empty);
     if is_empty {
         claim.former_writers.iter_mut().for_each(|writer| writer.image.clear());
+    } else if let Some(stored) = stored {
+        claim.writers.clone_from(&stored.writers);
     }
 
     let action =

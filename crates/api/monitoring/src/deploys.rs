@@ -34,8 +34,9 @@ fn failed_release(state: &State, stack: &str, now: Timestamp) -> Option<Problem>
         .find(|release| !release.is_active() && release.state != ReleaseState::Interrupted)
         .filter(|release| now.since(release.finished_at) < REPORT_TIME)?;
     let outcome = match release.state {
-        ReleaseState::RolledBack => "was rolled back",
-        ReleaseState::Failed => "was not rolled back",
+        ReleaseState::RolledBack => "was rolled back".to_owned(),
+        ReleaseState::Failed if release.message.is_empty() => "was not rolled back".to_owned(),
+        ReleaseState::Failed => format!("was not rolled back: {}", release.message),
         _ => return None,
     };
 

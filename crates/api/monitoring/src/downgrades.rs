@@ -1,4 +1,5 @@
-//! Reports the services that a rollback or a deploy has returned to an earlier image on newer data.
+//! Reports the services that run an earlier image on newer data, whether the image has returned or
+//! the data.
 
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use types::service::UpdateState;
 use types::{Service, ServiceSpec, Timestamp};
 use volume_claims::applications::{has_kept_files, may_have_run};
 use volume_claims::upgrades::{changes_image_on_data, compare_versions, image_of};
+use volume_claims::writers::Trail;
 use wire::swarm::v1::Problem;
 
 use super::problem::problem;
@@ -34,13 +36,52 @@ pub(super) fn problems(state: &State, now: Timestamp) -> impl Iterator<Item = Pr
 }
 
 fn is_downgraded(state: &State, service: &Service, now: Timestamp) -> bool {
+    if service.spec.mode.is_job() {
+        return false;
+    }
+
+    let trails = Trail::all(state, &service.spec);
+    if trails.is_empty() {
+        return do_specs_show_downgrade(state, service, now);
+    }
+    trails.iter().any(|trail| ends_in_downgrade(state, service, trail, now))
+}
+
+/// Returns whether the service's image has recently started after a later one.
+fn ends_in_downgrade(state: &State, service: &Service, trail: &Trail<'_>, now: Timestamp) -> bool {
+    let image = image_of(&service.spec);
+    let Some(last) = trail.last().filter(|last| last.image == image) else {
+        return false;
+    };
+    let is_updated_since =
+        service.update_status.as_ref().is_some_and(|update| update.started_at > last.started_at);
+    if is_updated_since || now.since(last.started_at) > REPORT_TIME {
+        return false;
+    }
+
+    let images: Vec<_> = trail.writers.iter().map(|writer| writer.image.as_str()).collect();
+    let &[.., replaced, _] = images.as_slice() else {
+        return false;
+    };
+    if has_kept_files(state, service, replaced) {
+        return false;
+    }
+
+    match compare_versions(image, replaced) {
+        Some(order) => order.is_lt(),
+        None => {
+            is_used_before(&images, image, replaced)
+                || was_released_before(state, &service.spec, replaced)
+        }
+    }
+}
+
+/// Decides for data that has no record of its writers.
+fn do_specs_show_downgrade(state: &State, service: &Service, now: Timestamp) -> bool {
     let spec = &service.spec;
     let update = service.update_status.as_ref();
     let changed_at = update.map_or(service.meta.created_at, |update| update.started_at);
-    if spec.mode.is_job()
-        || now.since(changed_at) > REPORT_TIME
-        || has_returned_with_data(state, spec, changed_at)
-    {
+    if now.since(changed_at) > REPORT_TIME || has_returned_with_data(state, spec, changed_at) {
         return false;
     }
     let Some(update) = update else {
@@ -62,7 +103,7 @@ fn is_downgraded(state: &State, service: &Service, now: Timestamp) -> bool {
     );
     match compare_versions(image_of(spec), image_of(replaced)) {
         Some(order) => order.is_lt(),
-        None => is_rollback || was_released_before(state, spec, replaced),
+        None => is_rollback || was_released_before(state, spec, image_of(replaced)),
     }
 }
 
@@ -105,11 +146,16 @@ fn spec_that_ran_before<'a>(
     previous.or_else(|| released_specs(state, &service.spec).pop())
 }
 
-/// Returns whether the releases of a service had the image of `spec` before that of `other`.
-fn was_released_before(state: &State, spec: &ServiceSpec, other: &ServiceSpec) -> bool {
-    let released = released_specs(state, spec);
-    let first_use = |wanted| released.iter().position(|spec| image_of(spec) == image_of(wanted));
-    first_use(spec).zip(first_use(other)).is_some_and(|(first, second)| first < second)
+/// Returns whether the releases of a service had the image of `spec` before the `other` image.
+fn was_released_before(state: &State, spec: &ServiceSpec, other: &str) -> bool {
+    let released: Vec<_> = released_specs(state, spec).into_iter().map(image_of).collect();
+    is_used_before(&released, image_of(spec), other)
+}
+
+/// Returns whether the first use of an image in a history precedes that of the `other` image.
+fn is_used_before(history: &[&str], image: &str, other: &str) -> bool {
+    let first_use = |wanted: &str| history.iter().position(|used| *used == wanted);
+    first_use(image).zip(first_use(other)).is_some_and(|(first, second)| first < second)
 }
 
 /// Returns the specs that a service has in the kept releases, oldest first.

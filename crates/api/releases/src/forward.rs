@@ -59,6 +59,7 @@ pub(super) fn advance(editor: &mut Editor<'_>, release: &mut Release, verdicts: 
     }
 
     record_verdicts(&state, release, verdicts);
+    snapshots::required::fail_members(&state, release);
     if state_after_failures(release) == ReleaseState::Deploying {
         make_due_changes(editor, release, verdicts);
     }

@@ -20,9 +20,10 @@ use control_base::lookup::service_named;
 use leadership::stages::{Stage, StageKind};
 use types::id::ReleaseId;
 use types::release::{Release, ReleaseState};
-use types::{Entropy, Timestamp};
+use types::{Entropy, ServiceId, Timestamp};
 
 use super::editor::Editor;
+use super::snapshots::outside;
 use super::watch::{Verdicts, Watch};
 use super::{forward, undo};
 
@@ -35,13 +36,16 @@ pub fn stages(view: &State, now: Timestamp) -> Vec<Box<dyn Stage>> {
 }
 
 /// Changes the services of releases in order, judges them, and undoes the releases that fail. It
-/// also deletes the releases of a stack that has no services left.
+/// also starts the snapshots for images that come without a release, and deletes the releases of a
+/// stack that has no services left.
 #[derive(Debug)]
 pub struct ReleaseKeeper {
     watches: BTreeMap<ReleaseId, Watch>,
     /// The stacks that may have lost their last service.
     stacks_to_check: BTreeSet<String>,
     must_check_all_stacks: bool,
+    /// The services that may need a snapshot, with the times at which their specs changed.
+    changed_services: BTreeMap<ServiceId, Timestamp>,
 }
 
 impl ReleaseKeeper {
@@ -52,7 +56,28 @@ impl ReleaseKeeper {
             watches: active.map(|release| (release.id, Watch::default())).collect(),
             stacks_to_check: BTreeSet::new(),
             must_check_all_stacks: true,
+            changed_services: view
+                .services()
+                .iter()
+                .map(|service| (service.id, service.meta.updated_at))
+                .collect(),
         }
+    }
+
+    /// Returns the steps that start the snapshots for changed services.
+    fn start_snapshots(&mut self, view: &State, entropy: &mut dyn Entropy) -> Vec<Step> {
+        let mut steps = Vec::new();
+
+        // A service stays marked until its snapshot exists, because a step may be dropped.
+        self.changed_services.retain(|id, changed_at| {
+            let service = view.services().get(*id);
+            let step =
+                service.and_then(|service| outside::start(view, service, *changed_at, entropy));
+            let is_due = step.is_some();
+            steps.extend(step);
+            is_due
+        });
+        steps
     }
 
     /// Returns the steps that delete the releases of stacks without services.
@@ -98,6 +123,12 @@ impl Stage for ReleaseKeeper {
                 }
             }
             Change::Service(diff) if diff.new.is_none() => self.must_check_all_stacks = true,
+            Change::Service(diff) => {
+                let service = diff.latest();
+                if diff.old.as_ref().is_none_or(|old| old.spec_version != service.spec_version) {
+                    self.changed_services.insert(service.id, service.meta.updated_at);
+                }
+            }
             _ => {}
         }
 
@@ -108,6 +139,7 @@ impl Stage for ReleaseKeeper {
 
     fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
         let mut plan = Plan { steps: self.delete_obsolete_histories(view), wake_at: None };
+        plan.steps.extend(self.start_snapshots(view, entropy));
 
         for (id, watch) in &mut self.watches {
             if watch.is_due(now)

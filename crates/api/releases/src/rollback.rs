@@ -9,10 +9,11 @@ use control_base::lookup::service_named;
 use control_base::registry_login;
 use types::release::{Member, MemberAction, MemberState, Origin, Release, ReleaseState};
 use types::{Entropy, ServiceSpec};
+use volume_claims::writers;
 use wire::swarm::v1 as pb;
 
 use super::consequences::admit_restored;
-use super::snapshots::restore;
+use super::snapshots::{outside, restore};
 use super::stack::{current_members, new_member};
 use super::start::{self, Caller, Recorded};
 use super::{Result, data, find, image_of, is_same, last_good};
@@ -37,7 +38,12 @@ pub fn roll_back(
 
     let nothing = |why: String| pb::RollbackReleaseResponse { release: None, warnings: vec![why] };
     let newest = find(&state, stack, release.number - 1)?;
+    // A one-off command may have changed the data of the release that the stack still runs.
+    let undoes_command = request.with_data
+        && newest.state == ReleaseState::Deployed
+        && outside::follows(&state, newest);
     let target = match request.number {
+        0 if undoes_command => newest,
         0 if request.with_data => default_target(&state, newest)?,
         // A script may answer a failed deploy with a rollback, which must not go further back.
         0 if matches!(newest.state, ReleaseState::RolledBack) => {
@@ -62,13 +68,13 @@ pub fn roll_back(
     release.revision.clone_from(&target.revision);
     release.members = members(&state, target, release.is_confined)?;
     let is_waiting = |member: &Member| member.state == MemberState::Waiting;
-    if target.id == newest.id && !release.members.iter().any(is_waiting) {
+    if target.id == newest.id && !undoes_command && !release.members.iter().any(is_waiting) {
         return Ok(nothing(format!("the stack already runs release {number}")));
     }
 
     let mut restored = restore::Restored::default();
     if request.with_data {
-        restored = restore::start(draft, &mut release, target, entropy)?;
+        restored = restore::start(draft, &mut release, target, &request.snapshots, entropy)?;
     }
     let changed = release.members.iter().filter(|member| {
         is_waiting(member) && !restore::writes_to(&state, member, &restored.volumes)
@@ -260,7 +266,9 @@ fn restored(
 fn data_warning(state: &State, member: &Member) -> Option<String> {
     let service = service_named(state, &member.name)?;
     let spec = member.spec.as_ref()?;
-    let is_downgrade = image_of(&service.spec) != image_of(spec);
+    let writer = writers::last(state, spec);
+    let written_by = writer.map_or(image_of(&service.spec), |writer| writer.image.as_str());
+    let is_downgrade = written_by != image_of(spec);
     (is_downgrade && data::has_data(state, &service.spec)).then(|| {
         format!(
             "service {} returns to an earlier image, and its volumes stay as the later one has \

@@ -5,10 +5,13 @@
 //! the data is captured between the end of its old task and the start of its new one, and has all
 //! that the old one has acknowledged. The other changes follow the capture.
 //!
-//! A snapshot that fails holds nothing back. See `design/snapshots.md`.
+//! A snapshot that fails holds nothing back, unless it is [`required`]. An image that comes without
+//! a release gets its snapshot from [`outside`]. See `design/snapshots.md`.
 
 mod choice;
 mod other_releases;
+pub(super) mod outside;
+pub(super) mod required;
 pub(super) mod restore;
 mod scope;
 pub(super) mod summary;
@@ -37,8 +40,22 @@ pub(super) fn start(draft: &mut Draft, release: &Release, entropy: &mut dyn Entr
         return Ok(());
     }
 
-    for scope in scope::of_release(&state, release) {
-        for (node, volumes) in scope.volumes_by_node(&state) {
+    for operation in operations(&state, release, false, entropy) {
+        crud::run(draft, Action::Create(operation.into()))?;
+    }
+    required::check(draft.state(), release)
+}
+
+/// Returns the operations of the snapshots that the waiting members of a release need.
+fn operations(
+    state: &State,
+    release: &Release,
+    is_outside_release: bool,
+    entropy: &mut dyn Entropy,
+) -> Vec<Operation> {
+    let mut operations = Vec::new();
+    for scope in scope::of_release(state, release, is_outside_release) {
+        for (node, volumes) in scope.volumes_by_node(state) {
             let Some((volume, slot)) = volumes.first_key_value() else { continue };
             let mut operation = Operation {
                 id: OperationId::random(entropy),
@@ -52,19 +69,21 @@ pub(super) fn start(draft: &mut Draft, release: &Release, entropy: &mut dyn Entr
                     images: scope.images.clone(),
                     volumes,
                     captured_at: None,
+                    is_outside_release,
+                    earlier_attempts: Vec::new(),
                 }),
                 phase: Phase::Assigned,
                 outcome: OperationOutcome::default(),
             };
 
-            if let Some(why) = scope.obstacle.clone().or_else(|| node_obstacle(&state, node)) {
+            if let Some(why) = scope.obstacle.clone().or_else(|| node_obstacle(state, node)) {
                 operation.phase = Phase::Failed;
                 operation.outcome.message = why;
             }
-            crud::run(draft, Action::Create(operation.into()))?;
+            operations.push(operation);
         }
     }
-    Ok(())
+    operations
 }
 
 /// Returns why a node cannot take snapshots.
@@ -77,12 +96,24 @@ fn node_obstacle(state: &State, node: NodeId) -> Option<String> {
     })
 }
 
-/// Returns whether a node still works on a snapshot of the release.
+/// Returns the snapshots that a release has taken itself.
+fn taken_by<'a>(state: &'a State, release: &Release) -> Vec<Snapshot<'a>> {
+    let mut snapshots = Snapshot::of_release(state, release.id);
+    snapshots.retain(|snapshot| !snapshot.is_outside_release());
+    snapshots
+}
+
+/// Returns whether a node still works on a snapshot or a restore of the release. A node that has
+/// gone down after the capture finishes its part when it returns.
 pub(super) fn are_under_way(state: &State, release: &Release) -> bool {
-    state
-        .operations()
-        .iter()
-        .any(|operation| operation.is_active() && operation.release() == Some(release.id))
+    let is_awaited = |operation: &Operation| match operation.as_snapshot() {
+        Some(work) if work.is_outside_release => false,
+        Some(work) => work.captured_at.is_none() || !state.is_node_lost(operation.node),
+        None => true,
+    };
+    state.operations().iter().any(|operation| {
+        operation.is_active() && operation.release() == Some(release.id) && is_awaited(operation)
+    })
 }
 
 /// Returns the indexes of the only members that may change now, or `None` if no snapshot restricts
@@ -96,7 +127,7 @@ pub(super) fn advance(
     held: &BTreeSet<usize>,
 ) -> Option<BTreeSet<usize>> {
     let state = draft.state().clone();
-    let mut pending = Snapshot::of_release(&state, release.id);
+    let mut pending = taken_by(&state, release);
     pending.retain(Snapshot::is_pending);
     if pending.is_empty() {
         return None;

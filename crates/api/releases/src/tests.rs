@@ -10,6 +10,7 @@ mod peers;
 mod problems;
 mod retention;
 mod snapshots;
+mod split_settings;
 mod uploads;
 mod week;
 mod working;

@@ -5,6 +5,7 @@
 //! version can work. See `design/releases.md`.
 
 mod plan;
+mod split;
 
 use std::collections::BTreeSet;
 
@@ -37,7 +38,12 @@ pub(super) fn advance(editor: &mut Editor<'_>, release: &mut Release, verdicts: 
     carry_out(editor, release, plan.fates, &held);
 
     if held.is_empty() && !is_undecided && !has_member(release, MemberState::RollingBack) {
-        finish(editor, release, outcome(release));
+        let mut outcome = outcome(release);
+        if let Some(why) = split::describe(release) {
+            release.message = why;
+            outcome = ReleaseState::Failed;
+        }
+        finish(editor, release, outcome);
     }
 }
 

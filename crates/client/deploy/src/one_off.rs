@@ -10,7 +10,7 @@ use types::backup::label as backup;
 use types::claim::{COPIES_LABEL, Copies, EXCLUSIVE_LABEL, PIN_LABEL};
 use types::container::{Healthcheck, Mount, MountKind};
 use types::naming::STACK_LABEL;
-use types::one_off::{self, OneOff};
+use types::one_off::{self, ORIGIN_LABEL, OneOff};
 use types::task::{RestartCondition, RestartPolicy};
 use types::{ServiceMode, ServiceOptions, ServiceSpec, image_volume, shared_network};
 use wire::api::list_tasks_request::Filters;
@@ -19,9 +19,6 @@ use wire::swarm::v1::volume_location::Status;
 
 use crate::plan::{Plan, container};
 use crate::volumes::Volumes;
-
-/// The label of a one-off job with the name of its service.
-const ORIGIN_LABEL: &str = "swarmctl.one-off-of";
 
 /// How the job of a one-off command differs from the service in the plan.
 #[derive(Debug, Clone)]
@@ -121,7 +118,8 @@ fn to_job(mut spec: ServiceSpec, options: &OneOffOptions) -> ServiceSpec {
     spec.task.restart =
         Some(RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() });
 
-    let ServiceOptions { mut affinities, mut depends_on, .. } = std::mem::take(&mut spec.options);
+    let ServiceOptions { mut affinities, mut depends_on, snapshot, requires_snapshot, .. } =
+        std::mem::take(&mut spec.options);
     // A service that keeps its own replicas apart would leave the job no node.
     let is_positive =
         |text: &String| constraint::affinity::parse(text).is_ok_and(|a| a.is_positive());
@@ -129,7 +127,13 @@ fn to_job(mut spec: ServiceSpec, options: &OneOffOptions) -> ServiceSpec {
     if !options.waits_for_dependencies {
         depends_on.clear();
     }
-    spec.options = ServiceOptions { affinities, depends_on, ..ServiceOptions::default() };
+    spec.options = ServiceOptions {
+        affinities,
+        depends_on,
+        snapshot,
+        requires_snapshot,
+        ..ServiceOptions::default()
+    };
 
     for network in spec.task.networks.iter_mut() {
         network.clear_static_addresses();

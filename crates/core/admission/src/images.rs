@@ -6,6 +6,7 @@ use types::service::{FailureAction, UpdateState};
 use volume_claims::applications::has_kept_files;
 use volume_claims::databases::is_database;
 use volume_claims::upgrades::{changes_image_on_data, image_of, is_older_version};
+use volume_claims::writers;
 
 use super::{Effect, ServiceChange, former_writers};
 
@@ -16,19 +17,25 @@ pub(super) fn downgrade(
     change: &ServiceChange<'_>,
 ) -> Option<Effect> {
     let new = change.new.filter(|spec| !spec.mode.is_job())?;
-    let Some(old) = change.old else {
-        return former_writers::had_later_image(after, new).then_some(Effect::ImageDowngraded);
+    let written_by = match (writers::last(after, new), change.old) {
+        (Some(writer), _) => writer.image.as_str(),
+        // The data has no record, so only the specs can tell.
+        (None, Some(old)) if changes_image_on_data(before, old, new) => image_of(old),
+        (None, Some(_)) => return None,
+        (None, None) => {
+            return former_writers::had_later_image(after, new).then_some(Effect::ImageDowngraded);
+        }
     };
     let is_untouched = service_named(before, change.name)
-        .is_some_and(|service| has_kept_files(before, service, image_of(old)));
-    if is_untouched || !changes_image_on_data(before, old, new) {
+        .is_some_and(|service| has_kept_files(before, service, written_by));
+    if is_untouched || written_by == image_of(new) {
         return None;
     }
 
     let update = service_named(after, change.name)?.update_status.as_ref();
     let is_rollback = update.is_some_and(|status| status.state == UpdateState::RollbackStarted);
-    if is_older_version(image_of(new), image_of(old))
-        || (is_rollback && !is_older_version(image_of(old), image_of(new)))
+    if is_older_version(image_of(new), written_by)
+        || (is_rollback && !is_older_version(written_by, image_of(new)))
     {
         return Some(Effect::ImageDowngraded);
     }
@@ -36,5 +43,5 @@ pub(super) fn downgrade(
     // Panels give every service this action, and most applications never convert their files.
     let rolls_back =
         new.update.is_some_and(|policy| policy.failure_action == FailureAction::Rollback);
-    (rolls_back && is_database(old)).then_some(Effect::FailureActionDowngrades)
+    (rolls_back && change.old.is_some_and(is_database)).then_some(Effect::FailureActionDowngrades)
 }

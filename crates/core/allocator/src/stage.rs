@@ -9,6 +9,7 @@
 //! | A port or virtual IP | `failed` | Ports or addresses may have been released. |
 //! | Its own address | `without_address` | Ports or addresses may have been released. |
 //! | Another service | `dependents` | That service or one of its tasks changes. |
+//! | A snapshot outside a release | `before_snapshot` | A snapshot or a claim changes. |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use types::{
     Attachment, Entropy, NetworkId, Node, NodeId, NodeState, Service, ServiceId, Task, TaskId,
     TaskState, Timestamp, static_address,
 };
+use volume_claims::writers;
 
 use crate::addresses::AddressError;
 use crate::attachments::{AddressPools, has_virtual_ips};
@@ -67,6 +69,10 @@ pub struct Allocator {
     without_address: BTreeSet<ServiceId>,
     /// Waiting services, by the name of their dependency.
     dependents: BTreeMap<String, BTreeSet<ServiceId>>,
+    /// Services with tasks that wait for a snapshot.
+    before_snapshot: BTreeSet<ServiceId>,
+    /// NEW tasks that have waited for one pass, in which a snapshot could begin.
+    deferred: BTreeSet<TaskId>,
     /// When to update the status of each service's waiting tasks.
     refresh: BTreeMap<ServiceId, Timestamp>,
     /// Services whose update is not over.
@@ -105,6 +111,11 @@ impl Allocator {
             Change::Network(diff) => {
                 self.has_mesh_changed |= diff.latest().spec.ingress;
                 self.retry_failed();
+            }
+            Change::Operation(_) | Change::Claim(_) => {
+                for id in std::mem::take(&mut self.before_snapshot) {
+                    self.requeue(id);
+                }
             }
             _ => {}
         }
@@ -169,13 +180,25 @@ impl Allocator {
         self.plan_services(view, &mut cache, &mut plan);
 
         self.requeue_due_refreshes(now);
+        let mut for_next_pass = Vec::new();
         while plan.steps.len() < ACTIONS_PER_PLAN_MAX
             && let Some(id) = self.tasks.pop_first()
         {
-            if let Some(task) = view.tasks().get(id) {
+            let Some(task) = view.tasks().get(id) else {
+                continue;
+            };
+
+            // A client's write can arrive in the middle of a pass, after the release keeper's turn.
+            if is_new(task)
+                && writers::may_precede_its_snapshot(view, task)
+                && self.deferred.insert(id)
+            {
+                for_next_pass.push(id);
+            } else {
                 plan.steps.extend(self.task_step(view, task, now, &mut cache));
             }
         }
+        self.tasks.extend(for_next_pass);
 
         if !self.tasks.is_empty() {
             plan.wake(now);
@@ -187,6 +210,7 @@ impl Allocator {
     }
 
     fn stop_waiting(&mut self, task: &Task) {
+        self.deferred.remove(&task.id);
         let Some(service) = task.service_id else {
             return;
         };
@@ -338,6 +362,13 @@ impl Allocator {
         {
             self.watch_dependencies(service);
             reason
+        } else if let Some(gate) = writers::gate(view, task)
+            && gate.is_outside_release
+        {
+            // The task may have no volume at which its node could hold it back. Its predecessor
+            // keeps running while it waits here.
+            self.before_snapshot.insert(id);
+            gate.reason().into()
         } else {
             match cache.addresses.attach(view, task) {
                 Ok(addresses) => return Some(allocation_step(guard, task.id, addresses)),

@@ -147,6 +147,7 @@ fn service_level(service: &types::Service) -> Option<u32> {
 /// Returns the level of the fields that an object has gained after its kind was introduced.
 fn fields_level(object: &Object) -> Option<u32> {
     match object {
+        _ if has_writers(object) => Some(types::level::WRITERS),
         Object::Cluster(cluster) if !cluster.mutes.is_empty() => Some(types::level::MUTES),
         Object::Cluster(cluster) if cluster.kept_logs != Default::default() => {
             Some(types::level::KEPT_LOGS)
@@ -209,6 +210,20 @@ fn fields_level(object: &Object) -> Option<u32> {
         }
         _ if has_backup_checks(object) => Some(types::level::BACKUP_CHECKS),
         _ => None,
+    }
+}
+
+fn has_writers(object: &Object) -> bool {
+    match object {
+        Object::Claim(claim) => !claim.writers.is_empty() || claim.abandoned.is_some(),
+        Object::Inventory(inventory) => !inventory.generations.last_writes.is_empty(),
+        Object::Operation(operation) => {
+            operation.outcome.snapshots.iter().any(|snapshot| !snapshot.images.is_empty())
+                || operation.as_snapshot().is_some_and(|work| {
+                    work.is_outside_release || !work.earlier_attempts.is_empty()
+                })
+        }
+        _ => false,
     }
 }
 

@@ -229,6 +229,10 @@ pub const NEXT_KERNELS: u32 = 6;
 /// The record of a backup names the image volumes inside its volume.
 pub const INNER_VOLUMES: u32 = 6;
 
+/// Claims and backups record the images that have written their data. A snapshot may be required,
+/// taken outside a release, and taken again. Nodes report the writes to superseded copies.
+pub const WRITERS: u32 = 6;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = 6;
 

@@ -108,5 +108,5 @@ pub use time::Timestamp;
 pub use timers::Timers;
 pub use volumes::{
     backup, claim, generation, host_path, image_volume, local_snapshot, operation, replication,
-    seed, snapshot_choice,
+    seed, snapshot_choice, writer,
 };

@@ -9,6 +9,9 @@
 
 use crate::TaskState;
 
+/// The reason of a task that starts once a snapshot has been captured.
+pub const WAITS_FOR_SNAPSHOT: &str = "waiting for the snapshot of its volumes";
+
 /// Begins the error of an unhealthy task. The output of the check follows, and may hold secrets.
 pub const UNHEALTHY: &str = "its health check failed";
 

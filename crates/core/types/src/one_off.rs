@@ -11,6 +11,9 @@ use crate::service::ServiceSpec;
 /// The container label that marks a one-off service. Its value is a [`OneOff`].
 pub const LABEL: &str = "swarm.one-off";
 
+/// The service label of a one-off job with the name of the service that it was made from.
+pub const ORIGIN_LABEL: &str = "swarmctl.one-off-of";
+
 /// How long a one-off service outlives the last renewal by its client.
 pub const LEASE: Duration = Duration::from_secs(60);
 

@@ -59,6 +59,8 @@ pub struct ServiceOptions {
     /// Whether a release takes a local snapshot before it changes the image; `None` to take one
     /// only if an image from a registry starts on the service's own data.
     pub snapshot: Option<bool>,
+    /// Whether another image must not start if its snapshot fails.
+    pub requires_snapshot: bool,
     /// How long a run of the job may take, including retries; `None` for no limit.
     pub job_deadline: Option<Duration>,
     /// Routes, by the names that their labels give them.

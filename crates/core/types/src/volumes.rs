@@ -11,3 +11,4 @@ pub mod operation;
 pub mod replication;
 pub mod seed;
 pub mod snapshot_choice;
+pub mod writer;

@@ -89,6 +89,8 @@ fn after_assignment(
         created: false,
         pinned: used.waits,
         generation: next_generation(view, claim, Data::Other),
+        writers: Vec::new(),
+        abandoned: None,
         ..next
     }
 }

@@ -2,19 +2,22 @@
 //!
 //! It gives a task that already has a node its first claim, which is how an upgraded cluster gets
 //! its claims. It records that a volume was created. It releases a claim whose task ended before it
-//! had a container, and the claims of further replicas once a volume has become one copy. It runs
-//! before the stages that replace tasks and delete their records.
+//! had a container, and the claims of further replicas once a volume has become one copy. It
+//! records the images that start on the data. It runs before the stages that replace tasks and
+//! delete their records.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster_state::{Action, Change, Guard, Key, Plan, State, Step};
+use types::operation::Phase;
 use types::{Claim, ClaimId, Entropy, NodeId, ServiceId, Task, TaskId, TaskState, Timestamp};
 
 use crate::assignment::mounts;
 use crate::copies::{FIRST_COPY, surplus_claims};
 use crate::image::{self, may_have_claims};
 use crate::mounts::{VolumeUse, has_claims, uses};
+use crate::writers::recording;
 
 /// Maximum number of tasks that one plan looks at.
 const TASKS_PER_PLAN_MAX: usize = 5_000;
@@ -61,6 +64,12 @@ impl ClaimKeeper {
             }
             Change::Inventory(diff) => {
                 self.reporters.insert(diff.latest().id);
+            }
+            // A snapshot may have held back the record of a task, and a restore replaces records.
+            Change::Operation(diff) => {
+                let operation = diff.latest();
+                self.is_all_stale |= operation.phase >= Phase::Swapping
+                    && (operation.as_snapshot().is_some() || operation.work.replaces_data());
             }
             Change::Node(diff) if diff.new.is_none() => {
                 self.nodes.insert(diff.latest().id);
@@ -126,7 +135,8 @@ impl ClaimKeeper {
 }
 
 fn may_hold_claims(task: &Task) -> bool {
-    may_have_claims(&task.service_spec) && task.node_id.is_some()
+    let spec = &task.service_spec;
+    (may_have_claims(spec) || recording::may_write_remotely(spec)) && task.node_id.is_some()
 }
 
 /// A step, and the claim that it creates, changes or releases.
@@ -153,6 +163,14 @@ fn steps_for_task(view: &State, task: &Task, entropy: &mut dyn Entropy) -> Vec<C
 
     for (volume, step) in image::first_claims(view, task, entropy) {
         steps.push(ClaimStep { volume, slot: FIRST_COPY, step });
+    }
+
+    for claim in recording::changed_claims(view, task) {
+        steps.push(ClaimStep {
+            volume: claim.volume.clone(),
+            slot: claim.slot,
+            step: Step::unguarded(Action::Update(claim.into())),
+        });
     }
     steps
 }

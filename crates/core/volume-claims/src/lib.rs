@@ -13,6 +13,7 @@
 //!   dispatcher need to know about a task that has a node.
 //! - [`ClaimKeeper`]: the pipeline stage that updates claims from what nodes report.
 //! - [`next_generation`], [`obstacle`], [`GenerationKeeper`]: which copy is the current one.
+//! - [`writers`]: which image has last written the data of a service.
 //! - [`continuity`]: the mounts and the protection that a service keeps when its spec changes.
 //! - [`applications`], [`co_writers`]: where the rules for databases do not apply.
 //!
@@ -38,6 +39,7 @@ pub mod peers;
 mod replicated;
 mod unpinned;
 pub mod upgrades;
+pub mod writers;
 
 #[cfg(test)]
 mod tests;

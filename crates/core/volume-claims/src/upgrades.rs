@@ -13,6 +13,7 @@ use types::{Service, ServiceSpec, Task, TaskId, TaskReason, TaskState, first_sta
 
 use crate::continuity::written_mounts;
 pub use crate::continuity::{Place, writes, written_places};
+use crate::writers::Trail;
 use crate::{applications, has_image_volumes};
 
 const COMMIT_CHARS_MIN: usize = 7;
@@ -59,7 +60,7 @@ fn version_of(reference: &str) -> Option<Vec<u64>> {
 
 /// Returns the places that a spec writes to, except those that the project's own code shares, such
 /// as a volume for uploads. A backup container does not make the volume of a database shared.
-fn own_places(view: &State, spec: &ServiceSpec) -> Vec<Place> {
+pub(crate) fn own_places(view: &State, spec: &ServiceSpec) -> Vec<Place> {
     let mut places = written_places(spec);
     if places.is_empty() || !image::is_stored(image_of(spec)) {
         return places;
@@ -153,6 +154,15 @@ pub fn is_first_start(view: &State, service: &Service) -> bool {
     }
 
     let update = service.update_status.as_ref().map(|status| status.state);
+    let trails = Trail::of_own_data(view, spec);
+    let mut ran_before = trails.iter().filter_map(Trail::last_that_ran).peekable();
+    if ran_before.peek().is_some() {
+        let is_rollback =
+            matches!(update, Some(UpdateState::RollbackStarted | UpdateState::RollbackPaused));
+        return !is_rollback && ran_before.any(|writer| writer.image != image_of(spec));
+    }
+
+    // The data has no record, so only the specs can tell.
     let is_updating = matches!(update, Some(UpdateState::Updating | UpdateState::Paused));
     let previous = service.previous_spec.as_deref();
     if is_updating && previous.is_some_and(|old| changes_image_on_data(view, old, spec)) {

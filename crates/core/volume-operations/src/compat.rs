@@ -27,6 +27,11 @@ pub(crate) fn fit_to_level(view: &State, outcome: &mut OperationOutcome) {
     if view.feature_level() < types::level::BACKUP_CHECKS {
         outcome.integrity = Integrity::Unknown;
     }
+    if view.feature_level() < types::level::WRITERS {
+        for snapshot in &mut outcome.snapshots {
+            snapshot.images.clear();
+        }
+    }
     if view.feature_level() < types::level::INNER_VOLUMES {
         for snapshot in &mut outcome.snapshots {
             snapshot.inner_volumes.clear();

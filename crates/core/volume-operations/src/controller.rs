@@ -74,7 +74,9 @@ impl BackupController {
             Change::Service(diff) => diff.old.iter().chain(&diff.new).any(|s| has_settings(s)),
             Change::Node(diff) => self.is_busy || self.awaits_tasks || diff.new.is_none(),
             Change::Cluster(_) => true,
-            Change::Release(diff) => self.is_busy || diff.new.is_none(),
+            Change::Release(diff) => {
+                self.is_busy || diff.new.as_ref().is_none_or(|release| !release.is_active())
+            }
             Change::Task(_) if self.awaits_rollback => true,
             Change::Task(diff) => self.awaits_tasks && volume_claims::needs_review(diff.latest()),
             _ => false,
@@ -94,7 +96,7 @@ impl BackupController {
         if !view.targets().is_empty() || !view.operations().is_empty() {
             let history = History::of(view);
             review_operations(view, &history, now, &mut plan);
-            snapshots::review(view, now, &mut plan);
+            snapshots::review(view, now, entropy, &mut plan);
             awaits_start = due::start_backups(view, &history, now, entropy, &mut plan);
 
             // Only a plan without other steps is sure that no backup of the subject starts.
@@ -106,8 +108,11 @@ impl BackupController {
 
         let operations = || view.operations().iter();
         self.is_busy = operations().any(|operation| operation.is_active());
-        self.awaits_tasks =
-            awaits_start || operations().any(|operation| operation.phase == Phase::Stopping);
+        self.awaits_tasks = awaits_start
+            || operations().any(|operation| {
+                operation.phase == Phase::Stopping
+                    || (operation.phase == Phase::Assigned && operation.as_snapshot().is_some())
+            });
         self.awaits_rollback = operations().any(|operation| {
             operation.phase == Phase::Stopping && operation.as_snapshot_restore().is_some()
         });

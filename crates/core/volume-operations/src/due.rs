@@ -224,7 +224,8 @@ fn next_run(view: &State, schedule: &Scheduled<'_>, latest: Latest<'_>) -> Optio
 
     let due = match (latest.success, latest.failure) {
         (Some(success), _) => {
-            earliest(scheduled_after(success.meta.created_at), damage_found(latest))
+            let outdated = earliest(damage_found(latest), undone_since(view, success));
+            earliest(scheduled_after(success.meta.created_at), outdated)
         }
         (None, Some(_)) => Some(schedule.since),
         (None, None) => earliest(scheduled_after(schedule.since), first_run(view, schedule)),
@@ -239,6 +240,20 @@ fn next_run(view: &State, schedule: &Scheduled<'_>, latest: Latest<'_>) -> Optio
         None => failed_at.since(schedule.since).clamp(FIRST_RETRY_PAUSE, RETRY_PAUSE),
     };
     earliest(scheduled_after(failed_at), Some(failed_at.plus(pause))).max(Some(due))
+}
+
+/// Returns when an undo ended that has replaced the data of a backup. Until the next backup, a
+/// recovery would bring back what the user has discarded.
+fn undone_since(view: &State, backup: &Operation) -> Option<Timestamp> {
+    view.operations()
+        .iter()
+        .filter(|restore| restore.phase == Phase::Done)
+        .filter(|restore| restore.concerns_copy(&backup.volume, backup.slot))
+        .filter(|restore| restore.meta.updated_at > backup.meta.created_at)
+        .filter_map(|restore| view.releases().get(restore.as_snapshot_restore()?.release))
+        .filter(|rollback| !rollback.is_active())
+        .map(|rollback| rollback.finished_at)
+        .min()
 }
 
 /// Returns when a check found damage, if no backup has run since. Until the next backup, even the

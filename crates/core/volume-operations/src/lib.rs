@@ -35,6 +35,7 @@ mod recovery;
 mod replicated;
 mod request;
 mod restore_group;
+mod restored_images;
 mod schedule;
 mod settings;
 pub mod snapshots;

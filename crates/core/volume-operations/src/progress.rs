@@ -1,10 +1,12 @@
 //! Handles progress reports from nodes and cancellations from operators.
 
 use cluster_state::{Action, State};
+use types::claim::AbandonedCopy;
 use types::operation::{OperationOutcome, Phase};
 use types::{Claim, ClaimId, Entropy, NodeId, Operation, Refusal};
 
 use crate::generations::after_restore;
+use crate::restored_images;
 use crate::snapshots::{self, Part};
 
 /// The action that ends an operation with a failure.
@@ -25,7 +27,7 @@ pub fn report(
 ) -> Vec<Action> {
     crate::compat::fit_to_level(view, &mut outcome);
     if let Some(work) = operation.as_snapshot() {
-        return Vec::from_iter(snapshots::report(view, Part { operation, work }, phase, outcome));
+        return snapshots::report(view, Part { operation, work }, phase, outcome, entropy);
     }
     if let Some(moved) = operation.as_move() {
         return crate::moves::report(view, operation, moved, node, phase, outcome);
@@ -45,7 +47,13 @@ pub fn report(
         return Vec::new();
     }
 
-    let next = Operation { phase, outcome, ..operation.clone() };
+    let mut next = Operation { phase, outcome, ..operation.clone() };
+    if phase == Phase::Done
+        && let Some(warning) = restored_images::warning(view, &next)
+    {
+        next.outcome.message = warning;
+    }
+
     let commit =
         (replaces_data && phase == Phase::Done).then(|| claim_restored(view, &next, entropy));
     let advance = Action::Update(next.into());
@@ -62,6 +70,8 @@ fn claim_restored(view: &State, operation: &Operation, entropy: &mut dyn Entropy
                 created: true,
                 left_on: Vec::new(),
                 generation: after_restore(view, known, &operation.outcome),
+                writers: restored_images::record(view, operation),
+                abandoned: abandoned_copy(view, known, operation),
                 ..Claim::clone(known)
             };
             Action::Update(moved.into())
@@ -70,12 +80,26 @@ fn claim_restored(view: &State, operation: &Operation, entropy: &mut dyn Entropy
             let mut new = Claim {
                 pinned: true,
                 created: true,
+                writers: restored_images::record(view, operation),
                 ..Claim::new(ClaimId::random(entropy), volume, slot, node)
             };
             new.generation = after_restore(view, &new, &operation.outcome);
             Action::Create(new.into())
         }
     }
+}
+
+/// Returns the copy on another node that may have newer writes than the restored backup.
+fn abandoned_copy(view: &State, claim: &Claim, restore: &Operation) -> Option<AbandonedCopy> {
+    if claim.node == restore.node {
+        return claim.abandoned;
+    }
+    if view.feature_level() < types::level::WRITERS {
+        return None;
+    }
+
+    let backup = restore.outcome.snapshots.first()?;
+    Some(AbandonedCopy { node: claim.node, backup_time: backup.time })
 }
 
 /// The action that cancels an operation, or removes a finished local snapshot.

@@ -1,4 +1,4 @@
-//! The life of a local snapshot, which a release takes before an upgrade.
+//! The life of a local snapshot, which is taken before an upgrade.
 //!
 //! A snapshot has one operation for each node with some of its volumes, its *parts*. They are
 //! captured together, and fail together.
@@ -11,10 +11,11 @@
 //! | `Done` | The copy is complete and durable | the node |
 //! | `Failed` | It was not taken, or is gone. The record says why | any |
 //!
-//! Until all parts are captured, [`holds_start`] keeps the new image off the data. See
-//! `design/snapshots.md`.
+//! Until all parts are captured, [`holds_start`] keeps the new image off the data. A snapshot
+//! that loses a node until then begins again, with new operations. See `design/snapshots.md`.
 
 pub(crate) mod restore;
+mod retake;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,7 +25,8 @@ use types::id::ReleaseId;
 use types::local_snapshot::{LIFETIME, LocalSnapshot};
 use types::operation::{OperationKind, OperationOutcome, Phase};
 use types::release::{RELEASES_KEPT, ReleaseState};
-use types::{NodeId, Operation, ServiceSpec, Task, TaskState, Timestamp};
+use types::{Entropy, NodeId, Operation, ServiceSpec, Task, TaskState, Timestamp};
+use volume_claims::writers;
 
 pub use self::restore::start_restores;
 use crate::controller::has_passed;
@@ -66,18 +68,18 @@ impl<'a> Snapshot<'a> {
         for operation in view.operations().iter() {
             if let Some(work) = operation.as_snapshot() {
                 parts
-                    .entry((work.release, &work.images))
+                    .entry((work.release, operation.meta.created_at, &work.images))
                     .or_default()
                     .push(Part { operation, work });
             }
         }
         parts
             .into_iter()
-            .map(|((release, images), parts)| Self { release, images, parts })
+            .map(|((release, _, images), parts)| Self { release, images, parts })
             .collect()
     }
 
-    /// Returns the snapshots of a release.
+    /// Returns the snapshots of a release and those that follow it outside one, oldest first.
     pub fn of_release(view: &'a State, release: ReleaseId) -> Vec<Self> {
         Self::all(view).into_iter().filter(|snapshot| snapshot.release == release).collect()
     }
@@ -85,6 +87,11 @@ impl<'a> Snapshot<'a> {
     /// Returns the names of its volumes.
     pub fn volumes(&self) -> BTreeSet<&'a str> {
         self.parts.iter().flat_map(|part| part.work.volumes.keys()).map(String::as_str).collect()
+    }
+
+    /// Whether it precedes a one-off command or an update by hand, and so follows its release.
+    pub fn is_outside_release(&self) -> bool {
+        self.parts.iter().any(|part| part.work.is_outside_release)
     }
 
     /// Whether it has one of the volumes of `other`.
@@ -105,7 +112,12 @@ impl<'a> Snapshot<'a> {
 
     /// Whether it has yet to be captured.
     pub fn is_pending(&self) -> bool {
-        self.failure().is_none() && self.parts.iter().any(|part| part.work.captured_at.is_none())
+        self.failure().is_none() && !self.is_captured()
+    }
+
+    /// Whether all its parts have been captured. It may have failed or expired since.
+    pub fn is_captured(&self) -> bool {
+        self.parts.iter().all(|part| part.work.captured_at.is_some())
     }
 
     /// Whether all other nodes have captured their parts. A node keeps its containers paused until
@@ -117,7 +129,7 @@ impl<'a> Snapshot<'a> {
     /// Whether a spec has a different image from the one that belongs to the data.
     pub fn predates(&self, spec: &ServiceSpec) -> bool {
         let image = spec.task.container().map(|container| &container.image);
-        self.images.get(&spec.annotations.name).is_some_and(|earlier| Some(earlier) != image)
+        self.images.get(writers::service_name(spec)).is_some_and(|earlier| Some(earlier) != image)
     }
 
     /// Returns the step that makes the nodes of a prepared snapshot capture it.
@@ -144,16 +156,19 @@ impl<'a> Snapshot<'a> {
         })
     }
 
-    /// Whether one of its services has been given another image.
+    /// Whether one of its services, or a one-off command of them, has been given another image.
     fn has_upgrade_begun(&self, view: &State) -> bool {
-        let mut services = self.images.keys().flat_map(|name| view.services().by_name(name));
-        services.any(|service| self.predates(&service.spec))
+        view.services().iter().any(|service| self.predates(&service.spec))
     }
 }
 
 /// Returns whether a task must not start yet, because a snapshot of its volumes has to be captured
 /// first. A task with the earlier image waits only during the capture itself.
 pub fn holds_start(view: &State, task: &Task) -> bool {
+    if writers::gate(view, task).is_some_and(|gate| gate.failure.is_some()) {
+        return true;
+    }
+
     Snapshot::all(view).iter().any(|snapshot| {
         snapshot.is_pending()
             && (snapshot.predates(&task.service_spec) || snapshot.is_in(Phase::Swapping))
@@ -164,19 +179,14 @@ pub fn holds_start(view: &State, task: &Task) -> bool {
 /// Returns whether [`holds_start`] has held a task back ever since it was created, which proves
 /// that it has not run. Its node reports such a task as starting.
 pub fn has_always_held(view: &State, task: &Task) -> bool {
-    Snapshot::all(view).iter().any(|snapshot| {
-        let is_older = |part: &Part<'_>| part.operation.meta.created_at <= task.meta.created_at;
-        snapshot.is_pending()
-            && snapshot.parts.iter().all(is_older)
-            && snapshot.predates(&task.service_spec)
-            && snapshot.is_used_by(view, task)
-    })
+    holds_start(view, task)
+        && writers::gate(view, task).is_some_and(|gate| gate.begun_at <= task.meta.created_at)
 }
 
 /// Plans the next step of each snapshot.
-pub(crate) fn review(view: &State, now: Timestamp, plan: &mut Plan) {
+pub(crate) fn review(view: &State, now: Timestamp, entropy: &mut dyn Entropy, plan: &mut Plan) {
     for snapshot in Snapshot::all(view) {
-        if let Some(step) = next_step(view, &snapshot, now, plan) {
+        if let Some(step) = next_step(view, &snapshot, now, entropy, plan) {
             plan.push(step);
         }
     }
@@ -186,15 +196,11 @@ fn next_step(
     view: &State,
     snapshot: &Snapshot<'_>,
     now: Timestamp,
+    entropy: &mut dyn Entropy,
     plan: &mut Plan,
 ) -> Option<Step> {
     let operations = || snapshot.parts.iter().map(|part| part.operation);
-    let release = view.releases().get(snapshot.release);
-    let is_deploying = release.is_some_and(|release| release.state == ReleaseState::Deploying);
-
-    // An update continues after its release was interrupted, and then still needs the snapshot.
-    let is_needless = !is_deploying && snapshot.is_pending() && !snapshot.has_upgrade_begun(view);
-    if is_needless || (release.is_none() && !outlives_release(view, snapshot)) {
+    if is_discarded(view, snapshot) {
         return Some(Step::together(
             operations().map(|operation| Action::Remove(Key::Operation(operation.id))),
         ));
@@ -203,51 +209,85 @@ fn next_step(
         return None;
     }
 
-    let failure = snapshot
-        .failure()
-        .map(str::to_owned)
-        .or_else(|| snapshot.parts.iter().find_map(|part| failure_reason(view, *part, now, plan)));
+    let has_lost_node = operations()
+        .any(|operation| operation.phase != Phase::Assigned && view.is_node_lost(operation.node));
+    if has_lost_node && let Some(actions) = retake::actions(view, snapshot, entropy) {
+        return Some(Step::together(actions));
+    }
+
+    let failure = snapshot.failure().map(str::to_owned).or_else(|| {
+        snapshot.parts.iter().find_map(|part| failure_reason(view, snapshot, *part, now, plan))
+    });
     if let Some(why) = failure {
         let remaining = operations().filter(|operation| operation.phase != Phase::Failed);
         return Some(Step::together(remaining.map(|operation| fail(operation, why.clone()))));
     }
 
+    // Outside a release, the new task is not even placed before the capture.
     let prepared_at = operations().map(|operation| operation.meta.updated_at).max()?;
     let is_due = snapshot.is_in(Phase::Stopping)
-        && (snapshot.is_awaited(view) || has_passed(prepared_at.plus(STOP_TIMEOUT), now, plan));
+        && (snapshot.is_outside_release()
+            || snapshot.is_awaited(view)
+            || has_passed(prepared_at.plus(STOP_TIMEOUT), now, plan));
     is_due.then(|| snapshot.capture())
+}
+
+/// Whether the records of a snapshot are deleted, and with them its files.
+fn is_discarded(view: &State, snapshot: &Snapshot<'_>) -> bool {
+    let Some(release) = view.releases().get(snapshot.release) else {
+        return !outlives_release(view, snapshot);
+    };
+
+    // An update continues after its release was interrupted, and then still needs the snapshot.
+    if snapshot.is_pending() {
+        let is_deploying =
+            release.state == ReleaseState::Deploying && !snapshot.is_outside_release();
+        return !is_deploying && !snapshot.has_upgrade_begun(view);
+    }
+
+    // Any number of updates by hand can follow one release.
+    snapshot.is_outside_release()
+        && is_displaced(view, snapshot)
+        && !snapshot.parts.iter().any(|part| restore::reads(view, part.operation))
 }
 
 /// Whether a snapshot stays until it expires, although its release is gone. People remove a project
 /// after a failed upgrade, when the snapshot may have the only usable data.
 fn outlives_release(view: &State, snapshot: &Snapshot<'_>) -> bool {
-    snapshot.is_in(Phase::Done)
-        && snapshot.parts.iter().all(|Part { operation, .. }| {
-            let newer = view.operations().iter().filter(|other| {
-                other.as_snapshot().is_some()
-                    && other.concerns(&operation.volume)
-                    && other.meta.created_at > operation.meta.created_at
-            });
-            newer.count() < RELEASES_KEPT
-        })
+    snapshot.is_in(Phase::Done) && !is_displaced(view, snapshot)
+}
+
+/// Whether one of its volumes has as many newer snapshots as a stack keeps releases.
+fn is_displaced(view: &State, snapshot: &Snapshot<'_>) -> bool {
+    snapshot.parts.iter().any(|Part { operation, .. }| {
+        let newer = view.operations().iter().filter(|other| {
+            other.as_snapshot().is_some()
+                && other.concerns(&operation.volume)
+                && other.meta.created_at > operation.meta.created_at
+        });
+        newer.count() >= RELEASES_KEPT
+    })
 }
 
 /// Returns why a part cannot be finished, or kept any longer.
-fn failure_reason(view: &State, part: Part<'_>, now: Timestamp, plan: &mut Plan) -> Option<String> {
+fn failure_reason(
+    view: &State,
+    snapshot: &Snapshot<'_>,
+    part: Part<'_>,
+    now: Timestamp,
+    plan: &mut Plan,
+) -> Option<String> {
     let Part { operation, work } = part;
     let node = view.node_name(operation.node);
-    if !view.nodes().contains(operation.node) {
+    let Some(holder) = view.nodes().get(operation.node) else {
         return Some(format!("node {node} was removed"));
-    }
+    };
     if operation.phase == Phase::Done {
         let has_expired = has_passed(work.captured_at?.plus(LIFETIME), now, plan);
         return (has_expired && !restore::reads(view, operation))
             .then(|| "it has expired".to_owned());
     }
 
-    if view.is_node_lost(operation.node) {
-        return Some(format!("node {node} is down"));
-    }
     for (volume, slot) in &work.volumes {
         let is_here = view.claim(volume, *slot).is_some_and(|claim| claim.node == operation.node);
         if work.captured_at.is_none() && (!is_here || view.operation_holding(volume).is_some()) {
@@ -255,34 +295,49 @@ fn failure_reason(view: &State, part: Part<'_>, now: Timestamp, plan: &mut Plan)
         }
     }
 
+    if view.is_node_lost(operation.node) {
+        let is_awaited = retake::awaits_return(view, snapshot, part, now, plan);
+        return (!is_awaited).then(|| format!("node {node} is down"));
+    }
+
     let timeout = match (operation.phase, work.captured_at) {
         (Phase::Stopping, _) => return None,
         (Phase::Assigned | Phase::Swapping, None) => RESPONSE_TIMEOUT,
         _ => COPY_TIMEOUT,
     };
-    has_passed(operation.meta.updated_at.plus(timeout), now, plan)
-        .then(|| format!("node {node} did not respond"))
+
+    // The time during which the node was away does not count.
+    let mut since = operation.meta.updated_at;
+    if work.captured_at.is_some() || !work.earlier_attempts.is_empty() {
+        since = since.max(holder.meta.updated_at);
+    }
+    has_passed(since.plus(timeout), now, plan).then(|| format!("node {node} did not respond"))
 }
 
-/// Returns the action for a node's report. A node reports `Swapping` when it has captured its part,
-/// and may report `Failed` after `Done`, when it has deleted the copy.
+/// Returns the actions for a node's report. A node reports `Swapping` when it has captured its
+/// part, and may report `Failed` after `Done`, when it has deleted the copy. It reports `Running`
+/// again when it has restarted.
 pub(crate) fn report(
     view: &State,
     part: Part<'_>,
     phase: Phase,
     outcome: OperationOutcome,
-) -> Option<Action> {
+    entropy: &mut dyn Entropy,
+) -> Vec<Action> {
     let mut work = part.work.clone();
     match (part.operation.phase, phase, work.captured_at) {
-        (Phase::Failed, ..) => return None,
+        (Phase::Failed, ..) => return Vec::new(),
+        (Phase::Stopping | Phase::Swapping, Phase::Running, _) => {
+            return retake::after_restart(view, part, entropy);
+        }
         (Phase::Swapping, Phase::Swapping, None) => work.captured_at = Some(view.time()),
         (Phase::Assigned, Phase::Running, _)
         | (Phase::Running, Phase::Stopping, _)
         | (Phase::Swapping, Phase::Done, Some(_))
         | (_, Phase::Failed, _) => {}
-        _ => return None,
+        _ => return Vec::new(),
     }
 
     let work = OperationKind::LocalSnapshot(work);
-    Some(Action::Update(Operation { work, phase, outcome, ..part.operation.clone() }.into()))
+    vec![Action::Update(Operation { work, phase, outcome, ..part.operation.clone() }.into())]
 }

@@ -25,6 +25,7 @@ mod fleet;
 mod ingress;
 mod kept_files;
 mod kept_logs;
+mod last_writes;
 mod limits;
 mod logs;
 mod networks;

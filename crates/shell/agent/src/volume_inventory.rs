@@ -13,6 +13,7 @@ use types::claim::{INVENTORY_NAMES_MAX, VOLUME_NAME_BYTES_MAX};
 use wire::swarm::v1::ReportVolumesRequest;
 
 use crate::copy_records::Homes;
+use crate::last_writes::LastWrites;
 
 /// The interval at which the volumes are listed.
 const POLL_PERIOD: Duration = Duration::from_secs(5);
@@ -66,6 +67,7 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Ve
     };
     let mut client = VolumesClient::new(session);
     let mut last_report: Option<SentReport> = None;
+    let mut last_writes = LastWrites::default();
 
     loop {
         let Ok(Ok(list)) = timeout(LIST_TIMEOUT, volumes.list()).await else {
@@ -73,9 +75,11 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Ve
             continue;
         };
         let homes = Homes::of(&list);
+        let copies = homes.read().await;
         let inventory = ReportVolumesRequest {
             disk_full: executor.is_disk_full(),
-            copies: homes.read().await,
+            last_writes: last_writes.of(&list, &copies).await,
+            copies,
             in_use: in_use.clone(),
             empty: empty_image_volumes(&list).await,
             ..build_inventory(list)

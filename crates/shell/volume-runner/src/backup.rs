@@ -100,6 +100,7 @@ pub(crate) async fn run(
         origin: job.order.origin.clone(),
         // Only listings are asked for these.
         inner_volumes: Vec::new(),
+        images: Vec::new(),
     });
 
     // The backup is stored. What fails from here on is only noted in the outcome.

@@ -1,8 +1,9 @@
 //! Takes this node's part of a local snapshot, and copies it back for a restore.
 //!
 //! The job copies the volumes while their tasks run, and reports that it is prepared. On the
-//! leader's order it pauses the remaining writers, and captures what has changed. It builds the
-//! finished directories only after they continue. See `design/snapshots.md`.
+//! leader's order it pauses the remaining writers, and captures what has changed. The capture
+//! is durable before the leader learns of it, and lets the new image start. The job builds the
+//! finished directories afterwards, also after a restart. See `design/snapshots.md`.
 
 pub(crate) mod store;
 
@@ -49,15 +50,18 @@ pub(crate) async fn take(
     journal: &mut Journal,
     work: &LocalSnapshot,
 ) -> Result<OperationOutcome> {
-    let id = job.operation.id;
-    let store = &job.node.snapshots;
-
-    // After a restart in this phase, the new image may already have changed the data.
+    if job.operation.phase >= Phase::Stopping {
+        // This tells the leader of the restart. Until the capture, it begins the snapshot again.
+        job.report(Phase::Running, &job.operation.outcome).await;
+    }
     if job.operation.phase == Phase::Swapping {
-        if store.read(id).is_ok_and(|record| record.is_complete) {
-            return Ok(job.operation.outcome.clone());
+        // The new image may already have changed the data, so only a durable capture can be used.
+        let record = job.node.snapshots.read(job.operation.id).unwrap_or_default();
+        if work.captured_at.is_none() || !(record.is_captured || record.is_complete) {
+            return Err(Error::new("it was interrupted by a restart of swarmd"));
         }
-        return Err(Error::new("it was interrupted by a restart of swarmd"));
+        Box::pin(finish(job)).await?;
+        return Ok(job.operation.outcome.clone());
     }
 
     let copies = Box::pin(prepare(job, work)).await?;
@@ -66,12 +70,55 @@ pub(crate) async fn take(
     job.report(Phase::Stopping, &outcome).await;
 
     job.await_swapping().await?;
-    let copies = Box::pin(capture(job, journal, work, copies, &outcome)).await?;
+    Box::pin(capture(job, journal, work, copies, &outcome)).await?;
+    make_capture_durable(job).await?;
     job.report(Phase::Swapping, &outcome).await;
 
-    for_each_copy(copies, None, |copy| assemble(&copy.copier)).await.cannot("finish the copy")?;
-    store.write(id, &Record { is_complete: true, ..store.read(id)? }).await?;
+    Box::pin(finish(job)).await?;
     Ok(outcome)
+}
+
+/// Syncs the pools, and records that they are whole.
+async fn make_capture_durable(job: &Job) -> Result<()> {
+    let id = job.operation.id;
+    let store = &job.node.snapshots;
+    let record = store.read(id)?;
+    if record.is_captured {
+        return Ok(());
+    }
+
+    for directory in record.directories.values() {
+        disk::sync(directory).await?;
+    }
+    store.write(id, &Record { is_captured: true, ..record }).await
+}
+
+/// Builds the finished copies from their pools. It can be repeated after any interruption, because
+/// the pools stay until the copies are recorded as complete.
+async fn finish(job: &Job) -> Result<()> {
+    let id = job.operation.id;
+    let store = &job.node.snapshots;
+    let record = store.read(id)?;
+    let directories: Vec<_> = record.directories.values().cloned().collect();
+
+    if !record.is_complete {
+        for directory in &directories {
+            let copier = Copier {
+                // Assembling reads only the pool.
+                source: PathBuf::new(),
+                pool: directory.join(POOL),
+                cancel: job.cancel.clone(),
+                deadline: None,
+            };
+            blocking(move || assemble(&copier)).await.cannot("finish the copy")?;
+        }
+        store.write(id, &Record { is_complete: true, ..record }).await?;
+    }
+
+    for directory in &directories {
+        disk::remove(&directory.join(POOL)).await?;
+    }
+    Ok(())
 }
 
 /// Copies the volumes while their tasks run.
@@ -150,7 +197,7 @@ async fn capture(
     work: &LocalSnapshot,
     copies: Vec<Precopy>,
     outcome: &OperationOutcome,
-) -> Result<Vec<Precopy>> {
+) -> Result<()> {
     let turn = job.join(Resource::Pause, PAUSE_GROUP);
     job.unless_canceled(turn.admitted()).await?;
     let deadline = Instant::now() + CAPTURE_LIMIT;
@@ -172,13 +219,12 @@ async fn capture(
     let while_paused = async {
         pause(job, work, &containers).await?;
         let captured = for_each_copy(copies, Some(deadline), Precopy::capture).await;
-        let copies = captured
-            .map_err(|error| describe(&error, "copying the latest changes", CAPTURE_LIMIT))?;
+        captured.map_err(|error| describe(&error, "copying the latest changes", CAPTURE_LIMIT))?;
 
         if !writers(job, work).await?.is_empty() {
             return Err(Error::new("a container started during the snapshot"));
         }
-        await_other_nodes(job, outcome, deadline).await.map(|()| copies)
+        await_other_nodes(job, outcome, deadline).await
     };
     let result = Box::pin(while_paused).await;
 
@@ -217,6 +263,7 @@ async fn await_other_nodes(job: &Job, outcome: &OperationOutcome, deadline: Inst
         return Ok(());
     }
 
+    make_capture_durable(job).await?;
     let all_captured = Box::pin(async {
         job.report(Phase::Swapping, outcome).await;
         orders.wait_for(|orders| orders.captured_elsewhere.contains(&id)).await.is_ok()
@@ -227,11 +274,14 @@ async fn await_other_nodes(job: &Job, outcome: &OperationOutcome, deadline: Inst
     }
 }
 
-/// Replaces a complete pool with a durable copy of the volume.
+/// Builds a durable copy of the volume beside a complete pool, in place of any partial one.
 fn assemble(copier: &Copier) -> io::Result<()> {
     let data = copier.pool.with_file_name(DATA);
+    if data.try_exists()? {
+        std::fs::remove_dir_all(&data)?;
+    }
+
     copier.assemble(&data)?;
-    std::fs::remove_dir_all(&copier.pool)?;
     Ok(rustix::fs::syncfs(std::fs::File::open(data)?)?)
 }
 
@@ -247,9 +297,12 @@ pub(crate) async fn copy_back(job: &Job, snapshot: OperationId, staging: &Path) 
     let copier =
         Copier { source, pool: staging.join(POOL), cancel: job.cancel.clone(), deadline: None };
     disk::create_private(&copier.pool)?;
-    blocking(move || copier.capture().and_then(|()| assemble(&copier)))
-        .await
-        .cannot("copy the snapshot")
+    let copy = move || {
+        copier.capture()?;
+        assemble(&copier)?;
+        std::fs::remove_dir_all(&copier.pool)
+    };
+    blocking(copy).await.cannot("copy the snapshot")
 }
 
 /// Runs a step for each volume, on a thread that may block.
@@ -299,6 +352,22 @@ mod tests {
             deadline: None,
         };
         Precopy::measure(copier).unwrap()
+    }
+
+    #[test]
+    fn a_capture_is_finished_after_an_interruption_without_reading_the_volume() {
+        let root = tempfile::tempdir().unwrap();
+        let mut copy = measured_volume(root.path());
+        let rows = root.path().join("source/rows");
+        std::fs::write(&rows, "old").unwrap();
+        copy.capture().unwrap();
+
+        std::fs::write(&rows, "converted").unwrap();
+        std::fs::create_dir_all(root.path().join(DATA).join("partial")).unwrap();
+        assemble(&copy.copier).unwrap();
+
+        assert_eq!(root.path().join(DATA).read_dir().unwrap().count(), 1);
+        assert_eq!(std::fs::read_to_string(root.path().join(DATA).join("rows")).unwrap(), "old");
     }
 
     #[test]

@@ -21,7 +21,8 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use types::Timestamp;
 use types::backup::{CLUSTER_REPOSITORY, Retention, Snapshot};
-use wire::swarm::v1::OperationOrder;
+use types::writer::ServiceImage;
+use wire::swarm::v1::{self, OperationOrder};
 
 pub(crate) use self::check::{Damage, Reading};
 use self::diagnostics::Diagnostics;
@@ -40,6 +41,9 @@ const TAG_SCHEDULED: &str = "scheduled";
 const TAG_DUMP: &str = "dump";
 const TAG_ORIGIN: &str = "origin=";
 const TAG_INNER: &str = "inner=";
+
+/// Precedes `SERVICE=IMAGE`.
+const TAG_IMAGE: &str = "image=";
 
 /// The maximum number of retries while opening a repository. By itself, restic would retry for 15
 /// minutes.
@@ -183,6 +187,9 @@ impl Restic<'_> {
             names.push(TAG_DUMP.to_owned());
         } else {
             names.extend(self.order.inner_volumes.iter().map(|name| format!("{TAG_INNER}{name}")));
+        }
+        for v1::SnapshotImage { service, image } in &self.order.writers {
+            names.push(format!("{TAG_IMAGE}{service}={image}"));
         }
         let tags = format!("--tag={}", names.join(","));
         let host = format!("--host={}", self.order.hostname);
@@ -429,6 +436,11 @@ fn check_directory(location: &Path, directory: Directory) -> Result<()> {
     }
 }
 
+fn read_image(tag: &str) -> Option<ServiceImage> {
+    let (service, image) = tag.strip_prefix(TAG_IMAGE)?.split_once('=')?;
+    Some(ServiceImage { service: service.to_owned(), image: image.to_owned() })
+}
+
 fn read_snapshots(json: &[u8]) -> Result<Vec<Snapshot>> {
     let listed: Vec<ListedSnapshot> = serde_json::from_slice(json).cannot("read the snapshots")?;
 
@@ -447,6 +459,7 @@ fn read_snapshots(json: &[u8]) -> Result<Vec<Snapshot>> {
             is_scheduled: has_tag(TAG_SCHEDULED),
             origin: origin.unwrap_or_default().to_owned(),
             inner_volumes: inner.map(str::to_owned).collect(),
+            images: entry.tags.iter().flatten().filter_map(|tag| read_image(tag)).collect(),
             host: entry.hostname,
             id: entry.id,
         });
@@ -473,6 +486,14 @@ mod tests {
     fn a_snapshot_names_its_inner_volumes() {
         let json = br#"[{"id": "a", "time": "2026-01-01T09:00:00Z", "tags": ["x", "inner=pg"]}]"#;
         assert_eq!(read_snapshots(json).unwrap()[0].inner_volumes, ["pg"]);
+    }
+
+    #[test]
+    fn a_snapshot_names_the_images_that_wrote_it() {
+        let json = br#"[{"id": "a", "time": "2026-01-01T09:00:00Z",
+                         "tags": ["image=shop_db=pg:17@sha256:00", "image=damaged"]}]"#;
+        let expected = ServiceImage { service: "shop_db".into(), image: "pg:17@sha256:00".into() };
+        assert_eq!(read_snapshots(json).unwrap()[0].images, [expected]);
     }
 
     #[test]

@@ -247,7 +247,10 @@ fn removed() -> CliError {
 fn obstacle(task: &Task, waited: Duration) -> Result<String> {
     let why = task.status.as_ref().map_or("", |status| &status.err);
     let is_given_up = task.desired_state() > TaskState::Complete;
-    let is_blocked = state(task) < TaskState::Assigned && !why.is_empty();
+    // A snapshot takes as long as its size requires, and has its own deadlines.
+    let is_blocked = state(task) < TaskState::Assigned
+        && !why.is_empty()
+        && why != types::message::WAITS_FOR_SNAPSHOT;
     match why {
         "" if is_given_up && waited > LEASE => Err(CliError::Failed(
             "the cluster has given the task up, and does not run it again".to_owned(),

@@ -64,6 +64,9 @@ pub(super) fn restored(done: &OperationStatus) {
         let volume = &done.volume;
         out::note(&format!("restored volume {volume} from snapshot {id:.8} of {time}"));
     }
+    if !outcome.message.is_empty() {
+        out::note_with_hints(&format!("warning: {}", outcome.message));
+    }
     if !outcome.previous_volume.is_empty() {
         let node = &done.hostname;
         let kept = outcome.previous_volume;

@@ -103,6 +103,9 @@ async fn finish(client: &Client, source: &str, started: OperationStatus) -> Resu
         let (id, time) = (&snapshot.id, listing::time(snapshot.time_ns));
         out::note(&format!("restored snapshot {id:.8} of {time} on node {node}"));
     }
+    if !outcome.message.is_empty() {
+        out::note_with_hints(&format!("warning: {}", outcome.message));
+    }
     if !outcome.previous_volume.is_empty() {
         let kept = outcome.previous_volume;
         out::note(&format!("the previous data is kept in volume {kept}"));

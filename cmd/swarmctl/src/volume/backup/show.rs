@@ -5,7 +5,9 @@ use std::time::Duration;
 use manager_client::operation::origin;
 use serde_json::json;
 use types::Timestamp;
-use wire::swarm::v1::{BackupHealth, BackupSnapshot, ListBackupHealthRequest, OperationStatus};
+use wire::swarm::v1::{
+    BackupHealth, BackupSnapshot, ListBackupHealthRequest, OperationStatus, SnapshotImage,
+};
 
 use crate::client::{Client, call};
 use crate::error::Result;
@@ -41,6 +43,18 @@ fn shortened(id: &str, length: usize, args: &ListArgs) -> String {
     id.chars().take(length).collect()
 }
 
+/// Returns the images that had last written the data of a backup. `--no-trunc` shows their digests.
+fn images(snapshot: &BackupSnapshot, args: &ListArgs) -> String {
+    let mut names = Vec::new();
+    for SnapshotImage { image, .. } in &snapshot.images {
+        let name = if args.no_trunc { image.clone() } else { types::image::short_name(image) };
+        if !names.contains(&name) {
+            names.push(name);
+        }
+    }
+    names.join(", ")
+}
+
 pub(super) fn snapshots(
     snapshots: &[BackupSnapshot],
     own_origin: &str,
@@ -55,6 +69,7 @@ pub(super) fn snapshots(
             "Taken": if snapshot.scheduled { "on schedule" } else { "on demand" },
             "Node": snapshot.host,
             "Origin": origin(snapshot, own_origin),
+            "Images": images(snapshot, args),
         })
     };
 
@@ -66,6 +81,7 @@ pub(super) fn snapshots(
         ("Taken", "TAKEN"),
         ("Node", "NODE"),
         ("Origin", "ORIGIN"),
+        ("Images", "IMAGES"),
     ];
     table(columns, snapshots.iter().rev().map(row), args)
 }

@@ -15,6 +15,7 @@ use types::backup::{Method, PAUSE_MAX, SNAPSHOTS_MAX};
 use types::claim::{PIN_LABEL, is_volume_name};
 use types::level::{BACKUP_CHECKS, BACKUPS};
 use types::operation::{OperationKind, OperationOutcome};
+use types::writer::{ServiceImage, WRITERS_MAX};
 use types::{Entropy, NodeId, Operation, OperationId, ServiceSpec, Timestamp};
 use volume_operations::{
     BackupSettings, MoveRequest, OperationRequest, Refusal, RequestKind, RestoreRequest,
@@ -36,6 +37,9 @@ const SNAPSHOT_ID_LEN: usize = 64;
 
 /// Maximum number of volumes in one request for a backup or a restore.
 const VOLUMES_MAX: usize = 32;
+
+/// Maximum size of the images that the snapshots of one listing name together.
+const LISTED_IMAGES_BYTES_MAX: usize = 192 << 10;
 
 type Result<T> = std::result::Result<T, ControlError>;
 
@@ -337,6 +341,19 @@ fn truncate_outcome(mut outcome: OperationOutcome) -> OperationOutcome {
         truncate(&mut snapshot.origin, SNAPSHOT_ID_LEN);
         snapshot.inner_volumes.retain(|name| is_volume_name(name));
         snapshot.inner_volumes.truncate(VOLUMES_MAX);
+    }
+
+    // The oldest snapshots of a very long listing go without their images.
+    let mut bytes = 0;
+    for snapshot in outcome.snapshots.iter_mut().rev() {
+        snapshot.images.retain(ServiceImage::is_valid);
+        snapshot.images.truncate(WRITERS_MAX);
+
+        let sizes = snapshot.images.iter().map(|entry| entry.service.len() + entry.image.len());
+        bytes += sizes.sum::<usize>();
+        if bytes > LISTED_IMAGES_BYTES_MAX {
+            snapshot.images.clear();
+        }
     }
     outcome
 }

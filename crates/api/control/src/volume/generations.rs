@@ -5,13 +5,12 @@
 //! records that it must store next. A restored cluster state learns from them where the current
 //! data is. See `design/volumes.md`.
 
-use std::collections::BTreeSet;
-
 use cluster_state::{Action, Draft, State};
 use types::claim::VOLUME_NAME_BYTES_MAX;
 use types::generation::{COPY_RECORDS_MAX, CopyRecords, ReportedGenerations, is_origin};
 use types::level::COPY_GENERATIONS;
-use types::{Claim, Cluster, NodeId, TaskId};
+use types::message::WAITS_FOR_SNAPSHOT;
+use types::{Claim, Cluster, NodeId, TaskId, Timestamp};
 use volume_claims::{Obstacle, is_current_copy};
 use wire::swarm::v1 as pb;
 use wire::swarm::v1::volume_location::Status;
@@ -69,6 +68,7 @@ pub(super) fn from_report(
     node: NodeId,
     copies: Vec<pb::CopyRecords>,
     in_use: Vec<String>,
+    last_writes: Vec<pb::LastWrite>,
 ) -> ReportedGenerations {
     if state.feature_level() < COPY_GENERATIONS {
         return ReportedGenerations::default();
@@ -77,8 +77,15 @@ pub(super) fn from_report(
     let mut next = ReportedGenerations {
         epoch: state.epoch(),
         records: decode_records(state, copies),
-        in_use: BTreeSet::new(),
+        ..ReportedGenerations::default()
     };
+    if state.feature_level() >= types::level::WRITERS {
+        next.last_writes = last_writes
+            .into_iter()
+            .filter(|write| next.of(&write.volume).next().is_some())
+            .map(|write| (write.volume, Timestamp(write.time_ns)))
+            .collect();
+    }
 
     // Only the first report after a recovery shows what ran before the new leader stopped it.
     if let Some(stored) = state.inventories().get(node)
@@ -130,7 +137,8 @@ pub fn check_start(
     };
 
     if volume_operations::snapshots::holds_start(state, task) {
-        return Ok(wait("waiting for the snapshot of its volumes".to_owned()));
+        let gate = volume_claims::writers::gate(state, task);
+        return Ok(wait(gate.map_or_else(|| WAITS_FOR_SNAPSHOT.to_owned(), |gate| gate.reason())));
     }
 
     let stored = decode_records(state, request.copies);
@@ -215,6 +223,32 @@ pub(super) fn problem(state: &State, claim: &Claim) -> Option<pb::VolumeProblem>
         kind: kind.to_owned(),
         message: obstacle.describe(state, claim),
         hint: remedy(state, claim, obstacle),
+    })
+}
+
+/// Reports a superseded copy that was written to after the backup that has replaced it.
+pub(super) fn newer_writes(state: &State, claim: &Claim) -> Option<pb::VolumeProblem> {
+    let copy = claim.abandoned.filter(|copy| copy.node != claim.node)?;
+    let inventory = state.inventories().get(copy.node)?;
+    let volume = &claim.volume;
+
+    let written_at = *inventory.generations.last_writes.get(volume)?;
+    if written_at <= copy.backup_time || !inventory.contains(volume) {
+        return None;
+    }
+
+    Some(pb::VolumeProblem {
+        kind: "newer-writes".to_owned(),
+        message: format!(
+            "the superseded copy of volume {volume:?} on node {} was written to until \
+             {written_at}, but the volume was restored from a backup of {}",
+            state.node_name(copy.node),
+            copy.backup_time
+        ),
+        hint: format!(
+            "copy what you need from the volume on that node; to end this warning, run {}",
+            pin(state, claim, claim.node)
+        ),
     })
 }
 

@@ -29,7 +29,7 @@ pub(super) fn of(state: &State, volume: &str, users: &Users) -> Vec<pb::VolumePr
     let claims = state.claims_of(volume).filter(|claim| claim.pinned);
     let of_claims = claims.filter_map(|c| {
         let found = generations::problem(state, c).or_else(|| missing(state, c));
-        found.or_else(|| left_behind(state, c))
+        found.or_else(|| left_behind(state, c)).or_else(|| generations::newer_writes(state, c))
     });
     let of_claims = of_claims.chain(super::copies::split(state, volume, users));
     let of_group = super::replication::problem(state, volume);

@@ -1,7 +1,8 @@
 //! Chooses the snapshots for a rollback with data, or refuses it.
 //!
 //! A snapshot qualifies only if it was taken when its services left the images of the target
-//! release. If that one is missing, neither an older snapshot nor a backup takes its place.
+//! release. If that one is missing, neither an older snapshot nor a backup takes its place. The
+//! user can name any other snapshot that was taken after the target release.
 
 use cluster_state::State;
 use control_base::lookup::service_named;
@@ -25,13 +26,20 @@ struct Candidate<'a> {
 }
 
 /// Returns the snapshots that `rollback` restores on its way to `target`. All of them are complete.
+/// Those whose IDs begin with one of `prefixes` take the place of any that share their volumes.
 pub(super) fn choose<'a>(
     state: &'a State,
     rollback: &Release,
     target: &Release,
+    prefixes: &[String],
 ) -> Result<Vec<Snapshot<'a>>, Refusal> {
+    let named = named(state, target, prefixes)?;
     let mut chosen = candidates(state, target);
-    chosen.retain(|candidate| is_undone(state, rollback, candidate));
+    chosen.retain(|candidate| {
+        is_undone(state, rollback, candidate)
+            && !named.iter().any(|other| other.snapshot.shares_volume_with(&candidate.snapshot))
+    });
+    chosen.extend(named);
 
     check_self_replication(state, rollback, &chosen)?;
     check_coverage(state, rollback, target, &chosen)?;
@@ -40,14 +48,80 @@ pub(super) fn choose<'a>(
     Ok(chosen.into_iter().map(|candidate| candidate.snapshot).collect())
 }
 
+/// Returns the snapshots of a release that were taken after the release with number `target`.
+fn taken_after<'a>(state: &'a State, release: &Release, target: u64) -> Vec<Snapshot<'a>> {
+    let mut snapshots = Snapshot::of_release(state, release.id);
+    snapshots.retain(|snapshot| is_after(snapshot, release, target));
+    snapshots
+}
+
+fn is_after(snapshot: &Snapshot<'_>, own: &Release, target: u64) -> bool {
+    own.number > target || (own.number == target && snapshot.is_outside_release())
+}
+
+/// Returns the snapshots that the user has named. The ID of any part stands for the whole.
+fn named<'a>(
+    state: &'a State,
+    target: &Release,
+    prefixes: &[String],
+) -> Result<Vec<Candidate<'a>>, Refusal> {
+    let mut named: Vec<Candidate<'a>> = Vec::new();
+    for prefix in prefixes {
+        let candidate = find_named(state, target, prefix)?;
+        let first_id =
+            |one: &Candidate<'_>| one.snapshot.parts.first().map(|part| part.operation.id);
+
+        match named.iter().find(|other| other.snapshot.shares_volume_with(&candidate.snapshot)) {
+            None => named.push(candidate),
+            Some(other) if first_id(other) == first_id(&candidate) => {}
+            Some(_) => {
+                return Err(Refusal::new(
+                    format!("snapshot {prefix:.32} has a volume of another one that you named"),
+                    "name only one snapshot of each volume",
+                ));
+            }
+        }
+    }
+    Ok(named)
+}
+
+fn find_named<'a>(
+    state: &'a State,
+    target: &Release,
+    prefix: &str,
+) -> Result<Candidate<'a>, Refusal> {
+    let mut found = Vec::new();
+    for release in state.releases_of(target.stack()) {
+        for snapshot in Snapshot::of_release(state, release.id) {
+            if snapshot.parts.iter().any(|part| part.operation.id.to_string().starts_with(prefix)) {
+                found.push(Candidate { release, snapshot });
+            }
+        }
+    }
+
+    let Some(candidate) = found.pop() else {
+        let cause = format!("stack {} has no snapshot {prefix:.32}", target.stack());
+        return Err(Refusal::new(cause, "use an ID from the list of the project's snapshots"));
+    };
+    if !found.is_empty() {
+        let cause = format!("several snapshots begin with {prefix:.32}");
+        return Err(Refusal::new(cause, "use more of the ID"));
+    }
+    if !is_after(&candidate.snapshot, candidate.release, target.number) {
+        let cause = format!("snapshot {prefix:.32} is from before release {}", target.number);
+        return Err(Refusal::new(cause, "name a release that is older than the snapshot"));
+    }
+    Ok(candidate)
+}
+
 /// Returns the snapshots that have the last data of the target's images. They share no volume.
 fn candidates<'a>(state: &'a State, target: &Release) -> Vec<Candidate<'a>> {
     let mut chosen: Vec<Candidate<'a>> = Vec::new();
     let mut has_failed_downgrade = false;
 
     let oldest_first = state.releases_of(target.stack()).into_iter().rev();
-    for release in oldest_first.filter(|release| release.number > target.number) {
-        for snapshot in Snapshot::of_release(state, release.id) {
+    for release in oldest_first.filter(|release| release.number >= target.number) {
+        for snapshot in taken_after(state, release, target.number) {
             if !has_images_of(&snapshot, target) || is_obsolete(state, &snapshot) {
                 continue;
             }
@@ -106,10 +180,10 @@ fn has_returned_to_version_of(state: &State, rollback: &Release, snapshot: &Snap
         return false;
     };
 
-    let undone_numbers = target_number + 1..rollback.number;
     let has_undone_attempt = rollback.state == ReleaseState::Deployed
         && rollback.stack() == attempt.stack()
-        && undone_numbers.contains(&attempt.number);
+        && is_after(snapshot, attempt, target_number)
+        && attempt.number < rollback.number;
 
     // If the target has left the history, the rollback still has its specs.
     let target = find(state, rollback.stack(), target_number).map_or(rollback, AsRef::as_ref);
@@ -213,7 +287,8 @@ fn covers(state: &State, snapshot: &Snapshot<'_>, member: &Member) -> bool {
 
 fn check_complete(Candidate { release, snapshot }: &Candidate<'_>) -> Result<(), Refusal> {
     let volumes = Vec::from_iter(snapshot.volumes()).join(", ");
-    let subject = format!("the snapshot of {volumes} from before release {}", release.number);
+    let relation = if snapshot.is_outside_release() { "after" } else { "before" };
+    let subject = format!("the snapshot of {volumes} from {relation} release {}", release.number);
 
     if let Some(why) = snapshot.failure() {
         let cause = super::summary::cause(why);

@@ -6,6 +6,7 @@
 use std::cmp::Ordering;
 
 use cluster_state::State;
+use types::image::short_name;
 use types::release::{Release, ReleaseState};
 use volume_operations::snapshots::Snapshot;
 
@@ -16,16 +17,25 @@ pub(super) fn warnings(state: &State, snapshot: &Snapshot<'_>, target: &Release)
     let volumes = Vec::from_iter(snapshot.volumes()).join(", ");
     let mut warnings = Vec::new();
 
+    if !has_images_of(snapshot, target) {
+        let images: Vec<_> = snapshot.images.values().map(|image| short_name(image)).collect();
+        warnings.push(format!(
+            "the snapshot of {volumes} was last written by {}, which release {} does not run",
+            images.join(", "),
+            target.number
+        ));
+    }
     if let Some(number) = included_release(state, snapshot, target) {
         warnings.push(format!(
             "the snapshot of {volumes} was taken after release {number} had begun; if release \
-             {number} has damaged the data, restore an earlier backup instead"
+             {number} has damaged the data, select an earlier snapshot with --snapshot"
         ));
     }
     if let Some(number) = later_attempt(state, snapshot, target) {
         warnings.push(format!(
             "the snapshot of {volumes} is from an earlier attempt than release {number}; if the \
-             application has stored data between the attempts, restore a later backup instead"
+             application has stored data between the attempts, select the later snapshot \
+             with --snapshot"
         ));
     }
     warnings

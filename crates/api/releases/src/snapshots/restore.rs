@@ -49,6 +49,7 @@ pub(crate) fn start(
     draft: &mut Draft,
     rollback: &mut Release,
     target: &Release,
+    named_snapshots: &[String],
     entropy: &mut dyn Entropy,
 ) -> Result<Restored> {
     let state = draft.state().clone();
@@ -59,7 +60,7 @@ pub(crate) fn start(
     )?;
 
     let mut restored = Restored::default();
-    for snapshot in choice::choose(&state, rollback, target).map_err(refused)? {
+    for snapshot in choice::choose(&state, rollback, target, named_snapshots).map_err(refused)? {
         let actions = start_restores(&state, &snapshot, rollback.id, entropy).map_err(refused)?;
         draft.add(Step::together(actions))?;
         restored.volumes.extend(snapshot.volumes().into_iter().map(str::to_owned));

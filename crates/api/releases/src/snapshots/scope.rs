@@ -10,6 +10,7 @@ use types::release::{Member, MemberAction, MemberState, Release};
 use types::{NodeId, ServiceMode, ServiceSpec, host_path, image};
 use volume_claims::continuity::{is_same_data, mount_at, written_mounts};
 use volume_claims::upgrades::{is_upgrade, upgrades_data_of_removed_service};
+use volume_claims::writers;
 use volume_operations::host_paths;
 
 use crate::{image_of, order};
@@ -17,7 +18,8 @@ use crate::{image_of, order};
 /// What one snapshot covers.
 pub(super) struct Scope {
     volumes: BTreeSet<String>,
-    /// The earlier images of the upgraded services, and of all that write to the volumes.
+    /// The images that have last written the data, of the upgraded services and of all that write
+    /// to the volumes.
     pub images: BTreeMap<String, String>,
     /// Why the snapshot cannot be taken. The release then warns.
     pub obstacle: Option<String>,
@@ -60,7 +62,15 @@ pub(super) fn is_inside(state: &State, inner: &str, outer: &str) -> bool {
 
 /// Returns the scopes of a release's snapshots. Upgrades that have a volume or a service in common
 /// share one.
-pub(super) fn of_release(state: &State, release: &Release) -> Vec<Scope> {
+pub(super) fn of_release(state: &State, release: &Release, is_outside: bool) -> Vec<Scope> {
+    if release.number == 1 && !is_outside {
+        let why = "the project has no earlier release to return to";
+        let upgraded = release.members.iter().filter(|member| {
+            needs_snapshot(state, release, member) || is_unrecorded_upgrade(state, member)
+        });
+        return Vec::from_iter(impossible_for(state, upgraded, why));
+    }
+
     let mut scopes: Vec<Scope> = Vec::new();
     let mut impossible: Vec<Scope> = Vec::new();
     for member in release.members.iter().filter(|member| needs_snapshot(state, release, member)) {
@@ -92,23 +102,35 @@ pub(super) fn of_release(state: &State, release: &Release) -> Vec<Scope> {
     }
 
     scopes.extend(impossible);
-    scopes.extend(after_removal(state, release));
+    let unrecorded = release.members.iter().filter(|member| {
+        is_unrecorded_upgrade(state, member) && !needs_snapshot(state, release, member)
+    });
+    scopes.extend(impossible_for(state, unrecorded, "the data has no record of its last image"));
     scopes
 }
 
-/// Returns the volumes that get another image after `compose down`, so that the release warns.
-fn after_removal(state: &State, release: &Release) -> Option<Scope> {
-    let volumes: BTreeSet<_> = release
-        .members
-        .iter()
-        .filter(|member| member.action == MemberAction::Create && release.number == 1)
+/// Whether a new service follows another version of its image on data that has no record.
+fn is_unrecorded_upgrade(state: &State, member: &Member) -> bool {
+    member.action == MemberAction::Create
+        && member.spec.iter().any(|spec| {
+            wants_snapshots(spec)
+                && writers::last(state, spec).is_none()
+                && upgrades_data_of_removed_service(state, spec)
+        })
+}
+
+/// Returns a scope that fails at once, so that the release warns of these members' volumes.
+fn impossible_for<'a>(
+    state: &State,
+    members: impl Iterator<Item = &'a Member>,
+    why: &str,
+) -> Option<Scope> {
+    let volumes: BTreeSet<_> = members
         .filter_map(|member| member.spec.as_deref())
-        .filter(|spec| spec.options.snapshot.unwrap_or(!image::is_stored(image_of(spec))))
-        .filter(|spec| upgrades_data_of_removed_service(state, spec))
         .flat_map(|spec| written_volumes(state, spec))
         .collect();
 
-    let obstacle = Some("the project has no earlier release to return to".to_owned());
+    let obstacle = Some(why.to_owned());
     (!volumes.is_empty()).then_some(Scope { volumes, images: BTreeMap::new(), obstacle })
 }
 
@@ -117,11 +139,26 @@ fn of_member(state: &State, release: &Release, upgraded: &Member) -> Scope {
 
     let mut images = BTreeMap::new();
     for member in &release.members {
-        if let Some(spec) = earlier_spec(state, member)
-            && (member.name == upgraded.name || !written_volumes(state, spec).is_disjoint(&volumes))
-        {
-            images.insert(member.name.clone(), image_of(spec).to_owned());
+        let earlier = earlier_spec(state, member).map(|spec| &**spec);
+        let is_upgraded = member.name == upgraded.name;
+        let is_writer = earlier.is_some_and(|spec| {
+            let may_migrate = || !covered_volumes(state, release, member).is_disjoint(&volumes);
+            !written_volumes(state, spec).is_disjoint(&volumes)
+                || (spec.options.snapshot == Some(true) && may_migrate())
+        });
+        if !is_upgraded && !is_writer {
+            continue;
         }
+
+        let asked = if is_upgraded { member.spec.as_deref() } else { earlier };
+        let (name, image) = match (asked.and_then(|spec| writers::last(state, spec)), earlier) {
+            (Some(writer), Some(_)) => (&member.name, writer.image.as_str()),
+            // The service was removed, and may have had another name.
+            (Some(writer), None) => (&writer.service, writer.image.as_str()),
+            (None, Some(spec)) => (&member.name, image_of(spec)),
+            (None, None) => continue,
+        };
+        images.insert(name.clone(), image.to_owned());
     }
     Scope { volumes, images, obstacle: None }
 }
@@ -148,12 +185,11 @@ pub(super) fn self_replicating<'a>(
 ) -> Option<&'a Member> {
     release.members.iter().find(|member| {
         let specs = || member.spec.iter().chain(earlier_spec(state, member));
-        let wants_snapshots = specs().any(|spec| spec.options.snapshot == Some(true));
+        let is_turned_on = specs().any(|spec| spec.options.snapshot == Some(true));
 
         specs().any(|spec| {
             !written_volumes(state, spec).is_disjoint(volumes)
-                && (types::members::is_member(spec)
-                    || (!wants_snapshots && has_replica(state, spec)))
+                && (types::members::is_member(spec) || (!is_turned_on && has_replica(state, spec)))
         })
     })
 }
@@ -187,15 +223,27 @@ pub(super) fn needs_snapshot(state: &State, release: &Release, member: &Member) 
         return false;
     };
 
+    if !wants_snapshots(spec) {
+        return false;
+    }
+
     // The members of a manual rollback do not record their earlier specs.
     let member = Member { before: earlier_spec(state, member).cloned(), ..member.clone() };
-    let changes_image = member.before.iter().any(|before| image_of(before) != image_of(spec));
-
-    match spec.options.snapshot {
-        Some(false) => false,
-        Some(true) => changes_image || is_upgrade(state, release, &member),
-        None => !image::is_stored(image_of(spec)) && is_upgrade(state, release, &member),
+    match (writers::is_upgrade_ahead(state, spec), &member.before) {
+        (Some(is_ahead), Some(_)) => is_ahead,
+        // A new service may take over from one that the release removes.
+        (recorded, None) => recorded == Some(true) || is_upgrade(state, release, &member),
+        // The data has no record, so only the specs can tell.
+        (None, Some(before)) if spec.options.snapshot == Some(true) => {
+            image_of(before) != image_of(spec)
+        }
+        (None, Some(_)) => is_upgrade(state, release, &member),
     }
+}
+
+/// Whether a spec gets a snapshot before its image follows another one.
+pub(super) fn wants_snapshots(spec: &ServiceSpec) -> bool {
+    spec.options.snapshot.unwrap_or(!image::is_stored(image_of(spec)))
 }
 
 /// Returns a member and those that it depends on, directly or not.

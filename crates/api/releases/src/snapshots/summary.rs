@@ -1,9 +1,11 @@
 //! The snapshots and restores of a release, as API clients see them.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_state::State;
 use types::Operation;
+use types::image::short_name;
 use types::local_snapshot::LIFETIME;
 use types::operation::Phase;
 use types::release::{Member, MemberAction, MemberState, Origin, Release, ReleaseState};
@@ -22,6 +24,9 @@ pub(super) fn cause(message: &str) -> &str {
 pub(crate) fn snapshots(state: &State, release: &Release) -> Vec<pb::ReleaseSnapshot> {
     let mut parts = Vec::new();
     for snapshot in Snapshot::of_release(state, release.id) {
+        let images: BTreeSet<_> = snapshot.images.values().map(|image| short_name(image)).collect();
+        let required = super::required::is_required(state, release, &snapshot);
+
         parts.extend(snapshot.parts.iter().map(|Part { operation, work }| pb::ReleaseSnapshot {
             id: operation.id.to_string(),
             hostname: state.node_name(operation.node),
@@ -31,9 +36,13 @@ pub(crate) fn snapshots(state: &State, release: &Release) -> Vec<pb::ReleaseSnap
             bytes: operation.outcome.total_bytes,
             is_ready: snapshot.is_in(Phase::Done),
             error: snapshot.failure().map_or("", cause).to_owned(),
+            images: images.iter().cloned().collect(),
+            outside_release: work.is_outside_release,
+            required,
+            begun_at_ns: work.earlier_attempts.first().unwrap_or(&operation.meta.created_at).0,
         }));
     }
-    parts.sort_by(|left, right| left.volumes.cmp(&right.volumes));
+    parts.sort_by_key(|part| (part.begun_at_ns, part.volumes.clone()));
     parts
 }
 
@@ -99,7 +108,7 @@ pub(crate) fn advice(state: &State, release: &Release) -> Option<String> {
     }
 
     // A node may still be finishing its copy when the release ends.
-    let snapshots = Snapshot::of_release(state, release.id);
+    let snapshots = super::taken_by(state, release);
     snapshots.iter().find(|snapshot| !snapshot.is_pending() && snapshot.failure().is_none())?;
     Some(
         "the release may have changed data; to return the images and the data, run `swarmctl \

@@ -1,6 +1,9 @@
 //! Snapshots before upgrades, and rollbacks with data. The tests report for the node.
 
 mod attempts;
+mod last_writers;
+mod required;
+mod retakes;
 
 use control::volume::backup;
 use types::claim::VolumePolicy;

@@ -131,7 +131,7 @@ fn update_extensions(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
             "x-first-start-deadline" => {
                 b.args.options.first_start_deadline = b.duration("first-start-deadline", value)?;
             }
-            "x-snapshot" => b.args.options.update_snapshot = b.boolean("update-snapshot", value)?,
+            "x-snapshot" => b.args.options.update_snapshot = b.value("update-snapshot", value)?,
             "x-rollback-on-errors" => {
                 let margin = b.parsed("rollback-on-errors", value, types::settings::percent)?;
                 b.args.options.rollback_on_errors = margin;

@@ -58,7 +58,7 @@ const KEYS: [(&str, Place, &[&str]); 18] = [
     ("x-rollback-on-errors", IN_UPDATE, &["swarm.update.rollback-on-errors"]),
     ("x-routes", ON_SERVICE, &[]),
     ("x-scale", ON_SERVICE, &["swarm.strategy.autoscale"]),
-    ("x-snapshot", IN_UPDATE, &["swarm.update.snapshot"]),
+    ("x-snapshot", IN_UPDATE, &["swarm.update.snapshot", "swarm.update.snapshot-required"]),
     ("x-schedule", IN_DEPLOY, &["swarm.schedule", "swarm.schedule."]),
 ];
 

@@ -5,9 +5,12 @@ use wire::swarm::v1::{Release, ReleaseService, ReleaseSnapshot, RestoredVolume};
 /// Returns the notes that apply now. With `is_quiet`, it leaves out mere progress.
 pub(super) fn of_release(release: &Release, is_quiet: bool) -> Vec<String> {
     let mut notes = Vec::new();
-    for ReleaseSnapshot { volumes, hostname, error, .. } in &release.snapshots {
+    let own = release.snapshots.iter().filter(|snapshot| !snapshot.outside_release);
+    for ReleaseSnapshot { volumes, hostname, error, required, .. } in own {
         let volumes = volumes.join(", ");
-        if !error.is_empty() {
+        if !error.is_empty() && *required {
+            notes.push(format!("warning: the required snapshot of {volumes} has failed: {error}"));
+        } else if !error.is_empty() {
             notes.push(format!(
                 "warning: the release continues without a snapshot of {volumes}: {error}"
             ));

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use types::local_snapshot::SnapshotMode;
 use types::members::Members;
 use types::meta::Labels;
 use types::options::{
@@ -72,10 +73,11 @@ pub struct OptionArgs {
     #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
     #[arg(help_heading = "Update and rollback")]
     pub first_start_deadline: Option<Duration>,
-    /// Take a local snapshot before a deploy of the stack changes the image
+    /// Take a local snapshot before another image starts on the data of a stack's service: true,
+    /// false or required
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
-    #[arg(help_heading = "Update and rollback")]
-    pub update_snapshot: Option<bool>,
+    #[arg(value_name = "MODE", help_heading = "Update and rollback")]
+    pub update_snapshot: Option<SnapshotMode>,
     /// Replace this many tasks in an update, then wait for `service promote` (0 for no canary)
     #[arg(long, value_name = "N", help_heading = "Update and rollback")]
     pub canary: Option<u32>,
@@ -125,7 +127,11 @@ pub fn apply(spec: &mut ServiceSpec, args: &OptionArgs, edits: &Edits) -> Result
         options.job_deadline = job_deadline(deadline, is_job)?;
     }
 
-    options.snapshot = args.update_snapshot.or(options.snapshot);
+    if let Some(mode) = args.update_snapshot {
+        options.snapshot = Some(mode != SnapshotMode::Off);
+        options.requires_snapshot = mode == SnapshotMode::Required;
+    }
+
     options.canary = args.canary.unwrap_or(options.canary);
     options.error_margin = args.rollback_on_errors.unwrap_or(options.error_margin);
     match args.autoscale.as_deref() {

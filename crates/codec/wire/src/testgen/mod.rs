@@ -324,6 +324,17 @@ impl Gen {
                 origin: self.text(),
                 epoch: self.number(),
             },
+            writers: self.list(|g| types::writer::Writer {
+                service: g.text(),
+                image: g.text(),
+                started_at: g.timestamp(),
+                task_created_at: g.timestamp(),
+                has_run: g.flip(),
+            }),
+            abandoned: self.maybe(|g| types::claim::AbandonedCopy {
+                node: NodeId::random(&mut g.0),
+                backup_time: g.timestamp(),
+            }),
         }
     }
 
@@ -355,6 +366,7 @@ impl Gen {
             epoch: self.number(),
             records: records.into_iter().collect(),
             in_use: self.texts().into_iter().collect(),
+            last_writes: self.list(|g| (g.text(), g.timestamp())).into_iter().collect(),
         }
     }
 

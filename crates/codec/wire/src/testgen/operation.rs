@@ -44,6 +44,7 @@ impl Gen {
             is_scheduled: g.flip(),
             origin: g.text(),
             inner_volumes: g.list(Self::text),
+            images: g.list(|g| types::writer::ServiceImage { service: g.text(), image: g.text() }),
         };
         Operation {
             id: OperationId::random(self.entropy()),
@@ -101,6 +102,8 @@ impl Gen {
             images: self.list(|g| (g.text(), g.text())).into_iter().collect(),
             volumes: self.list(|g| (g.text(), g.number())).into_iter().collect(),
             captured_at: self.maybe(|g| types::Timestamp(g.number())),
+            is_outside_release: self.flip(),
+            earlier_attempts: self.list(Self::timestamp),
         });
         let snapshot_restore =
             SnapshotRestore { release, snapshot: OperationId::random(self.entropy()) };

@@ -128,6 +128,7 @@ impl Gen {
             progress_deadline: self.maybe(|g| Duration::from_millis(u64::from(g.number_u32()))),
             first_start_deadline: self.maybe(|g| Duration::from_millis(g.number_u32().into())),
             snapshot: self.pick(&[None, Some(false), Some(true)]),
+            requires_snapshot: self.flip(),
             job_deadline: self.maybe(|g| Duration::from_millis(1 + u64::from(g.number_u32()))),
             canary: self.number_u32(),
             error_margin: self.pick(&[0, 5]),

@@ -191,6 +191,17 @@ pub static SETTINGS: &[Setting] = &[
             inspect: |o| ("Snapshot", Text(optional(o.snapshot))),
         }),
     },
+    Setting {
+        key: "swarm.update.snapshot-required",
+        carrier: Carrier::ServiceLabel,
+        level: Level::UnreadableBelow(level::WRITERS, "a required snapshot"),
+        role: Access::Deployer,
+        codec: Codec::Service(Field {
+            parse: |o, text| parse::true_or_false(text).map(|v| o.requires_snapshot = v),
+            format: |o| unless_default(o.requires_snapshot),
+            inspect: |o| ("SnapshotRequired", Text(unless_default(o.requires_snapshot))),
+        }),
+    },
     // Also applies to jobs without a schedule.
     Setting {
         key: "swarm.schedule.deadline",

@@ -9,6 +9,7 @@ use crate::id::TargetId;
 use crate::meta::{Annotations, Meta};
 use crate::secret::SecretBytes;
 use crate::time::Timestamp;
+use crate::writer::ServiceImage;
 
 /// The volume labels that configure backups.
 pub mod label {
@@ -149,6 +150,8 @@ pub struct Snapshot {
     pub origin: String,
     /// The [image volumes](crate::image_volume) that held a part of the volume's directory.
     pub inner_volumes: Vec<String>,
+    /// The images that had last written the data, oldest first; empty if they are unknown.
+    pub images: Vec<ServiceImage>,
 }
 
 /// How many backups are kept for each period. It always keeps at least one.

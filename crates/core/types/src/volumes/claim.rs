@@ -7,6 +7,8 @@ use crate::generation::{Generation, ReportedGenerations};
 use crate::id::{ClaimId, NodeId};
 use crate::meta::Meta;
 use crate::replication::NodeReport;
+use crate::time::Timestamp;
+use crate::writer::Writer;
 
 /// Volume label: `true` makes tasks wait for the volume's node, `false` lets them start anywhere.
 pub const PIN_LABEL: &str = "swarm.volume.pin";
@@ -101,6 +103,19 @@ pub struct Claim {
     pub former_writers: Vec<FormerWriter>,
     /// Tells the claimed copy from older and newer ones.
     pub generation: Generation,
+    /// The images that have started on this data, oldest first.
+    pub writers: Vec<Writer>,
+    /// The copy that a restore has left on another node.
+    pub abandoned: Option<AbandonedCopy>,
+}
+
+/// A copy that a backup has replaced while its node was unreachable, and may have kept running.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AbandonedCopy {
+    /// The node that has the copy.
+    pub node: NodeId,
+    /// The time of the backup. Later writes to the copy are not in the volume.
+    pub backup_time: Timestamp,
 }
 
 /// Service label: a JSON object that maps the bind sources of a compose file, such as `~/db`, to
@@ -177,6 +192,8 @@ impl Claim {
             left_by: None,
             former_writers: Vec::new(),
             generation: Generation::default(),
+            writers: Vec::new(),
+            abandoned: None,
         }
     }
 }

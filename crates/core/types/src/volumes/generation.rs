@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::claim::Claim;
 use crate::id::NodeId;
+use crate::time::Timestamp;
 
 /// Maximum number of copy records that a node reports.
 pub const COPY_RECORDS_MAX: usize = 1_024;
@@ -51,6 +52,8 @@ pub struct ReportedGenerations {
     pub records: CopyRecords,
     /// The volumes on which tasks ran when the node first connected after the last recovery.
     pub in_use: BTreeSet<String>,
+    /// The time of the last write to each superseded copy, by volume name.
+    pub last_writes: BTreeMap<String, Timestamp>,
 }
 
 impl ReportedGenerations {

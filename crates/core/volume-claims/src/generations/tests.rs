@@ -122,6 +122,7 @@ impl World {
                     epoch: self.state.epoch(),
                     records: disk.cloned().unwrap_or_default(),
                     in_use: self.busy.get(&id).iter().map(|_| "data".to_owned()).collect(),
+                    ..ReportedGenerations::default()
                 },
             };
             self.write([match known {

@@ -66,6 +66,8 @@ fn plan_undo(world: &mut World, holder: NodeId) -> Result<Operation, Refusal> {
         images: BTreeMap::new(),
         volumes: [("data".to_owned(), 1)].into(),
         captured_at: Some(world.now),
+        is_outside_release: false,
+        earlier_attempts: Vec::new(),
     };
     let operation = Operation {
         id: OperationId::MIN,

@@ -177,6 +177,7 @@ pub(super) fn describe_request(call: &str, bytes: &[u8]) -> Option<String> {
         "Releases/Rollback" => {
             let request = pb::RollbackReleaseRequest::decode(bytes).ok()?;
             words.flag("with-data", request.with_data);
+            words.each("snapshot", &request.snapshots);
             words.each("release", (request.number > 0).then_some(request.number));
             words.flag("dry-run", request.dry_run)
         }

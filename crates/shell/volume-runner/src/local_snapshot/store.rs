@@ -37,6 +37,8 @@ const EVICTED: &str = "it was deleted because the disk was almost full";
 pub(super) struct Record {
     /// The directory of each volume's copy, by volume name. It is recorded before it is created.
     pub directories: BTreeMap<String, PathBuf>,
+    /// Whether all pools are whole and durable, so that the copies can be built from them.
+    pub is_captured: bool,
     /// Whether all copies are whole and durable.
     pub is_complete: bool,
 }
@@ -267,7 +269,10 @@ mod tests {
             let directory = root.join(id.to_string());
             fs::create_dir_all(directory.join(DATA)).unwrap();
             let directories = [("data".to_owned(), directory)].into();
-            store.write(id, &Record { directories, is_complete: true }).await.unwrap();
+            store
+                .write(id, &Record { directories, is_captured: true, is_complete: true })
+                .await
+                .unwrap();
         }
 
         fs::File::open(store.path(OLD)).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();

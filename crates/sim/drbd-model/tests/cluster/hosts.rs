@@ -171,6 +171,7 @@ impl World {
                 epoch: state.epoch(),
                 records: host.records.clone(),
                 in_use,
+                ..ReportedGenerations::default()
             },
             replication: known.map(|known| known.replication.clone()).unwrap_or_default(),
         };

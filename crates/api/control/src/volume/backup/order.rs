@@ -98,6 +98,7 @@ fn repository_order(state: &State, operation: &Operation) -> Option<pb::Operatio
         is_read_only: target.is_read_only,
         has_predecessor: volume_operations::has_predecessor(state, operation),
         inner_volumes: inner_volumes(state, operation),
+        writers: writers(state, operation),
         location: target.location.clone(),
         credentials: wire::operation::credentials(target),
         repository: Some(repository_of(target, volume, slot)),
@@ -105,6 +106,16 @@ fn repository_order(state: &State, operation: &Operation) -> Option<pb::Operatio
         origin,
         ..pb::OperationOrder::default()
     })
+}
+
+/// Returns the images that have last written the volume of a backup.
+fn writers(state: &State, backup: &Operation) -> Vec<pb::SnapshotImage> {
+    match (&backup.work, state.claim(&backup.volume, backup.slot)) {
+        (OperationKind::Backup { .. }, Some(claim)) => {
+            types::writer::last_images(&claim.writers).into_iter().map(Into::into).collect()
+        }
+        _ => Vec::new(),
+    }
 }
 
 /// Returns the image volumes that hold a part of the files of a backup's volume.

@@ -48,14 +48,59 @@ fn a_second_attempt_on_damaged_data_does_not_hide_the_good_snapshot() {
 }
 
 #[test]
-fn an_undo_names_an_earlier_attempt_that_was_not_rolled_back() {
+fn an_undo_passes_over_the_data_of_an_attempt_that_was_not_rolled_back() {
     let mut shop = Shop::with_data(&[db(1)]);
     fail_without_rollback(&mut shop);
+    let first = shop.history().remove(0);
+    assert_eq!(shop.upgrade_to(&[db(2)]).snapshots[0].images, ["broken:latest"]);
+
+    let restored = shop.undo(1).restored_volumes;
+
+    assert_eq!(restored[0].captured_at_ns, first.snapshots[0].captured_at_ns);
+}
+
+fn undo_with(shop: &mut Shop, number: u64, ids: &[&str]) -> Result<pb::RollbackReleaseResponse> {
+    let request = pb::RollbackReleaseRequest {
+        stack: "shop".to_owned(),
+        number,
+        with_data: true,
+        snapshots: ids.iter().map(|id| (*id).to_owned()).collect(),
+        ..pb::RollbackReleaseRequest::default()
+    };
+    let caller = Caller { name: "bob".to_owned(), principal: ADMIN };
+    shop.edit(&ADMIN, |draft, entropy| roll_back(draft, &request, &caller, entropy))
+}
+
+#[test]
+fn the_user_can_choose_the_snapshot_of_another_attempt() {
+    let mut shop = Shop::with_data(&[db(1)]);
+    let first = shop.upgrade_to(&[broken_db()]).snapshots.remove(0);
     shop.upgrade_to(&[db(2)]);
 
-    let warnings = shop.undo_as(&ADMIN, 1).unwrap().warnings.concat();
+    let rollback = undo_with(&mut shop, 1, &[&first.id[..12]]).unwrap().release.unwrap();
 
-    assert!(warnings.contains("after release 2 had begun"), "{warnings}");
+    assert_eq!(rollback.restored_volumes.len(), 1);
+    assert_eq!(rollback.restored_volumes[0].captured_at_ns, first.captured_at_ns);
+}
+
+#[test]
+fn a_chosen_snapshot_must_be_one_of_the_stack_from_after_the_target() {
+    let mut shop = Shop::with_data(&[db(1)]);
+    let first = shop.upgrade_to(&[db(2)]).snapshots.remove(0).id;
+    let second = shop.upgrade_to(&[db(3)]).snapshots.remove(0).id;
+
+    for (number, ids, expected) in [
+        (1, vec!["-"], "has no snapshot -"),
+        (1, vec![""], "several snapshots begin with"),
+        (1, vec![first.as_str(), second.as_str()], "name only one snapshot"),
+        (2, vec![first.as_str()], "is from before release 2"),
+    ] {
+        let error = undo_with(&mut shop, number, &ids).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+
+    let warnings = undo_with(&mut shop, 1, &[second.as_str()]).unwrap().warnings.concat();
+    assert!(warnings.contains("last written by db:2, which release 1 does not run"), "{warnings}");
 }
 
 #[test]

@@ -1,9 +1,9 @@
 //! The stored form of volume claims and inventories.
 
-use types::claim::FormerWriter;
-use types::claim::VolumePolicy;
+use types::claim::{AbandonedCopy, FormerWriter, VolumePolicy};
 use types::generation::{Generation, ReportedGenerations};
-use types::{Claim, ClaimId, Inventory, NodeId};
+use types::writer::Writer;
+use types::{Claim, ClaimId, Inventory, NodeId, Timestamp};
 
 use super::generation::{read_records, records};
 use super::replication;
@@ -25,6 +25,11 @@ pub(crate) fn claim(claim: &Claim) -> v1::ClaimRecord {
         generation: claim.generation.number,
         origin: claim.generation.origin.clone(),
         epoch: claim.generation.epoch,
+        writers: claim.writers.iter().cloned().map(Into::into).collect(),
+        abandoned: claim.abandoned.map(|copy| v1::AbandonedCopyRecord {
+            node_id: id_bytes(copy.node.to_bytes()),
+            backup_time_ns: copy.backup_time.0,
+        }),
     }
 }
 
@@ -45,7 +50,40 @@ pub(crate) fn read_claim(record: v1::ClaimRecord) -> Result<Claim> {
             origin: record.origin,
             epoch: record.epoch,
         },
+        writers: record.writers.into_iter().map(Into::into).collect(),
+        abandoned: record.abandoned.as_ref().map(read_abandoned).transpose()?,
     })
+}
+
+fn read_abandoned(record: &v1::AbandonedCopyRecord) -> Result<AbandonedCopy> {
+    Ok(AbandonedCopy {
+        node: id("abandoned.node_id", &record.node_id, NodeId::from_bytes)?,
+        backup_time: Timestamp(record.backup_time_ns),
+    })
+}
+
+impl From<Writer> for v1::WriterRecord {
+    fn from(writer: Writer) -> Self {
+        Self {
+            service: writer.service,
+            image: writer.image,
+            started_at_ns: writer.started_at.0,
+            task_created_at_ns: writer.task_created_at.0,
+            has_run: writer.has_run,
+        }
+    }
+}
+
+impl From<v1::WriterRecord> for Writer {
+    fn from(record: v1::WriterRecord) -> Self {
+        Self {
+            service: record.service,
+            image: record.image,
+            started_at: Timestamp(record.started_at_ns),
+            task_created_at: Timestamp(record.task_created_at_ns),
+            has_run: record.has_run,
+        }
+    }
 }
 
 impl From<FormerWriter> for v1::FormerWriter {
@@ -73,6 +111,12 @@ pub(crate) fn inventory(inventory: &Inventory) -> v1::InventoryRecord {
         copies: records(&inventory.generations.records),
         epoch: inventory.generations.epoch,
         in_use: inventory.generations.in_use.iter().cloned().collect(),
+        last_writes: inventory
+            .generations
+            .last_writes
+            .iter()
+            .map(|(volume, time)| v1::LastWrite { volume: volume.clone(), time_ns: time.0 })
+            .collect(),
         mirrors: (inventory.replication != <_>::default())
             .then(|| replication::report(&inventory.replication)),
     }
@@ -90,6 +134,11 @@ pub(crate) fn read_inventory(record: v1::InventoryRecord) -> Result<Inventory> {
             epoch: record.epoch,
             records: read_records(record.copies)?,
             in_use: record.in_use.into_iter().collect(),
+            last_writes: record
+                .last_writes
+                .into_iter()
+                .map(|write| (write.volume, Timestamp(write.time_ns)))
+                .collect(),
         },
         replication: replication::read_report(record.mirrors.unwrap_or_default())?,
     })

@@ -8,6 +8,7 @@ use types::backup::{Method, Retention, Snapshot};
 use types::id::ReleaseId;
 use types::local_snapshot::{LocalSnapshot, SnapshotRestore};
 use types::operation::{Integrity, Move, OperationKind, OperationOutcome, Phase, Restore, Verify};
+use types::writer::ServiceImage;
 use types::{Annotations, NodeId, Operation, OperationId, SecretBytes, Target, TargetId};
 
 use crate::record::field::{
@@ -210,7 +211,14 @@ fn read_work(kind: Kind) -> Result<OperationKind> {
 }
 
 fn local_snapshot(snapshot: &LocalSnapshot) -> v1::LocalSnapshotWork {
-    let LocalSnapshot { release, images, volumes, captured_at } = snapshot.clone();
+    let LocalSnapshot {
+        release,
+        images,
+        volumes,
+        captured_at,
+        is_outside_release,
+        earlier_attempts,
+    } = snapshot.clone();
     v1::LocalSnapshotWork {
         release_id: id_bytes(release.to_bytes()),
         images: images
@@ -222,6 +230,8 @@ fn local_snapshot(snapshot: &LocalSnapshot) -> v1::LocalSnapshotWork {
             .map(|(volume, slot)| v1::MovedClaim { volume, slot })
             .collect(),
         captured_at_ns: captured_at.map(|time| time.0),
+        outside_release: is_outside_release,
+        earlier_attempts_ns: earlier_attempts.into_iter().map(|time| time.0).collect(),
     }
 }
 
@@ -231,7 +241,21 @@ fn read_local_snapshot(record: v1::LocalSnapshotWork) -> Result<LocalSnapshot> {
         images: record.images.into_iter().map(|entry| (entry.service, entry.image)).collect(),
         volumes: record.volumes.into_iter().map(|claim| (claim.volume, claim.slot)).collect(),
         captured_at: record.captured_at_ns.map(types::Timestamp),
+        is_outside_release: record.outside_release,
+        earlier_attempts: record.earlier_attempts_ns.into_iter().map(types::Timestamp).collect(),
     })
+}
+
+impl From<ServiceImage> for v1::SnapshotImage {
+    fn from(ServiceImage { service, image }: ServiceImage) -> Self {
+        Self { service, image }
+    }
+}
+
+impl From<v1::SnapshotImage> for ServiceImage {
+    fn from(v1::SnapshotImage { service, image }: v1::SnapshotImage) -> Self {
+        Self { service, image }
+    }
 }
 
 impl From<Phase> for OperationPhase {
@@ -293,6 +317,7 @@ impl From<&OperationOutcome> for v1::OperationOutcome {
             scheduled: snapshot.is_scheduled,
             origin: snapshot.origin.clone(),
             inner_volumes: snapshot.inner_volumes.clone(),
+            images: snapshot.images.iter().cloned().map(Into::into).collect(),
         };
         Self {
             integrity: RepositoryIntegrity::from(outcome.integrity).into(),
@@ -317,6 +342,7 @@ impl From<v1::OperationOutcome> for OperationOutcome {
             is_scheduled: snapshot.scheduled,
             origin: snapshot.origin,
             inner_volumes: snapshot.inner_volumes,
+            images: snapshot.images.into_iter().map(Into::into).collect(),
         };
         Self {
             integrity: outcome.integrity().into(),
