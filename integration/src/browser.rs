@@ -3,10 +3,13 @@
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
@@ -144,6 +147,32 @@ impl Browser {
     pub fn click(&self, selector: &str, text: &str) -> Result<()> {
         let all = format!("[...document.querySelectorAll('{selector}')]");
         self.until(&format!("!{all}.find(e => e.textContent == {text:?}).click()"))
+    }
+
+    /// Sets the time zone, such as `Asia/Tokyo`, of the pages that are loaded from now on.
+    pub fn set_time_zone(&self, zone: &str) -> Result<()> {
+        self.devtools("Emulation.setTimezoneOverride", &json!({"timezoneId": zone})).map(drop)
+    }
+
+    /// Saves the page as `NAME.png` and `NAME-phone.png`, if `SWARMD_SCREENSHOTS` names a directory.
+    pub fn screenshot(&self, name: &str) -> Result<()> {
+        let Some(dir) = std::env::var_os("SWARMD_SCREENSHOTS") else { return Ok(()) };
+        std::fs::create_dir_all(&dir)?;
+
+        for (suffix, width, height) in [("-phone", 390, 2400), ("", 1360, 1500)] {
+            let screen =
+                json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false});
+            self.devtools("Emulation.setDeviceMetricsOverride", &screen)?;
+            let captured = self.devtools("Page.captureScreenshot", &json!({}))?;
+            let image = STANDARD.decode(captured["data"].as_str().context("no image")?)?;
+            std::fs::write(Path::new(&dir).join(format!("{name}{suffix}.png")), image)?;
+        }
+        Ok(())
+    }
+
+    fn devtools(&self, command: &str, parameters: &Value) -> Result<Value> {
+        let call = json!({"cmd": command, "params": parameters});
+        post(&format!("{}/goog/cdp/execute", self.session), &call)
     }
 
     /// Presses keys in an element. A line feed is the Enter key.

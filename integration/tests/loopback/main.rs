@@ -18,6 +18,7 @@ mod colleagues;
 mod commands;
 mod compose;
 mod console;
+mod console_applications;
 mod daemon;
 mod daily;
 mod databases;

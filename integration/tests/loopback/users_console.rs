@@ -212,6 +212,7 @@ fn every_role_gets_the_routes_of_the_table_and_only_its_own_stack() -> Result<()
             let id = match *path {
                 "/task" | "/task/shell" | "/logs/task" => task.trim(),
                 "/stack" | "/stack/rollback" | "/logs/stack" | "/release" => "shop",
+                "/stack/variable" | "/stack/sync" => "shop",
                 _ if path.starts_with("/node") => node.as_str(),
                 _ if path.starts_with("/volume") => "shop_data",
                 _ => own.as_str(),
@@ -221,8 +222,8 @@ fn every_role_gets_the_routes_of_the_table_and_only_its_own_stack() -> Result<()
             let output = console.status(user, &target)?;
             let status = if !allows {
                 " 403"
-            } else if ["/operation", "/volume/restore"].contains(path) {
-                // This cluster has no such operation, and the node is not down.
+            } else if ["/operation", "/volume/restore", "/stack/sync"].contains(path) {
+                // This cluster has no such operation or Git source, and the node is not down.
                 " 404"
             } else if *path == "/node/recover" {
                 " 400"
@@ -250,6 +251,28 @@ fn every_role_gets_the_routes_of_the_table_and_only_its_own_stack() -> Result<()
     assert_has(console.post("ci", "/service/scale", &form)?, " 303");
     let replicas = ".Spec.Mode.Replicated.Replicas";
     assert_eq!(console.inspect("service inspect shop_web", replicas)?, "2");
+    Ok(())
+}
+
+#[test]
+fn a_deployer_changes_a_variable_whose_value_no_page_shows() -> Result<()> {
+    let console = Published::new()?;
+    let site = &console.site;
+    site.ok("root stack grant shop --port 8080; root compose -p shop up -d")?;
+    console.log_in("ci")?;
+    let save = |form: &str| console.post("ci", "/stack/variable", form);
+
+    assert_has(save("id=shop&variable=+PASSWORD+&value=tell%24tale")?, " 303");
+    assert_has(save("id=shop&variable=PASSWORD&value=")?, "nothing was changed");
+    assert_has(save("id=blog&variable=PASSWORD&value=a")?, "not one of your stacks");
+    assert_has(site.ok("root compose -p shop env ls --values")?, "tell$tale");
+    for path in ["/stack?id=shop", "/stack/variable?id=shop&variable=PASSWORD"] {
+        let page = console.get("ci", path)?;
+        assert!(page.contains("PASSWORD") && !page.contains("tell$tale"), "{page}");
+    }
+
+    assert_has(save("id=shop&variable=PASSWORD&value=&remove=on")?, " 303");
+    assert_eq!(site.ok("root compose -p shop env ls -q")?, "");
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! The variables that the cluster stores for a project.
+//! The variables that the cluster stores for a project, and the question of `down -v`.
 
 use anyhow::Result;
 
@@ -61,6 +61,25 @@ fn a_deploy_names_the_running_value_that_it_empties() -> Result<()> {
         assert!(output.contains(warning) && !output.contains("telltale"), "{output}");
     }
     Ok(())
+}
+
+#[test]
+fn on_a_terminal_down_asks_before_it_deletes_the_volumes_of_a_remote_cluster() -> Result<()> {
+    let site = Site::new()?;
+    site.ok("root user token boss > boss.token; root compose -p shop up -d")?;
+    site.eventually("as boss compose -p shop --dry-run down -v | grep 'volume shop_data'")?;
+
+    let program = site.cluster.ctl_command(1, &[]).get_program().display().to_string();
+    let url = format!("https://{}", site.address);
+    let output = site.ok(&format!(
+        "echo n | SWARMCTL_TOKEN_FILE=boss.token timeout 60 \
+         script -qec '{program} -H {url} compose -p shop down -v' /dev/null || true"
+    ))?;
+
+    for text in [url.as_str(), "volume shop_data", "nothing was changed"] {
+        assert!(output.contains(text), "{text}: {output}");
+    }
+    site.ok("root service inspect shop_web").map(drop)
 }
 
 #[test]

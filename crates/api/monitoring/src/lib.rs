@@ -24,5 +24,6 @@ pub mod problems;
 pub mod replication;
 mod shortfall;
 mod sick_nodes;
+mod stack_summaries;
 pub mod usage;
 pub mod webhook;

@@ -12,6 +12,7 @@ use types::{Node, Service, ServiceId, SlotKey, Task, TaskSpec, TaskState, Timest
 use wire::swarm::v1 as pb;
 
 use super::census::{Census, NodeTasks, ServiceTasks};
+use super::{shortfall, stack_summaries};
 
 /// Maximum number of tasks in a response.
 const TASKS_MAX: usize = 10_000;
@@ -27,8 +28,12 @@ pub fn get(state: &State, request: &pb::GetOverviewRequest, now: Timestamp) -> p
     let mut nodes: Vec<_> = state.nodes().iter().map(with_tasks).collect();
     nodes.sort_by(|a, b| (&a.role, &a.name).cmp(&(&b.role, &b.name)));
 
-    let mut services: Vec<_> =
-        census.services.values().map(|tasks| service_summary(state, tasks, now)).collect();
+    let changed_by_hand = stack_summaries::changed_by_hand(state);
+    let summarize = |tasks: &ServiceTasks<'_>| pb::ServiceSummary {
+        is_changed_by_hand: changed_by_hand.contains(&tasks.service.id),
+        ..service_summary(state, tasks, now)
+    };
+    let mut services: Vec<_> = census.services.values().map(summarize).collect();
     services.sort_by(|a, b| a.name.cmp(&b.name));
 
     let mut selected = select_tasks(state, request);
@@ -51,6 +56,7 @@ pub fn get(state: &State, request: &pb::GetOverviewRequest, now: Timestamp) -> p
     };
 
     pb::ClusterOverview {
+        stacks: stack_summaries::of(state, &services),
         nodes,
         services,
         tasks: selected.into_iter().map(summary).collect(),
@@ -167,7 +173,16 @@ fn service_summary(state: &State, tasks: &ServiceTasks<'_>, now: Timestamp) -> p
         .as_ref()
         .map(|schedule| format!("{} {}", schedule.cron, schedule.time_zone));
 
+    let lacks_tasks = !spec.mode.is_job() && counts.running < counts.desired;
+    let expected_missing = if lacks_tasks { shortfall::expected(state, service, now) } else { 0 };
+    let has_ended = |task: &Arc<Task>| task.status.state.is_terminal();
+
     pb::ServiceSummary {
+        expected_missing,
+        has_finished: expected_missing > 0
+            && state.tasks().of_service(service.id).all(has_ended)
+            && state.tasks().of_service(service.id).any(|task| task.status.has_finished()),
+        is_changed_by_hand: false,
         schedule: schedule.unwrap_or_default().trim_end().to_owned(),
         next_run_ns: orchestrator::next_run(service, now).map_or(0, |time| time.0),
         failed: tasks.failed.iter().filter(is_of_run).count() as u64,

@@ -13,13 +13,19 @@ pub const WORST_CASE: &str = "Worst case";
 const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The node whose loss would be worst.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WorstCase {
     /// The line for users, with the remedy.
     pub line: String,
     /// Whether the impact is unexpected. Downtime after the loss of the only node is expected, but
     /// the loss of data without a backup is not.
     pub is_notable: bool,
+    /// The name of the node.
+    pub hostname: String,
+    /// The effects of its loss. Managers of 0.5.0 send none.
+    pub effects: Vec<String>,
+    /// What would help most; empty if the loss is harmless.
+    pub remedy: String,
 }
 
 /// Asks for the worst case of a stack, or of the cluster for an empty name. Returns `None` if the
@@ -46,5 +52,11 @@ pub async fn of(client: &Client, stack: &str) -> Option<WorstCase> {
 
     let lacks_backup = worst.volumes.iter().any(|volume| volume.backup.is_none());
     let is_notable = !is_harmless && (lacks_backup || !answer.is_single_node);
-    Some(WorstCase { line, is_notable })
+    Some(WorstCase {
+        line,
+        is_notable,
+        hostname: worst.hostname,
+        effects: worst.effects,
+        remedy: worst.remedy,
+    })
 }

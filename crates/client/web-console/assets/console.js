@@ -11,6 +11,51 @@ const status = document.getElementById("live");
 const outage = document.getElementById("outage");
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
+// The server writes UTC, because only the browser knows the reader's time zone.
+const MOMENT = /^(\d{4}-\d\d-\d\d)[ T](\d\d:\d\d)(:\d\d)?( UTC)?/;
+const parseUtc = ([, day, minute, second = ":00"]) => new Date(`${day}T${minute}${second}Z`);
+
+// Returns a date as YYYY-MM-DDTHH:MM:SS, in local time.
+function localIso(date) {
+  return new Date(date.getTime() - date.getTimezoneOffset() * 60000).toISOString().slice(0, 19);
+}
+
+function zoneName(date) {
+  const parts = new Intl.DateTimeFormat([], { timeZoneName: "short" }).formatToParts(date);
+  return parts.find(({ type }) => type === "timeZoneName").value;
+}
+
+// Converts only the times that the console has written, and none in names, errors or log lines.
+function showLocalTimes(root) {
+  for (const element of root.querySelectorAll(".moment, .moment + small, .timeline title, .search pre .muted")) {
+    element.textContent = element.textContent.replace(MOMENT, (...match) => {
+      const [, , , second, zone] = match;
+      const date = parseUtc(match);
+      const local = localIso(date).replace("T", " ").slice(0, second ? 19 : 16);
+      return zone ? `${local} ${zoneName(date)}` : local;
+    });
+  }
+
+  for (const tick of root.querySelectorAll("[data-at]")) {
+    const local = localIso(parseUtc(tick.dataset.at.match(MOMENT)));
+    const [day, clock] = [local.slice(5, 10), local.slice(11, 16)];
+    if (tick.textContent.includes(":")) tick.textContent = clock;
+    else tick.textContent = clock === "00:00" ? day : `${day} ${clock}`;
+  }
+  for (const zone of root.querySelectorAll("[data-zone]")) zone.textContent = zoneName(new Date());
+}
+
+// The reader types local times. The address keeps UTC, so that it means the same to a colleague.
+function useLocalInput(input) {
+  const given = input.value.match(MOMENT);
+  if (given) input.value = localIso(parseUtc(given)).slice(0, 16);
+  const label = input.labels[0].firstChild;
+  label.textContent = label.textContent.replace("UTC", zoneName(new Date()));
+  input.form.addEventListener("formdata", ({ formData }) => {
+    if (input.value) formData.set(input.name, new Date(input.value).toISOString().slice(0, 16));
+  });
+}
+
 // Changes only what differs, so that focus, selection and scroll positions stay.
 function patch(old, fresh) {
   if (old.nodeType !== Node.ELEMENT_NODE) {
@@ -103,6 +148,7 @@ async function refresh() {
     const page = new DOMParser().parseFromString(await answer.text(), "text/html");
     const fresh = page.querySelector("main");
     if (fresh && fresh.dataset.freshness !== "unanswered") {
+      showLocalTimes(fresh);
       patch(main, fresh);
       return report(fresh.dataset.freshness);
     }
@@ -154,5 +200,7 @@ document.addEventListener("visibilitychange", () => {
   if (status?.className === "good") report("waiting");
 });
 addEventListener("pagehide", closeStreams);
-document.addEventListener("input", ({ target }) => target.form && showFlags(target.form));
+document.addEventListener("input", ({ target }) => target.form?.querySelector("output") && showFlags(target.form));
+showLocalTimes(main);
+document.querySelectorAll("input[type=datetime-local]").forEach(useLocalInput);
 if (main.dataset.freshness !== "static") follow();

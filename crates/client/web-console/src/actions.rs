@@ -3,10 +3,12 @@
 //! A form includes the version of its object, if that has one. The action is rejected if the object
 //! has changed since the form was opened.
 
+mod git;
 mod node;
 mod recovery;
 mod release;
 mod service;
+mod variable;
 mod volume;
 
 use manager_client::client::Client;
@@ -25,6 +27,8 @@ pub(crate) enum Action {
     Node(NodeAction),
     Volume(VolumeAction),
     RollBackStack,
+    ChangeVariable,
+    SyncStack,
     RecoverNode,
 }
 
@@ -42,6 +46,8 @@ impl Action {
     pub(crate) fn at(path: &str) -> Option<Self> {
         Some(match path {
             "/stack/rollback" => Self::RollBackStack,
+            "/stack/variable" => Self::ChangeVariable,
+            "/stack/sync" => Self::SyncStack,
             "/service/scale" => Self::Service(ServiceAction::Scale),
             "/service/restart" => Self::Service(ServiceAction::Restart),
             "/service/rollback" => Self::Service(ServiceAction::RollBack),
@@ -69,6 +75,8 @@ impl Action {
             Self::Node(action) => Box::pin(action.form(client, snapshot, id)).await,
             Self::Volume(action) => Box::pin(action.form(client, snapshot, query)).await,
             Self::RollBackStack => Box::pin(release::form(client, query)).await,
+            Self::ChangeVariable => Box::pin(variable::form(client, query)).await,
+            Self::SyncStack => Box::pin(git::form(client, id)).await,
             Self::RecoverNode => Box::pin(recovery::form(client, snapshot, id)).await,
         }
     }
@@ -80,6 +88,8 @@ impl Action {
             Self::Node(action) => Box::pin(action.perform(client, form)).await,
             Self::Volume(action) => Box::pin(action.perform(client, form)).await,
             Self::RollBackStack => Box::pin(release::perform(client, form)).await,
+            Self::ChangeVariable => Box::pin(variable::perform(client, form)).await,
+            Self::SyncStack => Box::pin(git::perform(client, form)).await,
             Self::RecoverNode => Box::pin(recovery::perform(client, form)).await,
         };
         Ok(reply::redirect(&next?))

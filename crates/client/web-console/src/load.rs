@@ -1,5 +1,6 @@
 //! Fetches the data of each page.
 
+mod applications;
 mod history;
 
 use std::collections::BTreeSet;
@@ -22,7 +23,7 @@ use crate::pages::{
 };
 use crate::reply::Fields;
 use crate::shell;
-use crate::view::{Freshness, Page};
+use crate::view::{Freshness, Page, Part};
 
 /// The maximum number of tasks to fetch for a page.
 pub(crate) const TASKS_MAX: u32 = 2_000;
@@ -178,10 +179,16 @@ pub(crate) async fn page(
     if matches!(path, "/" | "/overview" | "/stacks" | "/stack" | "/services" | "/service") {
         Box::pin(add_health(client, snapshot)).await;
     }
+    if matches!(path, "/" | "/overview" | "/stacks" | "/stack") {
+        let stack = if path == "/stack" { id } else { "" };
+        Box::pin(applications::add(client, snapshot, stack)).await;
+    }
+    if matches!(path, "/" | "/overview") {
+        return Box::pin(overview(client, snapshot)).await;
+    }
     let snapshot = &*snapshot;
 
     Ok(match path {
-        "/" | "/overview" => Box::pin(overview(client, snapshot)).await?,
         "/nodes" => cluster::nodes(snapshot),
         "/node" => Box::pin(node(client, snapshot, id)).await?,
         "/events" => cluster::events(snapshot, id),
@@ -271,6 +278,12 @@ pub(crate) async fn one_operation(client: &Client, id: &str) -> Result<pb::Opera
     (found.into_iter().next()).ok_or_else(|| no_such("operation", id))
 }
 
+/// Lists the Git source of a stack, or all sources if `stack` is empty.
+pub(crate) async fn git_sources(client: &Client, stack: &str) -> Result<Vec<pb::GitSource>> {
+    let request = pb::ListGitSourcesRequest { stack: stack.to_owned() };
+    Ok(call(READ, client.git_sources().list(request)).await?.sources)
+}
+
 /// Lists the kept releases of a stack, newest first.
 pub(crate) async fn list_releases(client: &Client, stack: &str) -> Result<Vec<pb::Release>> {
     let stack = stack.to_owned();
@@ -302,33 +315,37 @@ pub(crate) async fn recovery_plan(
     call("plan the recovery", service.plan_recovery(request.clone())).await
 }
 
-async fn overview(client: &Client, snapshot: &Snapshot) -> Result<Page> {
+async fn overview(client: &Client, snapshot: &mut Snapshot) -> Result<Page> {
     let request = pb::ListProblemsRequest {};
     let listed = call("list the problems", client.alerts().list_problems(request)).await?;
+    snapshot.muted_secs.extend(listed.muted_secs);
+    let snapshot = &*snapshot;
+
     let worst_case =
         if snapshot.status.has_quorum { worst_case::of(client, "").await } else { None };
     let problems = problems::grouped(snapshot, &listed.problems);
     let mut page = cluster::overview(snapshot, problems, worst_case);
 
-    // The notice follows the problems, which are the first part.
+    // The notice follows the problems and the applications.
     let mut alerts = client.alerts();
     let newer = call(READ, alerts.list_newer_images(pb::ListNewerImagesRequest {}));
     let newer = Box::pin(optional(snapshot, newer)).await.unwrap_or_default();
-    page.parts.splice(1..1, crate::pages::newer_images::remarks(&newer.images));
+    let is_first = |part: &&Part| matches!(part, Part::Problems(_) | Part::Table(_));
+    let index = page.parts.iter().take_while(is_first).count();
+    page.parts.splice(index..index, crate::pages::newer_images::remarks(&newer.images));
     Ok(page)
 }
 
 async fn stack(client: &Client, snapshot: &Snapshot, name: &str) -> Result<Page> {
-    let (releases, storage) = tokio::join!(
-        optional(snapshot, list_releases(client, name)),
-        optional(snapshot, storage(client, "")),
-    );
-    let releases = releases.unwrap_or_default();
-    if snapshot.services_of(name).next().is_none() && releases.is_empty() {
+    let releases = optional(snapshot, list_releases(client, name)).await.unwrap_or_default();
+    let has_services = snapshot.services_of(name).next().is_some();
+    if !has_services && releases.is_empty() && snapshot.git_source(name).is_none() {
         return Err(no_such("stack", name));
     }
-    let storage = storage.unwrap_or_default();
-    Ok(stacks::one(snapshot, name, &snapshot.ingress, &releases, &storage))
+
+    let unknown = Storage::default();
+    let storage = snapshot.storage.as_ref().unwrap_or(&unknown);
+    Ok(stacks::one(snapshot, name, &snapshot.ingress, &releases, storage))
 }
 
 async fn service(client: &Client, snapshot: &Snapshot, id: &str) -> Result<Page> {

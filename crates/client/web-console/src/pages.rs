@@ -1,7 +1,9 @@
 //! Turns control API responses into pages. This module does no I/O and reads no clock.
 
+mod applications;
 pub(crate) mod cluster;
 mod entry;
+pub(crate) mod git;
 pub(crate) mod history;
 pub(crate) mod networks;
 pub(crate) mod newer_images;
@@ -14,6 +16,7 @@ pub(crate) mod settings;
 pub(crate) mod stacks;
 pub(crate) mod suspects;
 pub(crate) mod tasks;
+mod variables;
 pub(crate) mod volumes;
 
 use std::collections::BTreeMap;
@@ -42,6 +45,13 @@ pub(crate) struct Snapshot {
     pub(crate) ingress: routes::Ingress,
     /// The releases of the stacks that have a failing service, newest first.
     pub(crate) releases_of_failing: BTreeMap<String, Vec<pb::Release>>,
+    /// The volumes and their backups. It is `None` if they are unknown, or the page shows none.
+    pub(crate) storage: Option<volumes::Storage>,
+    pub(crate) git_sources: Vec<pb::GitSource>,
+    /// The stored variables of the page's stack, without values.
+    pub(crate) variables: Vec<pb::StoredVariable>,
+    /// For the key of each muted problem, the seconds until its mute ends.
+    pub(crate) muted_secs: BTreeMap<String, u64>,
 }
 
 impl Snapshot {
@@ -59,6 +69,14 @@ impl Snapshot {
         self.overview.tasks.iter().find(|task| task.id == id)
     }
 
+    fn stack(&self, name: &str) -> Option<&pb::StackSummary> {
+        self.overview.stacks.iter().find(|stack| stack.name == name)
+    }
+
+    pub(crate) fn git_source(&self, stack: &str) -> Option<&pb::GitSource> {
+        self.git_sources.iter().find(|source| source.stack == stack)
+    }
+
     pub(crate) fn services_of<'a>(
         &'a self,
         stack: &'a str,
@@ -73,7 +91,7 @@ impl Snapshot {
         let routes = self.ingress.of(&[service]);
         let has_route =
             |tone| routes.iter().any(|route| self.ingress.state(self, route).class.ends_with(tone));
-        let is_down = !is_job(service) && service.running == 0 && service.desired > 0;
+        let is_down = !is_job(service) && service.running == 0 && lacks_tasks(service);
 
         match of_tasks {
             tone::GOOD if has_route(tone::BAD) => (tone::BAD, "route failing"),
@@ -114,9 +132,9 @@ impl Snapshot {
         Cell::styled("muted nowrap", text)
     }
 
-    /// A moment in UTC, with how long ago it was.
+    /// A moment, with how long ago it was. `console.js` converts it from UTC to local time.
     fn moment(&self, at_ns: u64) -> Cell {
-        Cell::styled("nowrap", utc(at_ns)).note(self.ago(at_ns).text)
+        Cell::styled("nowrap moment", utc(at_ns)).note(self.ago(at_ns).text)
     }
 
     /// CPU in percent of one core, and memory.
@@ -204,6 +222,12 @@ fn is_job(service: &pb::ServiceSummary) -> bool {
     service.mode.ends_with("job")
 }
 
+/// Whether tasks are missing that no deploy, scaling or planned reboot explains. Alerts follow the
+/// same rule.
+fn lacks_tasks(service: &pb::ServiceSummary) -> bool {
+    service.running + service.expected_missing < service.desired
+}
+
 /// Whether `compose run` has created a service. Its result says nothing about the application.
 fn is_one_off(service: &pb::ServiceSummary) -> bool {
     service.mode == "one-off job"
@@ -243,6 +267,8 @@ fn state_of_tasks(service: &pb::ServiceSummary) -> (&'static str, &str) {
         "" if is_job(service) => job_state(service),
         "" if service.desired == 0 => (tone::IDLE, "stopped"),
         "" if service.running >= service.desired => (tone::GOOD, "healthy"),
+        "" if service.has_finished => (tone::IDLE, "completed"),
+        "" if !lacks_tasks(service) => (tone::BUSY, "starting"),
         "" if service.running == 0 => (tone::BAD, "down"),
         "" => (tone::WARN, "degraded"),
         update => (tone::BUSY, update),

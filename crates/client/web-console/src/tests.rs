@@ -1,5 +1,6 @@
 //! Rendered pages, and the rules of the login.
 
+mod applications;
 mod history;
 
 use std::time::{Duration, Instant};
@@ -99,7 +100,7 @@ fn pages(snapshot: &Snapshot) -> [Page; 11] {
     let all = &snapshot.overview;
     let name = all.nodes[0].name.as_str();
     let worst_case =
-        WorstCase { line: format!("Worst case: if {name} fails; run `this`"), is_notable: true };
+        WorstCase { line: format!("Worst case: if {name} fails; run `this`"), ..<_>::default() };
     let (ingress, kept, spec) = (ingress(name), kept(name), spec(name));
     let stack = &all.services[0].stack;
     let storage = Storage {

@@ -53,7 +53,8 @@ impl Range {
         let tick = |at_ns: u64| {
             let text = utc(at_ns);
             let label = if self.tick_secs >= 86_400 { &text[5..10] } else { &text[11..16] };
-            Shape { x: self.x(at_ns), label: label.to_owned(), ..Shape::default() }
+            let label = label.to_owned();
+            Shape { x: self.x(at_ns), label, title: text, ..Shape::default() }
         };
         starts.filter(|at_ns| at_ns.is_multiple_of(self.tick_secs * SECOND)).map(tick).collect()
     }

@@ -81,6 +81,7 @@ pub(crate) enum Part {
     Timeline(Timeline),
     Search(Search),
     Table(Table),
+    List(List),
     Facts(&'static str, Vec<(&'static str, Cell)>),
     /// Live logs, with the URL of their event stream.
     Logs(String),
@@ -285,6 +286,14 @@ pub(crate) struct Setting {
     pub(crate) lines: Vec<String>,
     /// Whether the lines are shown only on request, because they may hold passwords.
     pub(crate) is_sensitive: bool,
+}
+
+/// A short list with a heading.
+pub(crate) struct List {
+    pub(crate) title: String,
+    pub(crate) items: Vec<String>,
+    /// One line below the items, in which backticks mark commands.
+    pub(crate) advice: String,
 }
 
 pub(crate) struct Stat {

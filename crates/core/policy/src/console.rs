@@ -39,6 +39,8 @@ pub const CONSOLE_TABLE: &[(&str, &str)] = &[
     ("/logs/task", LOGS),
     ("/task/shell", "/swarm.v1.Exec/Run"),
     ("/stack/rollback", "/swarm.v1.Releases/Rollback"),
+    ("/stack/variable", "/swarm.v1.Variables/Change"),
+    ("/stack/sync", "/swarm.v1.GitSources/Sync"),
     ("/service/scale", SERVICE),
     ("/service/restart", SERVICE),
     ("/service/rollback", SERVICE),

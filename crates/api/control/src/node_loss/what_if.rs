@@ -209,6 +209,7 @@ impl Forecast<'_> {
             ..pb::NodeImpact::default()
         };
 
+        impact.effects = summary::effects(&impact);
         impact.summary = summary::sentence(&impact);
         impact.remedy = self.remedy(node.id, &effects, &impact);
         Some(impact)

@@ -55,7 +55,7 @@ fn search_request(query: &Fields) -> Result<pb::SearchLogsRequest> {
     })
 }
 
-/// Parses the value of a `datetime-local` input as UTC.
+/// Parses the value of a `datetime-local` input, which `console.js` has converted to UTC.
 fn minute(text: &str) -> Result<Option<u64>> {
     if text.is_empty() {
         return Ok(None);

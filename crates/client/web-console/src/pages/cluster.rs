@@ -6,9 +6,9 @@ use manager_client::out::human;
 use manager_client::worst_case::WorstCase;
 use wire::swarm::v1::{self as pb, member::Reachability};
 
-use super::{Snapshot, is_job, operations, services, task_state};
+use super::{Snapshot, applications, is_job, operations, services, task_state};
 use crate::chart::cores;
-use crate::view::{Cell, Column, Map, Page, Part, Problem, Stat, Table, Tile, tone};
+use crate::view::{Cell, Column, List, Map, Page, Part, Problem, Stat, Table, Tile, tone};
 
 /// The maximum number of nodes on the map.
 const COLUMNS_MAX: usize = 60;
@@ -22,7 +22,11 @@ pub(crate) fn overview(
     worst_case: Option<WorstCase>,
 ) -> Page {
     let mut parts = vec![Part::Problems(problems)];
-    parts.extend(worst_case.map(|worst| Part::Remark(worst.line)));
+    let applications = applications::table(snapshot, &snapshot.ingress, "Applications");
+    if !applications.rows.is_empty() {
+        parts.push(Part::Table(applications));
+    }
+    parts.extend(worst_case.map(worst_case_part));
     parts.extend([stats(snapshot), map(snapshot)]);
     if snapshot.overview.services.is_empty() {
         parts.push(services::table(snapshot, "", std::iter::empty()));
@@ -33,6 +37,17 @@ pub(crate) fn overview(
         subtitle: format!("Cluster {:.12} · swarmd {}", status.cluster_id, status.version),
         ..Page::new("overview", "Overview", parts)
     }
+}
+
+fn worst_case_part(worst: WorstCase) -> Part {
+    if worst.effects.is_empty() || worst.remedy.is_empty() {
+        return Part::Remark(worst.line);
+    }
+    Part::List(List {
+        title: format!("Worst case: if {} fails", worst.hostname),
+        items: worst.effects,
+        advice: format!("What helps most: {}.", worst.remedy),
+    })
 }
 
 fn stats(snapshot: &Snapshot) -> Part {

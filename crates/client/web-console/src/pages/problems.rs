@@ -1,5 +1,8 @@
 //! The problems on the overview page, each with its consequences. Alerts use the same list.
 
+use std::time::Duration;
+
+use manager_client::out::human;
 use wire::swarm::v1 as pb;
 
 use super::{Snapshot, suspects};
@@ -44,14 +47,15 @@ pub(crate) fn grouped(snapshot: &Snapshot, problems: &[pb::Problem]) -> Vec<Prob
         shown
     };
 
-    let mut groups: Vec<_> = roots.map(group).collect();
-    groups.sort_by_key(|group| group.tone != tone::BAD);
-    groups
+    let is_muted = |root: &pb::Problem| snapshot.muted_secs.contains_key(&key(root));
+    let mut groups: Vec<_> = roots.map(|root| (is_muted(root), group(root))).collect();
+    groups.sort_by_key(|(is_muted, group)| (group.tone != tone::BAD, *is_muted));
+    groups.into_iter().map(|(_, group)| group).collect()
 }
 
 /// The problems whose hint is a command that prints what the pages of tasks and services show.
-const EXPLAINED_BY_TASKS: [&str; 4] =
-    ["replicas-missing", "crash-loop", "update-paused", "update-stuck"];
+const EXPLAINED_BY_TASKS: [&str; 5] =
+    ["replicas-missing", "crash-loop", "job-failed", "update-paused", "update-stuck"];
 
 /// Returns the service that a problem is about, if it fails.
 fn failing_service<'a>(
@@ -77,7 +81,7 @@ fn to_view(snapshot: &Snapshot, problem: &pb::Problem) -> Problem {
     let kind = problem.object_kind.as_str();
     let name = problem.object_name.as_str();
     let href = match kind {
-        "service" | "node" | "volume" => path(kind, name),
+        "service" | "node" | "volume" | "stack" => path(kind, name),
         "backup" => "/volumes".to_owned(),
         "route" | "address" | "dns" => "/routes".to_owned(),
         "cluster" => "/nodes".to_owned(),
@@ -101,10 +105,14 @@ fn to_view(snapshot: &Snapshot, problem: &pb::Problem) -> Problem {
         buttons.extend(suspect.button);
     }
 
+    let muted = snapshot.muted_secs.get(&key(problem)).map(|secs| {
+        let left = human::duration(Duration::from_secs(*secs)).to_lowercase();
+        format!("Muted: no alerts are sent for {left}")
+    });
     let tone = if problem.critical { tone::BAD } else { tone::WARN };
     Problem {
         tone,
-        subject: Cell::styled("strong", &problem.message).to(href),
+        subject: Cell::styled("strong", &problem.message).to(href).note(muted.unwrap_or_default()),
         hint,
         buttons,
         consequences: Vec::new(),

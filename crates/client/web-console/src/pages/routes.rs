@@ -4,7 +4,7 @@ use manager_client::out::human;
 use types::Timestamp;
 use wire::swarm::v1 as pb;
 
-use super::{Snapshot, entry};
+use super::{Snapshot, entry, lacks_tasks};
 use crate::view::{Cell, Page, Part, Table, tone};
 
 /// What the leader knows about the ingress.
@@ -59,13 +59,18 @@ impl Ingress {
     pub(crate) fn state(&self, snapshot: &Snapshot, route: &pb::RouteStatus) -> Cell {
         let serves = |proxy: &pb::ProxyStatus| proxy.entry && proxy.state == "ready";
         let lacks_task = route.ready_tasks == 0 && !needs_no_task(route);
-        let is_stopped = (snapshot.service(&route.service)).is_some_and(|s| s.desired == 0);
+        let service = snapshot.service(&route.service);
+        let is_stopped = service.is_some_and(|service| service.desired == 0);
+        let is_starting =
+            service.is_some_and(|service| service.expected_missing > 0 && !lacks_tasks(service));
         let badge = match route.errors {
             _ if !route.problem.is_empty() => {
                 return Cell::badge(tone::BAD, "problem").note(&route.problem);
             }
             _ if !self.status.nodes.iter().any(serves) => Cell::badge(tone::BAD, "no entry node"),
             0 if lacks_task && is_stopped => Cell::badge(tone::IDLE, "no replicas"),
+            // It is an outage as soon as a visitor gets an error.
+            0 if lacks_task && is_starting => Cell::badge(tone::BUSY, "starting"),
             _ if lacks_task => Cell::badge(tone::BAD, "no ready task"),
             0 => Cell::badge(tone::GOOD, "ok"),
             errors if errors >= route.responses.div_ceil(2) => Cell::badge(tone::BAD, "failing"),

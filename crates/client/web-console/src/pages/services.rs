@@ -87,7 +87,7 @@ pub(crate) fn one(
     ];
     if let Some(left) = until_next_run(snapshot, service) {
         facts.push(("Schedule", Cell::styled("mono", &service.schedule)));
-        facts.push(("Next run", Cell::text(left).note(utc(service.next_run_ns))));
+        facts.push(("Next run", Cell::styled("moment", left).note(utc(service.next_run_ns))));
     }
 
     let progress = progress.filter(|progress| !progress.converged);

@@ -1,12 +1,12 @@
-//! Finds the release that has preceded a failure, and offers to roll it back.
+//! Finds the change that has preceded a failure, and offers to undo it if that can help.
 
 use std::time::Duration;
 
 use types::Timestamp;
-use wire::swarm::v1::{self as pb, ReleaseState};
+use wire::swarm::v1::{self as pb, ReleaseAction, ReleaseState};
 
-use super::{Snapshot, releases};
-use crate::view::{Cell, Part, Problem, tone};
+use super::{Snapshot, is_job, releases};
+use crate::view::{Cell, Part, Problem, path, tone};
 
 /// An older release has worked for long enough that it is an unlikely cause.
 const AGE_MAX: Duration = Duration::from_secs(24 * 3_600);
@@ -24,11 +24,50 @@ pub(crate) fn was_undone(kept: &[pb::Release], release: &pb::Release) -> bool {
         .any(|later| later.number > release.number && (1..settings_of).contains(&later.rollback_to))
 }
 
-/// Returns the recent release of a failing service's stack, if an earlier one has worked.
+/// Returns the last change of a failing service: one by hand, or a recent release of its stack.
 pub(super) fn of(snapshot: &Snapshot, service: &pb::ServiceSummary) -> Option<Suspect> {
+    let mut tasks = snapshot.overview.tasks.iter();
+    if tasks.any(|task| task.service == service.name && task.lost) {
+        return None;
+    }
+
     let kept = snapshot.releases_of_failing.get(&service.stack)?;
-    let latest = releases::applied(kept).filter(|release| release.rollback_to == 0)?;
-    if snapshot.now.since(Timestamp(latest.started_at_ns)) > AGE_MAX {
+    let latest = releases::applied(kept)?;
+    if !service.is_changed_by_hand {
+        return of_release(snapshot, kept, latest, service);
+    }
+
+    let object = (service.name.as_str(), service.id.as_str());
+    let button = snapshot.button("Roll back this service", "service/rollback", object);
+    Some(Suspect {
+        text: format!("Service {} was changed after release {}.", service.name, latest.number),
+        button: if service.can_roll_back { button } else { None },
+    })
+}
+
+/// Whether a release has changed a service itself, or a service that it may depend on.
+fn may_have_broken(
+    snapshot: &Snapshot,
+    release: &pb::Release,
+    service: &pb::ServiceSummary,
+) -> bool {
+    let mut changed = release.services.iter().filter(|one| one.action() != ReleaseAction::Keep);
+    // No rollback undoes what a job has done.
+    changed.any(|one| one.name == service.name || !snapshot.service(&one.name).is_some_and(is_job))
+}
+
+/// Blames the latest release if it is recent, and an earlier one has worked.
+fn of_release(
+    snapshot: &Snapshot,
+    kept: &[pb::Release],
+    latest: &pb::Release,
+    service: &pb::ServiceSummary,
+) -> Option<Suspect> {
+    // A release that is under way is rolled back by itself if it fails.
+    let is_active = matches!(latest.state(), ReleaseState::Deploying | ReleaseState::RollingBack);
+    let is_old = snapshot.now.since(Timestamp(latest.started_at_ns)) > AGE_MAX;
+    if is_active || is_old || latest.rollback_to != 0 || !may_have_broken(snapshot, latest, service)
+    {
         return None;
     }
 
@@ -49,15 +88,29 @@ pub(super) fn of(snapshot: &Snapshot, service: &pb::ServiceSummary) -> Option<Su
     })
 }
 
-/// Returns the notice for the page of a stack or a service.
+/// Returns the notice for the page of a stack or a service. An outage comes before a failed job.
 pub(super) fn notice(snapshot: &Snapshot, services: &[&pb::ServiceSummary]) -> Option<Part> {
-    let service = services.iter().find(|service| snapshot.is_failing(service))?;
+    let failing = services.iter().filter(|service| snapshot.is_failing(service));
+    let service = failing.min_by_key(|service| is_job(service))?;
     let Suspect { text, button } = of(snapshot, service)?;
+
+    let (tone, message) = if is_job(service) {
+        (tone::WARN, format!("the last run of job {} has failed", service.name))
+    } else {
+        (tone::BAD, format!("service {} is failing", service.name))
+    };
+
+    // The service's own page already shows its tasks and logs.
+    let mut buttons = Vec::new();
+    if services.len() > 1 {
+        buttons.push(Cell::styled("button", "See why").to(path("service", &service.id)));
+    }
+    buttons.extend(button);
     Some(Part::Problems(vec![Problem {
-        tone: tone::BAD,
-        subject: Cell::styled("strong", format!("service {} is failing", service.name)),
+        tone,
+        subject: Cell::styled("strong", message),
         hint: text,
-        buttons: Vec::from_iter(button),
+        buttons,
         consequences: Vec::new(),
     }]))
 }

@@ -13,7 +13,7 @@ use crate::reply::Fields;
 const MARKUP: &str = "\"><script>alert(1)</script>";
 
 /// A service whose tasks run, and whose requests all fail after release 4. Release 3 has undone 2.
-fn failing() -> Snapshot {
+pub(super) fn failing() -> Snapshot {
     let mut snapshot = sample("shop");
     snapshot.overview.services[0].running = 2;
     snapshot.ingress = ingress("shop");
@@ -25,6 +25,11 @@ fn failing() -> Snapshot {
         number,
         rollback_to: u64::from(number == 3),
         state: ReleaseState::Deployed.into(),
+        services: vec![pb::ReleaseService {
+            name: "shop".into(),
+            action: pb::ReleaseAction::Update.into(),
+            ..pb::ReleaseService::default()
+        }],
         ..pb::Release::default()
     };
     snapshot.releases_of_failing.insert("shop".into(), [4, 3, 2, 1].map(release).into());

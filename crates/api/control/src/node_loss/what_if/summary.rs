@@ -102,7 +102,8 @@ fn services_with(impact: &pb::NodeImpact, outcome: Outcome) -> Vec<&str> {
         .collect()
 }
 
-pub(super) fn sentence(impact: &pb::NodeImpact) -> String {
+/// Describes each effect of the loss in a clause.
+pub(super) fn effects(impact: &pb::NodeImpact) -> Vec<String> {
     let mut routes: Vec<_> = impact.routes.iter().map(|failure| failure.route.as_str()).collect();
     routes.dedup();
     let services = |outcome, verbs| clause("service", &services_with(impact, outcome), verbs);
@@ -130,8 +131,12 @@ pub(super) fn sentence(impact: &pb::NodeImpact) -> String {
     ];
 
     let of_sets = impact.sets.iter().map(sets::describe);
-    let clauses: Vec<_> = of_sets.chain(possible_clauses.into_iter().flatten()).collect();
-    let effects = match &clauses[..] {
+    of_sets.chain(possible_clauses.into_iter().flatten()).collect()
+}
+
+/// Joins the effects of an impact into one sentence.
+pub(super) fn sentence(impact: &pb::NodeImpact) -> String {
+    let effects = match &impact.effects[..] {
         [] => "every service keeps running or moves".to_owned(),
         [only] => only.clone(),
         [first @ .., last] => format!("{}, and {last}", first.join(", ")),
