@@ -49,6 +49,8 @@ pub(crate) struct Cli {
     /// Whether a flag or a variable names the socket.
     #[arg(skip)]
     names_socket: bool,
+    #[arg(skip)]
+    has_format: bool,
     #[command(subcommand)]
     pub command: Command,
 }
@@ -218,6 +220,7 @@ impl Cli {
         let read = |command: clap::Command| {
             let matches = command.try_get_matches_from(line)?;
             let mut cli = Self::from_arg_matches(&matches)?;
+            cli.has_format = crate::times::has_format(&matches);
             let chosen = cli.choose_cluster(matches.value_source("socket"));
             chosen.map_err(|why| clap::Error::raw(ErrorKind::InvalidValue, why + "\n"))?;
             Ok::<_, clap::Error>(cli)
@@ -268,6 +271,7 @@ impl Cli {
         if let Command::Service(command) = &self.command {
             command.check()?;
         }
+        crate::times::choose_shown_zone(self.has_format);
         let selection = self.selection();
         let connect = async || selection.connect().await;
         match self.command {
@@ -287,9 +291,16 @@ impl Cli {
             }
             Command::Version(args) => version::run(connect().await, &args).await,
             Command::Console(args) => Box::pin(crate::console::run(&selection, args)).await,
-            Command::Compose(args) => Box::pin(compose::run(connect, args)).await,
+            Command::Compose(args) => {
+                // An unknown context is reported only by the commands that connect.
+                let is_remote = selection.is_remote().unwrap_or(true);
+                Box::pin(compose::run(connect, is_remote, args)).await
+            }
             Command::Stack(stack::Command::Deploy(args)) if args.is_dry_run() => {
-                Box::pin(args.preview(connect().await)).await
+                match connect().await {
+                    Err(error) if selection.is_remote()? => Err(error),
+                    client => Box::pin(args.preview(client)).await,
+                }
             }
             // Each manager is unlocked by itself, so another one cannot stand in.
             Command::Cluster(command @ cluster::Command::Unlock) => {

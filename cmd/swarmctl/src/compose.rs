@@ -162,6 +162,7 @@ fn project_name(text: &str) -> Result<String, &'static str> {
 /// Runs a `compose` subcommand. Only those that need a cluster call `connect`.
 pub(crate) async fn run(
     connect: impl AsyncFn() -> Result<Client>,
+    is_remote: bool,
     args: ComposeArgs,
 ) -> Result<()> {
     let ComposeArgs { project, dry_run, progress: _, command } = args;
@@ -206,7 +207,11 @@ pub(crate) async fn run(
         Command::Build(args) => {
             Box::pin(build_command::run(&connect().await?, &project, &args, dry_run)).await
         }
-        Command::Up(args) => Box::pin(up::run(connect().await, &project, &args, dry_run)).await,
+        Command::Up(args) => match connect().await {
+            // Whoever names a cluster wants to know what would change there.
+            Err(error) if dry_run && is_remote => Err(error),
+            client => Box::pin(up::run(client, &project, &args, dry_run)).await,
+        },
         Command::Down(args) => {
             Box::pin(down::run(&connect().await?, &project, &args, dry_run)).await
         }

@@ -15,7 +15,7 @@ use crate::history::{PeriodArgs, warn_if_truncated};
 use crate::out::template::Template;
 use crate::out::{self, escape};
 use crate::parse::filter::Filters;
-use crate::service::logs::{Since, since};
+use crate::times::{self, Since, since};
 
 const ATTEMPT: &str = "read the events";
 
@@ -37,7 +37,7 @@ pub(crate) struct EventsArgs {
     /// Show only failures and other warnings
     #[arg(short, long)]
     warnings: bool,
-    /// Show events since a timestamp (2026-01-02T13:23:37Z) or a relative time (42m)
+    /// Show events since a date or time (2026-01-02, 13:23, 2026-01-02T13:23:37Z), or 42m ago
     #[arg(long, value_name = "TIME", value_parser = since)]
     since: Option<Since>,
     /// Show events until a timestamp or a relative time
@@ -184,13 +184,13 @@ async fn kept_events(
 }
 
 fn line(event: &Event) -> String {
-    let time = Timestamp(event.at_ns).to_string();
+    let time = times::shown(event.at_ns);
     let level = if event.warning { "warning" } else { "info" };
     let kind = &event.kind;
     let name = &event.name;
     let action = &event.action;
     let colon = if event.message.is_empty() { "" } else { ": " };
-    let text = format!("{time:.19}Z  {level:7}  {kind} {name} {action}{colon}");
+    let text = format!("{time}  {level:7}  {kind} {name} {action}{colon}");
     escape::line(&(text + &event.message))
 }
 

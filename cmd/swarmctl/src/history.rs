@@ -5,18 +5,17 @@ pub(crate) mod retention;
 pub(crate) mod routes;
 
 use clap::Args;
-use types::Timestamp;
 use wire::swarm::v1::HistoryScope;
 
 use crate::error::{CliError, Result};
 use crate::out;
 use crate::out::listing::Row;
-use crate::service::logs::{Since, since};
+use crate::times::{Since, shown as moment, since};
 
 /// Flags that select a period.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct PeriodArgs {
-    /// Begin at a timestamp (2026-01-02T13:23:37Z) or a relative time (42m, 3d)
+    /// Begin at a date or time (2026-01-02, 13:23, 2026-01-02T13:23:37Z), or 42m or 3d ago
     #[arg(long, value_name = "TIME", value_parser = since)]
     pub(crate) since: Option<Since>,
     /// End at a timestamp or a relative time
@@ -42,11 +41,6 @@ pub(crate) fn warn_if_truncated(is_truncated: bool) {
     if is_truncated {
         out::note("warning: older entries are left out; select them with --until");
     }
-}
-
-/// Formats a time to the second, as `--since` and `--until` accept it.
-fn moment(at_ns: u64) -> String {
-    format!("{:.19}Z", Timestamp(at_ns).to_string())
 }
 
 fn row(object: serde_json::Value) -> Row {

@@ -2,11 +2,11 @@
 
 use serde_json::Value;
 use tonic::{Response, Status, Streaming};
-use types::Timestamp;
 
 use crate::error::{CliError, Result};
 use crate::out;
 use crate::out::listing::{ListArgs, Listing, Row};
+pub(crate) use crate::times::shown as time;
 
 pub(crate) type Columns = &'static [(&'static str, &'static str)];
 
@@ -36,9 +36,4 @@ pub(crate) async fn collect<T>(
         all.push(item);
     }
     Ok(Response::new(all))
-}
-
-/// Formats a timestamp in UTC, to the second.
-pub(crate) fn time(nanos: u64) -> String {
-    format!("{:.19}Z", Timestamp(nanos).to_string())
 }

@@ -31,6 +31,7 @@ mod secret_config;
 mod service;
 mod stack;
 mod task;
+mod times;
 mod top;
 mod user;
 mod version;

@@ -72,6 +72,9 @@ fn the_logs_of_a_project_outlive_its_tasks_and_its_services() -> Result<()> {
         ("--release 1", "hello one\nbye one"),
         ("--since 3d --grep ^hello|personal", "hello one\nhello two"),
         ("--grep hello --tail 1 web", "hello two"),
+        ("--grep hello.one -A 1", "hello one\nbye one"),
+        ("--grep bye -B 1 --tail 2", "hello two\nbye two"),
+        ("--since 2020-01-02 --grep hello.one", "hello one"),
         ("--until 1h", ""),
     ] {
         assert_eq!(ctl(&cluster, &format!("{logs} {flags}"))?.ok()?.trim(), expected, "{flags}");
@@ -168,12 +171,12 @@ fn a_deployer_reads_only_their_stack_and_only_since_it_was_granted() -> Result<(
     let seen = site.ok("as ann logs blog_web; as ann alert history")?;
     assert!(seen.contains("granted") && seen.contains("service blog_web"), "{seen}");
     assert!(!seen.contains("hello early") && !seen.contains("service other"), "{seen}");
-    assert_eq!(
-        site.ok("as ci compose -p blog logs --since 1d; as ci alert history -q")?.trim(),
-        ""
-    );
+    assert_eq!(site.ok("as ci alert history -q")?.trim(), "");
+    for flags in ["--since 1d", "--release 1"] {
+        site.refuses(&format!("as ci compose -p blog logs {flags}"), "not one of your stacks")?;
+    }
     site.refuses("as ann logs secret", "secret")?;
-    site.refuses("as eye alert history", "a viewer may not")
+    site.refuses("as eye alert history", "a viewer may not do this; it needs the role deployer")
 }
 
 #[test]

@@ -78,6 +78,23 @@ fn all_data_directories_share_one_line_that_is_no_warning() -> Result<()> {
 }
 
 #[test]
+fn scaling_says_why_it_uses_one_node() -> Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 1)?;
+    project(&cluster, "./files:/files")?;
+    up(&cluster)?.ok()?;
+
+    let deployed = compose(&cluster, "up -d --pull never --scale web=2")?;
+    assert_has(&deployed.err, "all 2 replicas of web run on one node; ");
+    assert_has(&deployed.err, "volume shop_files-");
+
+    let scaled = ctl(&cluster, "service scale shop_web=3")?;
+    assert_has(&scaled.err, "all 3 replicas of shop_web run on one node; ");
+    assert_has(scaled.ok()?, "shop_web scaled to 3");
+    Ok(())
+}
+
+#[test]
 fn a_large_source_is_encrypted_on_the_managers_for_as_long_as_it_is_needed() -> Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(2, 0)?;

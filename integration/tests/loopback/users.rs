@@ -100,6 +100,13 @@ fn a_deployer_runs_a_project_with_a_token_until_they_are_removed() -> Result<()>
         as eye config inspect --pretty shop_site; as eye node ls; as eye cluster status
         as eye service ps other; as eye alert ls; as eye volume ls; as eye route ls")?;
     assert!(!seen.contains("canary") && seen.contains("hidden"), "{seen}");
+    let built = site.cluster.dir().join("built.yaml");
+    let preview = format!("as ci compose -p shop -f {} up --build --dry-run", built.display());
+    std::fs::write(&built, "services: {app: {build: ., image: shop/app}}")?;
+    site.refuses(&preview, "name a new image STACK-NAME")?;
+    std::fs::write(&built, "services: {app: {build: ., image: shop-app}}")?;
+    site.ok(&preview)?;
+
     site.refuses("as ci service rm other", "does not belong")?;
     site.refuses("as ci service logs other", "does not belong")?;
     site.refuses("as ci exec other true", "does not belong")?;

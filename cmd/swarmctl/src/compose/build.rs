@@ -96,6 +96,10 @@ impl<'a> Images<'a> {
             return Ok(());
         }
 
+        for (service, _) in &to_build {
+            push::require_permission(client, &service.image).await?;
+        }
+
         self.built = Built::begin(client, &stack.name).await?;
         let nodes = Nodes::fetch(client).await;
         let foreign = foreign_platform(&nodes).await;
@@ -230,6 +234,9 @@ pub(super) async fn preview(
     };
     let images: BTreeSet<_> = due.iter().map(|(s, _)| s.image.clone()).collect();
     for image in &images {
+        if let Some(client) = client {
+            push::require_permission(client, image).await?;
+        }
         out::note(&format!("would build and push image {image}"));
     }
     for service in &mut stack.services {

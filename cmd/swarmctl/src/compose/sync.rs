@@ -10,7 +10,7 @@ mod volume;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use compose::{Host, Seed, SeedFile, Stack};
+use compose::{Seed, SeedFile, Stack};
 use deploy::release::Lease;
 use deploy::{Baseline, Fingerprint};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -107,7 +107,7 @@ pub(super) async fn run(
     args: &SyncArgs,
     dry_run: bool,
 ) -> Result<()> {
-    let host = Host::current();
+    let host = Box::pin(project.host(client)).await?;
     let mut files = project.load(&host, &[], true)?;
     up::set_deployed(client, &mut files).await?;
     report::replace_traefik(client, &mut files, &host).await?;

@@ -194,7 +194,7 @@ pub(super) async fn run(
     let lease = Lease::new(client, &name, args.wait().timeout);
     let change = Box::pin(async {
         let names = project.service_names();
-        let mut stack = Box::pin(complete(Some(client), project, &host, dry_run)).await?;
+        let mut stack = Box::pin(complete(Some(client), project, &host)).await?;
         let take_over = if args.take_over {
             Box::pin(TakeOver::prepare(client, &mut stack, &names)).await?
         } else {
@@ -271,7 +271,7 @@ async fn preview(
     dry_run: bool,
 ) -> Result<()> {
     let names = project.service_names();
-    let mut stack = Box::pin(complete(client.as_ref().ok(), project, host, dry_run)).await?;
+    let mut stack = Box::pin(complete(client.as_ref().ok(), project, host)).await?;
     let client = match client {
         Err(error) if args.take_over || args.images_from.is_some() || !dry_run => {
             return Err(error);
@@ -324,9 +324,7 @@ async fn host_for(client: Option<&Client>, project: &ProjectArgs, dry_run: bool)
     let Some(client) = client else { return Ok(Host::current()) };
     match project.host(client).await {
         // The plan reports this, or checks the files alone.
-        Err(error) if dry_run && (error.is(Refusal::NoManager) || error.is_transient()) => {
-            Ok(Host::current())
-        }
+        Err(error) if dry_run && error.is(Refusal::NoManager) => Ok(Host::current()),
         result => result,
     }
 }
@@ -341,16 +339,11 @@ fn load(host: &Host, project: &ProjectArgs, args: &UpArgs) -> Result<Project> {
 }
 
 /// Adds what depends on the cluster to a project, and returns its specs.
-async fn complete(
-    client: Option<&Client>,
-    mut project: Project,
-    host: &Host,
-    dry_run: bool,
-) -> Result<Stack> {
+async fn complete(client: Option<&Client>, mut project: Project, host: &Host) -> Result<Stack> {
     if let Some(client) = client {
         match set_deployed(client, &mut project).await {
             // The plan reports this, or checks the files alone.
-            Err(error) if error.is(Refusal::NoManager) || (dry_run && error.is_transient()) => {}
+            Err(error) if error.is(Refusal::NoManager) => {}
             result => result?,
         }
         report::replace_traefik(client, &mut project, host).await?;

@@ -15,7 +15,7 @@ use crate::out::listing::{ListArgs, Listing, Row};
 use crate::out::{self, escape, human};
 use crate::parse::filter::Filters;
 use crate::parse::scalar;
-use crate::service::logs::Since;
+use crate::times::Since;
 
 /// Flags of `route history`.
 #[derive(Debug, Args)]

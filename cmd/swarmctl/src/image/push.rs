@@ -10,7 +10,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use clap::Args;
-use image_archive::{Archive, Image};
+use image_archive::{Archive, Hasher, Image};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
@@ -126,6 +126,28 @@ pub(crate) async fn from_engine(
     let (mut archive, mut manifests) = verified.await?;
     manifests[0].name = short_name(image);
     push_and_warn(client, &mut archive, &manifests[0], nodes, origin).await
+}
+
+/// Asks whether the user may push under a name, before there is an image. It announces a push that
+/// never follows, which the manager forgets.
+///
+/// # Errors
+/// Only if the cluster forbids it. The real push reports everything else.
+pub(crate) async fn require_permission(client: &Client, image: &str) -> Result<()> {
+    let config = Blob { digest: Hasher::digest(b"{}"), size_bytes: 2 };
+    let manifest = ImageManifest {
+        name: short_name(image),
+        os: "linux".to_owned(),
+        architecture: "amd64".to_owned(),
+        config: Some(config.into()),
+        layers: Vec::new(),
+    };
+
+    let attempt = format!("push image {image}");
+    match call(&attempt, client.image_store().prepare(manifest)).await {
+        Err(error) if error.is_forbidden() => Err(error),
+        _ => Ok(()),
+    }
 }
 
 /// Writes an image of the engine to a temporary archive.

@@ -1,5 +1,6 @@
 //! `service logs SERVICE|TASK`.
 
+mod context;
 mod end;
 mod kept;
 mod names;
@@ -20,13 +21,14 @@ use types::Timestamp;
 use wire::swarm::v1::KeptLines;
 use wire::{LogCursor, api};
 
+use self::context::{Context, ContextArgs};
 pub(crate) use self::kept::{Sources, Target};
 use self::names::{Names, Prefix};
 use crate::client::{CALL_TIMEOUT, Client, map_transport_error};
 use crate::error::{CliError, Result};
 use crate::out::{self, escape, human};
-use crate::parse::scalar;
 use crate::resolve::{self, Named, ServiceOrTask};
+use crate::times::{Since, since};
 
 /// How long `--follow` retries a broken stream. This is far longer than an election takes.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
@@ -49,7 +51,7 @@ struct CommonArgs {
     /// Number of lines to show from the end of each task's logs, or of the result of a search
     #[arg(short = 'n', long, value_name = "N", value_parser = tail, default_value = "all")]
     tail: Tail,
-    /// Show logs since a timestamp (2026-01-02T13:23:37Z) or a relative time (42m, 3d)
+    /// Show logs since a date or time (2026-01-02, 13:23, 2026-01-02T13:23:37Z), or 42m or 3d ago
     #[arg(long, value_name = "TIME", value_parser = since)]
     since: Option<Since>,
     /// Show logs until a timestamp or a relative time
@@ -58,6 +60,8 @@ struct CommonArgs {
     /// Show only the lines that match a regular expression; begin it with (?i) to ignore case
     #[arg(long, value_name = "PATTERN", value_parser = Regex::new, allow_hyphen_values = true)]
     grep: Option<Regex>,
+    #[command(flatten)]
+    context_lines: ContextArgs,
     /// Show only the lines of this release of the stack
     #[arg(long, value_name = "NUMBER", conflicts_with = "follow")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
@@ -125,45 +129,6 @@ fn tail(text: &str) -> std::result::Result<Tail, String> {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Since {
-    At(Timestamp),
-    Ago(Duration),
-}
-
-impl Since {
-    pub(crate) fn timestamp(self) -> Timestamp {
-        match self {
-            Self::At(moment) => moment,
-            Self::Ago(length) => human::now().minus(length),
-        }
-    }
-}
-
-pub(crate) fn since(text: &str) -> std::result::Result<Since, String> {
-    // As in Docker, 0 is the epoch and not a duration.
-    if text == "0" {
-        return Ok(Since::At(Timestamp::ZERO));
-    }
-    if let Ok(length) = scalar::duration_with_days(text) {
-        return Ok(Since::Ago(length));
-    }
-    if let Ok(seconds) = text.parse::<u64>() {
-        return Ok(Since::At(Timestamp::from_secs(seconds)));
-    }
-
-    let moment = text
-        .parse::<prost_types::Timestamp>()
-        .map_err(|_| "expected 2026-01-02T13:23:37Z, seconds or a duration ago")?;
-    let time = text.split_once(['T', 't', ' ']).map(|(_, time)| time);
-    if !time.is_some_and(|time| time.contains(['Z', 'z', '+', '-'])) {
-        let why = "the time has no zone: write it as 2026-01-02T13:23:37Z, or with an offset such \
-                   as +02:00 instead of Z";
-        return Err(why.into());
-    }
-    Ok(Since::At(human::to_timestamp(Some(&moment))))
-}
-
 const ATTEMPT: &str = "read the logs";
 
 /// Prints the logs of a service or task.
@@ -210,6 +175,7 @@ impl ProjectLogsArgs {
                 since: Some(Since::At(since)),
                 until: None,
                 grep: None,
+                context_lines: ContextArgs::default(),
                 release: None,
                 timestamps: false,
             },
@@ -474,6 +440,7 @@ async fn resolve_target(client: &Client, target: &str) -> Result<Target> {
 struct Printer<'a> {
     names: Names,
     args: &'a LogsArgs,
+    context: Context,
     /// Lines to sort by time, because nodes send the logs of one task after another.
     held: Vec<Line>,
     held_bytes: usize,
@@ -488,6 +455,7 @@ impl<'a> Printer<'a> {
         Self {
             names: Names::new(client.clone()),
             args,
+            context: Context::new(args.common.context_lines),
             held: Vec::new(),
             held_bytes: 0,
             escapes: !args.raw && std::io::stdout().is_terminal(),
@@ -496,11 +464,16 @@ impl<'a> Printer<'a> {
     }
 
     async fn take(&mut self, line: Line) -> Result<()> {
-        if self.args.hidden.contains(&line.context.task_id) || !self.args.common.selects(&line) {
+        let common = &self.args.common;
+        if self.args.hidden.contains(&line.context.task_id) || common.is_too_late(&line) {
             return Ok(());
         }
-        self.held_bytes += size_of::<Line>() + line.data.len() + line.attrs.len();
-        self.held.push(line);
+
+        let is_match = common.matches(&line);
+        for line in self.context.select(line, is_match) {
+            self.held_bytes += size_of::<Line>() + line.data.len() + line.attrs.len();
+            self.held.push(line);
+        }
         if self.args.common.follow || self.held_bytes > HELD_BYTES_MAX {
             match self.args.common.matches_max() {
                 Some(_) => self.sort_and_trim(),
@@ -571,29 +544,5 @@ mod tests {
         assert_eq!(tail("0").unwrap().number(), -1);
         assert_eq!(tail("10").unwrap().number(), -11);
         assert!(tail("ten").is_err());
-    }
-
-    #[test]
-    fn since_accepts_timestamps_and_durations() {
-        assert_eq!(since("42m"), Ok(Since::Ago(Duration::from_secs(2520))));
-        assert_eq!(since("1000"), Ok(Since::At(Timestamp::from_secs(1000))));
-        let moment = Timestamp::from_secs(1_767_360_217);
-        assert_eq!(since("2026-01-02T13:23:37Z"), Ok(Since::At(moment)));
-        assert_eq!(since("1d12h"), since("36h"));
-        assert_eq!(since("0.5d"), since("12h"));
-        assert!(["d", "-1d", "1h2d", "1dd", "1e9d"].iter().all(|text| since(text).is_err()));
-        assert!(since("yesterday").is_err());
-    }
-
-    #[test]
-    fn since_requires_a_time_zone_and_treats_0_as_the_epoch() {
-        assert_eq!(since("0"), Ok(Since::At(Timestamp::ZERO)));
-        let moment = Timestamp::from_secs(1_767_360_217);
-        let offset = since("2026-01-02T15:23:37+02:00");
-        assert_eq!(offset, Ok(Since::At(moment)));
-        for local in ["2026-01-02T13:23:37", "2026-01-02 13:23:37", "2026-01-02"] {
-            let error = since(local).unwrap_err();
-            assert!(error.contains("no zone"), "{local}: {error}");
-        }
     }
 }

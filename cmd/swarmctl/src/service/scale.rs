@@ -44,8 +44,15 @@ pub(crate) async fn run(client: &Client, args: &ScaleArgs) -> Result<()> {
             Err(error) => errors.push(error),
         }
     }
+
+    let scaled: Vec<_> =
+        targets.iter().map(|target| (target.id.clone(), target.name.clone())).collect();
     if let Err(error) = follow(client, targets, &args.wait).await {
         errors.push(error);
+    } else if !args.wait.detach && !args.wait.quiet {
+        for (id, name) in &scaled {
+            Box::pin(manager_client::spread::explain_single_node(client, id, name)).await;
+        }
     }
     combine_errors(errors)
 }

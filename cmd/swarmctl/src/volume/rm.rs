@@ -8,12 +8,13 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use manager_client::replication;
 use tokio::time::{Instant, sleep, timeout};
+use tonic::{Response, Status as CallStatus};
 use wire::swarm::v1::volume_location::Status;
 use wire::swarm::v1::{ReleaseVolumeRequest, VolumeLocation};
 
 use super::engine::{self, NotDeleted};
 use super::host_paths;
-use crate::client::{Client, call};
+use crate::client::{CALL_TIMEOUT, Client, call, map_transport_error};
 use crate::error::{CliError, Result};
 use crate::out;
 use crate::out::inspect::combine_errors;
@@ -30,6 +31,9 @@ const IN_USE_PAUSE_MAX: Duration = Duration::from_millis(250);
 /// How long to wait until a replicated volume has left its group, so that its name can be used
 /// again. The name of a group's last volume is free at once, and its space a moment later.
 const DELETION_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// How long an engine may take to delete the files of a volume.
+const ENGINE_TIME_MAX: Duration = Duration::from_secs(60 * 60);
 
 /// Flags of `volume rm`.
 #[derive(Debug, Default, Args)]
@@ -223,7 +227,7 @@ async fn delete_when_unused(
     let until = Instant::now() + IN_USE_TIME_MAX;
     let mut pause = IN_USE_PAUSE_MIN;
     loop {
-        match call(attempt, engine::delete(client, name, at)).await? {
+        match Box::pin(delete_patiently(client, attempt, name, at)).await? {
             Err(refusal) if refusal.is_in_use && Instant::now() < until => {
                 // If this fails or is not allowed, the next refusal names the containers.
                 let _best_effort =
@@ -233,5 +237,51 @@ async fn delete_when_unused(
             }
             answer => return Ok(answer),
         }
+    }
+}
+
+async fn delete_patiently(
+    client: &Client,
+    attempt: &str,
+    name: &str,
+    at: &VolumeLocation,
+) -> Result<Result<(), NotDeleted>> {
+    let node = &at.hostname;
+    let notice = format!(
+        "node {node} is still deleting volume {name}; if you interrupt this, remove it again"
+    );
+    let answer = await_deletion(engine::delete(client, name, at), &notice).await;
+    answer.map_err(|status| CliError::call(attempt, &map_transport_error(status)))
+}
+
+/// Waits far longer than for other calls. The engine continues without its client, which would
+/// leave a claim whose data is gone.
+async fn await_deletion<T>(
+    deletion: impl Future<Output = Result<Response<T>, CallStatus>>,
+    notice: &str,
+) -> Result<T, CallStatus> {
+    let mut deletion = Box::pin(deletion);
+    if let Ok(answer) = timeout(CALL_TIMEOUT, &mut deletion).await {
+        return answer.map(Response::into_inner);
+    }
+
+    out::note(notice);
+    let late = |_| CallStatus::deadline_exceeded("its node has not finished; try again later");
+    timeout(ENGINE_TIME_MAX, deletion).await.map_err(late)?.map(Response::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_deletion_may_take_much_longer_than_a_call_but_not_forever() {
+        let taking = |time| async move {
+            sleep(time).await;
+            Ok(Response::new(()))
+        };
+
+        assert!(await_deletion(taking(30 * CALL_TIMEOUT), "").await.is_ok());
+        assert!(await_deletion(taking(2 * ENGINE_TIME_MAX), "").await.is_err());
     }
 }

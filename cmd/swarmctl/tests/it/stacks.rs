@@ -32,6 +32,27 @@ async fn a_dry_run_without_a_cluster_checks_the_files() {
     }
 }
 
+#[test]
+fn a_dry_run_fails_if_the_named_cluster_does_not_answer() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("compose.yaml"), FILE).unwrap();
+
+    // With an empty `PATH`, there is no `ssh` that could connect.
+    for line in ["compose -p s up --dry-run", "stack deploy --dry-run -c compose.yaml s"] {
+        let output = std::process::Command::new(env!("CARGO_BIN_EXE_swarmctl"))
+            .args(["--host", "ssh://127.0.0.1"])
+            .args(line.split(' '))
+            .current_dir(&dir)
+            .env_clear()
+            .env("PATH", dir.path())
+            .output()
+            .unwrap();
+
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        assert!(output.stdout.is_empty(), "{output:?}");
+    }
+}
+
 #[tokio::test]
 async fn an_invalid_schedule_is_reported_with_its_compose_key() {
     let dir = tempfile::tempdir().unwrap();

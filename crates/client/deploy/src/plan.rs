@@ -144,7 +144,8 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Prepares a plan for a dry run. If no cluster is reachable, it assumes an empty one.
+    /// Prepares a plan for a dry run. Without a client, or on a machine that is not a manager, it
+    /// assumes an empty cluster. A cluster that does not answer is an error.
     ///
     /// # Errors
     /// As [`Self::prepare`].
@@ -157,7 +158,7 @@ impl Plan {
         let why = match client {
             Ok(client) => match Box::pin(plan.look_up(client)).await {
                 Ok(()) => return Box::pin(plan.check(client)).await.map(|()| plan),
-                Err(error) if error.is(Refusal::NoManager) || error.is_transient() => {
+                Err(error) if error.is(Refusal::NoManager) && client.remote_url().is_none() => {
                     error.to_string()
                 }
                 Err(error) => return Err(error),

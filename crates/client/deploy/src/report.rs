@@ -140,6 +140,7 @@ impl Report {
             Ok(release) if is_shown => {
                 let found = timeout(LOOKUP_TIMEOUT, Box::pin(observer.addresses())).await;
                 screen.print_addresses(&found.unwrap_or_default());
+                let _slow = timeout(LOOKUP_TIMEOUT, Box::pin(observer.explain_placement())).await;
                 screen.print_warnings();
                 screen.print_conclusion(&observer.conclusion(*release));
             }

@@ -41,6 +41,7 @@ pub mod resolve;
 pub mod root_ca;
 pub mod secret_config;
 pub mod service;
+pub mod spread;
 pub mod ssh;
 mod unknown_tag;
 pub mod variables;

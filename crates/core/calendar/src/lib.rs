@@ -20,10 +20,12 @@ use types::options::Schedule;
 
 pub use skipped_runs::SkippedRuns;
 pub use window::WeeklyWindow;
+pub use zone::Zone;
 
 mod mistakes;
 mod skipped_runs;
 mod window;
+mod zone;
 
 /// The maximum length of a cron expression.
 pub const CRON_LEN_MAX: usize = 256;

@@ -179,7 +179,7 @@ pub enum Denied {
     #[error("the token or certificate is not valid: it has expired, or it or its user was removed")]
     UnknownUser,
     /// The method does not allow this kind of caller.
-    #[error("{kind} may not call {method}")]
+    #[error("{}", refusal_for_role(*kind, method))]
     Role {
         /// How the caller is authenticated.
         kind: CallerKind,
@@ -198,6 +198,20 @@ pub enum Denied {
          changing, try again"
     )]
     Loop,
+}
+
+/// Users know commands and roles. Only the log of a node needs the name of the method.
+fn refusal_for_role(kind: CallerKind, method: &str) -> String {
+    if !matches!(kind, CallerKind::User(_)) {
+        return format!("{kind} may not call {method}");
+    }
+
+    let remedy = match row(method).and_then(Row::least_role) {
+        Some(Role::Admin) => "it needs the role admin",
+        Some(_) => "it needs the role deployer",
+        None => "it is reserved for the machines of the cluster",
+    };
+    format!("{kind} may not do this; {remedy}")
 }
 
 /// Classes of refusal, one for each status code.

@@ -430,6 +430,16 @@ fn a_method_without_a_row_is_refused_to_everyone() {
 }
 
 #[test]
+fn a_user_is_told_the_missing_role_instead_of_a_method() {
+    let kind = CallerKind::User(Role::Viewer);
+    for row in TABLE.iter().filter(|row| !row.allows(kind)) {
+        let text = Denied::Role { kind, method: row.method }.to_string();
+
+        assert!(text.starts_with("a viewer may not do this; ") && !text.contains('/'), "{text}");
+    }
+}
+
+#[test]
 fn refusals_are_one_sentence_that_names_what_is_refused() {
     let method = "/docker.swarmkit.v1.Control/ListNodes";
     let text = |peer| direct(method, peer, LEADER).expect_err("refused").to_string();

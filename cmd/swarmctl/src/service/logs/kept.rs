@@ -13,6 +13,9 @@ use crate::error::{CliError, Result};
 use crate::history::PeriodArgs;
 use crate::out;
 
+/// Begins the line with which the keepers say that lines are missing.
+const GAP_PREFIX: &[u8] = b"[swarmd]";
+
 /// What can answer a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sources {
@@ -40,10 +43,12 @@ impl CommonArgs {
         self.until.is_some() || self.grep.is_some() || self.release.is_some()
     }
 
-    /// Applies the filters to a line from a node, which knows none of them.
-    pub(super) fn selects(&self, line: &Line) -> bool {
-        self.until.is_none_or(|until| line.at <= until.timestamp())
-            && self.grep.as_ref().is_none_or(|pattern| pattern.is_match(&line.data))
+    pub(super) fn is_too_late(&self, line: &Line) -> bool {
+        self.until.is_some_and(|until| line.at > until.timestamp())
+    }
+
+    pub(super) fn matches(&self, line: &Line) -> bool {
+        self.grep.as_ref().is_none_or(|pattern| pattern.is_match(&line.data))
     }
 
     /// Returns `--tail` if it counts the lines that pass the filters.
@@ -56,6 +61,24 @@ impl CommonArgs {
 
     fn scope(&self) -> Result<pb::HistoryScope> {
         PeriodArgs { since: self.since, until: self.until }.scope()
+    }
+
+    fn search(&self, scope: pb::HistoryScope) -> pb::SearchLogsRequest {
+        let mut request = pb::SearchLogsRequest {
+            scope: Some(scope),
+            release: self.release.unwrap_or_default(),
+            ..pb::SearchLogsRequest::default()
+        };
+
+        // The keepers return only matches, so the lines around them are selected here.
+        if !self.context_lines.is_wanted() {
+            request.pattern = self.grep.as_ref().map(ToString::to_string).unwrap_or_default();
+            request.tail = match self.tail {
+                Tail::All => None,
+                Tail::Last(lines) => Some(lines),
+            };
+        }
+        request
     }
 
     pub(super) async fn sources(&self, client: &Client) -> Result<Sources> {
@@ -90,16 +113,7 @@ pub(super) async fn show(
         return Box::pin(super::show(client, sources, selector, args)).await;
     }
 
-    let request = pb::SearchLogsRequest {
-        scope: Some(pb::HistoryScope { names, stack, ..common.scope()? }),
-        pattern: common.grep.as_ref().map(ToString::to_string).unwrap_or_default(),
-        release: common.release.unwrap_or_default(),
-        tail: match common.tail {
-            Tail::All => None,
-            Tail::Last(lines) => Some(lines),
-        },
-        access_log: false,
-    };
+    let request = common.search(pb::HistoryScope { names, stack, ..common.scope()? });
     if let Some(error) = not_found
         && !has_lines(client, request.scope.clone().unwrap_or_default()).await
     {
@@ -127,14 +141,26 @@ pub(super) async fn show(
         printer.names.learn(batch.tasks);
         for message in batch.messages {
             for line in assembler.take(message) {
-                printer.print(&line).await?;
+                printer.take_kept(line).await?;
             }
         }
     }
     for line in assembler.finish() {
-        printer.print(&line).await?;
+        printer.take_kept(line).await?;
     }
-    Ok(())
+    printer.flush().await
+}
+
+impl Printer<'_> {
+    /// Takes a line of the answer to [`CommonArgs::search`].
+    async fn take_kept(&mut self, line: Line) -> Result<()> {
+        let is_gap = line.stderr && line.data.starts_with(GAP_PREFIX);
+        if self.args.common.context_lines.is_wanted() && !is_gap {
+            self.take(line).await
+        } else {
+            self.print(&line).await
+        }
+    }
 }
 
 /// Whether any line of any time is kept of a scope's services.

@@ -152,13 +152,33 @@ fn credentials(text: &str) -> Result<Vec<TargetCredential>, String> {
             return Err(format!("line {number} sets a variable for the second time"));
         }
 
-        let value = value.trim();
-        let unquoted = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
-        let bare_value = unquoted('"').or(unquoted('\'')).unwrap_or(value);
-        parsed.push(TargetCredential { name, value: bare_value.to_owned().into() });
+        parsed.push(TargetCredential { name, value: bare_value(value).to_owned().into() });
     }
 
     if parsed.is_empty() { Err("it sets no variable".to_owned()) } else { Ok(parsed) }
+}
+
+/// Removes the quotes around a value, and the comment after it. As in a shell, a comment begins
+/// with a `#` that follows a space outside quotes.
+fn bare_value(written: &str) -> &str {
+    let value = written.trim();
+    let is_comment = |rest: &str| rest.trim_start().starts_with('#') && !rest.starts_with('#');
+
+    for quote in ['"', '\''] {
+        let Some(quoted) = value.strip_prefix(quote) else { continue };
+        for (end, _) in quoted.match_indices(quote) {
+            let rest = &quoted[end + 1..];
+            if rest.is_empty() || is_comment(rest) {
+                return &quoted[..end];
+            }
+        }
+    }
+
+    if value.starts_with("# ") {
+        return "";
+    }
+    let comment = value.char_indices().find(|(index, _)| is_comment(&value[*index..]));
+    comment.map_or(value, |(index, _)| &value[..index])
 }
 
 pub(super) async fn run(client: &Client, command: Command) -> Result<()> {
@@ -308,6 +328,13 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_hash_inside_a_value_is_no_comment() {
+        assert_eq!(bare_value(" 'a # b'  # it's new"), "a # b");
+        assert_eq!(bare_value("a#b # c"), "a#b");
+        assert_eq!(bare_value(" # none yet"), "");
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(31), ..<_>::default() })]
 
@@ -317,8 +344,8 @@ mod tests {
             name in "AWS_ACCESS_KEY_ID|aws_access_key_id",
             equals in " ?= ?",
             quote in "[\"']?",
-            value in "[A-Za-z0-9/+=#]{1,40}",
-            end in " ?(\r?\n)?",
+            value in "[A-Za-z0-9/+=#]{2,40}",
+            end in "([ \t]+# ?[a-z'\"= ]{0,9})? ?(\r?\n)?",
         ) {
             let text = format!("{head}{name}{equals}{quote}{value}{quote}{end}");
             let (name, value) = ("AWS_ACCESS_KEY_ID".to_owned(), value.into());

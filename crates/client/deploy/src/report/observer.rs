@@ -14,11 +14,13 @@ use futures_util::{FutureExt, StreamExt};
 use manager_client::client::{Client, call};
 use manager_client::out::human;
 use manager_client::resolve::Named;
+use manager_client::spread;
 use manager_client::wait::{self, ProgressReport};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use wire::api;
+use wire::api::service_spec::Mode;
 use wire::swarm::v1::{Release, ReleaseServiceState, ServiceProgress, WatchServiceRequest};
 
 use super::failure::{self, Failure};
@@ -219,6 +221,20 @@ impl<'a> Observer<'a> {
 
     pub(super) async fn port_warnings(&self) -> Vec<String> {
         super::ports::warnings(self.client, &self.rows).await
+    }
+
+    /// Says why the replicas of a new or scaled service share one node.
+    pub(super) async fn explain_placement(&self) {
+        let mode = |service: &api::Service| service.spec.as_ref().and_then(|spec| spec.mode);
+        for row in &self.rows {
+            if let Some(service) = &row.service
+                && let Some(Mode::Replicated(replicated)) = mode(service)
+                && replicated.replicas > 1
+                && row.before.as_ref().and_then(mode) != mode(service)
+            {
+                spread::explain_single_node(self.client, &service.id, &row.short).await;
+            }
+        }
     }
 
     /// Returns the last line of a deploy that has succeeded.

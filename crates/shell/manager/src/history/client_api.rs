@@ -78,6 +78,10 @@ impl History {
     fn started_tasks(&self, query: &Query) -> Result<BTreeMap<String, String>, Status> {
         let state = self.store.state();
         let principal = principal(&state)?;
+        if query.names.is_empty() && !query.stack.is_empty() {
+            principal.require_stack(&state, &query.stack).or_status()?;
+        }
+
         let task_of = |name: &String| state.tasks().get(name.parse().ok()?);
         let mut tasks: Vec<_> = query.names.iter().filter_map(task_of).collect();
 

@@ -116,7 +116,7 @@ impl Seed {
     /// Lists the files and links that belong in the volume.
     ///
     /// # Errors
-    /// If a directory cannot be read.
+    /// If a directory cannot be read, or a file is one that [`Self::pack`] refuses.
     pub fn files(&self) -> io::Result<Vec<SeedFile>> {
         let mut files = Vec::new();
         self.visit(|entry| {
@@ -125,6 +125,9 @@ impl Seed {
                 && !metadata.is_dir()
                 && !self.mount_points.contains(relative)
             {
+                if !self.takes_raw_files {
+                    entry.check_content()?;
+                }
                 files.push(SeedFile {
                     relative: relative.to_owned(),
                     path: path.clone(),
