@@ -154,7 +154,7 @@ impl Browser {
         self.devtools("Emulation.setTimezoneOverride", &json!({"timezoneId": zone})).map(drop)
     }
 
-    /// Saves the page as `NAME.png` and `NAME-phone.png`, if `SWARMD_SCREENSHOTS` names a directory.
+    /// Saves `NAME.png` and `NAME-phone.png`, if `SWARMD_SCREENSHOTS` names a directory.
     pub fn screenshot(&self, name: &str) -> Result<()> {
         let Some(dir) = std::env::var_os("SWARMD_SCREENSHOTS") else { return Ok(()) };
         std::fs::create_dir_all(&dir)?;

@@ -13,7 +13,7 @@ services:
   web:
     image: shop/web
     environment: [MODE]
-    x-routes: ["http://shop.test:80"]
+    x-routes: ["shop.internal:80"]
   db:
     image: postgres
     volumes: ["data:/data"]
@@ -35,7 +35,7 @@ fn the_console_opens_on_the_applications_and_shows_local_times() -> Result<()> {
     let browser = Browser::start(&site.cluster)?;
     browser.set_time_zone("Asia/Kolkata")?;
     browser.log_in(&console.link)?;
-    browser.shows("http://shop.test:18080")?;
+    browser.shows("https://shop.internal:18443")?;
     browser.shows("Release 1")?;
     browser.until("document.querySelector('.list li')")?;
     browser.screenshot("overview")?;

@@ -101,6 +101,7 @@ impl Machine {
                 self.session.send(&attempt, &words, content).await.map(drop)
             }
             Step::InstallRestic(bundled) => self.install_restic(&attempt, *bundled).await,
+            Step::InstallSops(program) => self.copy(&attempt, "/usr/local/bin/sops", program).await,
             Step::InstallDrbdUtils => self.install_drbd_utils(&attempt).await,
             Step::Init | Step::Join => {
                 if !values.engine_labels.is_empty() {

@@ -47,6 +47,8 @@ pub(crate) enum Step<'a> {
     InstallFile(&'static File),
     /// Holds the binary to copy if the distribution's restic is too old.
     InstallRestic(Option<&'a Blob>),
+    /// Copies the `sops` of the release archive, with which a manager deploys from Git.
+    InstallSops(&'a Blob),
     /// Only replicated volumes need these, so the step never fails the machine.
     InstallDrbdUtils,
     Init,
@@ -101,6 +103,7 @@ pub(crate) fn plan<'a>(
 
     if !is_witness {
         steps.extend(restic(facts, source)?);
+        steps.extend(sops(facts, source)?);
         steps.extend(drbd_utils(facts));
     }
     steps.extend(final_steps);
@@ -267,6 +270,16 @@ fn restic<'a>(facts: &Facts, source: &'a Source) -> Result<Option<Step<'a>>, Pla
     Ok(Some(Step::InstallRestic(Some(own))))
 }
 
+/// Workers get it too, because they may be promoted.
+fn sops<'a>(facts: &Facts, source: &'a Source) -> Result<Option<Step<'a>>, PlanError> {
+    let Source::Programs { sops: Some(own), .. } = source else { return Ok(None) };
+    if facts.has("sops") {
+        return Ok(None);
+    }
+    check_architecture(facts, "sops", own)?;
+    Ok(Some(Step::InstallSops(own)))
+}
+
 fn plan_upgrade<'a>(
     facts: &Facts,
     source: &'a Source,
@@ -304,6 +317,9 @@ fn plan_upgrade<'a>(
     {
         steps.push(step);
     }
+    if !facts.is_witness {
+        steps.extend(sops(facts, source)?);
+    }
     if restarts {
         steps.extend(drbd_utils(facts).filter(|_| !facts.is_witness));
         steps.push(Step::Restart);
@@ -333,6 +349,7 @@ impl fmt::Display for Step<'_> {
             Self::InstallPackage(_) => f.write_str("install the package"),
             Self::InstallFile(file) => write!(f, "install {}", file.path),
             Self::InstallRestic(_) => f.write_str("install restic"),
+            Self::InstallSops(_) => f.write_str("install sops"),
             Self::InstallDrbdUtils => f.write_str("install drbd-utils"),
             Self::Init => f.write_str("create the cluster"),
             Self::CheckPorts => f.write_str("check the ports"),

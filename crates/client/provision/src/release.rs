@@ -147,12 +147,13 @@ fn download(url: &str, limit: u64) -> Result<Vec<u8>, String> {
 pub(crate) fn unpack(archive: &[u8], place: &str) -> Result<Source> {
     let cannot =
         |why: &dyn std::fmt::Display| failed(format!("cannot read {place}: {why}"), FROM_HINT);
-    let paths = ["usr/bin/swarmd", "usr/bin/swarmctl", "usr/lib/swarmd/restic"];
+    let paths =
+        ["usr/bin/swarmd", "usr/bin/swarmctl", "usr/lib/swarmd/restic", "usr/lib/swarmd/sops"];
     let mut found = read_files(archive, &paths).map_err(|why| cannot(&why))?;
-    let [swarmd, swarmctl, restic] = paths.map(|path| found.remove(path));
+    let [swarmd, swarmctl, restic, sops] = paths.map(|path| found.remove(path));
     let both = swarmd.zip(swarmctl);
     let (swarmd, swarmctl) = both.ok_or_else(|| cannot(&"it lacks swarmd or swarmctl"))?;
-    Ok(Source::Programs { swarmd, swarmctl, restic })
+    Ok(Source::Programs { swarmd, swarmctl, restic, sops })
 }
 
 /// Returns the files of a compressed archive that have these paths below its top directory.

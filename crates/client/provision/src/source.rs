@@ -43,6 +43,7 @@ pub(crate) enum Source {
         swarmd: Blob,
         swarmctl: Blob,
         restic: Option<Blob>,
+        sops: Option<Blob>,
     },
     Package(Blob),
     /// `--from` was not given, and `swarmd` is not in this program's directory. Provisioning then
@@ -168,10 +169,13 @@ fn restic_beside(dir: &Path) -> Option<PathBuf> {
 }
 
 fn programs(dir: &Path, restic: Option<&Path>) -> Result<Source> {
+    // Only the `sops` of a release archive is known to run on other machines.
+    let sops = Some(dir.join("../lib/swarmd/sops")).filter(|file| file.is_file());
     Ok(Source::Programs {
         swarmd: Blob::read(&dir.join("swarmd"))?,
         swarmctl: Blob::read(&dir.join("swarmctl"))?,
         restic: restic.map(Blob::read).transpose()?,
+        sops: sops.as_deref().map(Blob::read).transpose()?,
     })
 }
 

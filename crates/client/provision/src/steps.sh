@@ -154,6 +154,7 @@ step_facts() {
         say command wireguard-go
     fi
     ! has_restic || say command restic
+    if has sops || [ -x /usr/lib/swarmd/sops ]; then say command sops; fi
     if dpkg-query -W -f '${Status}' swarmd 2>/dev/null | grep -q ' installed$' ||
         { has rpm && [ -d /var/lib/rpm ] && rpm -q --quiet swarmd 2>/dev/null; }; then
         say packaged

@@ -18,6 +18,7 @@ fn source(version: u8) -> Source {
         swarmd: program(62, version),
         swarmctl: program(62, version + 100),
         restic: Some(program(62, 0)),
+        sops: None,
     }
 }
 
@@ -50,6 +51,7 @@ fn apply(facts: &mut Facts, step: &Step<'_>) {
             facts.checksums.insert(file.path.into(), sum);
         }
         Step::InstallRestic(_) => facts.commands.extend(["restic".to_owned()]),
+        Step::InstallSops(_) => facts.commands.extend(["sops".to_owned()]),
         Step::InstallDrbdUtils => facts.commands.extend(["drbdadm".to_owned()]),
         Step::CheckPorts => {}
         Step::Init | Step::Join | Step::Start | Step::Restart => {
@@ -213,4 +215,20 @@ fn a_witness_gets_neither_docker_nor_the_programs_for_volumes() {
     assert!(plan(&facts, &first, goal).unwrap().is_empty());
     let upgrade = plan(&facts, &second, UPGRADE).unwrap();
     assert!(upgrade.contains(&Step::Restart) && !upgrade.iter().any(is_for_tasks));
+}
+
+#[test]
+fn the_sops_of_an_archive_is_copied_to_a_machine_that_has_none() {
+    let source = Source::Programs {
+        swarmd: program(62, 1),
+        swarmctl: program(62, 101),
+        restic: None,
+        sops: Some(program(62, 0)),
+    };
+    let mut facts = bare();
+
+    let step = sops(&facts, &source).unwrap().unwrap();
+    assert_eq!(step.to_string(), "install sops");
+    apply(&mut facts, &step);
+    assert_eq!(sops(&facts, &source).unwrap(), None);
 }

@@ -6,8 +6,8 @@ use manager_client::variables;
 use super::{git_sources, optional, storage};
 use crate::pages::Snapshot;
 
-/// Adds the backups and the Git sources, and the variables of `stack` unless that is empty. An older
-/// leader lacks some of these calls, and the page then omits their parts.
+/// Adds the backups and the Git sources, and the variables of `stack` unless that is empty. An
+/// older leader lacks some of these calls, and the page then omits their parts.
 pub(super) async fn add(client: &Client, snapshot: &mut Snapshot, stack: &str) {
     let list_variables = async {
         if stack.is_empty() { Ok(Vec::new()) } else { variables::list(client, stack).await }
