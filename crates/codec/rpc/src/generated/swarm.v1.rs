@@ -1392,6 +1392,173 @@ pub mod exec_server {
     }
 }
 
+/// The client of `GitSources`.
+pub mod git_sources_client {
+    use crate::plumbing::client::*;
+
+    /// A change only stores what is wanted. The leader then does the work, and List shows its progress.
+    #[derive(Debug, Clone)]
+    pub struct GitSourcesClient<T>(Caller<T>);
+
+    impl<T: Transport> GitSourcesClient<T> {
+        /// Creates a client that sends its calls through `transport`.
+        pub fn new(transport: T) -> Self {
+            Self(Caller::new(transport))
+        }
+
+        /// Limits the size of a response message. The default is 4 MiB.
+        #[must_use]
+        pub fn max_decoding_message_size(self, bytes: usize) -> Self {
+            Self(self.0.limit_responses(bytes))
+        }
+
+        /// Limits the size of a request message. By default, there is no limit.
+        #[must_use]
+        pub fn max_encoding_message_size(self, bytes: usize) -> Self {
+            Self(self.0.limit_requests(bytes))
+        }
+
+        /// Calls `/swarm.v1.GitSources/List`.
+        pub fn list(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::ListGitSourcesRequest>) -> Call<'_, wire::swarm::v1::ListGitSourcesResponse> {
+            self.0.unary("/swarm.v1.GitSources/List", request.into_request())
+        }
+
+        /// The source of a stack that has services begins paused.
+        pub fn add(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::AddGitSourceRequest>) -> Call<'_, wire::swarm::v1::GitSource> {
+            self.0.unary("/swarm.v1.GitSources/Add", request.into_request())
+        }
+
+        /// Calls `/swarm.v1.GitSources/Update`.
+        pub fn update(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::UpdateGitSourceRequest>) -> Call<'_, wire::swarm::v1::GitSource> {
+            self.0.unary("/swarm.v1.GitSources/Update", request.into_request())
+        }
+
+        /// Removes the source, its keys and its user. The stack and its previews stay as they are.
+        pub fn remove(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::GitSourceRequest>) -> Call<'_, wire::swarm::v1::RemoveGitSourceResponse> {
+            self.0.unary("/swarm.v1.GitSources/Remove", request.into_request())
+        }
+
+        /// Calls `/swarm.v1.GitSources/Pause`.
+        pub fn pause(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::GitSourceRequest>) -> Call<'_, wire::swarm::v1::GitSource> {
+            self.0.unary("/swarm.v1.GitSources/Pause", request.into_request())
+        }
+
+        /// Calls `/swarm.v1.GitSources/Resume`.
+        pub fn resume(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::GitSourceRequest>) -> Call<'_, wire::swarm::v1::GitSource> {
+            self.0.unary("/swarm.v1.GitSources/Resume", request.into_request())
+        }
+
+        /// Requests a check and a deploy, also of a commit that has been tried.
+        pub fn sync(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::SyncGitSourceRequest>) -> Call<'_, wire::swarm::v1::GitSource> {
+            self.0.unary("/swarm.v1.GitSources/Sync", request.into_request())
+        }
+    }
+}
+
+/// The server of `GitSources`.
+pub mod git_sources_server {
+    use crate::plumbing::server::*;
+
+    /// A change only stores what is wanted. The leader then does the work, and List shows its progress.
+    pub trait GitSources: Send + Sync + 'static {
+        /// Serves `/swarm.v1.GitSources/List`.
+        fn list(&self, request: Request<wire::swarm::v1::ListGitSourcesRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::ListGitSourcesResponse>, Status>> + Send;
+
+        /// The source of a stack that has services begins paused.
+        fn add(&self, request: Request<wire::swarm::v1::AddGitSourceRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::GitSource>, Status>> + Send;
+
+        /// Serves `/swarm.v1.GitSources/Update`.
+        fn update(&self, request: Request<wire::swarm::v1::UpdateGitSourceRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::GitSource>, Status>> + Send;
+
+        /// Removes the source, its keys and its user. The stack and its previews stay as they are.
+        fn remove(&self, request: Request<wire::swarm::v1::GitSourceRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::RemoveGitSourceResponse>, Status>> + Send;
+
+        /// Serves `/swarm.v1.GitSources/Pause`.
+        fn pause(&self, request: Request<wire::swarm::v1::GitSourceRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::GitSource>, Status>> + Send;
+
+        /// Serves `/swarm.v1.GitSources/Resume`.
+        fn resume(&self, request: Request<wire::swarm::v1::GitSourceRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::GitSource>, Status>> + Send;
+
+        /// Requests a check and a deploy, also of a commit that has been tried.
+        fn sync(&self, request: Request<wire::swarm::v1::SyncGitSourceRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::GitSource>, Status>> + Send;
+    }
+
+    /// Serves an implementation of [`GitSources`] as an HTTP service.
+    #[derive(Debug)]
+    pub struct GitSourcesServer<T>(Server<T>);
+
+    impl<T> GitSourcesServer<T> {
+        /// Creates a server for `service`.
+        pub fn new(service: T) -> Self {
+            Self::from_arc(Arc::new(service))
+        }
+
+        /// Creates a server for a shared `service`.
+        pub fn from_arc(service: Arc<T>) -> Self {
+            Self(Server::new(service))
+        }
+
+        /// Limits the size of a request message. The default is 4 MiB.
+        #[must_use]
+        pub fn max_decoding_message_size(self, bytes: usize) -> Self {
+            Self(self.0.limit_requests(bytes))
+        }
+
+        /// Limits the size of a response message. By default, there is no limit.
+        #[must_use]
+        pub fn max_encoding_message_size(self, bytes: usize) -> Self {
+            Self(self.0.limit_responses(bytes))
+        }
+    }
+
+    impl<T> Clone for GitSourcesServer<T> {
+        fn clone(&self) -> Self {
+            Self(self.0.clone())
+        }
+    }
+
+    impl<T> NamedService for GitSourcesServer<T> {
+        const NAME: &'static str = "swarm.v1.GitSources";
+    }
+
+    impl<T: GitSources> Service<HttpRequest> for GitSourcesServer<T> {
+        type Response = HttpResponse;
+        type Error = Infallible;
+        type Future = HttpReply;
+
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+
+        fn call(&mut self, request: HttpRequest) -> HttpReply {
+            match request.uri().path() {
+                "/swarm.v1.GitSources/List" => self.0.unary(request, |service, request| {
+                    Box::pin(async move { reply(T::list(&service, decode(request)?).await) })
+                }),
+                "/swarm.v1.GitSources/Add" => self.0.unary(request, |service, request| {
+                    Box::pin(async move { reply(T::add(&service, decode(request)?).await) })
+                }),
+                "/swarm.v1.GitSources/Update" => self.0.unary(request, |service, request| {
+                    Box::pin(async move { reply(T::update(&service, decode(request)?).await) })
+                }),
+                "/swarm.v1.GitSources/Remove" => self.0.unary(request, |service, request| {
+                    Box::pin(async move { reply(T::remove(&service, decode(request)?).await) })
+                }),
+                "/swarm.v1.GitSources/Pause" => self.0.unary(request, |service, request| {
+                    Box::pin(async move { reply(T::pause(&service, decode(request)?).await) })
+                }),
+                "/swarm.v1.GitSources/Resume" => self.0.unary(request, |service, request| {
+                    Box::pin(async move { reply(T::resume(&service, decode(request)?).await) })
+                }),
+                "/swarm.v1.GitSources/Sync" => self.0.unary(request, |service, request| {
+                    Box::pin(async move { reply(T::sync(&service, decode(request)?).await) })
+                }),
+                _ => unknown_method(),
+            }
+        }
+    }
+}
+
 /// The client of `History`.
 pub mod history_client {
     use crate::plumbing::client::*;
@@ -3835,6 +4002,129 @@ pub mod users_server {
                 }),
                 "/swarm.v1.Users/WhoAmI" => self.0.unary(request, |service, request| {
                     Box::pin(async move { reply(T::who_am_i(&service, decode(request)?).await) })
+                }),
+                _ => unknown_method(),
+            }
+        }
+    }
+}
+
+/// The client of `Variables`.
+pub mod variables_client {
+    use crate::plumbing::client::*;
+
+    /// Calls the methods of `Variables`.
+    #[derive(Debug, Clone)]
+    pub struct VariablesClient<T>(Caller<T>);
+
+    impl<T: Transport> VariablesClient<T> {
+        /// Creates a client that sends its calls through `transport`.
+        pub fn new(transport: T) -> Self {
+            Self(Caller::new(transport))
+        }
+
+        /// Limits the size of a response message. The default is 4 MiB.
+        #[must_use]
+        pub fn max_decoding_message_size(self, bytes: usize) -> Self {
+            Self(self.0.limit_responses(bytes))
+        }
+
+        /// Limits the size of a request message. By default, there is no limit.
+        #[must_use]
+        pub fn max_encoding_message_size(self, bytes: usize) -> Self {
+            Self(self.0.limit_requests(bytes))
+        }
+
+        /// The variables of a project, without their values.
+        pub fn list(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::ListVariablesRequest>) -> Call<'_, wire::swarm::v1::ListVariablesResponse> {
+            self.0.unary("/swarm.v1.Variables/List", request.into_request())
+        }
+
+        /// The same with their values, for those who may deploy the project.
+        pub fn read(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::ListVariablesRequest>) -> Call<'_, wire::swarm::v1::ListVariablesResponse> {
+            self.0.unary("/swarm.v1.Variables/Read", request.into_request())
+        }
+
+        /// Sets and removes variables, all or none. It deploys nothing.
+        pub fn change(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::ChangeVariablesRequest>) -> Call<'_, wire::swarm::v1::ChangeVariablesResponse> {
+            self.0.unary("/swarm.v1.Variables/Change", request.into_request())
+        }
+    }
+}
+
+/// The server of `Variables`.
+pub mod variables_server {
+    use crate::plumbing::server::*;
+
+    /// The methods of `swarm.v1.Variables`.
+    pub trait Variables: Send + Sync + 'static {
+        /// The variables of a project, without their values.
+        fn list(&self, request: Request<wire::swarm::v1::ListVariablesRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::ListVariablesResponse>, Status>> + Send;
+
+        /// The same with their values, for those who may deploy the project.
+        fn read(&self, request: Request<wire::swarm::v1::ListVariablesRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::ListVariablesResponse>, Status>> + Send;
+
+        /// Sets and removes variables, all or none. It deploys nothing.
+        fn change(&self, request: Request<wire::swarm::v1::ChangeVariablesRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::ChangeVariablesResponse>, Status>> + Send;
+    }
+
+    /// Serves an implementation of [`Variables`] as an HTTP service.
+    #[derive(Debug)]
+    pub struct VariablesServer<T>(Server<T>);
+
+    impl<T> VariablesServer<T> {
+        /// Creates a server for `service`.
+        pub fn new(service: T) -> Self {
+            Self::from_arc(Arc::new(service))
+        }
+
+        /// Creates a server for a shared `service`.
+        pub fn from_arc(service: Arc<T>) -> Self {
+            Self(Server::new(service))
+        }
+
+        /// Limits the size of a request message. The default is 4 MiB.
+        #[must_use]
+        pub fn max_decoding_message_size(self, bytes: usize) -> Self {
+            Self(self.0.limit_requests(bytes))
+        }
+
+        /// Limits the size of a response message. By default, there is no limit.
+        #[must_use]
+        pub fn max_encoding_message_size(self, bytes: usize) -> Self {
+            Self(self.0.limit_responses(bytes))
+        }
+    }
+
+    impl<T> Clone for VariablesServer<T> {
+        fn clone(&self) -> Self {
+            Self(self.0.clone())
+        }
+    }
+
+    impl<T> NamedService for VariablesServer<T> {
+        const NAME: &'static str = "swarm.v1.Variables";
+    }
+
+    impl<T: Variables> Service<HttpRequest> for VariablesServer<T> {
+        type Response = HttpResponse;
+        type Error = Infallible;
+        type Future = HttpReply;
+
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+
+        fn call(&mut self, request: HttpRequest) -> HttpReply {
+            match request.uri().path() {
+                "/swarm.v1.Variables/List" => self.0.unary(request, |service, request| {
+                    Box::pin(async move { reply(T::list(&service, decode(request)?).await) })
+                }),
+                "/swarm.v1.Variables/Read" => self.0.unary(request, |service, request| {
+                    Box::pin(async move { reply(T::read(&service, decode(request)?).await) })
+                }),
+                "/swarm.v1.Variables/Change" => self.0.unary(request, |service, request| {
+                    Box::pin(async move { reply(T::change(&service, decode(request)?).await) })
                 }),
                 _ => unknown_method(),
             }

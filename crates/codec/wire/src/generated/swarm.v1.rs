@@ -135,6 +135,12 @@ pub struct LocalSnapshotWork {
     pub volumes: ::prost::alloc::vec::Vec<MovedClaim>,
     #[prost(fixed64, optional, tag = "4")]
     pub captured_at_ns: ::core::option::Option<u64>,
+    /// Whether it precedes a one-off command or an update by hand, after its release.
+    #[prost(bool, tag = "1300")]
+    pub outside_release: bool,
+    /// When the attempts began that were interrupted, oldest first.
+    #[prost(fixed64, repeated, tag = "1301")]
+    pub earlier_attempts_ns: ::prost::alloc::vec::Vec<u64>,
 }
 /// The image that a service ran on the data of a snapshot.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -174,7 +180,7 @@ pub struct OperationOutcome {
     #[prost(enumeration = "RepositoryIntegrity", tag = "250")]
     pub integrity: i32,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BackupSnapshot {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
@@ -194,6 +200,9 @@ pub struct BackupSnapshot {
     /// The image volumes that held a part of the volume's directory. They have their own repositories.
     #[prost(string, repeated, tag = "1290")]
     pub inner_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The images that had last written the data, oldest first. Empty if they are unknown.
+    #[prost(message, repeated, tag = "1300")]
+    pub images: ::prost::alloc::vec::Vec<SnapshotImage>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -526,6 +535,123 @@ impl DiskState {
             _ => None,
         }
     }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GitSettings {
+    #[prost(string, tag = "1")]
+    pub url: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub branch: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub path: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "4")]
+    pub files: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "5")]
+    pub profiles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "6")]
+    pub env_files: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "7")]
+    pub preview_branches: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "8")]
+    pub interval_secs: u64,
+    #[prost(string, tag = "9")]
+    pub ca_certificates: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GitKeysRecord {
+    #[prost(message, optional, tag = "1")]
+    pub ssh: ::core::option::Option<GitKeyPairRecord>,
+    #[prost(string, tag = "2")]
+    pub known_hosts: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub fingerprints: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub token: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub registry_logins: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "6")]
+    pub age: ::core::option::Option<GitKeyPairRecord>,
+    #[prost(message, optional, tag = "7")]
+    pub preview_age: ::core::option::Option<GitKeyPairRecord>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GitKeyPairRecord {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub private_key: ::prost::bytes::Bytes,
+    #[prost(string, tag = "2")]
+    pub public_key: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GitProgressRecord {
+    #[prost(string, tag = "1")]
+    pub paused: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub sync_request: u64,
+    #[prost(uint64, tag = "3")]
+    pub dry_run_request: u64,
+    #[prost(string, tag = "4")]
+    pub newest_commit: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "5")]
+    pub outage: ::core::option::Option<GitOutage>,
+    #[prost(string, tag = "6")]
+    pub deployed_commit: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "7")]
+    pub deployed_release: u64,
+    #[prost(string, tag = "8")]
+    pub rendered: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "9")]
+    pub rendered_release: u64,
+    #[prost(message, optional, tag = "10")]
+    pub attempt: ::core::option::Option<GitAttempt>,
+    #[prost(message, optional, tag = "11")]
+    pub dry_run: ::core::option::Option<GitAttempt>,
+    #[prost(message, repeated, tag = "12")]
+    pub previews: ::prost::alloc::vec::Vec<GitPreview>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GitOutage {
+    #[prost(fixed64, tag = "1")]
+    pub since_ns: u64,
+    #[prost(string, tag = "2")]
+    pub error: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub request: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GitAttempt {
+    #[prost(string, tag = "1")]
+    pub commit: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub variables: u64,
+    #[prost(uint64, tag = "3")]
+    pub request: u64,
+    #[prost(bool, tag = "4")]
+    pub is_requested: bool,
+    /// "running", "deploying", "deployed", "failed", "held" or "waiting".
+    #[prost(string, tag = "5")]
+    pub state: ::prost::alloc::string::String,
+    /// Why it is held, and what has been accepted: "variables", "losses" or nothing.
+    #[prost(string, tag = "6")]
+    pub hold: ::prost::alloc::string::String,
+    #[prost(string, tag = "7")]
+    pub accepted: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "8")]
+    pub release: u64,
+    #[prost(fixed64, tag = "9")]
+    pub since_ns: u64,
+    #[prost(fixed64, tag = "10")]
+    pub finished_at_ns: u64,
+    #[prost(string, tag = "11")]
+    pub message: ::prost::alloc::string::String,
+    #[prost(string, tag = "12")]
+    pub output: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GitPreview {
+    #[prost(string, tag = "1")]
+    pub branch: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub attempt: ::core::option::Option<GitAttempt>,
 }
 /// What a node reports about its machine.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -877,7 +1003,7 @@ pub struct ObjectRecord {
     pub guards: ::core::option::Option<GuardsRecord>,
     #[prost(
         oneof = "object_record::Object",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 40, 41, 42, 45, 140, 141, 142, 143, 300, 55, 56, 480, 75, 76, 77"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 40, 41, 42, 45, 140, 141, 142, 1400, 143, 300, 1420, 55, 56, 480, 75, 76, 77"
     )]
     pub object: ::core::option::Option<object_record::Object>,
 }
@@ -932,10 +1058,14 @@ pub mod object_record {
         Stack(super::StackRecord),
         #[prost(message, tag = "142")]
         UserAuthority(super::UserAuthorityRecord),
+        #[prost(message, tag = "1400")]
+        Variables(super::VariablesRecord),
         #[prost(message, tag = "143")]
         Webhook(super::WebhookRecord),
         #[prost(message, tag = "300")]
         Release(super::ReleaseRecord),
+        #[prost(message, tag = "1420")]
+        GitSource(super::GitSourceRecord),
         #[prost(message, tag = "55")]
         Target(super::TargetRecord),
         #[prost(message, tag = "56")]
@@ -949,6 +1079,49 @@ pub mod object_record {
         #[prost(message, tag = "77")]
         HostCertificate(super::HostCertificateRecord),
     }
+}
+/// The variables of a compose project.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct VariablesRecord {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "2")]
+    pub meta: ::core::option::Option<MetaRecord>,
+    #[prost(string, tag = "3")]
+    pub project: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "4")]
+    pub variables: ::prost::alloc::vec::Vec<VariableRecord>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VariableRecord {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub value: ::prost::bytes::Bytes,
+    #[prost(fixed64, tag = "3")]
+    pub changed_at_ns: u64,
+    #[prost(string, tag = "4")]
+    pub changed_by: ::prost::alloc::string::String,
+    /// Whether a deployer set it.
+    #[prost(bool, tag = "5")]
+    pub is_confined: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GitSourceRecord {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "2")]
+    pub meta: ::core::option::Option<MetaRecord>,
+    #[prost(string, tag = "3")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "4")]
+    pub settings: ::core::option::Option<GitSettings>,
+    #[prost(bool, tag = "5")]
+    pub is_admin: bool,
+    #[prost(message, optional, tag = "6")]
+    pub keys: ::core::option::Option<GitKeysRecord>,
+    #[prost(message, optional, tag = "7")]
+    pub progress: ::core::option::Option<GitProgressRecord>,
 }
 /// What keeps the routes of a service protected across changes.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1077,6 +1250,11 @@ pub struct ClaimRecord {
     /// The epoch in which the claim was last known to name the current copy.
     #[prost(uint64, tag = "232")]
     pub epoch: u64,
+    /// The images that have started on the data, oldest first.
+    #[prost(message, repeated, tag = "1300")]
+    pub writers: ::prost::alloc::vec::Vec<WriterRecord>,
+    #[prost(message, optional, tag = "1301")]
+    pub abandoned: ::core::option::Option<AbandonedCopyRecord>,
 }
 /// How a service of a stack has used a volume.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1094,6 +1272,39 @@ pub struct FormerWriter {
     /// The path of the node that the service had bound, if any.
     #[prost(string, tag = "5")]
     pub host_path: ::prost::alloc::string::String,
+}
+/// An image that has started on the data of a claim.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WriterRecord {
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub image: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "3")]
+    pub started_at_ns: u64,
+    /// 0 if the record has come back with restored data.
+    #[prost(fixed64, tag = "4")]
+    pub task_created_at_ns: u64,
+    /// Whether a task of the service has come up with this image.
+    #[prost(bool, tag = "5")]
+    pub has_run: bool,
+}
+/// The copy that a restore has left on another node.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AbandonedCopyRecord {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub node_id: ::prost::bytes::Bytes,
+    /// The time of the backup that has replaced it.
+    #[prost(fixed64, tag = "2")]
+    pub backup_time_ns: u64,
+}
+/// The time of the last write to a superseded copy.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LastWrite {
+    #[prost(string, tag = "1")]
+    pub volume: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "2")]
+    pub time_ns: u64,
 }
 /// The named volumes of a node.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1120,6 +1331,8 @@ pub struct InventoryRecord {
     pub in_use: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, optional, tag = "480")]
     pub mirrors: ::core::option::Option<MirrorReport>,
+    #[prost(message, repeated, tag = "1300")]
+    pub last_writes: ::prost::alloc::vec::Vec<LastWrite>,
 }
 /// The two copies of replicated volumes that fail over together.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1914,8 +2127,10 @@ pub enum ObjectKind {
     User = 140,
     Stack = 141,
     UserAuthority = 142,
+    Variables = 1400,
     Webhook = 143,
     Release = 300,
+    GitSource = 1420,
     Target = 55,
     Operation = 56,
     Mirror = 480,
@@ -1947,8 +2162,10 @@ impl ObjectKind {
             Self::User => "OBJECT_KIND_USER",
             Self::Stack => "OBJECT_KIND_STACK",
             Self::UserAuthority => "OBJECT_KIND_USER_AUTHORITY",
+            Self::Variables => "OBJECT_KIND_VARIABLES",
             Self::Webhook => "OBJECT_KIND_WEBHOOK",
             Self::Release => "OBJECT_KIND_RELEASE",
+            Self::GitSource => "OBJECT_KIND_GIT_SOURCE",
             Self::Target => "OBJECT_KIND_TARGET",
             Self::Operation => "OBJECT_KIND_OPERATION",
             Self::Mirror => "OBJECT_KIND_MIRROR",
@@ -1977,8 +2194,10 @@ impl ObjectKind {
             "OBJECT_KIND_USER" => Some(Self::User),
             "OBJECT_KIND_STACK" => Some(Self::Stack),
             "OBJECT_KIND_USER_AUTHORITY" => Some(Self::UserAuthority),
+            "OBJECT_KIND_VARIABLES" => Some(Self::Variables),
             "OBJECT_KIND_WEBHOOK" => Some(Self::Webhook),
             "OBJECT_KIND_RELEASE" => Some(Self::Release),
+            "OBJECT_KIND_GIT_SOURCE" => Some(Self::GitSource),
             "OBJECT_KIND_TARGET" => Some(Self::Target),
             "OBJECT_KIND_OPERATION" => Some(Self::Operation),
             "OBJECT_KIND_MIRROR" => Some(Self::Mirror),
@@ -2712,6 +2931,9 @@ pub struct OperationOrder {
     /// Of a backup: the image volumes with files inside the volume, which its snapshot is to name.
     #[prost(string, repeated, tag = "1290")]
     pub inner_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Of a backup: the images that have last written the volume, which its snapshot is to name.
+    #[prost(message, repeated, tag = "1300")]
+    pub writers: ::prost::alloc::vec::Vec<SnapshotImage>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VolumeDefinition {
@@ -3533,6 +3755,9 @@ pub struct ServiceProgress {
     /// The update has replaced its canaries, and waits to be promoted. The phase is UPDATING.
     #[prost(bool, tag = "120")]
     pub canary_held: bool,
+    /// For how long at most an unfinished task waits, as a phrase; empty if that is not known.
+    #[prost(string, tag = "1360")]
+    pub wait_limit: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `ServiceProgress`.
 pub mod service_progress {
@@ -4501,6 +4726,122 @@ pub mod exec_output {
         #[prost(bytes, tag = "70")]
         Examination(::prost::bytes::Bytes),
     }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GitSource {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub settings: ::core::option::Option<GitSettings>,
+    /// "deployer" or "admin".
+    #[prost(string, tag = "3")]
+    pub role: ::prost::alloc::string::String,
+    /// "new", "paused", "unreachable", or the state of the attempt.
+    #[prost(string, tag = "4")]
+    pub status: ::prost::alloc::string::String,
+    /// The cause of the status; empty if it needs none.
+    #[prost(string, tag = "5")]
+    pub detail: ::prost::alloc::string::String,
+    #[prost(string, tag = "6")]
+    pub newest_commit: ::prost::alloc::string::String,
+    #[prost(string, tag = "7")]
+    pub deployed_commit: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "8")]
+    pub deployed_release: u64,
+    /// Absent if the last check has succeeded.
+    #[prost(message, optional, tag = "9")]
+    pub outage: ::core::option::Option<GitOutage>,
+    /// Only admins and the stack's deployers get the message and the output of an attempt.
+    #[prost(message, optional, tag = "10")]
+    pub attempt: ::core::option::Option<GitAttempt>,
+    #[prost(message, optional, tag = "11")]
+    pub dry_run: ::core::option::Option<GitAttempt>,
+    #[prost(message, repeated, tag = "12")]
+    pub previews: ::prost::alloc::vec::Vec<GitPreview>,
+    /// The number of the newest request. An attempt or an outage with this number answers it.
+    #[prost(uint64, tag = "13")]
+    pub request: u64,
+    /// The public keys. They are empty until the leader has generated or fetched them.
+    #[prost(string, tag = "14")]
+    pub deploy_key: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "15")]
+    pub fingerprints: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "16")]
+    pub age_recipient: ::prost::alloc::string::String,
+    #[prost(string, tag = "17")]
+    pub preview_age_recipient: ::prost::alloc::string::String,
+    /// Only in the response to a change.
+    #[prost(string, repeated, tag = "18")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListGitSourcesRequest {
+    /// Empty for all sources, which are then listed without output and previews.
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListGitSourcesResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub sources: ::prost::alloc::vec::Vec<GitSource>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GitSourceRequest {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveGitSourceResponse {}
+/// A secret of a source. An empty value removes it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GitSecret {
+    #[prost(string, tag = "1")]
+    pub value: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddGitSourceRequest {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub settings: ::core::option::Option<GitSettings>,
+    #[prost(bool, tag = "3")]
+    pub is_admin: bool,
+    /// What the stack is granted, as for its first deployer.
+    #[prost(string, repeated, tag = "4")]
+    pub hosts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint32, repeated, tag = "5")]
+    pub ports: ::prost::alloc::vec::Vec<u32>,
+    #[prost(message, optional, tag = "6")]
+    pub token: ::core::option::Option<GitSecret>,
+    /// Docker's config.json, with only its logins.
+    #[prost(message, optional, tag = "7")]
+    pub registry_logins: ::core::option::Option<GitSecret>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UpdateGitSourceRequest {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub settings: ::core::option::Option<GitSettings>,
+    /// An absent secret stays as it is. A token does not follow the URL to another server.
+    #[prost(message, optional, tag = "3")]
+    pub token: ::core::option::Option<GitSecret>,
+    #[prost(message, optional, tag = "4")]
+    pub registry_logins: ::core::option::Option<GitSecret>,
+    /// Trusts the host keys that the server has at the next check.
+    #[prost(bool, tag = "5")]
+    pub forgets_host_keys: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SyncGitSourceRequest {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+    /// Only shows the changes. It also works while the source is paused.
+    #[prost(bool, tag = "2")]
+    pub dry_run: bool,
+    /// The commit that is held, or at least seven of its digits.
+    #[prost(string, tag = "3")]
+    pub accept: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetLogRetentionRequest {
@@ -5961,6 +6302,9 @@ pub struct NodeImpact {
     /// One sentence, such as "if n2 fails, service db waits for it".
     #[prost(string, tag = "10")]
     pub summary: ::prost::alloc::string::String,
+    /// The parts of the summary, such as "service db waits for it"; empty if nothing is affected.
+    #[prost(string, repeated, tag = "1400")]
+    pub effects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// What would help most; empty if the loss is harmless.
     #[prost(string, tag = "11")]
     pub remedy: ::prost::alloc::string::String,
@@ -6360,6 +6704,9 @@ pub struct ClusterOverview {
     pub tasks: ::prost::alloc::vec::Vec<TaskSummary>,
     #[prost(uint64, tag = "4")]
     pub tasks_omitted: u64,
+    /// The stacks that have services and releases, by name.
+    #[prost(message, repeated, tag = "1400")]
+    pub stacks: ::prost::alloc::vec::Vec<StackSummary>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeSummary {
@@ -6444,6 +6791,15 @@ pub struct ServiceSummary {
     /// Of a job: how many tasks of its current run have failed.
     #[prost(uint64, tag = "382")]
     pub failed: u64,
+    /// How many of the missing tasks are expected to be missing, as during a deploy.
+    #[prost(uint64, tag = "1400")]
+    pub expected_missing: u64,
+    /// Its tasks have done their work, and are not restarted.
+    #[prost(bool, tag = "1401")]
+    pub has_finished: bool,
+    /// Its tasks differ from those of its stack's current release, as after `service update`.
+    #[prost(bool, tag = "1402")]
+    pub is_changed_by_hand: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TaskSummary {
@@ -6479,6 +6835,27 @@ pub struct TaskSummary {
     pub outdated: bool,
     #[prost(uint64, tag = "14")]
     pub slot: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StackSummary {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The newest release that succeeded; absent if there is none.
+    #[prost(message, optional, tag = "2")]
+    pub current: ::core::option::Option<ReleaseSummary>,
+    #[prost(message, optional, tag = "3")]
+    pub newest: ::core::option::Option<ReleaseSummary>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseSummary {
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    #[prost(enumeration = "ReleaseState", tag = "2")]
+    pub state: i32,
+    #[prost(string, tag = "3")]
+    pub revision: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "4")]
+    pub started_at_ns: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RaftIdentifyRequest {}
@@ -6956,6 +7333,17 @@ pub struct ReleaseSnapshot {
     /// Why it was not taken, or is gone.
     #[prost(string, tag = "8")]
     pub error: ::prost::alloc::string::String,
+    /// The images that had last written the data, without their digests.
+    #[prost(string, repeated, tag = "1300")]
+    pub images: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether it precedes a one-off command or an update by hand, after its release.
+    #[prost(bool, tag = "1301")]
+    pub outside_release: bool,
+    /// Whether a service does not get another image without it.
+    #[prost(bool, tag = "1302")]
+    pub required: bool,
+    #[prost(fixed64, tag = "1303")]
+    pub begun_at_ns: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoredVolume {
@@ -6993,6 +7381,9 @@ pub struct ReleaseService {
     /// The git revision from which the project has built the image; empty if that is unknown.
     #[prost(string, tag = "1020")]
     pub image_revision: ::prost::alloc::string::String,
+    /// The service that must stop writing to its data before it is changed; empty if there is none.
+    #[prost(string, tag = "1360")]
+    pub awaited_writer: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListReleasesRequest {
@@ -7069,6 +7460,9 @@ pub struct StartReleaseRequest {
     /// Absent if the client has not resolved the names of images within the project.
     #[prost(message, optional, tag = "1020")]
     pub images: ::core::option::Option<ReleaseImages>,
+    /// Only from a Git source: the digest of the rendered project.
+    #[prost(string, tag = "1420")]
+    pub rendered: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReleaseImages {
@@ -7104,6 +7498,10 @@ pub struct RollbackReleaseRequest {
     /// would get another number.
     #[prost(uint64, tag = "901")]
     pub previewed: u64,
+    /// With `with_data`: prefixes of the IDs of the snapshots to restore instead of the default ones.
+    /// It needs feature level 6; earlier managers ignore it.
+    #[prost(string, repeated, tag = "1300")]
+    pub snapshots: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RollbackReleaseResponse {
@@ -7561,6 +7959,67 @@ pub struct StackResources {
     pub memory_bytes: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListVariablesRequest {
+    #[prost(string, tag = "1")]
+    pub project: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListVariablesResponse {
+    /// Sorted by name.
+    #[prost(message, repeated, tag = "1")]
+    pub variables: ::prost::alloc::vec::Vec<StoredVariable>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StoredVariable {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Only in the answer to Read.
+    #[prost(string, tag = "2")]
+    pub value: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "3")]
+    pub changed_at_ns: u64,
+    #[prost(string, tag = "4")]
+    pub changed_by: ::prost::alloc::string::String,
+    /// Only in the answer to Read: a deployer set it, and the caller may do more than a deployer.
+    #[prost(bool, tag = "5")]
+    pub is_restricted: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangeVariablesRequest {
+    #[prost(string, tag = "1")]
+    pub project: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub set: ::prost::alloc::vec::Vec<VariableAssignment>,
+    /// The call fails if one of them is not stored.
+    #[prost(string, repeated, tag = "3")]
+    pub remove: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Removes all variables that the call does not set.
+    #[prost(bool, tag = "4")]
+    pub remove_all: bool,
+    /// The caller's login name. It is recorded only if the caller is not a user of the cluster.
+    #[prost(string, tag = "5")]
+    pub local_user: ::prost::alloc::string::String,
+    #[prost(bool, tag = "6")]
+    pub dry_run: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VariableAssignment {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub value: ::prost::alloc::string::String,
+}
+/// The names of the variables that the call has affected.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeVariablesResponse {
+    #[prost(string, repeated, tag = "1")]
+    pub added: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "2")]
+    pub changed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "3")]
+    pub removed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListLocalVolumesRequest {
     /// Only the volume with exactly this name.
     #[prost(string, tag = "1")]
@@ -7801,6 +8260,9 @@ pub struct ReportVolumesRequest {
     /// The volumes with records on which tasks ran when the session began.
     #[prost(string, repeated, tag = "231")]
     pub in_use: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The volumes whose records say that they are superseded.
+    #[prost(message, repeated, tag = "1300")]
+    pub last_writes: ::prost::alloc::vec::Vec<LastWrite>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportVolumesResponse {
