@@ -3,7 +3,7 @@
 mod autolock;
 pub(crate) mod encryption;
 mod rebalance;
-mod state_backup;
+pub(crate) mod state_backup;
 pub(crate) mod status;
 mod unlock_key_change;
 mod update;
@@ -34,6 +34,8 @@ pub(crate) enum Command {
     Rebalance(rebalance::RebalanceArgs),
     /// Back up the cluster state, including keys and secrets, for `swarmd restore`
     Backup(state_backup::BackupArgs),
+    /// Restore the volumes of all lost nodes, after the cluster state was restored on a new machine
+    Recover(crate::node::recover::Choices),
     /// Show or rotate the root CA of the nodes; the same as the top-level ca
     Ca(crate::ca::CaArgs),
     /// Unlock a manager with the key from the terminal or standard input
@@ -61,6 +63,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
         Command::Logs(args) => crate::history::retention::show(client, &args).await,
         Command::Rebalance(args) => rebalance::run(client, &args).await,
         Command::Backup(args) => state_backup::run(client, args).await,
+        Command::Recover(args) => Box::pin(crate::node::recover::all::run(client, &args)).await,
         Command::Ca(args) => Box::pin(crate::ca::run(client, &args)).await,
         Command::Unlock => autolock::unlock(client).await,
         Command::UnlockKey(args) => autolock::unlock_key(client, &args).await,

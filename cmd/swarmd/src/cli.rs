@@ -316,7 +316,7 @@ pub(crate) struct RunArgs {
 /// Arguments of `restore`.
 #[derive(Args)]
 pub(crate) struct RestoreArgs {
-    /// Backup file, from `swarmctl cluster backup`
+    /// Backup file from `swarmctl cluster backup`, or kit from `swarmctl backup kit`
     pub file: PathBuf,
     /// Verify the backup and show its contents, without restoring it
     #[arg(long)]
@@ -333,11 +333,29 @@ pub(crate) struct RestoreArgs {
     #[arg(long, conflicts_with = "drill")]
     pub allow_second_cluster: bool,
     #[command(flatten)]
+    pub kit: KitArgs,
+    #[command(flatten)]
     pub key: KeyArgs,
     #[command(flatten)]
     pub common: Common,
     #[command(flatten)]
     pub node: NodeArgs,
+}
+
+#[derive(Args, Default, PartialEq, Eq)]
+pub(crate) struct KitArgs {
+    /// With a kit, search only this backup target (default: all)
+    #[arg(long, value_name = "NAME")]
+    pub target: Option<String>,
+    /// With a kit, restore the snapshot with this ID or prefix (default: the newest)
+    #[arg(long, value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub snapshot: Option<String>,
+    /// With a kit, use the S3 keys in this file, because those in the kit have changed
+    #[arg(long, value_name = "FILE")]
+    pub credentials_file: Option<PathBuf>,
+    /// With a kit, do not fetch the stored images
+    #[arg(long)]
+    pub no_images: bool,
 }
 
 #[derive(Args)]

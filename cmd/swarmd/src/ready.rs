@@ -58,6 +58,9 @@ fn write_ready(out: &mut impl Write, ready: &Ready) -> std::io::Result<()> {
 /// Tells the operator what a restore has done, and what it has undone.
 fn write_summary(out: &mut impl Write, done: &node::Restored) -> std::io::Result<()> {
     writeln!(out, "Restored the backup taken at {}.", done.taken_at)?;
+    for note in &done.kit_notes {
+        writeln!(out, "{note}")?;
+    }
     if done.is_drill {
         return writeln!(out, "This drill is a separate cluster, and its node is drained.");
     }
@@ -70,6 +73,12 @@ fn write_summary(out: &mut impl Write, done: &node::Restored) -> std::io::Result
         writeln!(
             out,
             "The previous state, with its keys, is in {dir}. Delete it when you no longer need it."
+        )?;
+    }
+    if !done.kit_notes.is_empty() {
+        writeln!(
+            out,
+            "If the old machines are lost, restore the volumes: `swarmctl cluster recover`"
         )?;
     }
     Ok(())

@@ -1,8 +1,14 @@
 //! The `restore` and `recover` commands, for the cluster state.
 
+use std::path::Path;
 use std::process::ExitCode;
 
-use crate::cli::{RecoverArgs, RestoreArgs};
+use anyhow::{Context, anyhow, ensure};
+use manager_client::{credentials_file, input};
+use node::KitOptions;
+use wire::kit::Kit;
+
+use crate::cli::{KitArgs, RecoverArgs, RestoreArgs};
 use crate::report::print_result;
 use crate::start_options::StartOptions;
 use crate::{exit, join_token, run, unlock};
@@ -16,19 +22,53 @@ after that, `swarmd run` on the other survivors lets them in again.";
 
 /// Restores a backup and runs the node, or only describes the backup.
 pub(crate) fn restore(args: RestoreArgs) -> anyhow::Result<ExitCode> {
-    let RestoreArgs { file, dry_run, drill, force, allow_second_cluster, key, common, node } = args;
+    let RestoreArgs { file, dry_run, drill, force, allow_second_cluster, kit, key, common, node } =
+        args;
+    let kit = read_kit(&file, kit).with_context(|| format!("cannot restore {}", file.display()))?;
+
     if dry_run {
-        let backup = node::StateBackup::read(&file, unlock::read(&key)?.as_ref())?;
+        let unlock_key = unlock::read(&key)?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let opening = node::StateBackup::open(&file, kit.as_deref(), unlock_key.as_ref());
+        let backup = runtime.block_on(opening)?;
         print_result(format!("{}\n", backup.describe()).as_bytes())?;
         return Ok(exit::DONE);
     }
+
     join_token::discard()?;
     let options = node::RestoreOptions { drill, force, allow_second_cluster };
     let start_options = StartOptions {
         unlock_key: unlock::read(&key)?,
-        ..node::Start::Restore { file, options }.into()
+        ..node::Start::Restore { file, options, kit }.into()
     };
     run::node(common, node, start_options)
+}
+
+/// Reads the file as a kit. Returns `None` if it is something else, such as a backup.
+fn read_kit(file: &Path, args: KitArgs) -> anyhow::Result<Option<Box<KitOptions>>> {
+    // A pipe can be read only once, so it is left to the reader of backups.
+    let text = if file.is_file() { input::text(file).unwrap_or_default() } else { String::new() };
+    if !Kit::is_in(&text) {
+        ensure!(args == KitArgs::default(), "it is not a readable kit, which these flags need");
+        return Ok(None);
+    }
+
+    let credentials = match &args.credentials_file {
+        Some(path) => {
+            // The process in the background reads the file again.
+            ensure!(path.is_file(), "{} is not a regular file", path.display());
+            credentials_file::parse(&input::text(path)?)
+                .map_err(|why| anyhow!("cannot read {}: {why}", path.display()))?
+        }
+        None => Vec::new(),
+    };
+    Ok(Some(Box::new(KitOptions {
+        kit: Kit::read(&text)?,
+        target: args.target,
+        snapshot: args.snapshot.map(|id| id.to_ascii_lowercase()),
+        credentials,
+        skips_images: args.no_images,
+    })))
 }
 
 /// Describes a stopped manager's state and the next steps.

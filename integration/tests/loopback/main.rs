@@ -46,6 +46,7 @@ mod ingress_updates;
 mod install;
 mod kept_data;
 mod kept_logs;
+mod kit;
 mod leaving;
 mod locks;
 mod machine_drivers;

@@ -267,3 +267,66 @@ fn after_the_loss_of_every_machine_later_backups_are_found_and_images_are_rebuil
     assert_eq!(read(&cluster, 2)?, "kept");
     Ok(())
 }
+
+const BLOG: &str = r#"
+x-backup: disk
+services:
+  app:
+    image: busybox:latest
+    command: [sleep, "3000"]
+    stop_signal: SIGKILL
+    volumes: ["data:/data", "files:/files"]
+volumes: {data: {}, files: {}}
+"#;
+
+#[test]
+#[ignore = "soak: builds an image, and loses every machine"]
+fn a_kit_restores_images_and_volumes_and_those_that_the_state_lacks_are_named() -> Result<()> {
+    let Some((mut cluster, _)) = hosts()? else {
+        return Ok(());
+    };
+    let kit = cluster.dir().join("kit").display().to_string();
+    ctl(&cluster, 0, "backup target update disk --cluster-state")?.ok()?;
+    ctl(&cluster, 0, &format!("backup kit {kit}"))?.ok()?;
+
+    std::fs::create_dir(cluster.dir().join("shop"))?;
+    file(&cluster, "shop/compose.yaml", BUILT)?;
+    let dockerfile = "FROM busybox\nCOPY compose.yaml /\nCMD [\"sleep\", \"3000\"]\n";
+    file(&cluster, "shop/Dockerfile", dockerfile)?;
+    in_project(&cluster, 0, "compose up -d")?;
+    exec(&cluster, 1, "shop_app", &["sh", "-c", "echo kept > /db/x"])?;
+    ctl(&cluster, 0, "volume backup shop_db")?.ok()?;
+    ctl(&cluster, 0, "backup target update disk --cluster-state=false")?.ok()?;
+    ctl(&cluster, 0, "cluster backup --target disk")?.ok()?;
+
+    // No backup of the cluster state knows this project.
+    let blog = file(&cluster, "blog.yaml", BLOG)?;
+    let deploy_blog = format!("compose -p blog -f {blog} up -d --pull never");
+    ctl(&cluster, 0, &deploy_blog)?.ok()?;
+    exec(&cluster, 1, "blog_app", &["sh", "-c", "echo post | tee /data/x /files/x"])?;
+    ctl(&cluster, 0, "volume backup blog_data blog_files")?.ok()?;
+    cluster.cut_power(0)?;
+
+    let new = cluster.add(&[]);
+    cluster.start(new, &["restore", &kit])?;
+    cluster.ready(new)?;
+    let recovered = ctl(&cluster, new, "cluster recover --yes")?;
+    ensure!(recovered.code == 0);
+    assert_eq!(read(&cluster, 2)?, "kept");
+
+    let restore_first = advice(
+        "it, run `swarmctl volume restore {name} --target {target} --slot {slot} --node NODE`",
+        &recovered.err,
+    )?;
+    ctl(&cluster, new, &restore_first.replace("NODE", "n2"))?.ok()?;
+
+    let deployed = ctl(&cluster, new, &deploy_blog)?.err;
+    ensure!(!deployed.contains("volume blog_data is created"));
+    let restore_second = advice(
+        "back, run `swarmctl volume restore {name} --target {target} --snapshot {id:.8}`",
+        &deployed,
+    )?;
+    eventually(&cluster, new, &restore_second)?;
+    assert_eq!(exec(&cluster, 2, "blog_app", &["cat", "/data/x", "/files/x"])?, "post\npost");
+    Ok(())
+}

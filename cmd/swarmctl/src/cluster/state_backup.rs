@@ -67,7 +67,7 @@ async fn fetch(client: &Client) -> Result<Vec<u8>> {
 }
 
 /// Writes a file atomically and durably, readable only by its owner.
-fn save(path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub(crate) fn save(path: &Path, bytes: &[u8]) -> io::Result<()> {
     // Follow a symbolic link instead of replacing it.
     let path = path.canonicalize().or_else(|_| std::path::absolute(path))?;
     if path.exists() && !path.is_file() {

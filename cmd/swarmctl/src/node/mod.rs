@@ -2,7 +2,7 @@
 
 mod ls;
 pub(crate) mod problems;
-mod recover;
+pub(crate) mod recover;
 mod update;
 
 use clap::Subcommand;

@@ -1,5 +1,6 @@
 //! `node recover`: restores the volumes of a lost node on other nodes.
 
+pub(crate) mod all;
 mod show;
 
 use std::time::Duration;
@@ -16,6 +17,7 @@ use wire::swarm::v1::{
 
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
+use crate::volume::backup::volumes::warn_of_unknown;
 use crate::volume::operation;
 use crate::{out, resolve};
 
@@ -25,66 +27,123 @@ const FAILOVER_TIME: Duration = Duration::from_secs(20);
 /// Flags of `node recover`.
 #[derive(Debug, Args)]
 pub(crate) struct RecoverArgs {
+    #[command(flatten)]
+    choices: Choices,
+    /// Host name or ID of the lost node; the full ID if it has been removed
+    #[arg(value_name = "NODE", value_parser = NonEmptyStringValueParser::new())]
+    node: String,
+}
+
+// The flags that `node recover` and `cluster recover` share.
+#[derive(Debug, Args)]
+pub(crate) struct Choices {
     /// Node that takes all volumes (default: a node for each group that can run its services)
     #[arg(long, value_name = "NODE", value_parser = NonEmptyStringValueParser::new())]
     to: Option<String>,
     /// Let volumes without a backup start empty
     #[arg(long)]
     allow_empty: bool,
-    /// Do not ask; this confirms that the machine is off
+    /// Do not ask; this confirms that each lost machine is off
     #[arg(short, long)]
     yes: bool,
-    /// Host name or ID of the lost node; the full ID if it has been removed
-    #[arg(value_name = "NODE", value_parser = NonEmptyStringValueParser::new())]
-    node: String,
+}
+
+/// The recovery of one node, as the leader has planned it.
+struct Planned {
+    attempt: String,
+    /// The request, with the backups that were found on the targets.
+    request: RecoveryRequest,
+    plan: RecoveryPlan,
+    /// Whether a target could not be searched.
+    may_miss_backups: bool,
+}
+
+impl Choices {
+    async fn request(&self, client: &Client, node_id: String) -> Result<RecoveryRequest> {
+        let mut request =
+            RecoveryRequest { node_id, allow_empty: self.allow_empty, ..<_>::default() };
+        if let Some(name) = &self.to {
+            request.destination_id = resolve::node(client, name).await?.id;
+        }
+        Ok(request)
+    }
+}
+
+impl Planned {
+    async fn ask(client: &Client, name: &str, request: RecoveryRequest) -> Result<Self> {
+        let attempt = format!("recover node {name}");
+        let plan = call(&attempt, client.node_loss().plan_recovery(request.clone())).await?;
+        Ok(Self { attempt, request, plan, may_miss_backups: false })
+    }
+
+    async fn ask_again(&mut self, client: &Client) -> Result<()> {
+        let request = self.request.clone();
+        self.plan = call(&self.attempt, client.node_loss().plan_recovery(request)).await?;
+        Ok(())
+    }
+
+    /// Adds the backups of which the cluster state has no record.
+    async fn search_targets(&mut self, client: &Client) -> Result<()> {
+        let search = recovery::unrecorded_backups(client, &self.plan).await;
+        for (target, error) in &search.failures {
+            out::note_with_hints(&format!("warning: {error}"));
+            out::note(&format!("warning: target {target} may hold more backups"));
+        }
+
+        self.may_miss_backups = !search.failures.is_empty();
+        self.request.found_backups = search.found;
+        if self.request.found_backups.is_empty() { Ok(()) } else { self.ask_again(client).await }
+    }
+
+    /// The groups without a problem.
+    fn recoverable(&self) -> impl Iterator<Item = &RecoveryGroup> {
+        self.plan.groups.iter().filter(|group| group.problem.is_empty())
+    }
 }
 
 /// Shows the plan, and carries it out once the user agrees. Prints nothing to standard output but
 /// the plan.
 pub(super) async fn run(client: &Client, args: &RecoverArgs) -> Result<()> {
-    let mut request = RecoveryRequest {
-        node_id: lost_node(client, &args.node).await?,
-        allow_empty: args.allow_empty,
-        ..<_>::default()
-    };
-    if let Some(name) = &args.to {
-        request.destination_id = resolve::node(client, name).await?.id;
+    let request = args.choices.request(client, lost_node(client, &args.node).await?).await?;
+    let mut planned = Planned::ask(client, &args.node, request).await?;
+    Box::pin(planned.search_targets(client)).await?;
+
+    let plan = &planned.plan;
+    show::plan(plan, args.choices.allow_empty)?;
+    if plan.predates_restore {
+        Box::pin(warn_of_unknown(client, &plan.targets)).await;
     }
 
-    let attempt = format!("recover node {}", args.node);
-    let mut plan = call(&attempt, client.node_loss().plan_recovery(request.clone())).await?;
-    let search = recovery::unrecorded_backups(client, &plan).await;
-    for (target, error) in &search.failures {
-        out::note_with_hints(&format!("warning: {error}"));
-        out::note(&format!("warning: target {target} may hold more backups"));
-    }
-    request.found_backups = search.found;
-    if !request.found_backups.is_empty() {
-        plan = call(&attempt, client.node_loss().plan_recovery(request.clone())).await?;
-    }
-    show::plan(&plan, args.allow_empty)?;
-
-    // A group with a problem cannot be recovered. It is skipped if it has nothing to restore and no
-    // service uses it. All other groups are required for the command to succeed.
-    let recoverable = || plan.groups.iter().filter(|group| group.problem.is_empty());
-    let skipped: Vec<_> = plan.groups.iter().filter(|group| recovery::is_skipped(group)).collect();
-    let required = plan.groups.len() - skipped.len();
     // Abandoning the node marks it as down, which ends the leader's wait for it. That comes before
     // any restore, and is also done if the leader is waiting and no group is required.
-    let should_abandon = recoverable().next().is_some() || (plan.is_awaited && required == 0);
+    let should_abandon = planned.recoverable().next().is_some()
+        || (plan.is_awaited && plan.groups.iter().all(recovery::is_skipped));
     if should_abandon {
-        if !args.yes {
-            confirm(&plan)?;
+        if !args.choices.yes {
+            confirm(&format!("Is node {} off for good?", plan.hostname))?;
         }
-        abandon(client, &request.node_id).await?;
-    }
-
-    let recovered = recover_all(client, &request, recoverable()).await?;
-    if !recovered.is_empty() {
-        crate::image::lost::warn(client).await;
+        abandon(client, &planned.request.node_id).await?;
     }
 
     let patience = if should_abandon { FAILOVER_TIME } else { Duration::ZERO };
+    let result = Box::pin(carry_out(client, &planned, patience)).await;
+    if planned.recoverable().next().is_some() {
+        crate::image::lost::warn(client).await;
+    }
+    result
+}
+
+/// Recovers the groups of a node that has been abandoned. `patience` is how long its replicated
+/// volumes may take to fail over.
+async fn carry_out(client: &Client, planned: &Planned, patience: Duration) -> Result<()> {
+    let Planned { attempt, request, plan, may_miss_backups } = planned;
+
+    // A group with a problem cannot be recovered. It is skipped if it has nothing to restore and no
+    // service uses it. All other groups are required for the command to succeed.
+    let skipped: Vec<_> = plan.groups.iter().filter(|group| recovery::is_skipped(group)).collect();
+    let required = plan.groups.len() - skipped.len();
+
+    let recovered = recover_all(client, request, planned.recoverable()).await?;
     let awaiting_failover = Box::pin(not_failed_over(client, &request.node_id, patience)).await?;
     awaiting_failover.iter().for_each(show::replicated);
     skipped.iter().copied().for_each(show::skipped);
@@ -96,10 +155,10 @@ pub(super) async fn run(client: &Client, args: &RecoverArgs) -> Result<()> {
             "cannot {attempt}: it is still the primary of replicated volumes"
         ))),
         0 if skipped.is_empty() => {
-            show::next_step(&plan);
+            show::next_step(plan);
             Ok(())
         }
-        0 if !search.failures.is_empty() => Err(CliError::Failed(format!(
+        0 if *may_miss_backups => Err(CliError::Failed(format!(
             "cannot {attempt}: a target that could not be searched may hold backups of the \
              skipped volumes\nhint: repair the target and run this command again, before you give \
              them up"
@@ -134,11 +193,8 @@ async fn lost_node(client: &Client, name: &str) -> Result<String> {
     }
 }
 
-fn confirm(plan: &RecoveryPlan) -> Result<()> {
-    let question = format!(
-        "Whatever was written after these backups stays behind. Is node {} off for good?",
-        plan.hostname
-    );
+fn confirm(question: &str) -> Result<()> {
+    let question = format!("Whatever was written after these backups stays behind. {question}");
     if crate::confirm::ask(&question) {
         Ok(())
     } else {

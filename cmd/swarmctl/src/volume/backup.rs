@@ -1,10 +1,12 @@
 //! `backup …`: backup targets, snapshots and operations.
 
 pub(crate) mod create;
+mod kit;
 pub(super) mod restore;
 pub(crate) mod show;
 mod target;
 mod verify;
+pub(crate) mod volumes;
 
 use clap::{Args, Subcommand};
 use wire::swarm::v1::start_operation_request::Kind;
@@ -39,6 +41,10 @@ pub(crate) enum Command {
         #[command(flatten)]
         list: ListArgs,
     },
+    /// List the volumes of which the targets have backups, including those that the cluster lacks
+    Volumes(volumes::VolumesArgs),
+    /// Write the one file that you need to restore the cluster on new machines
+    Kit(kit::KitArgs),
     /// Test a backup of a volume, or of the cluster state, with a trial restore
     Verify(verify::VerifyArgs),
     /// List the backups, checks, restores and moves that are running or have ended lately
@@ -98,6 +104,8 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
             let snapshots = listed.outcome.unwrap_or_default().snapshots;
             show::snapshots(&snapshots, &listed.origin, &list)
         }
+        Command::Volumes(args) => Box::pin(volumes::run(client, args)).await,
+        Command::Kit(args) => Box::pin(kit::run(client, &args)).await,
         Command::Verify(args) => Box::pin(verify::run(client, args)).await,
         Command::Ps(list) => show::operations(client, &list).await,
         Command::Cancel { id } => {

@@ -19,6 +19,18 @@ pub(crate) async fn perform(
     follow(client, attempt, started).await
 }
 
+/// Starts an operation once the running backups of its volumes have ended.
+pub(crate) async fn start_after_backups(
+    client: &Client,
+    attempt: &str,
+    request: &StartOperationRequest,
+) -> Result<OperationStatus> {
+    let note = |running: &OperationStatus| {
+        out::note(&format!("waiting for backup {:.12}, which is already running", running.id));
+    };
+    Box::pin(operation::start_after_backups(client, attempt, request, note)).await
+}
+
 /// Waits until an operation has succeeded.
 pub(crate) async fn follow(
     client: &Client,

@@ -2,6 +2,7 @@
 
 use cluster_state::{Action, Draft, Key, State};
 use types::cluster::RootCa;
+use types::operation::Phase;
 use types::{Availability, Cluster, ClusterId, Node, NodeId, NodeRole, Timestamp};
 use wire::swarm::v1::StatusResponse;
 
@@ -86,7 +87,11 @@ pub fn restored(
     let active = backup.operations().iter().filter(|operation| operation.is_active());
     let unfinished: Vec<_> = active.filter_map(|operation| operation.release()).collect();
     let dropped = backup.operations().iter().filter(|operation| {
-        operation.is_active() || operation.release().is_some_and(|id| unfinished.contains(&id))
+        // The record of a failure would outlast the later backup that is being restored.
+        let is_outdated = operation.volume.is_empty() && operation.phase == Phase::Failed;
+        is_outdated
+            || operation.is_active()
+            || operation.release().is_some_and(|id| unfinished.contains(&id))
     });
     for operation in dropped {
         crud::run(&mut draft, Action::Remove(Key::Operation(operation.id)))?;

@@ -56,9 +56,13 @@ pub fn stacks<'a>(state: &'a State, problem: &'a Problem) -> BTreeSet<&'a str> {
         services.map(|service| stack_of(&service.spec)).collect()
     };
     let mounting = |volume: &str| {
+        // No mount names the volume of an image, but its own name tells its service.
+        let owner = types::image_volume::parse(volume).map(|name| name.service);
         stacks_where(&|service| {
             let container = service.spec.task.container();
-            container.is_some_and(|spec| spec.mounts.iter().any(|mount| mount.source == volume))
+            owner == Some(service.spec.annotations.name.as_str())
+                || container
+                    .is_some_and(|spec| spec.mounts.iter().any(|mount| mount.source == volume))
         })
     };
 

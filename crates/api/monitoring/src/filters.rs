@@ -131,4 +131,15 @@ mod tests {
         assert!(read("pr-*").is_ok());
         assert!(read("shpo").unwrap_err().to_string().contains("no stack matches"));
     }
+
+    #[test]
+    fn the_volume_of_an_image_belongs_to_the_stack_of_its_service() {
+        let state = state_with_preview();
+        let volume = types::image_volume::name("pr-7_web", 1, "/data");
+        for (kind, name) in [("volume", volume.clone()), ("backup", format!("offsite/{volume}"))] {
+            let problem =
+                pb::Problem { object_kind: kind.into(), object_name: name, ..<_>::default() };
+            assert_eq!(Vec::from_iter(context::stacks(&state, &problem)), ["pr-7"]);
+        }
+    }
 }

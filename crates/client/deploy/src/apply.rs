@@ -13,6 +13,7 @@ use types::options::DependencyCondition;
 use wire::api;
 
 use crate::compat;
+use crate::earlier_backups;
 use crate::order::{self, Node};
 use crate::plan::{Action, Plan, exact_match, is_scheduled};
 use crate::preserve::refreshes_login;
@@ -37,6 +38,9 @@ impl Plan {
             None
         };
 
+        let new_data = Box::pin(self.find_new_data(client)).await;
+        let not_yet_owned = Box::pin(earlier_backups::warn(client, new_data)).await;
+
         Box::pin(self.create_resources(client)).await?;
         Box::pin(self.rename_for_old_leader(client, wait)).await?;
         let release = Box::pin(self.release(client, wait)).await?;
@@ -46,6 +50,7 @@ impl Plan {
             Box::pin(self.apply_in_waves(client, wait)).await?;
         }
         Box::pin(self.finish(client)).await;
+        Box::pin(earlier_backups::warn(client, not_yet_owned)).await;
 
         if shows_worst_case
             && let Some(worst) = worst_case::of(client, &self.stack.name).await

@@ -10,6 +10,7 @@ mod check;
 mod compat;
 mod conflicts;
 mod diff;
+mod earlier_backups;
 mod files;
 mod former_images;
 mod host_paths;

@@ -31,7 +31,7 @@ pub async fn of_copy(client: &Client, outer: &str, slot: u64) -> Vec<InnerVolume
     inside_copy(list_volumes(client).await.unwrap_or_default(), outer, slot)
 }
 
-async fn list_volumes(client: &Client) -> Result<Vec<LocalVolume>> {
+pub(crate) async fn list_volumes(client: &Client) -> Result<Vec<LocalVolume>> {
     let mut volumes = client.volumes();
     let collect = async {
         let mut stream = volumes.list(ListLocalVolumesRequest::default()).await?.into_inner();

@@ -10,6 +10,7 @@
 //! - [`node_engine`]: requests to the engine of a node.
 //! - [`operation`]: backups and restores. [`recovery`]: the volumes of a lost node.
 //! - [`inner_volumes`]: the image volumes inside a volume.
+//! - [`target_volumes`]: what a backup target holds. [`credentials_file`]: its keys.
 //! - [`replication`]: replicated volumes.
 //! - [`variables`]: the stored variables of projects.
 //! - [`worst_case`]: the worst effect of losing one node.
@@ -17,6 +18,7 @@
 pub mod check;
 pub mod client;
 mod compat;
+pub mod credentials_file;
 pub mod debug;
 pub mod endpoint;
 pub mod error;
@@ -43,6 +45,7 @@ pub mod secret_config;
 pub mod service;
 pub mod spread;
 pub mod ssh;
+pub mod target_volumes;
 mod unknown_tag;
 pub mod variables;
 pub mod wait;

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use types::generation::is_same_claim;
-use wire::swarm::v1::{BackupSnapshot, ListOperationsRequest, OperationPhase, OperationStatus};
+use wire::swarm::v1::start_operation_request::Kind;
+use wire::swarm::v1::{
+    BackupSnapshot, ListOperationsRequest, OperationPhase, OperationStatus, StartOperationRequest,
+};
 
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
@@ -31,6 +34,76 @@ pub async fn list(client: &Client, id: &str) -> Result<Vec<OperationStatus>> {
         Ok::<_, tonic::Status>(tonic::Response::new(all))
     };
     call("list operations", collect).await
+}
+
+/// Starts an operation. If the leader refuses it while a backup of one of its volumes runs, waits
+/// for that to end and asks again. `on_wait` sees each such backup.
+///
+/// The request does not share the result of that backup, whose data is older than the request.
+///
+/// # Errors
+/// Fails if the leader refuses the request for another reason.
+pub async fn start_after_backups(
+    client: &Client,
+    attempt: &str,
+    request: &StartOperationRequest,
+    mut on_wait: impl FnMut(&OperationStatus),
+) -> Result<OperationStatus> {
+    let mut has_retried = false;
+    loop {
+        let refusal = match call(attempt, client.backups().start(request.clone())).await {
+            Err(error @ CliError::Call { code: tonic::Code::FailedPrecondition, .. }) => error,
+            answer => return answer,
+        };
+
+        let mut backups = list(client, "").await.unwrap_or_default();
+        backups.retain(|operation| is_backup_for(operation, request));
+        let has_ended = |backup: &OperationStatus| {
+            matches!(backup.phase(), OperationPhase::Done | OperationPhase::Failed)
+        };
+
+        if let Some(running) = backups.iter().find(|backup| !has_ended(backup)) {
+            on_wait(running);
+            // Its failure is no reason to give up, but a lost leader is.
+            let ended = Box::pin(follow(client, attempt, running.clone(), |_| {})).await;
+            if let Err(error @ CliError::NotConverged(_)) = ended {
+                return Err(error);
+            }
+        } else if backups.is_empty() || has_retried {
+            return Err(refusal);
+        } else {
+            // The backup may have ended just after the refusal.
+            has_retried = true;
+        }
+    }
+}
+
+/// Whether an operation is a backup of a copy that a request names.
+fn is_backup_for(operation: &OperationStatus, request: &StartOperationRequest) -> bool {
+    let is_named =
+        operation.volume == request.volume || request.other_volumes.contains(&operation.volume);
+    let is_same_copy = request.slot == 0 || request.slot == operation.slot;
+    operation.kind == "backup" && is_named && is_same_copy
+}
+
+/// Lists the snapshots of a volume on a target, or of the cluster state for an empty name.
+///
+/// # Errors
+/// Fails if the repository does not exist or cannot be read.
+pub async fn list_snapshots(
+    client: &Client,
+    target: &str,
+    volume: &str,
+) -> Result<OperationStatus> {
+    let request = StartOperationRequest {
+        kind: Kind::List.into(),
+        volume: volume.to_owned(),
+        target: target.to_owned(),
+        ..<_>::default()
+    };
+    let attempt = format!("search target {target}");
+    let started = call(&attempt, client.backups().start(request)).await?;
+    Box::pin(follow(client, &attempt, started, |_| {})).await
 }
 
 /// Waits until an operation has succeeded. `observe` sees each status that is read.

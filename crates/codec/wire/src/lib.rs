@@ -9,6 +9,7 @@
 
 pub mod compat;
 pub mod convert;
+pub mod kit;
 pub mod labels;
 pub mod log;
 mod log_cursor;

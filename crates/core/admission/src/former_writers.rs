@@ -79,6 +79,8 @@ fn describe(state: &State, change: &ServiceChange<'_>, volume: &str) -> Option<F
         if let Some(bind) = mount.cloned().and_then(|mount| mount.original_bind()) {
             writer.source = source_of(old, &bind.source).unwrap_or_default();
             writer.host_path = bind.source;
+        } else if let Some(project_path) = project_path {
+            writer.host_path = absolute_source_of(old, project_path).unwrap_or_default();
         }
     } else if project_path.is_none() {
         return None;
@@ -91,9 +93,23 @@ fn describe(state: &State, change: &ServiceChange<'_>, volume: &str) -> Option<F
 
 /// Returns what the compose file had written for a host path, unless it was the path itself.
 fn source_of(spec: &ServiceSpec, host_path: &str) -> Option<String> {
-    let label = spec.annotations.labels.get(SOURCES_LABEL)?;
-    let paths: BTreeMap<String, String> = serde_json::from_str(label).ok()?;
-    paths.into_iter().find_map(|(source, path)| (path == host_path).then_some(source))
+    meanings(spec)?.into_iter().find_map(|(source, path)| (path == host_path).then_some(source))
+}
+
+/// Returns the absolute path by which the compose file has named a path of the project, if it has.
+/// The file may have named only something inside it.
+fn absolute_source_of(spec: &ServiceSpec, project_path: &str) -> Option<String> {
+    meanings(spec)?.into_iter().find_map(|(source, meaning)| {
+        let inside = meaning.strip_prefix(project_path)?;
+        let root = source.trim_end_matches('/').strip_suffix(inside)?;
+        let is_whole_name = inside.is_empty() || inside.starts_with('/');
+        (is_whole_name && root.starts_with('/')).then(|| root.to_owned())
+    })
+}
+
+/// Returns what each source of the compose file stands for.
+fn meanings(spec: &ServiceSpec) -> Option<BTreeMap<String, String>> {
+    serde_json::from_str(spec.annotations.labels.get(SOURCES_LABEL)?).ok()
 }
 
 /// Returns whether a removed service has written the data of a spec with a later version of its
@@ -111,4 +127,20 @@ pub fn is_only_difference(old: &Claim, new: &Claim) -> bool {
     let former_writers = new.former_writers.clone();
     old.former_writers != former_writers
         && *new == Claim { meta: new.meta, former_writers, ..old.clone() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_of_the_project_remembers_the_absolute_source_that_named_it() {
+        let mut spec = ServiceSpec::default();
+        let sources = r#"{"/srv/a/db/": "./db", "/srv/a/files/x": "./files/x", "~/b": "/root/b"}"#;
+        spec.annotations.labels.insert(SOURCES_LABEL.to_owned(), sources.to_owned());
+
+        assert_eq!(absolute_source_of(&spec, "./db").as_deref(), Some("/srv/a/db"));
+        assert_eq!(absolute_source_of(&spec, "./files").as_deref(), Some("/srv/a/files"));
+        assert_eq!(absolute_source_of(&spec, "./file"), None);
+    }
 }

@@ -166,6 +166,9 @@ fn fields_level(object: &Object) -> Option<u32> {
             Some(types::level::ADMISSION)
         }
         _ if has_reboots(object) => Some(types::level::REBOOTS),
+        Object::Operation(operation) if !operation.outcome.repositories.is_empty() => {
+            Some(types::level::REPOSITORY_LISTS)
+        }
         Object::Operation(operation) if operation.release().is_some() => {
             Some(types::level::LOCAL_SNAPSHOTS)
         }

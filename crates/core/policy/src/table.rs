@@ -223,8 +223,8 @@ pub const TABLE: &[Row] = rows! {
         OPERATORS Read: ListTargets;
         DEPLOYERS Leader: Start Cancel;
         OPERATORS Leader: AddTarget UpdateTarget RemoveTarget;
-        // Read-only, but not `Read`: it returns a password, so the audit log must record it.
-        OPERATORS Leader: GetRepository;
+        // Read-only, but not `Read`: they return passwords, so the audit log must record them.
+        OPERATORS Leader: GetRepository GetKit;
         // A node can see and advance only its own operations, and gets only their credentials.
         MEMBERS Leader: Watch Report;
         // The service itself admits only the two nodes of an active move.

@@ -8,6 +8,8 @@ use types::replication::Replication;
 use types::{Service, ServiceMode, ServiceSpec, Task, TaskId};
 use volume_claims::FIRST_COPY;
 
+use crate::image_volumes;
+
 /// Maximum number of replicas of one service whose volumes are considered.
 const SLOTS_MAX: u64 = 1_000;
 
@@ -49,15 +51,18 @@ pub(crate) fn collect(view: &State) -> Demands {
         let stack = service.spec.annotations.labels.get(STACK_LABEL);
 
         for task in placeholder_tasks(service) {
-            for used in volume_claims::uses(view, &task) {
-                if used.slot != Some(FIRST_COPY) {
-                    continue;
-                }
-                let Some(replication) = used.mount.replication() else {
+            let volumes = volume_claims::uses(view, &task);
+            for used in volumes.iter().filter(|used| used.slot == Some(FIRST_COPY)) {
+                let wanted = if used.is_image() {
+                    image_volumes::demand(view, service, &used.volume, &volumes)
+                } else {
+                    used.mount.replication()
+                };
+                let Some(replication) = wanted else {
                     continue;
                 };
 
-                let demand = demands.entry(used.volume).or_insert_with(|| Demand {
+                let demand = demands.entry(used.volume.clone()).or_insert_with(|| Demand {
                     replication,
                     is_needed,
                     companions: BTreeSet::new(),
@@ -77,8 +82,9 @@ pub(crate) fn collect(view: &State) -> Demands {
 fn placeholder_tasks(service: &Service) -> impl Iterator<Item = Task> {
     let has_templates =
         volume_claims::named_volumes(&service.spec).any(|mount| mount.source.contains("{{"));
+    let differs_by_slot = has_templates || types::image_volume::are_kept(&service.spec);
     let slots = match service.spec.mode {
-        ServiceMode::Replicated { replicas } if has_templates => replicas.clamp(1, SLOTS_MAX),
+        ServiceMode::Replicated { replicas } if differs_by_slot => replicas.clamp(1, SLOTS_MAX),
         _ => 1,
     };
 

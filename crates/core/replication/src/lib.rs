@@ -16,6 +16,7 @@ mod commit;
 mod copies;
 mod creation;
 mod demand;
+mod image_volumes;
 mod keeper;
 mod members;
 mod nodes;

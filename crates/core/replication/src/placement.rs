@@ -181,17 +181,22 @@ fn find_unreplicated_volume(
 /// replication, and the user may believe that the mount around it has its files.
 fn explain_unreplicated(view: &State, volume: &str) -> Refusal {
     let data = view.claim(volume, FIRST_COPY).and_then(|claim| ImageData::of(view, claim));
-    if let Some(ImageData { spec, path: Some(path), .. }) = data {
+    if let Some(ImageData { spec, path: Some(path), outer, .. }) = data {
         let service = &spec.annotations.name;
+        let hint = if outer.is_some_and(types::container::Mount::is_replicated) {
+            "deploy with --force-recreate, which replicates it with the volume around it".to_owned()
+        } else {
+            format!(
+                "mount a replicated volume at {path}, and copy the files into it; if you do not \
+                 need them, mount a tmpfs there"
+            )
+        };
         return Refusal::new(
             format!(
                 "{path} of service {service} is not replicated: it is in volume {volume:?}, which \
                  only the image declares"
             ),
-            format!(
-                "mount a replicated volume at {path}, and copy the files into it; if you do not \
-                 need them, mount a tmpfs there"
-            ),
+            hint,
         );
     }
 

@@ -226,12 +226,15 @@ pub const LONG_POLLS: u32 = 6;
 /// A node's report about reboots names a kernel that replicated volumes cannot use.
 pub const NEXT_KERNELS: u32 = 6;
 
-/// The record of a backup names the image volumes inside its volume.
+/// The record of a backup names the image volumes inside its volume, and replication includes them.
 pub const INNER_VOLUMES: u32 = 6;
 
 /// Claims and backups record the images that have written their data. A snapshot may be required,
 /// taken outside a release, and taken again. Nodes report the writes to superseded copies.
 pub const WRITERS: u32 = 6;
+
+/// A listing of the cluster state's backups names all repositories of its target.
+pub const REPOSITORY_LISTS: u32 = 6;
 
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = 6;

@@ -97,11 +97,13 @@ fn is_given_up(view: &State, node: NodeId) -> bool {
 
 /// Whether a task must not start without an image volume, because it is protected or because the
 /// task's peers would copy the empty one. A volume counts as holding files unless its node has
-/// reported that it has none. The member of a set waits even then.
+/// reported that it has none. A replicated volume, or that of a set, is awaited even then.
 pub fn is_awaited(view: &State, claim: &Claim) -> bool {
     let service = image_volume::parse(&claim.volume)
         .and_then(|name| view.services().by_name(name.service).next());
-    if service.is_some_and(|service| types::members::is_member(&service.spec)) {
+    if service.is_some_and(|service| types::members::is_member(&service.spec))
+        || view.replication_group_of(&claim.volume).is_some()
+    {
         return true;
     }
 

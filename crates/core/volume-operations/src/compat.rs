@@ -32,6 +32,9 @@ pub(crate) fn fit_to_level(view: &State, outcome: &mut OperationOutcome) {
             snapshot.images.clear();
         }
     }
+    if view.feature_level() < types::level::REPOSITORY_LISTS {
+        outcome.repositories.clear();
+    }
     if view.feature_level() < types::level::INNER_VOLUMES {
         for snapshot in &mut outcome.snapshots {
             snapshot.inner_volumes.clear();

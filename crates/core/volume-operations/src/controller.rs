@@ -19,6 +19,7 @@ use types::{Entropy, NodeId, Operation, Task, TaskState, Timestamp};
 use crate::history::History;
 use crate::progress::fail;
 use crate::schedule::has_settings;
+use crate::state_backups::awaits_absent_manager;
 use crate::{checks, compat, due, restore_group, snapshots};
 
 /// How long a node may take to accept an operation.
@@ -139,7 +140,7 @@ fn review_operations(view: &State, history: &History<'_>, now: Timestamp, plan: 
 
     for operation in view.operations().iter().filter(|operation| operation.as_snapshot().is_none())
     {
-        if displaced.contains(&operation.id) {
+        if displaced.contains(&operation.id) || awaits_absent_manager(view, operation) {
             // This leaves no failure behind, so the work starts again when it can.
             remove(operation, plan);
         } else if operation.is_active() {

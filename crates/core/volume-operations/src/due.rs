@@ -19,6 +19,7 @@ use crate::member_sets::{may_pause, member_using};
 use crate::moment::written_together;
 use crate::replicated::check_access;
 use crate::schedule::{Scheduled, Subject, choose_manager, jobs};
+use crate::state_backups::due_after_changes;
 
 /// A scheduled backup or check that failed is tried again after this time.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(15 * 60);
@@ -62,7 +63,8 @@ pub(crate) fn start_backups<'a>(
         }
 
         let latest = history.latest(&job.subject, &job.target);
-        let due = next_run(view, &schedule, latest).filter(|time| has_passed(*time, now, plan));
+        let due =
+            next_run(view, history, &schedule, latest).filter(|time| has_passed(*time, now, plan));
         let candidate = Candidate {
             is_busy: history.working_on(&job.subject).is_some(),
             subject: job.subject,
@@ -218,11 +220,20 @@ fn start(view: &State, members: &[&Candidate<'_>], entropy: &mut dyn Entropy, pl
 }
 
 /// Returns when the next backup is due. Several missed due times result in a single backup.
-fn next_run(view: &State, schedule: &Scheduled<'_>, latest: Latest<'_>) -> Option<Timestamp> {
+fn next_run(
+    view: &State,
+    history: &History<'_>,
+    schedule: &Scheduled<'_>,
+    latest: Latest<'_>,
+) -> Option<Timestamp> {
     let scheduled_after = |time| schedule.calendar.next_after(time);
     let earliest = |a: Option<Timestamp>, b: Option<Timestamp>| a.into_iter().chain(b).min();
 
     let due = match (latest.success, latest.failure) {
+        (Some(success), _) if schedule.claim.is_none() => {
+            let regular = earliest(scheduled_after(success.meta.created_at), damage_found(latest));
+            earliest(regular, due_after_changes(view, history, success))
+        }
         (Some(success), _) => {
             let outdated = earliest(damage_found(latest), undone_since(view, success));
             earliest(scheduled_after(success.meta.created_at), outdated)

@@ -39,6 +39,7 @@ mod restored_images;
 mod schedule;
 mod settings;
 pub mod snapshots;
+mod state_backups;
 #[cfg(test)]
 mod tests;
 

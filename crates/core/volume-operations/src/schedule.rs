@@ -192,7 +192,7 @@ pub(crate) fn jobs(view: &State) -> Vec<Job<'_>> {
     let cluster_jobs = view
         .targets()
         .iter()
-        .filter(|target| target.has_cluster_state && target.is_confirmed && !target.is_read_only)
+        .filter(|target| target.gets_cluster_state())
         .map(|target| cluster_state_job(target));
     cluster_jobs.chain(volume_jobs).collect()
 }

@@ -265,16 +265,18 @@ impl Lifecycle {
     ) -> Result<Created, ExecError> {
         // This comes first, so that a task that waits for another container creates no volume.
         Box::pin(writers::check(&self.engine, run, mounts)).await?;
-        let has_image_volumes = match self.add_image_volumes(run, mounts, &mut body).await? {
+        let image_volumes = match self.add_image_volumes(run, mounts, &mut body).await? {
             ImageVolumes::Unknown(why) => return Ok(Created::ImageMissing(why)),
-            known => matches!(known, ImageVolumes::Added),
+            known => known,
         };
+        let has_image_volumes = matches!(image_volumes, ImageVolumes::Added(_));
 
         let gate = Box::pin(Gate::of(&self.engine, mounts)).await?;
         gate.wait().await?;
         // Check before each attempt, because a volume can be removed during a pull.
         check_mounts(&self.engine, mounts).await?;
         Box::pin(check_image_volumes(&self.engine, &run.task)).await?;
+        Box::pin(self.await_replication(&image_volumes)).await?;
         host_path::prepare(&self.engine, mounts, self.files.offset()).await?;
 
         let _copies_held = self.copies.hold(mounts).await;

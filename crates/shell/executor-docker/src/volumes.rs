@@ -10,6 +10,7 @@ pub(crate) mod file;
 pub(crate) mod gate;
 pub(crate) mod host_path;
 pub(crate) mod image;
+pub(crate) mod joining;
 pub(crate) mod operations;
 pub(crate) mod seed;
 mod unpack;

@@ -10,6 +10,8 @@ use executor::Executor;
 use serde::{Deserialize, Serialize};
 use types::node::Availability;
 
+use crate::recovery::restore::KitOptions;
+
 /// How a node starts.
 #[derive(Debug, Clone)]
 pub enum Start {
@@ -35,6 +37,8 @@ pub enum Start {
         file: PathBuf,
         /// The operator's options.
         options: RestoreOptions,
+        /// Set if the file is a recovery kit, which leads to the backup.
+        kit: Option<Box<KitOptions>>,
     },
 }
 

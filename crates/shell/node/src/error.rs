@@ -68,6 +68,9 @@ pub enum NodeError {
         /// What is wrong with it.
         why: wire::state_backup::BackupError,
     },
+    /// A recovery kit leads to no backup that can be used. The text may end with a hint.
+    #[error("cannot restore: {0}")]
+    Kit(String),
     /// The backup's cluster is still running.
     #[error(
         "cannot restore: {0}; stop its managers first, or try the backup with --drill; if that \

@@ -55,7 +55,7 @@ pub use node::{Node, Ready, Status};
 pub use reader::{Commits, Feed, Reader};
 pub use reboot::RebootOptions;
 pub use recovery::locked::Locked;
-pub use recovery::restore::{Restored, StateBackup, describe_survivor};
+pub use recovery::restore::{KitOptions, Restored, StateBackup, describe_survivor};
 pub use saved_state::SavedState;
 pub use unlocker::{LOCKED, Unlocker};
 pub use volume_runner::GUARD_COMMAND;

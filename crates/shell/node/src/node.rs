@@ -151,8 +151,9 @@ async fn prepare_startup(
                 force_new_cluster.then_some(ForceOptions { managers, allow_second_cluster });
             resume(dir, config, addresses, saved, force).await
         }
-        Start::Restore { file, options } => {
-            let backup = StateBackup::read(file, config.unlock_key.as_ref())?;
+        Start::Restore { file, options, kit } => {
+            let backup =
+                StateBackup::open(file, kit.as_deref(), config.unlock_key.as_ref()).await?;
             restore(dir, config, addresses, saved, &backup, *options).await
         }
     }
@@ -455,8 +456,7 @@ impl Parts {
         let data_path_addr = supervisor.saved.data_path_addr.clone();
 
         let metrics = serve_metrics(metrics_listener, &supervisor, routed_tasks.traffic.clone());
-        let volume_runner =
-            VolumeRunner::start(&config, &supervisor.dir.worker(), &agent, connect, stop);
+        let volume_runner = VolumeRunner::start(&config, &supervisor.dir, &agent, connect, stop);
         let ingress = Box::pin(ingress::run(routed_tasks, listen, agent.channel()));
         let reboots = Box::pin(crate::reboot::run(config.reboot.clone(), agent.channel()));
         let usage = usage::run(config.clone(), agent.processes(), agent.channel());

@@ -26,6 +26,7 @@ use crate::queue::Resource;
 use crate::restic::{Damage, Directory, Files, Reading, Restic, Tags};
 use crate::retention::apply_retention;
 use crate::snapshot::Copier;
+use crate::stored_images;
 use crate::verify::{self, DAMAGE_HINT};
 
 /// The file that holds the output of a command.
@@ -68,6 +69,7 @@ pub(crate) async fn run(
         _ => None,
     };
     let (dir, moment) = capture(job, journal, source.as_deref(), method, seat).await?;
+    let missing_blobs = stored_images::add_to_state(job, &dir).await?;
 
     // Repair any damage first, so that the new snapshot does not build on it.
     let _upload = job.turn(Resource::Upload, id).await?;
@@ -80,10 +82,7 @@ pub(crate) async fn run(
         is_scheduled: retention.is_some(),
         is_dump: matches!(method, Method::Command { .. }),
     };
-    // The inodes and change times of a copy do not show whether the original has changed, and a
-    // damaged repository may lack the data of files that have not.
-    let can_skip = *method == Method::Live && matches!(checked, Ok(None));
-    let files = if can_skip { Files::Changed } else { Files::All };
+    let files = files_to_read(source.as_deref(), method, matches!(checked, Ok(None)));
     let (snapshot_id, bytes) = restic.backup(&dir, tags, moment.time, files).await?;
 
     let mut outcome = OperationOutcome {
@@ -114,6 +113,7 @@ pub(crate) async fn run(
     if source.is_some() && !tags.is_dump {
         note_covered_files(job, &mut outcome).await;
     }
+    stored_images::note_missing(job, missing_blobs, &mut outcome);
     record_integrity(&restic, checked, &mut outcome).await;
     if was_lost {
         outcome.integrity = Integrity::Damaged;
@@ -121,6 +121,17 @@ pub(crate) async fn run(
             format!("the repository was gone, with all earlier snapshots\n{DAMAGE_HINT}");
     }
     Ok(outcome)
+}
+
+/// Chooses the files that restic reads. The inodes and change times of a copy do not show whether
+/// the original has changed, and a damaged repository may lack the data of files that have not.
+fn files_to_read(source: Option<&Path>, method: &Method, is_intact: bool) -> Files {
+    match (source, method) {
+        _ if !is_intact => Files::All,
+        (None, _) => Files::New,
+        (Some(_), Method::Live) => Files::Changed,
+        (Some(_), _) => Files::All,
+    }
 }
 
 /// Names the files that a container has in an anonymous volume inside this one. The managers do not

@@ -8,7 +8,7 @@ use crate::job::Job;
 use crate::journal::Journal;
 use crate::restic::Directory;
 use crate::restore::Source;
-use crate::{backup, local_snapshot, moves, restore, verify};
+use crate::{backup, local_snapshot, moves, repositories, restore, verify};
 
 /// Runs a job, and reports its result unless it was canceled.
 pub(crate) async fn execute(job: Job) {
@@ -78,6 +78,10 @@ async fn run(job: &Job, journal: &mut Journal) -> Result<OperationOutcome> {
             let restic = job.restic(journal)?;
             let mut snapshots = restic.snapshots(&job.operation.volume).await?;
             outcome.snapshots = snapshots.split_off(snapshots.len().saturating_sub(SNAPSHOTS_MAX));
+            if job.operation.volume.is_empty() {
+                let search = Box::pin(repositories::add_to(&mut outcome, &job.order));
+                job.unless_canceled(search).await?;
+            }
         }
         OperationKind::Backup { method, retention } => {
             outcome = Box::pin(backup::run(job, journal, method, *retention)).await?;

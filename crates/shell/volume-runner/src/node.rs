@@ -29,6 +29,8 @@ pub(crate) struct Node {
     pub(crate) executor: Arc<dyn Executor>,
     pub(crate) docker_host: Option<String>,
     pub(crate) dir: PathBuf,
+    /// The blobs of the image store, if the node is a manager.
+    pub(crate) image_dir: PathBuf,
     /// The order of the backups.
     pub(crate) queue: Queue,
     pub(crate) snapshots: Store,

@@ -2,6 +2,7 @@
 
 mod check;
 mod diagnostics;
+mod epochs;
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -26,6 +27,7 @@ use wire::swarm::v1::{self, OperationOrder};
 
 pub(crate) use self::check::{Damage, Reading};
 use self::diagnostics::Diagnostics;
+use self::epochs::TAG_EPOCH;
 use crate::disk::DATA;
 use crate::error::{Context, Error, Result};
 
@@ -93,6 +95,8 @@ pub(crate) enum Files {
     All,
     /// Those whose metadata differs from that in the previous snapshot.
     Changed,
+    /// Those whose name, size or modification time is new. That suits links to immutable files.
+    New,
 }
 
 /// How long restic may keep trying.
@@ -180,6 +184,9 @@ impl Restic<'_> {
         files: Files,
     ) -> Result<(String, u64)> {
         let mut names = vec![self.origin()];
+        if self.order.epoch > 0 {
+            names.push(format!("{TAG_EPOCH}{}", self.order.epoch));
+        }
         if tags.is_scheduled {
             names.push(TAG_SCHEDULED.to_owned());
         }
@@ -198,8 +205,11 @@ impl Restic<'_> {
 
         let command = || {
             let mut command = self.command(&["backup", "--json", &tags, &host, &time]);
-            // The targets of a host path change, and must not select the previous snapshot.
-            command.args(dir.join(DATA).is_symlink().then_some("--group-by=host"));
+            // Targets that change, as those of a host path do, must not select the previous
+            // snapshot.
+            let has_new_targets = files == Files::New || dir.join(DATA).is_symlink();
+            command.args(has_new_targets.then_some("--group-by=host"));
+            command.args((files == Files::New).then_some("--ignore-inode"));
             command.args(&targets);
             command.args((files == Files::All).then_some("--force")).current_dir(dir);
             command
@@ -232,10 +242,20 @@ impl Restic<'_> {
     /// Deletes the scheduled snapshots that the retention policy no longer keeps. Only snapshots
     /// with this volume's origin tag are considered: snapshots of an earlier volume with the same
     /// name may be the only copy of that volume's data.
-    pub(crate) async fn apply(&self, retention: Retention) -> Result<()> {
-        let tags = format!("--tag={TAG_SCHEDULED},{}", self.origin());
+    ///
+    /// They form one group, whatever else their tags record. Only dumps and copies of the files
+    /// never replace each other, and `is_dump` says which kind the volume gets now.
+    pub(crate) async fn apply(&self, retention: Retention, is_dump: bool) -> Result<()> {
+        let own = format!("--tag={TAG_SCHEDULED},{}", self.origin());
+        let selection = if is_dump {
+            vec![format!("{own},{TAG_DUMP}")]
+        } else {
+            vec![own, format!("--keep-tag={TAG_DUMP}")]
+        };
+
         let command = || {
-            let mut command = self.command(&["forget", "--prune", "--group-by=tags", &tags]);
+            let mut command = self.command(&["forget", "--prune", "--group-by="]);
+            command.args(&selection);
             command.args(retention.rules().map(|(period, n)| format!("--keep-{period}={n}")));
             command
         };
@@ -245,7 +265,18 @@ impl Restic<'_> {
     /// Restores a snapshot into an empty directory, and verifies the files. The repository is not
     /// locked, so a restore works with read-only credentials, and despite a lost node's lock.
     pub(crate) async fn restore(&self, snapshot: &str, into: &Path) -> Result<()> {
+        self.restore_part(snapshot, None, into).await
+    }
+
+    /// Like [`Self::restore`], but only for one entry of the snapshot's data, if that is given.
+    pub(crate) async fn restore_part(
+        &self,
+        snapshot: &str,
+        entry: Option<&str>,
+        into: &Path,
+    ) -> Result<()> {
         let mut command = self.command(&["restore", "--no-lock", "--verify", "--sparse"]);
+        command.args(entry.map(|entry| format!("--include=/{DATA}/{entry}")));
         command.arg("--target").arg(into).args(["--", snapshot]);
         let exit = self.run_with(command, Patience::Unlimited, vec![into.to_owned()]).await?;
         exit.into_output().map(drop).cannot("download")

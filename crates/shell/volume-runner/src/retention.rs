@@ -1,12 +1,14 @@
 //! Deletes old snapshots, and keeps empty ones from displacing those with data.
 
-use types::backup::{Retention, Snapshot};
+use types::backup::{Method, Retention, Snapshot};
+use types::operation::OperationKind;
 
 use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::restic::Restic;
 
-/// Applies the retention after a backup of this size, unless the volume has become empty.
+/// Applies the retention after a backup of this size, unless the volume has become empty, or
+/// another cluster would lose snapshots.
 pub(crate) async fn apply_retention(
     job: &Job,
     restic: &Restic<'_>,
@@ -17,7 +19,11 @@ pub(crate) async fn apply_retention(
         let all = restic.snapshots(&job.operation.volume).await?;
         check_not_emptied(&all, &job.order.origin)?;
     }
-    restic.apply(retention).await
+    restic.check_sole_writer().await?;
+
+    let is_dump =
+        matches!(job.operation.work, OperationKind::Backup { method: Method::Command { .. }, .. });
+    restic.apply(retention, is_dump).await
 }
 
 /// Fails if the retention could delete a snapshot with data in favor of empty ones.

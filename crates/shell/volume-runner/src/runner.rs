@@ -44,6 +44,8 @@ pub struct Config {
     pub docker_host: Option<String>,
     /// The directory of the journals, created on first use.
     pub dir: PathBuf,
+    /// The directory in which a manager keeps the blobs of stored images.
+    pub image_dir: PathBuf,
     /// The connection of the agent's session, while it has one.
     pub session: watch::Receiver<Option<Channel>>,
     /// Opens the connections that carry the data of moves.
@@ -76,6 +78,7 @@ pub async fn run(config: Config, stop: CancellationToken) {
             docker_host: config.docker_host,
             snapshots: Store::new(&config.dir),
             dir: config.dir,
+            image_dir: config.image_dir,
             queue: Queue::new(),
             dial: config.dial,
             session: config.session,

@@ -79,12 +79,11 @@ fn cancel_a_hanging_backup(cluster: &mut Cluster) -> Result<()> {
     install(cluster, "exec /bin/sleep 300")?;
     let often = ["backup", "target", "update", "disk", "--cron=*/5 * * * * *"];
     cluster.ctl_ok(0, &[&often[..], &["--keep=last=1"]].concat())?;
-    cluster.wait("a backup to hang", SLOW, |cluster| {
-        Ok(ctl(cluster, "backup ps")?.ok()?.contains("running").then_some(()))
+    let id = cluster.wait("a backup to hang", SLOW, |cluster| {
+        let listed = ctl(cluster, "backup ps --format {{.State}}/{{.ID}}")?.ok()?;
+        Ok(listed.lines().find_map(|line| line.strip_prefix("running/")).map(str::to_owned))
     })?;
-    let output = ctl(cluster, "cluster backup --target disk")?.refused(1)?;
-    let cancel = advice("wait for it, or run `swarmctl backup cancel {}`").printed_in(&output)?;
-    cancel.run(cluster, 0)?;
+    advice("wait for it, or run `swarmctl backup cancel {}`").with(&[&id]).run(cluster, 0)?;
     assert_has(ctl(cluster, "cluster status")?.err, "the cluster state failed: it was canceled");
     let output = ctl(cluster, "alert ls --format json")?.ok()?;
     let status = advice("`swarmctl cluster status` shows the cause").printed_in(&output)?;

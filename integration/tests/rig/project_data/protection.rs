@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::Result;
 use integration::{Output, program_or_skip};
 
-use super::{SLOW, Shop, has};
+use super::{Shop, has};
 use crate::backups::import_postgres;
 use crate::support::{IMAGE, cluster};
 
@@ -36,12 +36,9 @@ fn run(shop: &Shop, script: &str) -> Result<()> {
     shop.sees("shop_db", script, "")
 }
 
-/// Backs up the mount, as soon as the scheduled backup that its image volume has caused is over.
+/// Backs up the mount. The command waits for a scheduled backup that its image volume has caused.
 fn back_up(shop: &Shop) -> Result<Output> {
-    shop.cluster.wait("the scheduled backup to end", SLOW, |_| {
-        let output = shop.ctl("volume backup shop_data")?;
-        Ok((!output.err.contains("is already active")).then_some(output))
-    })
+    shop.ctl("volume backup shop_data")
 }
 
 #[test]

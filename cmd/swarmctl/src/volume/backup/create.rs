@@ -9,13 +9,13 @@ use wire::swarm::v1::start_operation_request::Kind;
 use wire::swarm::v1::{OperationStatus, StartOperationRequest};
 
 use super::RepositoryArgs;
-use crate::client::{Client, call};
+use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::out;
 use crate::out::inspect::combine_errors;
 use crate::parse::scalar;
 use crate::volume::names;
-use crate::volume::operation::{follow, list_operations, perform};
+use crate::volume::operation::{follow, list_operations, start_after_backups};
 
 /// Flags of `volume backup`.
 #[derive(Debug, Args)]
@@ -56,7 +56,7 @@ pub(crate) async fn run(client: &Client, mut args: BackupArgs) -> Result<()> {
         ..args.repository.request(Kind::Backup, first)
     };
     let attempt = format!("back up volume {}", args.volumes.join(", "));
-    let started = call(&attempt, client.backups().start(request)).await?;
+    let started = start_after_backups(client, &attempt, &request).await?;
     if started.other_ids.len() != others.len() {
         return Err(CliError::Failed(format!(
             "cannot {attempt}: the leader has started only the backup of {first}\nhint: upgrade \
@@ -114,7 +114,9 @@ async fn add_inner_volumes(client: &Client, args: &mut BackupArgs) {
 pub(crate) async fn backup_cluster(client: &Client, target: String) -> Result<()> {
     let (target, slot) = (Some(target), None);
     let request = RepositoryArgs { target, slot }.request(Kind::Backup, "");
-    print_snapshot(perform(client, "back up the cluster state", request).await?)
+    let attempt = "back up the cluster state";
+    let started = start_after_backups(client, attempt, &request).await?;
+    print_snapshot(follow(client, attempt, started).await?)
 }
 
 fn print_snapshot(done: OperationStatus) -> Result<()> {

@@ -4,10 +4,11 @@ use std::path::{Path, PathBuf};
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
+use manager_client::credentials_file;
 use serde_json::json;
 use types::level::BACKUP_CHECKS;
 use wire::swarm::v1::start_operation_request::Kind;
-use wire::swarm::v1::{self as pb, TargetChanges, TargetCredential};
+use wire::swarm::v1::{self as pb, TargetChanges};
 
 use super::RepositoryArgs;
 use crate::client::{Client, call};
@@ -108,7 +109,7 @@ impl SettingsArgs {
         let read = |path: PathBuf| {
             let unreadable =
                 |why| CliError::Failed(format!("cannot read {}: {why}", path.display()));
-            credentials(&text_of(&path)?).map_err(unreadable)
+            credentials_file::parse(&text_of(&path)?).map_err(unreadable)
         };
         let credentials = self.credentials_file.map(read).transpose()?;
         Ok(TargetChanges {
@@ -133,54 +134,6 @@ fn text_of(path: &Path) -> Result<String> {
     }
 }
 
-/// Reads an environment file, or an AWS credentials file with one profile. Errors quote no line,
-/// because it may hold a secret.
-fn credentials(text: &str) -> Result<Vec<TargetCredential>, String> {
-    let mut parsed: Vec<TargetCredential> = Vec::new();
-    for (line, number) in text.lines().map(str::trim).zip(1..) {
-        if line.is_empty() || line.starts_with(['#', ';', '[']) {
-            continue;
-        }
-
-        let pair = line.strip_prefix("export ").unwrap_or(line).split_once('=');
-        let (name, value) = pair.ok_or_else(|| format!("line {number} is not NAME=VALUE"))?;
-        let name = match name.trim().to_ascii_uppercase() {
-            name if name == "REGION" || name == "AWS_REGION" => "AWS_DEFAULT_REGION".to_owned(),
-            name => name,
-        };
-        if parsed.iter().any(|known| known.name == name) {
-            return Err(format!("line {number} sets a variable for the second time"));
-        }
-
-        parsed.push(TargetCredential { name, value: bare_value(value).to_owned().into() });
-    }
-
-    if parsed.is_empty() { Err("it sets no variable".to_owned()) } else { Ok(parsed) }
-}
-
-/// Removes the quotes around a value, and the comment after it. As in a shell, a comment begins
-/// with a `#` that follows a space outside quotes.
-fn bare_value(written: &str) -> &str {
-    let value = written.trim();
-    let is_comment = |rest: &str| rest.trim_start().starts_with('#') && !rest.starts_with('#');
-
-    for quote in ['"', '\''] {
-        let Some(quoted) = value.strip_prefix(quote) else { continue };
-        for (end, _) in quoted.match_indices(quote) {
-            let rest = &quoted[end + 1..];
-            if rest.is_empty() || is_comment(rest) {
-                return &quoted[..end];
-            }
-        }
-    }
-
-    if value.starts_with("# ") {
-        return "";
-    }
-    let comment = value.char_indices().find(|(index, _)| is_comment(&value[*index..]));
-    comment.map_or(value, |(index, _)| &value[..index])
-}
-
 pub(super) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Add { password_file, settings, name, location } => {
@@ -201,6 +154,7 @@ pub(super) async fn run(client: &Client, command: Command) -> Result<()> {
             update(client, &name, changes, false).await?;
             if has_credentials {
                 check(client, &name, "use the new credentials").await?;
+                super::kit::remind();
             }
             out::print(&name)
         }
@@ -247,7 +201,11 @@ async fn add(client: &Client, request: pb::AddTargetRequest) -> Result<()> {
     let unshown = |error| CliError::Failed(format!("cannot {attempt}: {error}"));
     out::print(&result).map_err(unshown)?;
 
-    update(client, &name, TargetChanges::default(), true).await
+    update(client, &name, TargetChanges::default(), true).await?;
+    if !is_read_only {
+        super::kit::remind();
+    }
+    Ok(())
 }
 
 /// Tests a target. Returns a message if its location already holds backups.
@@ -308,48 +266,4 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
         ("Status", "STATUS"),
     ];
     table(columns, response.targets.into_iter().map(row), args)
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
-
-    use super::*;
-
-    #[test]
-    fn an_unreadable_file_of_credentials_is_refused_without_showing_it() {
-        for (text, why) in [
-            ("s3cret", "line 1 is not NAME=VALUE"),
-            ("[a]\nk = s3cret\n[b]\nk = s3cret", "line 4 sets a variable for the second time"),
-            ("# s3cret", "it sets no variable"),
-        ] {
-            assert_eq!(credentials(text).unwrap_err(), why);
-        }
-    }
-
-    #[test]
-    fn a_hash_inside_a_value_is_no_comment() {
-        assert_eq!(bare_value(" 'a # b'  # it's new"), "a # b");
-        assert_eq!(bare_value("a#b # c"), "a#b");
-        assert_eq!(bare_value(" # none yet"), "");
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(31), ..<_>::default() })]
-
-        #[test]
-        fn parses_credentials_in_all_file_formats(
-            head in "(\\[default\\]\r?\n|# a=b\n|\n)? {0,2}(export )?",
-            name in "AWS_ACCESS_KEY_ID|aws_access_key_id",
-            equals in " ?= ?",
-            quote in "[\"']?",
-            value in "[A-Za-z0-9/+=#]{2,40}",
-            end in "([ \t]+# ?[a-z'\"= ]{0,9})? ?(\r?\n)?",
-        ) {
-            let text = format!("{head}{name}{equals}{quote}{value}{quote}{end}");
-            let (name, value) = ("AWS_ACCESS_KEY_ID".to_owned(), value.into());
-            prop_assert_eq!(credentials(&text), Ok(vec![TargetCredential { name, value }]));
-        }
-    }
 }

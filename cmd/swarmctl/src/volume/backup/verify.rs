@@ -6,10 +6,10 @@ use wire::swarm::v1::StartOperationRequest;
 use wire::swarm::v1::start_operation_request::Kind;
 
 use super::RepositoryArgs;
-use crate::client::{Client, call};
+use crate::client::Client;
 use crate::error::Result;
 use crate::volume::names;
-use crate::volume::operation::perform;
+use crate::volume::operation::{follow, start_after_backups};
 use crate::{listing, out, resolve};
 
 /// Flags of `backup verify`.
@@ -52,10 +52,12 @@ pub(super) async fn run(client: &Client, mut args: VerifyArgs) -> Result<()> {
         name => format!("volume {name}"),
     };
     let attempt = format!("verify the backup of {what}");
+    let started = start_after_backups(client, &attempt, &request).await?;
     if args.detach {
-        return out::print(&call(&attempt, client.backups().start(request)).await?.id);
+        return out::print(&started.id);
     }
-    let done = perform(client, &attempt, request).await?;
+
+    let done = follow(client, &attempt, started).await?;
     let mut snapshots = done.outcome.unwrap_or_default().snapshots;
     let snapshot = snapshots.pop().unwrap_or_default();
     let (time, size) = (listing::time(snapshot.time_ns), out::human::bytes(snapshot.bytes));

@@ -7,7 +7,7 @@
 //! A *group* is a set of volumes that must be on the same node, and a *claim* binds one copy of a
 //! volume to its node.
 
-use cluster_state::{Action, Draft, Kind, State, Step};
+use cluster_state::{Action, Draft, Key, Kind, State, Step};
 use types::claim::INVENTORY_NAMES_MAX;
 use types::level::BACKUPS;
 use types::{Claim, Entropy, Node, NodeId, NodeState, OperationId, Timestamp};
@@ -39,16 +39,52 @@ pub fn plan(state: &State, request: &pb::RecoveryRequest) -> Result<pb::Recovery
         )));
     }
 
+    let mut draft = Draft::new(state, state.time());
+    if request.includes_lost_pairs {
+        forget_lost_pairs(&mut draft, recovery.node, |_| true)?;
+    }
+    let state = draft.state();
+
     let groups = recovery.plan(state, lost_copies(state, recovery.node, request));
     let node = state.nodes().get(recovery.node);
     let targets = state.targets().iter().filter(|target| target.is_confirmed);
     Ok(pb::RecoveryPlan {
         hostname: state.node_name(recovery.node),
         is_awaited: !state.is_node_lost(recovery.node),
+        predates_restore: predates_restore(state, recovery.node),
         groups: groups.iter().map(|group| describe_group(state, &recovery, group)).collect(),
         targets: targets.map(|target| target.name().to_owned()).collect(),
         next_step: node.map_or_else(String::new, |node| hint::remove_node(state, node.id)),
     })
+}
+
+/// Whether the cluster state was recovered, and a node has not reported its volumes since.
+fn predates_restore(state: &State, node: NodeId) -> bool {
+    let inventory = state.inventories().get(node);
+    state.recoveries() > 0
+        && inventory.is_none_or(|inventory| inventory.generations.epoch != state.epoch())
+}
+
+/// Removes the replication groups of a primary that hold a wanted volume, if neither of their nodes
+/// has returned since a restore. The claims stay, so no task starts before its backup is restored.
+/// A node that does return keeps its copy, because nodes never delete that of an unknown group.
+fn forget_lost_pairs(
+    draft: &mut Draft,
+    primary: NodeId,
+    is_wanted: impl Fn(&String) -> bool,
+) -> Result<()> {
+    let state = draft.state().clone();
+    let is_gone = |node: NodeId| is_silent(&state, node) && predates_restore(&state, node);
+
+    for group in state.replication_groups().iter() {
+        let spec = &group.spec;
+        let is_lost =
+            spec.primary == primary && is_gone(primary) && spec.standby.is_none_or(is_gone);
+        if is_lost && spec.volumes.keys().any(&is_wanted) {
+            crud::run(draft, Action::Remove(Key::ReplicationGroup(group.id)))?;
+        }
+    }
+    Ok(())
 }
 
 /// Marks a node as down that the leader is still waiting for, so that nothing waits for its tasks.
@@ -70,8 +106,12 @@ pub fn advance(
     request: &pb::RecoveryRequest,
     entropy: &mut dyn Entropy,
 ) -> Result<pb::RecoveryProgress> {
+    let recovery = validate(draft.state(), request)?;
+    if request.includes_lost_pairs {
+        forget_lost_pairs(draft, recovery.node, |volume| request.volumes.contains(volume))?;
+    }
+
     let state = draft.state().clone();
-    let recovery = validate(&state, request)?;
     let (requested, others): (Vec<_>, Vec<_>) = lost_copies(&state, recovery.node, request)
         .into_iter()
         .partition(|copy| request.volumes.contains(&copy.volume));

@@ -11,7 +11,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_state::{Draft, Kind, State, Step};
-use types::backup::{Method, PAUSE_MAX, SNAPSHOTS_MAX};
+use types::backup::{
+    CLUSTER_REPOSITORY, Method, PAUSE_MAX, REPOSITORIES_MAX, SNAPSHOTS_MAX, volume_of_repository,
+};
 use types::claim::{PIN_LABEL, is_volume_name};
 use types::level::{BACKUP_CHECKS, BACKUPS};
 use types::operation::{OperationKind, OperationOutcome};
@@ -24,7 +26,7 @@ use wire::swarm::v1 as pb;
 use wire::swarm::v1::start_operation_request::Kind as WireKind;
 
 pub use self::order::{arriving, orders};
-pub use self::target::{add_target, list_targets, remove_target, repository, update_target};
+pub use self::target::{add_target, kit, list_targets, remove_target, repository, update_target};
 use super::CheckMode;
 use crate::crud;
 use crate::error::ControlError;
@@ -303,6 +305,7 @@ pub fn report(
         for snapshot in &mut outcome.snapshots {
             snapshot.inner_volumes.clear();
         }
+        outcome.repositories.clear();
     }
 
     let actions =
@@ -332,6 +335,11 @@ fn truncate(text: &mut String, chars_max: usize) {
 fn truncate_outcome(mut outcome: OperationOutcome) -> OperationOutcome {
     truncate(&mut outcome.message, TEXT_MAX);
     truncate(&mut outcome.previous, TEXT_MAX);
+
+    outcome
+        .repositories
+        .retain(|path| path == CLUSTER_REPOSITORY || volume_of_repository(path).is_some());
+    outcome.repositories.truncate(REPOSITORIES_MAX);
 
     let excess = outcome.snapshots.len().saturating_sub(SNAPSHOTS_MAX);
     outcome.snapshots.drain(..excess);

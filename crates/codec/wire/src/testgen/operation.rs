@@ -59,6 +59,7 @@ impl Gen {
                 message: self.text(),
                 snapshots: self.list(snapshot),
                 previous: self.text(),
+                repositories: self.list(Self::text),
                 paused_millis: self.number(),
                 copied_bytes: self.number(),
                 total_bytes: self.number(),

@@ -64,6 +64,12 @@ pub const SNAPSHOTS_MAX: usize = 1_000;
 /// The repository of the cluster state, relative to the location of a target.
 pub const CLUSTER_REPOSITORY: &str = "cluster";
 
+/// The directory of the volumes' repositories, relative to the location of a target.
+pub const VOLUMES_DIRECTORY: &str = "volumes";
+
+/// Maximum number of repositories that a listing names.
+pub const REPOSITORIES_MAX: usize = 1_000;
+
 /// A place that holds backups: one restic repository for each volume, and one for the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
@@ -101,6 +107,11 @@ impl Target {
     /// Its name.
     pub fn name(&self) -> &str {
         &self.annotations.name
+    }
+
+    /// Whether the cluster state is backed up to it without a request.
+    pub fn gets_cluster_state(&self) -> bool {
+        self.has_cluster_state && self.is_confirmed && !self.is_read_only
     }
 
     /// The schedule of repository checks, unless they are turned off.
@@ -215,9 +226,21 @@ impl FromStr for Retention {
 pub fn repository(volume: &str, slot: u64) -> String {
     match (volume, slot) {
         ("", _) => CLUSTER_REPOSITORY.to_owned(),
-        (_, 1) => format!("volumes/{volume}"),
-        _ => format!("volumes/{volume}@{slot}"),
+        (_, 1) => format!("{VOLUMES_DIRECTORY}/{volume}"),
+        _ => format!("{VOLUMES_DIRECTORY}/{volume}@{slot}"),
     }
+}
+
+/// Returns the volume and the slot whose [`repository`] has this path, if it is that of a volume.
+pub fn volume_of_repository(path: &str) -> Option<(&str, u64)> {
+    let name = path.strip_prefix(VOLUMES_DIRECTORY)?.strip_prefix('/')?;
+    let (volume, slot) = match name.split_once('@') {
+        Some((volume, slot)) => (volume, slot.parse().ok()?),
+        None => (name, 1),
+    };
+
+    let is_valid = crate::claim::is_volume_name(volume) && slot > 0;
+    (is_valid && repository(volume, slot) == path).then_some((volume, slot))
 }
 
 #[cfg(test)]
@@ -240,6 +263,15 @@ mod tests {
             ("daily=7 daily=0", "twice"),
         ] {
             assert!(read(bad).unwrap_err().contains(why), "{bad}");
+        }
+    }
+
+    #[test]
+    fn only_the_path_of_a_volumes_repository_is_read_back() {
+        assert_eq!(volume_of_repository(&repository("a.b", 1)), Some(("a.b", 1)));
+        assert_eq!(volume_of_repository(&repository("a", 12)), Some(("a", 12)));
+        for other in ["cluster", "volumes/", "volumes/a b", "volumes/a@1", "volumes/a@0"] {
+            assert_eq!(volume_of_repository(other), None, "{other}");
         }
     }
 

@@ -134,7 +134,8 @@ pub struct FormerWriter {
     pub image: String,
     /// The relative path that the compose file had for it, such as `./db` or `~/db`, if any.
     pub source: String,
-    /// The path of the node that the service had bound, if any.
+    /// The path of the node that the service had bound, if any. For a path in the project, the
+    /// absolute path by which the compose file had named it.
     pub host_path: String,
 }
 

@@ -151,12 +151,21 @@ pub struct OperationOutcome {
     pub total_bytes: u64,
     /// The state of the repository. The message describes any damage.
     pub integrity: Integrity,
+    /// The [repositories](crate::backup::repository) that a listing of the cluster state has found
+    /// on its target, including its own. Empty if they are unknown.
+    pub repositories: Vec<String>,
 }
 
 impl Operation {
     /// Whether it has neither succeeded nor failed.
     pub fn is_active(&self) -> bool {
         self.phase < Phase::Done
+    }
+
+    /// Whether it is a backup of the cluster state that no user has asked for.
+    pub fn is_scheduled_state_backup(&self) -> bool {
+        self.volume.is_empty()
+            && matches!(self.work, OperationKind::Backup { retention: Some(_), .. })
     }
 
     /// Whether no task may be given the volume now.

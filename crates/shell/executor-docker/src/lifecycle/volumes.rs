@@ -7,12 +7,14 @@ use types::image_volume;
 
 use super::Lifecycle;
 use crate::engine::{is_not_found, root_cause};
-use crate::volumes::{dropped, file, image};
+use crate::volumes::gate::Gate;
+use crate::volumes::{dropped, file, image, joining};
 
 /// The result of adding the volumes of a task's image.
 pub(super) enum ImageVolumes {
     None,
-    Added,
+    /// It holds those that lie inside a replicated mount.
+    Added(Vec<EngineMount>),
     /// The image is not on the node, in the engine's words.
     Unknown(String),
 }
@@ -43,8 +45,20 @@ impl Lifecycle {
         if named.is_empty() {
             return Ok(ImageVolumes::None);
         }
+        let replicable = joining::inside_replicated(&named, mounts);
         add(body, named);
-        Ok(ImageVolumes::Added)
+        Ok(ImageVolumes::Added(replicable))
+    }
+
+    /// Waits until the image volumes inside replicated mounts are ready for the container.
+    pub(super) async fn await_replication(&self, volumes: &ImageVolumes) -> Result<(), ExecError> {
+        let ImageVolumes::Added(replicable) = volumes else {
+            return Ok(());
+        };
+        joining::offer(&self.engine, replicable).await?;
+
+        let mounts: Vec<_> = replicable.iter().map(joining::as_mount).collect();
+        Gate::of(&self.engine, &mounts).await?.wait().await
     }
 
     /// Gives new volumes their initial content, and mounts the single files among them that the

@@ -124,6 +124,11 @@ impl rpc::v1::backups_server::Backups for BackupsApi {
         Ok(Response::new(found))
     }
 
+    async fn get_kit(&self, _: Request<pb::GetKitRequest>) -> Reply<pb::GetKitResponse> {
+        let state = self.control.read().await?;
+        Ok(Response::new(backup::kit(&state).or_status()?))
+    }
+
     async fn start(
         &self,
         request: Request<pb::StartOperationRequest>,

@@ -6,6 +6,7 @@
 
 mod directory;
 mod identity;
+mod kit;
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -25,6 +26,8 @@ use types::{Availability, NodeId, NodeRole};
 use wire::state_backup::Header;
 
 use self::directory::Previous;
+pub use self::kit::KitOptions;
+use self::kit::Source;
 use crate::config::{NodeConfig, RestoreOptions};
 use crate::error::NodeError;
 use crate::identity::{bootstrap, clock_skew, files, key_files};
@@ -42,12 +45,16 @@ pub struct Restored {
     pub kept_node: Option<NodeId>,
     /// Where the previous content of the state directory is now.
     pub replaced: Option<PathBuf>,
+    /// Where a kit has found the backup, followed by any warnings. Empty without a kit.
+    pub kit_notes: Vec<String>,
 }
 
 /// A verified backup of the cluster state.
 pub struct StateBackup {
     header: Header,
     state: State,
+    /// The snapshot that it was fetched from, if a kit has led to it.
+    source: Option<Source>,
 }
 
 /// The node that a restore makes the cluster's only manager.
@@ -78,17 +85,29 @@ impl FirstManager {
 }
 
 impl StateBackup {
-    /// Reads and verifies a backup file.
+    /// Reads and verifies a backup file, or else the backup that a kit leads to.
     ///
     /// # Errors
-    /// If the file is damaged, has an unsupported version, or cannot be decrypted with `key`.
-    pub fn read(path: &Path, key: Option<&Key>) -> Result<Self, NodeError> {
+    /// If the backup cannot be fetched, is damaged, has an unsupported version, or cannot be
+    /// decrypted with `key`.
+    pub async fn open(
+        path: &Path,
+        kit: Option<&KitOptions>,
+        key: Option<&Key>,
+    ) -> Result<Self, NodeError> {
+        match kit {
+            Some(options) => Box::pin(kit::fetch(options, key)).await.map_err(NodeError::Kit),
+            None => Self::read(path, key),
+        }
+    }
+
+    fn read(path: &Path, key: Option<&Key>) -> Result<Self, NodeError> {
         let read = File::open(path)
             .map_err(Into::into)
             .and_then(|file| wire::state_backup::read(file, key));
         let file = path.display().to_string();
         let (header, state) = read.map_err(|why| NodeError::Backup { file, why })?;
-        Ok(Self { header, state })
+        Ok(Self { header, state, source: None })
     }
 
     /// Returns a human-readable summary.
@@ -97,7 +116,13 @@ impl StateBackup {
         let taken_at = clock_skew::format_time(*taken_at);
         let managers = managers.join(", ");
         let state = describe(&self.state);
-        format!("Taken:     {taken_at} by version {version}\n{state}\nManagers:  {managers}")
+        let summary =
+            format!("Taken:     {taken_at} by version {version}\n{state}\nManagers:  {managers}");
+        [vec![summary], self.kit_notes()].concat().join("\n")
+    }
+
+    fn kit_notes(&self) -> Vec<String> {
+        self.source.as_ref().map(|source| source.notes.clone()).unwrap_or_default()
     }
 
     /// Restores the backup into `dir`, with this node as the only manager. A failed check changes
@@ -127,6 +152,12 @@ impl StateBackup {
         )
         .map_err(|error| NodeError::Identity(error.to_string()))?;
 
+        // Fetch the images first. The restored cluster backs itself up at once, and that snapshot
+        // must not lack them. They only add files, so a failure here still leaves the old state.
+        if let Some(source) = &self.source {
+            Box::pin(source.fetch_images(&files::image_dir(dir))).await.map_err(NodeError::Kit)?;
+        }
+
         // All checks have passed, so the directory may be changed.
         let replaced = directory::begin(dir, cluster.zip(kept_node))?;
         saved.managers.clear();
@@ -142,6 +173,7 @@ impl StateBackup {
             is_drill: options.drill,
             kept_node,
             replaced,
+            kit_notes: self.kit_notes(),
         };
         Ok((credentials, restored))
     }

@@ -1,14 +1,15 @@
 //! Runs the node's volume operations alongside its agent: backups, restores and moves.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use agent::{Agent, AgentState, Connect, Peer};
+use disk_storage::StateDir;
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use volume_runner::Dial;
 
 use crate::config::NodeConfig;
+use crate::identity::files;
 
 /// The runner of operations on volumes.
 pub(crate) struct VolumeRunner {
@@ -20,7 +21,7 @@ impl VolumeRunner {
     /// Starts the runner, which keeps its journals below the agent's directory.
     pub(crate) fn start(
         config: &NodeConfig,
-        worker_dir: &Path,
+        dir: &StateDir,
         agent: &Agent,
         connect: Arc<dyn Connect>,
         stop: &CancellationToken,
@@ -28,7 +29,8 @@ impl VolumeRunner {
         let config = volume_runner::Config {
             executor: config.executor.clone(),
             docker_host: config.runner.docker_host.clone(),
-            dir: worker_dir.join("operations"),
+            dir: dir.worker().join("operations"),
+            image_dir: files::image_dir(dir),
             session: agent.channel(),
             dial: dial(agent, connect),
         };

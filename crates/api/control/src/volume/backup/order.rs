@@ -1,6 +1,7 @@
 //! Builds the work orders that tell a node how to carry out its backups, restores and moves.
 
 use cluster_state::State;
+use types::image::ImageKind;
 use types::operation::{OperationKind, Phase};
 use types::{ContainerSpec, NodeId, Operation};
 use volume_operations::snapshots::Snapshot;
@@ -8,6 +9,10 @@ use wire::swarm::v1 as pb;
 
 use super::target::repository_of;
 use crate::volume::list::describe_image_volume;
+
+/// The maximum number of blobs that an order names. It keeps the message small. A backup includes
+/// further blobs too, but does not notice that one of them is missing.
+const BLOB_FILES_MAX: usize = 10_000;
 
 /// Returns the work orders for a node's active operations. An order contains the password of only
 /// the repository that it uses.
@@ -99,6 +104,8 @@ fn repository_order(state: &State, operation: &Operation) -> Option<pb::Operatio
         has_predecessor: volume_operations::has_predecessor(state, operation),
         inner_volumes: inner_volumes(state, operation),
         writers: writers(state, operation),
+        epoch: state.epoch(),
+        blob_files: blob_files(state, operation),
         location: target.location.clone(),
         credentials: wire::operation::credentials(target),
         repository: Some(repository_of(target, volume, slot)),
@@ -116,6 +123,19 @@ fn writers(state: &State, backup: &Operation) -> Vec<pb::SnapshotImage> {
         }
         _ => Vec::new(),
     }
+}
+
+/// Returns the files of the image store without which a backup of the cluster state is incomplete.
+/// Copies of registry images do not count, because they can be pulled again.
+fn blob_files(state: &State, backup: &Operation) -> Vec<String> {
+    if !backup.volume.is_empty() || !matches!(backup.work, OperationKind::Backup { .. }) {
+        return Vec::new();
+    }
+
+    let pushed = state.stored_images().iter().filter(|image| image.kind != ImageKind::Copy);
+    let mut blobs = crate::image::content::blobs(state);
+    blobs.extend(pushed.flat_map(|image| image.manifest.blobs()));
+    blobs.iter().take(BLOB_FILES_MAX).map(|blob| blob.digest.hex()).collect()
 }
 
 /// Returns the image volumes that hold a part of the files of a backup's volume.

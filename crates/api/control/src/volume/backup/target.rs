@@ -205,12 +205,15 @@ pub fn remove_target(draft: &mut Draft, name: &str) -> Result<()> {
         let cause = format!("service {service} backs up a volume to it");
         return refuse(cause, "remove x-backup from the volume first");
     }
-    let mut operations = state.operations().iter();
-    if let Some(active) =
-        operations.find(|operation| operation.is_active() && operation.target == target.name())
-    {
-        let cause = format!("{} {} uses it", active.work.name(), active.id);
-        return refuse(cause, "wait for the operation, or cancel it");
+
+    let operations = state.operations().iter();
+    for active in operations.filter(|one| one.is_active() && one.target == target.name()) {
+        // These start after each release, at times that the user does not expect.
+        if !active.is_scheduled_state_backup() {
+            let cause = format!("{} {} uses it", active.work.name(), active.id);
+            return refuse(cause, "wait for the operation, or cancel it");
+        }
+        crud::run(draft, Action::Remove(Key::Operation(active.id)))?;
     }
 
     crud::run(draft, Action::Remove(Key::Target(target.id)))
@@ -222,6 +225,17 @@ pub fn list_targets(state: &State) -> pb::ListTargetsResponse {
         state.targets().iter().map(|target| wire::operation::public_settings(target)).collect();
     targets.sort_by(|a, b| a.name.cmp(&b.name));
     pb::ListTargetsResponse { targets }
+}
+
+/// Returns the recovery kit, unless no target gets the backups that it is meant to lead to.
+pub fn kit(state: &State) -> Result<pb::GetKitResponse> {
+    if !state.targets().iter().any(|target| target.gets_cluster_state()) {
+        return refuse(
+            "no backup target gets the cluster state".to_owned(),
+            "add a target that is not read-only, or update one with --cluster-state",
+        );
+    }
+    Ok(pb::GetKitResponse { text: wire::kit::Kit::of(state).write() })
 }
 
 /// The address and the password of one repository.

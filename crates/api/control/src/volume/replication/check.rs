@@ -227,7 +227,9 @@ pub(in crate::volume) fn warnings(state: &State, volumes: &[VolumeUse<'_>]) -> V
     volumes
         .iter()
         .filter(|used| {
-            used.mount.replication().is_none() && state.replication_group_of(&used.volume).is_some()
+            !used.is_image()
+                && used.mount.replication().is_none()
+                && state.replication_group_of(&used.volume).is_some()
         })
         .map(|used| {
             let name = &used.volume;

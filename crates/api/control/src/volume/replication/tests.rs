@@ -1,6 +1,9 @@
 //! Replicated volumes through the control API and all of the leader's stages. The simulator covers
 //! the faults of DRBD.
 
+mod image_volumes;
+mod lost_pairs;
+
 use types::naming::STACK_LABEL;
 use types::replication::{GroupPhase, MemberStage, NodeReport, REPLICATED_WITH_LABEL};
 use types::service::{EndpointSpec, PortConfig, PublishMode};

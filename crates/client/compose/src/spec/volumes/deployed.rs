@@ -87,6 +87,9 @@ impl Project {
         for writer in writers.into_iter().filter(|writer| writer.stack == self.name) {
             if let Some(root) = writer.source.strip_prefix("./") {
                 deployed.unmounted_roots.push(root.into());
+                if !writer.host_path.is_empty() && !root.starts_with("../") {
+                    deployed.meanings.entry(writer.host_path).or_insert(writer.source);
+                }
             } else if !writer.host_path.is_empty() {
                 deployed.written.insert(PathBuf::from(&writer.host_path));
                 deployed.meanings.entry(writer.source).or_insert(writer.host_path);

@@ -1,0 +1,177 @@
+//! Warns when a deploy creates a volume of which its target already has a backup.
+//!
+//! After the loss of a cluster, or of a part of its state, the service would start without its data
+//! and look healthy. The deploy continues, because the user may have removed the volume on purpose.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use manager_client::client::Client;
+use manager_client::error::CliError;
+use manager_client::operation::list_snapshots;
+use manager_client::{out, target_volumes};
+use tokio::time::timeout;
+use types::backup::label::TARGET;
+use types::claim::is_volume_name;
+use types::generation::is_same_claim;
+use types::image_volume;
+use types::message::NO_REPOSITORY;
+use wire::swarm::v1::{BackupSnapshot, OperationStatus};
+
+use crate::plan::{Plan, container};
+use crate::volumes::Volumes;
+
+/// How long one search may hold up a deploy.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The maximum number of concurrent searches.
+const SEARCHES_MAX: usize = 4;
+
+/// A volume that no node has yet, and the target of its backups.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct NewVolume {
+    name: String,
+    target: String,
+}
+
+impl Plan {
+    /// Returns the volumes with backups that the deploy would create.
+    pub(crate) async fn find_new_data(&self, client: &Client) -> Vec<NewVolume> {
+        let mut volumes = self.mounts_with_backups();
+        volumes.extend(Box::pin(self.image_volumes_on_target(client)).await);
+        if volumes.is_empty() {
+            return Vec::new();
+        }
+
+        let Ok(existing) = Volumes::list(client).await else {
+            return Vec::new();
+        };
+        volumes.into_iter().filter(|volume| existing.copies(&volume.name).is_empty()).collect()
+    }
+
+    fn mounts_with_backups(&self) -> BTreeSet<NewVolume> {
+        let containers = self.stack.services.iter().filter_map(|service| container(&service.spec));
+        let mounts = containers.flat_map(|container| &container.mounts);
+
+        let with_backups = mounts.filter_map(|mount| {
+            let target = mount.volume_options.as_ref()?.labels.get(TARGET)?.trim();
+            // A name with a template stands for several volumes.
+            let is_searchable = !target.is_empty() && is_volume_name(&mount.source);
+            is_searchable
+                .then(|| NewVolume { name: mount.source.clone(), target: target.to_owned() })
+        });
+        with_backups.collect()
+    }
+
+    /// Returns the image volumes of new services that the project's target has. No file names them,
+    /// so only a list of the target finds them, which a deployer may not ask for.
+    async fn image_volumes_on_target(&self, client: &Client) -> Vec<NewVolume> {
+        let names = self.stack.services.iter().map(|service| service.name.as_str());
+        let new_services: Vec<_> =
+            names.filter(|name| !self.services.contains_key(*name)).collect();
+
+        let label = self.stack.backup_label().unwrap_or_default();
+        let target = label.lines().find_map(|line| line.strip_prefix(TARGET)?.strip_prefix('='));
+        let target = target.unwrap_or_default();
+        if target.is_empty() || new_services.is_empty() {
+            return Vec::new();
+        }
+
+        let Ok(Ok(contents)) = timeout(SEARCH_TIMEOUT, target_volumes::list(client, target)).await
+        else {
+            return Vec::new();
+        };
+        let is_of_new_service = |name: &String| {
+            image_volume::parse(name).is_some_and(|name| new_services.contains(&name.service))
+        };
+        let names = contents.volumes.into_iter().map(|volume| volume.name);
+        let new = names.filter(is_of_new_service);
+        new.map(|name| NewVolume { name, target: target.to_owned() }).collect()
+    }
+}
+
+/// Warns of each volume that has a backup with other data. Returns those that the user may not ask
+/// about: a deployer owns a volume only once it is deployed.
+pub(crate) async fn warn(client: &Client, volumes: Vec<NewVolume>) -> Vec<NewVolume> {
+    let searches = volumes.into_iter().map(|volume| async move {
+        let listing = Box::pin(list_snapshots(client, &volume.target, &volume.name));
+        let listed = timeout(SEARCH_TIMEOUT, listing).await;
+        let late = |_| Err(CliError::Failed(format!("target {} does not answer", volume.target)));
+        let listed = listed.unwrap_or_else(late);
+        (volume, listed)
+    });
+    let results: Vec<_> =
+        futures_util::stream::iter(searches).buffered(SEARCHES_MAX).collect().await;
+
+    let mut denied = Vec::new();
+    for (volume, listed) in results {
+        match listed {
+            Ok(listed) => {
+                if let Some(snapshot) = newest_with_other_data(&listed) {
+                    out::note_with_hints(&warning(&volume, snapshot));
+                }
+            }
+            Err(CliError::Call { code: tonic::Code::PermissionDenied, .. }) => denied.push(volume),
+            Err(error) if error.is_not_found() => denied.push(volume),
+            Err(error) if error.to_string().contains(NO_REPOSITORY) => {}
+            Err(error) => out::note_with_hints(&format!(
+                "warning: cannot tell whether the new volume {} has earlier backups: {error}",
+                volume.name
+            )),
+        }
+    }
+    denied
+}
+
+fn newest_with_other_data(listed: &OperationStatus) -> Option<&BackupSnapshot> {
+    listed.outcome.as_ref()?.snapshots.iter().rfind(|snapshot| {
+        let has_data = snapshot.bytes > 0 || !snapshot.inner_volumes.is_empty();
+        let is_own = !listed.origin.is_empty() && is_same_claim(&snapshot.origin, &listed.origin);
+        has_data && !is_own
+    })
+}
+
+/// The hint names the snapshot, because the new volume's own backups soon become the newest.
+fn warning(volume: &NewVolume, snapshot: &BackupSnapshot) -> String {
+    let NewVolume { name, target } = volume;
+    let id = &snapshot.id;
+    let age = out::human::ago(types::Timestamp(snapshot.time_ns), out::human::now()).to_lowercase();
+    let dump = if snapshot.dump { " with --as NAME, and load its dump" } else { "" };
+    format!(
+        "warning: volume {name} is created without the data that target {target} has under its \
+         name, from {age}\nhint: to get that data back, run `swarmctl volume restore {name} \
+         --target {target} --snapshot {id:.8}`{dump}"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::swarm::v1::OperationOutcome;
+
+    use super::*;
+
+    /// Takes the origins and sizes of snapshots, whose IDs are their positions.
+    fn suggested(own: &str, all: &[(&str, u64)]) -> Option<String> {
+        let snapshot = |(index, (origin, bytes)): (usize, &(&str, u64))| BackupSnapshot {
+            id: index.to_string(),
+            origin: (*origin).to_owned(),
+            bytes: *bytes,
+            ..<_>::default()
+        };
+        let snapshots = all.iter().enumerate().map(snapshot).collect();
+        let listed = OperationStatus {
+            origin: own.to_owned(),
+            outcome: Some(OperationOutcome { snapshots, ..<_>::default() }),
+            ..<_>::default()
+        };
+        newest_with_other_data(&listed).map(|snapshot| snapshot.id.clone())
+    }
+
+    #[test]
+    fn neither_an_empty_snapshot_nor_one_of_the_new_volume_is_suggested() {
+        assert_eq!(suggested("", &[("old", 9), ("", 9), ("later", 0)]).as_deref(), Some("1"));
+        assert_eq!(suggested("new", &[("old", 9), ("new", 9)]).as_deref(), Some("0"));
+        assert_eq!(suggested("new", &[("new.7", 9)]), None);
+    }
+}

@@ -1,0 +1,106 @@
+//! Notices that a restored cluster and its original both write to a repository.
+//!
+//! Their snapshots have the same origin, so the retention of each would delete those of the other.
+//! Only the *epoch* differs, which rises with each recovery of the cluster state.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+use types::Timestamp;
+
+use super::{Patience, Restic};
+use crate::error::{Context, Error, Result};
+
+pub(super) const TAG_EPOCH: &str = "epoch=";
+
+/// How long after its last snapshot another cluster counts as alive. It covers a weekly schedule.
+const RIVAL_LIFETIME: Duration = Duration::from_secs(8 * 24 * 3_600);
+
+#[derive(Deserialize)]
+struct Listed {
+    time: String,
+    #[serde(default)]
+    hostname: String,
+    tags: Option<Vec<String>>,
+}
+
+/// Who took a snapshot, and when.
+#[derive(Debug, PartialEq, Eq)]
+struct Written {
+    epoch: u64,
+    time: Timestamp,
+    host: String,
+}
+
+impl Listed {
+    /// Returns `None` for a snapshot of an earlier release, which has no epoch.
+    fn written(self) -> Option<Written> {
+        let epoch = self.tags.iter().flatten().find_map(|tag| tag.strip_prefix(TAG_EPOCH))?;
+        let epoch = epoch.parse().ok()?;
+        let time = self.time.parse::<prost_types::Timestamp>().ok()?;
+        let time = Timestamp::from_parts(time.seconds, time.nanos);
+        Some(Written { epoch, time, host: self.hostname })
+    }
+}
+
+impl Restic<'_> {
+    /// Fails if a cluster of another epoch still takes snapshots of the same origin.
+    pub(crate) async fn check_sole_writer(&self) -> Result<()> {
+        let own_origin = format!("--tag={}", self.origin());
+        let command = self.command(&["snapshots", "--json", "--no-lock", &own_origin]);
+        let output = self.run(command, Patience::Limited).await?.into_output();
+        let listed: Vec<Listed> = serde_json::from_slice(&output.cannot("list the snapshots")?)
+            .cannot("read the snapshots")?;
+
+        let all: Vec<_> = listed.into_iter().filter_map(Listed::written).collect();
+        let Some(Written { host, time, .. }) = rival(&all, self.order.epoch) else {
+            return Ok(());
+        };
+        Err(Error::new(format!(
+            "this cluster was restored and its original is alive, or the reverse: node {host} of \
+             the other one wrote to the repository at {:.19}Z",
+            time.to_string()
+        ))
+        .hint("stop one of the two clusters; retention resumes 8 days after its last backup"))
+    }
+}
+
+/// Returns the newest snapshot of another epoch that was taken during the `own` one, and lately.
+fn rival(all: &[Written], own: u64) -> Option<&Written> {
+    let own_times = || all.iter().filter(|one| one.epoch == own).map(|one| one.time);
+    let began = own_times().min()?;
+    let lately = own_times().max()?.minus(RIVAL_LIFETIME);
+
+    let others = all.iter().filter(|one| one.epoch != own);
+    others.filter(|one| one.time > began.max(lately)).max_by_key(|one| one.time)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Takes pairs of an epoch and a day, and returns the day of the rival.
+    fn rival_day(all: &[(u64, u64)], own: u64) -> Option<u64> {
+        let written = |&(epoch, day): &(u64, u64)| Written {
+            epoch,
+            time: Timestamp::from_secs(day * 86_400),
+            host: String::new(),
+        };
+        let all: Vec<_> = all.iter().map(written).collect();
+        rival(&all, own).map(|found| found.time.secs() / 86_400)
+    }
+
+    #[test]
+    fn a_lost_original_is_no_rival() {
+        assert_eq!(rival_day(&[(1, 20), (1, 21), (2, 22)], 2), None);
+        assert_eq!(rival_day(&[(1, 20)], 0), None);
+    }
+
+    #[test]
+    fn two_living_clusters_notice_each_other_until_one_has_been_silent_for_long() {
+        let both = [(1, 20), (2, 21), (1, 22), (2, 23)];
+        assert_eq!(rival_day(&both, 2), Some(22));
+        assert_eq!(rival_day(&both, 1), Some(23));
+        assert_eq!(rival_day(&[(1, 20), (2, 21), (1, 22), (2, 31)], 2), None);
+    }
+}

@@ -1,0 +1,108 @@
+//! Reads the backups of the cluster state on a machine that belongs to no cluster yet.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use tokio_util::sync::CancellationToken;
+use types::backup::{CLUSTER_REPOSITORY, Snapshot};
+use wire::kit::KitTarget;
+use wire::swarm::v1::{OperationOrder, Repository, TargetCredential};
+
+use crate::backup::CLUSTER_FILE;
+use crate::disk::{self, DATA};
+use crate::error::{Context, Result};
+use crate::restic::Restic;
+use crate::stored_images;
+
+/// The directory in the image store that receives a download. The next attempt removes what an
+/// interrupted one has left.
+const STAGING: &str = "download";
+
+/// The repository of the cluster state on one target. Nothing here writes to it, not even a lock.
+///
+/// Errors are messages for the operator, which may end with a hint.
+#[derive(Clone)]
+pub struct StateRepository {
+    order: OperationOrder,
+    /// Never set. Dropping a call ends its restic.
+    cancel: CancellationToken,
+}
+
+impl StateRepository {
+    /// Prepares the access to a target.
+    pub fn new(target: &KitTarget) -> Self {
+        let credentials = target.credentials.iter().map(|(name, value)| TargetCredential {
+            name: name.clone(),
+            value: Bytes::copy_from_slice(value.expose()),
+        });
+        let order = OperationOrder {
+            location: target.location.clone(),
+            credentials: credentials.collect(),
+            repository: Some(Repository {
+                address: format!("{}/{CLUSTER_REPOSITORY}", target.location),
+                password: String::from_utf8_lossy(target.password.expose()).into_owned(),
+            }),
+            ..OperationOrder::default()
+        };
+        Self { order, cancel: CancellationToken::new() }
+    }
+
+    /// Lists the snapshots, oldest first.
+    ///
+    /// # Errors
+    /// If restic is missing, or the repository cannot be opened.
+    pub async fn snapshots(&self) -> std::result::Result<Vec<Snapshot>, String> {
+        let listing = async { self.restic()?.snapshots("").await };
+        Box::pin(listing).await.map_err(|error| error.to_string())
+    }
+
+    /// Downloads the cluster state of a snapshot to a file below `scratch`, and returns its path.
+    ///
+    /// # Errors
+    /// If the snapshot is damaged, or the disk is full.
+    pub async fn fetch_state(
+        &self,
+        snapshot: &Snapshot,
+        scratch: &Path,
+    ) -> std::result::Result<PathBuf, String> {
+        let fetched = Box::pin(self.fetch(snapshot, CLUSTER_FILE, &scratch.join(STAGING))).await;
+        fetched.map_err(|error| error.to_string())
+    }
+
+    /// Downloads the stored images of a snapshot, if it has any, into an image store.
+    ///
+    /// # Errors
+    /// If they do not fit, or the snapshot is damaged.
+    pub async fn fetch_images(
+        &self,
+        snapshot: &Snapshot,
+        store: &Path,
+    ) -> std::result::Result<(), String> {
+        let staging = store.join(STAGING);
+        let download = async {
+            disk::remove(&staging).await?;
+            disk::create_private(store)?;
+            disk::ensure_free_space(store, snapshot.bytes).cannot_at("fill", store)?;
+
+            let downloaded = self.fetch(snapshot, stored_images::DIRECTORY, &staging).await?;
+            stored_images::install(&downloaded, store).await
+        };
+
+        let installed = Box::pin(download).await;
+        let removed = disk::remove(&staging).await;
+        installed.and(removed).map_err(|error| error.to_string())
+    }
+
+    async fn fetch(&self, snapshot: &Snapshot, entry: &str, into: &Path) -> Result<PathBuf> {
+        disk::create_private(into)?;
+        self.restic()?.restore_part(&snapshot.id, Some(entry), into).await?;
+        Ok(into.join(DATA).join(entry))
+    }
+
+    fn restic(&self) -> Result<Restic<'_>> {
+        // There is no journal whose lock restic would have to hold.
+        let lock = File::open("/dev/null").cannot("start restic")?;
+        Ok(Restic { order: &self.order, lock, cancel: &self.cancel })
+    }
+}

@@ -1,0 +1,156 @@
+//! The recovery kit, with a real restic. Volumes need an engine, and are in `rig/node_loss.rs`.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use integration::{Cluster, program_or_skip};
+
+use crate::advice::advice;
+use crate::commands::{assert_has, ctl};
+use crate::images::archive;
+use crate::restores::refusal;
+
+const SLOW: Duration = Duration::from_secs(180);
+
+fn path(cluster: &Cluster, name: &str) -> String {
+    cluster.dir().join(name).display().to_string()
+}
+
+/// Adds a target in a directory of the same name. Returns the command's messages.
+fn add_target(cluster: &Cluster, name: &str) -> Result<String> {
+    let store = path(cluster, name);
+    fs::create_dir(&store)?;
+    let added = ctl(cluster, &format!("backup target add {name} {store} --cron=@yearly"))?;
+    ensure!(added.code == 0, "{}", added.err);
+    Ok(added.err)
+}
+
+/// Returns a cluster with the target `disk`, and the path of its kit.
+fn with_kit() -> Result<Option<(Cluster, String)>> {
+    if program_or_skip("restic")?.is_none() {
+        return Ok(None);
+    }
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 0)?;
+    let kit = path(&cluster, "kit");
+    assert_has(ctl(&cluster, &format!("backup kit {kit}"))?.refused(1)?, "no backup target");
+
+    let messages = add_target(&cluster, "disk")?;
+    let write = advice("`swarmctl backup kit FILE` writes all").printed_in(&messages)?;
+    write.with(&[&kit]).run(&mut cluster, 0)?;
+    ensure!(fs::metadata(&kit)?.permissions().mode() & 0o777 == 0o600);
+    Ok(Some((cluster, kit)))
+}
+
+/// Returns what `swarmd restore --dry-run` says about the backup that a kit leads to.
+fn describe(cluster: &Cluster, node: usize, kit: &str) -> Result<String> {
+    cluster.swarmd(node, &["restore", "--dry-run", kit])?.ok()
+}
+
+#[test]
+#[ignore = "soak: runs restic many times"]
+fn a_kit_and_two_commands_bring_back_the_latest_release_with_its_image() -> Result<()> {
+    let Some((mut cluster, kit)) = with_kit()? else {
+        return Ok(());
+    };
+    let new = cluster.add(&[]);
+    ctl(&cluster, "cluster backup --target disk")?.ok()?;
+    assert_has(ctl(&cluster, "cluster recover --yes")?.refused(1)?, "no node has been missing");
+
+    // Nothing but the release causes the next backup.
+    cluster.ctl_ok(0, &["image", "push", "--file", &archive(&cluster, &[b"layer"])?])?;
+    let compose = path(&cluster, "compose.yaml");
+    fs::write(&compose, "services: {web: {image: 'web:1'}}")?;
+    ctl(&cluster, &format!("stack deploy -c {compose} shop"))?.ok()?;
+    cluster.wait("a backup with the release", SLOW, |cluster| {
+        Ok(describe(cluster, new, &kit)?.contains("1 services").then_some(()))
+    })?;
+
+    assert_has(refusal(&mut cluster, new, &["restore", &kit], 1)?, "leads this cluster");
+    cluster.kill(0)?;
+    fs::create_dir_all(cluster.dir().join("disk/volumes/later_data"))?;
+    let leftover = cluster.node(new).state_dir.join("images/download");
+    fs::create_dir_all(&leftover)?;
+
+    cluster.start(new, &["restore", &kit])?;
+    cluster.ready(new)?;
+    ensure!(!leftover.exists());
+    let printed = cluster.node(new).stdout_text();
+    let recover = advice("restore the volumes: `swarmctl cluster recover`").printed_in(&printed)?;
+    recover.with(&["--yes"]).run(&mut cluster, new)?;
+
+    let again = cluster.ctl(new, &["cluster", "recover", "--yes"])?;
+    ensure!(again.code == 0 && !again.err.contains("no manager has"), "{}", again.err);
+    assert_has(&again.err, "has volume later_data, which the cluster state does not know");
+    assert_has(cluster.ctl_ok(new, &["backup", "volumes"])?, "only on the target");
+    ensure!(fs::read_dir(cluster.node(new).state_dir.join("images"))?.count() == 2);
+
+    let status = ["backup", "status", "--format", "{{.Status}}"];
+    let first = cluster.wait("the restored cluster's first backup", SLOW, |cluster| {
+        let status = cluster.ctl_ok(new, &status)?.trim().to_owned();
+        Ok((status == "ok" || status == "failed").then_some(status))
+    })?;
+    assert_eq!(first, "ok");
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: runs restic many times"]
+fn a_damaged_kit_is_refused_and_an_outdated_one_finds_the_later_target() -> Result<()> {
+    let Some((mut cluster, kit)) = with_kit()? else {
+        return Ok(());
+    };
+    let new = cluster.add(&[]);
+    let check = format!("backup kit --check {kit}");
+    ctl(&cluster, &check)?.ok()?;
+
+    let text = fs::read_to_string(&kit)?;
+    let copy = path(&cluster, "copy");
+    fs::write(&copy, text.replace("password=\"", "password=\"0"))?;
+    assert_has(refusal(&mut cluster, new, &["restore", &copy], 1)?, "cut short or damaged");
+    assert_has(ctl(&cluster, &format!("backup kit {copy}"))?.refused(1)?, "--force");
+
+    // The first target learns of the second, and then gets no more backups.
+    add_target(&cluster, "later")?;
+    ctl(&cluster, "cluster backup --target disk")?.ok()?;
+    ctl(&cluster, "backup target update disk --cluster-state=false")?.ok()?;
+    ctl(&cluster, "cluster backup --target later")?.ok()?;
+    assert_has(ctl(&cluster, &check)?.refused(1)?, "outdated");
+
+    fs::write(&copy, format!("\u{feff}{}", text.replace('\n', "\r\n")))?;
+    let described = describe(&cluster, new, &copy)?;
+    assert_has(&described, "on target later");
+    assert_has(&described, "the kit is outdated");
+
+    let key = ctl(&cluster, "cluster update --autolock")?;
+    ensure!(key.code == 0, "{}", key.err);
+    ctl(&cluster, "cluster backup --target later")?.ok()?;
+    let locked = cluster.swarmd(new, &["restore", "--dry-run", &kit])?.refused(1)?;
+    assert_has(locked, "an unlock key that the kit does not have");
+    ctl(&cluster, &format!("backup kit {kit}"))?.ok()?;
+    describe(&cluster, new, &kit).map(drop)
+}
+
+#[test]
+#[ignore = "soak: runs restic many times"]
+fn requested_backups_wait_for_each_other_and_take_a_snapshot_each() -> Result<()> {
+    let Some((cluster, _)) = with_kit()? else {
+        return Ok(());
+    };
+    let start = || {
+        let mut command = cluster.ctl_command(0, &["cluster", "backup", "--target", "disk"]);
+        command.stdout(std::process::Stdio::piped()).spawn().context("start swarmctl")
+    };
+
+    let children = [start()?, start()?];
+    let mut snapshots = Vec::new();
+    for child in children {
+        let done = child.wait_with_output()?;
+        ensure!(done.status.success(), "{done:?}");
+        snapshots.push(done.stdout);
+    }
+    assert_ne!(snapshots[0], snapshots[1]);
+    Ok(())
+}
