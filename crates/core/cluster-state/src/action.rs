@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use types::access::{Stack, User, UserAuthority};
+use types::id::GitSourceId;
 use types::id::{
     AuthorityId, ReleaseId, ReplicationGroupId, StackId, UserId, VariablesId, WebhookId,
 };
@@ -220,7 +221,7 @@ objects! {
     ProjectVariables(VariablesId),
     Webhook(WebhookId),
     Release(ReleaseId),
-    GitSource(types::id::GitSourceId),
+    GitSource(GitSourceId),
     Claim(ClaimId),
     Inventory(NodeId),
     Ingress(IngressId),
