@@ -190,6 +190,8 @@ payloads! {
     wire::swarm::v1::GetIngressRequest,
     wire::swarm::v1::GetKeyRequest,
     wire::swarm::v1::GetKeyResponse,
+    wire::swarm::v1::GetKitRequest,
+    wire::swarm::v1::GetKitResponse,
     wire::swarm::v1::GetLogCursorRequest,
     wire::swarm::v1::GetLogCursorResponse,
     wire::swarm::v1::GetLogKeeperStatusRequest,

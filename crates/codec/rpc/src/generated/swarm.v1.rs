@@ -343,6 +343,11 @@ pub mod backups_client {
             self.0.unary("/swarm.v1.Backups/GetRepository", request.into_request())
         }
 
+        /// The file that gives access to the backups after the loss of every machine.
+        pub fn get_kit(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::GetKitRequest>) -> Call<'_, wire::swarm::v1::GetKitResponse> {
+            self.0.unary("/swarm.v1.Backups/GetKit", request.into_request())
+        }
+
         /// Calls `/swarm.v1.Backups/Start`.
         pub fn start(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::StartOperationRequest>) -> Call<'_, wire::swarm::v1::OperationStatus> {
             self.0.unary("/swarm.v1.Backups/Start", request.into_request())
@@ -400,6 +405,9 @@ pub mod backups_server {
 
         /// The address and the password of one repository.
         fn get_repository(&self, request: Request<wire::swarm::v1::GetRepositoryRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::Repository>, Status>> + Send;
+
+        /// The file that gives access to the backups after the loss of every machine.
+        fn get_kit(&self, request: Request<wire::swarm::v1::GetKitRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::GetKitResponse>, Status>> + Send;
 
         /// Serves `/swarm.v1.Backups/Start`.
         fn start(&self, request: Request<wire::swarm::v1::StartOperationRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::OperationStatus>, Status>> + Send;
@@ -498,6 +506,9 @@ pub mod backups_server {
                 }),
                 "/swarm.v1.Backups/GetRepository" => self.0.unary(request, |service, request| {
                     Box::pin(async move { reply(T::get_repository(&service, decode(request)?).await) })
+                }),
+                "/swarm.v1.Backups/GetKit" => self.0.unary(request, |service, request| {
+                    Box::pin(async move { reply(T::get_kit(&service, decode(request)?).await) })
                 }),
                 "/swarm.v1.Backups/Start" => self.0.unary(request, |service, request| {
                     Box::pin(async move { reply(T::start(&service, decode(request)?).await) })

@@ -179,6 +179,10 @@ pub struct OperationOutcome {
     pub total_bytes: u64,
     #[prost(enumeration = "RepositoryIntegrity", tag = "250")]
     pub integrity: i32,
+    /// Of a listing of the cluster state: the repositories of the target, such as `volumes/data`. It is
+    /// empty if they are unknown, and otherwise begins with `cluster`.
+    #[prost(string, repeated, tag = "1320")]
+    pub repositories: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BackupSnapshot {
@@ -2707,6 +2711,14 @@ pub struct Repository {
     #[prost(string, tag = "2")]
     pub password: ::prost::alloc::string::String,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetKitRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetKitResponse {
+    /// It has the passwords and credentials of all targets, and the unlock key.
+    #[prost(string, tag = "1")]
+    pub text: ::prost::alloc::string::String,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StartOperationRequest {
     /// Empty for the cluster state.
@@ -2934,6 +2946,13 @@ pub struct OperationOrder {
     /// Of a backup: the images that have last written the volume, which its snapshot is to name.
     #[prost(message, repeated, tag = "1300")]
     pub writers: ::prost::alloc::vec::Vec<SnapshotImage>,
+    /// Rises with each recovery of the cluster state, from 1. It tells apart the snapshots of a
+    /// restored cluster and of its original.
+    #[prost(uint64, tag = "1320")]
+    pub epoch: u64,
+    /// Of a backup of the cluster state: the file names of the blobs that it should include.
+    #[prost(string, repeated, tag = "1321")]
+    pub blob_files: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VolumeDefinition {
@@ -6568,6 +6587,10 @@ pub struct RecoveryRequest {
     /// For Recover: the volumes, which must form whole groups. At most 64.
     #[prost(string, repeated, tag = "5")]
     pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Also restore the backups of a replicated volume, if both of its nodes have been missing since
+    /// the cluster state was restored. The caller knows both to be off.
+    #[prost(bool, tag = "1320")]
+    pub includes_lost_pairs: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RecoveryPlan {
@@ -6584,6 +6607,9 @@ pub struct RecoveryPlan {
     /// What to do about the node once its volumes are recovered; empty if it was removed.
     #[prost(string, tag = "5")]
     pub next_step: ::prost::alloc::string::String,
+    /// The cluster state was restored or forced, and the node has not reported since.
+    #[prost(bool, tag = "1320")]
+    pub predates_restore: bool,
 }
 /// Volumes that must be on one node.
 #[derive(Clone, PartialEq, ::prost::Message)]
