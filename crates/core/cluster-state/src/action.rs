@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use types::access::{Stack, User, UserAuthority};
-use types::id::GitSourceId;
+use types::git::GitSource;
 use types::id::{
-    AuthorityId, ReleaseId, ReplicationGroupId, StackId, UserId, VariablesId, WebhookId,
+    AuthorityId, GitSourceId, ReleaseId, ReplicationGroupId, StackId, UserId, VariablesId,
+    WebhookId,
 };
 use types::ingress::{HostCertificate, Ingress, Proxy};
 use types::release::Release;
