@@ -179,6 +179,8 @@ fn a_database_under_load_comes_back_from_a_lost_node_and_from_a_lost_cluster() -
     let before = back_up_under_load(&cluster, 1)?;
     ctl(&cluster, 0, "cluster backup --target offsite")?.ok()?;
     ctl(&cluster, 0, "backup ls shop_data")?.ok()?;
+    let on_target = ctl(&cluster, 0, "backup volumes --format={{.Volume}}={{.Status}}")?.ok()?;
+    assert_eq!(on_target, "shop_data=in the cluster\n");
     let stderr = ctl(&cluster, 0, "backup ls shop_date")?.refused(1)?;
     assert_has(stderr, "no backup of volume \"shop_date\"");
     ctl(&cluster, 0, "volume ls")?.ok()?;

@@ -64,7 +64,7 @@ pub async fn start_after_backups(
 
         if let Some(running) = backups.iter().find(|backup| !has_ended(backup)) {
             on_wait(running);
-            // Its failure is no reason to give up, but a lost leader is.
+            // The request continues after a failure of that backup, but not without a leader.
             let ended = Box::pin(follow(client, attempt, running.clone(), |_| {})).await;
             if let Err(error @ CliError::NotConverged(_)) = ended {
                 return Err(error);

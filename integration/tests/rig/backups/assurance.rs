@@ -197,9 +197,9 @@ fn a_backup_that_waits_says_for_what_and_a_foreign_lock_is_explained() -> Result
     let waited = cluster.wait("a backup to wait for the other", SLOW, |cluster| {
         ctl(cluster, 0, "volume backup -d data")?;
         let waited = ctl(cluster, 0, "cluster backup --target disk")?;
-        Ok(Some(waited.err).filter(|text| text.contains("waiting for backup")))
+        Ok(Some(waited.err).filter(|text| text.contains(" of volume data")))
     })?;
-    assert_has(waited, " of volume data");
+    assert_has(waited, "waiting for backup");
     let all = ok(cluster, "backup ps --no-trunc")?;
     let failed = all.lines().find(|line| line.starts_with(id.trim()));
     let failed = failed.context("the backup is not listed")?;
