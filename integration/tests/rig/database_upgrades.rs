@@ -1,5 +1,6 @@
 //! PostgreSQL and MariaDB go to their next major versions and back, while a client commits rows.
 
+mod lost_nodes;
 mod storage;
 
 use std::collections::BTreeSet;

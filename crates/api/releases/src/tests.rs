@@ -11,6 +11,7 @@ mod problems;
 mod retention;
 mod snapshots;
 mod split_settings;
+mod superseded_copies;
 mod uploads;
 mod week;
 mod working;

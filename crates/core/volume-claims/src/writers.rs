@@ -96,7 +96,7 @@ impl<'a> Trail<'a> {
 }
 
 /// Returns what has last written the data of a spec, or `None` if that data has no record. If its
-/// volumes disagree, it returns a writer with another image than the spec's.
+/// volumes disagree, it returns a writer whose image differs from the spec's.
 pub fn last<'a>(view: &'a State, spec: &ServiceSpec) -> Option<&'a Writer> {
     let trails = Trail::all(view, spec);
     trails.iter().filter_map(Trail::last).max_by_key(|writer| writer.image != image_of(spec))

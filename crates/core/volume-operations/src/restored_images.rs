@@ -37,8 +37,8 @@ fn of_local_snapshot(view: &State, restore: &Operation) -> Option<Vec<ServiceIma
     Some(images.filter(ServiceImage::is_valid).collect())
 }
 
-/// Returns the warning for a restored backup on which a service starts another image than the one
-/// that has written it.
+/// Returns the warning for a restored backup on which a service starts a different image from the
+/// one that has written it.
 pub(crate) fn warning(view: &State, restore: &Operation) -> Option<String> {
     if !matches!(&restore.work, OperationKind::Restore(work) if work.source == restore.volume) {
         return None;

@@ -24,6 +24,7 @@ mod moments;
 mod moves;
 mod recovery;
 mod replicated_undo;
+mod restored_images;
 mod state_backups;
 
 const MINUTE: Duration = Duration::from_secs(60);

@@ -510,6 +510,13 @@ fn routes_become_labels_and_a_stateless_service_updates_start_first() {
     assert_eq!(labels["swarm.update.canary"], "2");
     assert_eq!(labels["swarm.update.rollback-on-errors"], "5%");
     assert!(spec("x-scale: {of: another tool}").is_some());
+
+    for (value, is_on, is_required) in [("required", "true", true), ("no", "false", false)] {
+        let keys = format!("deploy: {{update_config: {{x-snapshot: {value}}}}}");
+        let labels = spec(&keys).unwrap().annotations.unwrap().labels;
+        assert_eq!(labels["swarm.update.snapshot"], is_on);
+        assert_eq!(labels.contains_key("swarm.update.snapshot-required"), is_required);
+    }
 }
 
 #[test]

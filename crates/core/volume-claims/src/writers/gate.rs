@@ -83,10 +83,12 @@ pub fn gate<'a>(view: &'a State, task: &Task) -> Option<Gate<'a>> {
 
 /// Whether the image of a spec must not start without this snapshot.
 fn is_required(view: &State, spec: &ServiceSpec, work: &LocalSnapshot) -> bool {
-    // The setting can change without a new task.
+    // The setting can change without a new task. A rollback may remove it before it has stopped the
+    // task of the new image, so it ends the wait only for the image that the service still has.
     let current = sibling(view, spec, service_name(spec)).unwrap_or(spec);
-    let is_set = current.options.requires_snapshot
-        || (OneOff::of(spec).is_some() && spec.options.requires_snapshot);
+    let is_own_setting = OneOff::of(spec).is_some() || image_of(current) != image_of(spec);
+    let is_set =
+        current.options.requires_snapshot || (is_own_setting && spec.options.requires_snapshot);
 
     // A full disk must not prevent the return to a version that works.
     let is_of_rollback = !work.is_outside_release

@@ -1,0 +1,116 @@
+//! Restored data brings the record of its writers, and an undo makes the backups catch up.
+
+use types::backup::Snapshot;
+use types::id::ReleaseId;
+use types::local_snapshot::SnapshotRestore;
+use types::release::{Origin, Policy, Release, ReleaseState};
+use types::writer::{ServiceImage, last_images};
+
+use super::*;
+
+const BACKUP_TIME: Timestamp = Timestamp(7);
+
+fn written_by(image: &str) -> Vec<ServiceImage> {
+    vec![ServiceImage { service: "db".to_owned(), image: image.to_owned() }]
+}
+
+/// Restores a backup on a node while the service runs `db:1`, and returns the restore's message.
+fn restore_backup(world: &mut World, on: u128, images: Vec<ServiceImage>) -> String {
+    let mut service = Service::clone(world.state.services().get(ServiceId::MIN).unwrap());
+    let container = std::sync::Arc::make_mut(&mut service.spec).task.container_mut().unwrap();
+    container.image = "db:1".to_owned();
+    let claim = Claim {
+        writers: vec![written_by("db:1").remove(0).restored_at(world.now)],
+        ..Claim::clone(world.state.claim("data", 1).unwrap())
+    };
+    world.write(vec![Action::Update(service.into()), Action::Update(claim.into())]);
+
+    let id = world.restore(on, None).unwrap();
+    world.reports(id, &[Phase::Running, Phase::Stopping]);
+    world.end_task();
+
+    let backup = Snapshot { time: BACKUP_TIME, images, ..Snapshot::default() };
+    let outcome = OperationOutcome { snapshots: vec![backup], ..OperationOutcome::default() };
+    let restore = world.get(id).clone();
+    let actions =
+        report(&world.state, (&restore, restore.node), (Phase::Done, outcome), &mut world.entropy);
+    world.write(actions);
+    world.get(id).outcome.message.clone()
+}
+
+#[test]
+fn a_restore_replaces_the_record_and_warns_of_another_image() {
+    for (images, warning) in [
+        (written_by("db:2"), Some("written by db:2, but service db runs db:1")),
+        (written_by("db:1@sha256:00"), Some("another version of db:1")),
+        (written_by("db:1"), None),
+        (Vec::new(), None),
+    ] {
+        let mut world = World::new(&[], false);
+
+        let message = restore_backup(&mut world, 2, images.clone());
+
+        assert_eq!(last_images(&world.state.claim("data", 1).unwrap().writers), images);
+        assert!(warning.map_or(message.is_empty(), |text| message.contains(text)), "{message}");
+    }
+}
+
+#[test]
+fn only_a_restore_on_another_node_leaves_a_copy_that_may_have_newer_writes() {
+    for (on, expected) in [(2, None), (3, Some((node(2), BACKUP_TIME)))] {
+        let mut world = World::new(&[], false);
+
+        restore_backup(&mut world, on, Vec::new());
+
+        let abandoned = world.state.claim("data", 1).unwrap().abandoned;
+        assert_eq!(abandoned.map(|copy| (copy.node, copy.backup_time)), expected);
+    }
+}
+
+#[test]
+fn an_undo_makes_one_backup_due_when_it_ends() {
+    let mut world = World::new(&[("to", "offsite")], false);
+    world.finish();
+    world.wait(MINUTE);
+
+    let rollback = Release {
+        id: ReleaseId::MIN,
+        meta: Meta::default(),
+        annotations: Annotations::named("shop"),
+        number: 3,
+        user: String::new(),
+        is_confined: false,
+        revision: String::new(),
+        origin: Origin::Rollback(1),
+        policy: Policy::default(),
+        state: ReleaseState::Deploying,
+        message: String::new(),
+        finished_at: Timestamp::ZERO,
+        members: Vec::new(),
+        consequences: Vec::new(),
+    };
+    let work = SnapshotRestore { release: rollback.id, snapshot: OperationId::MAX };
+    let restore = Operation {
+        id: OperationId::MIN,
+        meta: Meta::default(),
+        volume: "data".to_owned(),
+        slot: 1,
+        node: node(2),
+        target: String::new(),
+        work: OperationKind::SnapshotRestore(work),
+        phase: Phase::Done,
+        outcome: OperationOutcome::default(),
+    };
+    world.write(vec![Action::Create(rollback.into()), Action::Create(restore.into())]);
+    world.wait(MINUTE);
+    assert_eq!(world.active(), []);
+
+    let mut ended = Release::clone(world.state.releases().get(ReleaseId::MIN).unwrap());
+    ended.state = ReleaseState::Deployed;
+    ended.finished_at = world.now;
+    world.write(vec![Action::Update(ended.into())]);
+    assert_eq!(world.finish(), ["data"]);
+
+    world.wait(HOUR);
+    assert_eq!(world.active(), []);
+}
