@@ -101,7 +101,7 @@ pub(crate) fn read_object(record: v1::ObjectRecord, shared: &mut dyn Shared) -> 
         Record::Variables(row) => super::variables::read(row)?.into(),
         Record::Webhook(row) => access::read_webhook(row)?.into(),
         Record::Release(row) => super::release::read_release(row)?.into(),
-        Record::GitSource(row) => super::git::read_source(*row)?.into(),
+        Record::GitSource(row) => super::git::read_source(row)?.into(),
         Record::Mirror(row) => super::volumes::replication::read_group(row)?.into(),
         Record::Claim(row) => claim::read_claim(row)?.into(),
         Record::Inventory(row) => claim::read_inventory(row)?.into(),
