@@ -179,8 +179,8 @@ pub struct OperationOutcome {
     pub total_bytes: u64,
     #[prost(enumeration = "RepositoryIntegrity", tag = "250")]
     pub integrity: i32,
-    /// Of a listing of the cluster state: the repositories of the target, such as `volumes/data`. It is
-    /// empty if they are unknown, and otherwise begins with `cluster`.
+    /// Of a listing of the cluster state: the repositories of the target, such as `volumes/data`.
+    /// It is empty if they are unknown, and otherwise begins with `cluster`.
     #[prost(string, repeated, tag = "1320")]
     pub repositories: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
