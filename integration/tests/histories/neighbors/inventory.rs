@@ -54,7 +54,7 @@ impl Inventory {
             };
             belongings.add_services(cluster)?;
             belongings.add_project(cluster, stack)?;
-            // The volumes of a stack that was removed may be on their way out.
+            // After `down -v`, volumes leave the list with a delay.
             if !belongings.specs.is_empty() {
                 belongings.volumes = own(&volumes);
             }
