@@ -6,14 +6,16 @@
 
 mod checkout;
 mod inventory;
+mod source;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, bail, ensure};
-use integration::{Cluster, Output, Rig};
+use integration::{Cluster, Output, Rig, program_or_skip};
 
 use self::checkout::{Checkout, TAKEN_PORT};
 use self::inventory::Inventory;
+use self::source::Source;
 use crate::generator::draw;
 use crate::script::{Player, explore, require};
 use crate::seeds;
@@ -38,6 +40,9 @@ const STEPS: &[&str] = &[
     "close live|trial 7|8",
 ];
 
+/// Commits to the stack that is deployed from Git. Each names the volume of a stack.
+const GIT_STEPS: &[&str] = &["push ops|ops|live"];
+
 /// Histories that have shown a fault.
 const REGRESSIONS: [&str; 2] =
     ["ship live; ship trial; up live", "ship live; refused-ship trial; up live"];
@@ -48,6 +53,7 @@ const BORROWS: &str = "so it gets the one that project";
 struct Team {
     cluster: Cluster,
     checkouts: BTreeMap<&'static str, Checkout>,
+    source: Option<Source>,
     /// The stacks that the rule protects. A preview is removed in the background, so it leaves this
     /// set when it is closed.
     stacks: BTreeSet<String>,
@@ -60,6 +66,7 @@ impl Player for Team {
     fn perform(&mut self, words: &[&str]) -> Result<()> {
         let (stack, output) = match *words {
             ["commit", project] => return self.checkout(project)?.commit(),
+            ["push", owner] => (source::STACK.to_owned(), self.push(owner)?),
             [verb, project] => (project.to_owned(), self.change_project(verb, project)?),
             [verb, project, name] => {
                 (format!("{name}-{project}"), self.change_preview(verb, project, name)?)
@@ -110,6 +117,7 @@ impl Team {
             inventory: Inventory::take(&cluster, &BTreeSet::new())?,
             cluster,
             checkouts,
+            source: None,
             stacks: BTreeSet::new(),
             own_images: BTreeMap::new(),
         })
@@ -178,6 +186,18 @@ impl Team {
         Ok(output)
     }
 
+    fn push(&mut self, owner: &str) -> Result<Output> {
+        let source = match &mut self.source {
+            Some(source) => source,
+            none @ None => none.insert(Source::start(&self.cluster)?),
+        };
+        let output = source.deploy(&self.cluster, owner)?;
+        ensure!(output.code == 0 || owner != source::STACK, "the commit was not deployed");
+
+        self.stacks.insert(source::STACK.to_owned());
+        Ok(output)
+    }
+
     /// Takes a new inventory, and returns the previous one.
     fn take_inventory(&mut self) -> Result<Inventory> {
         let inventory = Inventory::take(&self.cluster, &self.stacks)?;
@@ -213,12 +233,14 @@ fn no_step_changes_another_stack() -> Result<()> {
 }
 
 #[test]
-#[ignore = "soak: builds images on a host"]
+#[ignore = "soak: builds images and runs Gitea on a host"]
 fn no_step_changes_the_files_of_another_stack() -> Result<()> {
-    if !test_skip::require(Rig::missing().is_none(), "needs a machine for the rig") {
+    let has_rig = test_skip::require(Rig::missing().is_none(), "needs a machine for the rig");
+    if !has_rig || program_or_skip("gitea")?.is_none() {
         return Ok(());
     }
 
-    let start = format!("{START} ; preview live 7 ; close live 7");
-    explore(seeds("0..1")?.map(|seed| draw(seed, &start, STEPS, 6)), Team::with_engine)
+    let start = format!("{START} ; preview live 7 ; push ops ; push live ; close live 7");
+    let steps = [STEPS, GIT_STEPS].concat();
+    explore(seeds("0..1")?.map(|seed| draw(seed, &start, &steps, 5)), Team::with_engine)
 }
