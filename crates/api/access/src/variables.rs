@@ -95,7 +95,7 @@ fn require_reader(state: &State, principal: &Principal, project: &str) -> Result
         Some(service) => forbid(format!(
             "only an admin may use the variables of project {project}, because service {} does \
              not belong to your stack",
-            service.name()
+            service.spec.annotations.name
         )),
         None => Ok(()),
     }
@@ -114,7 +114,7 @@ pub(super) fn require_writer(state: &State, principal: &Principal, project: &str
         Some(service) => forbid(format!(
             "only an admin may change the variables of project {project}, because service {} has \
              settings that are for admins",
-            service.name()
+            service.spec.annotations.name
         )),
         None => Ok(()),
     }

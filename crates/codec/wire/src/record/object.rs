@@ -39,7 +39,7 @@ pub(crate) fn object_with(object: &Object, known: impl Fn(&Task) -> bool) -> v1:
         Object::ProjectVariables(row) => Record::Variables(super::variables::write(row)),
         Object::Webhook(row) => Record::Webhook(access::webhook(row)),
         Object::Release(row) => Record::Release(super::release::release(row)),
-        Object::GitSource(row) => Record::GitSource(super::git::source(row).into()),
+        Object::GitSource(row) => Record::GitSource(super::git::source(row)),
         Object::ReplicationGroup(row) => {
             Record::Mirror(super::volumes::replication::replication_group(row))
         }

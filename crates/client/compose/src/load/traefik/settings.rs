@@ -14,7 +14,7 @@ use crate::load::environment::EnvFile;
 /// Reads `env_file`, which the loader merges only in the Compose dialect and for selected services.
 fn file_variables(project: &Project, host: &Host, service: &Field<'_>) -> Result<Vec<String>> {
     let mut variables = Vec::new();
-    for file in EnvFile::list(project, service.items_of("env_file")?)? {
+    for file in EnvFile::list(host, project, service.items_of("env_file")?)? {
         variables.extend(file.raw(host, project.variables_at(&service.path))?);
     }
     Ok(variables)
