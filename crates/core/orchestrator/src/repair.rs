@@ -166,7 +166,7 @@ impl Planner<'_, '_> {
 
     /// Returns when a task stops for a replacement that does not start beside it.
     fn give_way(&self, slot: &Slot<'_>, task: &Task, replacement: &Task) -> Option<Repair> {
-        let due = if may_lack_capacity(replacement, slot) {
+        let due = if may_lack_capacity(self.service_view.view, replacement, slot) {
             replacement.meta.created_at.plus(RECOVERY_TIME)
         } else if self.is_isolated_fault && replacement.status.state != TaskState::Running {
             reached_at(task).plus(OVERLAP_MAX)

@@ -294,7 +294,7 @@ impl<'a> SlotReconciler<'a, '_> {
     fn take_over<'t>(&mut self, new: &Task, old: impl Iterator<Item = &'t Arc<Task>>) {
         let is_standby = self.service_view.view.predecessor(new).is_some();
         if is_standby {
-            let is_awaited = standby::is_awaited(new, self.slot);
+            let is_awaited = standby::is_awaited(self.service_view.view, new, self.slot);
             for task in old {
                 // On a draining node, stop the old task even if the standby is still pulling.
                 if !is_awaited || self.service_view.is_leaving(task) {

@@ -1,6 +1,8 @@
 //! Stop-first updates to a different image. The new task is prepared, which pulls the image, before
 //! the old one is stopped. Until then it is a standby; see [`cluster_state::State::predecessor`].
 
+use cluster_state::State;
+use types::capacity::{Capacity, Overcommit};
 use types::service::PublishMode;
 use types::{Availability, NodeId, NodeState, Resources, ServiceSpec, Task, TaskReason, TaskState};
 
@@ -38,12 +40,12 @@ pub(crate) fn choose_node(service_view: &ServiceView<'_>, old: &Task) -> Option<
 /// Whether the old task must keep running while it waits for `standby`. The wait ends when the
 /// standby is prepared. It also ends if the standby cannot be placed and may need the old task's
 /// resources, unless a task with the standby's spec was already rejected in this slot.
-pub(crate) fn is_awaited(standby: &Task, slot: &Slot<'_>) -> bool {
+pub(crate) fn is_awaited(view: &State, standby: &Task, slot: &Slot<'_>) -> bool {
     if standby.status.state >= TaskState::Ready {
         return false;
     }
 
-    if !may_lack_capacity(standby, slot) {
+    if !may_lack_capacity(view, standby, slot) {
         return true;
     }
 
@@ -52,9 +54,24 @@ pub(crate) fn is_awaited(standby: &Task, slot: &Slot<'_>) -> bool {
 }
 
 /// Whether a new task fits no node, and may need what the old task of its slot holds.
-pub(crate) fn may_lack_capacity(new: &Task, slot: &Slot<'_>) -> bool {
+pub(crate) fn may_lack_capacity(view: &State, new: &Task, slot: &Slot<'_>) -> bool {
     let holds_devices = || slot.tasks().any(|task| !task.assigned_generic_resources.is_empty());
-    is_unplaceable(new) && (competes_for_node(&new.service_spec) || holds_devices())
+    let fills_node = || slot.tasks().any(|task| holds_last_container_slot(view, task));
+    is_unplaceable(new) && (competes_for_node(&new.service_spec) || holds_devices() || fills_node())
+}
+
+/// Whether the end of a task would let its node take another one. A node whose limit was lowered
+/// has no room even then.
+fn holds_last_container_slot(view: &State, task: &Task) -> bool {
+    let Some(node) = task.node_id.and_then(|id| view.nodes().get(id)) else {
+        return false;
+    };
+    let Some(limit) = Capacity::of(node, Overcommit::NONE).slots else {
+        return false;
+    };
+
+    let held = view.tasks().on_node(node.id).filter(|other| other.is_active() && !other.is_attachment());
+    task.is_runnable() && task.is_active() && u32::try_from(held.count()) == Ok(limit)
 }
 
 /// Whether other tasks on a node can prevent a task of this spec from being placed there.

@@ -80,9 +80,12 @@ pub fn capacity_warnings(view: &State, id: Option<ServiceId>, spec: &ServiceSpec
     warn_deadline(&mut check, spec);
     crate::local_network::warn(&mut check, view, spec);
     crate::static_address::warn(&mut check, view, id, spec);
+
+    let has_slot_limit = |node: &Node| Capacity::of(node, view.overcommit()).slots.is_some();
     if fixed_ports(spec).is_empty()
         && spec.task.placement.is_none()
         && spec.task.reservations().is_none()
+        && !view.nodes().iter().any(|node| has_slot_limit(node))
     {
         return check.into_problems();
     }

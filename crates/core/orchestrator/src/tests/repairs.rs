@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use test_cluster::status_report;
+use types::capacity::SLOTS_LABEL;
 use types::container::{Mount, MountKind};
 use types::message::UNHEALTHY;
 use types::service::{UpdateConfig, UpdateOrder, UpdateState};
@@ -221,6 +222,22 @@ fn a_task_gives_way_to_an_unplaceable_replacement_only_if_that_may_make_room() {
 
         cluster.run(MINUTE);
         assert_eq!(survivors(&cluster, &originals), left);
+    }
+}
+
+#[test]
+fn a_task_gives_way_if_its_replacement_needs_its_container_slot() {
+    for (slots, left) in [("2", 1), ("1", 0), ("0", 1)] {
+        let (mut cluster, originals) = site(1, |_| {});
+        for node_index in 0..3 {
+            cluster.edit_node(node_index, |node| {
+                node.spec.annotations.labels.insert(SLOTS_LABEL.into(), slots.into());
+            });
+        }
+        cluster.leader.placer.full = true;
+        stall(&mut cluster, &originals);
+        cluster.run(119 * SECOND);
+        assert_eq!(survivors(&cluster, &originals), left, "{slots} slots");
     }
 }
 

@@ -304,6 +304,20 @@ fn warns_if_replicas_exceed_capacity() {
 }
 
 #[test]
+fn warns_if_replicas_exceed_the_container_slots() {
+    let view = cluster(&[1, 1], |_, node| {
+        node.spec.annotations.labels.insert(types::capacity::SLOTS_LABEL.into(), "3".into());
+    });
+    let mut spec = good();
+    spec.mode = ServiceMode::Replicated { replicas: 6 };
+    assert!(capacity_warnings(&view, None, &spec).is_empty());
+
+    spec.mode = ServiceMode::Replicated { replicas: 7 };
+    let text = capacity_warnings(&view, None, &spec)[0].to_string();
+    assert!(text.contains("take 6 at most (a node has the label containerslots=3)"), "{text}");
+}
+
+#[test]
 fn warns_if_stop_grace_period_can_exhaust_progress_deadline() {
     let view = State::default();
     let mut spec = good();
