@@ -65,6 +65,7 @@ BUGS = [
     Bug("application-waits", CLAIMS, "applications", "ordinary_deadline", "None"),
     Bug("harmless-build-stays", CLAIMS, "applications", "has_kept_files", "false"),
     Bug("converting-build-returns", CLAIMS, "applications", "has_kept_files", "true"),
+    Bug("later-replica-is-silent", CLAIMS, "applications", "compares_files", "false"),
     Bug("web-waits-for-worker", CLAIMS, "co_writers", "of", "vec![]"),
     Bug("any-service-overlaps", CLAIMS, "co_writers", "one_release_had_both", "true"),
     Bug("peer-starts-empty", CLAIMS, "image", "is_awaited", "false"),

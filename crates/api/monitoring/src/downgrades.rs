@@ -11,7 +11,7 @@ use types::naming::STACK_LABEL;
 use types::operation::Phase;
 use types::service::UpdateState;
 use types::{Service, ServiceSpec, Timestamp};
-use volume_claims::applications::{has_kept_files, may_have_run};
+use volume_claims::applications::{can_return, has_kept_files, may_have_run};
 use volume_claims::upgrades::{changes_image_on_data, compare_versions, image_of};
 use volume_claims::writers::Trail;
 use wire::swarm::v1::Problem;
@@ -63,7 +63,7 @@ fn ends_in_downgrade(state: &State, service: &Service, trail: &Trail<'_>, now: T
     let &[.., replaced, _] = images.as_slice() else {
         return false;
     };
-    if has_kept_files(state, service, replaced) {
+    if can_return(state, service, image, replaced) {
         return false;
     }
 

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use cluster_state::State;
-use types::naming::STACK_LABEL;
-use types::release::{MemberState, Release};
+use types::release::Release;
 use types::replication::MemberStage;
 use types::task::RestartCondition;
 use types::{Service, ServiceSpec, Task, TaskState};
-use volume_claims::applications::has_kept_files;
+use volume_claims::applications::{has_kept_files, was_left_in_place};
 use volume_claims::upgrades::{is_upgrade, written_places};
 
 use super::{image_of, upgrade};
@@ -77,19 +76,7 @@ pub(super) fn may_have_upgraded(
     let runs = tasks_on_image(state, service).any(|task| task.status.state == TaskState::Running);
     changes_image
         && !has_kept_files(state, service, image_of(spec))
-        && (runs || was_kept(state, spec) || upgrade::may_be_half_converted(state, service))
-}
-
-/// Returns whether a rollback has left a service on this image. The record of the task that changed
-/// the data may have been deleted since.
-fn was_kept(state: &State, spec: &ServiceSpec) -> bool {
-    let Some(stack) = spec.annotations.labels.get(STACK_LABEL) else {
-        return false;
-    };
-    state
-        .releases_of(stack)
-        .iter()
-        .filter_map(|release| release.member(&spec.annotations.name))
-        .filter(|member| member.state == MemberState::KeptForData)
-        .any(|member| member.spec.as_deref().map(image_of) == Some(image_of(spec)))
+        && (runs
+            || was_left_in_place(state, spec, image_of(spec))
+            || upgrade::may_be_half_converted(state, service))
 }

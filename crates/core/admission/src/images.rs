@@ -3,7 +3,7 @@
 use cluster_state::State;
 use control_base::lookup::service_named;
 use types::service::{FailureAction, UpdateState};
-use volume_claims::applications::has_kept_files;
+use volume_claims::applications::can_return;
 use volume_claims::databases::is_database;
 use volume_claims::upgrades::{changes_image_on_data, image_of, is_older_version};
 use volume_claims::writers;
@@ -27,7 +27,7 @@ pub(super) fn downgrade(
         }
     };
     let is_untouched = service_named(before, change.name)
-        .is_some_and(|service| has_kept_files(before, service, written_by));
+        .is_some_and(|service| can_return(before, service, image_of(new), written_by));
     if is_untouched || written_by == image_of(new) {
         return None;
     }

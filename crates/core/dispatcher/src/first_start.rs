@@ -8,14 +8,19 @@ use types::assignment::Order;
 use types::{Task, TaskState, first_start};
 use volume_claims::{applications, co_writers};
 
-/// Gives the assignment of a first start its deadline.
+/// Gives the assignment of a first start its deadline, and asks for a comparison of its files.
 pub(crate) fn mark_first_start(view: &State, assignment: &mut Arc<Task>) {
     let Some(service) = assignment.service_id.and_then(|id| view.services().get(id)) else {
         return;
     };
-    if assignment.status.state >= TaskState::Running
-        || !volume_claims::upgrades::is_first_start(view, service)
-    {
+    if assignment.status.state >= TaskState::Running {
+        return;
+    }
+
+    if applications::compares_files(view, service) {
+        Order::CompareFiles.add_to(assignment);
+    }
+    if !volume_claims::upgrades::is_first_start(view, service) {
         return;
     }
 
@@ -23,10 +28,6 @@ pub(crate) fn mark_first_start(view: &State, assignment: &mut Arc<Task>) {
     let ordinary_deadline = applications::ordinary_deadline(view, spec);
     let deadline = ordinary_deadline.unwrap_or_else(|| first_start::deadline(spec));
     Order::FirstStart(deadline).add_to(assignment);
-
-    if applications::is_built(spec) {
-        Order::CompareFiles.add_to(assignment);
-    }
     if ordinary_deadline.is_some() {
         Order::EnforceDeadline.add_to(assignment);
     }

@@ -70,7 +70,8 @@ fn holds_last_container_slot(view: &State, task: &Task) -> bool {
         return false;
     };
 
-    let held = view.tasks().on_node(node.id).filter(|other| other.is_active() && !other.is_attachment());
+    let held =
+        view.tasks().on_node(node.id).filter(|other| other.is_active() && !other.is_attachment());
     task.is_runnable() && task.is_active() && u32::try_from(held.count()) == Ok(limit)
 }
 

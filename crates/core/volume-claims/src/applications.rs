@@ -10,12 +10,15 @@ use std::time::Duration;
 
 use cluster_state::State;
 use types::members::is_member;
-use types::release::Member;
+use types::naming::STACK_LABEL;
+use types::release::{Member, MemberState};
+use types::service::UpdateState;
 use types::{Service, ServiceSpec, Task, TaskState, failing_checks, image};
 
 use crate::co_writers::newest_release;
 use crate::databases::is_database;
-use crate::upgrades::{image_of, is_upgrade};
+use crate::upgrades::{changes_image_on_data, image_of, is_first_start, is_upgrade};
+use crate::writers::Trail;
 
 /// Returns whether a spec is judged by the files that it changes: it has a stored image, is not a
 /// member of a set, and sets no deadline for its first start.
@@ -49,6 +52,38 @@ pub fn ordinary_deadline(view: &State, spec: &ServiceSpec) -> Option<Duration> {
     is_ordinary.then(|| failing_checks::time_allowed(spec))
 }
 
+/// Returns whether the nodes compare the files of the tasks that a service starts now. A first
+/// start ends with the first replica that runs, but the others must report too.
+pub fn compares_files(view: &State, service: &Service) -> bool {
+    let spec = &service.spec;
+    if !is_built(spec) {
+        return false;
+    }
+
+    let update = service.update_status.as_ref().map(|status| status.state);
+    let previous = service.previous_spec.as_deref();
+    let is_upgrading = update == Some(UpdateState::Updating)
+        && previous.is_some_and(|old| changes_image_on_data(view, old, spec));
+    is_upgrading || is_first_start(view, service)
+}
+
+/// Returns whether the `earlier` image would find its files as it has left them: `later`, and each
+/// image between the two, has kept them.
+pub fn can_return(view: &State, service: &Service, earlier: &str, later: &str) -> bool {
+    let is_clean = |trail: &Trail<'_>| {
+        trail
+            .writers
+            .iter()
+            .rev()
+            .map(|writer| writer.image.as_str())
+            .skip_while(|image| *image != later)
+            .take_while(|image| *image != earlier)
+            .all(|image| has_kept_files(view, service, image))
+    };
+    has_kept_files(view, service, later)
+        && Trail::of_own_data(view, &service.spec).iter().all(is_clean)
+}
+
 /// Returns whether tasks of a service have run an image, and the node of each has seen that it has
 /// changed no existing file. A node that says nothing may have seen anything.
 pub fn has_kept_files(view: &State, service: &Service, image: &str) -> bool {
@@ -57,7 +92,22 @@ pub fn has_kept_files(view: &State, service: &Service, image: &str) -> bool {
         .of_service(service.id)
         .filter(|task| image_of(&task.service_spec) == image && may_have_run(task))
         .peekable();
-    started.peek().is_some() && started.all(|task| task.status.has_kept_files())
+    started.peek().is_some()
+        && started.all(|task| task.status.has_kept_files())
+        && !was_left_in_place(view, &service.spec, image)
+}
+
+/// Returns whether a rollback has left a service on an image. The record of the task that changed
+/// the data may have been deleted since.
+pub fn was_left_in_place(view: &State, spec: &ServiceSpec, image: &str) -> bool {
+    let Some(stack) = spec.annotations.labels.get(STACK_LABEL) else {
+        return false;
+    };
+    view.releases_of(stack)
+        .iter()
+        .filter_map(|release| release.member(&spec.annotations.name))
+        .filter(|member| member.state == MemberState::KeptForData)
+        .any(|member| member.spec.as_deref().map(image_of) == Some(image))
 }
 
 /// Returns whether the program of a task may have been started.

@@ -1,12 +1,13 @@
 //! Applications with uploads. The tests report what the nodes would find out about the files.
 
 use monitoring::problems::{self, Managers};
-use types::claim::MULTI_WRITER_LABEL;
+use types::claim::{COPIES_LABEL, MULTI_WRITER_LABEL};
 use types::ingress::IngressSettings;
 use types::message::{KEPT_FILES, OUT_OF_MEMORY};
 use types::{Task, TaskStatus};
-use volume_claims::applications::ordinary_deadline;
+use volume_claims::applications::{can_return, compares_files, ordinary_deadline};
 use volume_claims::co_writers;
+use volume_claims::upgrades::is_first_start;
 
 use super::*;
 
@@ -194,4 +195,62 @@ fn a_multi_writer_volume_is_data_of_its_own_only_for_an_image_from_a_registry() 
 
     assert!(!is_upgrade(&site.old, &site.new));
     assert!(is_upgrade("wiki:1", "wiki:2"));
+}
+
+#[test]
+fn the_files_of_a_later_replica_are_compared_too() {
+    let replicas = |image: &str| {
+        let mut spec = uploader("web", image);
+        spec.mode = ServiceMode::Replicated { replicas: 2 };
+        let mount = &mut spec.task.container_mut().unwrap().mounts[0];
+        mount.volume.get_or_insert_default().labels.insert(COPIES_LABEL.into(), "one".into());
+        spec
+    };
+    let Site { mut shop, old, new } = Site::new();
+    shop.deploy(&[replicas(&old)]);
+    shop.start(&[replicas(&new)]);
+
+    let has_new_replica_run = |state: &State| {
+        let service = service_named(state, "shop_web").unwrap();
+        image_of(&service.spec) == new && !is_first_start(state, service)
+    };
+    shop.0.run_until(has_new_replica_run).unwrap();
+    assert!(compares_files(&shop.0.state, &shop.service("web").unwrap()));
+
+    shop.finish();
+    assert!(!compares_files(&shop.0.state, &shop.service("web").unwrap()));
+}
+
+#[test]
+fn a_harmless_build_does_not_vouch_for_the_one_before_it() {
+    let mut site = Site::new();
+    let converter = site.shop.push("app:converter", 3);
+    for image in [site.old.clone(), converter.clone(), site.new.clone()] {
+        site.shop.deploy(&[uploader("web", &image)]);
+    }
+    site.report(|status| note_files(status, true));
+
+    let web = site.shop.service("web").unwrap();
+    assert!(can_return(&site.shop.0.state, &web, &converter, &site.new));
+    assert!(!can_return(&site.shop.0.state, &web, &site.old, &site.new));
+
+    site.shop.roll_back(&ADMIN, 1).unwrap();
+    site.shop.finish();
+    assert!(site.reports_downgrade());
+}
+
+#[test]
+fn a_build_that_has_stayed_is_not_cleared_by_its_later_tasks() {
+    let mut site = Site::new();
+    site.shop.deploy(&[uploader("web", &site.old), spec("mailer", "mail:1")]);
+    site.shop.0.agents.set_behaviour("slow", Behaviour::Slow);
+    site.shop.start(&[uploader("web", &site.new), spec("mailer", "slow")]);
+    site.report(|_| {});
+    site.shop.report_slow_tasks(TaskState::Failed, "task: non-zero exit (1)");
+    assert_eq!(state_of(&site.shop.finish(), "web"), MemberState::KeptForData);
+
+    // The history now looks as if only a task that found the converted files was left of it.
+    site.report(|status| note_files(status, true));
+    let web = site.shop.service("web").unwrap();
+    assert!(!can_return(&site.shop.0.state, &web, &site.old, &site.new));
 }
