@@ -174,7 +174,7 @@ fn service_summary(state: &State, tasks: &ServiceTasks<'_>, now: Timestamp) -> p
         .map(|schedule| format!("{} {}", schedule.cron, schedule.time_zone));
 
     let lacks_tasks = !spec.mode.is_job() && counts.running < counts.desired;
-    let expected_missing = if lacks_tasks { shortfall::expected(state, service, now) } else { 0 };
+    let expected_missing = if lacks_tasks { shortfall::expected(state, tasks, now) } else { 0 };
     let has_ended = |task: &Arc<Task>| task.status.state.is_terminal();
 
     pb::ServiceSummary {

@@ -187,16 +187,7 @@ fn filter_hint(task: &Task, explanation: &Explanation, nearest: &Nearest) -> Opt
         ),
         Filter::Constraints => {
             let removal = update(&format!("--constraint-rm {}", expression()?));
-            match &nearest.label {
-                Some((name, value)) => {
-                    let label = quoted(&format!("{name}={value}"));
-                    format!(
-                        "`swarmctl node update --label-add {label} {host}` makes it hold for \
-                         {host}; {removal} does without it"
-                    )
-                }
-                None => format!("{removal} does without it"),
-            }
+            constraint_hint(nearest, &host, &removal)
         }
         Filter::Affinity => match types::shared_network::joined(&task.service_spec) {
             Some(owner) => format!("it needs a node that suits it and runs a task of {owner}"),
@@ -223,6 +214,18 @@ fn filter_hint(task: &Task, explanation: &Explanation, nearest: &Nearest) -> Opt
             update("--replicas-max-per-node N")
         ),
     })
+}
+
+/// Returns how to satisfy a constraint on a node, if a label can, and the command that removes it.
+fn constraint_hint(nearest: &Nearest, host: &str, removal: &str) -> String {
+    let Some((name, value)) = &nearest.label else {
+        return format!("{removal} does without it");
+    };
+    let label = quoted(&format!("{name}={value}"));
+    format!(
+        "`swarmctl node update --label-add {label} {host}` makes it hold for {host}; {removal} \
+         does without it"
+    )
 }
 
 /// Names the platforms that a task can run on.
