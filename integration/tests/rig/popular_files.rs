@@ -75,7 +75,7 @@ fn the_first_subnet_of_docker_runs_and_that_of_the_gateway_is_refused() -> Resul
     };
     compose(&cluster, "tube", SUBNET, UP)?.ok()?;
 
-    let overlapping = SUBNET.replace("172.18.0.0/16", "192.168.208.0/24");
+    let overlapping = SUBNET.replace("172.18.0.0/16", "172.31.240.0/24");
     cluster.wait("the node to report its gateway", 2 * SOON, |cluster| {
         let preview = compose(cluster, "other", &overlapping, "--dry-run up --pull never")?;
         Ok(preview.err.contains("docker_gwbridge").then_some(()))
@@ -121,5 +121,11 @@ fn edits_reach_a_writable_directory_and_spare_the_changes_of_the_application() -
 
     sync("--overwrite ")?.ok()?;
     assert_eq!(inside("cd /dags; cat a b c own")?, "212app");
+
+    // A log that does not belong to the application's database would damage it.
+    edit("db", "SQLite format 3\0 local")?;
+    edit("db-wal", "local")?;
+    assert!(sync("--overwrite ")?.err.contains("databases are not sent"));
+    assert_eq!(inside("ls /dags")?, "a\nb\nc\nnew\nown\n");
     Ok(())
 }

@@ -4,9 +4,11 @@
 //! which the [`Baseline`] records. [`Step::decide`] compares them. All files are compared before
 //! the first is written, and one conflict stops the command. Nothing is ever deleted.
 
+mod databases;
 mod rule;
 mod volume;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -15,6 +17,7 @@ use deploy::release::Lease;
 use deploy::{Baseline, Fingerprint};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
+use self::databases::Databases;
 use self::rule::{Preference, Step};
 use self::volume::{Existing, Outgoing, VolumeCopy};
 use super::{ProjectArgs, report, up};
@@ -80,12 +83,44 @@ impl<'a> Selection<'a> {
         })
     }
 
-    fn contains(&self, file: &SeedFile) -> bool {
-        file.relative.starts_with(&self.inside)
+    /// Returns the selected files that may be sent, and warns of the edited databases among them.
+    fn without_databases<'f>(
+        &self,
+        files: &'f [SeedFile],
+        baseline: &Baseline,
+    ) -> Result<Vec<&'f SeedFile>> {
+        let databases = Databases::among(files).map_err(|why| self.unreadable(&why))?;
+        let mut others = Vec::new();
+        let mut edited = BTreeSet::new();
+        for file in files.iter().filter(|file| file.relative.starts_with(&self.inside)) {
+            match databases.of(&file.relative) {
+                None => others.push(file),
+                Some(_) if baseline.get(&file.relative) == Some(self.fingerprint(file)?) => {}
+                Some(database) => _ = edited.insert(self.shown(database)),
+            }
+        }
+        if edited.is_empty() {
+            return Ok(others);
+        }
+
+        let text = format!(
+            "databases are not sent, because that could damage those in the volume: {}\n\
+             hint: load a dump, or stop the service and use `compose cp`",
+            Vec::from_iter(edited).join(", ")
+        );
+        if others.is_empty() {
+            return Err(CliError::Failed(text));
+        }
+        out::note_with_hints(&format!("warning: {text}"));
+        Ok(others)
     }
 
-    fn shown(&self, file: &SeedFile) -> String {
-        Path::new(&self.seed.shown).join(&file.relative).display().to_string()
+    fn fingerprint(&self, file: &SeedFile) -> Result<Fingerprint> {
+        Fingerprint::of_file(file).map_err(|why| self.unreadable(&why))
+    }
+
+    fn shown(&self, relative: &Path) -> String {
+        Path::new(&self.seed.shown).join(relative).display().to_string()
     }
 
     fn unreadable(&self, why: &std::io::Error) -> CliError {
@@ -145,16 +180,17 @@ impl Transfer<'_> {
         let copies = VolumeCopy::find_all(client, &deployed.services, &seed.volume).await?;
         if copies.is_empty() {
             return Err(CliError::Failed(format!(
-                "no container writes to {}\nhint: deploy the project first",
+                "no container writes to {}\nhint: deploy the project, or start its service",
                 seed.shown
             )));
         }
 
         let files = seed.files().map_err(|why| selection.unreadable(&why))?;
         let mut baseline = Baseline::load(client, &seed.volume).await?.unwrap_or_default();
+        let selected = selection.without_databases(&files, &baseline)?;
         let mut compared = Vec::new();
         for copy in &copies {
-            compared.push(Box::pin(self.compare(copy, &files, &baseline)).await?);
+            compared.push(Box::pin(self.compare(copy, &selected, &baseline)).await?);
         }
         self.refuse_conflicts(&compared)?;
 
@@ -163,17 +199,7 @@ impl Transfer<'_> {
             return self.print(&compared, Step::verb);
         }
         for (copy, comparisons) in copies.iter().zip(&compared) {
-            let outgoing: Vec<_> = comparisons
-                .iter()
-                .filter(|comparison| comparison.step.sends())
-                .map(|comparison| Outgoing {
-                    file: comparison.file,
-                    replaces: comparison.in_volume,
-                })
-                .collect();
-            if !outgoing.is_empty() {
-                Box::pin(copy.write(&selection.directory, &outgoing)).await?;
-            }
+            Box::pin(self.send(copy, comparisons)).await?;
         }
         self.print(&compared, Step::verb)?;
 
@@ -187,13 +213,12 @@ impl Transfer<'_> {
     async fn compare<'f>(
         &self,
         copy: &VolumeCopy<'_>,
-        files: &'f [SeedFile],
+        files: &[&'f SeedFile],
         baseline: &Baseline,
     ) -> Result<Vec<Comparison<'f>>> {
         let mut reads = Vec::new();
-        for file in files.iter().filter(|file| self.selection.contains(file)) {
-            let in_project =
-                Fingerprint::of_file(file).map_err(|why| self.selection.unreadable(&why))?;
+        for &file in files {
+            let in_project = self.selection.fingerprint(file)?;
             let sent = baseline.get(&file.relative);
 
             if copy.reaches(&file.relative) {
@@ -204,13 +229,43 @@ impl Transfer<'_> {
                     Result::Ok(Comparison { file, in_project, in_volume, step })
                 });
             } else if sent != Some(in_project) {
-                let shown = self.selection.shown(file);
+                let shown = self.selection.shown(&file.relative);
                 out::note(&format!(
                     "warning: {shown} is not sent, because another mount covers it"
                 ));
             }
         }
         stream::iter(reads).buffered(READS_MAX).try_collect().await
+    }
+
+    /// Writes the files that need it. Comparing a large directory takes a while, so it first makes
+    /// sure that the application has not changed these files since.
+    async fn send(&self, copy: &VolumeCopy<'_>, comparisons: &[Comparison<'_>]) -> Result<()> {
+        let due: Vec<_> = comparisons.iter().filter(|comparison| comparison.step.sends()).collect();
+        if due.is_empty() {
+            return Ok(());
+        }
+
+        let reads: Vec<_> =
+            due.iter().map(|comparison| Box::pin(copy.read(&comparison.file.relative))).collect();
+        let current: Vec<_> = stream::iter(reads).buffered(READS_MAX).try_collect().await?;
+
+        let mut outgoing = Vec::new();
+        for (comparison, replaces) in due.into_iter().zip(current) {
+            let found = replaces.map(|existing| existing.fingerprint);
+            let is_unchanged = found == comparison.in_volume.map(|existing| existing.fingerprint);
+            // Nodes can share one volume, which then has the file already.
+            let is_sent = found == Some(comparison.in_project);
+            if !is_unchanged && !is_sent && self.preference != Preference::Project {
+                return Err(CliError::Failed(format!(
+                    "the application has just changed {}\nhint: run the command again",
+                    self.selection.shown(&comparison.file.relative)
+                )));
+            }
+            outgoing.push(Outgoing { file: comparison.file, replaces });
+        }
+
+        Box::pin(copy.write(&self.selection.directory, &outgoing)).await
     }
 
     fn refuse_conflicts(&self, compared: &[Vec<Comparison<'_>>]) -> Result<()> {
@@ -239,7 +294,7 @@ impl Transfer<'_> {
                 Some(format!(
                     "{} {}",
                     verb(comparison.step)?,
-                    self.selection.shown(comparison.file)
+                    self.selection.shown(&comparison.file.relative)
                 ))
             })
             .collect();
@@ -247,7 +302,7 @@ impl Transfer<'_> {
         lines.dedup();
 
         if lines.is_empty() {
-            out::note(&format!("{} is up to date", self.selection.seed.shown));
+            out::note(&format!("nothing to send from {}", self.selection.seed.shown));
         }
         lines.iter().try_for_each(|line| out::print(&out::escape::line(line)))
     }

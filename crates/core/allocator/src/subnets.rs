@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv6Addr};
 
 use cluster_state::State;
+use types::conditions::GatewayBridge;
 use types::dual_stack::{DualStack, MESH_PREFIX};
 use types::network::{IpFamily, IpamConfig, IpamOptions, MTU_OPTION, VNI_OPTION};
 use types::subnet::number;
@@ -199,15 +200,18 @@ fn check_free(view: &State, subnet: Subnet) -> Result<Subnet, SubnetError> {
 /// task gets there, perhaps at a failover.
 fn check_gateway_bridges(view: &State, subnet: Subnet) -> Result<Subnet, SubnetError> {
     for node in view.nodes().iter() {
-        if let Some(bridge) = node.conditions().gateway_subnet()
-            && bridge.overlaps(subnet)
-        {
-            let why = format!(
-                "node {} has {bridge} on docker_gwbridge; choose another subnet, or drain the node \
-                 and remove that network from its engine",
-                node.hostname()
-            );
-            return Err(SubnetError::Unfit { subnet, why });
+        for bridge in GatewayBridge::ALL {
+            if let Some(taken) = node.conditions().subnet_of(bridge)
+                && taken.overlaps(subnet)
+            {
+                let why = format!(
+                    "node {} has {taken} on {}; choose another subnet, or drain the node and \
+                     remove that network from its engine",
+                    node.hostname(),
+                    bridge.name
+                );
+                return Err(SubnetError::Unfit { subnet, why });
+            }
         }
     }
     Ok(subnet)
@@ -244,6 +248,7 @@ fn choose_ipv4(view: &State) -> Result<Subnet, SubnetError> {
     let is_free = |subnet: &Subnet| {
         !taken.iter().any(|other| other.overlaps(*subnet))
             && !node_addresses.iter().any(|address| subnet.contains(*address))
+            && check_gateway_bridges(view, *subnet).is_ok()
     };
 
     let candidates = || parsed_pools().flat_map(|pool| pool.parts(size));

@@ -33,6 +33,8 @@ pub enum EngineLabel {
     Routes,
     /// The subnet of `docker_gwbridge`. No task can start on a network that overlaps with it.
     GatewaySubnet,
+    /// The subnet of `docker_sealed`, which takes the gateway's place for sealed previews.
+    SealedSubnet,
     /// The MTU of the link that carries the traffic of the node's tasks.
     LinkMtu,
     /// Present on nodes that answer probes of the UDP port between nodes.
@@ -56,6 +58,24 @@ pub enum EngineLabel {
     ImpairedMachine,
 }
 
+/// A bridge of a node that tasks join beside their networks.
+#[derive(Debug, Clone, Copy)]
+pub struct GatewayBridge {
+    /// The name of the device, and of its network in the engine.
+    pub name: &'static str,
+    /// Where the node reports its subnet.
+    pub label: EngineLabel,
+}
+
+impl GatewayBridge {
+    /// Leads to the outside.
+    pub const OPEN: Self = Self { name: "docker_gwbridge", label: EngineLabel::GatewaySubnet };
+    /// Only lets the tasks of sealed previews answer the node.
+    pub const SEALED: Self = Self { name: "docker_sealed", label: EngineLabel::SealedSubnet };
+    /// Both bridges.
+    pub const ALL: [Self; 2] = [Self::OPEN, Self::SEALED];
+}
+
 impl EngineLabel {
     /// Returns the key of the label.
     pub const fn key(self) -> &'static str {
@@ -64,6 +84,7 @@ impl EngineLabel {
             Self::Images => "swarm.images",
             Self::Routes => "swarm.routes",
             Self::GatewaySubnet => "swarm.gateway-subnet",
+            Self::SealedSubnet => "swarm.sealed-subnet",
             Self::LinkMtu => "swarm.link-mtu",
             Self::AnswersProbes => "swarm.network-probes",
             Self::SilentPeers => "swarm.silent-peers",
@@ -114,9 +135,9 @@ impl<'a> NodeConditions<'a> {
         routes.split(' ').take(ROUTES_MAX).filter_map(|text| text.parse().ok())
     }
 
-    /// See [`EngineLabel::GatewaySubnet`]. Nodes of 0.5.0 and earlier report none.
-    pub fn gateway_subnet(self) -> Option<Subnet> {
-        self.get(EngineLabel::GatewaySubnet)?.parse().ok()
+    /// The subnet of a bridge, if the node has it. Nodes of 0.5.0 and earlier report none.
+    pub fn subnet_of(self, bridge: GatewayBridge) -> Option<Subnet> {
+        self.get(bridge.label)?.parse().ok()
     }
 
     /// See [`EngineLabel::LinkMtu`]. Nodes before 0.4.0 report none.

@@ -6,6 +6,7 @@ use std::io::{self, BufRead, BufReader};
 use std::net::{IpAddr, Ipv4Addr};
 
 use types::Subnet;
+use types::conditions::GatewayBridge;
 use types::service::Protocol;
 
 use crate::namespace::{CommandError, Namespace, Tool};
@@ -102,13 +103,13 @@ pub fn routes() -> Vec<Subnet> {
     routes_in(&fs::read_to_string("/proc/net/route").unwrap_or_default())
 }
 
-/// Returns the subnet of the bridge that connects tasks to the outside, if the machine has it yet.
-pub(crate) fn gateway_subnet() -> Option<Subnet> {
-    gateway_subnet_in(&fs::read_to_string("/proc/net/route").ok()?)
+/// Returns the subnet of a gateway bridge, if the machine has it yet.
+pub(crate) fn gateway_subnet(bridge: GatewayBridge) -> Option<Subnet> {
+    gateway_subnet_in(&fs::read_to_string("/proc/net/route").ok()?, bridge)
 }
 
-fn gateway_subnet_in(table: &str) -> Option<Subnet> {
-    let is_gateway = |line: &&str| line.split_whitespace().next() == Some("docker_gwbridge");
+fn gateway_subnet_in(table: &str, bridge: GatewayBridge) -> Option<Subnet> {
+    let is_gateway = |line: &&str| line.split_whitespace().next() == Some(bridge.name);
     table.lines().filter(is_gateway).flat_map(routes_in).next()
 }
 
@@ -208,9 +209,9 @@ mod tests {
         assert_eq!(found, ["172.17.0.0/16", "10.0.1.0/24"]);
         assert_eq!(default_interface(table), Some("eth0"));
 
-        assert_eq!(gateway_subnet_in(table), None);
-        let gateway = gateway_subnet_in(&table.replace("docker0", "docker_gwbridge"));
-        assert_eq!(gateway, "172.17.0.0/16".parse().ok());
+        let table = table.replace("docker0", "docker_gwbridge");
+        assert_eq!(gateway_subnet_in(&table, GatewayBridge::OPEN), "172.17.0.0/16".parse().ok());
+        assert_eq!(gateway_subnet_in(&table, GatewayBridge::SEALED), None);
     }
 
     #[test]

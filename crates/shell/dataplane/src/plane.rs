@@ -25,7 +25,7 @@ use tokio::sync::{OnceCell, watch};
 use tokio::time::{interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
-use types::conditions::{ROUTES_MAX, SILENT_PEERS_MAX};
+use types::conditions::{GatewayBridge, ROUTES_MAX, SILENT_PEERS_MAX};
 use types::data_path::TunnelReport;
 use types::entropy::SeededEntropy;
 use types::network::{IpamConfig, IpamOptions, OVERLAY, VNI_OPTION};
@@ -226,8 +226,10 @@ impl Plane {
         let routes: Vec<_> =
             host::routes().into_iter().take(ROUTES_MAX).map(|route| route.to_string()).collect();
         EngineLabel::Routes.set(&mut engine.labels, routes.join(" "));
-        if let Some(subnet) = host::gateway_subnet() {
-            EngineLabel::GatewaySubnet.set(&mut engine.labels, subnet.to_string());
+        for bridge in GatewayBridge::ALL {
+            if let Some(subnet) = host::gateway_subnet(bridge) {
+                bridge.label.set(&mut engine.labels, subnet.to_string());
+            }
         }
         EngineLabel::AnswersProbes.set(&mut engine.labels, "1");
 

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use overlay::{Backend, Mesh, NodeNetworks};
 use types::Subnet;
+use types::conditions::GatewayBridge;
 use types::service::Protocol;
 
 use crate::host::{self, is_local_resolver};
@@ -71,7 +72,7 @@ impl Problems {
 /// 10.0.0.0/8, are ignored, because they do not show where hosts are.
 pub(crate) fn route_conflict(attached: &NodeNetworks) -> Option<String> {
     let routes = host::routes();
-    let gateway = host::gateway_subnet();
+    let gateway = host::gateway_subnet(GatewayBridge::OPEN);
     attached.networks.values().find_map(|directory| {
         let subnet: Subnet = directory.network.subnet()?.subnet.parse().ok()?;
         let name = &directory.network.spec.annotations.name;

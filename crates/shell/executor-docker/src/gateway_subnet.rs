@@ -1,4 +1,4 @@
-//! Chooses the subnet of the gateway bridge.
+//! Chooses the subnet of a gateway bridge.
 //!
 //! The engine would take its first free range, which is usually 172.18.0.0/16. Compose files name
 //! that range and its neighbors, and no task can be on two networks that overlap.
@@ -8,9 +8,16 @@ use types::{Network, Subnet};
 
 use crate::engine::Engine;
 
-/// The end of the engine's default pools, so that no range is used which Docker would not use.
-const CANDIDATES: [&str; 4] =
-    ["192.168.208.0/20", "192.168.224.0/20", "192.168.144.0/20", "192.168.240.0/20"];
+/// Rarely used parts of the engine's default pools. All are in 172.16.0.0/12, which applications
+/// trust as the range of their proxy.
+const CANDIDATES: [&str; 6] = [
+    "172.31.240.0/20",
+    "172.31.224.0/20",
+    "172.29.240.0/20",
+    "172.29.224.0/20",
+    "172.26.240.0/20",
+    "172.26.224.0/20",
+];
 
 /// Returns the addresses of a new bridge for the tasks of `network`. With `None`, the engine
 /// chooses, as it does if its administrator has configured the pools.
@@ -43,8 +50,12 @@ mod tests {
     fn avoids_the_ranges_that_the_machine_uses() {
         let chosen = |taken: &str| first_free(&[taken.parse().unwrap()]).map(|s| s.to_string());
 
-        assert_eq!(chosen("192.168.1.0/24").as_deref(), Some("192.168.208.0/20"));
-        assert_eq!(chosen("192.168.210.0/24").as_deref(), Some("192.168.224.0/20"));
-        assert_eq!(chosen("192.168.0.0/16"), None);
+        assert_eq!(chosen("172.31.16.0/20").as_deref(), Some("172.31.240.0/20"));
+        assert_eq!(chosen("172.31.0.0/16").as_deref(), Some("172.29.240.0/20"));
+    }
+
+    #[test]
+    fn stays_in_the_range_that_applications_trust_as_their_proxy() {
+        assert_eq!(first_free(&["172.16.0.0/12".parse().unwrap()]), None);
     }
 }

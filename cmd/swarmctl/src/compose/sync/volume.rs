@@ -17,12 +17,17 @@ use crate::compose::cp::remote::Container;
 use crate::compose::replicas;
 use crate::error::{CliError, Result};
 
+/// The bit of a mode that is part of a [`Fingerprint`].
+const EXECUTABLE: u32 = 0o100;
+
 /// A file as the volume has it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Existing {
     pub fingerprint: Fingerprint,
     uid: u64,
     gid: u64,
+    /// The permissions, unless it is a link.
+    mode: Option<u32>,
 }
 
 /// A file to send, and what it replaces.
@@ -96,6 +101,9 @@ impl<'a> VolumeCopy<'a> {
         // A task that has ended may be on a node that the volume has left since.
         if found.iter().any(|copy| replicas::runs(&copy.task)) {
             found.retain(|copy| replicas::runs(&copy.task));
+        } else {
+            let nodes = deploy::nodes_with_current_data(client, volume).await?;
+            found.retain(|copy| nodes.contains(&copy.task.node_id));
         }
 
         found.sort_by_key(|copy| (copy.task.node_id.clone(), copy.covered.len()));
@@ -144,8 +152,14 @@ impl<'a> VolumeCopy<'a> {
             .collect();
         let mut missing = Vec::new();
         for parent in parents {
-            if self.container().stat(&self.path_of(parent)?).await?.is_none() {
-                missing.push(parent);
+            let path = self.path_of(parent)?;
+            match self.container().stat(&path).await? {
+                None => missing.push(parent),
+                Some(found) if found.is_dir || found.link_target.is_some() => {}
+                Some(_) => {
+                    let why = format!("cannot create the directory {path}: it is a file");
+                    return Err(CliError::Failed(why));
+                }
             }
         }
 
@@ -166,7 +180,8 @@ fn first_entry(archive: impl Read) -> io::Result<Existing> {
         EntryType::Symlink => Fingerprint::of_link(&entry.link_name()?.unwrap_or_default()),
         _ => return Err(io::Error::other("it is not a file in the volume")),
     };
-    Ok(Existing { fingerprint, uid: header.uid()?, gid: header.gid()? })
+    let mode = header.entry_type().is_file().then_some(header.mode()? & 0o777);
+    Ok(Existing { fingerprint, uid: header.uid()?, gid: header.gid()?, mode })
 }
 
 /// Packs the whole archive before any of it is sent, so that an unreadable file changes nothing.
@@ -179,10 +194,15 @@ fn pack(source: &Path, directories: &[&Path], files: &[Outgoing<'_>]) -> io::Res
 
     for Outgoing { file, replaces } in files {
         let mut header = header_of(&file.metadata);
-        // The application must still be able to read and write its file.
+        // The application must still be able to read and write its file, and others no more.
         if let Some(existing) = replaces {
             header.set_uid(existing.uid);
             header.set_gid(existing.gid);
+            if let Some(mode) = existing.mode
+                && mode & EXECUTABLE == file.metadata.mode() & EXECUTABLE
+            {
+                header.set_mode(mode);
+            }
         }
 
         if file.metadata.is_symlink() {
@@ -223,12 +243,13 @@ mod tests {
             let metadata = path.symlink_metadata().unwrap();
             let file = SeedFile { relative: name.into(), path, metadata };
             let fingerprint = Fingerprint::of_file(&file).unwrap();
-            let replaces = Some(Existing { fingerprint, uid: 33, gid: 34 });
+            let replaces = Some(Existing { fingerprint, uid: 33, gid: 34, mode: Some(0o600) });
 
             let archive = pack(dir.path(), &[], &[Outgoing { file: &file, replaces }]).unwrap();
 
             let read = first_entry(archive).unwrap();
             assert_eq!((read.fingerprint, read.uid, read.gid), (fingerprint, 33, 34));
+            assert_eq!(read.mode, (name == "file").then_some(0o600));
         }
     }
 }

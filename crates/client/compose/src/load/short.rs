@@ -72,7 +72,10 @@ pub(super) fn volume(field: &Field<'_>, warnings: &mut Vec<String>) -> Result<Va
             _ if is_propagation(option) && is_path(source) => {
                 long["bind"]["propagation"] = option.into();
             }
-            _ => warnings.push(format!("{}: option {option} has no effect", field.path)),
+            _ => warnings.push(format!(
+                "{}: option {option} has no effect; correct or remove it",
+                field.path
+            )),
         }
     }
     Ok(long)

@@ -222,6 +222,7 @@ fn refuses_the_subnet_of_a_gateway_bridge_but_not_that_of_another_bridge() {
     let labels = &mut description.engine.labels;
     types::EngineLabel::Routes.set(labels, "172.18.0.0/16 172.19.0.0/16");
     types::EngineLabel::GatewaySubnet.set(labels, "172.18.0.0/16");
+    types::EngineLabel::SealedSubnet.set(labels, "172.31.224.0/20");
     let mut node = Node::new(NodeId::from_u128(1).unwrap(), NodeSpec::default());
     node.description = Some(Arc::new(description));
     let mut harness = Harness::new();
@@ -231,6 +232,9 @@ fn refuses_the_subnet_of_a_gateway_bridge_but_not_that_of_another_bridge() {
         let refused = harness.network("a", subnet).unwrap_err().to_string();
         assert!(refused.contains("has 172.18.0.0/16 on docker_gwbridge"), "{refused}");
     }
+    let refused = harness.network("a", "172.31.0.0/16").unwrap_err().to_string();
+    assert!(refused.contains("has 172.31.224.0/20 on docker_sealed"), "{refused}");
+
     harness.network("a", "172.19.0.0/16").unwrap();
 }
 
