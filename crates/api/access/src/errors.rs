@@ -77,6 +77,11 @@ pub(super) fn of_task(task: &Task, is_own: bool, owns: impl Fn(&str) -> bool) ->
     }
 }
 
+/// Returns the part of a task's error that everybody may see.
+pub fn public_error(task: &Task) -> String {
+    of_task(task, false, |_| false)
+}
+
 /// Hides the location of a backup target, and the parts of it that restic's errors quote.
 pub fn without_location(text: &str, location: &str) -> String {
     let url = location.strip_prefix("s3:").unwrap_or(location);

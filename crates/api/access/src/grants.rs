@@ -46,8 +46,18 @@ fn disown(draft: &mut Draft, request: &pb::GrantRequest) -> Result<pb::StackGran
 
     let missing = || ControlError::not_found(Kind::Stack, name);
     let stack = draft.state().stack(name).ok_or_else(missing)?.clone();
+    check_not_copy(&stack)?;
     let warnings = adoption::disown(draft, &stack)?;
     Ok(pb::StackGrants { stack: name.clone(), warnings, ..Default::default() })
+}
+
+/// A copy that adopted an object would delete it in the end.
+fn check_not_copy(stack: &Stack) -> Result<()> {
+    if stack.copy.is_some() {
+        let name = stack.name();
+        return invalid(format!("stack {name} is a preview or a drill, and has no grants of its own"));
+    }
+    Ok(())
 }
 
 /// Makes the changes of a request, and returns warnings.
@@ -60,6 +70,7 @@ pub(super) fn change_grants(draft: &mut Draft, request: &pb::GrantRequest) -> Re
         ));
     };
 
+    check_not_copy(old)?;
     let stack = with_changes(&state, old, request)?;
     let mut warnings = endpoints::grant(draft, old, &stack)?;
     if !request.remove_hosts.is_empty() || !request.remove_ports.is_empty() {

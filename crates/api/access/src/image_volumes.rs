@@ -5,14 +5,10 @@
 
 use cluster_state::State;
 use types::access::Stack;
+use types::copies::image_volumes_entry;
 use types::{Service, image_volume};
 
 use super::{Result, forbid};
-
-/// Returns the entry in a stack's record. It is not a valid name, so no mount can claim it.
-pub(super) fn record_entry(service: &str) -> String {
-    format!("{}*", image_volume::service_prefix(service))
-}
 
 /// Whether a volume is an image volume that a stack owns.
 pub(super) fn is_owned(state: &State, stack: &Stack, volume: &str) -> bool {
@@ -20,7 +16,7 @@ pub(super) fn is_owned(state: &State, stack: &Stack, volume: &str) -> bool {
 }
 
 fn owns_all(state: &State, stack: &Stack, service: &str) -> bool {
-    let is_recorded = stack.owned.volumes.contains(&record_entry(service));
+    let is_recorded = stack.owned.volumes.contains(&image_volumes_entry(service));
     match state.services().by_name(service).next() {
         Some(live) if !stack.owned.services.contains(&live.id) => false,
         Some(live) => is_recorded || image_volume::are_kept(&live.spec),

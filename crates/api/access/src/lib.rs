@@ -13,6 +13,7 @@
 mod adoption;
 mod attempt;
 mod compat;
+mod copies;
 mod endpoints;
 pub mod errors;
 mod grants;
@@ -102,7 +103,11 @@ impl Principal {
     fn has(&self, stack: &Stack) -> bool {
         match self {
             Self::Unrestricted => true,
-            Self::Confined(stacks) => stacks.contains(&stack.annotations.name),
+            // The deployers of a stack also work in its previews.
+            Self::Confined(stacks) => {
+                stacks.contains(&stack.annotations.name)
+                    || stack.preview().is_some_and(|preview| stacks.contains(&preview.parent))
+            }
         }
     }
 

@@ -279,7 +279,10 @@ impl<'a> Mask<'a> {
     }
 
     fn secret(&self, row: &Arc<Secret>) -> Arc<Secret> {
-        if self.is_own_file(&**row) {
+        // A deployer's routes are checked on this state, and must use the login of their preview.
+        let mut previews = self.own_stacks.iter().filter_map(|stack| stack.preview());
+        let is_login = previews.any(|preview| preview.login == row.spec.annotations.name);
+        if is_login || self.is_own_file(&**row) {
             return row.clone();
         }
         let mut secret = Secret::clone(row);

@@ -26,7 +26,7 @@ use types::operation::OperationKind;
 use types::{Inventory, Operation, Service, ServiceSpec, StoredImage};
 
 use super::{
-    Principal, Result, endpoints, forbid, image_volumes, not_yours, objects, push, quota, reuse,
+    Principal, Result, copies, endpoints, forbid, image_volumes, not_yours, objects, push, quota, reuse,
     runs_host_processes,
 };
 
@@ -48,8 +48,16 @@ pub fn authorize(
         return Ok(());
     }
     let changes = draft.changes()[from..].to_vec();
-    let mut authorizer = Authorizer { draft, before, principal };
-    changes.iter().try_for_each(|change| authorizer.change(change))
+    for change in &changes {
+        // What belongs to a preview has a deployer's limits, even if an admin writes it.
+        let author = copies::author_of(before, change)?;
+        let principal = match &author {
+            Some(deployer) if !principal.is_confined() => deployer,
+            _ => principal,
+        };
+        Authorizer { draft: &mut *draft, before, principal }.change(change)?;
+    }
+    Ok(())
 }
 
 /// Rejects a spec that has admin-only settings.
@@ -100,7 +108,10 @@ impl<'a> Authorizer<'a> {
             Change::Network(diff) => {
                 let stack =
                     self.assign_stack(diff, |owned| &owned.networks, |owned| &mut owned.networks)?;
-                self.check(stack, diff, |stack, new| objects::network(stack, &new.spec))
+                self.check(stack, diff, |stack, new| {
+                    objects::network(stack, &new.spec)?;
+                    copies::network(stack, &new.spec)
+                })
             }
             Change::Secret(diff) => {
                 let stack = self.assign_file_stack(diff)?;
@@ -241,7 +252,7 @@ impl<'a> Authorizer<'a> {
         if let Some((stack, old)) = stack.as_ref().zip(diff.old.as_ref())
             && types::image_volume::are_kept(&old.spec)
         {
-            let entry = image_volumes::record_entry(&old.spec.annotations.name);
+            let entry = types::copies::image_volumes_entry(&old.spec.annotations.name);
             record(self.draft, stack, |owned| _ = owned.volumes.insert(entry))?;
         }
 
@@ -298,6 +309,7 @@ impl<'a> Authorizer<'a> {
         }
 
         self.check(stack, diff, |stack, new| {
+            copies::service(before, stack, &new.spec)?;
             // In the new state, the service itself would make its image count as shared.
             spec::service(before, stack, &new.spec)?;
             let old = diff.old.as_deref();
@@ -353,6 +365,16 @@ impl<'a> Authorizer<'a> {
                 record(self.draft, stack.name(), |owned| _ = owned.images.insert(repository))
             }
             (Some(_), true) => {
+                // A preview takes the images that were built for it with it, whoever built them.
+                let preview = images::named_after(self.before, &repository).filter(|stack| {
+                    stack.preview().is_some() && builders.contains(&&stack.annotations.name)
+                });
+                if let Some(stack) = preview {
+                    return record(self.draft, stack.name(), |owned| {
+                        _ = owned.images.insert(repository);
+                    });
+                }
+
                 match crate::compat::reclaimed_from(self.draft.state(), &image.manifest).cloned() {
                     Some(stack) => record(self.draft, stack.name(), |owned| {
                         _ = owned.images.remove(&repository)

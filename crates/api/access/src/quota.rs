@@ -180,6 +180,17 @@ pub(super) fn check(
     let grows =
         |resource| demand(state, new, resource) > old.map_or(0, |old| demand(state, old, resource));
 
+    // Previews use what their parent leaves of its quota, and never hold the parent back.
+    let parent = stack.preview().and_then(|preview| state.stack(&preview.parent));
+    let stack = parent.map_or(stack, |parent| &**parent);
+    let total = |resource| {
+        let previews = state.stacks().iter().filter(|other| {
+            parent.is_some() && other.preview().is_some_and(|copy| copy.parent == stack.name())
+        });
+        let shares = previews.map(|preview| total(state, preview, resource));
+        shares.fold(total(state, stack, resource), u64::saturating_add)
+    };
+
     for resource in Resource::ALL {
         let is_capped = resource == Resource::Tasks && principal.is_confined();
         let quota = resource.limit(stack.quota);
@@ -201,7 +212,7 @@ pub(super) fn check(
         }
 
         if grows(resource)
-            && let needed = total(state, stack, resource)
+            && let needed = total(resource)
             && needed > limit
         {
             return refuse(format!(

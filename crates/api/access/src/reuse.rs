@@ -45,6 +45,7 @@ pub(super) fn before_new_deployer(
     fresh.hosts.clear();
     fresh.ports.clear();
     fresh.logins.clear();
+    fresh.previews = types::copies::PreviewGrant::default();
     replace_record(draft, fresh, StackId::random(entropy))?;
 
     let mut warning = format!(
@@ -82,7 +83,8 @@ fn has_deployers(state: &State, stack: &Stack) -> bool {
 }
 
 fn is_abandoned(state: &State, stack: &Stack) -> bool {
-    !has_deployers(state, stack)
+    stack.copy.is_none()
+        && !has_deployers(state, stack)
         && services_of(state, stack).next().is_none()
         && !has_volumes(state, stack)
 }

@@ -157,7 +157,10 @@ fn unavailable(error: ca::Error) -> ControlError {
 
 /// Creates the record of a stack unless it exists. Refuses a name under which objects could be
 /// mistaken for those of another stack, as with `shop` and `shop_admin`.
-fn ensure_stack(draft: &mut Draft, name: &str, entropy: &mut dyn Entropy) -> Result<()> {
+///
+/// # Errors
+/// If the name is invalid or could be mistaken, or there are too many stacks.
+pub fn ensure_stack(draft: &mut Draft, name: &str, entropy: &mut dyn Entropy) -> Result<()> {
     let state = draft.state();
     if state.stack(name).is_some() {
         return Ok(());
@@ -191,6 +194,8 @@ fn ensure_stack(draft: &mut Draft, name: &str, entropy: &mut dyn Entropy) -> Res
         logins: BTreeSet::new(),
         quota: Quota::default(),
         owned: Owned::default(),
+        previews: types::copies::PreviewGrant::default(),
+        copy: None,
     };
     crud::run(draft, Action::Create(stack.into()))
 }

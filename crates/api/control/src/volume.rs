@@ -9,6 +9,7 @@ mod check;
 mod copies;
 pub mod databases;
 pub mod deletion;
+pub mod discarded;
 pub mod generations;
 mod groups;
 mod list;

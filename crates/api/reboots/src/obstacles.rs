@@ -8,6 +8,7 @@ use control::service::TaskCounts;
 use ingress_entry::{eligibility, floating, records};
 use leadership::member::Member;
 use members::Purpose;
+use types::copies::is_copy;
 use types::ingress::address::FloatingAddress;
 use types::reboot::Run;
 use types::replication::{GroupPhase, ReplicationGroup};
@@ -23,9 +24,10 @@ const SETTLE_TIME: Duration = types::defaults::UPDATE_MONITOR;
 /// How long the network may still send a floating address to its former holder.
 const ADDRESS_SETTLE_TIME: Duration = Duration::from_secs(5);
 
-/// Returns the tasks of services that may have a process on the node.
+/// Returns the tasks of services that may have a process on the node. Nothing waits for those of
+/// previews and drills.
 pub(super) fn active_tasks(state: &State, node: NodeId) -> impl Iterator<Item = &Arc<Task>> {
-    state.tasks().on_node(node).filter(|task| task.is_active() && !task.is_unmanaged())
+    state.tasks().on_node(node).filter(|task| task.is_active() && !task.is_unmanaged() && !is_copy(&task.service_spec))
 }
 
 pub(super) fn is_never_restarted(spec: &ServiceSpec) -> bool {
@@ -34,7 +36,7 @@ pub(super) fn is_never_restarted(spec: &ServiceSpec) -> bool {
 
 /// Returns how many more tasks a service should run.
 pub(super) fn missing_tasks(state: &State, service: &Service) -> u64 {
-    if service.spec.mode.is_job() || is_never_restarted(&service.spec) {
+    if service.spec.mode.is_job() || is_never_restarted(&service.spec) || is_copy(&service.spec) {
         return 0;
     }
 
@@ -102,11 +104,13 @@ pub(super) fn before_turn(
     if let Some(obstacle) = in_cluster(state, members, run, node) {
         return Some(obstacle);
     }
-    if let Some(release) = state.releases().iter().find(|release| release.is_active()) {
+    let is_preview = |name: &str| state.stack(name).is_some_and(|stack| stack.copy.is_some());
+    let mut releases = state.releases().iter().filter(|release| release.is_active());
+    if let Some(release) = releases.find(|release| !is_preview(release.stack())) {
         return Some(format!("stack {} is being deployed", release.stack()));
     }
 
-    state.services().iter().find_map(|service| {
+    state.services().iter().filter(|service| !is_copy(&service.spec)).find_map(|service| {
         let update = service.update_status.as_ref().map(|status| status.state);
         if matches!(update, Some(UpdateState::Updating | UpdateState::RollbackStarted)) {
             return Some(format!("service {} is being updated", service.spec.annotations.name));

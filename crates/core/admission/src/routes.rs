@@ -54,7 +54,7 @@ pub(super) fn check_route(
 ) -> Result<()> {
     let is_internal = |target: &str| {
         let network = state.attached_network(target);
-        network.is_some_and(|network| network.spec.internal)
+        network.is_some_and(|network| network.spec.internal && !network.spec.is_sealed())
     };
     let networks = spec.attachments();
     if !networks.is_empty() && networks.iter().all(|network| is_internal(&network.target)) {

@@ -182,6 +182,11 @@ fn fields_level(object: &Object) -> Option<u32> {
             Some(types::level::VALIDATION_TIMES)
         }
         _ if has_floating_addresses(object) => Some(types::level::FLOATING_ADDRESSES),
+        Object::Stack(stack)
+            if stack.copy.is_some() || stack.previews != types::copies::PreviewGrant::default() =>
+        {
+            Some(types::level::STACK_COPIES)
+        }
         Object::Stack(stack) if !stack.logins.is_empty() => Some(types::level::LOGINS),
         Object::Network(network) if network.spec.is_local() => Some(types::level::LOCAL_NETWORKS),
         Object::Stack(stack) if stack.quota.is_set() => Some(types::level::QUOTAS),

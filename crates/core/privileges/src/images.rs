@@ -95,7 +95,9 @@ pub fn belongs_to(state: &State, stack: &Stack, repository: &str) -> bool {
 pub fn is_used_outside(state: &State, stack: &Stack, repository: &str) -> bool {
     let mut services = state.services().iter();
     services.any(|service| {
-        !stack.owned.services.contains(&service.id) && refers_to(&service.spec, repository)
+        !stack.owned.services.contains(&service.id)
+            && refers_to(&service.spec, repository)
+            && !control_base::stacks::is_in_copy(state, service.id)
     })
 }
 

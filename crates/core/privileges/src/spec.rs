@@ -235,7 +235,8 @@ pub(super) fn route(state: &State, stack: &Stack, route: &Route) -> Verdict {
     certificate.as_deref().filter(is_secret).into_iter().chain(users).try_for_each(|name| {
         let secret = state.secrets().by_name(name).next();
         let is_owned = secret.is_some_and(|secret| files::belongs_to(state, stack, &**secret));
-        require_owned(is_owned, "secret", name, stack)
+        let is_login = stack.preview().is_some_and(|preview| preview.login == name);
+        require_owned(is_owned || is_login, "secret", name, stack)
     })
 }
 
@@ -327,8 +328,11 @@ fn check_image(state: &State, stack: &Stack, reference: &str) -> Verdict {
     admin_only(is_id, "the ID of an image instead of its name")?;
 
     let is_stored = reference.to_lowercase().contains(types::image::PREFIX);
+    // A preview may run the images of its parent, but only push its own.
+    let parent = stack.preview().and_then(|preview| state.stack(&preview.parent));
+    let mut stacks = parent.map(|parent| &**parent).into_iter().chain([stack]);
     require_owned(
-        !is_stored || images::belongs_to(state, stack, repository),
+        !is_stored || stacks.any(|stack| images::belongs_to(state, stack, repository)),
         "image",
         repository,
         stack,

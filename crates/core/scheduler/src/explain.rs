@@ -714,6 +714,9 @@ fn describe_plugin(plugin: &Plugin) -> String {
         Plugin::Capability(Capability::OneOffCommands) => {
             "support for one-off commands, which needs swarmd 0.4.0 with Docker"
         }
+        Plugin::Capability(Capability::StackCopies) => {
+            "support for previews and drills, which needs a later swarmd than 0.5.0"
+        }
         Plugin::Capability(Capability::Ipv6) => {
             "support for IPv6, which needs swarmd 0.3.0 and a kernel with IPv6"
         }

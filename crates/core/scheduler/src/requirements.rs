@@ -292,6 +292,9 @@ fn add_network_plugins(task: &Task, is_in_mesh: bool, add: &mut impl FnMut(Plugi
         add(Capability::PortScopes.into());
     }
 
+    if types::copies::is_copy(spec) {
+        add(Capability::StackCopies.into());
+    }
     if !spec.options.routes.is_empty() {
         add(Capability::Routes.into());
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
+use crate::copies::{PreviewGrant, StackCopy};
 use crate::id::{AuthorityId, ConfigId, NetworkId, SecretId, ServiceId, StackId, UserId};
 use crate::image::Sha256;
 use crate::meta::{Annotations, Meta};
@@ -142,6 +143,10 @@ pub struct Stack {
     pub quota: Quota,
     /// Its objects.
     pub owned: Owned,
+    /// What its previews may use.
+    pub previews: PreviewGrant,
+    /// Set if it is a preview of another stack, or serves its drills.
+    pub copy: Option<StackCopy>,
 }
 
 impl Stack {

@@ -94,6 +94,8 @@ table! {
         RunOptions => (FEATURE, "run-options"),
         /// Its tasks can share a network namespace.
         SharedNetworks => (FEATURE, "shared-networks"),
+        /// It isolates the tasks of [copies](crate::copies), and deletes their volumes.
+        StackCopies => (FEATURE, "stack-copies"),
     }
 }
 
@@ -266,7 +268,7 @@ mod tests {
     use super::*;
 
     /// The entries that releases have stored and sent. Never change one.
-    const RELEASED: [(Capability, &str, &str); 18] = [
+    const RELEASED: [(Capability, &str, &str); 19] = [
         (Capability::OverlayNetworks, "Network", "swarmd"),
         (Capability::Encryption, "Network", "swarmd-wireguard"),
         (Capability::InterfaceSysctls, "Network", "swarmd-interface-sysctls"),
@@ -285,6 +287,7 @@ mod tests {
         (Capability::HostPaths, "Feature", "host-path"),
         (Capability::RunOptions, "Feature", "run-options"),
         (Capability::SharedNetworks, "Feature", "shared-networks"),
+        (Capability::StackCopies, "Feature", "stack-copies"),
     ];
 
     const RELEASED_FAMILIES: [(Family, &str, &str); 6] = [

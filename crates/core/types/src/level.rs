@@ -236,6 +236,9 @@ pub const WRITERS: u32 = 6;
 /// A listing of the cluster state's backups names all repositories of its target.
 pub const REPOSITORY_LISTS: u32 = 6;
 
+/// A stack may be a preview or serve drills, and may be granted previews.
+pub const STACK_COPIES: u32 = 6;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = 6;
 

@@ -16,6 +16,7 @@ pub mod conditions;
 pub mod config;
 pub mod container;
 pub mod convert_error;
+pub mod copies;
 pub mod csi;
 pub mod data_path;
 pub mod defaults;

@@ -17,6 +17,7 @@
 //! | `dns` | the DNS server of each network |
 //! | `uplink`, `family` | external IPv6 connectivity |
 //! | `floating` | the floating addresses of the ingress |
+//! | `sealed` | the filter that isolates previews with data |
 //! | `wireguard` | traffic encryption |
 //! | `replication_link` | carries the replication of volumes through WireGuard |
 //! | `drain`, `conntrack` | connection draining, and removal of stale flows |
@@ -54,6 +55,7 @@ mod replication_link;
 mod reserved;
 mod return_path;
 mod script;
+pub mod sealed;
 mod segment;
 mod silence;
 mod uplink;

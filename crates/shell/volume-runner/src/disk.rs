@@ -6,6 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, RenameFlags};
+use types::copies::{FREE_PERCENT_MIN, NO_ROOM};
 
 use crate::error::{Context, Result};
 
@@ -28,6 +29,20 @@ pub(crate) fn ensure_free_space(dir: &Path, bytes: u64) -> io::Result<()> {
         "not enough disk space: {bytes} MiB more are needed, {free} MiB are free, and {reserve} \
          MiB are left to running tasks"
     );
+    Err(io::Error::new(io::ErrorKind::StorageFull, text))
+}
+
+/// Fails unless `bytes` more for a preview or a drill would leave enough of the disk to production.
+pub(crate) fn ensure_room_for_copy(dir: &Path, bytes: u64) -> io::Result<()> {
+    let disk = rustix::fs::statvfs(dir)?;
+    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+    let reserve = disk.f_blocks.saturating_mul(disk.f_frsize) / 100 * FREE_PERCENT_MIN;
+    if free >= bytes.saturating_add(reserve) {
+        return Ok(());
+    }
+
+    let [free, bytes] = [free, bytes].map(|count| count.div_ceil(1 << 20));
+    let text = format!("{NO_ROOM}: {bytes} MiB more are needed, and {free} MiB are free");
     Err(io::Error::new(io::ErrorKind::StorageFull, text))
 }
 

@@ -28,7 +28,12 @@ pub(crate) async fn run(
 ) -> Result<Result<()>> {
     let stop = job.cancel.child_token();
     let restic = Restic { cancel: &stop, ..job.restic(journal)? };
-    let room = |bytes| disk::ensure_free_space(into, bytes);
+    let room = |bytes| {
+        if job.order.is_for_copy {
+            disk::ensure_room_for_copy(into, bytes)?;
+        }
+        disk::ensure_free_space(into, bytes)
+    };
     let download = Box::pin(restic.restore(&snapshot.id, into));
     let watched = watch(room, snapshot.bytes, &stop, download).await;
     watched.cannot("restore")

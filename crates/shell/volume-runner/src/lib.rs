@@ -11,6 +11,7 @@
 
 mod backup;
 mod compat;
+mod discard;
 mod disk;
 mod download;
 mod error;

@@ -10,7 +10,7 @@ use executor::Executor;
 use rpc::compat;
 use rpc::v1::backups_client::BackupsClient;
 use tokio::sync::{Mutex, watch};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -143,8 +143,13 @@ impl Runner {
     async fn read_orders(&mut self, channel: Channel) -> std::result::Result<(), Status> {
         let mut client = BackupsClient::new(channel);
         let mut stream = client.watch(WatchOperationsRequest {}).await?.into_inner();
+
+        // A name can be used again, so a list holds only until the next, and while the stream does.
+        let mut deletion = JoinSet::new();
         while let Some(message) = stream.message().await? {
             self.node.snapshots.follow(&message);
+            deletion.shutdown().await;
+            deletion.spawn(crate::discard::delete(self.node.clone(), message.discarded_volumes));
             self.apply_orders(message.orders);
         }
         Ok(())

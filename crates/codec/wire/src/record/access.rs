@@ -10,6 +10,7 @@ use types::image::Sha256;
 use types::webhook::{Channel, Email, Filter, Mute, Webhook};
 use types::{Annotations, ConfigId, NetworkId, SecretBytes, SecretId, ServiceId, Timestamp};
 
+use crate::record::copies;
 use crate::record::field::{RecordError, Result, column, id, id_bytes, meta, read_meta};
 use crate::swarm::v1;
 
@@ -79,6 +80,9 @@ pub(crate) fn stack(stack: &Stack) -> v1::StackRecord {
         quota_tasks: stack.quota.tasks,
         quota_nano_cpus: stack.quota.nano_cpus,
         quota_memory_bytes: stack.quota.memory_bytes,
+        previews: copies::grant(&stack.previews),
+        preview: stack.preview().map(copies::preview),
+        drills: stack.drills().map(copies::drills),
     }
 }
 
@@ -100,6 +104,8 @@ pub(crate) fn read_stack(record: v1::StackRecord) -> Result<Stack> {
         hosts: record.hosts.into_iter().collect(),
         ports: record.ports.into_iter().collect(),
         logins: record.logins.into_iter().collect(),
+        previews: copies::read_grant(record.previews),
+        copy: copies::read_copy(record.preview, record.drills)?,
         quota: Quota {
             tasks: record.quota_tasks,
             nano_cpus: record.quota_nano_cpus,

@@ -7,6 +7,7 @@
 //! counterpart `read_status` decodes it.
 
 mod access;
+mod copies;
 mod dns_zone;
 mod field;
 mod git;

@@ -44,6 +44,8 @@ impl Gen {
             hosts: self.ordered(|g| g.text()),
             ports: self.ordered(|g| g.pick(&[80, 443, 65_535])),
             logins: self.ordered(|g| g.text()),
+            previews: self.preview_grant(),
+            copy: self.maybe(Self::stack_copy),
             quota: Quota {
                 tasks: self.pick(&[0, 20]),
                 nano_cpus: self.pick(&[0, 1_500_000_000]),

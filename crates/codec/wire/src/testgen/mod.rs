@@ -1,6 +1,7 @@
 //! Generates random domain objects for tests. The same seed always produces the same objects.
 
 mod access;
+mod copies;
 mod git;
 mod ingress;
 mod operation;

@@ -54,6 +54,9 @@ async fn stream_orders(
         Change::Operation(diff) => {
             diff.latest().involves(node) || diff.latest().as_snapshot().is_some()
         }
+        // These decide which volumes of previews and drills the node deletes.
+        Change::Stack(diff) => diff.latest().copy.is_some(),
+        Change::Inventory(diff) => diff.latest().id == node,
         _ => false,
     };
 

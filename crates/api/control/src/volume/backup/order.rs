@@ -8,6 +8,7 @@ use volume_operations::snapshots::Snapshot;
 use wire::swarm::v1 as pb;
 
 use super::target::repository_of;
+use crate::volume::discarded;
 use crate::volume::list::describe_image_volume;
 
 /// The maximum number of blobs that an order names. It keeps the message small. A backup includes
@@ -23,7 +24,8 @@ pub fn orders(state: &State, node: NodeId) -> pb::OperationOrders {
         .filter(|operation| operation.involves(node) && operation.is_active())
         .filter_map(|operation| order_for(state, operation, node))
         .collect();
-    let mut message = pb::OperationOrders { orders, ..pb::OperationOrders::default() };
+    let discarded_volumes = discarded::on_node(state, node);
+    let mut message = pb::OperationOrders { orders, discarded_volumes, ..pb::OperationOrders::default() };
 
     for snapshot in Snapshot::all(state) {
         for part in snapshot.parts.iter().filter(|part| part.operation.node == node) {
@@ -101,6 +103,7 @@ fn repository_order(state: &State, operation: &Operation) -> Option<pb::Operatio
         operation: Some(operation.into()),
         captured_together: together.iter().map(ToString::to_string).collect(),
         is_read_only: target.is_read_only,
+        is_for_copy: discarded::is_for_copy(state, operation),
         has_predecessor: volume_operations::has_predecessor(state, operation),
         inner_volumes: inner_volumes(state, operation),
         writers: writers(state, operation),
