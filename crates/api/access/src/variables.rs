@@ -42,7 +42,14 @@ pub struct Author {
 
 /// Returns the variables that a deploy of a project gets.
 pub fn effective(state: &State, project: &str) -> BTreeMap<String, Variable> {
-    own_values(state, project)
+    // A preview has the variables of its parent below its own, if an admin has allowed that.
+    let parent = state.stack(project).and_then(|stack| state.stack(&stack.preview()?.parent));
+    let mut values = match parent.filter(|parent| parent.previews.has_variables) {
+        Some(parent) => own_values(state, &parent.annotations.name),
+        None => Values::new(),
+    };
+    values.extend(own_values(state, project));
+    values
 }
 
 fn own_values(state: &State, project: &str) -> Values {

@@ -5,6 +5,7 @@ mod census;
 pub mod clock_jumps;
 mod compat;
 pub mod context;
+mod copies;
 pub mod counters;
 mod crashes;
 mod credentials;

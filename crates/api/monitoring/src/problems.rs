@@ -75,6 +75,9 @@ pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> 
     let violations = access::violations::list(state).into_iter();
     problems.extend(violations.map(|found| problem(found.kind, false, found.object, &found.text)));
 
+    problems.retain(|problem| !super::copies::is_of_copy(state, problem));
+    problems.extend(super::copies::problems(state));
+
     problems.sort_by_cached_key(|problem| (!problem.critical, key(problem)));
     problems.dedup_by_key(|problem| key(problem));
     super::causes::link(state, &mut problems);

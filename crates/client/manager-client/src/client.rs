@@ -28,6 +28,7 @@ use rpc::v1::mirrors_client::MirrorsClient;
 use rpc::v1::networks_client::NetworksClient;
 use rpc::v1::node_loss_client::NodeLossClient;
 use rpc::v1::overview_client::OverviewClient;
+use rpc::v1::copies_client::CopiesClient;
 use rpc::v1::reboots_client::RebootsClient;
 use rpc::v1::releases_client::ReleasesClient;
 use rpc::v1::scaling_client::ScalingClient;
@@ -254,6 +255,11 @@ impl Client {
     /// Canary updates and autoscaling.
     pub fn scaling(&self) -> ScalingClient<Channel> {
         ScalingClient::new(self.channel.clone())
+    }
+
+    /// Restore drills and previews.
+    pub fn copies(&self) -> CopiesClient<Channel> {
+        CopiesClient::new(self.channel.clone())
     }
 
     /// Backup targets, and operations on volumes.

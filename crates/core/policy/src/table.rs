@@ -235,6 +235,11 @@ pub const TABLE: &[Row] = rows! {
         OPERATORS Read: PlanRecovery;
         OPERATORS Leader: Abandon Recover;
     }
+    "swarm.v1.Copies" {
+        VIEWERS Read: ListDrills ListPreviews;
+        DEPLOYERS Leader: StartDrill OpenPreview RemovePreview;
+        OPERATORS Leader: GrantPreviews;
+    }
     "swarm.v1.Reboots" {
         VIEWERS Read: Get;
         OPERATORS Read: Plan;

@@ -42,6 +42,8 @@ pub mod setting {
     pub const TIME_ZONE: &str = "timezone";
     /// How many seconds a drill waits for the services, and then for the command.
     pub const TIMEOUT: &str = "timeout";
+    /// The service in the files that runs the command of a drill, if there is a command.
+    pub const SERVICE: &str = "service";
 }
 
 /// The most previews that a stack can have.

@@ -8,6 +8,7 @@
 mod addresses;
 mod autoscaler;
 mod certificate_expiry;
+mod copies;
 mod down_nodes;
 mod feature_level;
 mod learners;
@@ -230,6 +231,7 @@ impl Leader {
         self.one_offs.reset();
         self.spawn(components, self.one_offs.clone());
         self.spawn(components, retention::Retention);
+        self.spawn(components, copies::StackCopies);
         self.spawn(components, LearnerPromotion::new(self.handle.clone()));
         self.scaling.begin(self.store.clock(leadership));
         self.spawn(components, Autoscaler::new(self.scaling.clone(), self.usage.clone()));

@@ -53,6 +53,7 @@ use crate::services::networks::{self, NetworksApi};
 use crate::services::node_loss::NodeLossApi;
 use crate::services::observations::Observations;
 use crate::services::overview::OverviewApi;
+use crate::services::copies::CopiesApi;
 use crate::services::reboots::RebootsApi;
 use crate::services::releases::ReleasesApi;
 use crate::services::scaling::Scaling;
@@ -543,12 +544,14 @@ impl Manager {
             OverviewApi { store: self.store.clone(), masks: self.services.control.masks.clone() };
         let events = self.services.events.clone();
         let node_loss = NodeLossApi::new(self.services.control.clone());
+        let copies = CopiesApi { control: self.services.control.clone() };
         let reboots = RebootsApi { control: self.services.control.clone() };
         let variables = VariablesApi { control: self.services.control.clone() };
         let releases = ReleasesApi::new(self.services.control.clone(), self.store.clone());
 
         Routes::default()
             .with(rpc::v1::node_loss_server::NodeLossServer::new(node_loss))
+            .with(rpc::v1::copies_server::CopiesServer::new(copies))
             .with(rpc::v1::reboots_server::RebootsServer::new(reboots))
             .with(rpc::v1::variables_server::VariablesServer::new(variables))
             .with(rpc::v1::releases_server::ReleasesServer::new(releases))

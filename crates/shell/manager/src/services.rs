@@ -19,6 +19,7 @@ pub mod networks;
 pub(crate) mod node_loss;
 pub mod observations;
 pub(crate) mod overview;
+pub(crate) mod copies;
 pub(crate) mod reboots;
 pub(crate) mod releases;
 pub mod scaling;

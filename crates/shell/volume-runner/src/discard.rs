@@ -15,7 +15,7 @@ pub(crate) async fn delete(node: Arc<Node>, mut volumes: Vec<String>) {
             match node.volumes().remove(&volume).await {
                 Ok(()) => tracing::info!(volume, "deleted a volume of a preview or a drill"),
                 Err(error) => {
-                    tracing::debug!(volume, %error, "cannot delete a volume yet");
+                    tracing::debug!(volume, ?error, "cannot delete a volume yet");
                     remaining.push(volume);
                 }
             }

@@ -1,0 +1,210 @@
+//! Finds the backups that a copy starts from, and restores them under the copy's own names. It
+//! reads the parent's repositories, and never its volumes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cluster_state::{Draft, Record, State, Step};
+use types::backup::label::TARGET;
+use types::container::Mount;
+use types::operation::Phase;
+use types::{
+    Availability, Capability, Entropy, NodeId, Operation, OperationId, Service, Timestamp,
+    host_path, image_volume, seed,
+};
+use volume_claims::{FIRST_COPY, ImageData, named_volumes};
+use volume_operations::{Copies, LastBackup, OperationRequest, RequestKind, RestoreRequest};
+
+use crate::{Result, refuse, services_of};
+
+/// The template with which a mount gives each replica a volume of its own.
+const SLOT_TEMPLATE: &str = "{{.Task.Slot}}";
+
+/// The backup that one volume of a copy starts from.
+#[derive(Debug, Clone)]
+pub(crate) struct Source {
+    /// The parent's volume.
+    volume: String,
+    /// The node that has it.
+    home: NodeId,
+    backup: LastBackup,
+}
+
+/// The sources of a copy, by the names of its own volumes.
+pub(crate) type Sources = BTreeMap<String, Source>;
+
+/// The backups of a parent.
+pub(crate) struct Backups<'a> {
+    state: &'a State,
+    parent: &'a str,
+    copies: Copies<'a>,
+}
+
+/// Returns the volume that a mount gives to the first replica.
+pub(crate) fn first_volume(mount: &Mount) -> String {
+    mount.source.replace(SLOT_TEMPLATE, "1")
+}
+
+/// Returns when the oldest of these backups was taken.
+pub(crate) fn oldest(sources: &Sources) -> Timestamp {
+    sources.values().map(|source| source.backup.time).min().unwrap_or_default()
+}
+
+impl<'a> Backups<'a> {
+    pub(crate) fn of(state: &'a State, parent: &'a str) -> Self {
+        Self { state, parent, copies: Copies::of(state) }
+    }
+
+    /// Returns the source for a mount of the parent, or `None` if its volume is not lasting data.
+    pub(crate) fn of_mount(&self, mount: &Mount) -> Result<Option<Source>> {
+        // The labels may be on only one of the mounts.
+        let mounts: Vec<_> = services_of(self.state, self.parent)
+            .flat_map(|service| named_volumes(&service.spec))
+            .filter(|other| other.source == mount.source)
+            .collect();
+
+        let declines = mounts.iter().any(|mount| mount.volume_label(TARGET) == Some(""));
+        let is_in_memory = mount.local_options().is_some_and(host_path::is_in_memory);
+        let is_project_content = mounts.iter().all(|mount| mount.readonly)
+            && mounts.iter().any(|mount| seed::parts(mount).is_some());
+        if declines || is_in_memory || is_project_content {
+            return Ok(None);
+        }
+
+        let volume = first_volume(mount);
+        let shown = match mount.host_path() {
+            Some(_) => format!("the host path at {} (volume {volume:?})", mount.target),
+            None => format!("volume {volume:?}"),
+        };
+        self.source(&volume, &shown).map(Some)
+    }
+
+    /// Returns the sources for the image volumes of a service, whose copy is named `copy`. They may
+    /// hold all the data of a directory that seems to be in another volume.
+    pub(crate) fn of_image(&self, service: &Service, copy: &str) -> Result<Sources> {
+        if types::members::is_member(&service.spec) && named_volumes(&service.spec).count() > 0 {
+            return refuse(format!(
+                "service {:?} is a set of members, whose data a copy cannot restore",
+                service.name()
+            ));
+        }
+
+        let prefix = image_volume::slot_prefix(service.name(), FIRST_COPY);
+        let mut sources = Sources::new();
+        for claim in self.state.claims_with_prefix(&prefix) {
+            let Some(data) = ImageData::of(self.state, claim) else { continue };
+            if !data.holds_files || data.declines_backup() {
+                continue;
+            }
+
+            let path = data.path.as_deref().unwrap_or("a path");
+            let shown = format!("the image's volume at {path} of service {:?}", service.name());
+            let own_prefix = image_volume::slot_prefix(copy, FIRST_COPY);
+            let own_name = claim.volume.replacen(&prefix, &own_prefix, 1);
+            sources.insert(own_name, self.source(&claim.volume, &shown)?);
+        }
+        Ok(sources)
+    }
+
+    /// An empty database passes its health check, so a volume without a backup is refused.
+    fn source(&self, volume: &str, shown: &str) -> Result<Source> {
+        let home = self.state.claims_of(volume).next().map(|claim| claim.node);
+        let held = home.and_then(|node| {
+            self.copies.on(node).into_iter().find(|held| held.volume == volume)
+        });
+        let backup = held.filter(|held| !held.is_backup_of_parent).and_then(|held| held.backup);
+
+        match home.zip(backup) {
+            Some((_, backup)) if backup.is_dump => refuse(format!(
+                "{shown} has only a dump, from which a copy cannot start\nhint: back up its files"
+            )),
+            Some((home, backup)) => Ok(Source { volume: volume.to_owned(), home, backup }),
+            None => refuse(format!(
+                "{shown} has no backup\nhint: give it x-backup and wait for the first backup, or \
+                 `x-backup: false` if it may start empty"
+            )),
+        }
+    }
+}
+
+/// Returns a node for each volume of a copy, or why there is none. A volume goes to the node of its
+/// source, where its service is known to fit. All others go to one node, and so stay together.
+pub(crate) fn choose_nodes(
+    state: &State,
+    sources: &Sources,
+) -> std::result::Result<BTreeMap<String, NodeId>, String> {
+    let usable: BTreeSet<NodeId> = state
+        .nodes()
+        .iter()
+        .filter(|node| node.has(Capability::StackCopies) && state.inventories().contains(node.id))
+        .filter(|node| node.spec.availability == Availability::Active)
+        .filter(|node| !state.is_node_lost(node.id) && !state.is_avoided(node))
+        .map(|node| node.id)
+        .collect();
+
+    let choose = |(name, source): (&String, &Source)| {
+        let node = usable.get(&source.home).or(usable.first())?;
+        Some((name.clone(), *node))
+    };
+    sources.iter().map(choose).collect::<Option<_>>().ok_or_else(|| {
+        "no node can hold the copy: it must be active, have free disk space, and run a later \
+         swarmd than 0.5.0"
+            .to_owned()
+    })
+}
+
+/// Starts a restore for each source. The rules of restores refuse a name that exists anywhere.
+pub(crate) fn restore(
+    draft: &mut Draft,
+    sources: &Sources,
+    entropy: &mut dyn Entropy,
+) -> Result<()> {
+    let nodes = choose_nodes(draft.state(), sources).or_else(refuse)?;
+    for (name, Source { volume, backup, .. }) in sources {
+        let request = OperationRequest {
+            volume: volume.clone(),
+            slot: Some(backup.slot),
+            target: Some(backup.target.clone()),
+            kind: RequestKind::Restore(RestoreRequest {
+                snapshot: backup.snapshot.clone(),
+                new_name: Some(name.clone()),
+                node: nodes.get(name).copied(),
+                abandoned: None,
+            }),
+        };
+
+        let started = volume_operations::start(draft.state(), OperationId::random(entropy), request);
+        draft.add(Step::together(started.map_err(control::volume::backup::refused)?))?;
+    }
+    Ok(())
+}
+
+/// How far the restores of a copy are.
+#[derive(Debug)]
+pub(crate) enum Progress<'a> {
+    Running,
+    Done,
+    /// This volume will not be restored. Its operation may have been deleted since.
+    Failed { volume: &'a str, operation: Option<&'a Operation> },
+}
+
+/// Only a finished restore gives a new volume its claim, so the claims tell the progress.
+pub(crate) fn progress<'a>(state: &'a State, volumes: &'a BTreeSet<String>) -> Progress<'a> {
+    let mut progress = Progress::Done;
+    for volume in volumes.iter().filter(|volume| state.claim(volume, FIRST_COPY).is_none()) {
+        let operation = latest_restore(state, volume);
+        if operation.is_some_and(|op| op.phase < Phase::Done && !state.is_node_lost(op.node)) {
+            progress = Progress::Running;
+        } else {
+            return Progress::Failed { volume, operation };
+        }
+    }
+    progress
+}
+
+/// Returns the last operation that fills a volume. An earlier copy may have had the same name.
+pub(crate) fn latest_restore<'a>(state: &'a State, volume: &str) -> Option<&'a Operation> {
+    let operations = state.operations().iter().map(|operation| &**operation);
+    operations
+        .filter(|operation| operation.volume == volume && operation.work.replaces_data())
+        .max_by_key(|operation| operation.meta.created_at)
+}

@@ -1,0 +1,387 @@
+//! Opens, renews and removes previews.
+//!
+//! ```text
+//! open ──> restoring ──> deployed and renewed by a client ──> removing ──> gone
+//! ```
+//!
+//! Only a preview with data is ever restoring. A failed restore, the expiry and a withdrawn grant
+//! begin the removal, as [`remove`] does.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use access::Principal;
+use cluster_state::{Draft, Key, Record, State};
+use control_base::crud;
+use control_base::error::ControlError;
+use control_base::stacks::is_within;
+use privileges::hosts::{has_host, hosts, is_member};
+use types::access::Stack;
+use types::claim::is_volume_name;
+use types::copies::setting::{EXPIRES, LOGIN};
+use types::copies::{PREVIEW_LABEL, PREVIEWS_MAX, Preview, StackCopy};
+use types::copies::{drill_stack, further_host, image_volumes_entry, preview_stack};
+use types::image_volume::normalized;
+use types::level::STACK_COPIES;
+use types::{Entropy, Timestamp};
+use wire::swarm::v1 as pb;
+
+use crate::data::{self, Backups, Progress, Sources};
+use crate::removal::{self, Remains};
+use crate::{Result, is_preview_of, record, refuse, services_of, setting};
+
+/// How long a preview outlives its last deploy, unless its parent says otherwise.
+const LIFETIME_DEFAULT: Duration = Duration::from_secs(7 * 24 * 3_600);
+
+/// The longest name of a preview or of its creator, in bytes.
+const TEXT_BYTES_MAX: usize = 255;
+
+const HOSTS_MAX: usize = 32;
+
+/// Creates a preview or renews it. With `dry_run`, it only describes it. The caller runs this
+/// without a user's limits, because `principal` is checked here.
+///
+/// # Errors
+/// If the principal, the parent's grant or the parent's backups do not allow it.
+pub fn open(
+    draft: &mut Draft,
+    request: &pb::OpenPreviewRequest,
+    (principal, user): (&Principal, &str),
+    entropy: &mut dyn Entropy,
+) -> Result<pb::PreviewStatus> {
+    let state = draft.state().clone();
+    crud::require_level(&state, STACK_COPIES, "a preview")?;
+    principal.require_stack(&state, &request.stack)?;
+
+    let parent = granted_parent(&state, &request.stack)?;
+    let name = stack_name(request)?;
+    let known = state.stack(&name).filter(|stack| is_preview_of(stack, parent.name()));
+    let mut preview = match known.and_then(|stack| stack.preview()) {
+        Some(known) => renewed(known, &name, request)?,
+        None => new_preview(&state, parent, request, user)?,
+    };
+    preview.expires_at = state.time().plus(lifetime(&state, parent.name()));
+    if preview.login.is_empty() {
+        preview.login = login_of(&state, parent)?;
+    }
+    if preview.has_data && preview.login.is_empty() {
+        return refuse(format!(
+            "a preview with data needs a login\nhint: set basic-auth.secret in the x-preview of {}, \
+             and deploy that project",
+            parent.name()
+        ));
+    }
+
+    let host = format!("{name}.{}", parent.previews.domain);
+    if request.dry_run {
+        let variables = match known {
+            Some(_) => name.as_str(),
+            None if parent.previews.has_variables => parent.name(),
+            None => "",
+        };
+        return Ok(pb::PreviewStatus {
+            exists: known.is_some(),
+            variables_of: variables.to_owned(),
+            ..describe(&name, &host, &preview)
+        });
+    }
+
+    let hosts = checked_hosts(&state, parent, &host, request)?;
+    if known.is_none() {
+        record::create(draft, &name, StackCopy::Preview(preview.clone()), entropy)?;
+    }
+    if known.is_none() && preview.has_data {
+        let sources = sources(&state, &name, request)?;
+        data::restore(draft, &sources, entropy)?;
+        preview.restoring = sources.into_keys().collect();
+    }
+
+    record::edit(draft, &name, |stack| {
+        stack.hosts.extend(hosts);
+        stack.owned.volumes.extend(preview.restoring.iter().map(|volume| entry_for(volume)));
+        stack.copy = Some(StackCopy::Preview(preview));
+    })?;
+    let opened = draft.state().stack(&name).and_then(|stack| status(draft.state(), stack));
+    Ok(opened.unwrap_or_default())
+}
+
+/// Returns how the record of a stack lists a volume.
+fn entry_for(volume: &str) -> String {
+    let image = types::image_volume::parse(volume);
+    image.map_or_else(|| volume.to_owned(), |name| image_volumes_entry(name.service))
+}
+
+fn granted_parent<'a>(state: &'a State, name: &str) -> Result<&'a Stack> {
+    match state.stack(name).filter(|stack| !stack.previews.domain.is_empty()) {
+        Some(parent) => Ok(parent),
+        None => refuse(format!(
+            "stack {name} may have no previews\nhint: ask an admin for --preview-domain of the \
+             command stack grant"
+        )),
+    }
+}
+
+fn stack_name(request: &pb::OpenPreviewRequest) -> Result<String> {
+    let given = &request.name;
+    let name = preview_stack(given, &request.stack);
+    if given.is_empty() || given.len() > TEXT_BYTES_MAX || given.contains(char::is_control) {
+        let text = format!("the name of a preview needs 1 to {TEXT_BYTES_MAX} printable bytes");
+        return Err(ControlError::Argument(text));
+    }
+    if name == drill_stack(&request.stack) {
+        return refuse(format!("the name {name} is reserved for drills"));
+    }
+    Ok(name)
+}
+
+fn new_preview(
+    state: &State,
+    parent: &Stack,
+    request: &pb::OpenPreviewRequest,
+    user: &str,
+) -> Result<Preview> {
+    let name = parent.name();
+    record::check_unused(state, &preview_stack(&request.name, name))?;
+
+    // One that waits for a node to return holds nothing else, and must not use up a place.
+    let previews = state.stacks().iter().filter_map(|stack| stack.preview());
+    let live = previews.filter(|other| other.parent == name && other.removing_since.is_none());
+    if live.count() >= PREVIEWS_MAX {
+        return refuse(format!(
+            "stack {name} has {PREVIEWS_MAX} previews, which is the limit\nhint: take one down"
+        ));
+    }
+
+    if request.with_data && !parent.previews.has_data {
+        return refuse(format!(
+            "the previews of stack {name} may not have its data\nhint: ask an admin for \
+             --preview-data of the command stack grant"
+        ));
+    }
+    if request.with_data && !state.pins_volumes() {
+        return refuse("a preview with data needs volume pinning, or it could start empty".into());
+    }
+
+    Ok(Preview {
+        parent: name.to_owned(),
+        name: request.name.clone(),
+        creator: user.chars().take(TEXT_BYTES_MAX / 4).collect(),
+        has_data: request.with_data,
+        is_sealed: request.with_data && !request.allow_outbound,
+        ..Preview::default()
+    })
+}
+
+/// Whether a preview has data, and whether it is sealed, is decided once. Its volumes and networks
+/// could not follow a change.
+fn renewed(known: &Preview, name: &str, request: &pb::OpenPreviewRequest) -> Result<Preview> {
+    let hint = "hint: take it down, and deploy it again";
+    if known.removing_since.is_some() && !request.dry_run {
+        return refuse(format!("preview {name} is being removed; try again when it is gone"));
+    }
+    if request.with_data && !known.has_data {
+        return refuse(format!("preview {name} was created without data\n{hint}"));
+    }
+    if request.allow_outbound && known.is_sealed {
+        return refuse(format!("preview {name} was created without --allow-outbound\n{hint}"));
+    }
+    Ok(known.clone())
+}
+
+fn lifetime(state: &State, parent: &str) -> Duration {
+    let seconds = setting(state, parent, PREVIEW_LABEL, EXPIRES).and_then(|text| text.parse().ok());
+    seconds.map_or(LIFETIME_DEFAULT, |seconds: u32| Duration::from_secs(seconds.into()))
+}
+
+/// Returns the secret that the parent names for logins. Its deployers choose that name, so it must
+/// be one of the parent's.
+fn login_of(state: &State, parent: &Stack) -> Result<String> {
+    let stack = parent.name();
+    let Some(given) = setting(state, stack, PREVIEW_LABEL, LOGIN) else {
+        return Ok(String::new());
+    };
+
+    let prefixed = format!("{stack}_{given}");
+    let mut secrets = state.secrets().by_name(&prefixed).chain(state.secrets().by_name(given));
+    let found = secrets.find(|secret| {
+        is_within(stack, secret.name()) || privileges::files::belongs_to(state, parent, &***secret)
+    });
+    match found {
+        Some(secret) => Ok(secret.name().to_owned()),
+        None => refuse(format!(
+            "the login of previews, secret {prefixed:?}, does not exist\nhint: create it from an \
+             htpasswd file"
+        )),
+    }
+}
+
+/// Returns the hosts of a request, if they are the preview's own and nobody else has them.
+fn checked_hosts(
+    state: &State,
+    parent: &Stack,
+    main: &str,
+    request: &pb::OpenPreviewRequest,
+) -> Result<BTreeSet<String>> {
+    let own = state.stack(&preview_stack(&request.name, parent.name()));
+    let mut wanted: BTreeSet<_> = request.hosts.iter().cloned().chain([main.to_owned()]).collect();
+    wanted.retain(|host| own.is_none_or(|own| !own.hosts.contains(host)));
+    if wanted.len() + own.map_or(0, |own| own.hosts.len()) > HOSTS_MAX {
+        return refuse(format!("a preview can have {HOSTS_MAX} hosts"));
+    }
+
+    for host in &wanted {
+        let label = host.split_once("--").map(|(label, _)| label);
+        if host != main && label.is_none_or(|label| further_host(label, main) != *host) {
+            return Err(ControlError::Argument(format!("{host:?} is not a host of the preview")));
+        }
+
+        let mut others = state.stacks().iter().filter(|stack| stack.id != parent.id);
+        let mut services = state.services().iter();
+        let is_taken = parent.hosts.contains(host)
+            || others.any(|stack| has_host(stack, host))
+            || services.any(|service| {
+                hosts(&service.spec).contains(host.as_str())
+                    && own.is_none_or(|own| !is_member(state, own, service))
+            });
+        if is_taken {
+            return refuse(format!("host {host} belongs to another stack"));
+        }
+    }
+    Ok(wanted)
+}
+
+/// Pairs each volume of a preview with the one that the parent's service has at the same path. A
+/// volume that is new in the preview's files starts empty.
+fn sources(state: &State, stack: &str, request: &pb::OpenPreviewRequest) -> Result<Sources> {
+    let backups = Backups::of(state, &request.stack);
+    let mut sources = Sources::new();
+    for wanted in &request.services {
+        let mut services = services_of(state, &request.stack);
+        let Some(service) = services.find(|service| service.name() == wanted.parent_name) else {
+            continue;
+        };
+
+        for mount in volume_claims::named_volumes(&service.spec) {
+            if let Some(volume) = wanted.volumes.get(&normalized(&mount.target)) {
+                sources.extend(backups.of_mount(mount)?.map(|source| (volume.clone(), source)));
+            }
+        }
+        sources.extend(backups.of_image(service, &wanted.name)?);
+    }
+
+    if let Some(name) = sources.keys().find(|name| !is_within(stack, name) || !is_volume_name(name)) {
+        return Err(ControlError::Argument(format!("{name:?} is not a volume of the preview")));
+    }
+    if sources.is_empty() {
+        return refuse(format!("stack {} has no backup for any of these volumes", request.stack));
+    }
+    Ok(sources)
+}
+
+/// Begins the removal of a preview. Returns whether there is one.
+///
+/// # Errors
+/// If the principal may not work in the parent.
+pub fn remove(
+    draft: &mut Draft,
+    request: &pb::RemovePreviewRequest,
+    principal: &Principal,
+) -> Result<bool> {
+    principal.require_stack(draft.state(), &request.stack)?;
+
+    let name = preview_stack(&request.name, &request.stack);
+    if !draft.state().stack(&name).is_some_and(|stack| is_preview_of(stack, &request.stack)) {
+        return Ok(false);
+    }
+    begin_removal(draft, &name).map(|()| true)
+}
+
+fn begin_removal(draft: &mut Draft, name: &str) -> Result<()> {
+    let state = draft.state().clone();
+    record::edit(draft, name, |stack| {
+        if let Some(StackCopy::Preview(preview)) = &mut stack.copy {
+            preview.removing_since.get_or_insert(state.time());
+        }
+
+        // Once a service is gone, only this entry tells whose its image volumes are.
+        let services = stack.owned.services.iter().filter_map(|id| state.services().get(*id));
+        let keepers = services.filter(|service| types::image_volume::are_kept(&service.spec));
+        stack.owned.volumes.extend(keepers.map(|service| image_volumes_entry(service.name())));
+    })
+}
+
+/// Takes the next step of the preview with this stack.
+pub(crate) fn advance(draft: &mut Draft, name: &str) -> Result<()> {
+    let state = draft.state().clone();
+    let Some(stack) = state.stack(name) else { return Ok(()) };
+    let Some(preview) = stack.preview() else { return Ok(()) };
+
+    if let Some(since) = preview.removing_since {
+        if removal::step(draft, stack, since)? == Remains::Nothing {
+            access::variables::remove_project(draft, name)?;
+            crud::remove(draft, Key::Stack(stack.id))?;
+        }
+        return Ok(());
+    }
+    if has_ended(&state, preview, state.time()) {
+        return begin_removal(draft, name);
+    }
+
+    match data::progress(&state, &preview.restoring) {
+        Progress::Running => Ok(()),
+        Progress::Failed { .. } => begin_removal(draft, name),
+        Progress::Done => record::edit(draft, name, |stack| {
+            let restored = Preview { restoring: BTreeSet::new(), ..preview.clone() };
+            stack.copy = Some(StackCopy::Preview(restored));
+        }),
+    }
+}
+
+fn has_ended(state: &State, preview: &Preview, now: Timestamp) -> bool {
+    let is_granted = state.stack(&preview.parent).is_some_and(|parent| {
+        !parent.previews.domain.is_empty() && (parent.previews.has_data || !preview.has_data)
+    });
+    !is_granted || preview.expires_at <= now
+}
+
+/// Returns the previews of a stack, by name.
+pub fn list(state: &State, parent: &str) -> Vec<pb::PreviewStatus> {
+    let stacks = state.stacks().iter().filter(|stack| is_preview_of(stack, parent));
+    let mut previews: Vec<_> = stacks.filter_map(|stack| status(state, stack)).collect();
+    previews.sort_by(|a, b| a.name.cmp(&b.name));
+    previews
+}
+
+fn status(state: &State, stack: &Stack) -> Option<pb::PreviewStatus> {
+    let preview = stack.preview()?;
+    let domain = state.stack(&preview.parent).map_or("", |parent| parent.previews.domain.as_str());
+    let host = format!("{}.{domain}", stack.name());
+
+    let restores = preview.restoring.iter().filter_map(|name| data::latest_restore(state, name));
+    let holders = removal::holders(state, stack).into_iter();
+    Some(pb::PreviewStatus {
+        restore_ids: restores.map(|operation| operation.id.to_string()).collect(),
+        awaited_nodes: holders
+            .filter(|node| state.is_node_lost(*node))
+            .map(|node| state.node_name(node))
+            .collect(),
+        ..describe(stack.name(), &host, preview)
+    })
+}
+
+fn describe(stack: &str, host: &str, preview: &Preview) -> pb::PreviewStatus {
+    pb::PreviewStatus {
+        parent: preview.parent.clone(),
+        name: preview.name.clone(),
+        stack: stack.to_owned(),
+        host: host.to_owned(),
+        creator: preview.creator.clone(),
+        expires_at_ns: preview.expires_at.0,
+        login: preview.login.clone(),
+        has_data: preview.has_data,
+        is_sealed: preview.is_sealed,
+        is_removing: preview.removing_since.is_some(),
+        exists: true,
+        ..pb::PreviewStatus::default()
+    }
+}
