@@ -14,6 +14,7 @@ mod lifecycle;
 mod local_tags;
 mod logs;
 mod ls;
+pub(crate) mod previews;
 mod ps;
 mod pull;
 mod replicas;
@@ -77,6 +78,12 @@ struct ProjectArgs {
     /// Enable the services of a profile (may be repeated)
     #[arg(long = "profile", value_name = "NAME")]
     profiles: Vec<String>,
+    /// Work on a preview of the project, such as that of a branch or a pull request
+    #[arg(long, value_name = "NAME")]
+    preview: Option<String>,
+    /// What the cluster has said about that preview.
+    #[arg(skip)]
+    opened: Option<Box<wire::swarm::v1::PreviewStatus>>,
 }
 
 // Replaces the global `--socket` in commands whose `-s` has Docker Compose's meaning. The argument
@@ -139,6 +146,8 @@ enum Command {
     PortForward(PortForwardArgs),
     /// List the projects that run on the cluster
     Ls(ls::LsArgs),
+    /// List the previews of the project
+    Previews(crate::out::listing::ListArgs),
     /// Print the merged compose files with all variables resolved
     Config(config::ConfigArgs),
     /// Not supported; names the alternative
@@ -165,8 +174,24 @@ pub(crate) async fn run(
     is_remote: bool,
     args: ComposeArgs,
 ) -> Result<()> {
-    let ComposeArgs { project, dry_run, progress: _, command } = args;
+    let ComposeArgs { mut project, dry_run, progress: _, command } = args;
+    let prepared = Box::pin(previews::prepare(&connect, &mut project, &command, dry_run)).await?;
+    let previews::Prepared::Run(url) = prepared else {
+        return Ok(());
+    };
+
+    Box::pin(run_command(connect, project, command, dry_run)).await?;
+    url.map_or(Ok(()), |url| crate::out::print(&url))
+}
+
+async fn run_command(
+    connect: impl AsyncFn() -> Result<Client>,
+    project: ProjectArgs,
+    command: Command,
+    dry_run: bool,
+) -> Result<()> {
     match command {
+        Command::Previews(args) => Box::pin(previews::ls(&connect().await?, &project, &args)).await,
         Command::Config(args) => Box::pin(config::run(&connect, &project, &args)).await,
         Command::Env(command) => {
             Box::pin(env::run(&connect().await?, &project, &command, dry_run)).await
@@ -305,6 +330,7 @@ impl ProjectArgs {
             profiles: self.profiles.clone(),
             services: services.to_vec(),
             no_deps,
+            preview: self.opened.as_deref().map(previews::options),
             ..Options::default()
         }
     }

@@ -1,6 +1,7 @@
 //! `user` and `stack grant`.
 
 mod add;
+mod previews;
 pub(crate) mod port;
 
 use std::io::{IsTerminal, Write};
@@ -102,6 +103,8 @@ pub(crate) struct GrantArgs {
     /// Limit the sum of the tasks' memory limits, such as 8g; 0 removes the limit
     #[arg(long, value_name = "SIZE", value_parser = memory)]
     quota_memory: Option<u64>,
+    #[command(flatten)]
+    previews: previews::PreviewArgs,
     /// Hand over what was deployed under the stack's name before it had deployers
     #[arg(long)]
     adopt: bool,
@@ -320,6 +323,12 @@ pub(crate) async fn grant(client: &Client, args: GrantArgs) -> Result<()> {
         require_level(client, &attempt, "--disown", LOGINS).await?;
     }
 
+    // This comes first, because it also works for a stack that has never had a deployer.
+    let mut previews = previews::grant(client, &args.stack, args.previews).await?;
+    if args.disown {
+        previews.clear();
+    }
+
     let request = pb::GrantRequest {
         stack: args.stack,
         add_hosts: args.hosts,
@@ -342,6 +351,6 @@ pub(crate) async fn grant(client: &Client, args: GrantArgs) -> Result<()> {
     let hosts = grants.hosts.iter().map(|host| format!("host {host}"));
     let ports = grants.ports.iter().map(|port| format!("port {port}"));
     let logins = grants.logins.iter().map(|service| format!("login {service}"));
-    let mut lines = hosts.chain(ports).chain(logins).chain(quota).chain(grants.objects);
+    let mut lines = hosts.chain(ports).chain(logins).chain(previews).chain(quota).chain(grants.objects);
     lines.try_for_each(|line| out::print(&out::escape::line(&line)))
 }

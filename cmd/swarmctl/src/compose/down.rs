@@ -34,6 +34,13 @@ pub(super) struct DownArgs {
     services: Vec<String>,
 }
 
+impl DownArgs {
+    /// Whether the command names no service.
+    pub(super) fn is_for_all(&self) -> bool {
+        self.services.is_empty()
+    }
+}
+
 pub(super) async fn run(
     client: &Client,
     project: &ProjectArgs,

@@ -24,8 +24,12 @@ impl ProjectArgs {
         Ok(host)
     }
 
-    async fn add_stored(&self, client: &Client, host: &mut Host) -> Result<()> {
-        let name = self.name(host)?;
+    pub(super) async fn add_stored(&self, client: &Client, host: &mut Host) -> Result<()> {
+        let name = match &self.opened {
+            Some(preview) if preview.variables_of.is_empty() => return Ok(()),
+            Some(preview) => preview.variables_of.clone(),
+            None => self.name(host)?,
+        };
         let stored = manager_client::variables::read(client, &name).await?;
 
         let entry = |stored: pb::StoredVariable| {

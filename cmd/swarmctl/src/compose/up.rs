@@ -38,6 +38,8 @@ pub(super) struct UpArgs {
     no_rollback: bool,
     #[command(flatten)]
     members: MemberArgs,
+    #[command(flatten)]
+    pub(super) data: super::previews::DataArgs,
     /// Remove services of the project that the files do not declare
     #[arg(long)]
     remove_orphans: bool,

@@ -2,6 +2,7 @@
 
 pub(crate) mod create;
 mod kit;
+mod drill;
 pub(super) mod restore;
 pub(crate) mod show;
 mod target;
@@ -47,6 +48,15 @@ pub(crate) enum Command {
     Kit(kit::KitArgs),
     /// Test a backup of a volume, or of the cluster state, with a trial restore
     Verify(verify::VerifyArgs),
+    /// Start an isolated copy of a project from its newest backups, test it, and remove it
+    Drill {
+        /// Name of the project
+        #[arg(value_name = "PROJECT")]
+        project: String,
+        /// Return when the drill has started
+        #[arg(short, long)]
+        detach: bool,
+    },
     /// List the backups, checks, restores and moves that are running or have ended lately
     #[command(visible_alias = "operations")]
     Ps(ListArgs),
@@ -107,6 +117,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
         Command::Volumes(args) => Box::pin(volumes::run(client, args)).await,
         Command::Kit(args) => Box::pin(kit::run(client, &args)).await,
         Command::Verify(args) => Box::pin(verify::run(client, args)).await,
+        Command::Drill { project, detach } => Box::pin(drill::run(client, project, detach)).await,
         Command::Ps(list) => show::operations(client, &list).await,
         Command::Cancel { id } => {
             let (attempt, request) = (format!("cancel {id}"), CancelOperationRequest { id });

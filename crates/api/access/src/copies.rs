@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use cluster_state::{Change, Diff, Record, State};
 use control_base::stacks::{label_of, owner};
+use ingress_rules::auth_service::bindings;
 use privileges::verdict::Verdict;
 use types::access::{Owned, Stack};
 use types::copies::{PARENT_LABEL, Preview, is_copy};
@@ -20,6 +21,12 @@ use super::{Principal, Result, forbid};
 /// If the copy takes no such change.
 pub(super) fn author_of(state: &State, change: &Change) -> Result<Option<Principal>> {
     let stack = match change {
+        // The leader binds login services by itself, and a preview must not hold that up.
+        Change::Service(Diff { old: Some(old), new: Some(new) })
+            if bindings::is_only_change(old, new) =>
+        {
+            None
+        }
         Change::Service(diff) => stack_of(state, diff, |owned, id| owned.services.contains(&id)),
         Change::Network(diff) => stack_of(state, diff, |owned, id| owned.networks.contains(&id)),
         Change::Secret(diff) => stack_of(state, diff, |owned, id| owned.secrets.contains(&id)),
@@ -115,7 +122,12 @@ fn has_only_internal_networks(state: &State, spec: &ServiceSpec) -> bool {
 }
 
 fn has_login(preview: &Preview, route: &Route) -> bool {
-    let keys = route.middlewares.iter().filter(|(key, _)| kind(key) == kind(USERS_SECRET));
-    let keys: Vec<_> = keys.map(|(key, value)| (key.as_str(), value.as_str())).collect();
+    // The key `basic-auth` itself has a value only if it lists further users.
+    let keys: Vec<_> = route
+        .middlewares
+        .iter()
+        .filter(|(key, value)| kind(key) == kind(USERS_SECRET) && !value.is_empty())
+        .map(|(key, value)| (key.as_str(), value.as_str()))
+        .collect();
     preview.login.is_empty() || keys == [(USERS_SECRET, preview.login.as_str())]
 }

@@ -57,6 +57,7 @@ pub fn get(state: &State, request: &pb::GetOverviewRequest, now: Timestamp) -> p
 
     pb::ClusterOverview {
         stacks: stack_summaries::of(state, &services),
+        drills: stack_copies::drills(state),
         nodes,
         services,
         tasks: selected.into_iter().map(summary).collect(),

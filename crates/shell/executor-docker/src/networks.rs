@@ -168,9 +168,9 @@ impl Networks {
         for Endpoint { name, network, .. } in endpoints(run)? {
             self.ensure_network(engine, &name, &network).await?;
         }
-        if crate::sealed::is_needed(run) {
+        if let Some(network) = crate::sealed::network_of(run) {
             let _one_at_a_time = self.creating.lock().await;
-            Box::pin(crate::sealed::prepare(engine)).await?;
+            Box::pin(crate::sealed::prepare(engine, network)).await?;
         }
         Ok(held)
     }
@@ -217,7 +217,7 @@ impl Networks {
             connected
                 .map_err(|error| engine.operation_error("cannot attach the container", &error))?;
         }
-        if crate::sealed::is_needed(run) {
+        if crate::sealed::network_of(run).is_some() {
             Box::pin(crate::sealed::connect(engine, container)).await?;
         }
         Ok(())

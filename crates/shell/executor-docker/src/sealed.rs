@@ -7,6 +7,7 @@ use bollard::models::{NetworkConnectRequest, NetworkCreateRequest};
 use bollard::query_parameters::InspectNetworkOptions;
 use dataplane::sealed::{self, BRIDGE};
 use executor::{ExecError, TaskRun};
+use types::Network;
 
 use crate::engine::{Engine, is_not_found};
 use crate::networks::LABEL_GATEWAY;
@@ -17,14 +18,15 @@ const ICC_OPTION: &str = "com.docker.network.bridge.enable_icc";
 /// How often the filter is checked while the bridge exists.
 const CHECK_PERIOD: Duration = Duration::from_secs(5);
 
-/// Whether a task joins the bridge.
-pub(crate) fn is_needed(run: &TaskRun) -> bool {
-    run.task.networks.iter().any(|attached| attached.network.spec.is_sealed())
+/// Returns the network for which a task joins the bridge, if it does.
+pub(crate) fn network_of(run: &TaskRun) -> Option<&Network> {
+    let mut networks = run.task.networks.iter().map(|attached| &*attached.network);
+    networks.find(|network| network.spec.is_sealed())
 }
 
 /// Installs the filter, and then creates the bridge. This precedes every start, because the engine
 /// keeps its networks across a reboot and the kernel does not keep the filter.
-pub(crate) async fn prepare(engine: &Engine) -> Result<(), ExecError> {
+pub(crate) async fn prepare(engine: &Engine, network: &Network) -> Result<(), ExecError> {
     let installed = sealed::install().await;
     installed.map_err(|why| ExecError::retry(format!("cannot isolate the preview: {why}")))?;
 
@@ -40,12 +42,12 @@ pub(crate) async fn prepare(engine: &Engine) -> Result<(), ExecError> {
                 ))
             })
         }
-        Err(error) if is_not_found(&error) => create(engine).await,
+        Err(error) if is_not_found(&error) => create(engine, network).await,
         Err(error) => Err(engine.operation_error("cannot look at the network", &error)),
     }
 }
 
-async fn create(engine: &Engine) -> Result<(), ExecError> {
+async fn create(engine: &Engine, network: &Network) -> Result<(), ExecError> {
     let options = [("com.docker.network.bridge.name", BRIDGE), (ICC_OPTION, "false")];
     let options = options.map(|(key, value)| (key.to_owned(), value.to_owned()));
     let request = NetworkCreateRequest {
@@ -53,6 +55,7 @@ async fn create(engine: &Engine) -> Result<(), ExecError> {
         driver: Some("bridge".to_owned()),
         internal: Some(true),
         enable_ipv6: Some(false),
+        ipam: Box::pin(crate::gateway_subnet::choose(engine, network)).await,
         options: Some(HashMap::from(options)),
         labels: Some([(LABEL_GATEWAY.to_owned(), String::new())].into()),
         ..NetworkCreateRequest::default()

@@ -139,7 +139,9 @@ pub(crate) async fn health(client: &Client) -> Vec<BackupHealth> {
 
 pub(super) async fn status(client: &Client, args: &ListArgs) -> Result<()> {
     let backups = list_health(client).await?;
+    let drills = super::drill::list(client).await?;
     let row = |health: &BackupHealth| {
+        let drill = drills.iter().find(|drill| drill.volumes.contains(&health.volume));
         json!({
             "ID": subject(&health.volume, health.slot),
             "Volume": subject(&health.volume, health.slot),
@@ -148,6 +150,7 @@ pub(super) async fn status(client: &Client, args: &ListArgs) -> Result<()> {
             "LastBackup": age(health.last_success_ns),
             "LastCheck": age(health.last_check_ns),
             "LastVerified": age(health.last_verified_ns),
+            "LastDrill": super::drill::last_pass(drill),
             "Status": match (health.problem.as_str(), health.last_success_ns) {
                 ("", 0) => "pending",
                 ("", _) => "ok",
@@ -156,14 +159,18 @@ pub(super) async fn status(client: &Client, args: &ListArgs) -> Result<()> {
         })
     };
 
-    let columns = &[
+    let columns: &[_] = &[
         ("Volume", "VOLUME"),
         ("Target", "TARGET"),
         ("Schedule", "SCHEDULE"),
         ("LastBackup", "LAST BACKUP"),
         ("Status", "STATUS"),
+        ("LastDrill", "LAST DRILL"),
     ];
-    table(columns, backups.iter().map(row), args)?;
+    // Scripts may read the status as the last column, so only a cluster with drills has another.
+    let shown = columns.len() - usize::from(drills.is_empty());
+    table(&columns[..shown], backups.iter().map(row), args)?;
+    super::drill::warn(&drills);
     warn(&backups);
     Ok(())
 }

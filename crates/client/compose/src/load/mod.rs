@@ -35,6 +35,7 @@ pub(crate) use self::select::joined_service;
 use crate::error::{ComposeError, Result};
 use crate::field::Field;
 use crate::host::{Host, Variables};
+use crate::spec::Preview;
 
 /// How files are read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -65,6 +66,8 @@ pub struct Options {
     pub services: Vec<String>,
     /// Whether to leave out the dependencies of `services`.
     pub no_deps: bool,
+    /// Set if the files are deployed as a preview, whose name is then in `name`.
+    pub preview: Option<Preview>,
 }
 
 /// All files of a project as one model.
@@ -76,6 +79,8 @@ pub struct Project {
     pub unset: Vec<String>,
     /// Warnings about likely mistakes in the files.
     pub warnings: Vec<String>,
+    /// The hosts of its routes, if it is a preview.
+    pub preview_hosts: BTreeSet<String>,
     pub(crate) dialect: Dialect,
     pub(crate) dir: PathBuf,
     pub(crate) model: Value,
@@ -103,6 +108,12 @@ impl Project {
         if options.dialect == Dialect::Compose {
             found.variables.insert(discover::PROJECT_NAME.to_owned(), name.clone());
         }
+        if let Some(preview) = &options.preview {
+            found.variables.insert(Preview::HOST_VARIABLE.to_owned(), preview.host.clone());
+            let mut files = Preview::FILES.iter().map(|name| found.dir.join(name));
+            let file = files.find(|file| file.is_file() && !found.files.contains(file));
+            found.files.extend(file);
+        }
 
         let scope = Scope { dir: &found.dir, variables: &found.variables, parents: &[] };
         let ignores_env = options.dialect == Dialect::Stack && found.dir.join(".env").is_file();
@@ -119,6 +130,7 @@ impl Project {
             name,
             unset: Vec::new(),
             warnings: Vec::new(),
+            preview_hosts: BTreeSet::new(),
             dialect: options.dialect,
             dir: found.dir,
             model,
@@ -137,6 +149,10 @@ impl Project {
         project.gaps = reader.interpolator.gaps.take();
         project.unset = interpolate::unset_names(&project.gaps);
         project.warnings = reader.warnings;
+        if let Some(preview) = &options.preview {
+            let made = project.make_preview(host, preview, &options.services);
+            made.map_err(|error| project.located(error))?;
+        }
         Ok(project)
     }
 

@@ -25,6 +25,7 @@ struct Place {
     path: &'static str,
 }
 
+const AT_TOP: Place = Place { shapes: &[TOP], words: "at the top level", path: "" };
 const ON_SERVICE: Place = Place { shapes: &[SERVICE], words: "on a service", path: "" };
 const IN_DEPLOY: Place = Place { shapes: &[DEPLOY], words: "in deploy", path: "deploy." };
 const IN_UPDATE: Place =
@@ -41,11 +42,12 @@ const ON_VOLUME_MOUNT_OR_TOP: Place = Place {
 
 /// Each key, its place, and the labels that a deploy's diff shows under it. A label that ends with
 /// a dot is the prefix of those that store the key's fields.
-const KEYS: [(&str, Place, &[&str]); 18] = [
+const KEYS: [(&str, Place, &[&str]); 20] = [
     ("x-backup", ON_VOLUME_MOUNT_OR_TOP, &["swarm.volume.backup."]),
     ("x-canary", IN_UPDATE, &["swarm.update.canary"]),
     ("x-constraints", ON_PORT, &[]),
     ("x-copies", ON_VOLUME_MOUNT_OR_TOP, &["swarm.volume.copies"]),
+    ("x-drill", AT_TOP, &[types::copies::DRILL_LABEL, "swarmctl.drill."]),
     ("x-exclusive", ON_VOLUME_OR_MOUNT, &["swarm.volume.exclusive"]),
     ("x-first-start-deadline", IN_UPDATE, &["swarm.update.first-start-deadline"]),
     ("x-interface", ON_PORT, &[]),
@@ -54,6 +56,7 @@ const KEYS: [(&str, Place, &[&str]); 18] = [
     ("x-members", ON_SERVICE, &["swarm.update.members"]),
     ("x-multi-writer", ON_VOLUME_OR_MOUNT, &["swarm.volume.multi-writer"]),
     ("x-pin", ON_VOLUME_OR_MOUNT, &["swarm.volume.pin"]),
+    ("x-preview", AT_TOP, &[types::copies::PREVIEW_LABEL]),
     ("x-replicated", ON_VOLUME, &["swarm.volume.replicated"]),
     ("x-rollback-on-errors", IN_UPDATE, &["swarm.update.rollback-on-errors"]),
     ("x-routes", ON_SERVICE, &[]),

@@ -5,6 +5,7 @@ mod ciphertext;
 mod commands;
 mod container;
 mod context;
+mod copies;
 mod credential_spec;
 mod declared;
 mod deploy;
@@ -18,6 +19,7 @@ mod network_options;
 mod networks;
 mod one_machine;
 mod ports;
+mod preview;
 mod routes;
 mod run;
 mod service;
@@ -35,6 +37,7 @@ pub use self::extensions::extension_of_label;
 pub(crate) use self::extensions::is_own_extension;
 pub use self::files::{File, FileKind};
 pub use self::keys::key_table;
+pub use self::preview::Preview;
 pub use self::volumes::VolumeName;
 pub(crate) use self::volumes::deployed::Deployed;
 use self::volumes::placement::Placed;
@@ -191,6 +194,7 @@ impl Stack {
             });
         }
 
+        copies::label(&context, &mut services)?;
         let networks = networks::declared(&context, &services)?;
         let mut files = files::declared(&context, &services)?;
         let defaults = Defaults {

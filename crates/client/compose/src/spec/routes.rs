@@ -48,7 +48,7 @@ pub(super) fn is_scale(b: &Builder<'_>, field: &Field<'_>) -> Result<bool> {
 }
 
 /// Converts a route or an autoscaling policy to the `key=value,…` syntax of its flag.
-fn text(item: &Field<'_>) -> Result<String> {
+pub(super) fn text(item: &Field<'_>) -> Result<String> {
     if !item.value.is_object() {
         return item.text();
     }

@@ -35,7 +35,7 @@ pub(super) fn table(snapshot: &Snapshot, ingress: &Ingress, title: &'static str)
             state,
             site.unwrap_or_else(|| Cell::text("")),
             release(snapshot, name),
-            backup(snapshot, &members),
+            with_drill(backup(snapshot, &members), snapshot, name),
             Cell::meter(format!("{running}/{desired}"), running, desired),
         ]
     };
@@ -144,6 +144,26 @@ fn backup(snapshot: &Snapshot, members: &[&pb::ServiceSummary]) -> Cell {
         return Cell::badge(tone::WARN, "problem").note(format!("last success {age}"));
     }
     Cell::styled("nowrap", age)
+}
+
+/// Adds when the application last started from its backups, and how long their restore took.
+fn with_drill(cell: Cell, snapshot: &Snapshot, stack: &str) -> Cell {
+    let mut drills = snapshot.overview.drills.iter();
+    let Some(drill) = drills.find(|drill| drill.project == stack) else { return cell };
+
+    let mut notes = vec![cell.note.clone()];
+    if !drill.failure.is_empty() {
+        notes.insert(0, cell.text.clone());
+    }
+    if drill.last_pass_ns > 0 {
+        let age = snapshot.ago(drill.last_pass_ns).text;
+        let seconds = drill.restore_millis.div_ceil(1_000);
+        notes.push(format!("drill passed {age}, restored in {seconds} s"));
+    }
+
+    notes.retain(|note| !note.is_empty());
+    let cell = if drill.failure.is_empty() { cell } else { Cell::badge(tone::WARN, "drill failed") };
+    cell.note(notes.join("\n"))
 }
 
 fn records_of<'a>(

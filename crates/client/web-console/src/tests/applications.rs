@@ -123,6 +123,22 @@ fn a_rollback_of_the_stack_is_offered_only_if_it_can_help() {
 }
 
 #[test]
+fn the_last_backup_says_when_a_drill_has_passed_and_that_one_has_failed() {
+    let mut snapshot = working();
+    snapshot.overview.drills.push(pb::DrillStatus {
+        project: "shop".into(),
+        last_pass_ns: 8 * HOUR_NS,
+        restore_millis: 41_200,
+        ..pb::DrillStatus::default()
+    });
+    let note = cell(&snapshot, "Last backup").note;
+    assert!(note.contains("drill passed") && note.contains("restored in 42 s"), "{note}");
+
+    snapshot.overview.drills[0].failure = "the command has exited with code 1".into();
+    assert_eq!(cell(&snapshot, "Last backup").text, "drill failed");
+}
+
+#[test]
 fn the_last_backup_is_that_of_the_worst_volume() {
     let shown = |volumes: &[(Status, u64)]| {
         let mut storage = Storage::default();

@@ -134,6 +134,27 @@ impl Words {
             .flag("dry-run", request.dry_run)
     }
 
+    fn preview(&mut self, call: &str, bytes: &[u8]) -> Option<&mut Self> {
+        Some(match call {
+            "Copies/OpenPreview" => {
+                let request = pb::OpenPreviewRequest::decode(bytes).ok()?;
+                self.value("preview", &request.name)
+                    .flag("with-data", request.with_data)
+                    .flag("allow-outbound", request.allow_outbound)
+                    .flag("dry-run", request.dry_run)
+            }
+            "Copies/RemovePreview" => {
+                self.value("preview", &pb::RemovePreviewRequest::decode(bytes).ok()?.name)
+            }
+            _ => {
+                let request = pb::GrantPreviewsRequest::decode(bytes).ok()?;
+                self.each("domain", request.domain)
+                    .each("data", request.has_data)
+                    .each("variables", request.has_variables)
+            }
+        })
+    }
+
     fn rotation(&mut self, rotation: &api::KeyRotation) -> &mut Self {
         self.flag("rotate-worker-token", rotation.worker_join_token)
             .flag("rotate-manager-token", rotation.manager_join_token)
@@ -166,6 +187,9 @@ pub(super) fn describe_request(call: &str, bytes: &[u8]) -> Option<String> {
             words.flag("dry-run", request.dry_run)
         }
         "Variables/Change" => words.variables(&Message::decode(bytes).ok()?),
+        "Copies/OpenPreview" | "Copies/RemovePreview" | "Copies/GrantPreviews" => {
+            words.preview(call, bytes)?
+        }
         "Reboots/Start" => words.reboot(&Message::decode(bytes).ok()?),
         "NodeLoss/Recover" => {
             let request = pb::RecoveryRequest::decode(bytes).ok()?;

@@ -118,6 +118,7 @@ impl FirstMessage {
             | "Variables/Change"
             | "Volumes/Pin"
             | "Volumes/Release" => ById::decode(bytes).ok()?.id,
+            name if name.starts_with("Copies/") => ById::decode(bytes).ok()?.id,
             name if name.starts_with("Backups/") => ById::decode(bytes).ok()?.id,
             name if name.starts_with("Users/") || name.starts_with("Alerts/") => {
                 ById::decode(bytes).ok()?.id

@@ -1,0 +1,272 @@
+//! `compose --preview NAME …` and `compose previews`.
+//!
+//! A preview is a stack of its own. This module opens and removes it, and every other command then
+//! works on it as on any project.
+
+use std::time::Duration;
+
+use clap::Args;
+use compose::{Host, Project, Stack};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+use types::copies::preview_stack;
+use wire::swarm::v1 as pb;
+
+use super::{Command, ProjectArgs, report};
+use crate::client::{Client, call};
+use crate::error::{CliError, Result};
+use crate::listing::{table, time};
+use crate::out;
+use crate::out::listing::ListArgs;
+use crate::volume::operation;
+
+const POLL_PERIOD: Duration = Duration::from_millis(300);
+
+/// How long a command waits for a removal, which then continues without it.
+const REMOVAL_TIME_MAX: Duration = Duration::from_secs(5 * 60);
+
+/// The flags of `compose up` that only a preview has.
+#[derive(Debug, Default, Args)]
+pub(super) struct DataArgs {
+    /// Start a new preview from the newest backups of the project
+    #[arg(long, conflicts_with = "services")]
+    with_data: bool,
+    /// Let a preview with data open connections to the outside
+    #[arg(long, requires = "with_data")]
+    allow_outbound: bool,
+}
+
+/// What is left to do for a command.
+pub(super) enum Prepared {
+    /// Nothing.
+    Done,
+    /// The command itself. If it succeeds, this URL is printed.
+    Run(Option<String>),
+}
+
+/// Says why an older manager does not know a call.
+pub(crate) fn explain(error: CliError) -> CliError {
+    if error.is_unimplemented() {
+        let text = "previews and drills need feature level 6\nhint: upgrade all managers";
+        CliError::Failed(text.to_owned())
+    } else {
+        error
+    }
+}
+
+/// Returns what the files must be loaded with.
+pub(super) fn options(status: &pb::PreviewStatus) -> compose::Preview {
+    compose::Preview {
+        parent: status.parent.clone(),
+        host: status.host.clone(),
+        login: status.login.clone(),
+        is_sealed: status.is_sealed,
+    }
+}
+
+/// Points `project` at its preview, if it has `--preview`. For `up`, that opens the preview.
+pub(super) async fn prepare(
+    connect: &impl AsyncFn() -> Result<Client>,
+    project: &mut ProjectArgs,
+    command: &Command,
+    dry_run: bool,
+) -> Result<Prepared> {
+    let data = match command {
+        Command::Up(args) => Some(&args.data),
+        _ => None,
+    };
+    let Some(name) = project.preview.clone() else {
+        if data.is_some_and(|data| data.with_data) {
+            return Err(CliError::Usage("--with-data needs --preview".to_owned()));
+        }
+        return Ok(Prepared::Run(None));
+    };
+
+    let parent = project.name(&Host::current())?;
+    let client = &connect().await?;
+    let request = pb::OpenPreviewRequest {
+        stack: parent.clone(),
+        name: name.clone(),
+        with_data: data.is_some_and(|data| data.with_data),
+        allow_outbound: data.is_some_and(|data| data.allow_outbound),
+        local_user: deploy::release::local_user(),
+        ..pb::OpenPreviewRequest::default()
+    };
+
+    let status = match command {
+        Command::Ls(_) | Command::Previews(_) => return Ok(Prepared::Run(None)),
+        Command::Down(args) if args.is_for_all() => {
+            return remove(client, &parent, &name, dry_run).await.map(|()| Prepared::Done);
+        }
+        Command::Up(_) if !dry_run => return Box::pin(open(client, project, request)).await,
+        Command::Up(_) | Command::Config(_) => describe(client, &request).await?,
+        _ => match find(client, &parent, &name).await? {
+            Some(found) => pb::PreviewStatus { variables_of: found.stack.clone(), ..found },
+            None => return Err(CliError::NoSuch { kind: "preview", wanted: name }),
+        },
+    };
+    project.enter(status);
+    Ok(Prepared::Run(None))
+}
+
+impl ProjectArgs {
+    fn enter(&mut self, preview: pb::PreviewStatus) {
+        self.project_name = Some(preview.stack.clone());
+        self.opened = Some(Box::new(preview));
+    }
+}
+
+async fn describe(client: &Client, request: &pb::OpenPreviewRequest) -> Result<pb::PreviewStatus> {
+    send(client, pb::OpenPreviewRequest { dry_run: true, ..request.clone() }).await
+}
+
+async fn send(client: &Client, request: pb::OpenPreviewRequest) -> Result<pb::PreviewStatus> {
+    let attempt = format!("open preview {}", request.name);
+    call(&attempt, client.copies().open_preview(request)).await.map_err(explain)
+}
+
+/// Creates or renews a preview, and waits for its data. Invalid files create nothing.
+async fn open(
+    client: &Client,
+    project: &mut ProjectArgs,
+    mut request: pb::OpenPreviewRequest,
+) -> Result<Prepared> {
+    if find(client, &request.stack, &request.name).await?.is_some_and(|old| old.is_removing) {
+        await_removal(client, &request.stack, &request.name).await?;
+    }
+    let described = describe(client, &request).await?;
+    let preview = options(&described);
+    project.enter(described);
+
+    let mut host = Host::current();
+    project.add_stored(client, &mut host).await?;
+    let loaded = project.load(&host, &[], false)?;
+    request.hosts = loaded.preview_hosts.iter().cloned().collect();
+    if loaded.services().next().is_some() {
+        request.services = services(&loaded, &host, &preview)?;
+    }
+
+    let opened = send(client, request).await?;
+    for id in &opened.restore_ids {
+        for status in manager_client::operation::list(client, id).await? {
+            let attempt = format!("restore volume {}", status.volume);
+            operation::follow(client, &attempt, status).await?;
+        }
+    }
+
+    let url = loaded.preview_hosts.contains(&opened.host).then(|| format!("https://{}", opened.host));
+    let hosts = loaded.preview_hosts.iter().map(|host| format!(" {host}"));
+    out::note(&format!(
+        "preview {} expires at {}{}{}",
+        opened.stack,
+        time(opened.expires_at_ns),
+        if url.is_some() { "; hosts:" } else { "" },
+        hosts.collect::<String>()
+    ));
+    project.enter(pb::PreviewStatus { variables_of: opened.stack.clone(), ..opened });
+    Ok(Prepared::Run(url))
+}
+
+fn services(
+    project: &Project,
+    host: &Host,
+    preview: &compose::Preview,
+) -> Result<Vec<pb::PreviewService>> {
+    let names = project.service_names();
+    let stack = Stack::of(project, host).map_err(report::error)?;
+
+    let describe = |service: &compose::Service| pb::PreviewService {
+        name: service.name.clone(),
+        parent_name: preview.parent_service(names.get(&service.name).map_or("", String::as_str)),
+        volumes: service.volumes_by_path(),
+    };
+    Ok(stack.services.iter().map(describe).collect())
+}
+
+async fn list(client: &Client, parent: &str) -> Result<Vec<pb::PreviewStatus>> {
+    let request = pb::ListPreviewsRequest { stack: parent.to_owned() };
+    let listed = call("list the previews", client.copies().list_previews(request)).await;
+    Ok(listed.map_err(explain)?.previews)
+}
+
+async fn find(client: &Client, parent: &str, name: &str) -> Result<Option<pb::PreviewStatus>> {
+    let stack = preview_stack(name, parent);
+    Ok(list(client, parent).await?.into_iter().find(|preview| preview.stack == stack))
+}
+
+async fn remove(client: &Client, parent: &str, name: &str, dry_run: bool) -> Result<()> {
+    let stack = preview_stack(name, parent);
+    let exists = if dry_run {
+        find(client, parent, name).await?.is_some()
+    } else {
+        let request = pb::RemovePreviewRequest { stack: parent.to_owned(), name: name.to_owned() };
+        let attempt = format!("remove preview {name}");
+        call(&attempt, client.copies().remove_preview(request)).await.map_err(explain)?.existed
+    };
+
+    if !exists {
+        out::note(&format!("warning: project {parent} has no preview {}", out::escape::line(name)));
+        return Ok(());
+    }
+    if dry_run {
+        return out::print(&format!("- preview {stack}, with its volumes and images"));
+    }
+    await_removal(client, parent, name).await?;
+    out::print(&stack)
+}
+
+/// Waits until a preview is gone, or only nodes that are down have anything of it.
+async fn await_removal(client: &Client, parent: &str, name: &str) -> Result<()> {
+    let deadline = Instant::now() + REMOVAL_TIME_MAX;
+    while Instant::now() < deadline {
+        match find(client, parent, name).await {
+            Ok(Some(preview)) if !preview.awaited_nodes.is_empty() => {
+                out::note(&format!(
+                    "warning: the removal of {} ends when {} is up again, or has left the cluster",
+                    preview.stack,
+                    preview.awaited_nodes.join(", ")
+                ));
+                return Ok(());
+            }
+            Ok(Some(preview)) if preview.is_removing => {}
+            Ok(_) => return Ok(()),
+            Err(error) if error.is_transient() => {}
+            Err(error) => return Err(error),
+        }
+        sleep(POLL_PERIOD).await;
+    }
+    Err(CliError::NotConverged(format!("the removal of preview {name} continues")))
+}
+
+/// Runs `compose previews`.
+pub(super) async fn ls(client: &Client, project: &ProjectArgs, args: &ListArgs) -> Result<()> {
+    let previews = list(client, &project.name(&Host::current())?).await?;
+    let row = |preview: &pb::PreviewStatus| {
+        json!({
+            "ID": preview.name,
+            "Name": preview.name,
+            "Stack": preview.stack,
+            "URL": format!("https://{}", preview.host),
+            "Data": match (preview.has_data, preview.is_sealed) {
+                (false, _) => "none",
+                (true, true) => "isolated",
+                (true, false) => "outbound allowed",
+            },
+            "Creator": preview.creator,
+            "Expires": if preview.is_removing {
+                "being removed".to_owned()
+            } else {
+                time(preview.expires_at_ns)
+            },
+        })
+    };
+
+    let columns = &[
+        ("Name", "NAME"),
+        ("URL", "URL"),
+        ("Data", "DATA"),
+        ("Creator", "CREATOR"),
+        ("Expires", "EXPIRES"),
+    ];
+    table(columns, previews.iter().map(row), args)
+}
