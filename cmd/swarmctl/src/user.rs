@@ -1,8 +1,8 @@
 //! `user` and `stack grant`.
 
 mod add;
-mod previews;
 pub(crate) mod port;
+mod previews;
 
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
@@ -351,6 +351,7 @@ pub(crate) async fn grant(client: &Client, args: GrantArgs) -> Result<()> {
     let hosts = grants.hosts.iter().map(|host| format!("host {host}"));
     let ports = grants.ports.iter().map(|port| format!("port {port}"));
     let logins = grants.logins.iter().map(|service| format!("login {service}"));
-    let mut lines = hosts.chain(ports).chain(logins).chain(previews).chain(quota).chain(grants.objects);
+    let mut lines =
+        hosts.chain(ports).chain(logins).chain(previews).chain(quota).chain(grants.objects);
     lines.try_for_each(|line| out::print(&out::escape::line(&line)))
 }

@@ -56,6 +56,7 @@ mod moving;
 mod node_loss;
 mod other_roots;
 mod platforms;
+mod previews;
 mod project_sources;
 mod projects;
 mod reboots;

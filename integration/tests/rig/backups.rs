@@ -1,6 +1,7 @@
 //! Backups and restores of volumes, with real engines, restic, SeaweedFS and PostgreSQL.
 
 mod assurance;
+mod copies;
 mod earlier_releases;
 
 use std::path::Path;

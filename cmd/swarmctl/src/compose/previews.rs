@@ -154,7 +154,8 @@ async fn open(
         }
     }
 
-    let url = loaded.preview_hosts.contains(&opened.host).then(|| format!("https://{}", opened.host));
+    let url =
+        loaded.preview_hosts.contains(&opened.host).then(|| format!("https://{}", opened.host));
     let hosts = loaded.preview_hosts.iter().map(|host| format!(" {host}"));
     out::note(&format!(
         "preview {} expires at {}{}{}",

@@ -1,8 +1,8 @@
 //! `backup …`: backup targets, snapshots and operations.
 
 pub(crate) mod create;
-mod kit;
 mod drill;
+mod kit;
 pub(super) mod restore;
 pub(crate) mod show;
 mod target;

@@ -55,7 +55,9 @@ fn disown(draft: &mut Draft, request: &pb::GrantRequest) -> Result<pb::StackGran
 fn check_not_copy(stack: &Stack) -> Result<()> {
     if stack.copy.is_some() {
         let name = stack.name();
-        return invalid(format!("stack {name} is a preview or a drill, and has no grants of its own"));
+        return invalid(format!(
+            "stack {name} is a preview or a drill, and has no grants of its own"
+        ));
     }
     Ok(())
 }

@@ -26,8 +26,8 @@ use types::operation::OperationKind;
 use types::{Inventory, Operation, Service, ServiceSpec, StoredImage};
 
 use super::{
-    Principal, Result, copies, endpoints, forbid, image_volumes, not_yours, objects, push, quota, reuse,
-    runs_host_processes,
+    Principal, Result, copies, endpoints, forbid, image_volumes, not_yours, objects, push, quota,
+    reuse, runs_host_processes,
 };
 
 /// Maximum number of objects in one stack. Each new one rewrites the whole record.

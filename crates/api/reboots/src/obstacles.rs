@@ -27,7 +27,10 @@ const ADDRESS_SETTLE_TIME: Duration = Duration::from_secs(5);
 /// Returns the tasks of services that may have a process on the node. Nothing waits for those of
 /// previews and drills.
 pub(super) fn active_tasks(state: &State, node: NodeId) -> impl Iterator<Item = &Arc<Task>> {
-    state.tasks().on_node(node).filter(|task| task.is_active() && !task.is_unmanaged() && !is_copy(&task.service_spec))
+    state
+        .tasks()
+        .on_node(node)
+        .filter(|task| task.is_active() && !task.is_unmanaged() && !is_copy(&task.service_spec))
 }
 
 pub(super) fn is_never_restarted(spec: &ServiceSpec) -> bool {

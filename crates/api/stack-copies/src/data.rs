@@ -108,9 +108,8 @@ impl<'a> Backups<'a> {
     /// An empty database passes its health check, so a volume without a backup is refused.
     fn source(&self, volume: &str, shown: &str) -> Result<Source> {
         let home = self.state.claims_of(volume).next().map(|claim| claim.node);
-        let held = home.and_then(|node| {
-            self.copies.on(node).into_iter().find(|held| held.volume == volume)
-        });
+        let held = home
+            .and_then(|node| self.copies.on(node).into_iter().find(|held| held.volume == volume));
         let backup = held.filter(|held| !held.is_backup_of_parent).and_then(|held| held.backup);
 
         match home.zip(backup) {
@@ -172,7 +171,8 @@ pub(crate) fn restore(
             }),
         };
 
-        let started = volume_operations::start(draft.state(), OperationId::random(entropy), request);
+        let started =
+            volume_operations::start(draft.state(), OperationId::random(entropy), request);
         draft.add(Step::together(started.map_err(control::volume::backup::refused)?))?;
     }
     Ok(())
@@ -184,7 +184,10 @@ pub(crate) enum Progress<'a> {
     Running,
     Done,
     /// This volume will not be restored. Its operation may have been deleted since.
-    Failed { volume: &'a str, operation: Option<&'a Operation> },
+    Failed {
+        volume: &'a str,
+        operation: Option<&'a Operation>,
+    },
 }
 
 /// Only a finished restore gives a new volume its claim, so the claims tell the progress.

@@ -311,7 +311,10 @@ fn failed_restore(state: &State, volume: &str, operation: Option<&Operation>) ->
         return (Verdict::Failed, format!("volume {volume:?} was not restored"));
     };
     if operation.outcome.message.contains(NO_ROOM) {
-        return (Verdict::Skipped, format!("{NO_ROOM} on node {}", state.node_name(operation.node)));
+        return (
+            Verdict::Skipped,
+            format!("{NO_ROOM} on node {}", state.node_name(operation.node)),
+        );
     }
 
     let source = match &operation.work {

@@ -3,7 +3,6 @@
 use cluster_state::Draft;
 use control_base::crud;
 use control_base::error::ControlError;
-use types::Entropy;
 use types::copies::PreviewGrant;
 use types::level::STACK_COPIES;
 use types::route::Route;
@@ -18,12 +17,8 @@ const DOMAIN_BYTES_MAX: usize = 189;
 /// more than it allows.
 ///
 /// # Errors
-/// If the domain is invalid or missing, or the stack is itself a copy.
-pub fn grant(
-    draft: &mut Draft,
-    request: &pb::GrantPreviewsRequest,
-    entropy: &mut dyn Entropy,
-) -> Result<pb::PreviewGrants> {
+/// If the domain is invalid or missing, or the stack has no record or is itself a copy.
+pub fn grant(draft: &mut Draft, request: &pb::GrantPreviewsRequest) -> Result<pb::PreviewGrants> {
     let name = &request.stack;
     let stack = draft.state().stack(name).cloned();
     let old = stack.as_ref().map(|stack| stack.previews.clone()).unwrap_or_default();
@@ -43,10 +38,12 @@ pub fn grant(
 
     if new != old {
         crud::require_level(draft.state(), STACK_COPIES, "a preview")?;
-        if stack.is_some_and(|stack| stack.copy.is_some()) {
-            return refuse(format!("stack {name} is a preview or a drill, so it can have no previews"));
+        let Some(stack) = stack else {
+            return refuse(format!("stack {name:?} has never had a deployer; add one first"));
+        };
+        if stack.copy.is_some() {
+            return refuse(format!("stack {name} is itself a preview or a drill"));
         }
-        access::users::ensure_stack(draft, name, entropy)?;
         record::edit(draft, name, |stack| stack.previews = new.clone())?;
     }
 

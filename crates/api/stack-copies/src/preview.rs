@@ -269,7 +269,8 @@ fn sources(state: &State, stack: &str, request: &pb::OpenPreviewRequest) -> Resu
         sources.extend(backups.of_image(service, &wanted.name)?);
     }
 
-    if let Some(name) = sources.keys().find(|name| !is_within(stack, name) || !is_volume_name(name)) {
+    if let Some(name) = sources.keys().find(|name| !is_within(stack, name) || !is_volume_name(name))
+    {
         return Err(ControlError::Argument(format!("{name:?} is not a volume of the preview")));
     }
     if sources.is_empty() {

@@ -76,7 +76,8 @@ fn stop_work(draft: &mut Draft, state: &State, stack: &Stack) -> Result<bool> {
     let mut tasks = stack.owned.services.iter().flat_map(|id| state.tasks().of_service(*id));
     Ok(is_running
         || services_of(state, stack).next().is_some()
-        || tasks.any(|task| task.is_active() && task.node_id.is_some_and(|n| !state.is_node_lost(n))))
+        || tasks
+            .any(|task| task.is_active() && task.node_id.is_some_and(|n| !state.is_node_lost(n))))
 }
 
 /// An object that an admin has given to another service is refused here, and stays.
@@ -93,8 +94,9 @@ fn remove_objects(draft: &mut Draft, stack: &Stack) {
     }
 
     for image in state.stored_images().iter() {
-        let is_own = stack.owned.images.contains(&privileges::images::repository_of(&image.manifest))
-            && image.builds.keys().all(|project| project == stack.name());
+        let is_own =
+            stack.owned.images.contains(&privileges::images::repository_of(&image.manifest))
+                && image.builds.keys().all(|project| project == stack.name());
         if is_own {
             let request = pb::RemoveImageRequest { name: image.reference(), force: false };
             let _in_use = control::image::remove(draft, &request);

@@ -28,6 +28,6 @@ pub use host::{AGE_KEY_VARIABLE, Host, StoredVariable};
 pub use load::{Dialect, Options, Overrides, Project};
 pub use spec::{
     Build, DIRECTORY_LABEL, EXTERNAL_LABEL, FILES_BYTES_MAX, File, FileKind, IMAGE_LABEL, Network,
-    PLATFORM_LABEL, Preview, Pull, SOURCES_LABEL, STACK_LABEL, Seed, SeedFile, SeedSize, Service, Stack,
-    VolumeName, extension_of_label, key_table,
+    PLATFORM_LABEL, Preview, Pull, SOURCES_LABEL, STACK_LABEL, Seed, SeedFile, SeedSize, Service,
+    Stack, VolumeName, extension_of_label, key_table,
 };

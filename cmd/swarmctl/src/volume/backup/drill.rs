@@ -41,7 +41,8 @@ pub(super) async fn run(client: &Client, project: String, detach: bool) -> Resul
 
     let drill = follow(client, started).await?;
     if drill.verdict != Verdict::Passed.name() {
-        let what = if drill.verdict == Verdict::Skipped.name() { "was skipped" } else { "has failed" };
+        let what =
+            if drill.verdict == Verdict::Skipped.name() { "was skipped" } else { "has failed" };
         let text = format!("the drill of project {project} {what}: {}", drill.message);
         return Err(CliError::Failed(text));
     }
@@ -67,11 +68,14 @@ async fn follow(client: &Client, mut drill: DrillStatus) -> Result<DrillStatus> 
             Ok(all) => all,
             Err(error) if !error.is_transient() => return Err(error),
             Err(_) if last_contact.elapsed() < OUTAGE_TIMEOUT => continue,
-            Err(error) => return Err(CliError::NotConverged(format!("{error}; the drill continues"))),
+            Err(error) => {
+                return Err(CliError::NotConverged(format!("{error}; the drill continues")));
+            }
         };
         last_contact = Instant::now();
 
-        let is_same = |one: &DrillStatus| one.project == drill.project && one.number == drill.number;
+        let is_same =
+            |one: &DrillStatus| one.project == drill.project && one.number == drill.number;
         match all.into_iter().find(is_same) {
             Some(current) => drill = current,
             None if drill.verdict.is_empty() => {
@@ -107,7 +111,9 @@ pub(super) fn warn(drills: &[DrillStatus]) {
         let project = &drill.project;
         if !drill.failure.is_empty() {
             let why = &drill.failure;
-            out::note_with_hints(&format!("warning: the drill of project {project} has failed: {why}"));
+            out::note_with_hints(&format!(
+                "warning: the drill of project {project} has failed: {why}"
+            ));
         } else if drill.verdict == Verdict::Skipped.name() {
             let why = &drill.message;
             out::note(&format!("warning: the drill of project {project} was skipped: {why}"));

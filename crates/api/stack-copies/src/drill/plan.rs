@@ -11,7 +11,9 @@ use types::access::Stack;
 use types::claim::{COPIES_LABEL, Copies};
 use types::container::{Healthcheck, Mount, MountKind, VolumeOptions};
 use types::copies::setting::SERVICE;
-use types::copies::{DRILL_COMMAND_LABEL, DRILL_LABEL, NO_DRILL_LABEL, PARENT_LABEL, dns_label, drill_prefix};
+use types::copies::{
+    DRILL_COMMAND_LABEL, DRILL_LABEL, NO_DRILL_LABEL, PARENT_LABEL, dns_label, drill_prefix,
+};
 use types::naming::{RESOLVE_STARTING_LABEL, STACK_LABEL};
 use types::network::{ENCRYPTED_OPTION, NetworkAttachmentConfig, OVERLAY};
 use types::one_off::{self, OneOff};
@@ -207,7 +209,8 @@ impl Planner<'_> {
         }
 
         // A service without a network would be on the engine's bridge, which leads outside.
-        let bridge = [NetworkAttachmentConfig { target: "bridge".to_owned(), ..Default::default() }];
+        let bridge =
+            [NetworkAttachmentConfig { target: "bridge".to_owned(), ..Default::default() }];
         let declared = original.spec.attachments();
         let declared = if declared.is_empty() { &bridge[..] } else { declared };
 
@@ -220,19 +223,26 @@ impl Planner<'_> {
             }
 
             let name = self.rename(shown);
-            let driver = network.is_some_and(|network| network.spec.is_encrypted()).then(|| Driver {
-                name: OVERLAY.to_owned(),
-                options: [(ENCRYPTED_OPTION.to_owned(), String::new())].into(),
-            });
-            let annotations = Annotations { labels: self.stack_labels(), ..Annotations::named(&name) };
-            let twin = NetworkSpec { annotations, driver, internal: true, ..NetworkSpec::default() };
+            let driver =
+                network.is_some_and(|network| network.spec.is_encrypted()).then(|| Driver {
+                    name: OVERLAY.to_owned(),
+                    options: [(ENCRYPTED_OPTION.to_owned(), String::new())].into(),
+                });
+            let annotations =
+                Annotations { labels: self.stack_labels(), ..Annotations::named(&name) };
+            let twin =
+                NetworkSpec { annotations, driver, internal: true, ..NetworkSpec::default() };
             self.networks.insert(name.clone(), twin);
 
             let mut aliases = attachment.aliases.clone();
             if !aliases.iter().any(|alias| alias == original.name()) {
                 aliases.push(original.name().to_owned());
             }
-            attachments.push(NetworkAttachmentConfig { target: name, aliases, ..Default::default() });
+            attachments.push(NetworkAttachmentConfig {
+                target: name,
+                aliases,
+                ..Default::default()
+            });
         }
         Ok(attachments)
     }
@@ -260,7 +270,8 @@ impl Planner<'_> {
             mount.kind == MountKind::Bind && CLOCK_FILES.contains(&mount.source.as_str())
         };
         container.mounts.retain(|mount| !is_clock(mount));
-        let named = |mount: &&mut Mount| mount.kind == MountKind::Volume && !mount.source.is_empty();
+        let named =
+            |mount: &&mut Mount| mount.kind == MountKind::Volume && !mount.source.is_empty();
         for mount in container.mounts.iter_mut().filter(named) {
             let own = self.mount(mount)?;
 
@@ -295,8 +306,12 @@ impl Planner<'_> {
         }
         self.sources.extend(source.map(|source| (name.clone(), source)));
 
-        let volume =
-            VolumeOptions { labels, driver: None, nocopy: options.nocopy, subpath: options.subpath };
+        let volume = VolumeOptions {
+            labels,
+            driver: None,
+            nocopy: options.nocopy,
+            subpath: options.subpath,
+        };
         Ok(Mount { source: name, bind: None, volume: Some(volume), ..mount.clone() })
     }
 

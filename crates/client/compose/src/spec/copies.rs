@@ -117,7 +117,11 @@ fn check_schedule(drill: &Field<'_>) -> Result<()> {
 
 /// A string is for the shell as it stands, and a list has the words of a command.
 fn shell_line(command: &Field<'_>) -> Result<String> {
-    if command.value.is_array() { Ok(crate::field::quoted(&command.texts()?)) } else { command.text() }
+    if command.value.is_array() {
+        Ok(crate::field::quoted(&command.texts()?))
+    } else {
+        command.text()
+    }
 }
 
 fn preview(field: &Field<'_>) -> Result<String> {

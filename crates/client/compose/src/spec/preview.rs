@@ -277,7 +277,8 @@ fn confine(name: &str, service: &mut Value, left_out: &mut BTreeSet<String>) {
     }
 
     // The members of a set need each other.
-    let is_member = !Field::at("", &service["x-members"]).is_empty() && service["x-members"] != false;
+    let is_member =
+        !Field::at("", &service["x-members"]).is_empty() && service["x-members"] != false;
     let is_off = |count: &Value| Field::at("", count).text().is_ok_and(|text| text == "0");
     remove(service, "x-scale");
     if !is_member && !is_off(&service["scale"]) {

@@ -6,6 +6,7 @@ mod loader;
 mod network_modes;
 mod places;
 mod popular;
+mod previews;
 mod project;
 mod properties;
 mod replication;

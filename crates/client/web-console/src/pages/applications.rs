@@ -162,7 +162,8 @@ fn with_drill(cell: Cell, snapshot: &Snapshot, stack: &str) -> Cell {
     }
 
     notes.retain(|note| !note.is_empty());
-    let cell = if drill.failure.is_empty() { cell } else { Cell::badge(tone::WARN, "drill failed") };
+    let cell =
+        if drill.failure.is_empty() { cell } else { Cell::badge(tone::WARN, "drill failed") };
     cell.note(notes.join("\n"))
 }
 

@@ -44,7 +44,10 @@ impl rpc::v1::copies_server::Copies for CopiesApi {
         self.edit(start).await
     }
 
-    async fn list_drills(&self, _: Request<pb::ListDrillsRequest>) -> Reply<pb::ListDrillsResponse> {
+    async fn list_drills(
+        &self,
+        _: Request<pb::ListDrillsRequest>,
+    ) -> Reply<pb::ListDrillsResponse> {
         // The schedules are in labels, whose values a mask hides.
         let state = self.control.read_unmasked().await?;
         principal(&state)?;
@@ -56,7 +59,7 @@ impl rpc::v1::copies_server::Copies for CopiesApi {
         request: Request<pb::GrantPreviewsRequest>,
     ) -> Reply<pb::PreviewGrants> {
         let request = request.get_ref();
-        let grant = |draft: &mut Draft| stack_copies::grant(draft, request, &mut SystemEntropy);
+        let grant = |draft: &mut Draft| stack_copies::grant(draft, request);
         self.control.edit(grant).await
     }
 

@@ -25,7 +25,8 @@ pub fn orders(state: &State, node: NodeId) -> pb::OperationOrders {
         .filter_map(|operation| order_for(state, operation, node))
         .collect();
     let discarded_volumes = discarded::on_node(state, node);
-    let mut message = pb::OperationOrders { orders, discarded_volumes, ..pb::OperationOrders::default() };
+    let mut message =
+        pb::OperationOrders { orders, discarded_volumes, ..pb::OperationOrders::default() };
 
     for snapshot in Snapshot::all(state) {
         for part in snapshot.parts.iter().filter(|part| part.operation.node == node) {

@@ -1,0 +1,237 @@
+//! Drills, and what they leave alone.
+
+use access::Principal;
+use cluster_state::Action;
+use test_cluster::Behaviour;
+use types::container::Mount;
+use types::copies::{DRILL_COMMAND_LABEL, DRILL_LABEL, NO_DRILL_LABEL, NO_ROOM};
+use types::{Capability, NodeState, TaskState, backup, image_volume};
+use wire::swarm::v1 as pb;
+
+use super::{World, spec};
+
+impl World {
+    fn start_drill(&mut self) -> Result<pb::DrillStatus, String> {
+        let admin = &Principal::Unrestricted;
+        let started =
+            self.cluster.write(|draft, entropy| crate::start_drill(draft, "shop", admin, entropy));
+        started.map_err(|error| error.to_string())
+    }
+
+    fn drill(&self) -> pb::DrillStatus {
+        crate::drills(self.state()).pop().unwrap()
+    }
+
+    fn run_until_phase(&mut self, phase: &str) -> pb::DrillStatus {
+        for _ in 0..300 {
+            if self.drill().phase == phase {
+                return self.drill();
+            }
+            self.run(1);
+        }
+        panic!("the drill is not {phase}: {:?}", self.drill());
+    }
+
+    fn whole_drill(&mut self) -> pb::DrillStatus {
+        self.start_drill().unwrap();
+        self.run_until_phase("ended")
+    }
+}
+
+#[test]
+fn a_drill_runs_an_isolated_copy_and_leaves_only_its_result() {
+    let mut world = World::new();
+    let mut web = spec("shop", "web", "");
+    web.options.depends_on = vec!["shop_db".parse().unwrap()];
+    world.create(web);
+    let before = world.cluster.service("shop_db").unwrap().clone();
+
+    world.start_drill().unwrap();
+    world.run_until_phase("starting");
+    for name in ["drill-shop_1-db", "drill-shop_1-web"] {
+        let copy = &world.cluster.service(name).unwrap().spec;
+        let [attachment] = copy.attachments() else { panic!("{name} is on the engine's bridge") };
+        assert!(world.state().attached_network(&attachment.target).unwrap().spec.internal);
+        assert!(volume_claims::named_volumes(copy).all(|m| m.source == "drill-shop_1-data"));
+    }
+
+    let drill = world.run_until_phase("ended");
+    assert_eq!((drill.verdict.as_str(), drill.failure.as_str()), ("passed", ""));
+    assert!(drill.last_pass_ns > 0 && drill.restore_millis > 0, "{drill:?}");
+    assert_eq!(
+        (world.services(), world.volumes()),
+        (vec!["shop_db", "shop_web"], vec!["shop_data"])
+    );
+    assert!(world.state().networks().is_empty() && world.state().claims().len() == 1);
+    assert_eq!(*world.cluster.service("shop_db").unwrap(), before);
+}
+
+#[test]
+fn the_command_decides_and_a_later_pass_ends_the_failure() {
+    let mut world = World::new();
+    world.label(DRILL_COMMAND_LABEL, "test -s /data/orders");
+
+    for (number, end, verdict) in
+        [(1, TaskState::Failed, "failed"), (2, TaskState::Complete, "passed")]
+    {
+        world.start_drill().unwrap();
+        world.run_until_phase("checking");
+        world.run(5);
+        assert_eq!(world.drill().verdict, "", "the command still runs");
+
+        let job = world.cluster.service(&format!("drill-shop_{number}-x_command")).unwrap().id;
+        let task = world.state().tasks().of_service(job).next().unwrap().clone();
+        let report = test_cluster::status_report(&task, end, None, world.cluster.now);
+        world.cluster.act(report).unwrap();
+
+        let drill = world.run_until_phase("ended");
+        assert_eq!(drill.verdict, verdict);
+        assert_eq!(drill.failure.contains("the command"), verdict == "failed", "{drill:?}");
+    }
+}
+
+#[test]
+fn a_service_that_keeps_exiting_fails_the_drill() {
+    let mut world = World::new();
+    world.cluster.agents.set_behaviour("db:1", Behaviour::Crashes);
+
+    let drill = world.whole_drill();
+    assert!(drill.failure.starts_with("service db has "), "{drill:?}");
+    assert_eq!(drill.last_pass_ns, 0);
+}
+
+#[test]
+fn a_volume_without_a_backup_is_refused_unless_it_declines_one() {
+    let mut world = World::new();
+    world.create(spec("shop", "cache", "shop_cache"));
+    assert!(world.start_drill().unwrap_err().contains("volume \"shop_cache\" has no backup"));
+
+    let mut world = World::new();
+    let mut cache = spec("shop", "cache", "shop_cache");
+    let mount = &mut cache.task.container_mut().unwrap().mounts[0];
+    mount.volume.as_mut().unwrap().labels.insert(backup::label::TARGET.into(), String::new());
+    world.create(cache);
+    assert_eq!(world.whole_drill().verdict, "passed");
+    assert_eq!(world.volumes(), ["shop_cache", "shop_data"]);
+}
+
+#[test]
+fn an_image_volume_inside_a_volume_is_restored_too() {
+    let mut world = World::new();
+    let mut postgres = spec("shop", "pg", "shop_pg");
+    let labels = &mut postgres.task.container_mut().unwrap().labels;
+    labels.insert(image_volume::LABEL.into(), "true".into());
+    world.create(postgres);
+    let inner = image_volume::name("shop_pg", 1, "/data/pgdata");
+    let home = world.home("shop_pg");
+    world.disks.get_mut(&home).unwrap().insert(inner.clone());
+    world.run(3);
+
+    world.back_up("shop_pg");
+    assert!(world.start_drill().unwrap_err().contains("/data/pgdata of service \"shop_pg\""));
+
+    world.back_up(&inner);
+    world.start_drill().unwrap();
+    world.run_until_phase("starting");
+    let copy = image_volume::name("drill-shop_1-pg", 1, "/data/pgdata");
+    assert!(world.volumes().contains(&copy.as_str()), "{:?}", world.volumes());
+
+    assert_eq!(world.run_until_phase("ended").verdict, "passed");
+    assert_eq!(world.volumes(), ["shop_data", "shop_pg", inner.as_str()]);
+}
+
+#[test]
+fn a_service_that_reaches_its_node_is_refused_unless_it_is_left_out() {
+    for is_left_out in [false, true] {
+        let mut world = World::new();
+        let mut agent = spec("shop", "agent", "");
+        let source = "/var/run/docker.sock".to_owned();
+        let socket = Mount { target: source.clone(), source, ..Mount::default() };
+        agent.task.container_mut().unwrap().mounts.push(socket);
+        if is_left_out {
+            agent.annotations.labels.insert(NO_DRILL_LABEL.into(), "true".into());
+        }
+        world.create(agent);
+
+        match world.start_drill() {
+            Ok(_) => assert!(is_left_out),
+            Err(why) => assert!(!is_left_out && why.contains("\"shop_agent\""), "{why}"),
+        }
+    }
+}
+
+#[test]
+fn a_failed_restore_fails_the_drill_but_a_full_disk_skips_it() {
+    for (error, verdict) in [("s3:http://secret.example is gone", "failed"), (NO_ROOM, "skipped")] {
+        let mut world = World::new();
+        world.restore_error = Some(error);
+
+        let drill = world.whole_drill();
+        assert_eq!(drill.verdict, verdict);
+        assert!(!drill.message.contains("secret.example"), "{drill:?}");
+        assert_eq!(world.services(), ["shop_db"]);
+    }
+}
+
+#[test]
+fn a_drill_whose_node_dies_fails_and_is_not_in_the_way_of_the_next() {
+    let mut world = World::new();
+    world.start_drill().unwrap();
+    world.run_until_phase("starting");
+
+    let node = world.home("drill-shop_1-data");
+    world.set_node_state(node, NodeState::Down);
+    assert!(world.run_until_phase("ended").failure.contains("is down"));
+    assert_eq!(world.whole_drill().verdict, "passed");
+    assert_eq!(world.volumes(), ["drill-shop_1-data", "shop_data"]);
+
+    world.set_node_state(node, NodeState::Ready);
+    world.run(5);
+    assert_eq!(world.volumes(), ["shop_data"]);
+    assert_eq!(world.state().claims().len(), 1);
+}
+
+#[test]
+fn no_copy_goes_to_a_node_of_an_earlier_release() {
+    let mut world = World::new();
+    let nodes: Vec<_> = world.disks.keys().copied().collect();
+    for node in nodes {
+        world.change_node(node, |node| {
+            let description = std::sync::Arc::make_mut(node.description.as_mut().unwrap());
+            description.engine.plugins = [Capability::OverlayNetworks].into_iter().collect();
+        });
+    }
+
+    let drill = world.whole_drill();
+    assert_eq!(drill.verdict, "skipped");
+    assert_eq!(world.volumes(), ["shop_data"]);
+}
+
+#[test]
+fn the_schedule_starts_a_drill_and_reports_one_that_cannot_start() {
+    let mut world = World::new();
+    world.label(DRILL_LABEL, "cron=2 8 * * *");
+    world.run(60);
+    assert_eq!(world.drill().number, 0);
+    world.run(120);
+    assert_eq!((world.drill().number, world.drill().verdict.as_str()), (1, "passed"));
+
+    let mut world = World::new();
+    world.create(spec("drill-shop", "real", ""));
+    world.label(DRILL_LABEL, "cron=2 8 * * *");
+    world.run(180);
+    assert!(world.drill().failure.contains("is taken by service"), "{:?}", world.drill());
+    assert_eq!(world.services(), ["drill-shop_real", "shop_db"]);
+}
+
+#[test]
+fn a_drill_does_not_pass_without_a_service_that_was_removed() {
+    let mut world = World::new();
+    world.create(spec("shop", "web", ""));
+    world.start_drill().unwrap();
+    world.run_until_phase("starting");
+
+    let id = world.cluster.service("drill-shop_1-db").unwrap().id;
+    world.cluster.act(Action::Remove(cluster_state::Key::Service(id))).unwrap();
+    assert_eq!(world.run_until_phase("ended").verdict, "skipped");
+}

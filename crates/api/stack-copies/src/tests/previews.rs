@@ -1,0 +1,205 @@
+//! Previews: what they may contain, and what their removal deletes.
+
+use access::Principal;
+use cluster_state::Draft;
+use control::ControlError;
+use types::copies::{PARENT_LABEL, PREVIEW_LABEL, SEALED_LABEL};
+use types::entropy::SeededEntropy;
+use types::network::NetworkAttachmentConfig;
+use types::{NetworkSpec, NodeState, SecretBytes, SecretSpec, ServiceSpec};
+use wire::swarm::v1 as pb;
+
+use super::{World, named, spec};
+
+fn deployer(stack: &str) -> Principal {
+    Principal::Confined([stack.to_owned()].into())
+}
+
+fn request(name: &str, with_data: bool) -> pb::OpenPreviewRequest {
+    let service = pb::PreviewService {
+        name: format!("{name}-shop_db"),
+        parent_name: "shop_db".to_owned(),
+        volumes: [("/data".to_owned(), format!("{name}-shop_data"))].into(),
+    };
+    let stack = "shop".to_owned();
+    let name = name.to_owned();
+    pb::OpenPreviewRequest { stack, name, with_data, services: vec![service], ..Default::default() }
+}
+
+/// Returns a service of preview 7.
+fn copy(volume: &str) -> ServiceSpec {
+    let mut spec = spec("7-shop", "db", volume);
+    spec.task.container_mut().unwrap().labels.insert(PARENT_LABEL.into(), "shop".into());
+    spec
+}
+
+impl World {
+    /// Gives `shop` a deployer, previews that last a minute, and a login for them.
+    fn with_previews(has_data: bool) -> Self {
+        let mut world = Self::new();
+        let user = pb::AddUserRequest {
+            name: "ci".into(),
+            role: "deployer".into(),
+            stacks: vec!["shop".into()],
+            ..Default::default()
+        };
+        world.cluster.write(|draft, entropy| access::users::add(draft, &user, entropy)).unwrap();
+        world.grant("pr.example.com", has_data);
+
+        let data = SecretBytes::new(&b"ann:{SHA}x"[..]);
+        let secret =
+            SecretSpec { annotations: named("shop", "reviewers"), data, ..Default::default() };
+        world.as_admin(|draft, entropy| control::secret::create(draft, secret, entropy)).unwrap();
+        world.label(PREVIEW_LABEL, "expires=60\nlogin=reviewers");
+        world
+    }
+
+    fn grant(&mut self, domain: &str, has_data: bool) {
+        let request = pb::GrantPreviewsRequest {
+            stack: "shop".into(),
+            domain: Some(domain.into()),
+            has_data: Some(has_data),
+            has_variables: None,
+        };
+        self.cluster.write(|draft, _| crate::grant(draft, &request)).unwrap();
+    }
+
+    fn open(&mut self, request: &pb::OpenPreviewRequest) -> Result<pb::PreviewStatus, String> {
+        let ci = deployer("shop");
+        self.as_admin(|draft, entropy| crate::open_preview(draft, request, (&ci, "ci"), entropy))
+    }
+
+    /// Makes a change as the control API does for an admin.
+    fn as_admin<T>(
+        &mut self,
+        edit: impl FnOnce(&mut Draft, &mut SeededEntropy) -> Result<T, ControlError>,
+    ) -> Result<T, String> {
+        let written = self.cluster.write(|draft, entropy| {
+            let before = draft.state().clone();
+            let answer = edit(draft, entropy)?;
+            access::authorize(draft, &before, 0, &Principal::Unrestricted).map(|()| answer)
+        });
+        written.map_err(|error| error.to_string())
+    }
+
+    fn deploy(&mut self, spec: ServiceSpec) -> Result<(), String> {
+        let now = self.cluster.now;
+        self.as_admin(|draft, entropy| {
+            control::service::create(draft, spec, now, entropy).map(drop)
+        })
+    }
+
+    fn has_preview(&self) -> bool {
+        self.state().stack("7-shop").is_some()
+    }
+}
+
+#[test]
+fn even_an_admin_cannot_give_a_preview_the_volume_of_production() {
+    let mut world = World::with_previews(false);
+    assert_eq!(world.open(&request("7", false)).unwrap().host, "7-shop.pr.example.com");
+
+    let refusal = world.deploy(copy("shop_data")).unwrap_err();
+    assert!(refusal.contains("volume \"shop_data\" does not belong"), "{refusal}");
+    let refusal = world.deploy(spec("7-shop", "real", "")).unwrap_err();
+    assert!(refusal.contains("is a preview of shop"), "{refusal}");
+    world.deploy(copy("7-shop_data")).unwrap();
+}
+
+#[test]
+fn a_preview_with_data_waits_for_it_and_cannot_reach_the_outside() {
+    let mut world = World::with_previews(true);
+    assert!(world.open(&request("7", true)).unwrap().is_sealed);
+    assert!(world.deploy(copy("7-shop_data")).unwrap_err().contains("is not restored yet"));
+    world.run(6);
+    assert!(world.deploy(copy("7-shop_data")).unwrap_err().contains("internal networks only"));
+
+    let mut network = NetworkSpec { annotations: named("7-shop", "default"), ..Default::default() };
+    network.annotations.labels.insert(SEALED_LABEL.into(), "true".into());
+    let mut create =
+        |network| world.as_admin(|draft, e| control::network::create(draft, network, e));
+    assert!(create(network.clone()).unwrap_err().contains("must be internal"));
+    let target = create(NetworkSpec { internal: true, ..network }).unwrap().id.to_string();
+
+    let mut service = copy("7-shop_data");
+    service.task.networks.push(NetworkAttachmentConfig { target, ..Default::default() });
+    world.deploy(service).unwrap();
+
+    // A later deploy cannot open it by leaving out the flag.
+    assert!(world.open(&request("7", false)).unwrap().is_sealed);
+}
+
+#[test]
+fn data_needs_the_grant_a_login_and_a_volume_of_the_preview() {
+    let mut world = World::with_previews(false);
+    assert!(world.open(&request("7", true)).unwrap_err().contains("--preview-data"));
+
+    world.grant("pr.example.com", true);
+    let mut foreign = request("7", true);
+    foreign.services[0].volumes.insert("/data".into(), "blog_data".into());
+    assert!(world.open(&foreign).unwrap_err().contains("is not a volume of the preview"));
+
+    world.label(PREVIEW_LABEL, "expires=60");
+    assert!(world.open(&request("7", true)).unwrap_err().contains("needs a login"));
+    assert!(!world.has_preview());
+}
+
+#[test]
+fn names_and_hosts_of_others_are_refused_and_five_previews_are_the_limit() {
+    let mut world = World::with_previews(false);
+    world.create(spec("my-shop", "web", ""));
+    assert!(world.open(&request("my", false)).unwrap_err().contains("is taken by service"));
+    assert!(world.open(&request("drill", false)).unwrap_err().contains("reserved"));
+
+    let hosts = vec!["shop.example.com".to_owned()];
+    let greedy = pb::OpenPreviewRequest { hosts, ..request("7", false) };
+    assert!(world.open(&greedy).unwrap_err().contains("is not a host of the preview"));
+
+    let stranger = deployer("blog");
+    let opened = world.as_admin(|draft, entropy| {
+        crate::open_preview(draft, &request("7", false), (&stranger, "eve"), entropy)
+    });
+    assert!(opened.unwrap_err().contains("not one of your stacks"));
+
+    for name in ["1", "2", "3", "4", "5", "5"] {
+        world.open(&request(name, false)).unwrap();
+    }
+    assert!(world.open(&request("6", false)).unwrap_err().contains("the limit"));
+}
+
+#[test]
+fn the_expiry_removes_what_a_preview_owns_and_nothing_else() {
+    let mut world = World::with_previews(false);
+    world.open(&request("7", false)).unwrap();
+    world.deploy(copy("7-shop_data")).unwrap();
+    world.disks.values_mut().for_each(|disk| _ = disk.insert("7-shop_by-hand".to_owned()));
+
+    world.run(40);
+    world.open(&request("7", false)).unwrap();
+    world.run(40);
+    assert_eq!(world.services(), ["7-shop_db", "shop_db"], "a deploy renews it");
+
+    world.run(40);
+    assert!(!world.has_preview());
+    assert_eq!(world.services(), ["shop_db"]);
+    assert_eq!(world.volumes(), ["7-shop_by-hand", "shop_data"]);
+    assert_eq!(world.state().secrets().len(), 1);
+}
+
+#[test]
+fn a_withdrawn_grant_removes_the_data_once_its_node_is_back() {
+    let mut world = World::with_previews(true);
+    world.open(&request("7", true)).unwrap();
+    world.run(6);
+    let node = world.home("7-shop_data");
+    world.set_node_state(node, NodeState::Down);
+
+    world.grant("pr.example.com", false);
+    world.run(20);
+    assert_eq!(crate::previews(world.state(), "shop")[0].awaited_nodes.len(), 1);
+
+    world.set_node_state(node, NodeState::Ready);
+    world.run(5);
+    assert!(!world.has_preview());
+    assert_eq!(world.volumes(), ["shop_data"]);
+}

@@ -1,0 +1,76 @@
+//! Previews from a pipeline, with a deployer's token.
+
+use anyhow::Result;
+
+use crate::users::Site;
+
+const SHOP: &str = r#"
+name: shop
+services:
+  web:
+    image: busybox
+    environment: {PASSWORD: "${PASSWORD:-unset}"}
+    volumes: ["data:/data"]
+volumes:
+  data: {name: shop_data}
+"#;
+
+fn site() -> Result<Site> {
+    let site = Site::new()?;
+    std::fs::write(site.cluster.dir().join("compose.yaml"), SHOP)?;
+    site.ok("for u in ci eye; do root user token $u > $u.token; done")?;
+    site.eventually("as eye user whoami")?;
+    site.ok("as ci compose env set PASSWORD=telltale; as ci compose up -d")?;
+    Ok(site)
+}
+
+#[test]
+fn a_pipeline_deploys_and_removes_a_preview_without_touching_production() -> Result<()> {
+    let site = site()?;
+    let production = site.ok("root service inspect shop_web")?;
+    site.refuses("as ci compose --preview 7 up -d", "--preview-domain")?;
+    site.refuses("as ci stack grant shop --preview-domain pr.example.com", "may not")?;
+    site.ok("root stack grant shop --preview-domain pr.example.com")?;
+    site.refuses("as ci compose --preview 7 up -d --with-data", "--preview-data")?;
+
+    let preview = site.ok("as ci compose --preview 7 up -d; as ci service inspect 7-shop_web")?;
+    assert!(preview.contains("7-shop_data") && !preview.contains("\"shop_data\""), "{preview}");
+    assert!(preview.contains("PASSWORD=unset"), "{preview}");
+    assert!(site.ok("as eye compose previews")?.contains("https://7-shop.pr.example.com"));
+    site.refuses("as eye compose --preview 7 down", "may not")?;
+
+    site.ok("root stack grant shop --preview-variables")?;
+    for (name, stack) in [("7", "7-shop"), ("8", "8-shop")] {
+        let script =
+            format!("as ci compose --preview {name} up -d; as ci service inspect {stack}_web");
+        assert!(site.ok(&script)?.contains("PASSWORD=telltale"));
+    }
+
+    site.ok("as ci compose --preview 7 down; as ci compose -p shop --preview 7 down")?;
+    let left = site.ok("root service ls; root network ls; root compose previews")?;
+    assert!(!left.contains("7-shop") && left.contains("8-shop"), "{left}");
+    assert_eq!(site.ok("root service inspect shop_web")?, production);
+    Ok(())
+}
+
+#[test]
+fn an_admins_preview_has_the_limits_of_a_deployer() -> Result<()> {
+    let site = site()?;
+    site.ok("root stack grant shop --preview-domain pr.example.com")?;
+    let socket = "services: {web: {volumes: ['/var/run/docker.sock:/var/run/docker.sock']}}";
+    std::fs::write(site.cluster.dir().join("compose.preview.yaml"), socket)?;
+
+    site.refuses("root compose --preview 7 up -d", "docker.sock")?;
+    site.refuses("root compose -p 7-shop up -d", "7-shop")?;
+    site.refuses("root stack grant 7-shop --port 8080", "no grants of its own")?;
+    assert!(!site.ok("root service ls")?.contains("7-shop"));
+    Ok(())
+}
+
+#[test]
+fn a_drill_names_the_volume_that_has_no_backup() -> Result<()> {
+    let site = site()?;
+    site.refuses("as ci backup drill shop", "volume \"shop_data\" has no backup")?;
+    site.refuses("as ci backup drill blog", "not one of your stacks")?;
+    site.refuses("as eye backup drill shop", "may not")
+}
