@@ -332,7 +332,7 @@ pub(super) const AREAS: &[Area] = &[
     Area {
         name: "rig-backups",
         about: "backups, restores and the recovery of nodes, on hosts",
-        covers: "volume-claims volume-operations volume-runner sandbox web-console \
+        covers: "volume-claims volume-operations volume-runner sandbox web-console stack-copies \
                  crates/api/control/src/volume crates/api/control/src/node_loss",
         runs: CLUSTERS,
         builds: PROGRAMS,

@@ -8,6 +8,7 @@
 //! begin the removal, as [`remove`] does.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use access::Principal;
@@ -66,8 +67,8 @@ pub fn open(
     }
     if preview.has_data && preview.login.is_empty() {
         return refuse(format!(
-            "a preview with data needs a login\nhint: set basic-auth.secret in the x-preview of {}, \
-             and deploy that project",
+            "a preview with data needs a login\nhint: set basic-auth.secret in the x-preview of \
+             {}, and deploy that project",
             parent.name()
         ));
     }
@@ -141,7 +142,20 @@ fn new_preview(
     user: &str,
 ) -> Result<Preview> {
     let name = parent.name();
-    record::check_unused(state, &preview_stack(&request.name, name))?;
+    let own_name = preview_stack(&request.name, name);
+    record::check_unused(state, &own_name)?;
+
+    // A new image belongs to the stack with the longest name that its own begins with.
+    let is_shadowed = |other: &&Arc<Stack>| {
+        let rest = own_name.strip_prefix(other.name());
+        other.copy.is_none() && rest.is_some_and(|rest| rest.starts_with('-'))
+    };
+    if let Some(other) = state.stacks().iter().find(is_shadowed) {
+        return refuse(format!(
+            "the name {own_name} is taken by the images of stack {}",
+            other.name()
+        ));
+    }
 
     // One that waits for a node to return holds nothing else, and must not use up a place.
     let previews = state.stacks().iter().filter_map(|stack| stack.preview());

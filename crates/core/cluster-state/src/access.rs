@@ -35,6 +35,11 @@ impl State {
         found.find(|stack| stack.annotations.name == name)
     }
 
+    /// Returns whether a volume belongs to a preview or a drill. Nothing waits for such data.
+    pub fn is_volume_of_copy(&self, volume: &str) -> bool {
+        self.stacks.iter().any(|stack| stack.copy.is_some() && stack.records_volume(volume))
+    }
+
     /// Returns the CA that signs user certificates, if it has been created.
     pub fn user_authority(&self) -> Option<&Arc<UserAuthority>> {
         self.user_authorities.iter().next()

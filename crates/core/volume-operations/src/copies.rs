@@ -127,6 +127,7 @@ impl<'a> Copies<'a> {
         for claim in self.view.claims().iter().filter(|claim| claim.node == node) {
             claims.entry(&claim.volume).or_default().push(claim);
         }
+        claims.retain(|volume, _| !self.view.is_volume_of_copy(volume));
         claims.retain(|volume, claims| {
             image_volume::parse(volume).is_none()
                 || claims.iter().any(|claim| volume_claims::is_awaited(self.view, claim))

@@ -106,7 +106,8 @@ fn reached(cluster: &Cluster, service: &str) -> Result<String> {
     // A link-local address is tried on each interface.
     let script = format!(
         "for a in {}; do case $a in fe80*) t=$(ls /sys/class/net | sed \"s/^/$a%/\");; *) t=$a;; \
-         esac; for b in $t; do (nc -w 2 $b 80 </dev/null >/dev/null 2>&1 && echo $b) & done; done; wait",
+         esac; for b in $t; do (nc -w 2 $b 80 </dev/null >/dev/null 2>&1 && echo $b) & \
+         done; done; wait",
         all.join(" ")
     );
     exec(cluster, WORKER, service, &["sh", "-c", &script])

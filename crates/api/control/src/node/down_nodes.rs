@@ -79,7 +79,10 @@ fn holds_nothing(state: &State, node: NodeId) -> bool {
     let mut tasks = state.tasks().on_node(node);
     inventory.is_some_and(|known| known.local.is_empty())
         && !tasks.any(|task| needs_its_node(state, task))
-        && !state.claims().iter().any(|claim| claim.node == node)
+        && !state
+            .claims()
+            .iter()
+            .any(|claim| claim.node == node && !state.is_volume_of_copy(&claim.volume))
 }
 
 fn needs_its_node(state: &State, task: &Task) -> bool {

@@ -118,7 +118,10 @@ fn candidates<'a>(state: &'a State, id: &str) -> Result<Vec<&'a Node>, ControlEr
         };
     }
 
-    let claims = state.claims().iter().filter(|claim| claim.pinned);
+    let claims = state
+        .claims()
+        .iter()
+        .filter(|claim| claim.pinned && !state.is_volume_of_copy(&claim.volume));
     let holders: BTreeSet<_> = claims.map(|claim| claim.node).collect();
     let mut nodes: Vec<_> = state
         .nodes()

@@ -251,6 +251,7 @@ pub(crate) fn check_node_removal(state: &State, node: &Node) -> Result<()> {
         .claims()
         .iter()
         .filter(|claim| claim.node == node.id && claim.pinned && claim.created)
+        .filter(|claim| !state.is_volume_of_copy(&claim.volume))
         .map(|claim| claim.volume.as_str())
         .collect();
     if state.is_node_lost(node.id) {

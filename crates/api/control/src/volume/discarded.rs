@@ -1,8 +1,8 @@
 //! The volumes that previews and drills have finished with, and that their nodes must delete.
 
 use cluster_state::State;
+use types::NodeId;
 use types::access::Stack;
-use types::{NodeId, Operation};
 
 /// Returns the volumes that a node must delete.
 pub fn on_node(state: &State, node: NodeId) -> Vec<String> {
@@ -30,10 +30,4 @@ pub fn is_discarded(state: &State, stack: &Stack, volume: &str) -> bool {
         image_service == Some(service.spec.annotations.name.as_str())
             || volume_claims::named_volumes(&service.spec).any(|mount| mount.source == volume)
     })
-}
-
-/// Returns whether an operation works on a volume of a preview or a drill.
-pub fn is_for_copy(state: &State, operation: &Operation) -> bool {
-    let mut stacks = state.stacks().iter();
-    stacks.any(|stack| stack.copy.is_some() && stack.records_volume(&operation.volume))
 }

@@ -182,6 +182,8 @@ fn a_drill_whose_node_dies_fails_and_is_not_in_the_way_of_the_next() {
     let node = world.home("drill-shop_1-data");
     world.set_node_state(node, NodeState::Down);
     assert!(world.run_until_phase("ended").failure.contains("is down"));
+    let to_recover = volume_operations::Copies::of(world.state()).on(node);
+    assert!(to_recover.iter().map(|copy| &copy.volume).eq(["shop_data"]), "{to_recover:?}");
     assert_eq!(world.whole_drill().verdict, "passed");
     assert_eq!(world.volumes(), ["drill-shop_1-data", "shop_data"]);
 

@@ -150,6 +150,7 @@ fn names_and_hosts_of_others_are_refused_and_five_previews_are_the_limit() {
     world.create(spec("my-shop", "web", ""));
     assert!(world.open(&request("my", false)).unwrap_err().contains("is taken by service"));
     assert!(world.open(&request("drill", false)).unwrap_err().contains("reserved"));
+    assert!(world.open(&request("shop", false)).unwrap_err().contains("the images of stack shop"));
 
     let hosts = vec!["shop.example.com".to_owned()];
     let greedy = pb::OpenPreviewRequest { hosts, ..request("7", false) };

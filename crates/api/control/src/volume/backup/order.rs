@@ -104,7 +104,7 @@ fn repository_order(state: &State, operation: &Operation) -> Option<pb::Operatio
         operation: Some(operation.into()),
         captured_together: together.iter().map(ToString::to_string).collect(),
         is_read_only: target.is_read_only,
-        is_for_copy: discarded::is_for_copy(state, operation),
+        is_for_copy: state.is_volume_of_copy(&operation.volume),
         has_predecessor: volume_operations::has_predecessor(state, operation),
         inner_volumes: inner_volumes(state, operation),
         writers: writers(state, operation),
