@@ -68,3 +68,19 @@ fn differs(released: &ServiceSpec, running: &ServiceSpec) -> bool {
     released.task.force_update = running.task.force_update;
     spec_diff::replaces_tasks(&released, running)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restart_is_not_a_change_by_hand_but_a_new_variable_is() {
+        let released = ServiceSpec::default();
+        let mut running = released.clone();
+        running.task.force_update += 1;
+        assert!(!differs(&released, &running));
+
+        running.task.container_mut().unwrap().env.push("A=1".to_owned());
+        assert!(differs(&released, &running));
+    }
+}
