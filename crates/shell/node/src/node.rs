@@ -400,8 +400,8 @@ fn description_amender(
 
         if config.executor.is_local() {
             description.engine.plugins.extend([Capability::Routes, Capability::ExtendedRoutes]);
-            description.engine.plugins.push(Capability::StackCopies);
         }
+        description.engine.plugins.push(Capability::StackCopies);
         description.tls_info = stored_tls.borrow().clone();
     })
 }
