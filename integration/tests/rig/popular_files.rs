@@ -30,6 +30,16 @@ services: {web: {image: busybox, stop_signal: SIGKILL, command: sleep 9999}}
 networks: {default: {ipam: {config: [{subnet: 172.18.0.0/16}]}}}
 ";
 
+const SEALED: &str = r#"
+services:
+  web:
+    image: busybox
+    stop_signal: SIGKILL
+    command: sh -c 'exec httpd -f -h /tmp -p $$(hostname -i | cut -d" " -f1):3000'
+    x-routes: ["copy.example.com:3000"]
+networks: {default: {internal: true, labels: {swarmctl.sealed: "true"}}}
+"#;
+
 const WRITABLE: &str = "
 services:
   app: {image: busybox, stop_signal: SIGKILL, command: sleep 9999, volumes: ['./dags:/dags']}
@@ -84,6 +94,29 @@ fn the_first_subnet_of_docker_runs_and_that_of_the_gateway_is_refused() -> Resul
 
     assert!(!cluster.ctl_ok(0, &["network", "ls"])?.contains("other_"));
     Ok(())
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn a_sealed_server_on_its_host_name_answers_but_cannot_reach_its_node() -> Result<()> {
+    let Some(cluster) = cluster(1, 0)? else {
+        return Ok(());
+    };
+
+    // The deploy succeeds only if the node reaches the routed port.
+    compose(&cluster, "copy", SEALED, UP)?.ok()?;
+
+    let script = "ip route | grep -o '172[.0-9]*/20' | sed 's,0/20,1,' > /tmp/node; cat /tmp/node
+                  nc -z -w 2 $(cat /tmp/node) 2377 || echo closed";
+    let seen = cluster.ctl_ok(0, &["exec", "copy_web", "sh", "-c", script])?;
+    let (node, verdict) = seen.split_once('\n').unwrap_or_default();
+    assert!(node.starts_with("172.31.") && verdict == "closed\n", "{seen}");
+
+    let overlapping = SUBNET.replace("172.18.0.0/16", &node.replace(".1", ".0/24"));
+    cluster.wait("the node to report the bridge", 2 * SOON, |cluster| {
+        let preview = compose(cluster, "other", &overlapping, "--dry-run up --pull never")?;
+        Ok(preview.err.contains("docker_sealed").then_some(()))
+    })
 }
 
 #[test]

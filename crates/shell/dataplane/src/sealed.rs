@@ -7,11 +7,13 @@
 use std::net::Ipv4Addr;
 use std::path::Path;
 
+use types::conditions::GatewayBridge;
+
 use crate::host::word_after;
 use crate::namespace::{CommandError, Tool, on_own_thread};
 
 /// The name of the bridge, and of its network in the engine.
-pub const BRIDGE: &str = "docker_sealed";
+pub const BRIDGE: &str = GatewayBridge::SEALED.name;
 
 /// Deletes the table whether or not it exists.
 const REMOVAL: &str = "table inet swarmd-sealed\ndelete table inet swarmd-sealed\n";
