@@ -28,6 +28,7 @@ mod push;
 mod quota;
 mod reuse;
 mod route_changes;
+pub mod source_users;
 mod unchanged;
 pub mod users;
 pub mod variables;

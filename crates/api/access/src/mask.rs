@@ -308,6 +308,11 @@ impl<'a> Mask<'a> {
             Object::Config(row) => Object::Config(self.config(&row)),
             Object::Operation(row) => self.operation(&row).into(),
             Object::Release(row) => self.release(&row).into(),
+            Object::GitSource(row) => {
+                let name = &row.annotations.name;
+                let is_own = self.own_stacks.iter().any(|stack| stack.annotations.name == *name);
+                crate::source_users::masked(&row, is_own).into()
+            }
             Object::Cluster(row) => {
                 let mut cluster = types::Cluster::clone(&row);
                 cluster.root_ca = Default::default();

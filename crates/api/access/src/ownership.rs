@@ -133,6 +133,11 @@ impl<'a> Authorizer<'a> {
             Change::ProjectVariables(diff) => {
                 crate::variables::require_writer(before, principal, diff.latest().name())
             }
+            Change::GitSource(Diff { old: Some(old), new: Some(new) })
+                if crate::source_users::is_only_progress(old, new) =>
+            {
+                principal.require_stack(before, new.name())
+            }
             Change::Operation(diff) => self.authorize_operation(diff),
             // This follows from the change of a service, which is authorized by itself.
             Change::Claim(Diff { old: Some(old), new: Some(new) })

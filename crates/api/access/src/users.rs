@@ -18,7 +18,7 @@ use wire::swarm::v1 as pb;
 
 pub use super::grants::grant;
 use super::grants::{self, change_grants};
-use super::{Result, adoption, invalid, logins, reuse};
+use super::{Result, adoption, invalid, logins, reuse, source_users};
 
 /// Maximum number of users, and of stacks. Every call of a user scans them.
 const USERS_MAX: usize = 500;
@@ -40,7 +40,7 @@ pub fn check_name(kind: Kind, name: &str) -> Result<()> {
     }
 }
 
-fn find<'a>(state: &'a State, name: &str) -> Result<&'a Arc<User>> {
+pub(super) fn find<'a>(state: &'a State, name: &str) -> Result<&'a Arc<User>> {
     let found = state.users().by_name(name).next();
     found.ok_or_else(|| ControlError::not_found(Kind::User, name))
 }
@@ -73,6 +73,15 @@ pub fn add(
 ) -> Result<pb::UserSummary> {
     crud::require_level(draft.state(), types::level::USERS, "a user")?;
     check_name(Kind::User, &request.name)?;
+    create(draft, request, entropy)
+}
+
+/// Like [`add`], for a name that has been checked.
+pub(super) fn create(
+    draft: &mut Draft,
+    request: &pb::AddUserRequest,
+    entropy: &mut dyn Entropy,
+) -> Result<pb::UserSummary> {
     let role: Role = request.role.parse().or_else(invalid)?;
     if (role == Role::Deployer) == request.stacks.is_empty() {
         return invalid(
@@ -202,6 +211,7 @@ pub fn ensure_stack(draft: &mut Draft, name: &str, entropy: &mut dyn Entropy) ->
 
 /// Removes a user with all credentials. Their stacks stay as they are.
 pub fn remove(draft: &mut Draft, name: &str) -> Result<()> {
+    source_users::refuse_change(name)?;
     let id = find(draft.state(), name)?.id;
     crud::remove(draft, Key::User(id))
 }
@@ -212,6 +222,7 @@ pub fn issue(
     request: &pb::IssueCredentialRequest,
     entropy: &mut dyn Entropy,
 ) -> Result<pb::IssuedCredential> {
+    source_users::refuse_change(&request.user)?;
     let state = draft.state();
     let mut user = User::clone(find(state, &request.user)?);
     let now = state.time();
@@ -277,6 +288,7 @@ fn issue_api_credential(
 
 /// Removes one credential of a user.
 pub fn revoke(draft: &mut Draft, request: &pb::RevokeCredentialRequest) -> Result<pb::UserSummary> {
+    source_users::refuse_change(&request.user)?;
     let mut user = User::clone(find(draft.state(), &request.user)?);
     let Some(index) = user.credentials.iter().position(|known| known.login.id() == request.id)
     else {

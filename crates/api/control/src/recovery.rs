@@ -102,6 +102,13 @@ pub fn restored(
         control_base::release_record::interrupt(&mut draft, release.stack(), why)?;
     }
 
+    // A source would deploy the newest commit before the data is back.
+    for source in backup.git_sources().iter() {
+        let mut source = types::git::GitSource::clone(source);
+        source.progress.lose_track("the cluster state was restored from a backup");
+        crud::run(&mut draft, Action::Update(source.into()))?;
+    }
+
     if drill.is_some() {
         isolate_drill(&mut draft, backup)?;
     }

@@ -13,6 +13,7 @@ mod deploys;
 mod downgrades;
 pub mod events;
 pub mod filters;
+mod git_sources;
 pub mod history;
 mod jobs;
 mod member_sets;

@@ -63,6 +63,7 @@ pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> 
     problems.extend(of_disks(state));
     problems.extend(super::credentials::problems(state, now));
     problems.extend(super::deploys::problems(state, now));
+    problems.extend(super::git_sources::problems(state, now));
     for tasks in census.services.values() {
         problems.extend(of_service(state, tasks, now));
         problems.extend(super::jobs::problem_of(state, tasks.service, now));

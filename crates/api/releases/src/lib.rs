@@ -23,6 +23,7 @@ pub mod retention;
 mod rollback;
 mod routes;
 mod snapshots;
+pub mod sources;
 mod stack;
 mod start;
 mod summary;

@@ -24,6 +24,7 @@ use wire::encoded_bytes;
 use wire::swarm::v1 as pb;
 
 use super::editor::Editor;
+use super::sources::gate;
 use super::stack::{current_members, is_owned, new_member, services_of};
 use super::{Result, consequences, data, forward, image_of, last_good, snapshots, summary};
 
@@ -73,13 +74,16 @@ pub fn start(
     // A stack that has never worked has nothing to return to.
     release.policy.rolls_back &= last_good(draft.state(), stack).is_some();
 
-    match active(&state, stack).filter(|active| repeats(&release, active)) {
-        Some(active) => Ok(summary::of(&state, active)),
+    let (mut started, losses) = match active(&state, stack).filter(|old| repeats(&release, old)) {
+        Some(active) => (summary::of(&state, active), Vec::new()),
         None => {
             let wanted = release.clone();
-            Ok(record(draft, release, &wanted, entropy)?.release)
+            let recorded = record(draft, release, &wanted, entropy)?;
+            (recorded.release, recorded.losses)
         }
-    }
+    };
+    gate::admit_deploy(draft, request, caller, &mut started, &losses)?;
+    Ok(started)
 }
 
 /// Keeps a client of 0.5.0 or earlier from deploying another project's build.
@@ -310,6 +314,8 @@ pub(super) struct Recorded {
     pub release: pb::Release,
     /// The answer of the admission check. From feature level 5, the release's notes have it too.
     pub consequences: Vec<String>,
+    /// The part of that answer for which a Git source needs a person.
+    pub losses: Vec<String>,
 }
 
 /// Checks and records a release, and deletes those that are no longer kept. `wanted` has the specs
@@ -348,5 +354,5 @@ pub(super) fn record(
             crud::remove(draft, Key::Release(old.id))?;
         }
     }
-    Ok(Recorded { release: summary::of(draft.state(), &release), consequences: sentences })
+    Ok(Recorded { release: summary::of(draft.state(), &release), consequences: sentences, losses: gate::losses(&answer) })
 }

@@ -1,10 +1,12 @@
 //! Git sources: the repositories from which the leader deploys stacks. See `design/git.md`.
 
+mod report;
 mod url;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+pub use self::report::{Outcome, ReportLine};
 pub use self::url::{Server, server_of};
 use crate::id::GitSourceId;
 use crate::meta::{Annotations, Meta};
@@ -16,10 +18,6 @@ pub const USER_PREFIX: &str = "git:";
 
 /// The beginning of the refusal of a release that a person must accept.
 pub const HELD_REFUSAL: &str = "the commit needs to be accepted";
-
-/// The first character of the lines that the deploying program addresses to the daemon. All other
-/// output has its control characters escaped.
-pub const REPORT_MARK: char = '\u{1e}';
 
 /// How often a repository is checked, unless its source says otherwise.
 pub const INTERVAL_DEFAULT: Duration = Duration::from_secs(60);

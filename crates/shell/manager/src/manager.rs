@@ -47,6 +47,7 @@ use crate::services::copies::CopiesApi;
 use crate::services::dispatch::DispatchApi;
 use crate::services::events::EventsApi;
 use crate::services::exec::ExecBroker;
+use crate::services::git_sources::GitSourcesApi;
 use crate::services::images::ImageStore;
 use crate::services::logs::LogBroker;
 use crate::services::membership::MembershipApi;
@@ -548,6 +549,8 @@ impl Manager {
         let reboots = RebootsApi { control: self.services.control.clone() };
         let variables = VariablesApi { control: self.services.control.clone() };
         let releases = ReleasesApi::new(self.services.control.clone(), self.store.clone());
+        let git_sources =
+            GitSourcesApi { control: self.services.control.clone(), store: self.store.clone() };
 
         Routes::default()
             .with(rpc::v1::node_loss_server::NodeLossServer::new(node_loss))
@@ -555,6 +558,7 @@ impl Manager {
             .with(rpc::v1::reboots_server::RebootsServer::new(reboots))
             .with(rpc::v1::variables_server::VariablesServer::new(variables))
             .with(rpc::v1::releases_server::ReleasesServer::new(releases))
+            .with(rpc::v1::git_sources_server::GitSourcesServer::new(git_sources))
             .with(rpc::v1::events_server::EventsServer::new(events))
             .with(rpc::v1::history_server::HistoryServer::new(self.history.clone()))
             .with(rpc::v1::log_keeper_server::LogKeeperServer::new(self.history.clone()))

@@ -12,6 +12,7 @@ pub mod dispatch;
 mod dry_runs;
 pub(crate) mod events;
 pub mod exec;
+pub(crate) mod git_sources;
 pub mod images;
 pub mod logs;
 pub(crate) mod member_sets;

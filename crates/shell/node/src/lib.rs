@@ -15,6 +15,7 @@ mod departure;
 mod discovery;
 mod encryption_at_rest;
 mod error;
+mod git_sources;
 mod handle;
 mod identity;
 mod images;

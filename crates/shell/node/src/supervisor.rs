@@ -540,6 +540,10 @@ impl Supervisor {
             manager.store().clone(),
             executor,
         ));
+        let images = Images::new(&self.config.executor);
+        let local = LocalManager::new(&manager, self.credentials.clone(), images);
+        let sources = crate::git_sources::run(&manager, local, self.dir.root().join("git"));
+        manager.spawn(sources);
 
         let port = match serve::manager(&manager, self.credentials.clone(), port) {
             Ok(port) => port,

@@ -190,6 +190,10 @@ pub(super) fn describe_request(call: &str, bytes: &[u8]) -> Option<String> {
         "Copies/OpenPreview" | "Copies/RemovePreview" | "Copies/GrantPreviews" => {
             words.preview(call, bytes)?
         }
+        "GitSources/Sync" => {
+            let request = pb::SyncGitSourceRequest::decode(bytes).ok()?;
+            words.value("accept", &request.accept).flag("dry-run", request.dry_run)
+        }
         "Reboots/Start" => words.reboot(&Message::decode(bytes).ok()?),
         "NodeLoss/Recover" => {
             let request = pb::RecoveryRequest::decode(bytes).ok()?;

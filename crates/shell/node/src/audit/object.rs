@@ -119,6 +119,7 @@ impl FirstMessage {
             | "Volumes/Pin"
             | "Volumes/Release" => ById::decode(bytes).ok()?.id,
             name if name.starts_with("Copies/") => ById::decode(bytes).ok()?.id,
+            name if name.starts_with("GitSources/") => ById::decode(bytes).ok()?.id,
             name if name.starts_with("Backups/") => ById::decode(bytes).ok()?.id,
             name if name.starts_with("Users/") || name.starts_with("Alerts/") => {
                 ById::decode(bytes).ok()?.id

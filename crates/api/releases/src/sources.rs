@@ -1,0 +1,95 @@
+//! The rules of Git sources, whose commits become releases. See `design/git.md`.
+//!
+//! Users' requests only change a source. The leader then checks the repository, asks [`next_job`]
+//! what is due, and runs the ordinary deploy between [`begin`] and [`finish`].
+//!
+//! ```text
+//! Running ──Releases/Start──> Deploying ──settle──> Deployed | Failed
+//!    └──────finish──────> Deployed | Failed | Held | Waiting
+//! ```
+//!
+//! A commit is deployed once, whenever the leader is lost. The transaction that records a release
+//! also links the attempt to it, only attempts without a release are repeated, and each attempt
+//! revokes the login of the one before it.
+
+mod attempts;
+pub(super) mod gate;
+mod jobs;
+mod requests;
+mod settings;
+
+use std::sync::Arc;
+
+use cluster_state::{Action, Draft, Kind, Record, State};
+use control_base::crud;
+use control_base::error::ControlError;
+use types::access::Role;
+use types::git::{Attempt, GitSource};
+use wire::swarm::v1 as pb;
+
+pub use self::attempts::{Report, Run, begin, finish, record_check, settle, store_keys};
+pub use self::jobs::{Heads, Job, Target, next_job};
+pub use self::requests::{add, pause, remove, resume, sync, update};
+use super::Result;
+
+fn find<'a>(state: &'a State, stack: &str) -> Result<&'a Arc<GitSource>> {
+    state.git_source(stack).ok_or_else(|| ControlError::not_found(Kind::GitSource, stack))
+}
+
+/// Stores a source if it has changed, so that an idle one writes nothing to the log.
+fn store(draft: &mut Draft, source: GitSource) -> Result<()> {
+    if draft.state().git_sources().get(source.id).is_some_and(|stored| **stored == source) {
+        return Ok(());
+    }
+    crud::run(draft, Action::Update(source.into()))
+}
+
+/// Returns the source of one stack, or a short form of all sources.
+pub fn list(state: &State, stack: &str) -> Vec<pb::GitSource> {
+    if !stack.is_empty() {
+        return state.git_source(stack).map(|source| summary(source)).into_iter().collect();
+    }
+
+    let shortened = |source: &GitSource| {
+        let mut source = pb::GitSource { dry_run: None, previews: Vec::new(), ..summary(source) };
+        source.attempt.iter_mut().for_each(|attempt| attempt.output.clear());
+        source.settings.iter_mut().for_each(|settings| settings.ca_certificates.clear());
+        source
+    };
+    state.git_sources().by_name_prefix("").map(|source| shortened(source)).collect()
+}
+
+fn summary(source: &GitSource) -> pb::GitSource {
+    let GitSource { keys, progress, .. } = source;
+    let (status, detail) = match (&progress.outage, &progress.attempt) {
+        _ if !progress.paused.is_empty() => ("paused", progress.paused.as_str()),
+        (Some(outage), _) => ("unreachable", outage.error.as_str()),
+        (None, Some(attempt)) => (attempt.state.name(), attempt.message.as_str()),
+        (None, None) => ("new", ""),
+    };
+    let preview = |(branch, attempt): (&String, &Attempt)| pb::GitPreview {
+        branch: branch.clone(),
+        attempt: Some(attempt.into()),
+    };
+
+    pb::GitSource {
+        stack: source.name().to_owned(),
+        settings: Some((&source.settings).into()),
+        role: if source.is_admin { Role::Admin } else { Role::Deployer }.to_string(),
+        status: status.to_owned(),
+        detail: detail.to_owned(),
+        newest_commit: progress.newest_commit.clone(),
+        deployed_commit: progress.deployed_commit.clone(),
+        deployed_release: progress.deployed_release,
+        outage: progress.outage.as_ref().map(Into::into),
+        attempt: progress.attempt.as_ref().map(Into::into),
+        dry_run: progress.dry_run.as_ref().map(Into::into),
+        previews: progress.previews.iter().map(preview).collect(),
+        request: progress.newest_request(),
+        deploy_key: keys.ssh.public.clone(),
+        fingerprints: keys.fingerprints.lines().map(str::to_owned).collect(),
+        age_recipient: keys.age.public.clone(),
+        preview_age_recipient: keys.preview_age.public.clone(),
+        warnings: Vec::new(),
+    }
+}

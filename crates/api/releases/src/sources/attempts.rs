@@ -1,0 +1,292 @@
+//! Records what the leader has seen in a repository, and what it has done about it.
+
+use access::source_users;
+use cluster_state::{Draft, Record, State};
+use control_base::error::ControlError;
+use types::access::Login;
+use types::git::{Attempt, AttemptState, GitSource, Keys, Outage, Outcome, Progress};
+use types::id::GitSourceId;
+use types::release::ReleaseState;
+use types::{Entropy, Timestamp};
+
+use super::jobs::{Heads, Job, Target};
+use super::store;
+use crate::Result;
+use crate::stack::services_of;
+
+const MESSAGE_BYTES_MAX: usize = 2 << 10;
+const OUTPUT_BYTES_MAX: usize = 16 << 10;
+const PREVIEW_OUTPUT_BYTES_MAX: usize = 2 << 10;
+
+/// A job that has begun.
+#[derive(Debug, Clone)]
+pub struct Run {
+    /// The source when the job began.
+    pub source: GitSource,
+    /// The job.
+    pub job: Job,
+    /// The credential with which it calls the managers. The next job revokes it.
+    pub login: Login,
+    /// The digest of a rendered project that needs no deploy; empty if there is none.
+    pub applied: String,
+    /// Whether a variable without a value is taken as empty.
+    pub accepts_unset: bool,
+    /// Whether a preview begins with the data of its stack.
+    pub with_data: bool,
+}
+
+/// The result of a job.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Report {
+    /// How it has ended. This is ignored if it has started a release, which has its own outcome.
+    pub outcome: Outcome,
+    /// What it has printed, without secret values.
+    pub output: String,
+}
+
+/// Returns a copy of a source, unless it has changed since the caller's work began.
+fn unchanged(state: &State, seen: &GitSource) -> Result<GitSource> {
+    match state.git_sources().get(seen.id) {
+        Some(source) if source.meta == seen.meta => Ok(GitSource::clone(source)),
+        _ => Err(ControlError::Outdated("the Git source has changed".to_owned())),
+    }
+}
+
+/// Stores the keys that the leader has generated or fetched.
+///
+/// # Errors
+/// If the source has changed.
+pub fn store_keys(draft: &mut Draft, seen: &GitSource, keys: Keys) -> Result<()> {
+    let source = unchanged(draft.state(), seen)?;
+    store(draft, GitSource { keys, ..source })
+}
+
+/// Records the result of a check, and returns the source as stored. A check that finds nothing new
+/// changes nothing.
+///
+/// # Errors
+/// If the source has changed.
+pub fn record_check(
+    draft: &mut Draft,
+    seen: &GitSource,
+    found: &std::result::Result<Heads, String>,
+) -> Result<GitSource> {
+    let mut source = unchanged(draft.state(), seen)?;
+    let branch = &seen.settings.branch;
+    let commit = found.as_ref().map_err(Clone::clone).and_then(|heads| {
+        heads.get(branch).ok_or_else(|| format!("the repository has no branch {branch}"))
+    });
+
+    match commit {
+        Ok(commit) => {
+            source.progress.newest_commit.clone_from(commit);
+            source.progress.outage = None;
+        }
+        Err(error) => note_outage(&mut source.progress, &error, draft.state().time()),
+    }
+    store(draft, source)?;
+    super::find(draft.state(), seen.name()).map(|stored| GitSource::clone(stored))
+}
+
+fn note_outage(progress: &mut Progress, error: &str, now: Timestamp) {
+    let error = beginning(error, MESSAGE_BYTES_MAX);
+    let request = progress.newest_request();
+
+    // The same failure is printed with other durations and addresses each time.
+    let words = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "");
+    let known = progress.outage.as_ref();
+    if known.is_none_or(|known| known.request != request || words(&known.error) != words(&error)) {
+        let since = known.map_or(now, |known| known.since);
+        progress.outage = Some(Outage { since, error, request });
+    }
+}
+
+/// Records that a job begins, and revokes the login of any earlier one.
+///
+/// # Errors
+/// If the source has changed.
+pub fn begin(
+    draft: &mut Draft,
+    seen: &GitSource,
+    job: &Job,
+    entropy: &mut dyn Entropy,
+) -> Result<Run> {
+    let mut source = unchanged(draft.state(), seen)?;
+    let attempt = new_attempt(draft.state(), seen, job);
+    let is_automatic = job.target == Target::Stack && !attempt.is_requested;
+    let applied = if is_automatic { source.progress.rendered.clone() } else { String::new() };
+    let accepts_unset = job.target != Target::Stack || attempt.accepted.is_some();
+
+    match &job.target {
+        Target::Stack => source.progress.attempt = Some(attempt),
+        Target::DryRun => source.progress.dry_run = Some(attempt),
+        Target::Preview(branch) | Target::Removal(branch) => {
+            source.progress.previews.insert(branch.clone(), attempt);
+        }
+    }
+    store(draft, source.clone())?;
+
+    let login = source_users::log_in(draft, seen.name(), entropy)?;
+    let with_data = matches!(job.target, Target::Preview(_))
+        && draft.state().stack(seen.name()).is_some_and(|stack| stack.previews.data);
+    Ok(Run { source, job: job.clone(), login, applied, accepts_unset, with_data })
+}
+
+fn new_attempt(state: &State, source: &GitSource, job: &Job) -> Attempt {
+    let progress = &source.progress;
+    let (previous, request) = match &job.target {
+        Target::Stack => (progress.attempt.as_ref(), progress.sync_request),
+        Target::DryRun => (None, progress.dry_run_request),
+        Target::Preview(branch) | Target::Removal(branch) => (progress.previews.get(branch), 0),
+    };
+
+    let variables = state.variables_version(source.name());
+    let same = previous.filter(|same| same.commit == job.commit && same.variables == variables);
+    let repeated =
+        same.filter(|same| matches!(same.state, AttemptState::Running | AttemptState::Waiting));
+    Attempt {
+        commit: job.commit.clone(),
+        variables,
+        request,
+        is_requested: previous.map_or(0, |previous| previous.request) < request
+            || repeated.is_some_and(|repeated| repeated.is_requested),
+        state: AttemptState::Running,
+        // An acceptance ends with the release that it has allowed.
+        accepted: same.filter(|same| same.release == 0).and_then(|same| same.accepted),
+        release: 0,
+        since: repeated.map_or(state.time(), |repeated| repeated.since),
+        finished_at: Timestamp::ZERO,
+        message: String::new(),
+        output: String::new(),
+    }
+}
+
+/// Records the result of a job, and revokes its login.
+///
+/// # Errors
+/// If the cluster state rejects the change.
+pub fn finish(draft: &mut Draft, run: &Run, report: &Report) -> Result<()> {
+    let Some(source) = draft.state().git_sources().get(run.source.id) else {
+        return Ok(());
+    };
+    let mut source = GitSource::clone(source);
+    if !source_users::log_out(draft, source.name(), run.login)? {
+        return Ok(());
+    }
+
+    let now = draft.state().time();
+    let progress = &mut source.progress;
+    match &run.job.target {
+        Target::Stack => finish_deploy(progress, report, now),
+        Target::DryRun => {
+            progress.dry_run.iter_mut().for_each(|attempt| end(attempt, report, now));
+        }
+        Target::Removal(branch) if matches!(report.outcome, Outcome::Done(_)) => {
+            progress.previews.remove(branch);
+        }
+        Target::Preview(branch) | Target::Removal(branch) => {
+            if let Some(attempt) = progress.previews.get_mut(branch) {
+                end(attempt, report, now);
+                attempt.output = ending(&report.output, PREVIEW_OUTPUT_BYTES_MAX);
+                // A preview of a deleted branch must not stay.
+                if attempt.commit.is_empty() {
+                    attempt.state = AttemptState::Waiting;
+                }
+            }
+        }
+    }
+    store(draft, source)?;
+    settle(draft, run.source.id)
+}
+
+fn finish_deploy(progress: &mut Progress, report: &Report, now: Timestamp) {
+    let Some(attempt) = &mut progress.attempt else {
+        return;
+    };
+    if attempt.release != 0 {
+        attempt.output = ending(&report.output, OUTPUT_BYTES_MAX);
+        return;
+    }
+
+    end(attempt, report, now);
+    match &report.outcome {
+        // The pause may be what has refused the release.
+        Outcome::Failed(_) if !progress.paused.is_empty() => attempt.state = AttemptState::Waiting,
+        Outcome::Repeated if progress.rendered_release != 0 => {
+            attempt.state = AttemptState::Deploying;
+            attempt.release = progress.rendered_release;
+        }
+        Outcome::Repeated => progress.deployed_commit.clone_from(&attempt.commit),
+        Outcome::Done(rendered) => {
+            progress.deployed_commit.clone_from(&attempt.commit);
+            progress.rendered.clone_from(rendered);
+            progress.rendered_release = 0;
+        }
+        Outcome::Held(..) | Outcome::Waiting(_) | Outcome::Failed(_) => {}
+    }
+}
+
+fn end(attempt: &mut Attempt, report: &Report, now: Timestamp) {
+    let (state, message) = match &report.outcome {
+        Outcome::Done(_) | Outcome::Repeated => (AttemptState::Deployed, ""),
+        Outcome::Held(hold, why) => (AttemptState::Held(*hold), why.as_str()),
+        Outcome::Waiting(why) => (AttemptState::Waiting, why.as_str()),
+        Outcome::Failed(why) => (AttemptState::Failed, why.as_str()),
+    };
+    attempt.state = state;
+    attempt.message = beginning(message, MESSAGE_BYTES_MAX);
+    attempt.output = ending(&report.output, OUTPUT_BYTES_MAX);
+    attempt.finished_at = now;
+}
+
+/// Brings a source that runs no job up to date with its stack: an attempt gets the outcome of its
+/// release, and a stack that was removed by hand is not brought back.
+///
+/// # Errors
+/// If the cluster state rejects the change.
+pub fn settle(draft: &mut Draft, id: GitSourceId) -> Result<()> {
+    let state = draft.state();
+    let Some(stored) = state.git_sources().get(id) else {
+        return Ok(());
+    };
+    let stack = stored.name();
+    let mut source = GitSource::clone(stored);
+    let progress = &mut source.progress;
+
+    let deploying =
+        progress.attempt.as_mut().filter(|attempt| attempt.state == AttemptState::Deploying);
+    if let Some(attempt) = deploying {
+        let number = attempt.release;
+        let release = crate::find(state, stack, number).ok();
+        let failure = match release.map(|release| release.state) {
+            Some(ReleaseState::Deploying | ReleaseState::RollingBack) => return Ok(()),
+            Some(ReleaseState::Deployed) => None,
+            Some(ReleaseState::RolledBack) => Some("has failed, and was rolled back"),
+            Some(ReleaseState::Failed) => Some("has failed, and was not rolled back"),
+            Some(ReleaseState::Interrupted) | None => Some("was interrupted"),
+        };
+
+        attempt.finished_at = state.time();
+        if let Some(failure) = failure {
+            attempt.state = AttemptState::Failed;
+            attempt.message = format!("release {number} {failure}");
+        } else {
+            attempt.state = AttemptState::Deployed;
+            progress.deployed_commit.clone_from(&attempt.commit);
+            progress.deployed_release = number;
+        }
+    }
+
+    if !progress.deployed_commit.is_empty() && services_of(state, stack).next().is_none() {
+        progress.lose_track("the stack was removed by hand");
+    }
+    store(draft, source)
+}
+
+fn beginning(text: &str, bytes_max: usize) -> String {
+    text[..text.floor_char_boundary(bytes_max)].to_owned()
+}
+
+fn ending(text: &str, bytes_max: usize) -> String {
+    text[text.ceil_char_boundary(text.len().saturating_sub(bytes_max))..].to_owned()
+}

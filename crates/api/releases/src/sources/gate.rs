@@ -1,0 +1,101 @@
+//! What a new release means for the source of its stack.
+
+use admission::{Consequence, Effect};
+use cluster_state::{Draft, Record, State};
+use control_base::error::ControlError;
+use types::git::{AttemptState, GitSource, HELD_REFUSAL, Hold, user_name};
+use wire::swarm::v1 as pb;
+
+use super::store;
+use crate::{Caller, Result};
+
+const DIGEST_BYTES_MAX: usize = 64;
+
+/// Returns the consequences that an unattended deploy must not have, as sentences.
+pub(crate) fn losses(consequences: &[Consequence]) -> Vec<String> {
+    let needs_person = |consequence: &&Consequence| {
+        matches!(
+            consequence.effect,
+            Effect::DataLeft { .. }
+                | Effect::ProtectionEnded(..)
+                | Effect::LoginRemoved { .. }
+                | Effect::ImageDowngraded
+        )
+    };
+    let losses: Vec<_> = consequences.iter().filter(needs_person).cloned().collect();
+    admission::sentences(&losses)
+}
+
+/// Links a deploy of the source to its attempt. A deploy by anybody else pauses the source.
+///
+/// # Errors
+/// If the source may not start this release. The draft must then be dropped.
+pub(crate) fn admit_deploy(
+    draft: &mut Draft,
+    request: &pb::StartReleaseRequest,
+    caller: &Caller,
+    release: &mut pb::Release,
+    losses: &[String],
+) -> Result<()> {
+    let Some(source) = draft.state().git_source(&request.stack) else {
+        return Ok(());
+    };
+    if caller.name != user_name(&request.stack) {
+        release.notes.extend(yield_to_person(draft, &request.stack, "deployed")?);
+        return Ok(());
+    }
+    check_role(draft.state(), source)?;
+
+    let mut source = GitSource::clone(source);
+    let progress = &mut source.progress;
+    let running =
+        progress.attempt.as_mut().filter(|attempt| attempt.state == AttemptState::Running);
+    let Some(attempt) = running.filter(|_| progress.paused.is_empty()) else {
+        let text = "the Git source was paused or changed in the meantime";
+        return Err(ControlError::Precondition(text.to_owned()));
+    };
+    if !losses.is_empty() && attempt.accepted < Some(Hold::Losses) {
+        return Err(ControlError::Precondition(format!("{HELD_REFUSAL}: {}", losses.join("; "))));
+    }
+
+    attempt.state = AttemptState::Deploying;
+    attempt.release = release.number;
+    progress.rendered = request.rendered.chars().take(DIGEST_BYTES_MAX).collect();
+    progress.rendered_release = release.number;
+    store(draft, source)
+}
+
+/// Pauses the source of a stack, so that it does not undo an emergency fix. Returns a warning,
+/// unless the stack has no source or it was paused before.
+pub(crate) fn yield_to_person(
+    draft: &mut Draft,
+    stack: &str,
+    verb: &str,
+) -> Result<Option<String>> {
+    let Some(source) = draft.state().git_source(stack) else {
+        return Ok(None);
+    };
+
+    let mut source = GitSource::clone(source);
+    let was_active = source.progress.paused.is_empty();
+    source.progress.lose_track(&format!("the stack was {verb} by hand"));
+    store(draft, source)?;
+    Ok(was_active.then(|| format!("the Git source of stack {stack} is now paused")))
+}
+
+/// Keeps a deployer from reaching an admin's rights through the variables that the files use.
+pub(super) fn check_role(state: &State, source: &GitSource) -> Result<()> {
+    let stack = source.name();
+    let has_deployer = state.users().iter().any(|user| user.stacks.contains(stack));
+    let has_their_variable = state
+        .project_variables(stack)
+        .is_some_and(|variables| variables.values.values().any(|variable| variable.is_confined));
+
+    if source.is_admin && (has_deployer || has_their_variable) {
+        return Err(ControlError::Forbidden(format!(
+            "a source cannot deploy as an admin while stack {stack} has deployers, or variables \
+             that they have set"
+        )));
+    }
+    Ok(())
+}

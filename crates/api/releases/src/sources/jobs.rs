@@ -1,0 +1,108 @@
+//! Decides what a source does next.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cluster_state::{Record, State};
+use types::Timestamp;
+use types::git::{Attempt, AttemptState, GitSource};
+
+use super::settings::{is_branch, matches};
+
+/// The most branches whose previews a source keeps track of, including those that were refused.
+const PREVIEWS_MAX: usize = 20;
+
+/// An attempt that waits is repeated after this part of the time for which it has waited.
+const RETRY_DIVISOR: u32 = 8;
+const RETRY_PAUSE_MIN: Duration = Duration::from_secs(5);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(15 * 60);
+
+/// The newest commit of each branch of a repository.
+pub type Heads = BTreeMap<String, String>;
+
+/// What a job is for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Target {
+    /// It deploys the stack.
+    Stack,
+    /// It shows what a deploy of the stack would change.
+    DryRun,
+    /// It deploys the preview of this branch.
+    Preview(String),
+    /// It removes the preview of this branch.
+    Removal(String),
+}
+
+/// One run of the deploying program.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Job {
+    /// What it is for.
+    pub target: Target,
+    /// The commit to check out; empty for a removal.
+    pub commit: String,
+}
+
+/// Returns the most urgent job of a source that runs none. `heads` must be from a check that began
+/// when the source was as it is now, so that a request never gets an older commit.
+pub fn next_job(state: &State, source: &GitSource, heads: &Heads, now: Timestamp) -> Option<Job> {
+    // A repository without the branch may be the wrong one, so its other branches prove nothing.
+    let commit = heads.get(&source.settings.branch)?;
+    let progress = &source.progress;
+    let job = |target| Some(Job { target, commit: commit.clone() });
+
+    let answered = progress.dry_run.as_ref().filter(|attempt| attempt.state.has_ended());
+    if answered.map_or(0, |attempt| attempt.request) < progress.dry_run_request {
+        return job(Target::DryRun);
+    }
+    if !progress.paused.is_empty() {
+        return None;
+    }
+
+    let is_due = progress.attempt.as_ref().is_none_or(|attempt| {
+        let is_requested = attempt.request < progress.sync_request && attempt.state.has_ended();
+        is_requested
+            || attempt.variables != state.variables_version(source.name())
+            || is_unfinished(attempt, commit, now)
+    });
+    if is_due { job(Target::Stack) } else { preview_job(source, heads, now) }
+}
+
+/// Removals come first, because they make room.
+fn preview_job(source: &GitSource, heads: &Heads, now: Timestamp) -> Option<Job> {
+    let GitSource { settings, progress, .. } = source;
+    let is_wanted = |branch: &str| {
+        branch != settings.branch
+            && heads.contains_key(branch)
+            && is_branch(branch)
+            && settings.preview_branches.iter().any(|pattern| matches(pattern, branch))
+    };
+
+    let mut unwanted = progress.previews.iter().filter(|(branch, _)| !is_wanted(branch));
+    if let Some((branch, _)) = unwanted.find(|(_, attempt)| is_unfinished(attempt, "", now)) {
+        return Some(Job { target: Target::Removal(branch.clone()), commit: String::new() });
+    }
+
+    let mut wanted = heads.iter().filter(|(branch, _)| is_wanted(branch));
+    let (branch, commit) = wanted.find(|(branch, commit)| match progress.previews.get(*branch) {
+        Some(attempt) => is_unfinished(attempt, commit, now),
+        None => progress.previews.len() < PREVIEWS_MAX,
+    })?;
+    Some(Job { target: Target::Preview(branch.clone()), commit: commit.clone() })
+}
+
+/// Returns whether `commit` needs another attempt than this one.
+fn is_unfinished(attempt: &Attempt, commit: &str, now: Timestamp) -> bool {
+    match attempt.state {
+        _ if attempt.commit != commit => true,
+        // No job is running, so an earlier leader has left it.
+        AttemptState::Running => true,
+        AttemptState::Waiting => {
+            let pause = attempt.finished_at.since(attempt.since) / RETRY_DIVISOR;
+            now >= attempt.finished_at.plus(pause.clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX))
+        }
+        AttemptState::Deploying
+        | AttemptState::Deployed
+        | AttemptState::Failed
+        | AttemptState::Held(_) => false,
+    }
+}

@@ -1,0 +1,148 @@
+//! The temporary directory of a job, and the fetch that fills it.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt, chown};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tempfile::TempDir;
+use types::git::{GitSource, Outcome};
+
+use crate::jail::{USER_ID, cannot_create};
+use crate::remote;
+
+const FETCH_TIME_MAX: Duration = Duration::from_secs(5 * 60);
+const BYTES_MAX: u64 = 500 << 20;
+
+/// A fetch ends long before the disk is too full for the raft log.
+const FREE_BYTES_MIN: u64 = 512 << 20;
+const MEASURE_PERIOD: Duration = Duration::from_millis(500);
+
+/// A directory that is deleted when this is dropped.
+pub(crate) struct Checkout {
+    /// It belongs to the jail's user.
+    pub(crate) repository: PathBuf,
+    /// Where the job's socket is.
+    pub(crate) sockets: PathBuf,
+    dir: Option<TempDir>,
+}
+
+impl Checkout {
+    /// Creates an empty checkout below `parent`.
+    pub(crate) fn new(parent: &Path) -> Result<Self, String> {
+        let create = || -> std::io::Result<Self> {
+            fs::create_dir_all(parent)?;
+            // The names are short, because the path of a socket is limited.
+            let dir = tempfile::Builder::new().prefix("").tempdir_in(parent)?;
+            let repository = dir.path().join("repository");
+            let sockets = dir.path().join("s");
+            for path in [&repository, &sockets] {
+                fs::create_dir(path)?;
+                chown(path, Some(USER_ID), Some(USER_ID))?;
+            }
+            Ok(Self { repository, sockets, dir: Some(dir) })
+        };
+        create().map_err(|error| cannot_create(parent, &error))
+    }
+
+    /// Fetches one commit. `dir` is the runner's directory.
+    pub(crate) async fn fetch(
+        &self,
+        dir: &Path,
+        source: &GitSource,
+        commit: &str,
+    ) -> Result<(), Outcome> {
+        self.check_space().await?;
+        let mut jail = remote::git_jail(dir, source).map_err(Outcome::Waiting)?;
+        jail.mount("rw", &self.repository, "/repository");
+
+        let url = source.settings.url.as_str();
+        let arguments = ["sh", "-c", include_str!("fetch.sh"), "fetch", url, commit];
+        let ended = tokio::select! {
+            ended = jail.run(&arguments, FETCH_TIME_MAX) => ended.map_err(Outcome::Waiting)?,
+            exceeded = self.wait_for_excess() => return Err(exceeded),
+        };
+
+        self.check_space().await?;
+        if ended.is_success { Ok(()) } else { Err(Outcome::Waiting(remote::explain(source, &ended))) }
+    }
+
+    async fn wait_for_excess(&self) -> Outcome {
+        loop {
+            tokio::time::sleep(MEASURE_PERIOD).await;
+            if let Err(exceeded) = self.check_space().await {
+                return exceeded;
+            }
+        }
+    }
+
+    async fn check_space(&self) -> Result<(), Outcome> {
+        let path = self.repository.clone();
+        let check = move || {
+            let free_bytes = disk_storage::available_bytes(&path).unwrap_or(0);
+            judge_space(used_bytes(&path), free_bytes)
+        };
+        let checked = tokio::task::spawn_blocking(check).await;
+        checked.unwrap_or_else(|error| Err(Outcome::Waiting(error.to_string())))
+    }
+}
+
+impl Drop for Checkout {
+    fn drop(&mut self) {
+        // The runtime's threads carry raft's messages, and must not wait for the disk.
+        let dir = self.dir.take();
+        let _deleted_here_on_error = std::thread::Builder::new().spawn(move || drop(dir));
+    }
+}
+
+fn judge_space(used_bytes: u64, free_bytes: u64) -> Result<(), Outcome> {
+    if used_bytes > BYTES_MAX {
+        let text = format!("the checkout needs more than {} MiB", BYTES_MAX >> 20);
+        return Err(Outcome::Failed(text));
+    }
+    if free_bytes < FREE_BYTES_MIN {
+        let text = format!("the leader's disk has less than {} MiB free", FREE_BYTES_MIN >> 20);
+        return Err(Outcome::Waiting(text));
+    }
+    Ok(())
+}
+
+/// Measures a directory without following links. It stops counting above the limit.
+fn used_bytes(root: &Path) -> u64 {
+    const BLOCK_BYTES: u64 = 512;
+    const ENTRY_BYTES_MIN: u64 = 4 << 10;
+
+    let mut total = 0;
+    let mut pending = vec![root.to_owned()];
+    while let Some(dir) = pending.pop().filter(|_| total <= BYTES_MAX) {
+        for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+            let Ok(metadata) = entry.metadata() else { continue };
+            // Empty files use up inodes, which the raft log needs too.
+            total += (metadata.blocks() * BLOCK_BYTES).max(ENTRY_BYTES_MIN);
+            if metadata.is_dir() {
+                pending.push(entry.path());
+            }
+        }
+    }
+    total
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_commit_fails_and_a_short_disk_is_waited_for() {
+        assert_eq!(judge_space(BYTES_MAX, FREE_BYTES_MIN), Ok(()));
+        assert!(matches!(judge_space(BYTES_MAX + 1, u64::MAX), Err(Outcome::Failed(_))));
+        assert!(matches!(judge_space(0, FREE_BYTES_MIN - 1), Err(Outcome::Waiting(_))));
+    }
+
+    #[test]
+    fn links_are_not_followed_and_empty_files_count() {
+        let dir = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink("/usr", dir.path().join("link")).unwrap();
+        fs::write(dir.path().join("empty"), "").unwrap();
+        assert_eq!(used_bytes(dir.path()), 8 << 10);
+    }
+}

@@ -1,0 +1,105 @@
+//! Runs one job: `swarmctl` on a fresh checkout, with a socket that acts as the source's user.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::chown;
+use std::time::Duration;
+
+use releases::sources::{Report, Run, Target};
+use tokio::net::UnixListener;
+use types::git::{GitSource, Outcome, user_name};
+
+use crate::checkout::Checkout;
+use crate::jail::{Jail, Network, USER_ID, cannot_create};
+use crate::{Runner, output, programs};
+
+/// For how long the program may wait for its turn and follow its release, which continues without
+/// it.
+const TIME_MAX: Duration = Duration::from_secs(10 * 60);
+
+/// Runs the program in a directory of the checkout, with both of its streams in one.
+const START: &str = r#"cd -P "/repository/$1" 2>/dev/null || {
+  printf 'the commit has no directory %s\n' "$1" >&2; exit 1; }
+shift; unset OLDPWD; exec swarmctl --socket /manager/s git run "$@" 2>&1"#;
+
+pub(crate) async fn run(runner: &Runner, run: &Run) -> Report {
+    let result = Box::pin(try_run(runner, run)).await;
+    result.unwrap_or_else(|outcome| Report { outcome, output: String::new() })
+}
+
+async fn try_run(runner: &Runner, run: &Run) -> Result<Report, Outcome> {
+    let Run { source, job, .. } = run;
+    let checkout = Checkout::new(&runner.dir).map_err(Outcome::Waiting)?;
+    let jail = prepare_jail(runner, run, &checkout).map_err(Outcome::Waiting)?;
+    let has_files = !job.commit.is_empty();
+    if has_files {
+        checkout.fetch(&runner.dir, source, &job.commit).await?;
+    }
+
+    let socket = checkout.sockets.join("s");
+    let listener = UnixListener::bind(&socket)
+        .and_then(|listener| chown(&socket, Some(USER_ID), Some(USER_ID)).map(|()| listener))
+        .map_err(|error| Outcome::Waiting(cannot_create(&socket, &error)))?;
+    let _server = (runner.serve)(listener, user_name(&source.annotations.name), run.login);
+
+    let flags = flags(run);
+    let path = if has_files { source.settings.path.as_str() } else { "" };
+    let mut arguments = vec!["sh", "-c", START, "sh", path];
+    arguments.extend(flags.iter().map(String::as_str));
+    let ended = jail.run(&arguments, TIME_MAX).await.map_err(Outcome::Waiting)?;
+    Ok(output::report(&ended))
+}
+
+/// This jail has neither a network nor the credentials for the repository, and it cannot write a
+/// decrypted value to the checkout.
+fn prepare_jail(runner: &Runner, run: &Run, checkout: &Checkout) -> Result<Jail, String> {
+    let GitSource { keys, settings, .. } = &run.source;
+    let mut jail = Jail::new(&runner.dir, Network::None)?;
+    jail.mount("ro", &checkout.repository, "/repository");
+    jail.mount("ro", &checkout.sockets, "/manager");
+    if !jail.add_program("swarmctl") {
+        return Err(programs::not_installed("swarmctl"));
+    }
+    // Without it, the deploy names the file that it cannot decrypt.
+    jail.add_program("sops");
+
+    let (branch, age) = match &run.job.target {
+        Target::Stack | Target::DryRun => (&settings.branch, &keys.age),
+        Target::Preview(branch) | Target::Removal(branch) => (branch, &keys.preview_age),
+    };
+    jail.env("GIT_BRANCH", branch);
+    jail.env("GIT_COMMIT", &run.job.commit);
+    if !age.private.is_empty() {
+        jail.env("SWARMCTL_AGE_KEY", OsStr::from_bytes(age.private.expose()));
+    }
+    if !keys.registry_logins.is_empty() {
+        jail.env("DOCKER_AUTH_CONFIG", OsStr::from_bytes(keys.registry_logins.expose()));
+    }
+    Ok(jail)
+}
+
+/// Returns the arguments of `swarmctl git run`.
+fn flags(run: &Run) -> Vec<String> {
+    let GitSource { annotations, settings, keys, .. } = &run.source;
+    let mut flags = vec![format!("--project-name={}", annotations.name)];
+    match &run.job.target {
+        Target::Stack => flags.push(format!("--applied={}", run.applied)),
+        Target::DryRun => flags.push("--dry-run".to_owned()),
+        Target::Preview(branch) => flags.push(format!("--preview={branch}")),
+        Target::Removal(branch) => {
+            flags.extend([format!("--preview={branch}"), "--remove".to_owned()]);
+            return flags;
+        }
+    }
+
+    flags.extend(settings.files.iter().map(|file| format!("--file={file}")));
+    flags.extend(settings.env_files.iter().map(|file| format!("--env-file={file}")));
+    flags.extend(settings.profiles.iter().map(|profile| format!("--profile={profile}")));
+    let switches = [
+        ("--accept-unset", run.accepts_unset),
+        ("--with-data", run.with_data),
+        ("--with-registry-auth", !keys.registry_logins.is_empty()),
+    ];
+    flags.extend(switches.iter().filter(|(_, is_on)| *is_on).map(|(flag, _)| (*flag).to_owned()));
+    flags
+}

@@ -1,0 +1,86 @@
+//! Checks the repositories of Git sources, and deploys their commits. See `design/git.md`.
+//!
+//! [`Runner::lead`] runs for one leadership, with one worker for each source. The decisions are in
+//! [`releases::sources`]. The programs `git`, `ssh` and `swarmctl` do the work, each in a jail.
+
+mod checkout;
+mod deploy;
+mod jail;
+mod keys;
+mod output;
+mod programs;
+mod remote;
+mod worker;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use cluster_state::Change;
+use replicated_store::ReplicatedStore;
+use tokio::net::UnixListener;
+use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
+use types::access::Login;
+
+pub use self::programs::missing as missing_programs;
+use self::worker::{Shared, Worker};
+
+/// Serves the manager's API on a socket, as the user with this name and credential, until the
+/// returned task is aborted.
+pub type Serve = Arc<dyn Fn(UnixListener, String, Login) -> AbortOnDropHandle<()> + Send + Sync>;
+
+/// What the work for Git sources needs.
+#[derive(Clone)]
+pub struct Runner {
+    /// The replicated store.
+    pub store: Arc<ReplicatedStore>,
+    /// A directory for checkouts. It is created when it is needed.
+    pub dir: PathBuf,
+    /// Connects a job to the manager.
+    pub serve: Serve,
+}
+
+impl Runner {
+    /// Deletes the checkouts that a crash has left.
+    pub async fn clean(&self) {
+        match tokio::fs::remove_dir_all(&self.dir).await {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                tracing::warn!(%error, path = %self.dir.display(), "cannot delete old checkouts");
+            }
+            _ => {}
+        }
+    }
+
+    /// Serves all sources while this manager leads. Dropping the future kills their programs.
+    pub async fn lead(&self) {
+        let shared = Arc::new(Shared::new(self.clone()));
+        let changes = watch::Sender::new(());
+        let mut workers = BTreeMap::new();
+
+        let (first, mut cursor) = self.store.subscribe();
+        let mut next = Some(first);
+        while let Some(state) = next {
+            workers.retain(|id, _| state.git_sources().contains(*id));
+            for source in state.git_sources().iter() {
+                workers.entry(source.id).or_insert_with(|| {
+                    let worker = Worker::new(shared.clone(), source.id, changes.subscribe());
+                    AbortOnDropHandle::new(tokio::spawn(Box::pin(worker.run())))
+                });
+            }
+            changes.send_replace(());
+
+            drop(state);
+            next = cursor.next_where(concerns_sources).await;
+        }
+    }
+}
+
+fn concerns_sources(change: &Change) -> bool {
+    match change {
+        Change::GitSource(_) | Change::ProjectVariables(_) => true,
+        Change::Release(diff) => !diff.latest().is_active(),
+        Change::Service(diff) => diff.new.is_none(),
+        _ => false,
+    }
+}

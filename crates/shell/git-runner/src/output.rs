@@ -1,0 +1,125 @@
+//! Reads what a deploy has printed, and hides decrypted values in it.
+//!
+//! An error may quote any value of the files, and a failed task's log may have its password.
+
+use std::collections::BTreeSet;
+
+use releases::sources::Report;
+use types::git::{Outcome, ReportLine};
+
+use crate::jail::Ended;
+
+const HIDDEN: &str = "(hidden)";
+
+/// Shorter values, such as `1` and `no`, are in most texts by chance.
+const VALUE_BYTES_MIN: usize = 4;
+
+/// Only the end of the output is stored, so only about this much is searched.
+const SEARCHED_BYTES_MAX: usize = 32 << 10;
+
+/// Separates the report of a deploy from its output.
+pub(crate) fn report(ended: &Ended) -> Report {
+    let mut values = BTreeSet::new();
+    let mut outcome = None;
+    let mut lines = Vec::new();
+    for line in ended.stdout.lines() {
+        match ReportLine::decode(line) {
+            Some(ReportLine::Decrypted(text)) => values.extend(values_of(&text)),
+            Some(ReportLine::End(last)) => outcome = Some(last),
+            None => lines.push(line),
+        }
+    }
+
+    let hide = |text: &str| hide(text, &values);
+    let outcome = match outcome {
+        Some(Outcome::Held(hold, why)) => Outcome::Held(hold, hide(&why)),
+        Some(Outcome::Waiting(why)) => Outcome::Waiting(hide(&why)),
+        Some(Outcome::Failed(why)) => Outcome::Failed(hide(&why)),
+        Some(other) => other,
+        // The commit is not to blame for a wait behind other deploys, or for a lack of memory.
+        None if ended.stderr.is_empty() || ended.has_timed_out => {
+            Outcome::Waiting(format!("the deploy did not finish: {}", ended.failure()))
+        }
+        None => Outcome::Failed(hide(&ended.failure())),
+    };
+    Report { outcome, output: hide(&last_lines(&lines)) }
+}
+
+/// Joins whole lines, because the rest of a value that was cut would not be recognized.
+fn last_lines(lines: &[&str]) -> String {
+    let mut bytes = 0;
+    let first = lines.iter().rposition(|line| {
+        bytes += line.len() + 1;
+        bytes > SEARCHED_BYTES_MAX
+    });
+    lines[first.map_or(0, |too_many| too_many + 1)..].join("\n")
+}
+
+/// Returns what may be a value in a file of any format: each line, and what follows its key.
+fn values_of(text: &str) -> Vec<String> {
+    let mut values = Vec::new();
+    for line in text.lines().flat_map(|line| line.split("\\n")) {
+        let after_key = line.split_once(['=', ':']).map_or("", |(_, value)| value);
+        let before_comment = after_key.split(" #").next().unwrap_or_default();
+        for value in [line, after_key, before_comment] {
+            let value = value.trim().trim_start_matches("- ").trim_end_matches(',');
+            let value = value.trim_matches(['"', '\'']);
+            values.extend([value.to_owned(), value.escape_debug().to_string()]);
+        }
+    }
+    values.retain(|value| value.len() >= VALUE_BYTES_MIN);
+    values
+}
+
+/// Marks all matches before it replaces any, so that overlapping values leave no remainder.
+fn hide(text: &str, values: &BTreeSet<String>) -> String {
+    let mut is_hidden = vec![false; text.len()];
+    for value in values {
+        for (at, _) in text.match_indices(value.as_str()) {
+            is_hidden[at..at + value.len()].fill(true);
+        }
+    }
+
+    let mut shown = String::new();
+    for (at, character) in text.char_indices() {
+        if !is_hidden[at] {
+            shown.push(character);
+        } else if at == 0 || !is_hidden[at - 1] {
+            shown.push_str(HIDDEN);
+        }
+    }
+    shown
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn printed(lines: &[String]) -> Ended {
+        Ended { stdout: lines.join("\n"), ..Ended::default() }
+    }
+
+    #[test]
+    fn decrypted_values_are_hidden_in_the_output_and_in_the_message() {
+        let files = ["A=s3cret\r\nB=\"two words\" # why\nC=1", "{\n \"key\": \"pa\u{df}wort\",\n}"];
+        let mut lines = vec!["web.1 | s3cret, two words, pa\u{df}wort, 1".to_owned()];
+        lines.extend(files.map(|text| ReportLine::Decrypted(text.to_owned()).encode()));
+        lines.push(ReportLine::End(Outcome::Failed("invalid port \"s3cret\"".to_owned())).encode());
+
+        let Report { outcome, output } = report(&printed(&lines));
+        assert_eq!(output, "web.1 | (hidden), (hidden), (hidden), 1");
+        assert_eq!(outcome, Outcome::Failed("invalid port \"(hidden)\"".to_owned()));
+    }
+
+    #[test]
+    fn overlapping_values_leave_nothing() {
+        let values = ["abcdef", "defghi"].map(str::to_owned).into();
+        assert_eq!(hide("<abcdefghi>", &values), "<(hidden)>");
+    }
+
+    #[test]
+    fn a_program_that_was_killed_is_run_again() {
+        let killed = printed(&["created network shop_default".to_owned()]);
+        assert!(matches!(report(&killed).outcome, Outcome::Waiting(_)));
+    }
+}

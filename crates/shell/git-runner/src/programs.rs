@@ -1,0 +1,41 @@
+//! Finds the programs that Git sources need.
+
+use std::path::{Path, PathBuf};
+
+/// The directories that are visible in the jail.
+pub(crate) const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+/// Programs that need their other files, and so must be installed in the system's directories.
+const INSTALLED: [&str; 5] = ["git", "ssh", "ssh-keygen", "ssh-keyscan", "unshare"];
+
+/// Programs of one file, which are mounted into the jail from wherever they are.
+const MOUNTED: [&str; 3] = ["swarmctl", "sops", "age-keygen"];
+
+/// Returns the programs that this machine lacks. Only SSH URLs need those of SSH, and only
+/// encrypted files need `sops` and `age-keygen`.
+pub fn missing() -> Vec<&'static str> {
+    let installed = INSTALLED.into_iter().filter(|name| !is_installed(name));
+    installed.chain(MOUNTED.into_iter().filter(|name| find(name).is_none())).collect()
+}
+
+pub(crate) fn is_installed(name: &str) -> bool {
+    SYSTEM_PATH.split(':').any(|dir| Path::new(dir).join(name).is_file())
+}
+
+/// Returns the path of a program of one file. One that came with the daemon is preferred.
+pub(crate) fn find(name: &str) -> Option<PathBuf> {
+    let daemon = std::env::current_exe().unwrap_or_default();
+    let own = daemon.parent().into_iter().flat_map(|dir| [dir.into(), dir.join("../lib/swarmd")]);
+    let path = std::env::var_os("PATH").unwrap_or_default();
+
+    own.chain(std::env::split_paths(&path))
+        .chain(std::env::split_paths(SYSTEM_PATH))
+        .filter(|dir| dir.is_absolute())
+        .map(|dir| dir.join(name))
+        .find(|file| file.is_file())
+}
+
+/// Returns the error for a missing program.
+pub(crate) fn not_installed(name: &str) -> String {
+    format!("{name} is not installed on the leader\nhint: install it on every manager")
+}
