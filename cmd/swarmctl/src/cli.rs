@@ -111,6 +111,9 @@ pub(crate) enum Command {
     Config(secret_config::Command),
     /// Deploy and run a compose file, as docker compose does
     Compose(compose::ComposeArgs),
+    /// Deploy stacks from Git repositories after every push
+    #[command(subcommand)]
+    Git(crate::git::Command),
     /// Deploy, list and remove stacks, as docker stack does
     #[command(subcommand)]
     Stack(stack::Command),
@@ -343,6 +346,7 @@ impl Command {
             Self::Config(command) => {
                 Box::pin(secret_config::run(&client, Kind::Config, command)).await
             }
+            Self::Git(command) => Box::pin(crate::git::run(&client, command)).await,
             Self::Stack(command) => Box::pin(stack::run(&client, command)).await,
             Self::Image(command) => Box::pin(crate::image::run(&client, command)).await,
             Self::Network(command) => Box::pin(network::run(&client, command)).await,

@@ -7,6 +7,7 @@ mod cp;
 mod down;
 mod env;
 mod exec;
+pub(crate) mod for_git;
 mod history;
 mod images_from;
 mod kill;
@@ -39,6 +40,7 @@ use clap::{Args, Subcommand};
 use compose::{Host, Options, Project};
 use wire::api::Service;
 
+pub(crate) use self::up::seconds;
 use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::port_forward::{self, PortForwardArgs};
@@ -159,7 +161,7 @@ enum Command {
     },
 }
 
-fn project_name(text: &str) -> Result<String, &'static str> {
+pub(crate) fn project_name(text: &str) -> Result<String, &'static str> {
     let is_usual = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     if text.starts_with(is_usual) && text.chars().all(|c| is_usual(c) || "-_".contains(c)) {
         Ok(text.to_owned())

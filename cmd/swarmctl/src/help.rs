@@ -54,6 +54,9 @@ compose rollback
 compose rollback 4
 stack deploy -c compose.yaml -c production.yaml shop
 stack deploy --dry-run --prune shop
+git add shop git@git.example.com:acme/ops.git --path shop --host shop.example.com
+git sync shop --dry-run
+git update shop --preview-branches 'feature/*'
 image push shop/web:1.4
 image push --file web.tar.gz
 ingress enable --acme-email ops@example.com

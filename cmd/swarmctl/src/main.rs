@@ -14,6 +14,7 @@ mod console;
 mod doctor;
 mod events;
 mod exec;
+mod git;
 mod help;
 mod hints;
 mod history;

@@ -1,5 +1,8 @@
 //! `compose up`.
 
+mod unattended;
+
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
@@ -8,6 +11,8 @@ use deploy::release::Lease;
 use deploy::{Options, Plan, Report, TakeOver};
 use rpc::Refusal;
 
+use self::unattended::Disclosure;
+pub(super) use self::unattended::Unattended;
 use super::build::{self, Builds, Images};
 use super::{ProjectArgs, images_from, report};
 use crate::client::Client;
@@ -85,9 +90,12 @@ pub(super) struct UpArgs {
     /// Only these services and those that they depend on
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
+    /// Set if the leader deploys for a Git source.
+    #[arg(skip)]
+    pub(super) unattended: Option<Arc<Unattended>>,
 }
 
-pub(super) fn seconds(text: &str) -> Result<Duration, &'static str> {
+pub(crate) fn seconds(text: &str) -> Result<Duration, &'static str> {
     let whole = text.parse::<u32>().ok().map(|s| Duration::from_secs(s.into()));
     let either = whole.or_else(|| crate::parse::scalar::duration(text).ok());
     either.ok_or("expected a whole number such as 300, or a duration such as 5m")
@@ -184,6 +192,7 @@ pub(super) async fn run(
     args.check_supported()?;
     let report = Report::begin(args.quiet_pull || dry_run);
     let host = Box::pin(host_for(client.as_ref().ok(), project, dry_run)).await?;
+    let _disclosure = args.unattended.is_some().then(|| Disclosure(&host));
     let project = load(&host, project, args)?;
     let client = match client {
         Ok(client) if !dry_run => client,
@@ -240,6 +249,9 @@ struct Deploy<'a> {
 impl Deploy<'_> {
     async fn run(self, stack: Stack, images: &mut Images<'_>) -> Result<()> {
         let Self { client, args, lease, report, take_over } = self;
+        if let Some(unattended) = &args.unattended {
+            Box::pin(unattended.check_images(client, &stack, args.with_registry_auth)).await?;
+        }
         match &args.images_from {
             Some(source) => Box::pin(images.take_from(&stack, source)).await?,
             None => Box::pin(images.build(&stack, args.builds())).await?,
@@ -251,6 +263,9 @@ impl Deploy<'_> {
             Plan::prepare_with(client, stack, args.options(), images.built.clone()).await?;
         if let Some(take_over) = &take_over {
             take_over.keep_images(&mut plan).await?;
+        }
+        if let Some(unattended) = &args.unattended {
+            plan.require_release(unattended.rendered());
         }
         warn_of_orphans(&plan, args);
 
@@ -335,6 +350,9 @@ fn load(host: &Host, project: &ProjectArgs, args: &UpArgs) -> Result<Project> {
     let mut project = project.load(host, &args.services, args.no_deps)?;
     for (service, replicas) in &args.scale {
         project.scale(service, *replicas).map_err(report::error)?;
+    }
+    if let Some(unattended) = &args.unattended {
+        unattended.check_project(&project, host)?;
     }
     report::unset(&project, "");
     Ok(project)

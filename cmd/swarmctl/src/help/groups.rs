@@ -5,7 +5,7 @@ use clap::Command;
 /// The headings and their commands, in order. Each command is in exactly one group.
 const GROUPS: [(&str, &str); 7] = [
     ("Get started", "machine ingress compose logs console doctor"),
-    ("Run applications", "service stack exec port-forward route image secret config network"),
+    ("Run applications", "service stack git exec port-forward route image secret config network"),
     ("Keep data", "volume backup"),
     ("Watch and troubleshoot", "alert events top task"),
     ("Manage the cluster", "cluster node join-token leave import"),

@@ -8,6 +8,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use docker_cli::parse::text::{decode, read_bounded};
 
 use crate::placeholder;
+use crate::repository::Repository;
 use crate::sops::Encrypted;
 
 /// The file name that stands for standard input.
@@ -19,6 +20,9 @@ pub const AGE_KEY_VARIABLE: &str = "SWARMCTL_AGE_KEY";
 /// The variable that turns off decryption and the checks for placeholders, for an application that
 /// handles such files itself.
 const RAW_FILES_VARIABLE: &str = "SWARMCTL_RAW_FILES";
+
+/// The variable with the root of the checkout from which a Git source deploys.
+const REPOSITORY_VARIABLE: &str = "SWARMCTL_REPOSITORY";
 
 /// Environment variables by name.
 pub(crate) type Variables = BTreeMap<String, String>;
@@ -44,6 +48,8 @@ pub struct Host {
     /// Whether the encrypted `env_file`s of services count as empty.
     pub(crate) skips_encrypted_env_files: bool,
     age_key: Option<String>,
+    /// The checkout of a Git source, outside of which nothing is read.
+    pub(crate) repository: Option<Repository>,
     /// A cache of plain texts, because each call of `sops` may ask for a passphrase.
     decrypted: Mutex<BTreeMap<Encrypted, Vec<u8>>>,
 }
@@ -60,6 +66,12 @@ impl Host {
     pub fn new(dir: &Path, variables: impl IntoIterator<Item = (String, String)>) -> Self {
         let mut variables: Variables = variables.into_iter().collect();
         let age_key = variables.remove(AGE_KEY_VARIABLE);
+        let root = variables.remove(REPOSITORY_VARIABLE);
+        if root.is_some() {
+            // Whoever can push a branch must not get the source's logins.
+            variables.remove("DOCKER_AUTH_CONFIG");
+        }
+
         Self {
             variables,
             dir: dir.to_owned(),
@@ -68,6 +80,7 @@ impl Host {
             stored: BTreeMap::new(),
             skips_encrypted_env_files: false,
             age_key,
+            repository: root.map(|root| Repository::at(Path::new(&root))),
             decrypted: Mutex::default(),
         }
     }
@@ -147,6 +160,9 @@ impl Host {
 
     fn raw_bytes(&self, path: &Path) -> io::Result<Vec<u8>> {
         if path != Path::new(STDIN) {
+            if let Some(repository) = &self.repository {
+                repository.check_readable(&self.dir.join(path)).map_err(io::Error::other)?;
+            }
             return read_bounded(std::fs::File::open(self.dir.join(path))?);
         }
         if let Some(bytes) = self.stdin.get() {

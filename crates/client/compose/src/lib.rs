@@ -16,6 +16,7 @@ mod field;
 mod host;
 mod load;
 mod placeholder;
+mod repository;
 mod sops;
 mod spec;
 

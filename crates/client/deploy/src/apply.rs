@@ -44,7 +44,7 @@ impl Plan {
         Box::pin(self.create_resources(client)).await?;
         Box::pin(self.rename_for_old_leader(client, wait)).await?;
         let release = Box::pin(self.release(client, wait)).await?;
-        if release.is_none() {
+        if release.is_none() && self.rendered.is_none() {
             Box::pin(self.built.accept(client)).await?;
             Box::pin(self.remove_renamed(client, wait)).await?;
             Box::pin(self.apply_in_waves(client, wait)).await?;

@@ -95,6 +95,8 @@ pub struct Plan {
     pub(crate) copied_sources: Vec<compose::Seed>,
     /// The copies of host paths that nodes have, and that the cluster does not know yet.
     pub(crate) host_paths: Vec<host_paths::Record>,
+    /// For a Git source: the digest of the rendered project.
+    pub(crate) rendered: Option<String>,
 }
 
 impl Plan {
@@ -115,6 +117,7 @@ impl Plan {
             pulled: BTreeSet::new(),
             is_preview: false,
             built: Built::default(),
+            rendered: None,
             images: stack.services.iter().map(|s| Pinned::as_named(&s.image)).collect(),
             stack,
         }

@@ -8,11 +8,12 @@ mod renames;
 mod revision;
 
 use manager_client::client::{Client, call, retry_on_conflict};
-use manager_client::error::Result;
+use manager_client::error::{CliError, Result};
 use manager_client::out;
 use manager_client::resolve::Named;
 use manager_client::wait::WaitArgs;
 use releases::is_same;
+use types::git::PAUSED_NOTE;
 use types::level::RELEASES;
 use types::release::RELEASE_BYTES_MAX;
 use wire::api::update_status::UpdateState;
@@ -95,6 +96,13 @@ impl Step {
 }
 
 impl Plan {
+    /// Lets the plan change services only through a release, which the leader can hold back and
+    /// never carries out twice. Without a change, no job runs again. This is for a Git source,
+    /// whose project has the digest `rendered`.
+    pub fn require_release(&mut self, rendered: String) {
+        self.rendered = Some(rendered);
+    }
+
     /// Starts a release and waits as `wait` specifies. Returns its number, or `None` if the
     /// services must be sent one by one instead.
     pub(crate) async fn release(&self, client: &Client, wait: &WaitArgs) -> Result<Option<u64>> {
@@ -105,6 +113,10 @@ impl Plan {
         let Some((release, steps)) = retry_on_conflict(start).await? else {
             return Ok(None);
         };
+        if release.notes.iter().any(|note| note == PAUSED_NOTE) {
+            out::note(&format!("warning: {PAUSED_NOTE}"));
+        }
+
         let pruned = self.removed_orphans();
         let removals =
             pruned.map(|name| Line { service: name.clone(), text: name.clone(), is_change: true });
@@ -133,6 +145,11 @@ impl Plan {
         }
 
         if let Some(why) = self.obstacle(&steps) {
+            if self.rendered.is_some() {
+                return Err(CliError::Failed(format!(
+                    "this deploy cannot be a release, because {why}\nhint: deploy it by hand"
+                )));
+            }
             out::note(&format!(
                 "warning: this deploy is not recorded as a release, and is not rolled back if it \
                  fails: {why}"
@@ -150,6 +167,7 @@ impl Plan {
             after: history.first().map_or(0, |newest| newest.number),
             revision: revision::of(&self.stack.dir),
             local_user: local_user(),
+            rendered: self.rendered.clone().unwrap_or_default(),
             remove,
             images: Some(pb::ReleaseImages { staged: self.built.staged() }),
             policy: Some(pb::ReleasePolicy {

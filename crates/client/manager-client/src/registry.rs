@@ -32,6 +32,37 @@ pub fn auth(image: &str) -> Result<Option<String>> {
     stored(&config, &registry).map_err(|why| unreadable(&path, &why))
 }
 
+/// Returns this user's logins as the `auths` of a configuration that needs no credential helper.
+/// Without names, those are all logins that the user's configuration lists.
+///
+/// # Errors
+/// If they cannot be read, or there is none for a registry that was named.
+pub fn export(named: &[String]) -> Result<serde_json::Map<String, Value>> {
+    let mut addresses = named.to_vec();
+    if named.is_empty() {
+        let variable = std::env::var("DOCKER_AUTH_CONFIG").ok();
+        for text in variable.into_iter().chain(crate::input::text(&config_path()).ok()) {
+            let config: Value = serde_json::from_str(&text).unwrap_or_default();
+            let lists = ["auths", "credHelpers"].map(|key| config[key].as_object());
+            addresses.extend(lists.into_iter().flatten().flat_map(|list| list.keys().cloned()));
+        }
+    }
+
+    let mut logins = serde_json::Map::new();
+    for address in &addresses {
+        let host = address.trim_start_matches("https://").trim_start_matches("http://");
+        let image = format!("{}/image", host.split('/').next().unwrap_or(host));
+        // A header has the same fields as an entry.
+        let header = auth(&image)?.and_then(|header| registry_auth::decode(&header));
+        match header.and_then(|json| serde_json::from_slice(&json).ok()) {
+            Some(login) => drop(logins.insert(registry_of(&image), login)),
+            None if named.is_empty() => {}
+            None => return Err(CliError::Failed(format!("this user has no login for {address}"))),
+        }
+    }
+    Ok(logins)
+}
+
 /// Reads `DOCKER_AUTH_CONFIG`, which CI systems set. It takes precedence over the file.
 fn from_variable(registry: &str) -> Result<Option<String>> {
     const NAME: &str = "DOCKER_AUTH_CONFIG";

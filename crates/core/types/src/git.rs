@@ -19,6 +19,9 @@ pub const USER_PREFIX: &str = "git:";
 /// The beginning of the refusal of a release that a person must accept.
 pub const HELD_REFUSAL: &str = "the commit needs to be accepted";
 
+/// The warning about a release by hand, which its stack's source must not undo.
+pub const PAUSED_NOTE: &str = "the Git source of the stack is now paused";
+
 /// How often a repository is checked, unless its source says otherwise.
 pub const INTERVAL_DEFAULT: Duration = Duration::from_secs(60);
 

@@ -17,8 +17,12 @@ use crate::{Runner, output, programs};
 /// it.
 const TIME_MAX: Duration = Duration::from_secs(10 * 60);
 
+/// Where a deploy sees its checkout. It is deep, so that a path with too many `..` is recognized,
+/// and not taken for one of a node.
+const REPOSITORY: &str = "/swarmd-git/source/of/stack/repository";
+
 /// Runs the program in a directory of the checkout, with both of its streams in one.
-const START: &str = r#"cd -P "/repository/$1" 2>/dev/null || {
+const START: &str = r#"cd -P "$SWARMCTL_REPOSITORY/$1" 2>/dev/null || {
   printf 'the commit has no directory %s\n' "$1" >&2; exit 1; }
 shift; unset OLDPWD; exec swarmctl --socket /manager/s git run "$@" 2>&1"#;
 
@@ -55,7 +59,8 @@ async fn try_run(runner: &Runner, run: &Run) -> Result<Report, Outcome> {
 fn prepare_jail(runner: &Runner, run: &Run, checkout: &Checkout) -> Result<Jail, String> {
     let GitSource { keys, settings, .. } = &run.source;
     let mut jail = Jail::new(&runner.dir, Network::None)?;
-    jail.mount("ro", &checkout.repository, "/repository");
+    jail.mount("ro", &checkout.repository, REPOSITORY);
+    jail.env("SWARMCTL_REPOSITORY", REPOSITORY);
     jail.mount("ro", &checkout.sockets, "/manager");
     if !jail.add_program("swarmctl") {
         return Err(programs::not_installed("swarmctl"));
@@ -78,28 +83,29 @@ fn prepare_jail(runner: &Runner, run: &Run, checkout: &Checkout) -> Result<Jail,
     Ok(jail)
 }
 
-/// Returns the arguments of `swarmctl git run`.
+/// Returns the arguments of `swarmctl git run`, which end with those of `swarmctl compose`.
 fn flags(run: &Run) -> Vec<String> {
     let GitSource { annotations, settings, keys, .. } = &run.source;
-    let mut flags = vec![format!("--project-name={}", annotations.name)];
+    let mut flags = Vec::new();
+    flags.extend((!run.applied.is_empty()).then(|| format!("--applied={}", run.applied)));
+    flags.extend(run.accepts_unset.then(|| "--accept-unset".to_owned()));
+    flags.extend(["--".to_owned(), format!("--project-name={}", annotations.name)]);
+
     match &run.job.target {
-        Target::Stack => flags.push(format!("--applied={}", run.applied)),
+        Target::Stack => {}
         Target::DryRun => flags.push("--dry-run".to_owned()),
         Target::Preview(branch) => flags.push(format!("--preview={branch}")),
         Target::Removal(branch) => {
-            flags.extend([format!("--preview={branch}"), "--remove".to_owned()]);
+            flags.extend([format!("--preview={branch}"), "down".to_owned()]);
             return flags;
         }
     }
-
     flags.extend(settings.files.iter().map(|file| format!("--file={file}")));
     flags.extend(settings.env_files.iter().map(|file| format!("--env-file={file}")));
     flags.extend(settings.profiles.iter().map(|profile| format!("--profile={profile}")));
-    let switches = [
-        ("--accept-unset", run.accepts_unset),
-        ("--with-data", run.with_data),
-        ("--with-registry-auth", !keys.registry_logins.is_empty()),
-    ];
-    flags.extend(switches.iter().filter(|(_, is_on)| *is_on).map(|(flag, _)| (*flag).to_owned()));
+
+    flags.extend(["up", "--detach", "--remove-orphans", "--no-build"].map(str::to_owned));
+    flags.extend(run.with_data.then(|| "--with-data".to_owned()));
+    flags.extend((!keys.registry_logins.is_empty()).then(|| "--with-registry-auth".to_owned()));
     flags
 }

@@ -30,6 +30,11 @@ pub(crate) fn report(ended: &Ended) -> Report {
         }
     }
 
+    // A program that was cut off has not named its values. Its usage errors cannot have any.
+    if outcome.is_none() {
+        lines.retain(|line| line.starts_with("error: "));
+    }
+
     let hide = |text: &str| hide(text, &values);
     let outcome = match outcome {
         Some(Outcome::Held(hold, why)) => Outcome::Held(hold, hide(&why)),
@@ -118,8 +123,9 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_was_killed_is_run_again() {
-        let killed = printed(&["created network shop_default".to_owned()]);
-        assert!(matches!(report(&killed).outcome, Outcome::Waiting(_)));
+    fn a_program_that_was_killed_is_run_again_and_its_output_is_dropped() {
+        let Report { outcome, output } = report(&printed(&["web.1 | s3cret".to_owned()]));
+        assert!(matches!(outcome, Outcome::Waiting(_)));
+        assert_eq!(output, "");
     }
 }

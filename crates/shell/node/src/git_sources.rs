@@ -22,7 +22,7 @@ pub(crate) fn run(
     let serve_job = move |listener: UnixListener, name: String, login: Login| {
         let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let channel = local.channel(PeerInfo::User { login, name: Some(name.into()), addr });
-        AbortOnDropHandle::new(tokio::spawn(serve(listener, channel)))
+        serve(listener, channel)
     };
     let runner = Runner {
         store: manager.store().clone(),
@@ -55,13 +55,16 @@ impl Drop for CloseOnDrop {
     }
 }
 
-async fn serve(listener: UnixListener, channel: LocalChannel) {
+fn serve(listener: UnixListener, channel: LocalChannel) -> AbortOnDropHandle<()> {
     let incoming = LocalListener::over(listener).incoming();
-    let _connections = CloseOnDrop(incoming.closer());
+    let connections = CloseOnDrop(incoming.closer());
 
     let server = transport::local_server_builder();
     let served = server.serve_with_incoming_shutdown(channel, incoming, std::future::pending());
-    if let Err(error) = served.await {
-        tracing::warn!(%error, "cannot serve a deploy from Git");
-    }
+    AbortOnDropHandle::new(tokio::spawn(async move {
+        let _connections = connections;
+        if let Err(error) = served.await {
+            tracing::warn!(%error, "cannot serve a deploy from Git");
+        }
+    }))
 }

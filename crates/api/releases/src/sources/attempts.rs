@@ -38,7 +38,7 @@ pub struct Run {
 /// The result of a job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
-    /// How it has ended. This is ignored if it has started a release, which has its own outcome.
+    /// How it has ended. If it has started a release, the outcome is that of the release.
     pub outcome: Outcome,
     /// What it has printed, without secret values.
     pub output: String,
@@ -204,7 +204,11 @@ fn finish_deploy(progress: &mut Progress, report: &Report, now: Timestamp) {
         return;
     };
     if attempt.release != 0 {
-        attempt.output = ending(&report.output, OUTPUT_BYTES_MAX);
+        let output = match &report.outcome {
+            Outcome::Failed(cause) => format!("{}\n{cause}", report.output),
+            _ => report.output.clone(),
+        };
+        attempt.output = ending(&output, OUTPUT_BYTES_MAX);
         return;
     }
 

@@ -3,7 +3,7 @@
 use admission::{Consequence, Effect};
 use cluster_state::{Draft, Record, State};
 use control_base::error::ControlError;
-use types::git::{AttemptState, GitSource, HELD_REFUSAL, Hold, user_name};
+use types::git::{AttemptState, GitSource, HELD_REFUSAL, Hold, PAUSED_NOTE, user_name};
 use wire::swarm::v1 as pb;
 
 use super::store;
@@ -80,7 +80,7 @@ pub(crate) fn yield_to_person(
     let was_active = source.progress.paused.is_empty();
     source.progress.lose_track(&format!("the stack was {verb} by hand"));
     store(draft, source)?;
-    Ok(was_active.then(|| format!("the Git source of stack {stack} is now paused")))
+    Ok(was_active.then(|| PAUSED_NOTE.to_owned()))
 }
 
 /// Keeps a deployer from reaching an admin's rights through the variables that the files use.

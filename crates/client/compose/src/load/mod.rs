@@ -88,6 +88,7 @@ pub struct Project {
     pub(crate) origins: Origins,
     pub(crate) selection: Selection,
     pub(crate) deployed: crate::spec::Deployed,
+    pub(crate) repository: Option<crate::repository::Repository>,
     /// The texts in which variables were taken as empty.
     pub(crate) gaps: Vec<Gap>,
     /// The services whose `env_file` is the missing `.env`, for which the stored variables stand.
@@ -102,6 +103,10 @@ impl Project {
     /// # Errors
     /// If a file is missing or invalid, or a variable that it requires is not set.
     pub fn load(host: &Host, options: &Options) -> Result<Self> {
+        if let Some(Err(why)) = host.repository.as_ref().map(|r| r.check_readable(&host.dir)) {
+            return Err(ComposeError::Unreadable(format!("cannot read the project: {why}")));
+        }
+
         let mut reader = Reader::new(host, options.dialect);
         let mut found = discover::find(&reader, options)?;
         let name = discover::name(&reader, options, &found)?;
@@ -138,6 +143,7 @@ impl Project {
             origins: std::mem::take(&mut reader.origins),
             selection: Selection::default(),
             deployed: <_>::default(),
+            repository: host.repository.clone(),
             gaps: Vec::new(),
             without_env_file: BTreeSet::new(),
             files: found.files,

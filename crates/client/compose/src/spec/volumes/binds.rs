@@ -30,10 +30,13 @@ const SEPARATE_COPY: &str =
 const MISSING: &str =
     "not found, so an empty directory is mounted; correct the path, or create it to confirm";
 
+const GIT_HINT: &str = "commit the files to the repository, and keep data in a volume";
+
 /// A bind mount whose source is inside the project.
 pub(in crate::spec) struct Bind<'a> {
     pub field: Field<'a>,
-    /// Relative to the project directory, and empty for that directory itself.
+    /// Relative to the project directory, and empty for that directory itself. Only a Git
+    /// source has paths that begin with `..`.
     pub source: PathBuf,
     pub target: String,
     pub is_read_only: bool,
@@ -51,7 +54,9 @@ impl Sources {
     /// Adds the binds of a service.
     pub(in crate::spec) fn add(&mut self, project: &Project, service: &Field<'_>) -> Result<()> {
         for item in service.items_of("volumes")? {
-            let Some(bind) = inside_project(project, &item)? else {
+            // A path elsewhere in a repository is in none of the project's volumes.
+            let bind = inside_project(project, &item)?;
+            let Some(bind) = bind.filter(|bind| !bind.source.starts_with("..")) else {
                 continue;
             };
             // Most files without `:ro` are configuration, whose edits must be deployed.
@@ -124,7 +129,9 @@ pub(in crate::spec) fn inside_project<'a>(
     // An absolute path keeps the volume that it got when the project's directory contained it.
     let remembered = project.deployed.project_path(&path);
     let path = clean(&project.dir.join(path));
-    Ok(remembered.or_else(|| relative(project, &path, is_read_only)).map(bind))
+    let in_repository = || project.repository.as_ref()?.relative(&project.dir, &path);
+    let source = remembered.or_else(|| relative(project, &path, is_read_only));
+    Ok(source.or_else(in_repository).map(bind))
 }
 
 /// Converts an absolute path to a source inside the project, if it is one.
@@ -158,6 +165,13 @@ pub(in crate::spec) fn convert(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<b
         }
         return Ok(false);
     }
+    if let Some(repository) = &context.project.repository
+        && let Err(why) = repository.check_bind(&context.project.dir, &bind.source, bind.is_read_only)
+    {
+        context.refuse_because(&bind.field, format!("cannot mount {shown}: {why}"), GIT_HINT);
+        return Ok(true);
+    }
+
     let unreadable = |why: io::Error| bind.field.fail(format!("cannot read {shown}: {why}"));
     let root = context.sources.root_of(context.project, &bind.source);
     match (fs::metadata(&path), root) {

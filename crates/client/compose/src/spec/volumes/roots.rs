@@ -20,6 +20,9 @@ const WORDS_MAX: usize = 7;
 impl Sources {
     /// Returns the root whose volume holds `source`, if a service writes to that or to a parent.
     pub(super) fn root_of<'a>(&self, project: &Project, source: &'a Path) -> Option<&'a Path> {
+        if source.starts_with("..") {
+            return None;
+        }
         let deployed = &project.deployed;
         let outermost = source.ancestors().filter(|path| self.written.contains(*path)).last()?;
 

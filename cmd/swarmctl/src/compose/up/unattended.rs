@@ -1,0 +1,156 @@
+//! What `compose up` does differently for a Git source, whose deploys nobody watches.
+
+use std::fmt::Write as _;
+use std::sync::OnceLock;
+
+use compose::{Host, Project, Pull, Service, Stack};
+use image_archive::Hasher;
+use manager_client::pin;
+use types::git::{HELD_REFUSAL, Hold, Outcome, ReportLine};
+
+use crate::client::Client;
+use crate::error::{CliError, Result};
+use crate::out;
+use crate::resolve::Named;
+use crate::spec::build::container_mut;
+
+/// The orders and the findings of one such deploy.
+#[derive(Debug, Default)]
+pub(crate) struct Unattended {
+    /// The digest of a rendered project that needs no deploy.
+    applied: String,
+    accepts_unset: bool,
+    rendered: OnceLock<String>,
+    /// Why a check has ended the deploy.
+    stopped: OnceLock<Outcome>,
+}
+
+/// Tells the daemon what the host has decrypted, however the deploy ends.
+pub(super) struct Disclosure<'a>(pub(super) &'a Host);
+
+impl Drop for Disclosure<'_> {
+    fn drop(&mut self) {
+        for text in self.0.plain_texts() {
+            let line = ReportLine::Decrypted(String::from_utf8_lossy(&text).into_owned());
+            // If the daemon no longer reads, it does not get the outcome either.
+            let _closed = out::write_out(&line.encode());
+        }
+    }
+}
+
+impl Unattended {
+    pub(crate) fn new(applied: String, accepts_unset: bool) -> Self {
+        Self { applied, accepts_unset, ..Self::default() }
+    }
+
+    /// Returns the outcome for the result of the command.
+    pub(crate) fn outcome(&self, result: Result<()>) -> Outcome {
+        let Err(error) = result else {
+            return Outcome::Done(self.rendered());
+        };
+        if let Some(outcome) = self.stopped.get() {
+            return outcome.clone();
+        }
+
+        let text = error.to_string();
+        if let Some((_, losses)) = text.split_once(&format!("{HELD_REFUSAL}: ")) {
+            return Outcome::Held(Hold::Losses, losses.to_owned());
+        }
+        if error.is_transient() { Outcome::Waiting(text) } else { Outcome::Failed(text) }
+    }
+
+    pub(super) fn rendered(&self) -> String {
+        self.rendered.get().cloned().unwrap_or_default()
+    }
+
+    fn stop(&self, outcome: Outcome) -> Result<()> {
+        self.stopped.get_or_init(|| outcome);
+        Err(CliError::Ended(1))
+    }
+
+    /// Ends the deploy of a project that is empty or incomplete, or that has been applied before.
+    pub(super) fn check_project(&self, project: &Project, host: &Host) -> Result<()> {
+        // Every service of the stack would be removed.
+        if project.services().next().is_none() {
+            return Err(CliError::Failed("the files have no services".to_owned()));
+        }
+        if !project.unset.is_empty() && !self.accepts_unset {
+            let why = format!("no value and no default: {}", project.unset.join(", "));
+            return self.stop(Outcome::Held(Hold::Variables, why));
+        }
+
+        // The deploy itself reports why a project has no digest.
+        let rendered = self.rendered.get_or_init(|| digest(project, host).unwrap_or_default());
+        if !rendered.is_empty() && *rendered == self.applied {
+            out::note("the commit changes nothing in the project");
+            return self.stop(Outcome::Repeated);
+        }
+        Ok(())
+    }
+
+    /// Ends the deploy until every new image exists. A pipeline may still be building it.
+    pub(super) async fn check_images(
+        &self,
+        client: &Client,
+        stack: &Stack,
+        with_login: bool,
+    ) -> Result<()> {
+        let mut deployed = deploy::services(client, Some(&stack.name)).await?;
+        for service in &stack.services {
+            require_image_key(service)?;
+            let image = service.image.as_str();
+            let current = deployed.iter_mut().find(|other| other.name() == service.name);
+            let task = current.and_then(|current| current.spec.as_mut()?.task.as_mut());
+            let before = task.and_then(|task| container_mut(task).ok());
+            let is_running = before
+                .is_some_and(|before| before.image == image || pin::is_pinned(&before.image, image));
+
+            if is_running
+                || service.pull == Some(Pull::Never)
+                || pin::stored(client, &stack.name, image).await?.is_some()
+            {
+                continue;
+            }
+            if let Err(why) = pin::in_registry(client, image, with_login).await {
+                return self.stop(Outcome::Waiting(format!(
+                    "{why}\nhint: push the image; one that only the nodes have needs pull_policy: \
+                     never"
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// An image with a generated name would be that of an earlier commit.
+fn require_image_key(service: &Service) -> Result<()> {
+    if service.build.as_ref().is_none_or(|build| build.has_image) {
+        return Ok(());
+    }
+    Err(CliError::Failed(format!(
+        "service {} has build but no image, and managers build nothing\nhint: let a pipeline push \
+         an image for each commit, and use ${{GIT_COMMIT}} as its tag in the file",
+        service.name
+    )))
+}
+
+/// Identifies everything that the files ask for. It does not depend on what is deployed, nor on
+/// how a file was encrypted.
+fn digest(project: &Project, host: &Host) -> Option<String> {
+    let stack = Stack::of(project, host).ok()?;
+    let mut described = project.rendered().to_string();
+    for service in &stack.services {
+        write!(described, "{:?}", service.spec).ok()?;
+    }
+    for file in &stack.files {
+        write!(described, "{} {}", file.name, Hasher::digest(&file.data).hex()).ok()?;
+    }
+
+    let mut hasher = Hasher::default();
+    hasher.update(described.as_bytes());
+    // The other volumes get the project's files only when they are created.
+    for seed in stack.seeds.iter().filter(|seed| seed.is_copy) {
+        hasher = seed.pack(hasher, false).ok()?;
+    }
+    Some(hasher.finish().hex())
+}
