@@ -10,7 +10,7 @@ use crate::advice::advice;
 use crate::commands::{assert_has, ctl};
 use crate::support::{SOON, reserve_port};
 
-const GUIDE: &str = include_str!("../../../docs/guides/users.md");
+const GUIDE: &str = include_str!("../../../docs/guides/staging.md");
 
 const SHOP: &str = r#"
 services:

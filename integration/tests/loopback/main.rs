@@ -36,6 +36,7 @@ mod engine_races;
 mod faults;
 mod follow;
 mod forcing;
+mod git;
 mod idle;
 mod images;
 mod impaired;

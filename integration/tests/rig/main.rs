@@ -24,6 +24,7 @@ mod engines;
 mod entry;
 mod exec;
 mod generations;
+mod git;
 mod host_paths;
 mod hosts;
 mod images;

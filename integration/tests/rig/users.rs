@@ -148,7 +148,7 @@ services:
 
 /// Returns the shell block of the guide that contains a text.
 fn from_guide(text: &str) -> Result<&'static str> {
-    let guide = include_str!("../../../docs/guides/users.md");
+    let guide = include_str!("../../../docs/guides/staging.md");
     let blocks = guide.split("```sh\n").skip(1);
     let mut blocks = blocks.filter_map(|rest| rest.split("```").next());
     blocks.find(|block| block.contains(text)).context("no block")

@@ -34,17 +34,23 @@ struct ComposeLine {
 
 pub(crate) async fn run(client: &Client, args: ForGitArgs) -> Result<()> {
     // This closes /proc/self/environ, which has the source's keys, to the files of the project.
+    #[cfg(target_os = "linux")]
     nix::sys::prctl::set_dumpable(false).map_err(|why| CliError::Failed(why.to_string()))?;
 
     let unattended = Arc::new(Unattended::new(args.applied.unwrap_or_default(), args.accept_unset));
     let result = match ComposeLine::try_parse_from(&args.words) {
-        Ok(ComposeLine { args: mut compose }) => {
-            if let Command::Up(up) = &mut compose.command {
+        Ok(ComposeLine { args: mut parsed }) => {
+            if let Command::Up(up) = &mut parsed.command {
                 up.unattended = Some(unattended.clone());
             }
-            Box::pin(super::run(async || Ok(client.clone()), compose)).await
+            Box::pin(super::run(async || Ok(client.clone()), parsed)).await
         }
         Err(error) => Err(CliError::Usage(error.to_string())),
     };
+
+    // The daemon hides these values in everything that has been printed.
+    for text in compose::decrypted_in_checkout() {
+        out::write_out(&ReportLine::Decrypted(text).encode())?;
+    }
     out::write_out(&ReportLine::End(unattended.outcome(result)).encode())
 }

@@ -11,7 +11,6 @@ use deploy::release::Lease;
 use deploy::{Options, Plan, Report, TakeOver};
 use rpc::Refusal;
 
-use self::unattended::Disclosure;
 pub(super) use self::unattended::Unattended;
 use super::build::{self, Builds, Images};
 use super::{ProjectArgs, images_from, report};
@@ -192,7 +191,6 @@ pub(super) async fn run(
     args.check_supported()?;
     let report = Report::begin(args.quiet_pull || dry_run);
     let host = Box::pin(host_for(client.as_ref().ok(), project, dry_run)).await?;
-    let _disclosure = args.unattended.is_some().then(|| Disclosure(&host));
     let project = load(&host, project, args)?;
     let client = match client {
         Ok(client) if !dry_run => client,

@@ -1,6 +1,7 @@
 //! Evaluates measurements and produces findings. No I/O.
 
 mod cluster;
+mod git;
 mod machine;
 mod mtu;
 mod network;
@@ -35,6 +36,7 @@ pub(super) fn evaluate(evidence: &Evidence) -> DoctorReport {
         report.examined.push(name.to_owned());
     }
     replication::evaluate(evidence, &mut report);
+    git::evaluate(evidence, &mut report);
 
     report.examined.sort();
     let findings = &mut report.findings;

@@ -4,6 +4,7 @@ mod builds;
 mod deployers;
 mod failures;
 mod first_starts;
+mod git_sources;
 mod history;
 mod kept_data;
 mod peers;

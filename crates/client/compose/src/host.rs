@@ -8,7 +8,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use docker_cli::parse::text::{decode, read_bounded};
 
 use crate::placeholder;
-use crate::repository::Repository;
+use crate::repository::{self, Repository};
 use crate::sops::Encrypted;
 
 /// The file name that stands for standard input.
@@ -113,12 +113,6 @@ impl Host {
         self.skips_encrypted_env_files = true;
     }
 
-    /// The content of each file that has been decrypted, for a caller that hides it in its output.
-    pub fn plain_texts(&self) -> Vec<Vec<u8>> {
-        let decrypted = self.decrypted.lock().unwrap_or_else(PoisonError::into_inner);
-        decrypted.values().cloned().collect()
-    }
-
     /// Whether files are deployed as they are, even if they are encrypted or placeholders.
     pub(crate) fn takes_raw_files(&self) -> bool {
         let value = self.variables.get(RAW_FILES_VARIABLE);
@@ -154,6 +148,9 @@ impl Host {
         let mut environment = self.variables.clone();
         environment.extend(self.age_key.clone().map(|key| ("SOPS_AGE_KEY".to_owned(), key)));
         let plain = encrypted.decrypt(&environment)?;
+        if self.repository.is_some() {
+            repository::note_decrypted(&plain);
+        }
         decrypted.insert(encrypted, plain.clone());
         Ok(plain)
     }

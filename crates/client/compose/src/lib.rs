@@ -27,6 +27,7 @@ pub use emptied::Emptied;
 pub use error::{ComposeError, Problem};
 pub use host::{AGE_KEY_VARIABLE, Host, StoredVariable};
 pub use load::{Dialect, Options, Overrides, Project};
+pub use repository::decrypted_in_checkout;
 pub use spec::{
     Build, DIRECTORY_LABEL, EXTERNAL_LABEL, FILES_BYTES_MAX, File, FileKind, IMAGE_LABEL, Network,
     PLATFORM_LABEL, Preview, Pull, SOURCES_LABEL, STACK_LABEL, Seed, SeedFile, SeedSize, Service,

@@ -3,15 +3,30 @@
 //! It is deleted after the deploy, so none of its paths can be one of a node. And nobody watches
 //! that deploy, so a file that the checkout lacks is an error instead of an empty directory.
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::{Mutex, PoisonError};
 
 use crate::host::clean;
 
 /// How Git lists the mode of a submodule.
 const SUBMODULE_MODE: &[u8] = b"160000 ";
+
+/// It belongs to the process, because one command may load its files through several hosts.
+static DECRYPTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
+/// Returns the content of each file that this process has decrypted in a Git source's checkout.
+pub fn decrypted_in_checkout() -> BTreeSet<String> {
+    DECRYPTED.lock().unwrap_or_else(PoisonError::into_inner).clone()
+}
+
+pub(crate) fn note_decrypted(content: &[u8]) {
+    let text = String::from_utf8_lossy(content).into_owned();
+    DECRYPTED.lock().unwrap_or_else(PoisonError::into_inner).insert(text);
+}
 
 /// A checkout without its submodules.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -103,6 +103,7 @@ impl Machine {
             Step::InstallRestic(bundled) => self.install_restic(&attempt, *bundled).await,
             Step::InstallSops(program) => self.copy(&attempt, "/usr/local/bin/sops", program).await,
             Step::InstallDrbdUtils => self.install_drbd_utils(&attempt).await,
+            Step::InstallGit => self.install_git(&attempt).await,
             Step::Init | Step::Join => {
                 if !values.engine_labels.is_empty() {
                     run(&["labels", values.engine_labels]).await?;
@@ -159,6 +160,14 @@ impl Machine {
                  {error}",
                 self.login
             ));
+        }
+        Ok(())
+    }
+
+    async fn install_git(&self, attempt: &str) -> Result<()> {
+        let answer = self.session.run(attempt, &["git"]).await?;
+        if let Some(missing) = answer.get("missing") {
+            self.report(&format!("missing: {missing}; only deploys from Git need that"));
         }
         Ok(())
     }

@@ -23,6 +23,9 @@ const PACKAGES: [(&str, &str); 6] = [
     ("wireguard-go", "wireguard-go"),
 ];
 
+/// Commands with which a manager deploys from Git.
+const GIT_COMMANDS: [&str; 3] = ["git", "ssh", "age-keygen"];
+
 /// The desired state of a machine.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Goal<'a> {
@@ -51,6 +54,8 @@ pub(crate) enum Step<'a> {
     InstallSops(&'a Blob),
     /// Only replicated volumes need these, so the step never fails the machine.
     InstallDrbdUtils,
+    /// Only Git sources need these, so the step never fails the machine either.
+    InstallGit,
     Init,
     CheckPorts,
     Join,
@@ -105,6 +110,7 @@ pub(crate) fn plan<'a>(
         steps.extend(restic(facts, source)?);
         steps.extend(sops(facts, source)?);
         steps.extend(drbd_utils(facts));
+        steps.extend(git(facts));
     }
     steps.extend(final_steps);
     Ok(steps)
@@ -112,6 +118,11 @@ pub(crate) fn plan<'a>(
 
 fn drbd_utils(facts: &Facts) -> Option<Step<'static>> {
     (facts.has("apt-get") && !facts.has("drbdadm")).then_some(Step::InstallDrbdUtils)
+}
+
+/// Workers get these programs too, because they may be promoted.
+fn git(facts: &Facts) -> Option<Step<'static>> {
+    (!GIT_COMMANDS.iter().all(|command| facts.has(command))).then_some(Step::InstallGit)
 }
 
 fn plan_existing_node(facts: &Facts, goal: Goal<'_>) -> Result<Vec<Step<'static>>, PlanError> {
@@ -322,6 +333,7 @@ fn plan_upgrade<'a>(
     }
     if restarts {
         steps.extend(drbd_utils(facts).filter(|_| !facts.is_witness));
+        steps.extend(git(facts).filter(|_| !facts.is_witness));
         steps.push(Step::Restart);
     }
     Ok(steps)
@@ -351,6 +363,7 @@ impl fmt::Display for Step<'_> {
             Self::InstallRestic(_) => f.write_str("install restic"),
             Self::InstallSops(_) => f.write_str("install sops"),
             Self::InstallDrbdUtils => f.write_str("install drbd-utils"),
+            Self::InstallGit => f.write_str("install git, ssh and age"),
             Self::Init => f.write_str("create the cluster"),
             Self::CheckPorts => f.write_str("check the ports"),
             Self::Join => f.write_str("join the cluster"),

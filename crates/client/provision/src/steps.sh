@@ -149,7 +149,7 @@ step_facts() {
     say architecture "$(uname -m)"
     [ "${SUDO_UID:-0}" = 0 ] || say sudo
     ! has_systemd || say systemd
-    for name in apt-get dockerd drbdadm firewall-cmd ip nft rsync ufw wg; do ! has $name || say command $name; done
+    for name in age-keygen apt-get dockerd drbdadm firewall-cmd git ip nft rsync ssh ufw wg; do ! has $name || say command $name; done
     if has wireguard-go || [ -d /sys/module/wireguard ] || modprobe -nq wireguard 2>/dev/null; then
         say command wireguard-go
     fi
@@ -211,6 +211,25 @@ step_drbd() {
         # When this unit stops, it takes down all DRBD devices, including the daemon's.
         systemctl disable --now drbd.service >/dev/null 2>&1 || true
     fi
+}
+
+# Succeeds with the result "missing" if the machine has no apt, or if apt fails.
+step_git() {
+    local entry package missing=()
+    is_offered() { apt-cache policy "$1" 2>/dev/null | grep -q '^ *Candidate: [0-9]'; }
+    lock
+    ! has apt-get || is_offered age || apt_update 60
+    for entry in git:git ssh:openssh-client age-keygen:age; do
+        package=${entry#*:}
+        ! has "${entry%:*}" || continue
+        if ! { has apt-get && is_offered "$package" &&
+            apt_get 60 -d install --no-install-recommends "$package" &&
+            apt_get 0 install --no-install-recommends "$package"; }; then
+            missing+=("$package")
+        fi
+    done
+    has sops || [ -x /usr/lib/swarmd/sops ] || missing+=(sops)
+    [ ${#missing[@]} = 0 ] || say missing "${missing[*]}"
 }
 
 # Writes standard input to a new file in a directory, and sets "part" to its name.

@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 use types::access::Login;
 
-pub use self::programs::missing as missing_programs;
+pub use self::programs::{missing_programs, needed_programs};
 use self::worker::{Shared, Worker};
 
 /// Serves the manager's API on a socket, as the user with this name and credential, until the

@@ -2,6 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use cluster_state::State;
+use types::git::server_of;
+
 /// The directories that are visible in the jail.
 pub(crate) const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
@@ -11,11 +14,21 @@ const INSTALLED: [&str; 5] = ["git", "ssh", "ssh-keygen", "ssh-keyscan", "unshar
 /// Programs of one file, which are mounted into the jail from wherever they are.
 const MOUNTED: [&str; 3] = ["swarmctl", "sops", "age-keygen"];
 
-/// Returns the programs that this machine lacks. Only SSH URLs need those of SSH, and only
-/// encrypted files need `sops` and `age-keygen`.
-pub fn missing() -> Vec<&'static str> {
+/// Returns the programs that the sources of a cluster may run.
+pub fn needed_programs(state: &State) -> Vec<String> {
+    let sources = state.git_sources();
+    let mut servers = sources.iter().flat_map(|source| server_of(&source.settings.url));
+    let has_ssh = servers.any(|server| server.is_ssh);
+
+    let is_needed = |name: &&str| !sources.is_empty() && (has_ssh || !name.starts_with("ssh"));
+    INSTALLED.into_iter().chain(MOUNTED).filter(is_needed).map(str::to_owned).collect()
+}
+
+/// Returns the programs for Git sources that this machine lacks.
+pub fn missing_programs() -> Vec<String> {
     let installed = INSTALLED.into_iter().filter(|name| !is_installed(name));
-    installed.chain(MOUNTED.into_iter().filter(|name| find(name).is_none())).collect()
+    let mounted = MOUNTED.into_iter().filter(|name| find(name).is_none());
+    installed.chain(mounted).map(str::to_owned).collect()
 }
 
 pub(crate) fn is_installed(name: &str) -> bool {

@@ -10,7 +10,7 @@ use replicated_store::entropy::SystemEntropy;
 use replicated_store::{WriteError, clock};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until};
-use types::git::{AttemptState, GitSource, Keys, Settings, short};
+use types::git::{AttemptState, GitSource, Keys, Settings, server_of, short};
 use types::id::GitSourceId;
 
 use crate::{Runner, deploy, keys, remote};
@@ -20,8 +20,10 @@ const JOBS_MAX: usize = 2;
 const PREVIEW_JOBS_MAX: usize = 1;
 const CHECKS_MAX: usize = 8;
 
-/// The time between the routine checks of any two sources. It bounds what idle sources cost.
-const CHECK_GAP: Duration = Duration::from_secs(4);
+/// The time from a routine check to the next one of any source. It bounds what idle sources cost: a
+/// check takes about 40 ms of a core over SSH, and 100 ms over HTTPS.
+const SSH_CHECK_GAP: Duration = Duration::from_secs(3);
+const HTTPS_CHECK_GAP: Duration = Duration::from_secs(6);
 
 /// The pause after a write that has failed.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
@@ -51,10 +53,11 @@ impl Shared {
     }
 
     /// Reserves the time of a routine check.
-    fn take_turn(&self) -> Instant {
+    fn take_turn(&self, settings: &Settings) -> Instant {
+        let is_ssh = server_of(&settings.url).is_ok_and(|server| server.is_ssh);
         let mut next = self.next_free_turn.lock().unwrap_or_else(PoisonError::into_inner);
         let turn = Instant::now().max(*next);
-        *next = turn + CHECK_GAP;
+        *next = turn + if is_ssh { SSH_CHECK_GAP } else { HTTPS_CHECK_GAP };
         turn
     }
 }
@@ -161,7 +164,10 @@ impl Worker {
         if !is_over {
             return Some(idle);
         }
-        (!idle.has_turn).then(|| Idle { until: self.shared.take_turn(), has_turn: true, ..idle })
+        if idle.has_turn {
+            return None;
+        }
+        Some(Idle { until: self.shared.take_turn(&idle.inputs.settings), has_turn: true, ..idle })
     }
 
     /// Checks the repository, and runs one job. Returns whether there may be more to do.

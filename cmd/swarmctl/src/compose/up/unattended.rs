@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use compose::{Host, Project, Pull, Service, Stack};
 use image_archive::Hasher;
 use manager_client::pin;
-use types::git::{HELD_REFUSAL, Hold, Outcome, ReportLine};
+use types::git::{HELD_REFUSAL, Hold, Outcome};
 
 use crate::client::Client;
 use crate::error::{CliError, Result};
@@ -23,19 +23,6 @@ pub(crate) struct Unattended {
     rendered: OnceLock<String>,
     /// Why a check has ended the deploy.
     stopped: OnceLock<Outcome>,
-}
-
-/// Tells the daemon what the host has decrypted, however the deploy ends.
-pub(super) struct Disclosure<'a>(pub(super) &'a Host);
-
-impl Drop for Disclosure<'_> {
-    fn drop(&mut self) {
-        for text in self.0.plain_texts() {
-            let line = ReportLine::Decrypted(String::from_utf8_lossy(&text).into_owned());
-            // If the daemon no longer reads, it does not get the outcome either.
-            let _closed = out::write_out(&line.encode());
-        }
-    }
 }
 
 impl Unattended {

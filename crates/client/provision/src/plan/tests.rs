@@ -53,6 +53,7 @@ fn apply(facts: &mut Facts, step: &Step<'_>) {
         Step::InstallRestic(_) => facts.commands.extend(["restic".to_owned()]),
         Step::InstallSops(_) => facts.commands.extend(["sops".to_owned()]),
         Step::InstallDrbdUtils => facts.commands.extend(["drbdadm".to_owned()]),
+        Step::InstallGit => facts.commands.extend(GIT_COMMANDS.map(str::to_owned)),
         Step::CheckPorts => {}
         Step::Init | Step::Join | Step::Start | Step::Restart => {
             facts.cluster = Some("ours".into());
@@ -91,6 +92,7 @@ fn a_bare_machine_gets_everything_before_it_joins() {
         "install /etc/ufw/applications.d/swarmd",
         "install restic",
         "install drbd-utils",
+        "install git, ssh and age",
         "check the ports",
         "join the cluster",
     ];

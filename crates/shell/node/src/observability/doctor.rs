@@ -108,6 +108,7 @@ impl Doctor {
             advertised_ip: self.advertised.map(|ip| ip.to_string()).unwrap_or_default(),
             silent_proxy_addrs: silent,
             replication: drbd.ok(),
+            missing_git_programs: git_runner::missing_programs(),
         }
     }
 

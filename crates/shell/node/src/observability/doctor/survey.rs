@@ -28,6 +28,7 @@ pub(super) fn of_manager(state: &State, with_tasks: bool) -> pb::SurveyResponse 
         is_manager: true,
         nodes: state.nodes().iter().map(|node| survey_node(state, node)).collect(),
         networks: control::network::survey(state),
+        git_programs: git_runner::needed_programs(state),
         data_path_port: overlay::data_path_port(state).into(),
         encrypts_traffic: mode == Some(TrafficEncryption::On),
         prepares_encryption: mode == Some(TrafficEncryption::Preparing),

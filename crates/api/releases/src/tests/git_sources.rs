@@ -1,0 +1,242 @@
+//! A commit becomes at most one release, whatever happens to the leader.
+
+use access::masked;
+use types::SecretBytes;
+use types::git::{AttemptState, GitSource, HELD_REFUSAL, Hold, Outcome};
+
+use super::*;
+use crate::sources::{self, Heads, Job, Report, Run, Target};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+fn deployer() -> Principal {
+    Principal::Confined(["shop".to_owned()].into())
+}
+
+fn heads(branches: &[(&str, char)]) -> Heads {
+    branches.iter().map(|(name, digit)| ((*name).to_owned(), digit.to_string().repeat(40))).collect()
+}
+
+fn main_at(digit: char) -> Heads {
+    heads(&[("main", digit)])
+}
+
+impl Shop {
+    fn with_source() -> Self {
+        let request = pb::AddGitSourceRequest {
+            stack: "shop".to_owned(),
+            settings: Some(pb::GitSettings {
+                url: "https://git.example.com/ops".to_owned(),
+                branch: "main".to_owned(),
+                preview_branches: vec!["feature/*".to_owned()],
+                ..<_>::default()
+            }),
+            token: Some(pb::GitSecret { value: "token".to_owned() }),
+            ..<_>::default()
+        };
+        let mut shop = Self::new();
+        shop.edit(&ADMIN, |draft, entropy| sources::add(draft, &request, entropy)).unwrap();
+        shop
+    }
+
+    fn git_source(&self) -> GitSource {
+        GitSource::clone(self.0.state.git_source("shop").unwrap())
+    }
+
+    fn attempt_state(&self) -> AttemptState {
+        self.git_source().progress.attempt.unwrap().state
+    }
+
+    /// Does what a worker does before a job, also that of a new leader.
+    fn check_repository(&mut self, heads: &Heads) -> Option<Job> {
+        let id = self.git_source().id;
+        self.edit(&ADMIN, |draft, _| sources::settle(draft, id)).unwrap();
+
+        let seen = self.git_source();
+        let found = Ok(heads.clone());
+        let source = self.edit(&ADMIN, |draft, _| sources::record_check(draft, &seen, &found));
+        sources::next_job(&self.0.state, &source.unwrap(), heads, self.0.now)
+    }
+
+    fn begin_job(&mut self, heads: &Heads) -> Run {
+        let job = self.check_repository(heads).unwrap();
+        let seen = self.git_source();
+        self.edit(&ADMIN, |draft, entropy| sources::begin(draft, &seen, &job, entropy)).unwrap()
+    }
+
+    fn end_job(&mut self, run: &Run, outcome: Outcome) {
+        let report = Report { outcome, output: "output".to_owned() };
+        self.edit(&ADMIN, |draft, _| sources::finish(draft, run, &report)).unwrap();
+    }
+
+    fn start_from_git(&mut self, run: &Run, specs: &[ServiceSpec]) -> Result<pb::Release> {
+        let principal = Principal::of(&self.0.state, Some(run.login), self.0.now)?;
+        let request = pb::StartReleaseRequest { rendered: "digest".into(), ..self.request(specs) };
+        let caller = Caller { name: "git:shop".to_owned(), principal: principal.clone() };
+        self.edit(&principal, |draft, entropy| start(draft, &request, &caller, entropy))
+    }
+
+    fn deploy_commit(&mut self, digit: char, specs: &[ServiceSpec]) {
+        let run = self.begin_job(&main_at(digit));
+        self.start_from_git(&run, specs).unwrap();
+        self.finish();
+        self.end_job(&run, Outcome::Done("digest".to_owned()));
+    }
+
+    fn request_sync(&mut self, who: &Principal, accept: &str) -> Result<pb::GitSource> {
+        let request = pb::SyncGitSourceRequest {
+            stack: "shop".to_owned(),
+            dry_run: false,
+            accept: accept.to_owned(),
+        };
+        self.edit(who, |draft, _| sources::sync(draft, &request, who))
+    }
+}
+
+#[test]
+fn a_new_leader_repeats_only_an_attempt_without_a_release() {
+    let mut shop = Shop::with_source();
+    let web = [spec("web", "web:1")];
+    let lost = shop.begin_job(&main_at('a'));
+    let repeated = shop.begin_job(&main_at('a'));
+    assert!(shop.start_from_git(&lost, &web).is_err(), "its login is revoked");
+    shop.end_job(&lost, Outcome::Failed("late".to_owned()));
+    assert_eq!(shop.attempt_state(), AttemptState::Running);
+
+    shop.start_from_git(&repeated, &web).unwrap();
+    assert_eq!(shop.check_repository(&main_at('a')), None);
+    shop.finish();
+    assert_eq!(shop.check_repository(&main_at('a')), None);
+    assert_eq!(shop.git_source().progress.deployed_commit, "a".repeat(40));
+    assert_eq!(shop.history().len(), 1);
+}
+
+#[test]
+fn a_release_that_a_lost_leader_starts_late_keeps_the_next_job_from_beginning() {
+    let mut shop = Shop::with_source();
+    let lost = shop.begin_job(&main_at('a'));
+    let job = shop.check_repository(&main_at('a')).unwrap();
+    let seen = shop.git_source();
+
+    shop.start_from_git(&lost, &[spec("web", "web:1")]).unwrap();
+    let begun = shop.edit(&ADMIN, |draft, entropy| sources::begin(draft, &seen, &job, entropy));
+    assert!(matches!(begun, Err(ControlError::Outdated(_))));
+}
+
+#[test]
+fn an_unchanged_branch_writes_nothing_and_a_failed_project_stays_failed() {
+    let mut shop = Shop::with_source();
+    shop.deploy_commit('a', &[spec("web", "web:1")]);
+    shop.deploy_commit('b', &[spec("web", "broken")]);
+    let before = shop.git_source();
+    assert_eq!(shop.check_repository(&main_at('b')), None);
+    assert_eq!(shop.git_source(), before);
+
+    let unrelated = shop.begin_job(&main_at('c'));
+    assert_eq!(unrelated.applied, "digest");
+    shop.end_job(&unrelated, Outcome::Repeated);
+    assert_eq!(shop.attempt_state(), AttemptState::Failed);
+    assert_eq!(shop.git_source().progress.deployed_commit, "a".repeat(40));
+
+    shop.request_sync(&deployer(), "").unwrap();
+    assert_eq!(shop.begin_job(&main_at('c')).applied, "");
+}
+
+#[test]
+fn a_loss_needs_the_acceptance_of_that_commit() {
+    let mut shop = Shop::with_source();
+    shop.deploy_commit('a', &[with_volume(spec("db", "db:1"), "data")]);
+    let moved = [with_volume(spec("db", "db:1"), "other")];
+    let hold = |shop: &mut Shop, digit| {
+        let run = shop.begin_job(&main_at(digit));
+        let refusal = shop.start_from_git(&run, &moved).unwrap_err().to_string();
+        assert!(refusal.starts_with(HELD_REFUSAL), "{refusal}");
+        shop.end_job(&run, Outcome::Held(Hold::Losses, refusal));
+    };
+
+    hold(&mut shop, 'b');
+    assert!(shop.request_sync(&deployer(), "ccccccc").is_err());
+    assert!(shop.request_sync(&Principal::VIEWER, "bbbbbbb").is_err());
+    shop.request_sync(&deployer(), "bbbbbbb").unwrap();
+    hold(&mut shop, 'c');
+    assert_eq!(shop.history().len(), 1);
+
+    shop.request_sync(&deployer(), "ccccccc").unwrap();
+    shop.deploy_commit('c', &moved);
+    assert_eq!(shop.attempt_state(), AttemptState::Deployed);
+}
+
+#[test]
+fn a_deploy_by_hand_stops_a_job_that_is_under_way() {
+    let mut shop = Shop::with_source();
+    let run = shop.begin_job(&main_at('a'));
+    shop.deploy_as_deployer(&[spec("web", "fix:1")]).unwrap();
+
+    assert!(shop.start_from_git(&run, &[spec("web", "web:1")]).is_err());
+    assert_eq!(shop.check_repository(&main_at('b')), None);
+    assert_eq!(shop.image("web"), "fix:1");
+}
+
+#[test]
+fn a_commit_that_waits_is_repeated_after_a_pause() {
+    let mut shop = Shop::with_source();
+    let run = shop.begin_job(&main_at('a'));
+    shop.end_job(&run, Outcome::Waiting("no image".to_owned()));
+    assert_eq!(shop.check_repository(&main_at('a')), None);
+
+    let later = shop.0.now.plus(MINUTE);
+    assert!(sources::next_job(&shop.0.state, &shop.git_source(), &main_at('a'), later).is_some());
+}
+
+#[test]
+fn a_preview_is_removed_with_its_branch_but_not_with_the_whole_repository() {
+    let mut shop = Shop::with_source();
+    shop.deploy_commit('a', &[spec("web", "web:1")]);
+    let branches = heads(&[("main", 'a'), ("feature/x", 'b'), ("other", 'c')]);
+    let preview = shop.begin_job(&branches);
+    assert_eq!(preview.job.target, Target::Preview("feature/x".to_owned()));
+    shop.end_job(&preview, Outcome::Done(String::new()));
+    assert_eq!(shop.check_repository(&branches), None);
+    assert_eq!(shop.check_repository(&Heads::new()), None);
+
+    let removal = shop.begin_job(&main_at('a'));
+    assert_eq!(removal.job.target, Target::Removal("feature/x".to_owned()));
+    shop.end_job(&removal, Outcome::Done(String::new()));
+    assert!(shop.git_source().progress.previews.is_empty());
+}
+
+#[test]
+fn viewers_get_neither_keys_nor_output_and_a_token_stays_with_its_server() {
+    let mut shop = Shop::with_source();
+    shop.deploy_commit('a', &[spec("web", "web:1")]);
+    for (who, output) in [(Principal::VIEWER, ""), (deployer(), "output")] {
+        let visible = masked(&shop.0.state, &who);
+        let source = visible.git_source("shop").unwrap();
+        assert!(source.keys.token.is_empty() && source.progress.rendered.is_empty());
+        assert_eq!(source.progress.attempt.as_ref().unwrap().output, output);
+    }
+
+    let settings = pb::GitSettings::from(&shop.git_source().settings);
+    let request = pb::UpdateGitSourceRequest {
+        stack: "shop".to_owned(),
+        settings: Some(pb::GitSettings { url: "https://example.org/ops".to_owned(), ..settings }),
+        ..<_>::default()
+    };
+    assert!(shop.edit(&deployer(), |draft, _| sources::update(draft, &request)).is_err());
+    shop.edit(&ADMIN, |draft, _| sources::update(draft, &request)).unwrap();
+    assert_eq!(shop.git_source().keys.token, SecretBytes::default());
+}
+
+#[test]
+fn an_outage_becomes_a_problem_after_a_quarter_of_an_hour() {
+    let mut shop = Shop::with_source();
+    let seen = shop.git_source();
+    let found = Err("no route to host".to_owned());
+    shop.edit(&ADMIN, |draft, _| sources::record_check(draft, &seen, &found)).unwrap();
+
+    for (minutes, is_reported) in [(14, false), (16, true)] {
+        let now = shop.0.now.plus(minutes * MINUTE);
+        let problems = monitoring::problems::list(&shop.0.state, &<_>::default(), now);
+        assert_eq!(problems.iter().any(|problem| problem.kind == "git-unreachable"), is_reported);
+    }
+}

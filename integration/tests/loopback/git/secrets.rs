@@ -1,0 +1,123 @@
+//! Encrypted files, tokens for HTTPS, and the keys of previews.
+
+use anyhow::Result;
+use integration::program_or_skip;
+
+use super::site::{SHOP, Site, on_site};
+use crate::commands::assert_has;
+
+const GITEA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/rig/gitea.sh");
+const PASSWORD: &str = "telltale-password";
+
+/// Writes `shop/.env`, encrypted for a recipient.
+fn encrypt(site: &Site, recipient: &str) -> Result<()> {
+    let script =
+        format!("echo VERSION={PASSWORD} > shop/.env; sops encrypt -i --age {recipient} shop/.env");
+    site.ok(&script).map(drop)
+}
+
+/// Checks the output of a command, the source's status, the logs and the checkouts.
+fn assert_hidden(site: &Site, printed: &str, secret: &str) -> Result<()> {
+    let node = site.cluster.node(0);
+    let shown = site.ok("swarmctl git status shop; swarmctl alert ls")?;
+    let files = site.sh(&format!("grep -rlF -e {secret} {}/git", node.state_dir.display()))?;
+    for text in [printed, &shown, &node.logged()] {
+        assert!(!text.contains(secret), "{text}");
+    }
+    assert_eq!(files.out, "");
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: needs sshd"]
+fn a_decrypted_value_reaches_its_service_and_nothing_else() -> Result<()> {
+    on_site(1, |site| {
+        site.deploy_shop("")?;
+        let recipient = site.field("AgeRecipient")?;
+        encrypt(&site, &recipient)?;
+        assert_hidden(&site, &site.ok("push; swarmctl git sync shop 2>&1")?, PASSWORD)?;
+        assert_eq!(site.variable("VERSION")?, PASSWORD);
+
+        // The same values in another ciphertext are no change.
+        encrypt(&site, &recipient)?;
+        site.ok("push; swarmctl git sync shop")?;
+        assert_eq!(site.releases()?, 2);
+
+        // Both the error and the diff would quote the value.
+        for (key, flags) in [("ports", ""), ("command", "--dry-run")] {
+            site.push_project(&SHOP.replace("busybox", &format!("busybox\n    {key}: [$VERSION]")))?;
+            let printed = site.ok(&format!("swarmctl git sync shop {flags} 2>&1 || true"))?;
+            assert_has(&printed, "(hidden)");
+            assert_hidden(&site, &printed, PASSWORD)?;
+        }
+        Ok(())
+    })
+}
+
+#[test]
+#[ignore = "soak: needs sshd"]
+fn a_file_that_cannot_be_decrypted_is_named_and_never_deployed() -> Result<()> {
+    on_site(1, |site| {
+        site.deploy_shop("")?;
+        let stranger = site.ok("age-keygen 2>/dev/null | age-keygen -y")?;
+        let damage = "sed -i '1s/data:./data:AAAAA/' shop/.env";
+        for (recipient, edit) in [(stranger, "true"), (site.field("AgeRecipient")?, damage)] {
+            encrypt(&site, &recipient)?;
+            let refused = site.sh(&format!("{edit}; push; swarmctl git sync shop"))?.refused(1)?;
+            assert_has(&refused, ".env");
+            assert_hidden(&site, &refused, PASSWORD)?;
+            assert_eq!(site.variable("VERSION")?, "1");
+        }
+        Ok(())
+    })
+}
+
+#[test]
+#[ignore = "soak: needs sshd, and waits for checks"]
+fn a_branch_cannot_decrypt_the_files_of_production() -> Result<()> {
+    on_site(1, |site| {
+        site.add_source("shop", "--interval 5s --preview-branches 'feature/*'")?;
+        site.ok("swarmctl stack grant shop --preview-domain pr.example.com")?;
+        encrypt(&site, &site.field("AgeRecipient")?)?;
+        site.ok("push; swarmctl git sync shop; git checkout -qb feature/a; push")?;
+        let has_state = |state: &str| -> Result<bool> {
+            let status = site.ok("swarmctl git status shop")?;
+            Ok(status.contains(&format!("Preview of feature/a: {state}")))
+        };
+        site.wait("the refusal", || has_state("failed"))?;
+        assert_eq!(site.ok("swarmctl service ls -q")?.lines().count(), 1);
+
+        encrypt(&site, &site.field("PreviewAgeRecipient")?)?;
+        site.ok("push")?;
+        site.wait("the preview", || has_state("deployed"))?;
+        assert_hidden(&site, "", PASSWORD)
+    })
+}
+
+#[test]
+#[ignore = "soak: needs Gitea"]
+fn a_private_repository_is_read_over_https_with_a_token() -> Result<()> {
+    const URL: &str = "https://127.0.0.1:3000/acme/ops.git";
+    if program_or_skip("gitea")?.is_none() {
+        return Ok(());
+    }
+
+    on_site(1, |site| {
+        let dir = site.cluster.dir().join("gitea");
+        let _gitea = site.cluster.docker(0).spawn(&format!("{GITEA} {}", dir.display()))?;
+        let push = "GIT_SSL_CAINFO=$PWD/../gitea/cert.pem git push -q \
+                    https://acme:$(cat ../gitea/token)@127.0.0.1:3000/acme/ops.git main";
+        site.wait("Gitea", || site.ok(push).map(|_| true))?;
+
+        let added = site.ok(&format!("swarmctl git add shop {URL} --path shop 2>&1"))?;
+        assert_has(added, "certificate");
+        assert_has(site.ok("swarmctl git update shop --ca-file ../gitea/cert.pem 2>&1")?, "token");
+
+        // An editor on Windows has saved the token.
+        site.ok(r"printf '\357\273\277%s\r\n' $(cat ../gitea/token) > ../token.txt")?;
+        let printed =
+            site.ok("swarmctl git update shop --token-file ../token.txt; swarmctl git sync shop")?;
+        assert_eq!(site.variable("VERSION")?, "1");
+        assert_hidden(&site, &printed, &site.ok("cat ../gitea/token")?)
+    })
+}
