@@ -38,8 +38,9 @@ fn idle_percent(site: &Site) -> Result<f64> {
     };
 
     let before = hundredths()?;
+    let began = Instant::now();
     std::thread::park_timeout(IDLE_WINDOW);
-    Ok(f64::from(hundredths()? - before) / IDLE_WINDOW.as_secs_f64())
+    Ok(f64::from(hundredths()? - before) / began.elapsed().as_secs_f64())
 }
 
 #[test]

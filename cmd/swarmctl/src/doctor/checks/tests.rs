@@ -100,6 +100,17 @@ fn a_node_that_cannot_replicate_is_an_error_only_if_it_has_a_copy() {
 }
 
 #[test]
+fn a_manager_must_have_the_programs_that_the_git_sources_need() {
+    let lacks = |evidence: &mut Evidence, missing: &str| {
+        evidence.survey.git_programs = vec!["git".to_owned(), "sops".to_owned()];
+        node(evidence, "b").missing_git_programs = vec![missing.to_owned()];
+    };
+    finds("error: b: this manager lacks git", |e| lacks(e, "git"));
+    finds("warning: b: this manager lacks sops", |e| lacks(e, "sops"));
+    finds("", |e| lacks(e, "ssh"));
+}
+
+#[test]
 fn a_witness_that_is_down_is_an_error_although_it_is_drained() {
     let lose = |evidence: &mut Evidence, is_witness| {
         let lost = &mut evidence.survey.nodes[2];
