@@ -43,7 +43,7 @@ pub(crate) async fn run(client: &Client, args: ForGitArgs) -> Result<()> {
             if let Command::Up(up) = &mut parsed.command {
                 up.unattended = Some(unattended.clone());
             }
-            Box::pin(super::run(async || Ok(client.clone()), parsed)).await
+            Box::pin(super::run(async || Ok(client.clone()), false, parsed)).await
         }
         Err(error) => Err(CliError::Usage(error.to_string())),
     };

@@ -95,5 +95,6 @@ impl SettingsArgs {
 }
 
 fn read(path: &Path) -> Result<String> {
-    input::text(path).map_err(|why| CliError::Failed(format!("cannot read {}: {why}", path.display())))
+    input::text(path)
+        .map_err(|why| CliError::Failed(format!("cannot read {}: {why}", path.display())))
 }

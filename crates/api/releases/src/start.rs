@@ -354,5 +354,9 @@ pub(super) fn record(
             crud::remove(draft, Key::Release(old.id))?;
         }
     }
-    Ok(Recorded { release: summary::of(draft.state(), &release), consequences: sentences, losses: gate::losses(&answer) })
+    Ok(Recorded {
+        release: summary::of(draft.state(), &release),
+        consequences: sentences,
+        losses: gate::losses(&answer),
+    })
 }

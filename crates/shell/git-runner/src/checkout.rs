@@ -64,7 +64,11 @@ impl Checkout {
         };
 
         self.check_space().await?;
-        if ended.is_success { Ok(()) } else { Err(Outcome::Waiting(remote::explain(source, &ended))) }
+        if ended.is_success {
+            Ok(())
+        } else {
+            Err(Outcome::Waiting(remote::explain(source, &ended)))
+        }
     }
 
     async fn wait_for_excess(&self) -> Outcome {

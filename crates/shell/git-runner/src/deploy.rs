@@ -21,9 +21,10 @@ const TIME_MAX: Duration = Duration::from_secs(10 * 60);
 /// and not taken for one of a node.
 const REPOSITORY: &str = "/swarmd-git/source/of/stack/repository";
 
-/// Runs the program in a directory of the checkout, with both of its streams in one.
+/// Runs the program in a directory of the checkout, with both of its streams in one. Without
+/// that directory, it prints a [`types::git::ReportLine`] itself.
 const START: &str = r#"cd -P "$SWARMCTL_REPOSITORY/$1" 2>/dev/null || {
-  printf 'the commit has no directory %s\n' "$1" >&2; exit 1; }
+  printf '\036failed the commit has no directory %s\n' "$1"; exit; }
 shift; unset OLDPWD; exec swarmctl --socket /manager/s git run "$@" 2>&1"#;
 
 pub(crate) async fn run(runner: &Runner, run: &Run) -> Report {

@@ -128,7 +128,9 @@ impl Ended {
         if self.has_timed_out {
             return "it took too long".to_owned();
         }
-        let lines = self.stderr.lines().map(str::trim).take_while(|line| !line.is_empty());
+        let lines = self.stderr.lines().map(str::trim).skip_while(|line| line.is_empty());
+        // Git's general advice follows an empty line.
+        let lines = lines.take_while(|line| !line.is_empty());
         let lines: Vec<_> = lines.take(ERROR_LINES_MAX).collect();
         if lines.is_empty() { "it ended without a message".to_owned() } else { lines.join("; ") }
     }

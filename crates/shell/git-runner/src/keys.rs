@@ -19,7 +19,11 @@ const GENERATE_SSH_KEY: &str =
 const HOST_KEYS_MAX: usize = 8;
 
 /// Adds the keys that `keys` lacks. What was added before an error is valid.
-pub(crate) async fn complete(dir: &Path, source: &GitSource, keys: &mut Keys) -> Result<(), String> {
+pub(crate) async fn complete(
+    dir: &Path,
+    source: &GitSource,
+    keys: &mut Keys,
+) -> Result<(), String> {
     // A source without encrypted files works without age.
     if keys.age.private.is_empty() {
         keys.age = age_key(dir).await?.unwrap_or_default();

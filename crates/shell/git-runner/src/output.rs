@@ -42,10 +42,7 @@ pub(crate) fn report(ended: &Ended) -> Report {
         Some(Outcome::Failed(why)) => Outcome::Failed(hide(&why)),
         Some(other) => other,
         // The commit is not to blame for a wait behind other deploys, or for a lack of memory.
-        None if ended.stderr.is_empty() || ended.has_timed_out => {
-            Outcome::Waiting(format!("the deploy did not finish: {}", ended.failure()))
-        }
-        None => Outcome::Failed(hide(&ended.failure())),
+        None => Outcome::Waiting(format!("the deploy did not finish: {}", ended.failure())),
     };
     Report { outcome, output: hide(&last_lines(&lines)) }
 }

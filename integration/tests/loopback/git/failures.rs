@@ -24,7 +24,7 @@ fn a_broken_commit_is_refused_by_name_and_changes_nothing() -> Result<()> {
         let submodule = format!("git clone -q ../ops.git shop/theme; {}", mount("./theme:/t:ro"));
         for (change, cause) in [
             ("git rm -rq shop".to_owned(), "no directory shop"),
-            ("git mv shop/compose.yaml shop/other.txt".to_owned(), "compose"),
+            ("git mv shop/compose.yaml .; touch shop/a".to_owned(), "no compose file"),
             ("echo 'services: [' > shop/compose.yaml".to_owned(), "compose.yaml"),
             ("echo 'services: {}' > shop/compose.yaml".to_owned(), "no services"),
             (edit("image: busybox", "build: ."), "managers build nothing"),

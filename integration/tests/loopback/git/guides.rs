@@ -37,12 +37,20 @@ fn the_guide_to_git_deploys_a_push_with_an_encrypted_file() -> Result<()> {
         let project = SHOP.replace("busybox", "busybox\n    env_file: app.env");
         fs::write(site.cluster.dir().join("work/shop/compose.yaml"), project)?;
         let own_key = "MY_RECIPIENT=$(age-keygen 2>/dev/null | age-keygen -y)";
-        follow(&site, GIT, "sops encrypt", &format!("echo PASSWORD=word > shop/app.env; {own_key}"))?;
+        follow(
+            &site,
+            GIT,
+            "sops encrypt",
+            &format!("echo PASSWORD=word > shop/app.env; {own_key}"),
+        )?;
         site.wait_until_deployed()?;
         assert_eq!(site.variable("PASSWORD")?, "word");
 
         follow(&site, GIT, "rollback", "")?;
-        assert_eq!((site.field("Status")?, site.variable("PASSWORD")?), ("paused".to_owned(), String::new()));
+        assert_eq!(
+            (site.field("Status")?, site.variable("PASSWORD")?),
+            ("paused".to_owned(), String::new())
+        );
         follow(&site, GIT, "git resume", "")?;
         site.wait_until_deployed()
     })
@@ -56,9 +64,11 @@ fn the_guide_to_previews_follows_a_branch_until_it_is_deleted() -> Result<()> {
         let production = site.ok("swarmctl service ps -q shop_web; swarmctl volume ls -q")?;
         let previews = || site.ok("swarmctl compose -p shop previews --format '{{.Stack}}'");
 
-        follow(&site, PREVIEWS, "--preview-domain", "")?;
-        assert_has(follow(&site, PREVIEWS, "--preview 7 up", "cd shop")?, "7-shop");
-        follow(&site, PREVIEWS, "--preview 7 down", "")?;
+        // Simulated nodes have no backups. The tests on hosts cover previews with data.
+        let guide = PREVIEWS.replace(" --preview-data\n", "\n").replace(" --with-data\n", "\n");
+        site.ok("echo \"ann:$(openssl passwd -apr1 word)\" > ../reviewers.htpasswd")?;
+        follow(&site, &guide, "--preview-domain", "cd ..")?;
+        assert_has(follow(&site, &guide, "--preview 7 up", "cd shop")?, "7-shop.pr.example.com");
         assert_eq!(previews()?, "");
 
         follow(&site, PREVIEWS, "--preview-branches", "")?;
@@ -89,7 +99,8 @@ fn the_guide_to_staging_gives_production_only_the_image_that_is_promoted() -> Re
         fs::set_permissions(dir.join("bin/docker"), fs::Permissions::from_mode(0o755))?;
         fs::write(dir.join("work/shop/Dockerfile"), "FROM scratch\n")?;
         // Simulated nodes run no task with a route.
-        let project = "services: {web: {build: ., x-routes: ['${HOST}:80'], deploy: {replicas: 0}}}";
+        let project =
+            "services: {web: {build: ., x-routes: ['${HOST}:80'], deploy: {replicas: 0}}}";
         site.push_project(project)?;
 
         let in_project = "PATH=$PWD/../bin:$PATH; cd shop";
@@ -99,7 +110,9 @@ fn the_guide_to_staging_gives_production_only_the_image_that_is_promoted() -> Re
         };
         let digest = |service: &str| {
             let format = "{{.Spec.TaskTemplate.ContainerSpec.Image}}";
-            site.ok(&format!("swarmctl service inspect --format '{format}' {service} | cut -d@ -f2"))
+            site.ok(&format!(
+                "swarmctl service inspect --format '{format}' {service} | cut -d@ -f2"
+            ))
         };
 
         follow(&site, STAGING, "env set", "")?;

@@ -51,9 +51,8 @@ fn a_commit_is_deployed_once_whenever_the_leader_loses_power() -> Result<()> {
             };
 
             // The release lasts long enough to lose its leader.
-            let project = SHOP
-                .replace(":-1", &format!(":-{number}"))
-                .replace("monitor: 1ms", "monitor: 3s");
+            let project =
+                SHOP.replace(":-1", &format!(":-{number}")).replace("monitor: 1ms", "monitor: 3s");
             site.push_project(&project)?;
             site.wait(&format!("{step:?}"), || has_reached(&site, leader, step, number))?;
             site.cluster.cut_power(leader)?;

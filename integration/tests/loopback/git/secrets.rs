@@ -45,7 +45,9 @@ fn a_decrypted_value_reaches_its_service_and_nothing_else() -> Result<()> {
 
         // Both the error and the diff would quote the value.
         for (key, flags) in [("ports", ""), ("command", "--dry-run")] {
-            site.push_project(&SHOP.replace("busybox", &format!("busybox\n    {key}: [$VERSION]")))?;
+            site.push_project(
+                &SHOP.replace("busybox", &format!("busybox\n    {key}: [$VERSION]")),
+            )?;
             let printed = site.ok(&format!("swarmctl git sync shop {flags} 2>&1 || true"))?;
             assert_has(&printed, "(hidden)");
             assert_hidden(&site, &printed, PASSWORD)?;

@@ -122,13 +122,15 @@ impl Site {
 
     /// Adds a source, and lets its deploy key read the repository.
     pub(super) fn add_source(&self, stack: &str, flags: &str) -> Result<Output> {
-        let added = self.sh(&format!("swarmctl git add {stack} {} --path shop {flags}", self.url()))?;
+        let added =
+            self.sh(&format!("swarmctl git add {stack} {} --path shop {flags}", self.url()))?;
         added.clone().ok()?;
         self.authorize_keys().map(|()| added)
     }
 
     pub(super) fn authorize_keys(&self) -> Result<()> {
-        let script = "swarmctl git ls --format '{{.DeployKey}}' > ../keys; mv ../keys ../authorized";
+        let script =
+            "swarmctl git ls --format '{{.DeployKey}}' > ../keys; mv ../keys ../authorized";
         self.ok(script).map(drop)
     }
 
@@ -155,7 +157,8 @@ impl Site {
 
     pub(super) fn variable_of(&self, service: &str, name: &str) -> Result<String> {
         let format = "{{json .Spec.TaskTemplate.ContainerSpec.Env}}";
-        let printed = self.ok(&format!("swarmctl service inspect --format '{format}' {service}"))?;
+        let printed =
+            self.ok(&format!("swarmctl service inspect --format '{format}' {service}"))?;
         let all: Vec<String> = serde_json::from_str(&printed)?;
         let value = all.iter().find_map(|entry| entry.strip_prefix(name)?.strip_prefix('='));
         Ok(value.unwrap_or_default().to_owned())

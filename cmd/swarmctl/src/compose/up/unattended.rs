@@ -89,8 +89,9 @@ impl Unattended {
             let current = deployed.iter_mut().find(|other| other.name() == service.name);
             let task = current.and_then(|current| current.spec.as_mut()?.task.as_mut());
             let before = task.and_then(|task| container_mut(task).ok());
-            let is_running = before
-                .is_some_and(|before| before.image == image || pin::is_pinned(&before.image, image));
+            let is_running = before.is_some_and(|before| {
+                before.image == image || pin::is_pinned(&before.image, image)
+            });
 
             if is_running
                 || service.pull == Some(Pull::Never)

@@ -83,10 +83,11 @@ fn preview_job(source: &GitSource, heads: &Heads, now: Timestamp) -> Option<Job>
     }
 
     let mut wanted = heads.iter().filter(|(branch, _)| is_wanted(branch));
-    let (branch, commit) = wanted.find(|(branch, commit)| match progress.previews.get(*branch) {
-        Some(attempt) => is_unfinished(attempt, commit, now),
-        None => progress.previews.len() < PREVIEWS_MAX,
-    })?;
+    let (branch, commit) =
+        wanted.find(|(branch, commit)| match progress.previews.get(*branch) {
+            Some(attempt) => is_unfinished(attempt, commit, now),
+            None => progress.previews.len() < PREVIEWS_MAX,
+        })?;
     Some(Job { target: Target::Preview(branch.clone()), commit: commit.clone() })
 }
 

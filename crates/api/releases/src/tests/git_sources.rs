@@ -14,7 +14,10 @@ fn deployer() -> Principal {
 }
 
 fn heads(branches: &[(&str, char)]) -> Heads {
-    branches.iter().map(|(name, digit)| ((*name).to_owned(), digit.to_string().repeat(40))).collect()
+    branches
+        .iter()
+        .map(|(name, digit)| ((*name).to_owned(), digit.to_string().repeat(40)))
+        .collect()
 }
 
 fn main_at(digit: char) -> Heads {

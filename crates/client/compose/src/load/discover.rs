@@ -81,9 +81,13 @@ pub(super) fn find(reader: &Reader<'_>, options: &Options) -> Result<Discovered>
         files = split_path_list(host, variables.get("COMPOSE_FILE"), separator.map_or(":", |s| s));
     }
     if files.is_empty() {
-        let found = search_dir.ancestors().find_map(|dir| first_in(dir, &COMPOSE_FILES));
+        // A Git source whose file is gone must not deploy another project in its place.
+        let (levels, place) =
+            if host.repository.is_some() { (1, "") } else { (usize::MAX, " or above it") };
+        let found =
+            search_dir.ancestors().take(levels).find_map(|dir| first_in(dir, &COMPOSE_FILES));
         files.push(found.ok_or_else(|| {
-            ComposeError::invalid("", "there is no compose file in this directory or above it")
+            ComposeError::invalid("", format!("there is no compose file in this directory{place}"))
                 .with_hint("create compose.yaml, or name a file with -f")
         })?);
         files.extend(override_of(&files[0]));

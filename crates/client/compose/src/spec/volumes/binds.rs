@@ -166,7 +166,8 @@ pub(in crate::spec) fn convert(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<b
         return Ok(false);
     }
     if let Some(repository) = &context.project.repository
-        && let Err(why) = repository.check_bind(&context.project.dir, &bind.source, bind.is_read_only)
+        && let Err(why) =
+            repository.check_bind(&context.project.dir, &bind.source, bind.is_read_only)
     {
         context.refuse_because(&bind.field, format!("cannot mount {shown}: {why}"), GIT_HINT);
         return Ok(true);
