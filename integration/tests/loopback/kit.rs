@@ -9,6 +9,7 @@ use integration::{Cluster, program_or_skip};
 
 use crate::advice::advice;
 use crate::commands::{assert_has, ctl};
+use crate::disks::Disk;
 use crate::images::archive;
 use crate::restores::refusal;
 
@@ -152,5 +153,87 @@ fn requested_backups_wait_for_each_other_and_take_a_snapshot_each() -> Result<()
         snapshots.push(done.stdout);
     }
     assert_ne!(snapshots[0], snapshots[1]);
+    Ok(())
+}
+
+/// Returns the IDs of the snapshots of the cluster state on the target `disk`.
+fn snapshots(cluster: &Cluster, via: usize) -> Result<Vec<String>> {
+    let listed = cluster.ctl_ok(via, &["backup", "ls", "-q"])?;
+    Ok(listed.lines().map(str::to_owned).collect())
+}
+
+/// Causes a scheduled backup of the state by changing the retention, and waits until it has ended
+/// and `backup status` shows `part`.
+fn back_up_on_schedule(cluster: &Cluster, via: usize, keep: &str, part: &str) -> Result<()> {
+    let done = |cluster: &Cluster| -> Result<Vec<String>> {
+        let listed = cluster.ctl_ok(via, &["backup", "ps", "--format={{.Kind}}/{{.State}}/{{.ID}}"])?;
+        Ok(listed.lines().filter(|line| line.starts_with("backup/done")).map(Into::into).collect())
+    };
+    let before = done(cluster)?;
+    cluster.ctl_ok(via, &["backup", "target", "update", "disk", "--keep", keep])?;
+
+    cluster.wait(&format!("a backup whose status says {part}"), SLOW, |cluster| {
+        let is_new = done(cluster)?.iter().any(|backup| !before.contains(backup));
+        let status = cluster.ctl(via, &["backup", "status"])?;
+        ensure!((status.out.clone() + &status.err).contains(part), "{}{}", status.out, status.err);
+        Ok(is_new.then_some(()))
+    })
+}
+
+#[test]
+#[ignore = "soak: runs restic many times"]
+fn images_that_do_not_fit_fail_the_restore_and_stay_on_the_target_if_they_are_left_out()
+-> Result<()> {
+    let Some((mut cluster, kit)) = with_kit()? else {
+        return Ok(());
+    };
+    let new = cluster.add(&[]);
+    let store = cluster.node(new).state_dir.join("images");
+    let Some(_disk) = Disk::mount(&store, 1)? else {
+        return Ok(());
+    };
+    cluster.ctl_ok(0, &["image", "push", "--file", &archive(&cluster, &[&vec![7; 2 << 20]])?])?;
+    ctl(&cluster, "cluster backup --target disk")?.ok()?;
+    cluster.kill(0)?;
+
+    let refused = refusal(&mut cluster, new, &["restore", &kit], 1)?;
+    assert_has(&refused, "not enough disk space");
+    assert_has(&refused, "--no-images");
+    ensure!(fs::read_dir(&store)?.count() == 0);
+
+    // Without --force, this succeeds only if the failure has left no cluster behind.
+    cluster.start(new, &["restore", "--no-images", &kit])?;
+    cluster.ready(new)?;
+    let with_images = snapshots(&cluster, new)?;
+    back_up_on_schedule(&cluster, new, "last=1", "missing")?;
+    let kept = snapshots(&cluster, new)?;
+    ensure!(with_images.iter().all(|id| kept.contains(id)), "{with_images:?} {kept:?}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: runs restic many times"]
+fn a_restored_cluster_and_its_living_original_notice_each_other_and_delete_nothing() -> Result<()> {
+    let Some((mut cluster, kit)) = with_kit()? else {
+        return Ok(());
+    };
+    back_up_on_schedule(&cluster, 0, "last=1", "ok")?;
+    let original = snapshots(&cluster, 0)?.pop().context("no snapshot")?;
+
+    // The original is out of reach during the restore.
+    cluster.kill(0)?;
+    let new = cluster.add(&[]);
+    cluster.start(new, &["restore", &kit])?;
+    cluster.ready(new)?;
+    back_up_on_schedule(&cluster, new, "last=1,daily=1", "ok")?;
+    let before = snapshots(&cluster, new)?;
+    ensure!(before.len() > 1 && before.contains(&original), "{before:?}");
+
+    cluster.resume(0)?;
+    back_up_on_schedule(&cluster, 0, "last=1,weekly=1", "node n2 of the other one")?;
+    let second = snapshots(&cluster, 0)?;
+    back_up_on_schedule(&cluster, new, "last=1", "node n1 of the other one")?;
+    let kept = snapshots(&cluster, new)?;
+    ensure!(second.contains(&original) && second.iter().all(|id| kept.contains(id)), "{kept:?}");
     Ok(())
 }

@@ -104,7 +104,8 @@ pub(crate) async fn run(
 
     // The backup is stored. What fails from here on is only noted in the outcome.
     job.clean_up(journal).await;
-    if let Some(retention) = retention
+    // A snapshot that lacks images must not displace the last ones that have them.
+    if let Some(retention) = retention.filter(|_| missing_blobs == 0)
         && let Err(why) = apply_retention(job, &restic, retention, bytes).await
     {
         outcome.message = format!("old backups were not removed: {why}");

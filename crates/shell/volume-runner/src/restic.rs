@@ -3,6 +3,8 @@
 mod check;
 mod diagnostics;
 mod epochs;
+#[cfg(test)]
+mod retention_tests;
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -244,14 +246,16 @@ impl Restic<'_> {
     /// name may be the only copy of that volume's data.
     ///
     /// They form one group, whatever else their tags record. Only dumps and copies of the files
-    /// never replace each other, and `is_dump` says which kind the volume gets now.
+    /// never replace each other, and `is_dump` says which kind the volume gets now. The snapshots
+    /// of other [`epochs`] stay for a while.
     pub(crate) async fn apply(&self, retention: Retention, is_dump: bool) -> Result<()> {
         let own = format!("--tag={TAG_SCHEDULED},{}", self.origin());
-        let selection = if is_dump {
+        let mut selection = if is_dump {
             vec![format!("{own},{TAG_DUMP}")]
         } else {
             vec![own, format!("--keep-tag={TAG_DUMP}")]
         };
+        selection.extend(self.recent_epochs().await?.iter().map(|tag| format!("--keep-tag={tag}")));
 
         let command = || {
             let mut command = self.command(&["forget", "--prune", "--group-by="]);

@@ -19,7 +19,6 @@ pub(crate) async fn apply_retention(
         let all = restic.snapshots(&job.operation.volume).await?;
         check_not_emptied(&all, &job.order.origin)?;
     }
-    restic.check_sole_writer().await?;
 
     let is_dump =
         matches!(job.operation.work, OperationKind::Backup { method: Method::Command { .. }, .. });

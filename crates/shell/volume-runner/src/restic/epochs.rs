@@ -1,8 +1,9 @@
-//! Notices that a restored cluster and its original both write to a repository.
+//! Keeps a restored cluster and its original from deleting each other's snapshots.
 //!
 //! Their snapshots have the same origin, so the retention of each would delete those of the other.
 //! Only the *epoch* differs, which rises with each recovery of the cluster state.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -44,8 +45,9 @@ impl Listed {
 }
 
 impl Restic<'_> {
-    /// Fails if a cluster of another epoch still takes snapshots of the same origin.
-    pub(crate) async fn check_sole_writer(&self) -> Result<()> {
+    /// Returns the tags of the other epochs whose snapshots must be kept. Fails if one of them
+    /// still takes snapshots of the same origin.
+    pub(super) async fn recent_epochs(&self) -> Result<Vec<String>> {
         let own_origin = format!("--tag={}", self.origin());
         let command = self.command(&["snapshots", "--json", "--no-lock", &own_origin]);
         let output = self.run(command, Patience::Limited).await?.into_output();
@@ -54,7 +56,8 @@ impl Restic<'_> {
 
         let all: Vec<_> = listed.into_iter().filter_map(Listed::written).collect();
         let Some(Written { host, time, .. }) = rival(&all, self.order.epoch) else {
-            return Ok(());
+            let epochs = recent(&all, self.order.epoch).into_iter();
+            return Ok(epochs.map(|epoch| format!("{TAG_EPOCH}{epoch}")).collect());
         };
         Err(Error::new(format!(
             "this cluster was restored and its original is alive, or the reverse: node {host} of \
@@ -63,6 +66,14 @@ impl Restic<'_> {
         ))
         .hint("stop one of the two clusters; retention resumes 8 days after its last backup"))
     }
+}
+
+/// Returns the other epochs that have written lately. Their last snapshots may be newer than the
+/// one that was restored, or their cluster may be alive and not have written again yet.
+fn recent(all: &[Written], own: u64) -> BTreeSet<u64> {
+    let newest = all.iter().filter(|one| one.epoch == own).map(|one| one.time).max();
+    let lately = newest.unwrap_or(Timestamp::ZERO).minus(RIVAL_LIFETIME);
+    all.iter().filter(|one| one.epoch != own && one.time > lately).map(|one| one.epoch).collect()
 }
 
 /// Returns the newest snapshot of another epoch that was taken during the `own` one, and lately.

@@ -1,0 +1,116 @@
+//! Retention with a real restic, which decides by tags and groups what it deletes.
+
+use std::fs;
+
+use tempfile::TempDir;
+
+use super::*;
+
+const DAY_SECS: u64 = 86_400;
+
+const FILES: Tags = Tags { is_scheduled: true, is_dump: false };
+const DUMP: Tags = Tags { is_scheduled: true, is_dump: true };
+const BY_HAND: Tags = Tags { is_scheduled: false, is_dump: false };
+
+/// A repository whose snapshots are known by the days on which they were taken.
+struct Store {
+    dir: TempDir,
+    order: OperationOrder,
+    cancel: CancellationToken,
+}
+
+impl Store {
+    async fn new() -> Option<Self> {
+        let has_restic = std::process::Command::new("restic").arg("version").output();
+        if !test_skip::require(has_restic.is_ok(), "needs restic") {
+            return None;
+        }
+
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join(DATA)).unwrap();
+        fs::write(dir.path().join(DATA).join("rows"), "rows").unwrap();
+        let address = dir.path().join("cluster").display().to_string();
+        let order = OperationOrder {
+            location: dir.path().display().to_string(),
+            repository: Some(v1::Repository { address, password: "test".to_owned() }),
+            hostname: "n1".to_owned(),
+            origin: "own".to_owned(),
+            ..<_>::default()
+        };
+
+        let store = Self { dir, order, cancel: CancellationToken::new() };
+        store.restic().create(Directory::MayBeNew).await.unwrap();
+        Some(store)
+    }
+
+    fn restic(&self) -> Restic<'_> {
+        Restic { order: &self.order, lock: tempfile::tempfile().unwrap(), cancel: &self.cancel }
+    }
+
+    async fn back_up(&self, day: u64, tags: Tags) {
+        let time = Timestamp::from_secs(day * DAY_SECS);
+        self.restic().backup(self.dir.path(), tags, time, Files::All).await.unwrap();
+    }
+
+    async fn keep_last(&self, is_dump: bool) -> Result<()> {
+        self.restic().apply("last=1".parse().unwrap(), is_dump).await
+    }
+
+    async fn days(&self) -> Vec<u64> {
+        let all = self.restic().snapshots("").await.unwrap();
+        all.iter().map(|snapshot| snapshot.time.secs() / DAY_SECS).collect()
+    }
+}
+
+#[tokio::test]
+#[ignore = "soak: runs restic many times"]
+async fn tags_that_only_describe_a_snapshot_do_not_keep_it_from_expiring() {
+    let Some(mut store) = Store::new().await else { return };
+    store.back_up(101, BY_HAND).await;
+    store.back_up(102, DUMP).await;
+    store.back_up(103, FILES).await;
+
+    store.order.origin = "earlier".to_owned();
+    store.back_up(104, FILES).await;
+    store.order.origin = "own".to_owned();
+
+    store.order.epoch = 1;
+    store.order.hostname = "n2".to_owned();
+    store.order.inner_volumes = vec!["inner".to_owned()];
+    store.back_up(105, FILES).await;
+    store.order.writers = vec![v1::SnapshotImage { service: "db".into(), image: "db:2".into() }];
+    store.back_up(106, FILES).await;
+    store.keep_last(false).await.unwrap();
+    assert_eq!(store.days().await, [101, 102, 104, 106]);
+
+    store.back_up(107, DUMP).await;
+    store.keep_last(true).await.unwrap();
+    assert_eq!(store.days().await, [101, 104, 106, 107]);
+}
+
+#[tokio::test]
+#[ignore = "soak: runs restic many times"]
+async fn a_restored_cluster_keeps_the_snapshots_of_its_original_until_that_is_long_silent() {
+    let Some(mut store) = Store::new().await else { return };
+    for (epoch, day) in [(1, 101), (2, 102), (2, 103)] {
+        store.order.epoch = epoch;
+        store.back_up(day, FILES).await;
+    }
+    store.keep_last(false).await.unwrap();
+    assert_eq!(store.days().await, [101, 103]);
+
+    store.order.epoch = 1;
+    store.back_up(104, FILES).await;
+    store.order.epoch = 2;
+    store.back_up(105, FILES).await;
+    for epoch in [1, 2] {
+        store.order.epoch = epoch;
+        let refusal = store.keep_last(false).await.unwrap_err().to_string();
+        assert!(refusal.contains("stop one of the two clusters"), "{refusal}");
+    }
+    assert_eq!(store.days().await, [101, 103, 104, 105]);
+
+    store.back_up(113, FILES).await;
+    store.keep_last(false).await.unwrap();
+    assert_eq!(store.days().await, [113]);
+}
