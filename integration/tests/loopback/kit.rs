@@ -166,7 +166,8 @@ fn snapshots(cluster: &Cluster, via: usize) -> Result<Vec<String>> {
 /// and `backup status` shows `part`.
 fn back_up_on_schedule(cluster: &Cluster, via: usize, keep: &str, part: &str) -> Result<()> {
     let done = |cluster: &Cluster| -> Result<Vec<String>> {
-        let listed = cluster.ctl_ok(via, &["backup", "ps", "--format={{.Kind}}/{{.State}}/{{.ID}}"])?;
+        let listed =
+            cluster.ctl_ok(via, &["backup", "ps", "--format={{.Kind}}/{{.State}}/{{.ID}}"])?;
         Ok(listed.lines().filter(|line| line.starts_with("backup/done")).map(Into::into).collect())
     };
     let before = done(cluster)?;

@@ -247,7 +247,8 @@ fn data_loss_warnings(service: &compose::Service, volumes: &Volumes) -> Vec<Stri
 
         let path = name.target().unwrap_or_else(|| volume.name.clone());
         if let Some(details) = volume.image_volume.as_ref().filter(|details| details.is_protected) {
-            if details.holds_files {
+            // A replicated one shares all the protection of the volume around it.
+            if details.holds_files && volume.mirror.is_none() {
                 let warning = protection_warning(&service.name, &path, details, volumes);
                 protected.insert(path, warning);
             }
@@ -287,7 +288,10 @@ fn protection_warning(
     details: &ImageVolume,
     volumes: &Volumes,
 ) -> String {
+    let mut hint = format!("in a new project, mount the volume for this data at {path}");
     let consequence = if volumes.is_replicated(&details.outer_volume) {
+        "deploy with x-replicated: false, and then with a size that has room for these files too"
+            .clone_into(&mut hint);
         "it is not replicated, so the task cannot fail over"
     } else if details.has_backups {
         "it is backed up and restored under its own name"
@@ -296,7 +300,7 @@ fn protection_warning(
     };
     format!(
         "warning: service {service} keeps {path} in a volume that only its image declares; \
-         {consequence}\nhint: in a new project, mount the volume for this data at {path}"
+         {consequence}\nhint: {hint}"
     )
 }
 

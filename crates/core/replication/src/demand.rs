@@ -54,7 +54,7 @@ pub(crate) fn collect(view: &State) -> Demands {
             let volumes = volume_claims::uses(view, &task);
             for used in volumes.iter().filter(|used| used.slot == Some(FIRST_COPY)) {
                 let wanted = if used.is_image() {
-                    image_volumes::demand(view, service, &used.volume, &volumes)
+                    image_volumes::demand(view, &used.volume, &volumes)
                 } else {
                     used.mount.replication()
                 };

@@ -184,7 +184,8 @@ fn explain_unreplicated(view: &State, volume: &str) -> Refusal {
     if let Some(ImageData { spec, path: Some(path), outer, .. }) = data {
         let service = &spec.annotations.name;
         let hint = if outer.is_some_and(types::container::Mount::is_replicated) {
-            "deploy with --force-recreate, which replicates it with the volume around it".to_owned()
+            "deploy with x-replicated: false, and then with a size that has room for these files too"
+                .to_owned()
         } else {
             format!(
                 "mount a replicated volume at {path}, and copy the files into it; if you do not \

@@ -265,14 +265,16 @@ impl Lifecycle {
     ) -> Result<Created, ExecError> {
         // This comes first, so that a task that waits for another container creates no volume.
         Box::pin(writers::check(&self.engine, run, mounts)).await?;
+        // An image volume that is not bound yet looks empty, and might not be mounted at all.
+        let gate = Box::pin(Gate::of_task(&self.engine, &run.task, mounts)).await?;
+        gate.wait().await?;
+
         let image_volumes = match self.add_image_volumes(run, mounts, &mut body).await? {
             ImageVolumes::Unknown(why) => return Ok(Created::ImageMissing(why)),
             known => known,
         };
         let has_image_volumes = matches!(image_volumes, ImageVolumes::Added(_));
 
-        let gate = Box::pin(Gate::of(&self.engine, mounts)).await?;
-        gate.wait().await?;
         // Check before each attempt, because a volume can be removed during a pull.
         check_mounts(&self.engine, mounts).await?;
         Box::pin(check_image_volumes(&self.engine, &run.task)).await?;
@@ -456,7 +458,7 @@ impl Lifecycle {
 
         let id = entry.container().ok_or(ExecError::NotFound(task))?;
         let baseline = Box::pin(self.take_baseline(run)).await;
-        Box::pin(Gate::of(&self.engine, &mounts)).await?.check()?;
+        Box::pin(Gate::of_task(&self.engine, &run.task, &mounts)).await?.check()?;
         let docker = self.engine.docker();
         let start = docker.start_container(&id, None::<StartContainerOptions>);
         *entry.observed() = Observed { is_watched: true, baseline, ..Observed::default() };

@@ -75,6 +75,17 @@ impl Fleet {
         machine.flat_map(|machine| machine.engine.volumes.keys())
     }
 
+    /// Creates an empty local volume, unless the node has one of that name. Returns if it is new.
+    pub fn create_volume(&mut self, node: NodeId, name: &str) -> bool {
+        let machine = self.machines.get_mut(&node).filter(|m| !m.engine.volumes.contains_key(name));
+        machine.map(|machine| machine.engine.volumes.entry(name.to_owned()).or_default()).is_some()
+    }
+
+    /// Whether a node has a volume, and sees no files in it.
+    pub fn looks_empty(&self, node: NodeId, name: &str) -> bool {
+        self.machines.get(&node).is_some_and(|machine| machine.engine.looks_empty(name))
+    }
+
     /// Starts a task that writes to these volumes. Returns false if one of them is closed to tasks.
     pub fn start(&mut self, node: NodeId, task: TaskId, volumes: &[String]) -> bool {
         let Some(machine) = self.machines.get_mut(&node).filter(|m| m.is_on) else {

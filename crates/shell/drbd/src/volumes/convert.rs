@@ -54,7 +54,10 @@ impl GroupVolumes<'_> {
             programs.run("mkdir", &[&"-p", &group_home]).await?;
             programs.run("touch", &[&group_home.join(SEEDED)]).await?;
         }
-        let hint = format!("raise the replicated size of volume {name}");
+        let hint = match types::image_volume::parse(name) {
+            Some(_) => format!("raise the replicated size of the volume around {name}"),
+            None => format!("raise the replicated size of volume {name}"),
+        };
         programs.copy(&home.join(DATA), &data, &hint).await?;
 
         // A container may have started during the copy.

@@ -7,7 +7,7 @@ use types::image_volume;
 
 use super::Lifecycle;
 use crate::engine::{is_not_found, root_cause};
-use crate::volumes::gate::Gate;
+use crate::volumes::gate::{Gate, plain_mount};
 use crate::volumes::{dropped, file, image, joining};
 
 /// The result of adding the volumes of a task's image.
@@ -57,7 +57,8 @@ impl Lifecycle {
         };
         joining::offer(&self.engine, replicable).await?;
 
-        let mounts: Vec<_> = replicable.iter().map(joining::as_mount).collect();
+        let names = replicable.iter().filter_map(|mount| mount.source.as_deref());
+        let mounts: Vec<_> = names.map(plain_mount).collect();
         Gate::of(&self.engine, &mounts).await?.wait().await
     }
 

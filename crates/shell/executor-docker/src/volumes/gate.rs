@@ -14,6 +14,8 @@ use bollard::models::Volume;
 use executor::ExecError;
 use replicated_volume::ReplicatedVolume;
 use tokio::time::{Instant, sleep};
+use types::Task;
+use types::assignment::required_image_volumes;
 use types::container::{Mount, MountKind};
 
 use super::LOCAL_DRIVER;
@@ -37,6 +39,11 @@ pub(crate) fn replicated(engine: &Engine, volume: &Volume) -> Option<ReplicatedV
 
     let home = Path::new(&volume.mountpoint).parent()?;
     ReplicatedVolume::at(home).ok().flatten()
+}
+
+/// Describes a volume that no mount of a spec names. It is awaited only if it is guarded.
+pub(crate) fn plain_mount(name: &str) -> Mount {
+    Mount { kind: MountKind::Volume, source: name.to_owned(), ..Mount::default() }
 }
 
 fn closed(name: &str) -> ExecError {
@@ -65,6 +72,21 @@ impl Gate {
                 None if mount.is_replicated() => return Err(closed(&mount.source)),
                 None => {}
             }
+        }
+        Ok(gate)
+    }
+
+    /// Like [`Self::of`], but also for the image volumes that the leader requires for a task. They
+    /// are bound one by one, so one may still look empty when the volume around it is ready.
+    pub(crate) async fn of_task(
+        engine: &Engine,
+        task: &Task,
+        mounts: &[Mount],
+    ) -> Result<Self, ExecError> {
+        let mut gate = Self::of(engine, mounts).await?;
+        if !gate.0.is_empty() {
+            let inner: Vec<_> = required_image_volumes(task).into_iter().map(plain_mount).collect();
+            gate.0.extend(Self::of(engine, &inner).await?.0);
         }
         Ok(gate)
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bollard::models::{Mount as EngineMount, VolumeCreateRequest};
 use executor::ExecError;
-use types::container::{Mount, MountKind};
+use types::container::Mount;
 use types::host_path::contains;
 use types::image_volume::normalized;
 
@@ -27,12 +27,6 @@ pub(crate) fn inside_replicated(of_image: &[EngineMount], mounts: &[Mount]) -> V
         around.max_by_key(|mount| normalized(&mount.target).len()).is_some_and(Mount::is_replicated)
     };
     of_image.iter().filter(is_inside).cloned().collect()
-}
-
-/// Describes such a volume for the [gate](super::gate), which waits for it if it is replicated.
-pub(crate) fn as_mount(inner: &EngineMount) -> Mount {
-    let source = inner.source.clone().unwrap_or_default();
-    Mount { kind: MountKind::Volume, source, ..Mount::default() }
 }
 
 /// Creates those of the volumes that do not exist. If there are any, waits for the leader.
@@ -68,7 +62,7 @@ pub(crate) async fn offer(engine: &Engine, inner: &[EngineMount]) -> Result<(), 
 
 #[cfg(test)]
 mod tests {
-    use types::container::VolumeOptions;
+    use types::container::{MountKind, VolumeOptions};
     use types::replication::REPLICATED_LABEL;
 
     use super::*;

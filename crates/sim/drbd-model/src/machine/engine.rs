@@ -71,6 +71,13 @@ impl Engine {
         guarded.is_none_or(|volume| volume.is_bound && !volume.is_closed)
     }
 
+    /// Whether a node would report that a volume has no files. A started task counts as having
+    /// written some.
+    pub(crate) fn looks_empty(&self, name: &str) -> bool {
+        let is_written = self.writers.iter().any(|writer| writer.volume == name);
+        !is_written && self.volumes.get(name).is_some_and(|v| v.writes.is_empty() && !v.is_bound)
+    }
+
     pub(crate) fn start(&mut self, task: TaskId, name: &str) {
         let volume = self.volumes.entry(name.to_owned()).or_default();
         self.writers.push(Writer {

@@ -114,8 +114,8 @@ impl World {
         Err(self.stuck(name))
     }
 
-    fn is_local(&self) -> bool {
-        (self.wishes().keys()).all(|volume| self.state().replication_group_of(volume).is_none())
+    pub(crate) fn is_local(&self) -> bool {
+        self.volumes().iter().all(|volume| self.state().replication_group_of(volume).is_none())
     }
 
     pub(crate) fn is_healthy(&self) -> bool {
@@ -145,7 +145,7 @@ impl World {
 
     /// Checks that the copies become equal, and have all acknowledged writes.
     pub(crate) fn audit(&mut self) -> Result<(), Violation> {
-        for volume in self.wishes().into_keys() {
+        for volume in self.volumes() {
             let group = self.state().replication_group_of(&volume).cloned();
             let standby = group.as_ref().and_then(|group| group.spec.standby);
             let claimed = self.state().claim(&volume, 1).map(|claim| claim.node);
@@ -164,7 +164,7 @@ impl World {
         Ok(())
     }
 
-    fn stuck(&self, expectation: &str) -> Violation {
+    pub(crate) fn stuck(&self, expectation: &str) -> Violation {
         let state = self.state();
         let groups = state.replication_groups().iter().map(|m| self.describe(m));
         let reports = self.hosts.iter().filter_map(|host| {

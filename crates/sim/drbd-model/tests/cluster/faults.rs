@@ -266,7 +266,9 @@ impl World {
         let state = self.state();
         state.claims().iter().any(|claim| {
             let mut away = self.hosts.iter().filter(|host| host.id == claim.node);
-            backup.claim(&claim.volume, 1).is_none()
+            let inventory = backup.inventories().get(claim.node);
+            let was_empty = inventory.is_some_and(|known| known.empty.contains(&claim.volume));
+            (backup.claim(&claim.volume, 1).is_none() || was_empty)
                 && state.replication_group_of(&claim.volume).is_none()
                 && away.any(|host| host.down_until.max(host.cut_until) > self.tick)
         })

@@ -16,6 +16,9 @@ const HEARTBEAT_TIMEOUT: u64 = 15 * TICKS_PER_SEC;
 /// The interval between a node's reports of its local volumes.
 const INVENTORY_PERIOD: u64 = 5 * TICKS_PER_SEC;
 
+/// How long a node that has created an image volume gives the leader to replace the task.
+const LEADER_TIME: u64 = 10 * TICKS_PER_SEC;
+
 pub(crate) struct Host {
     pub(crate) id: NodeId,
     /// The ticks until which its daemon is down, it reaches no manager, and its messages are slow.
@@ -31,6 +34,8 @@ pub(crate) struct Host {
     tasks: BTreeMap<TaskId, (TaskState, Vec<String>)>,
     /// Whether a task may have to start or stop, or to be reported.
     has_work: bool,
+    /// The tick until which its tasks wait for the leader to replicate a new image volume.
+    offered_until: u64,
     records: CopyRecords,
 }
 
@@ -56,6 +61,7 @@ impl Host {
             assignments: None,
             tasks: BTreeMap::new(),
             has_work: false,
+            offered_until: 0,
             records: CopyRecords::new(),
         }
     }
@@ -160,12 +166,13 @@ impl World {
             Some(known) if known.epoch == state.epoch() => known.in_use.clone(),
             _ => running.flat_map(|task| task.1.clone()).collect(),
         };
+        let empty = self.inner.iter().filter(|name| self.fleet.looks_empty(host.id, name));
         let inventory = Inventory {
             id: host.id,
             meta: known.map_or_else(Meta::default, |known| known.meta),
             local: self.fleet.volumes(host.id).cloned().collect(),
             shared: BTreeSet::new(),
-            empty: std::collections::BTreeSet::new(),
+            empty: empty.cloned().collect(),
             is_disk_full: false,
             generations: ReportedGenerations {
                 epoch: state.epoch(),
@@ -207,6 +214,7 @@ impl World {
             let known = self.hosts[at].state_of(task.id);
             let first = match task.status.state {
                 TaskState::Running => TaskState::Failed,
+                _ if self.inner.is_some() => TaskState::Preparing,
                 _ => TaskState::Ready,
             };
             let tasks = &mut self.hosts[at].tasks;
@@ -216,7 +224,27 @@ impl World {
             if known.is_none() || (is_due && !self.start_task(at, task)) {
                 self.hosts[at].has_work = true;
             }
+            if known == Some(TaskState::Preparing) && task.is_runnable() {
+                self.prepare_task(at, task.id);
+            }
             self.report_task(at, task.id);
+        }
+    }
+
+    /// Creates the volume of the image, and waits for the leader if it is new.
+    fn prepare_task(&mut self, at: usize, task: TaskId) {
+        let node = self.hosts[at].id;
+        if self.inner.as_ref().is_some_and(|name| self.fleet.create_volume(node, name)) {
+            self.hosts[at].offered_until = self.tick + LEADER_TIME;
+            if self.hosts[at].session.is_some() {
+                self.report_inventory(at);
+            }
+        }
+
+        let host = &mut self.hosts[at];
+        host.has_work = true;
+        if self.tick >= host.offered_until {
+            host.tasks.insert(task, (TaskState::Ready, Vec::new()));
         }
     }
 
@@ -234,7 +262,10 @@ impl World {
             let record = host.records.get(&(claim.volume.clone(), claim.slot));
             volume_claims::start_obstacle(state, claim, record).is_some()
         });
-        let volumes: Vec<_> = uses.iter().map(|one| one.volume.clone()).collect();
+        let mut volumes: Vec<_> = uses.iter().map(|one| one.volume.clone()).collect();
+        // The engine mounts the volume of the image whether or not the leader knows it.
+        let unclaimed = self.inner.clone().filter(|name| !volumes.contains(name));
+        volumes.extend(unclaimed);
         if is_blocked || !self.fleet.start(host.id, task.id, &volumes) {
             return false;
         }
@@ -242,6 +273,9 @@ impl World {
         host.records.extend(updates);
         host.tasks.insert(task.id, (TaskState::Running, volumes));
         self.show(|| format!("n{at} starts a task"));
+        if self.inner.is_some() {
+            self.report_inventory(at);
+        }
         true
     }
 

@@ -7,6 +7,7 @@ mod cases;
 mod ending;
 mod faults;
 mod hosts;
+mod image_volumes;
 mod operator;
 mod world;
 

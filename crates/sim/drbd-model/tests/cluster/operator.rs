@@ -16,7 +16,7 @@ pub(crate) const VOLUMES: [&str; 2] = ["data", "wal"];
 /// What the mount of each volume says about replication.
 pub(crate) type Wishes = BTreeMap<String, Option<Replication>>;
 
-fn spec(wishes: &Wishes) -> ServiceSpec {
+pub(crate) fn spec(wishes: &Wishes, keeps_image_volumes: bool) -> ServiceSpec {
     let mount = |(name, wish): (&String, &Option<Replication>)| {
         let mut mount = Mount {
             kind: MountKind::Volume,
@@ -32,6 +32,9 @@ fn spec(wishes: &Wishes) -> ServiceSpec {
     if let Some(container) = spec.task.container_mut() {
         "postgres".clone_into(&mut container.image);
         container.mounts = wishes.iter().map(mount).collect();
+        if keeps_image_volumes {
+            container.labels.insert(types::image_volume::LABEL.to_owned(), true.to_string());
+        }
     }
     spec
 }
@@ -42,7 +45,7 @@ impl World {
         let wish = (!self.dice.one_in(4)).then_some(Replication::Size(SIZE_MIN));
         let names = &VOLUMES[..if self.dice.one_in(3) { 2 } else { 1 }];
         let wishes = names.iter().map(|name| ((*name).to_owned(), wish));
-        let service = Service::new(ServiceId::MIN, spec(&wishes.collect()));
+        let service = Service::new(ServiceId::MIN, spec(&wishes.collect(), false));
         self.commit(Action::Create(service.into()));
     }
 
@@ -50,6 +53,11 @@ impl World {
         let services = self.state().services().iter();
         let mounts = services.flat_map(|service| volume_claims::named_volumes(&service.spec));
         (mounts.map(|mount| (mount.source.clone(), mount.replication()))).collect()
+    }
+
+    /// The volumes that the task writes to.
+    pub(crate) fn volumes(&self) -> Vec<String> {
+        self.wishes().into_keys().chain(self.inner.clone()).collect()
     }
 
     /// Updates the mounts of the service.
@@ -62,7 +70,7 @@ impl World {
         };
         self.show(|| format!("the operator wants {wishes:?}"));
         let service = Service {
-            spec: Arc::new(spec(&wishes)),
+            spec: Arc::new(spec(&wishes, self.inner.is_some())),
             spec_version: old.meta.version,
             previous_spec: Some(old.spec.clone()),
             previous_spec_version: Some(old.spec_version),

@@ -74,6 +74,8 @@ pub(crate) struct World {
     pub(crate) marks: Marks,
     /// The replication groups that were deleted after their volumes had left them, in any epoch.
     pub(crate) emptied: BTreeSet<ReplicationGroupId>,
+    /// The volume that the image declares inside the first mount, if it declares one.
+    pub(crate) inner: Option<String>,
     is_shown: bool,
 }
 
@@ -91,6 +93,7 @@ impl World {
             leaderless_until: 0,
             marks: Marks::new(),
             emptied: BTreeSet::new(),
+            inner: None,
             is_shown,
         };
         let cluster = Cluster {

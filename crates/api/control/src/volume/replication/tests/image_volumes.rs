@@ -56,8 +56,37 @@ fn an_image_volume_becomes_local_again_with_the_mount_around_it() {
 }
 
 #[test]
-fn a_running_task_is_not_stopped_to_replicate_its_image_volume() {
-    let world = with_inner_files("data=1G");
+fn files_that_are_not_replicated_stay_so_until_the_user_converts_the_mount_around_them() {
+    let mut world = with_inner_files("data=1G");
+    let mut updated = keeping_image_volumes("data=1G");
+    updated.task.force_update += 1;
+    world.deploy(updated).unwrap();
+    world.run();
     assert!(world.state.replication_group_of(&inner()).is_none());
-    assert!(!world.status("data").can_fail_over);
+    let status = world.status("data");
+    assert!(!status.can_fail_over && status.hint.contains("x-replicated: false"), "{status:?}");
+
+    for volume in ["data=false", "data=2G"] {
+        world.deploy(keeping_image_volumes(volume)).unwrap();
+        (0..3).for_each(|_| world.run());
+    }
+    assert_eq!(world.pair(&inner()), world.pair("data"));
+    assert!(world.status("data").can_fail_over);
+}
+
+#[test]
+fn an_empty_image_volume_neither_stops_a_running_task_nor_prevents_its_failover() {
+    let mut world = World::new();
+    world.deploy(keeping_image_volumes("data=1G")).unwrap();
+    world.run();
+
+    let (primary, standby) = world.pair("data");
+    let local = vec!["data".to_owned(), inner()];
+    let report = pb::ReportVolumesRequest { local, empty: vec![inner()], ..<_>::default() };
+    world.edit(|draft, _| volume::report(draft, primary, report)).unwrap();
+    assert!(world.state.claim(&inner(), 1).is_some());
+    assert!(world.state.replication_group_of(&inner()).is_none());
+
+    lose(&mut world, primary);
+    assert_eq!(world.running("db"), [standby]);
 }
