@@ -49,7 +49,9 @@ fn a_commit_waits_for_its_image_and_keeps_the_data_of_the_last_one() -> Result<(
 
     run(SERVER)?;
     run(&format!("echo one > ops/shared/text; {COMMIT}"))?;
-    run("swarmctl git add shop ssh://root@127.0.0.1:2222$PWD/ops --path shop --interval 5s")?;
+    // A deployer may not run an image that an admin has stored under a registry's name.
+    let url = "ssh://root@127.0.0.1:2222$PWD/ops";
+    run(&format!("swarmctl git add shop {url} --path shop --interval 5s --role admin"))?;
     run("swarmctl git ls --format '{{.DeployKey}}' > authorized")?;
 
     for (text, next) in [("one", "two"), ("two", "three")] {

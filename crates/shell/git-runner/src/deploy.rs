@@ -75,6 +75,8 @@ fn prepare_jail(runner: &Runner, run: &Run, checkout: &Checkout) -> Result<Jail,
     };
     jail.env("GIT_BRANCH", branch);
     jail.env("GIT_COMMIT", &run.job.commit);
+    // Without a home, the checkout could supply Docker's config.json, and with it a helper to run.
+    jail.env("DOCKER_CONFIG", "/keys");
     if !age.private.is_empty() {
         jail.env("SWARMCTL_AGE_KEY", OsStr::from_bytes(age.private.expose()));
     }

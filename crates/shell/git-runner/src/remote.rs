@@ -126,7 +126,7 @@ mod tests {
     fn only_branches_with_a_hash_are_taken_from_a_server() {
         let commit = "a".repeat(40);
         let printed = format!(
-            "{commit}\trefs/heads/feature/a\n{commit}\trefs/tags/v1\n--all\trefs/heads/main\nhello\n"
+            "{commit}\trefs/heads/feature/a\n{commit}\trefs/tags/v1\n--all\trefs/heads/main\n"
         );
         assert_eq!(parse_heads(&printed), Heads::from([("feature/a".to_owned(), commit)]));
     }

@@ -25,8 +25,8 @@ const CHECKS_MAX: usize = 8;
 const SSH_CHECK_GAP: Duration = Duration::from_secs(3);
 const HTTPS_CHECK_GAP: Duration = Duration::from_secs(6);
 
-/// The pause after a write that has failed.
-const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// The pause after a write that has failed. The next try may contact the server again.
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// The pause after a check that a change of the source has overtaken.
 const CONFLICT_PAUSE: Duration = Duration::from_millis(100);
 

@@ -73,7 +73,7 @@ fn the_guide_to_previews_follows_a_branch_until_it_is_deleted() -> Result<()> {
 
         follow(&site, PREVIEWS, "--preview-branches", "")?;
         site.ok("git push -q origin main:other; git checkout -qb feature/Ü_1
-                 sed -i 's/:-1/:-2/' shop/compose.yaml; push")?;
+                 sed -i 's/:-1/:-2/; s/image: busybox/&\\n    build: ./' shop/compose.yaml; push")?;
         site.wait("the preview", || {
             Ok(site.variable_of(&format!("{}_web", previews()?), "VERSION")? == "2")
         })?;

@@ -38,7 +38,7 @@ fn a_decrypted_value_reaches_its_service_and_nothing_else() -> Result<()> {
         assert_hidden(&site, &site.ok("push; swarmctl git sync shop 2>&1")?, PASSWORD)?;
         assert_eq!(site.variable("VERSION")?, PASSWORD);
 
-        // The same values in another ciphertext are no change.
+        // The same values in a new ciphertext change nothing.
         encrypt(&site, &recipient)?;
         site.ok("push; swarmctl git sync shop")?;
         assert_eq!(site.releases()?, 2);

@@ -91,7 +91,7 @@ fn preview_job(source: &GitSource, heads: &Heads, now: Timestamp) -> Option<Job>
     Some(Job { target: Target::Preview(branch.clone()), commit: commit.clone() })
 }
 
-/// Returns whether `commit` needs another attempt than this one.
+/// Returns whether `commit` needs a new attempt after this one.
 fn is_unfinished(attempt: &Attempt, commit: &str, now: Timestamp) -> bool {
     match attempt.state {
         _ if attempt.commit != commit => true,

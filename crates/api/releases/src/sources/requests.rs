@@ -33,6 +33,10 @@ pub fn add(
     if state.git_source(stack).is_some() {
         return Err(ControlError::Exists(format!("stack {stack} already has a Git source")));
     }
+    if state.stack(stack).is_some_and(|record| record.copy.is_some()) {
+        let text = format!("stack {stack} is a preview or a drill, which cannot have a source");
+        return Err(ControlError::Precondition(text));
+    }
     if state.git_sources().len() >= SOURCES_MAX {
         let text = format!("the cluster has {SOURCES_MAX} Git sources, which is the limit");
         return Err(ControlError::Precondition(text));

@@ -110,7 +110,10 @@ impl Project {
         let mut left_out = BTreeSet::new();
         self.own_resources(preview, &mut left_out);
         self.own_mounts(&mut left_out)?;
-        self.own_images();
+        // A Git source builds nothing, and runs the images that a pipeline has pushed.
+        if self.repository.is_none() {
+            self.own_images();
+        }
         self.preview_hosts = routes::move_to_preview(&mut self.model, preview, &mut left_out)?;
 
         for (name, service) in mapping(&mut self.model, "services").into_iter().flatten() {
