@@ -1,18 +1,23 @@
 //! Makes durable what the engine has written for us.
 //!
-//! The engine syncs neither the files that it copies into a container, nor the layers that the
-//! containerd image store unpacks. After a power cut, they exist and are empty.
+//! The engine syncs neither the files that it copies into a container or a new volume, nor the
+//! layers that the containerd image store unpacks. After a power cut, they exist and are empty.
 
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use tokio::task::spawn_blocking;
 
 use crate::disk::containerd_root;
 use crate::engine::Engine;
+
+/// How long a task waits for a sync, which also writes the data of other programs on that disk. The
+/// sync then continues beside the task.
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// Syncs the disks that hold the engine's images.
 pub(crate) async fn images(engine: &Engine) -> io::Result<()> {
@@ -49,7 +54,7 @@ async fn engine_directories(engine: &Engine) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Syncs the file system of each path once.
-async fn sync_disks(paths: Vec<PathBuf>) -> io::Result<()> {
+pub(crate) async fn sync_disks(paths: Vec<PathBuf>) -> io::Result<()> {
     let sync = move || -> io::Result<()> {
         let mut devices = BTreeSet::new();
         for file in paths.iter().filter_map(|path| open(path)) {

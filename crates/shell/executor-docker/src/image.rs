@@ -70,7 +70,7 @@ pub(crate) struct Images {
     /// The file with the node's own registry credentials.
     pub(crate) registry_config: OnceLock<std::path::PathBuf>,
     pulled: Arc<PulledImages>,
-    unsynced: UnsyncedImages,
+    pub(crate) unsynced: UnsyncedImages,
 }
 
 /// A lock that is held during a pull. It keeps the last result for the tasks that waited.

@@ -52,6 +52,7 @@ use crate::networks::Networks;
 use crate::secret_files::FileStore;
 use crate::tasks::{Entry, Observed, TaskTable};
 use crate::volumes::check::{check_image_volumes, check_mounts};
+use crate::volumes::empty::EmptyVolumes;
 use crate::volumes::{adopt, copies::Copies, gate::Gate, host_path, seed::Seeder, writers};
 use crate::{describe, exec, logs, spec};
 
@@ -285,7 +286,21 @@ impl Lifecycle {
         self.fill_volumes(run, mounts, &mut body).await?;
         // Seeding replaces the directory of a volume, which is then bound again.
         gate.wait().await?;
+        self.images.unsynced.wait(body.image.as_deref().unwrap_or_default()).await;
 
+        let empty_volumes = Box::pin(EmptyVolumes::of(&self.engine, &body)).await;
+        let created = Box::pin(self.create_container(run, body, has_image_volumes)).await?;
+        Box::pin(empty_volumes.sync_filled(&self.engine)).await;
+        Ok(created)
+    }
+
+    /// Asks the engine for the container, whose volumes are ready.
+    async fn create_container(
+        self: &Arc<Self>,
+        run: &TaskRun,
+        body: ContainerCreateBody,
+        has_image_volumes: bool,
+    ) -> Result<Created, ExecError> {
         let this = Arc::clone(self);
         let run = run.clone();
         let name = task_name(&run.task);

@@ -6,6 +6,7 @@ pub(crate) mod baseline;
 pub(crate) mod check;
 pub(crate) mod copies;
 pub(crate) mod dropped;
+pub(crate) mod empty;
 pub(crate) mod file;
 pub(crate) mod gate;
 pub(crate) mod host_path;

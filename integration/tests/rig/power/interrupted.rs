@@ -1,5 +1,6 @@
 //! Power cuts that lose all unflushed writes, in the middle of work on data and just after it.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::process::{Child, Stdio};
 use std::sync::mpsc;
@@ -33,6 +34,9 @@ const CHANGE: &str = "rm /data/table /data/sum; echo later > /data/later; sync -
 
 /// The volume that a restore fills first, and that has the replaced data afterwards.
 const SPARE_VOLUME: &str = "volumes/shop_data.before-*";
+
+/// The directory in which a node records the images that it has not synced yet.
+const MARKERS: &str = "/var/lib/docker/swarmd/worker/pulls";
 
 /// One node with a disk of its own.
 struct Host {
@@ -145,6 +149,37 @@ fn a_file_of_compose_cp_survives_a_power_cut() -> Result<()> {
     host.sees("cat /data/note", "rescued")
 }
 
+/// The images are on another file system than the volumes, as with Docker 29 and a `data-root` on
+/// a second disk. Otherwise the kernel syncs both when the engine unmounts a new container.
+#[test]
+#[ignore = "soak: boots a host twice"]
+fn the_files_that_an_image_gives_a_new_volume_survive_a_power_cut() -> Result<()> {
+    let Some(rig) = rig_with_disks_or_skip(1)? else {
+        return Ok(());
+    };
+    rig.kill_engine(1)?;
+    let move_images =
+        "cd /var/lib/docker; cp -a containerd /srv; mount -B /srv/containerd containerd";
+    rig.on(1, &["sh", "-ec", move_images])?;
+    rig.start_engine(1)?;
+
+    let fill = "mkdir /data; echo initial > /data/settings";
+    rig.docker(1, &["run", "--name=filled", "--network=none", IMAGE, "sh", "-ec", fill])?.ok()?;
+    let mut host = Host { cluster: Cluster::on_rig(rig)? };
+    host.docker("commit filled app:1")?;
+    host.cluster.form(1, 0)?;
+
+    let flags = "--no-resolve-image --mount type=volume,source=data,target=/data";
+    host.ctl(&format!("service create -d --name app {flags} app:1 sleep 900"))?;
+    host.cluster.wait_running(0, "app", 1, SLOW)?;
+    host.cluster.cut_power(0)?;
+
+    let rig = host.cluster.rig()?;
+    rig.boot(1)?;
+    assert_eq!(rig.on(1, &["cat", "/var/lib/docker/volumes/data/_data/settings"])?, "initial\n");
+    Ok(())
+}
+
 #[test]
 #[ignore = "soak: runs restic, and boots a host four times"]
 fn a_restore_continues_after_power_cuts() -> Result<()> {
@@ -209,23 +244,25 @@ fn a_node_removes_only_the_image_whose_pull_was_not_synced() -> Result<()> {
         return Ok(());
     };
     host.cluster.kill(0)?;
-    host.docker(&format!("tag {IMAGE} new:1"))?;
-    let id = host.docker(&format!("image inspect --format={{{{.Id}}}} {IMAGE}"))?;
-    let markers = format!(
-        r#"mkdir -p /var/lib/docker/swarmd/worker/pulls; cd /var/lib/docker/swarmd/worker/pulls
-        echo '{{"reference": "new:1", "previous_id": null}}' > 0
-        echo '{{"reference": "{IMAGE}", "previous_id": "{}"}}' > 1"#,
-        id.trim()
-    );
+    host.docker(&format!("create --name=base --network=none {IMAGE}"))?;
+    let mut markers = format!("mkdir -p {MARKERS}; cd {MARKERS}");
+    for name in ["pulled", "replaced", "used"] {
+        host.docker(&format!("commit -m {name} base {name}"))?;
+        let id = host.docker(&format!("image inspect --format={{{{.Id}}}} {name}"))?;
+        let marker = serde_json::json!({"reference": name, "id": id.trim()});
+        markers = format!("{markers}; echo '{marker}' > {name}");
+    }
+    host.docker("commit -m own base replaced")?;
+    host.docker("create --network=none used")?;
     host.cluster.rig()?.on(1, &["sh", "-ec", &markers])?;
 
     host.cluster.resume(0)?;
 
-    let list = "ls /var/lib/docker/swarmd/worker/pulls";
     host.cluster.wait("the markers to go", SLOW, |cluster| {
-        Ok(cluster.rig()?.on(1, &["sh", "-c", list])?.is_empty().then_some(()))
+        Ok(cluster.rig()?.on(1, &["ls", MARKERS])?.is_empty().then_some(()))
     })?;
-    assert_eq!(host.docker("images --format={{.Repository}}")?, "busybox\n");
+    let listed = host.docker("images --filter=dangling=false --format={{.Repository}}")?;
+    assert_eq!(listed.lines().collect::<BTreeSet<_>>(), ["busybox", "replaced", "used"].into());
     Ok(())
 }
 
