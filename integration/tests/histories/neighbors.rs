@@ -54,6 +54,8 @@ struct Team {
     cluster: Cluster,
     checkouts: BTreeMap<&'static str, Checkout>,
     source: Option<Source>,
+    /// The projects that may have previews.
+    granted: BTreeSet<String>,
     /// The stacks that the rule protects. A preview is removed in the background, so it leaves this
     /// set when it is closed.
     stacks: BTreeSet<String>,
@@ -109,8 +111,6 @@ impl Team {
         let mut checkouts = BTreeMap::new();
         for project in PROJECTS {
             checkouts.insert(project, Checkout::create(&cluster, project)?);
-            let domain = "--preview-domain=pr.example.com";
-            cluster.ctl_ok(MANAGER, &["stack", "grant", project, domain])?;
         }
 
         Ok(Self {
@@ -118,6 +118,7 @@ impl Team {
             cluster,
             checkouts,
             source: None,
+            granted: BTreeSet::new(),
             stacks: BTreeSet::new(),
             own_images: BTreeMap::new(),
         })
@@ -171,6 +172,7 @@ impl Team {
             return self.swarmctl(project, &format!("compose --preview {name} down"));
         }
         ensure!(verb == "preview", "there is no such step");
+        self.allow_previews(project)?;
 
         let checkout = self.checkout(project)?;
         checkout.edit(false)?;
@@ -184,6 +186,17 @@ impl Team {
             self.stacks.insert(stack);
         }
         Ok(output)
+    }
+
+    /// Previews need a stack with a deployer. Until its first one, a project has only admins.
+    fn allow_previews(&mut self, project: &str) -> Result<()> {
+        if self.granted.insert(project.to_owned()) {
+            let user = format!("user add ci-{project} --role deployer --stack {project}");
+            self.swarmctl(project, &user)?.ok()?;
+            let grant = format!("stack grant {project} --preview-domain pr.example.com");
+            self.swarmctl(project, &grant)?.ok()?;
+        }
+        Ok(())
     }
 
     fn push(&mut self, owner: &str) -> Result<Output> {

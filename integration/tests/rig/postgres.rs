@@ -8,10 +8,9 @@ use std::process::Command;
 use std::thread;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use integration::{Binaries, Cluster, Output, program_or_skip};
+use integration::{Binaries, Cluster, Output, program_or_skip, rig_with_disks_or_skip};
 
 use crate::backups::SLOW;
-use crate::support::empty_cluster;
 
 const GUIDE: &str = include_str!("../../../docs/guides/postgresql-upgrade.md");
 
@@ -281,9 +280,11 @@ fn postgresql_keeps_its_rows_through_a_drill_an_upgrade_an_undo_and_the_worst_da
     if program_or_skip("restic")?.is_none() || program_or_skip("micromamba")?.is_none() {
         return Ok(());
     }
-    let Some(mut cluster) = empty_cluster(2)? else {
+    // A drill needs 15% of its disk to be free, which the machine's own disk may not have.
+    let Some(rig) = rig_with_disks_or_skip(2)? else {
         return Ok(());
     };
+    let mut cluster = Cluster::on_rig(rig)?;
     cluster.form(1, 0)?;
     import_images(&cluster, 1)?;
     let target = cluster.dir().join("target").display().to_string();
