@@ -24,7 +24,7 @@ mod restart;
 mod rm;
 mod rollback;
 mod run;
-mod snapshots;
+pub(crate) mod snapshots;
 mod start;
 mod stop;
 mod stored;

@@ -252,3 +252,22 @@ fn a_required_snapshot_that_fails_keeps_the_new_image_off_the_data() -> Result<(
     assert_eq!(shop.starts(0, "shop_data")?, "db:1");
     Ok(())
 }
+
+#[test]
+fn an_update_by_hand_tells_that_its_snapshot_has_failed() -> Result<()> {
+    let shop = Shop::new(1)?;
+    fs::create_dir_all(shop.home(0, "shop_data").join("_data").join("d/".repeat(300)))?;
+    let update = |image, mode| {
+        let flags = ["--no-resolve-image", "--image", image, mode];
+        shop.0.ctl(0, &[&["service", "update"][..], &flags, &["shop_db"]].concat())
+    };
+
+    let updated = update("db:2", "--update-snapshot=true")?;
+    assert_has(&updated.err, "warning: this image has no snapshot of shop_data");
+    updated.ok()?;
+
+    let held = update("db:3", "--update-snapshot=required")?;
+    assert_has(held.refused(1)?, "its required snapshot has failed");
+    assert_eq!(shop.starts(0, "shop_data")?, "db:1 db:2");
+    Ok(())
+}

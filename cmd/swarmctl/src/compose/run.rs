@@ -5,13 +5,11 @@ mod job;
 use std::io::{stderr, stdout};
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use clap::Args;
 use compose::{Dialect, Host, Overrides, Project};
 use deploy::{OneOffOptions, Plan};
 use nix::unistd::{dup, dup2_stdout};
-use types::Timestamp;
 use types::level::ONE_OFFS;
 use types::one_off::OneOff;
 use wire::api::Service;
@@ -29,9 +27,6 @@ use crate::resolve::Named;
 
 /// How much of a service's name fits into that of its job, which may have 63 bytes.
 const NAME_BYTES_MAX: usize = 50;
-
-/// How long the end of a command may wait for the notes about its snapshots.
-const NOTES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Flags of `compose run`.
 #[derive(Debug, Args)]
@@ -201,25 +196,19 @@ pub(super) async fn run(client: &Client, files: &ProjectArgs, args: &RunArgs) ->
     let options = args.job_options(&project, service)?;
     lifecycle::require_level(client, ONE_OFFS, "a one-off command").await?;
 
-    let stack = project.name.clone();
     let diverted = DivertedOutput::start()?;
     Box::pin(start_dependencies(client, files, &project, dependencies, args)).await?;
     let created = Box::pin(create_job(client, project, &host, args, &options)).await?;
     drop(diverted);
 
-    let created_at = created.meta.as_ref().and_then(|meta| meta.created_at);
-    let job = Job::new(client, created, args.quiet);
+    let job = Job::new(client, created.clone(), args.quiet);
     let result = if args.streams.detach {
         Box::pin(job.detach()).await.and_then(|()| out::print(&options.name))
     } else {
         Box::pin(job.attach(options.takes_input, options.tty)).await
     };
 
-    if let Some(time) = created_at {
-        let since = Timestamp::from_parts(time.seconds, time.nanos);
-        let notes = Box::pin(snapshots::note_for_command(client, &stack, since, args.quiet));
-        let _only_notes = tokio::time::timeout(NOTES_TIMEOUT, notes).await;
-    }
+    Box::pin(snapshots::note_for_change(client, &created, args.quiet)).await;
     result
 }
 

@@ -1,10 +1,12 @@
 //! `compose snapshots`.
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use types::Timestamp;
-use wire::api::Node;
 use wire::api::node_status::State;
+use wire::api::{Node, Service};
 use wire::swarm::v1::{CancelOperationRequest, Release, ReleaseSnapshot, RestoredVolume};
 
 use super::ProjectArgs;
@@ -13,6 +15,9 @@ use crate::error::{CliError, Result};
 use crate::listing::{table, time};
 use crate::out::listing::ListArgs;
 use crate::out::{self, human};
+
+/// How long the end of a command may wait for the notes about its snapshots.
+const NOTES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Flags of `compose snapshots`.
 #[derive(Debug, Args)]
@@ -117,10 +122,21 @@ fn newer_data_row(release: &Release, restored: &RestoredVolume) -> Value {
     })
 }
 
-/// Tells what has become of the snapshots that a one-off command has caused. Its job was created at
-/// `since`. The command's result does not depend on this, so an error is ignored.
-pub(super) async fn note_for_command(client: &Client, stack: &str, since: Timestamp, quiet: bool) {
-    let releases = deploy::release::list(client, stack).await.unwrap_or_default();
+/// Tells what has become of the snapshots that the last change of a service, or the creation of a
+/// one-off job, has caused. The command's result does not depend on this, so an error is ignored.
+pub(crate) async fn note_for_change(client: &Client, changed: &Service, quiet: bool) {
+    let annotations = changed.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
+    let stack = annotations.and_then(|annotations| annotations.labels.get(compose::STACK_LABEL));
+    let changed_at = changed.meta.as_ref().and_then(|meta| meta.updated_at);
+    let (Some(stack), Some(time)) = (stack, changed_at) else {
+        return;
+    };
+
+    let since = Timestamp::from_parts(time.seconds, time.nanos);
+    let listed = tokio::time::timeout(NOTES_TIMEOUT, deploy::release::list(client, stack)).await;
+    let Ok(Ok(releases)) = listed else {
+        return;
+    };
     let caused = releases
         .iter()
         .flat_map(|release| &release.snapshots)

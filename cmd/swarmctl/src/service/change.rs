@@ -6,6 +6,7 @@ use wire::swarm::v1::PlanServiceRequest;
 use wire::swarm::v1::proposed_change::Change;
 
 use crate::client::Client;
+use crate::compose::snapshots;
 use crate::error::Result;
 use crate::resolve::{Named, service};
 use crate::wait::{self, Target, WaitArgs};
@@ -51,11 +52,11 @@ impl Update {
     }
 }
 
-/// Sends a service update, and returns the target to wait for.
+/// Sends a service update, and returns the updated service.
 ///
 /// # Errors
 /// Fails if the cluster rejects the update.
-pub(crate) async fn send(client: &Client, update: Update) -> Result<Target> {
+pub(crate) async fn send(client: &Client, update: Update) -> Result<api::Service> {
     let verb = match update.request.rollback() {
         Rollback::None => "update",
         Rollback::Previous => "roll back",
@@ -69,7 +70,14 @@ pub(crate) async fn send(client: &Client, update: Update) -> Result<Target> {
     for consequence in &updated.consequences {
         out::note(&format!("warning: {consequence}"));
     }
-    Ok(Target::of(&updated.service))
+    Ok(updated.service)
+}
+
+/// Tells what has become of the snapshot that an update has caused, after the wait for it.
+pub(crate) async fn note_snapshots(client: &Client, updated: &api::Service, args: &WaitArgs) {
+    if !args.detach {
+        Box::pin(snapshots::note_for_change(client, updated, args.quiet)).await;
+    }
 }
 
 /// Prints the warnings for services that were just changed, and waits for them to converge.

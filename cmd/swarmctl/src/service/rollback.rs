@@ -2,11 +2,11 @@
 
 use clap::Args;
 
-use super::change::{Update, send};
+use super::change::{Update, note_snapshots, send};
 use crate::client::Client;
 use crate::error::Result;
 use crate::member_sets::{MemberArgs, Scope};
-use crate::wait::{self, WaitArgs};
+use crate::wait::{self, Target, WaitArgs};
 use crate::{out, resolve};
 
 /// Flags of `service rollback`.
@@ -23,9 +23,11 @@ pub(crate) struct RollbackArgs {
 /// Rolls a service back, prints its name and waits for it to converge.
 pub(crate) async fn run(client: &Client, args: &RollbackArgs) -> Result<()> {
     let service = resolve::service(client, &args.service).await?;
-    let target = send(client, Update::rollback(&service)).await?;
+    let updated = send(client, Update::rollback(&service)).await?;
+    let target = Target::of(&updated);
     out::print(&target.name)?;
     let given = args.members.give(client, Scope::Service, &target.id).await?;
     let result = wait::converge(client, vec![target], &args.wait).await;
+    note_snapshots(client, &updated, &args.wait).await;
     given.end(client, args.wait.detach, result).await
 }

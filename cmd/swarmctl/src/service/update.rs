@@ -19,7 +19,7 @@ use crate::parse::words;
 use crate::spec::args::SpecArgs;
 use crate::spec::build::{self, Changes, container_mut};
 use crate::spec::{edit, options};
-use crate::wait::WaitArgs;
+use crate::wait::{Target, WaitArgs};
 use crate::{out, resolve};
 
 /// The arguments that can be combined with `--rollback`. A rollback restores the whole previous
@@ -92,11 +92,13 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
     let send = async || change::send(client, build().await?).await;
     // Never retry a rollback. If the conflicting change was a rollback too, a second rollback would
     // undo the first.
-    let target = if args.rollback { send().await? } else { retry_on_conflict(send).await? };
+    let updated = if args.rollback { send().await? } else { retry_on_conflict(send).await? };
+    let target = Target::of(&updated);
 
     out::print(&target.name)?;
     let given = args.member_sets.give(client, Scope::Service, &target.id).await?;
     let result = change::follow(client, vec![target], &args.wait).await;
+    change::note_snapshots(client, &updated, &args.wait).await;
     given.end(client, args.wait.detach, result).await
 }
 

@@ -8,6 +8,7 @@ pub mod plan;
 pub mod progress;
 pub mod rebalance;
 pub mod removal;
+pub mod required_snapshot;
 pub mod rollback;
 pub mod scaling;
 mod storing;

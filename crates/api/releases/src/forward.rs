@@ -59,7 +59,9 @@ pub(super) fn advance(editor: &mut Editor<'_>, release: &mut Release, verdicts: 
     }
 
     record_verdicts(&state, release, verdicts);
-    snapshots::required::fail_members(&state, release);
+    if snapshots::required::fail_members(&state, release) && !release.policy.rolls_back {
+        return finish(editor, release, ReleaseState::Failed);
+    }
     if state_after_failures(release) == ReleaseState::Deploying {
         make_due_changes(editor, release, verdicts);
     }

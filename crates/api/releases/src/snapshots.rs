@@ -128,7 +128,9 @@ pub(super) fn advance(
 ) -> Option<BTreeSet<usize>> {
     let state = draft.state().clone();
     let mut pending = taken_by(&state, release);
-    pending.retain(Snapshot::is_pending);
+    pending.retain(|snapshot| {
+        snapshot.is_pending() || required::is_being_finished(&state, release, snapshot)
+    });
     if pending.is_empty() {
         return None;
     }
@@ -178,6 +180,7 @@ fn can_go_first(
         && snapshot.predates(spec)
         && keeps_resources
         && !awaits_dependency
+        && (!spec.options.requires_snapshot || required::can_be_undone(state, release))
         && volume_claims::may_have_claims(spec)
         && !scope::written_volumes(state, spec).is_empty()
 }

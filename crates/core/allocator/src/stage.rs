@@ -9,7 +9,7 @@
 //! | A port or virtual IP | `failed` | Ports or addresses may have been released. |
 //! | Its own address | `without_address` | Ports or addresses may have been released. |
 //! | Another service | `dependents` | That service or one of its tasks changes. |
-//! | A snapshot outside a release | `before_snapshot` | A snapshot or a claim changes. |
+//! | A snapshot | `before_snapshot` | A snapshot, a claim or a release changes. |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -112,7 +112,7 @@ impl Allocator {
                 self.has_mesh_changed |= diff.latest().spec.ingress;
                 self.retry_failed();
             }
-            Change::Operation(_) | Change::Claim(_) => {
+            Change::Operation(_) | Change::Claim(_) | Change::Release(_) => {
                 for id in std::mem::take(&mut self.before_snapshot) {
                     self.requeue(id);
                 }
@@ -363,7 +363,7 @@ impl Allocator {
             self.watch_dependencies(service);
             reason
         } else if let Some(gate) = writers::gate(view, task)
-            && gate.is_outside_release
+            && !gate.lets_task_be_placed
         {
             // The task may have no volume at which its node could hold it back. Its predecessor
             // keeps running while it waits here.

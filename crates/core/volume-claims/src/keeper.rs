@@ -55,7 +55,9 @@ impl ClaimKeeper {
                 self.tasks.extend(placed.map(|task| task.id));
             }
             Change::Service(diff) => {
-                let stateful = diff.new.iter().filter(|service| has_claims(&service.spec));
+                let stateful = diff.new.iter().filter(|service| {
+                    has_claims(&service.spec) || recording::may_write_remotely(&service.spec)
+                });
                 self.services.extend(stateful.map(|service| service.id));
             }
             Change::Cluster(diff) => {

@@ -9,6 +9,7 @@
 
 mod gate;
 pub(crate) mod recording;
+pub mod required;
 
 use cluster_state::State;
 use types::naming::STACK_LABEL;
@@ -40,6 +41,14 @@ pub fn sibling<'a>(view: &'a State, spec: &ServiceSpec, name: &str) -> Option<&'
     })
 }
 
+/// Returns the spec of the service that a one-off command was made from, or else `spec` itself.
+fn declared<'a>(view: &'a State, spec: &'a ServiceSpec) -> &'a ServiceSpec {
+    if OneOff::of(spec).is_none() {
+        return spec;
+    }
+    sibling(view, spec, service_name(spec)).unwrap_or(spec)
+}
+
 /// The writers of one claim that a service succeeds, oldest first: its own images, and the
 /// versions of its image that removed services have run. It is never empty.
 #[derive(Debug, Clone)]
@@ -52,13 +61,10 @@ impl<'a> Trail<'a> {
     /// Returns the trails of all data that belongs to the image of a spec. With `x-snapshot: true`,
     /// that includes shared volumes, and those of its dependencies, which it may migrate.
     pub fn all(view: &'a State, spec: &ServiceSpec) -> Vec<Self> {
-        if spec.options.snapshot != Some(true) {
+        if spec.options.snapshot.or(declared(view, spec).options.snapshot) != Some(true) {
             return Self::of_own_data(view, spec);
         }
-
-        let mut claims = written_claims(view, spec, |_| true);
-        claims.extend(dependency_claims(view, spec));
-        Self::of_claims(view, spec, claims)
+        Self::of_claims(view, spec, covered_claims(view, spec))
     }
 
     /// Returns the trails of the data that the image of a spec may convert when it starts.
@@ -146,6 +152,14 @@ fn written_claims<'a>(
             break;
         }
     }
+    claims
+}
+
+/// Returns the claims that a spec writes to, and those of its dependencies. A one-off command may
+/// have lost the dependencies of its service.
+fn covered_claims<'a>(view: &'a State, spec: &ServiceSpec) -> Vec<&'a Claim> {
+    let mut claims = written_claims(view, spec, |_| true);
+    claims.extend(dependency_claims(view, declared(view, spec)));
     claims
 }
 

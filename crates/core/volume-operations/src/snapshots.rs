@@ -165,7 +165,7 @@ impl<'a> Snapshot<'a> {
 /// Returns whether a task must not start yet, because a snapshot of its volumes has to be captured
 /// first. A task with the earlier image waits only during the capture itself.
 pub fn holds_start(view: &State, task: &Task) -> bool {
-    if writers::gate(view, task).is_some_and(|gate| gate.failure.is_some()) {
+    if writers::gate(view, task).is_some_and(|gate| gate.is_required) {
         return true;
     }
 

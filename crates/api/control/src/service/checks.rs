@@ -6,7 +6,7 @@ use types::level::{SPREAD_OVER_NODES, STANDALONE_CONTAINERS};
 use types::task::PlacementPreference::Spread;
 use types::{Service, ServiceSpec};
 
-use super::{Result, scaling};
+use super::{Result, required_snapshot, scaling};
 use crate::crud;
 use crate::error::ControlError;
 use crate::volume::{self, CheckMode};
@@ -36,11 +36,13 @@ pub(super) enum Check {
     Policies,
     /// Its replicated volumes do not shrink, and have room to grow.
     VolumeSize,
+    /// A new image can get the snapshot that it requires.
+    Snapshot,
 }
 
 impl Check {
     /// All checks, in the order in which they run. Later ones assume that the fields are valid.
-    pub(super) const ALL: [Self; 11] = [
+    pub(super) const ALL: [Self; 12] = [
         Self::Counts,
         Self::Fields,
         Self::Level,
@@ -52,6 +54,7 @@ impl Check {
         Self::Scaling,
         Self::Policies,
         Self::VolumeSize,
+        Self::Snapshot,
     ];
 
     /// Refuses `spec` for the service `old`, or for a new service.
@@ -72,6 +75,7 @@ impl Check {
             (Self::Image, _) => crate::image::check(state, spec),
             (Self::Routes, _) => admission::routes::check(state, id, spec),
             (Self::Scaling, _) => scaling::check(spec),
+            (Self::Snapshot, _) => required_snapshot::check(state, old, spec),
             (Self::Policies, _) => Ok(validate::service_policies(state, old, spec)?),
 
             // SwarmKit's clients expect this error code for a change of an immutable field.

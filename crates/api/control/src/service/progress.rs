@@ -72,6 +72,10 @@ impl Progress {
                 let is_down = |node: &Arc<Node>| node.status.state == NodeState::Down;
                 self.has_changes |= diff.old.iter().any(is_down) != diff.new.iter().any(is_down);
             }
+            Change::Operation(diff) => {
+                self.has_changes |=
+                    diff.latest().as_snapshot().is_some_and(|work| work.is_outside_release);
+            }
             Change::Cluster(_) | Change::Claim(_) | Change::Inventory(_) => self.counted = None,
             _ => {}
         }
@@ -184,6 +188,10 @@ fn monitor_period_ns(service: &Service) -> i64 {
 
 fn phase(service: &Service, summary: &Summary<'_>) -> pb::service_progress::Phase {
     use pb::service_progress::Phase;
+    if summary.why_held_for_good().is_some() {
+        return Phase::Failed;
+    }
+
     let update = service.update_status.as_ref().map(|u| u.state).unwrap_or_default();
     match update {
         UpdateState::Updating => return Phase::Updating,
@@ -209,7 +217,10 @@ fn failure_message(
     use pb::service_progress::Phase;
     match (phase, &service.update_status) {
         (Phase::Paused, Some(update)) => update.message.clone(),
-        (Phase::Failed, _) => summary.why_cut_short().unwrap_or_else(|| summary.why_given_up()),
+        (Phase::Failed, _) => summary
+            .why_held_for_good()
+            .or_else(|| summary.why_cut_short())
+            .unwrap_or_else(|| summary.why_given_up()),
         (Phase::Converged, Some(update)) if update.state == UpdateState::RollbackCompleted => {
             // A manual rollback keeps the spec that it replaced, and an automatic one drops it.
             if service.previous_spec.is_some() {
@@ -333,6 +344,19 @@ impl<'a> Summary<'a> {
         let gave_up_before = self.cannot_finish(self.service)
             && self.tally.given_up.values().any(|task| task.status.has_failed());
         if gave_up_before { None } else { Some(reason) }
+    }
+
+    /// Returns why an update by hand cannot continue, if its required snapshot has failed. A later
+    /// update gets another snapshot, so only a task of the current spec that has been told counts.
+    fn why_held_for_good(&self) -> Option<String> {
+        let first_tasks = self.tally.live.iter().take(WAITING_TASKS_MAX);
+        first_tasks
+            .filter_map(|live| self.state.tasks().get(live.id))
+            .filter(|task| task.status.state == TaskState::New && !task.status.err.is_empty())
+            .filter(|task| task.spec_version == Some(self.service.spec_version))
+            .filter_map(|task| volume_claims::writers::gate(self.state, task))
+            .find(|gate| gate.is_outside_release && gate.failure.is_some())
+            .map(|gate| gate.reason())
     }
 
     /// Counts the slots that have a task, or whose last task will not be replaced.

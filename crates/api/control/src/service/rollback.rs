@@ -26,6 +26,9 @@ pub(super) fn on_request(draft: &mut Draft, old: &Service, now: Timestamp) -> Re
     let admitted = storing::admit(&state, Entrance::Rollback(old), previous.clone())
         .map_err(|refused| explain(name, refused))?;
 
+    // Unlike that of the failure action, this image may be new to the data, as after an undo.
+    super::required_snapshot::check(&state, Some(old), admitted.spec())?;
+
     storing::replace(draft, old, admitted, now, |service, spec| {
         orchestrator::return_to_previous(&state, service, spec);
         service.previous_spec = Some(old.spec.clone());

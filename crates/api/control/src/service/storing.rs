@@ -50,8 +50,8 @@ impl<'a> Entrance<'a> {
     fn skips(self, check: Check) -> bool {
         match self {
             Self::Create(_) | Self::Update(..) => false,
-            // A volume keeps the size that it has grown to.
-            Self::Restore(..) => check == Check::VolumeSize,
+            // A volume keeps the size that it has grown to, and a release checks its own snapshots.
+            Self::Restore(..) => matches!(check, Check::VolumeSize | Check::Snapshot),
             // The previous spec was valid once, and a refusal would leave a broken version running.
             // So only the checks that protect data or access remain.
             Self::Rollback(_) => matches!(
@@ -64,6 +64,7 @@ impl<'a> Entrance<'a> {
                     | Check::Scaling
                     | Check::Policies
                     | Check::VolumeSize
+                    | Check::Snapshot
             ),
             // The rest of the spec stays as it is.
             Self::Routes(_) => check != Check::Routes,

@@ -131,7 +131,9 @@ fn candidates<'a>(state: &'a State, target: &Release) -> Vec<Candidate<'a>> {
             let volumes = snapshot.volumes();
             let overlaps = |earlier: &Candidate<'_>| earlier.snapshot.shares_volume_with(&snapshot);
             let supersedes = |earlier: &Candidate<'_>| {
-                !has_failed_downgrade && earlier.snapshot.volumes().is_subset(&volumes)
+                !has_failed_downgrade
+                    && earlier.snapshot.volumes().is_subset(&volumes)
+                    && !has_command_between(state, &earlier.snapshot, &snapshot)
             };
             if chosen.iter().all(|earlier| !overlaps(earlier) || supersedes(earlier)) {
                 chosen.retain(|earlier| !overlaps(earlier));
@@ -147,6 +149,24 @@ fn candidates<'a>(state: &'a State, target: &Release) -> Vec<Candidate<'a>> {
                 }));
     }
     chosen
+}
+
+/// Whether the image for which `earlier` was taken outside a release has started before `later`.
+/// A migration stays in the data, even if the old image has started there again, as after a crash.
+fn has_command_between(state: &State, earlier: &Snapshot<'_>, later: &Snapshot<'_>) -> bool {
+    let (Some(from), Some(until)) = (earlier.parts.first(), later.parts.first()) else {
+        return false;
+    };
+    let period = from.operation.meta.created_at..until.operation.meta.created_at;
+
+    earlier.is_outside_release()
+        && earlier
+            .volumes()
+            .into_iter()
+            .flat_map(|volume| state.claims_of(volume))
+            .flat_map(|claim| &claim.writers)
+            .filter(|writer| period.contains(&writer.started_at))
+            .any(|writer| earlier.images.get(&writer.service).is_some_and(|i| *i != writer.image))
 }
 
 /// Whether the services of a snapshot ran the images that they have in `target`. A rollback leaves

@@ -1,5 +1,5 @@
 //! Takes the snapshot for an image that reaches the data of a stack without a release: through a
-//! one-off command, `service update` or the Engine API.
+//! one-off command, `service update`, `service rollback` or the Engine API.
 //!
 //! The release keeper shows each changed service to [`start`]. The allocator holds the new task
 //! back until the capture, while the old one keeps running. The snapshot is listed with the
@@ -8,10 +8,10 @@
 use std::sync::Arc;
 
 use cluster_state::{Action, State, Step};
+use control_base::lookup::service_named;
 use types::one_off::OneOff;
-use types::release::{Member, MemberAction, MemberState, Release, ReleaseState};
-use types::service::UpdateState;
-use types::{Entropy, Service, ServiceMode, ServiceSpec, TaskState, Timestamp};
+use types::release::{Member, MemberAction, MemberState, Release};
+use types::{Entropy, Service, ServiceMode, ServiceSpec, TaskState, Timestamp, UpdateOrigin};
 use volume_claims::co_writers::newest_release;
 use volume_claims::writers;
 use volume_operations::snapshots::Snapshot;
@@ -32,7 +32,7 @@ pub(crate) fn start(
         return None;
     }
     let newest = newest_release(state, &service.spec)?;
-    if is_work_of(newest, &service.spec) || !is_about_to_start(state, service) {
+    if is_work_of(newest, &service.spec, changed_at) || !is_about_to_start(state, service) {
         return None;
     }
 
@@ -61,31 +61,43 @@ pub(crate) fn start(
         .then(|| Step::together(operations.into_iter().map(|new| Action::Create(new.into()))))
 }
 
-/// Whether the newest release of its stack has given a service its image.
-fn is_work_of(release: &Release, spec: &ServiceSpec) -> bool {
-    release.member(&spec.annotations.name).is_some_and(|member| {
-        let has_image = member.spec.as_deref().map(image_of) == Some(image_of(spec));
-        release.state == ReleaseState::RollingBack
-            || (has_image
-                && !matches!(member.state, MemberState::RolledBack | MemberState::Waiting))
-    })
+/// Whether the newest release of its stack has given a service the spec that it has had since
+/// `changed_at`, or has left it alone as a job. A later change to the release's image is not its
+/// work: the data may have had another one in between.
+fn is_work_of(release: &Release, spec: &ServiceSpec, changed_at: Timestamp) -> bool {
+    let Some(member) = release.member(&spec.annotations.name) else {
+        return false;
+    };
+    if !release.is_active() && changed_at > release.finished_at {
+        return false;
+    }
+
+    let has_image_of = |other: &Arc<ServiceSpec>| image_of(other) == image_of(spec);
+    match member.state {
+        MemberState::KeptJob => true,
+        MemberState::Waiting | MemberState::RollingBack | MemberState::RolledBack => {
+            member.before.iter().any(has_image_of)
+        }
+        _ => member.spec.iter().any(has_image_of),
+    }
 }
 
 /// Whether a service is to run an image, and has no task of it that is past the allocator.
 fn is_about_to_start(state: &State, service: &Service) -> bool {
     let spec = &service.spec;
     let is_one_off = OneOff::of(spec).is_some();
-    let update = service.update_status.as_ref().map(|status| status.state);
+    let origin = service.update_status.as_ref().and_then(|status| status.stated_origin);
 
     let is_idle = spec.options.stopped.is_some()
-        || matches!(spec.mode, ServiceMode::Replicated { replicas: 0 })
-        || (spec.mode.is_job() && !is_one_off);
-    let is_rollback =
-        matches!(update, Some(UpdateState::RollbackStarted | UpdateState::RollbackPaused));
-    let has_begun = data::tasks_on_image(state, service)
-        .any(|task| task.status.state != TaskState::New && (is_one_off || task.is_runnable()));
+        || matches!(spec.mode, ServiceMode::Replicated { replicas: 0 });
+    let is_automatic_rollback = origin == Some(UpdateOrigin::Failure);
+    let has_begun = data::tasks_on_image(state, service).any(|task| match task.status.state {
+        TaskState::New => false,
+        TaskState::Running => true,
+        _ => is_one_off || task.is_runnable(),
+    });
 
-    !is_idle && !is_rollback && !has_begun
+    !is_idle && !is_automatic_rollback && !has_begun
 }
 
 /// Returns the change as the member of a release, if its image follows another one on the data.
@@ -102,6 +114,9 @@ fn changed_member(state: &State, service: &Service) -> Option<Member> {
         image_of(&service.spec).clone_into(&mut spec.task.container_mut()?.image);
         spec.options.snapshot = service.spec.options.snapshot.or(origin.options.snapshot);
         (Arc::new(spec), Some(Arc::new(origin.clone())))
+    } else if service.name() != name && service_named(state, name).is_some() {
+        // The label names a service of another stack.
+        return None;
     } else {
         // The service of the command has been removed.
         (service.spec.clone(), None)

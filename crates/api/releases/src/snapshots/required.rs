@@ -1,34 +1,35 @@
-//! Fails a deploy that would start another image without the snapshot that its service requires.
+//! Fails a release that would start another image without the snapshot that its service requires.
 //!
 //! The new task cannot start meanwhile, whatever becomes of the release: see
 //! [`volume_claims::writers::gate`].
 
 use cluster_state::State;
-use control::volume::backup::refused;
+use control::service::required_snapshot;
 use control_base::lookup::service_named;
-use types::Refusal;
+use types::ServiceSpec;
+use types::operation::Phase;
 use types::release::{Member, MemberState, Origin, Release};
+use volume_claims::writers::required::{has_last_working_image, is_new_to_data};
 use volume_operations::snapshots::Snapshot;
 
 use super::summary::cause;
-use super::{scope, taken_by};
+use super::{restore, scope, taken_by};
 use crate::{Result, last_good};
 
-/// Refuses a deploy whose required snapshot cannot even begin.
+/// Refuses a release whose required snapshot cannot even begin.
 pub(super) fn check(state: &State, release: &Release) -> Result<()> {
     for member in &release.members {
         if let Some(why) = obstacle(state, release, member) {
-            return Err(refused(Refusal::new(
-                format!("service {} requires a snapshot, but {why}", member.name),
-                "to deploy without one, take a backup and set x-snapshot to true",
-            )));
+            return Err(required_snapshot::refusal(&member.name, &why));
         }
     }
     Ok(())
 }
 
-/// Marks the members as failed whose required snapshots have failed.
-pub(crate) fn fail_members(state: &State, release: &mut Release) {
+/// Marks the members as failed whose required snapshots have failed, and returns whether there are
+/// any.
+pub(crate) fn fail_members(state: &State, release: &mut Release) -> bool {
+    let mut has_failed = false;
     for index in 0..release.members.len() {
         let Some(why) = obstacle(state, release, &release.members[index]) else {
             continue;
@@ -41,20 +42,36 @@ pub(crate) fn fail_members(state: &State, release: &mut Release) {
         // The new image has not run, so there is no failure to examine, and the old task may have
         // stopped for the capture.
         member.keeps_failure = false;
-        release.policy.rolls_back = last_good(state, release.stack()).is_some();
+        release.policy.rolls_back = can_be_undone(state, release);
+        has_failed = true;
     }
+    has_failed
+}
+
+/// Whether a release could start an old task again that it has stopped for a capture.
+pub(super) fn can_be_undone(state: &State, release: &Release) -> bool {
+    release.origin == Origin::Deploy && last_good(state, release.stack()).is_some()
+}
+
+/// Whether the image of a spec must not start without a snapshot.
+fn is_bound(state: &State, spec: &ServiceSpec) -> bool {
+    spec.options.requires_snapshot && !has_last_working_image(state, spec)
 }
 
 /// Returns why a member cannot have the snapshot that it requires.
 fn obstacle(state: &State, release: &Release, member: &Member) -> Option<String> {
-    let spec = member.spec.as_deref().filter(|spec| spec.options.requires_snapshot)?;
-    if release.origin != Origin::Deploy {
+    let spec = member.spec.as_deref().filter(|spec| is_bound(state, spec))?;
+
+    // A rollback with data keeps what it replaces.
+    if restore::is_with_data(state, release) {
         return None;
     }
 
     let mut snapshots = taken_by(state, release);
     if member.state == MemberState::Deploying {
-        snapshots.retain(|snapshot| snapshot.predates(spec) && !snapshot.is_captured());
+        // A complete snapshot can still be deleted, but by then the image has started.
+        let has_started = is_new_to_data(state, spec) == Some(false);
+        snapshots.retain(|other| other.predates(spec) && !(other.is_captured() && has_started));
     } else if scope::needs_snapshot(state, release, member) {
         let volumes = scope::covered_volumes(state, release, member);
         snapshots.retain(|snapshot| snapshot.volumes().iter().any(|name| volumes.contains(*name)));
@@ -68,6 +85,15 @@ fn obstacle(state: &State, release: &Release, member: &Member) -> Option<String>
     snapshots.iter().find_map(Snapshot::failure).map(|why| cause(why).to_owned())
 }
 
+/// Whether the nodes still build a required snapshot from its capture. That can fail too, so the
+/// release waits, unless one of them is down.
+pub(super) fn is_being_finished(state: &State, release: &Release, snapshot: &Snapshot<'_>) -> bool {
+    snapshot.failure().is_none()
+        && !snapshot.is_in(Phase::Done)
+        && !snapshot.parts.iter().any(|part| state.is_node_lost(part.operation.node))
+        && is_required(state, release, snapshot)
+}
+
 /// Whether one of the services of a snapshot gets no other image without it.
 pub(super) fn is_required(state: &State, release: &Release, snapshot: &Snapshot<'_>) -> bool {
     if snapshot.is_outside_release() {
@@ -76,10 +102,6 @@ pub(super) fn is_required(state: &State, release: &Release, snapshot: &Snapshot<
     }
 
     // A service that only shares the data, and keeps its image, does not wait for the snapshot.
-    release.origin == Origin::Deploy
-        && release
-            .members
-            .iter()
-            .filter_map(|member| member.spec.as_deref())
-            .any(|spec| spec.options.requires_snapshot && snapshot.predates(spec))
+    let mut specs = release.members.iter().filter_map(|member| member.spec.as_deref());
+    specs.any(|spec| snapshot.predates(spec) && is_bound(state, spec))
 }

@@ -2,12 +2,13 @@
 //!
 //! The claim keeper looks at tasks in any order, and more than once. So a task is recorded only if
 //! it is newer than the last one of its service, which also keeps the old and the new replicas of a
-//! rolling update from taking turns.
+//! rolling update from taking turns. A task that outlives a failed update counts from the return of
+//! its image.
 
 use cluster_state::State;
 use types::one_off::OneOff;
 use types::writer::{ServiceImage, WRITERS_MAX, Writer};
-use types::{Claim, ServiceSpec, Task, TaskState};
+use types::{Claim, ServiceSpec, Task, TaskState, Timestamp};
 
 use super::{dependency_claims, gate, is_written, service_name, sibling};
 use crate::mounts::uses;
@@ -15,7 +16,7 @@ use crate::upgrades::{image_of, is_same_repository};
 
 /// Whether the tasks of a spec may be recorded on claims that they do not mount.
 pub(crate) fn may_write_remotely(spec: &ServiceSpec) -> bool {
-    spec.options.snapshot == Some(true) || OneOff::of(spec).is_some()
+    !spec.options.depends_on.is_empty() || OneOff::of(spec).is_some()
 }
 
 /// Returns the claims whose records change because of a task.
@@ -23,7 +24,7 @@ pub(crate) fn changed_claims(view: &State, task: &Task) -> Vec<Claim> {
     if view.feature_level() < types::level::WRITERS {
         return Vec::new();
     }
-    let Some(writer) = writer_of(task) else {
+    let Some(writer) = writer_of(view, task) else {
         return Vec::new();
     };
 
@@ -45,7 +46,7 @@ pub(crate) fn changed_claims(view: &State, task: &Task) -> Vec<Claim> {
 }
 
 /// Returns the record of a task whose container may have started.
-fn writer_of(task: &Task) -> Option<Writer> {
+fn writer_of(view: &State, task: &Task) -> Option<Writer> {
     let spec = &*task.service_spec;
     let has_run = match task.status.state {
         TaskState::Starting | TaskState::Failed => false,
@@ -53,14 +54,26 @@ fn writer_of(task: &Task) -> Option<Writer> {
         _ => return None,
     };
 
+    let wanted_at = task.meta.created_at.max(confirmed_at(view, task).unwrap_or(Timestamp::ZERO));
     let writer = Writer {
         service: service_name(spec).to_owned(),
         image: image_of(spec).to_owned(),
-        started_at: task.status.applied_at.max(task.meta.created_at),
-        task_created_at: task.meta.created_at,
+        started_at: task.status.applied_at.max(wanted_at),
+        task_created_at: wanted_at,
         has_run,
     };
     ServiceImage::from(&writer).is_valid().then_some(writer)
+}
+
+/// Returns when the service of a running task last changed, if it still has that task's image. The
+/// rollback of a start-first update creates no task, but the old image is the writer again.
+fn confirmed_at(view: &State, task: &Task) -> Option<Timestamp> {
+    let service = view.services().get(task.service_id?)?;
+    let is_confirmed = task.status.state == TaskState::Running
+        && task.is_runnable()
+        && !service.spec.mode.is_job()
+        && image_of(&service.spec) == image_of(&task.service_spec);
+    is_confirmed.then_some(service.meta.updated_at)
 }
 
 fn claims_of<'a>(view: &'a State, task: &Task) -> Vec<&'a Claim> {
@@ -74,10 +87,15 @@ fn claims_of<'a>(view: &'a State, task: &Task) -> Vec<&'a Claim> {
 
     // A one-off command may have lost the dependencies of its service.
     let spec = &*task.service_spec;
-    let declared = sibling(view, spec, service_name(spec)).unwrap_or(spec);
-    if spec.options.snapshot.or(declared.options.snapshot) == Some(true) {
-        claims.extend(dependency_claims(view, declared));
-    }
+    let name = service_name(spec);
+    let declared = sibling(view, spec, name).unwrap_or(spec);
+    let may_migrate = spec.options.snapshot.or(declared.options.snapshot) == Some(true);
+
+    // A record must stay true after the setting has gone, as in the rollback of the release that
+    // added it.
+    let is_recorded = |claim: &Claim| claim.writers.iter().any(|writer| writer.service == name);
+    let remote = dependency_claims(view, declared);
+    claims.extend(remote.into_iter().filter(|claim| may_migrate || is_recorded(claim)));
     claims
 }
 
@@ -139,7 +157,7 @@ fn dispensable(record: &[Writer], new: &Writer) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use types::{TaskId, Timestamp};
+    use types::TaskId;
 
     use super::*;
 

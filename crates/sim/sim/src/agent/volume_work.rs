@@ -139,14 +139,14 @@ impl World {
     }
 
     /// L1: checks that no operation remains. A restore is exempt if its node was lost while it was
-    /// swapping in the restored data.
+    /// swapping in the restored data, and so is a snapshot that waits for its node.
     pub(crate) fn operations_ended(&self) -> Verdict {
         let state = self.oracle.state();
         let may_wait = |one: &Operation| {
             // D4 checks that releases end.
             let release = one.release().and_then(|id| state.releases().get(id));
             release.is_some_and(|release| release.is_active())
-                || (one.phase == Phase::Swapping
+                || ((one.phase == Phase::Swapping || one.as_snapshot().is_some())
                     && one.as_move().is_none()
                     && state.is_node_lost(one.node))
         };
@@ -166,6 +166,13 @@ impl World {
         if (is_lost && (!is_source || phase > Phase::Running)) || self.rng.chance(100) {
             return Some(Phase::Failed);
         }
+
+        // A node tells the leader of its restart, so that an uncaptured snapshot begins again.
+        if has_restarted && operation.as_snapshot().is_some() && phase >= Phase::Stopping {
+            self.operations.boots.insert((operation.id, node), boot);
+            return Some(Phase::Running);
+        }
+
         match (phase, operation.as_move()) {
             (Phase::Assigned, _) if !is_source => Some(Phase::Running),
             _ if self.rng.chance(5_000) => None,

@@ -43,6 +43,7 @@ fn expected(check: Check) -> &'static str {
         Check::Routes => "xxxxxxx",
         Check::Immutable => ".xxx...",
         Check::VolumeSize => ".xx....",
+        Check::Snapshot => ".xx.x..",
     }
 }
 
@@ -95,6 +96,11 @@ fn case(check: Check) -> Case {
         Check::VolumeSize => {
             app = spec("app", &["data=2G"]);
             faulty = spec("app", &["data=1G"]);
+        }
+        Check::Snapshot => {
+            container(&mut faulty).image = "another:2".to_owned();
+            faulty.options.snapshot = Some(true);
+            faulty.options.requires_snapshot = true;
         }
     }
 

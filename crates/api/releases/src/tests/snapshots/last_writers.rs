@@ -2,6 +2,7 @@
 //! has started it.
 
 use types::one_off::{self, OneOff};
+use types::service::{UpdateConfig, UpdateOrder};
 use volume_claims::upgrades::is_first_start;
 
 use super::*;
@@ -31,7 +32,7 @@ impl Shop {
         self.0.write(|draft, _| service::update(draft, update, now)).unwrap();
     }
 
-    fn remove_by_hand(&mut self, name: &str) {
+    pub(super) fn remove_by_hand(&mut self, name: &str) {
         let id = self.service(name).unwrap().id.to_string();
         self.0.write(|draft, _| service::remove(draft, &id)).unwrap();
         self.0.run(10 * SECOND).unwrap();
@@ -81,6 +82,71 @@ fn a_migration_without_volumes_is_undone_in_the_database_that_it_depends_on() {
     shop.upgrade_to(&[web("web:2")]);
 
     assert_eq!(shop.undo(0).restored_volumes[0].captured_at_ns, before_command.captured_at_ns);
+}
+
+#[test]
+fn a_restart_of_the_old_image_does_not_make_migrated_data_its_own() {
+    let mut shop = Shop::with_data(&[db(1)]);
+    shop.run_command_after_snapshot(db(2));
+    shop.remove_by_hand("db-run");
+    let before_command = shop.history().remove(0).snapshots.remove(0);
+
+    let mut restarted = db(1);
+    restarted.task.force_update = 1;
+    shop.update_by_hand("db", restarted);
+    shop.finish_work(|_| false);
+    assert_eq!(shop.writers_of_data(), ["db:1", "db:2", "db:1"]);
+    shop.upgrade_to(&[db(2)]);
+
+    assert_eq!(shop.undo(0).restored_volumes[0].captured_at_ns, before_command.captured_at_ns);
+}
+
+#[test]
+fn the_attempt_after_a_rollback_has_a_snapshot_of_the_old_image() {
+    let web = |image, has_key: bool| {
+        let mut web = after(spec("web", image), "db", DependencyCondition::Healthy);
+        web.update = Some(UpdateConfig { order: UpdateOrder::StartFirst, ..Default::default() });
+        web.options.snapshot = has_key.then_some(true);
+        web
+    };
+
+    // The old task outlives the image `slow`, which fails while it starts.
+    for (image, had_key) in [("slow", true), ("slow", false), ("broken", false)] {
+        let mut shop = Shop::with_data(&[db(1), web("web:1", had_key)]);
+        shop.0.agents.set_behaviour("slow", Behaviour::Slow);
+        shop.start(&[web(image, true)]);
+        for _ in 0..6 {
+            shop.work(&|_| false);
+        }
+        shop.report_slow_tasks(TaskState::Failed, "its migration has failed");
+        assert_eq!(shop.finish_work(|_| false).outcome, "rolled back");
+        assert!(shop.writers_of_data().contains(&image));
+
+        let retry = shop.start(&[web(image, true)]);
+
+        assert_eq!(retry.snapshots[0].images, ["db:1", "web:1"], "{image}, {had_key}");
+    }
+}
+
+#[test]
+fn a_command_cannot_pose_as_a_service_of_another_stack() {
+    let mut foreign = spec("db", "db:9");
+    foreign.annotations = Annotations::named("blog_db");
+    let mut shop = Shop::with_data(&[db(1)]);
+    shop.create_by_hand(foreign);
+
+    let posing = |version| {
+        let mut job = command_of(db(version));
+        job.annotations.name = format!("shop_run{version}");
+        job.annotations.labels.insert(one_off::ORIGIN_LABEL.to_owned(), "blog_db".to_owned());
+        job
+    };
+    for version in [2, 3] {
+        shop.create_by_hand(posing(version));
+        shop.0.run(10 * SECOND).unwrap();
+    }
+
+    assert!(shop.0.state.operations().is_empty());
 }
 
 #[test]
