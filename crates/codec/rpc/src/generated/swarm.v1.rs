@@ -1042,6 +1042,162 @@ pub mod lock_server {
     }
 }
 
+/// The client of `Copies`.
+pub mod copies_client {
+    use crate::plumbing::client::*;
+
+    /// Calls the methods of `Copies`.
+    #[derive(Debug, Clone)]
+    pub struct CopiesClient<T>(Caller<T>);
+
+    impl<T: Transport> CopiesClient<T> {
+        /// Creates a client that sends its calls through `transport`.
+        pub fn new(transport: T) -> Self {
+            Self(Caller::new(transport))
+        }
+
+        /// Limits the size of a response message. The default is 4 MiB.
+        #[must_use]
+        pub fn max_decoding_message_size(self, bytes: usize) -> Self {
+            Self(self.0.limit_responses(bytes))
+        }
+
+        /// Limits the size of a request message. By default, there is no limit.
+        #[must_use]
+        pub fn max_encoding_message_size(self, bytes: usize) -> Self {
+            Self(self.0.limit_requests(bytes))
+        }
+
+        /// Starts a drill, or returns the one that is running.
+        pub fn start_drill(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::StartDrillRequest>) -> Call<'_, wire::swarm::v1::DrillStatus> {
+            self.0.unary("/swarm.v1.Copies/StartDrill", request.into_request())
+        }
+
+        /// Calls `/swarm.v1.Copies/ListDrills`.
+        pub fn list_drills(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::ListDrillsRequest>) -> Call<'_, wire::swarm::v1::ListDrillsResponse> {
+            self.0.unary("/swarm.v1.Copies/ListDrills", request.into_request())
+        }
+
+        /// Changes what the previews of a stack may use. An empty request only reads that.
+        pub fn grant_previews(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::GrantPreviewsRequest>) -> Call<'_, wire::swarm::v1::PreviewGrants> {
+            self.0.unary("/swarm.v1.Copies/GrantPreviews", request.into_request())
+        }
+
+        /// Creates the stack of a preview, or renews it. The caller then deploys to that stack.
+        pub fn open_preview(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::OpenPreviewRequest>) -> Call<'_, wire::swarm::v1::PreviewStatus> {
+            self.0.unary("/swarm.v1.Copies/OpenPreview", request.into_request())
+        }
+
+        /// Begins the removal of a preview. Succeeds if there is none.
+        pub fn remove_preview(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::RemovePreviewRequest>) -> Call<'_, wire::swarm::v1::RemovePreviewResponse> {
+            self.0.unary("/swarm.v1.Copies/RemovePreview", request.into_request())
+        }
+
+        /// Calls `/swarm.v1.Copies/ListPreviews`.
+        pub fn list_previews(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::ListPreviewsRequest>) -> Call<'_, wire::swarm::v1::ListPreviewsResponse> {
+            self.0.unary("/swarm.v1.Copies/ListPreviews", request.into_request())
+        }
+    }
+}
+
+/// The server of `Copies`.
+pub mod copies_server {
+    use crate::plumbing::server::*;
+
+    /// The methods of `swarm.v1.Copies`.
+    pub trait Copies: Send + Sync + 'static {
+        /// Starts a drill, or returns the one that is running.
+        fn start_drill(&self, request: Request<wire::swarm::v1::StartDrillRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::DrillStatus>, Status>> + Send;
+
+        /// Serves `/swarm.v1.Copies/ListDrills`.
+        fn list_drills(&self, request: Request<wire::swarm::v1::ListDrillsRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::ListDrillsResponse>, Status>> + Send;
+
+        /// Changes what the previews of a stack may use. An empty request only reads that.
+        fn grant_previews(&self, request: Request<wire::swarm::v1::GrantPreviewsRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::PreviewGrants>, Status>> + Send;
+
+        /// Creates the stack of a preview, or renews it. The caller then deploys to that stack.
+        fn open_preview(&self, request: Request<wire::swarm::v1::OpenPreviewRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::PreviewStatus>, Status>> + Send;
+
+        /// Begins the removal of a preview. Succeeds if there is none.
+        fn remove_preview(&self, request: Request<wire::swarm::v1::RemovePreviewRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::RemovePreviewResponse>, Status>> + Send;
+
+        /// Serves `/swarm.v1.Copies/ListPreviews`.
+        fn list_previews(&self, request: Request<wire::swarm::v1::ListPreviewsRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::ListPreviewsResponse>, Status>> + Send;
+    }
+
+    /// Serves an implementation of [`Copies`] as an HTTP service.
+    #[derive(Debug)]
+    pub struct CopiesServer<T>(Server<T>);
+
+    impl<T> CopiesServer<T> {
+        /// Creates a server for `service`.
+        pub fn new(service: T) -> Self {
+            Self::from_arc(Arc::new(service))
+        }
+
+        /// Creates a server for a shared `service`.
+        pub fn from_arc(service: Arc<T>) -> Self {
+            Self(Server::new(service))
+        }
+
+        /// Limits the size of a request message. The default is 4 MiB.
+        #[must_use]
+        pub fn max_decoding_message_size(self, bytes: usize) -> Self {
+            Self(self.0.limit_requests(bytes))
+        }
+
+        /// Limits the size of a response message. By default, there is no limit.
+        #[must_use]
+        pub fn max_encoding_message_size(self, bytes: usize) -> Self {
+            Self(self.0.limit_responses(bytes))
+        }
+    }
+
+    impl<T> Clone for CopiesServer<T> {
+        fn clone(&self) -> Self {
+            Self(self.0.clone())
+        }
+    }
+
+    impl<T> NamedService for CopiesServer<T> {
+        const NAME: &'static str = "swarm.v1.Copies";
+    }
+
+    impl<T: Copies> Service<HttpRequest> for CopiesServer<T> {
+        type Response = HttpResponse;
+        type Error = Infallible;
+        type Future = HttpReply;
+
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+
+        fn call(&mut self, request: HttpRequest) -> HttpReply {
+            match request.uri().path() {
+                "/swarm.v1.Copies/StartDrill" => self.0.unary(request, |service, request| {
+                    Box::pin(async move { reply(T::start_drill(&service, decode(request)?).await) })
+                }),
+                "/swarm.v1.Copies/ListDrills" => self.0.unary(request, |service, request| {
+                    Box::pin(async move { reply(T::list_drills(&service, decode(request)?).await) })
+                }),
+                "/swarm.v1.Copies/GrantPreviews" => self.0.unary(request, |service, request| {
+                    Box::pin(async move { reply(T::grant_previews(&service, decode(request)?).await) })
+                }),
+                "/swarm.v1.Copies/OpenPreview" => self.0.unary(request, |service, request| {
+                    Box::pin(async move { reply(T::open_preview(&service, decode(request)?).await) })
+                }),
+                "/swarm.v1.Copies/RemovePreview" => self.0.unary(request, |service, request| {
+                    Box::pin(async move { reply(T::remove_preview(&service, decode(request)?).await) })
+                }),
+                "/swarm.v1.Copies/ListPreviews" => self.0.unary(request, |service, request| {
+                    Box::pin(async move { reply(T::list_previews(&service, decode(request)?).await) })
+                }),
+                _ => unknown_method(),
+            }
+        }
+    }
+}
+
 /// The client of `Doctor`.
 pub mod doctor_client {
     use crate::plumbing::client::*;

@@ -1987,6 +1987,75 @@ pub struct StackRecord {
     /// Names of services.
     #[prost(string, repeated, tag = "550")]
     pub logins: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "1340")]
+    pub previews: ::core::option::Option<PreviewGrantRecord>,
+    /// A copy of another stack has one of these two.
+    #[prost(message, optional, tag = "1341")]
+    pub preview: ::core::option::Option<PreviewRecord>,
+    #[prost(message, optional, tag = "1342")]
+    pub drills: ::core::option::Option<DrillsRecord>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PreviewGrantRecord {
+    #[prost(string, tag = "1")]
+    pub domain: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub has_data: bool,
+    #[prost(bool, tag = "3")]
+    pub has_variables: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PreviewRecord {
+    #[prost(string, tag = "1")]
+    pub parent: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub creator: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "4")]
+    pub expires_at_ns: u64,
+    #[prost(string, tag = "5")]
+    pub login: ::prost::alloc::string::String,
+    #[prost(bool, tag = "6")]
+    pub has_data: bool,
+    #[prost(bool, tag = "7")]
+    pub is_sealed: bool,
+    #[prost(string, repeated, tag = "8")]
+    pub restoring: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(fixed64, tag = "9")]
+    pub removing_since_ns: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DrillsRecord {
+    #[prost(string, tag = "1")]
+    pub parent: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub latest: ::core::option::Option<DrillRecord>,
+    #[prost(message, optional, tag = "3")]
+    pub last_pass: ::core::option::Option<DrillRecord>,
+    #[prost(message, optional, tag = "4")]
+    pub last_failure: ::core::option::Option<DrillRecord>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DrillRecord {
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    #[prost(string, tag = "2")]
+    pub phase: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "3")]
+    pub started_at_ns: u64,
+    #[prost(fixed64, tag = "4")]
+    pub phase_since_ns: u64,
+    #[prost(string, repeated, tag = "5")]
+    pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(fixed64, tag = "6")]
+    pub backup_time_ns: u64,
+    #[prost(uint64, tag = "7")]
+    pub restore_nanos: u64,
+    #[prost(string, tag = "8")]
+    pub verdict: ::prost::alloc::string::String,
+    #[prost(string, tag = "9")]
+    pub message: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UserAuthorityRecord {
@@ -2904,6 +2973,9 @@ pub struct OperationOrders {
     /// Until then, it keeps its containers paused.
     #[prost(string, repeated, tag = "901")]
     pub captured_elsewhere: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The volumes that previews and drills have finished with. The node deletes them.
+    #[prost(string, repeated, tag = "1340")]
+    pub discarded_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// An operation with the keys for its one repository.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2940,6 +3012,9 @@ pub struct OperationOrder {
     /// Of a backup: whether an earlier one has succeeded, so that the repository should exist.
     #[prost(bool, tag = "252")]
     pub has_predecessor: bool,
+    /// Whether the volume belongs to a preview or a drill, which must leave more of the disk free.
+    #[prost(bool, tag = "1340")]
+    pub is_for_copy: bool,
     /// Of a backup: the image volumes with files inside the volume, which its snapshot is to name.
     #[prost(string, repeated, tag = "1290")]
     pub inner_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -4106,6 +4181,174 @@ impl Stage {
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StartDrillRequest {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListDrillsRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListDrillsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub drills: ::prost::alloc::vec::Vec<DrillStatus>,
+}
+/// The drills of one project.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DrillStatus {
+    #[prost(string, tag = "1")]
+    pub project: ::prost::alloc::string::String,
+    /// Empty without a schedule.
+    #[prost(string, tag = "2")]
+    pub cron: ::prost::alloc::string::String,
+    /// These five describe the drill that runs, or else the last one. The number is 0 without any.
+    #[prost(uint64, tag = "3")]
+    pub number: u64,
+    /// restoring, starting, checking, removing or ended.
+    #[prost(string, tag = "4")]
+    pub phase: ::prost::alloc::string::String,
+    /// passed, failed or skipped; empty until it is known.
+    #[prost(string, tag = "5")]
+    pub verdict: ::prost::alloc::string::String,
+    #[prost(string, tag = "6")]
+    pub message: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "7")]
+    pub started_at_ns: u64,
+    /// These three describe the last drill that passed, and are 0 without one.
+    #[prost(fixed64, tag = "8")]
+    pub last_pass_ns: u64,
+    #[prost(uint64, tag = "9")]
+    pub restore_millis: u64,
+    /// When the oldest backup that it restored was taken.
+    #[prost(fixed64, tag = "10")]
+    pub backup_time_ns: u64,
+    /// Why the last drill with a result has failed, or why none can start; empty if all is well.
+    #[prost(string, tag = "11")]
+    pub failure: ::prost::alloc::string::String,
+    /// The volumes of the project.
+    #[prost(string, repeated, tag = "12")]
+    pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// What is absent stays as it is.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GrantPreviewsRequest {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+    /// An empty domain withdraws everything, and removes the previews.
+    #[prost(string, optional, tag = "2")]
+    pub domain: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, optional, tag = "3")]
+    pub has_data: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "4")]
+    pub has_variables: ::core::option::Option<bool>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PreviewGrants {
+    #[prost(string, tag = "1")]
+    pub domain: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub has_data: bool,
+    #[prost(bool, tag = "3")]
+    pub has_variables: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct OpenPreviewRequest {
+    /// The parent.
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// Only describes the preview as it would be.
+    #[prost(bool, tag = "3")]
+    pub dry_run: bool,
+    /// Starts a new preview from the parent's backups.
+    #[prost(bool, tag = "4")]
+    pub with_data: bool,
+    #[prost(bool, tag = "5")]
+    pub allow_outbound: bool,
+    /// The hosts of its routes: the main host, and those of the form LABEL--MAIN.
+    #[prost(string, repeated, tag = "6")]
+    pub hosts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Its services. They are read only when the preview gets its data.
+    #[prost(message, repeated, tag = "7")]
+    pub services: ::prost::alloc::vec::Vec<PreviewService>,
+    /// The creator, if the caller is not a user.
+    #[prost(string, tag = "8")]
+    pub local_user: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PreviewService {
+    /// Its name in the preview, and in the parent.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub parent_name: ::prost::alloc::string::String,
+    /// The names of its volumes, by their paths in the container.
+    #[prost(btree_map = "string, string", tag = "3")]
+    pub volumes: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PreviewStatus {
+    #[prost(string, tag = "1")]
+    pub parent: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// The stack that it is deployed as.
+    #[prost(string, tag = "3")]
+    pub stack: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub host: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub creator: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "6")]
+    pub expires_at_ns: u64,
+    /// The secret with the users of its routes, if any.
+    #[prost(string, tag = "7")]
+    pub login: ::prost::alloc::string::String,
+    #[prost(bool, tag = "8")]
+    pub has_data: bool,
+    #[prost(bool, tag = "9")]
+    pub is_sealed: bool,
+    #[prost(bool, tag = "10")]
+    pub is_removing: bool,
+    /// The IDs of the operations that restore its volumes, until all are done.
+    #[prost(string, repeated, tag = "11")]
+    pub restore_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The nodes that are down, and that its removal waits for.
+    #[prost(string, repeated, tag = "12")]
+    pub awaited_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// False if a dry run describes a new preview.
+    #[prost(bool, tag = "13")]
+    pub exists: bool,
+    /// In a dry run: the project whose stored variables its files get; empty for none.
+    #[prost(string, tag = "14")]
+    pub variables_of: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemovePreviewRequest {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemovePreviewResponse {
+    #[prost(bool, tag = "1")]
+    pub existed: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListPreviewsRequest {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListPreviewsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub previews: ::prost::alloc::vec::Vec<PreviewStatus>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportDataPathRequest {
     /// Empty for the address that managers see.
     #[prost(string, tag = "1")]
@@ -4253,6 +4496,9 @@ pub struct SurveyResponse {
     /// The overlay networks with the largest packets, at most 100.
     #[prost(message, repeated, tag = "270")]
     pub networks: ::prost::alloc::vec::Vec<SurveyedNetwork>,
+    /// The programs that the cluster's Git sources may run; none if it has no source.
+    #[prost(string, repeated, tag = "1420")]
+    pub git_programs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SurveyedNetwork {
@@ -4403,6 +4649,9 @@ pub struct Examination {
     pub encrypted_peers: ::prost::alloc::vec::Vec<PeerProbe>,
     #[prost(message, optional, tag = "480")]
     pub replication: ::core::option::Option<ReplicationFacts>,
+    /// The programs for Git sources that the machine lacks.
+    #[prost(string, repeated, tag = "1420")]
+    pub missing_git_programs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReplicationFacts {
@@ -6733,6 +6982,8 @@ pub struct ClusterOverview {
     /// The stacks that have services and releases, by name.
     #[prost(message, repeated, tag = "1400")]
     pub stacks: ::prost::alloc::vec::Vec<StackSummary>,
+    #[prost(message, repeated, tag = "1340")]
+    pub drills: ::prost::alloc::vec::Vec<DrillStatus>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeSummary {
