@@ -15,7 +15,7 @@ use types::backup::{
     DUMP_TIMEOUT_MAX, INCOMPLETE_PREFIX, Method, PAUSE_DEFAULT, Retention, Snapshot,
 };
 use types::operation::{Integrity, OperationOutcome};
-use wire::swarm::v1::BackupRequest;
+use wire::swarm::v1::{BackupRequest, OperationOrder};
 
 use crate::disk::{self, DATA};
 use crate::error::{Context, Error, Result};
@@ -69,6 +69,8 @@ pub(crate) async fn run(
         _ => None,
     };
     let (dir, moment) = capture(job, journal, source.as_deref(), method, seat).await?;
+    let order = OperationOrder { writers: job.writers.borrow().clone(), ..job.order.clone() };
+    let restic = Restic { order: &order, ..restic };
     let missing_blobs = stored_images::add_to_state(job, &dir).await?;
 
     // Repair any damage first, so that the new snapshot does not build on it.

@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use types::operation::{OperationOutcome, Phase};
 use types::{Operation, OperationId};
-use wire::swarm::v1::{OperationOrder, OperationPhase, ReportOperationRequest};
+use wire::swarm::v1::{OperationOrder, OperationPhase, ReportOperationRequest, SnapshotImage};
 
 use crate::error::{Error, Result};
 use crate::journal::Journal;
@@ -34,6 +34,8 @@ pub(crate) struct Job {
     pub(crate) seat: Mutex<Option<Seat>>,
     /// The phase that the managers have stored.
     pub(crate) phase: watch::Receiver<Phase>,
+    /// The images that have last written the volume of a backup, which change while it waits.
+    pub(crate) writers: watch::Receiver<Vec<SnapshotImage>>,
     /// Set when the operation has ended in the cluster, or the daemon stops. The job is never
     /// dropped halfway, because it may have paused containers.
     pub(crate) cancel: CancellationToken,

@@ -55,6 +55,7 @@ pub struct Config {
 /// The runner's side of a job.
 struct Running {
     phase: watch::Sender<Phase>,
+    writers: watch::Sender<Vec<wire::swarm::v1::SnapshotImage>>,
     cancel: CancellationToken,
     task: JoinHandle<()>,
 }
@@ -173,6 +174,7 @@ impl Runner {
             ended.remove(&operation.id);
             if let Some(running) = self.jobs.get(&operation.id) {
                 running.phase.send_replace(operation.phase);
+                running.writers.send_replace(order.writers);
                 continue;
             }
 
@@ -195,17 +197,19 @@ impl Runner {
         let id = operation.id;
         let cancel = self.stop.child_token();
         let (phase, seen) = watch::channel(operation.phase);
+        let (writers, seen_writers) = watch::channel(order.writers.clone());
         let job = Job {
             node: self.node.clone(),
             operation,
             order,
             seat: Mutex::new(seat),
             phase: seen,
+            writers: seen_writers,
             cancel: cancel.clone(),
         };
 
         let task = self.tasks.spawn(Box::pin(execute(job)));
-        let running = Running { phase, cancel, task };
+        let running = Running { phase, writers, cancel, task };
         self.jobs.insert(id, running);
     }
 }

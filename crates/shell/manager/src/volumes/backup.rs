@@ -54,6 +54,11 @@ async fn stream_orders(
         Change::Operation(diff) => {
             diff.latest().involves(node) || diff.latest().as_snapshot().is_some()
         }
+        // A backup that waits for its turn names the images of the time of its capture.
+        Change::Claim(diff) => {
+            let claim = diff.latest();
+            claim.node == node && diff.old.iter().any(|old| old.writers != claim.writers)
+        }
         // These decide which volumes of previews and drills the node deletes.
         Change::Stack(diff) => diff.latest().copy.is_some(),
         Change::Inventory(diff) => diff.latest().id == node,
