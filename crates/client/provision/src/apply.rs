@@ -167,7 +167,7 @@ impl Machine {
     async fn install_git(&self, attempt: &str) -> Result<()> {
         let answer = self.session.run(attempt, &["git"]).await?;
         if let Some(missing) = answer.get("missing") {
-            self.report(&format!("missing: {missing}; only deploys from Git need that"));
+            self.report(format_args!("missing: {missing}; only deploys from Git need that"));
         }
         Ok(())
     }

@@ -196,15 +196,7 @@ fn fields_level(object: &Object) -> Option<u32> {
         Object::StoredImage(image) if !image.released_by.is_empty() => {
             Some(types::level::IMAGE_RETENTION)
         }
-        Object::Webhook(webhook) if webhook.filter != types::webhook::Filter::default() => {
-            Some(types::level::ALERT_FILTERS)
-        }
-        Object::Webhook(webhook) if webhook.channel != types::webhook::Channel::Json => {
-            Some(types::level::ALERT_CHANNELS)
-        }
-        Object::Webhook(webhook) if webhook.is_text_only || webhook.is_failing => {
-            Some(types::level::WEBHOOK_DELIVERY)
-        }
+        Object::Webhook(webhook) => webhook_level(webhook),
         Object::Ingress(ingress) if ingress.settings.has_traefik_labels => {
             Some(types::level::MIDDLEWARE)
         }
@@ -218,6 +210,16 @@ fn fields_level(object: &Object) -> Option<u32> {
         }
         _ if has_backup_checks(object) => Some(types::level::BACKUP_CHECKS),
         _ => None,
+    }
+}
+
+fn webhook_level(webhook: &types::webhook::Webhook) -> Option<u32> {
+    if webhook.filter != types::webhook::Filter::default() {
+        Some(types::level::ALERT_FILTERS)
+    } else if webhook.channel != types::webhook::Channel::Json {
+        Some(types::level::ALERT_CHANNELS)
+    } else {
+        (webhook.is_text_only || webhook.is_failing).then_some(types::level::WEBHOOK_DELIVERY)
     }
 }
 

@@ -114,7 +114,7 @@ fn changed_member(state: &State, service: &Service) -> Option<Member> {
         image_of(&service.spec).clone_into(&mut spec.task.container_mut()?.image);
         spec.options.snapshot = service.spec.options.snapshot.or(origin.options.snapshot);
         (Arc::new(spec), Some(Arc::new(origin.clone())))
-    } else if service.name() != name && service_named(state, name).is_some() {
+    } else if service.spec.annotations.name != name && service_named(state, name).is_some() {
         // The label names a service of another stack.
         return None;
     } else {

@@ -128,7 +128,7 @@ pub fn begin(
 
     let login = source_users::log_in(draft, seen.name(), entropy)?;
     let with_data = matches!(job.target, Target::Preview(_))
-        && draft.state().stack(seen.name()).is_some_and(|stack| stack.previews.data);
+        && draft.state().stack(seen.name()).is_some_and(|stack| stack.previews.has_data);
     Ok(Run { source, job: job.clone(), login, applied, accepts_unset, with_data })
 }
 

@@ -124,7 +124,8 @@ impl Plan {
     /// on another node would find an empty volume, whatever the cluster's policy.
     pub(super) fn placed(&self, state: &State, mut spec: ServiceSpec) -> ServiceSpec {
         for attachment in &mut spec.task.networks {
-            if let Some(network) = state.networks().by_name(&attachment.target).next() {
+            let network = state.networks().by_name(&attachment.target).next();
+            if let Some(network) = network {
                 attachment.target = network.id.to_string();
             }
         }
