@@ -182,12 +182,13 @@ pub(crate) async fn run(
         return Ok(());
     };
 
-    Box::pin(run_command(connect, project, command, dry_run)).await?;
+    Box::pin(run_command(connect, is_remote, project, command, dry_run)).await?;
     url.map_or(Ok(()), |url| crate::out::print(&url))
 }
 
 async fn run_command(
     connect: impl AsyncFn() -> Result<Client>,
+    is_remote: bool,
     project: ProjectArgs,
     command: Command,
     dry_run: bool,
