@@ -1,4 +1,4 @@
-//! Keeps the images, secrets and configs of deployers out of privileged services.
+//! Keeps the images, secrets, configs and variables of deployers out of privileged services.
 //!
 //! A spec pins them by digest or ID, so they change only when an admin writes a spec, for which the
 //! client has resolved their names again. That write is checked. What a privileged service already
@@ -151,7 +151,31 @@ pub fn check(state: &State, old: Option<&Service>, service: &Service) -> Result<
         }
     }
 
+    check_variables(state, old, service)?;
     old.map_or(Ok(()), |old| check_kept_image(state, old, new))
+}
+
+/// Rejects new privileges in a project that has a variable of a deployer. Only the files tell where
+/// it is used, and a command or a library path is enough to take over a task.
+fn check_variables(state: &State, old: Option<&Service>, new: &Service) -> Result<()> {
+    let Some(stack) = service_owner(state, new.id) else { return Ok(()) };
+    let Some(variables) = state.project_variables(stack.name()) else { return Ok(()) };
+
+    let confined = variables.values.iter().filter(|(_, variable)| variable.is_confined);
+    let names: Vec<_> = confined.map(|(name, _)| name.as_str()).collect();
+    if names.is_empty() || old.is_some_and(|old| privilege(state, stack, &old.spec).is_some()) {
+        return Ok(());
+    }
+
+    let Some(why) = privilege(state, stack, &new.spec) else { return Ok(()) };
+    Err(ControlError::Precondition(format!(
+        "a deployer of stack {} has set {}, and service {:?} would get settings that are for \
+         admins: {why}\nhint: review each of these variables, and approve it by storing it again \
+         as an admin",
+        stack.name(),
+        names.join(", "),
+        new.name()
+    )))
 }
 
 /// Returns the previous spec of `old`, if the change to `new` begins a rollback. The spec version

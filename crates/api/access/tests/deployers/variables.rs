@@ -85,6 +85,24 @@ fn a_deployers_value_is_restricted_for_admins_until_one_stores_it_again() {
 }
 
 #[test]
+fn a_deployers_variable_and_a_privileged_service_exclude_each_other() {
+    let mut world = World::new();
+    let request = setting("shop", "LD_PRELOAD", "/data/a.so");
+    let mut privileged = in_shop("shop_agent", "busybox:latest");
+    let socket = Mount { kind: MountKind::Bind, volume: None, ..volume("/run/docker.sock", &[]) };
+    container_mut(&mut privileged).mounts.push(socket);
+
+    change(&mut world, &deployer("shop"), &request).unwrap();
+    world.create(&ADMIN, in_shop("shop_web", "busybox:latest")).unwrap();
+    let error = world.create(&ADMIN, privileged.clone()).unwrap_err().to_string();
+    assert!(error.contains("has set LD_PRELOAD"), "{error}");
+
+    change(&mut world, &ADMIN, &request).unwrap();
+    world.create(&ADMIN, privileged).unwrap();
+    assert!(is_forbidden(&change(&mut world, &deployer("shop"), &setting("shop", "A", "1"))));
+}
+
+#[test]
 fn an_invalid_request_changes_nothing_and_quotes_no_value() {
     let mut world = World::new();
     let long = "telltale".repeat(10_000);
