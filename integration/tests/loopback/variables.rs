@@ -41,6 +41,8 @@ fn a_deploy_needs_no_env_file_and_viewers_see_no_value() -> Result<()> {
     site.refuses("as eye compose env ls --values", "a viewer may not")?;
     site.refuses("as eye compose env rm PASSWORD", "a viewer may not")?;
     site.refuses("as ci compose -p blog env set A=1", "not one of your stacks")?;
+    let mistyped = site.run("echo a | as ci compose env set PASSWORD telltale")?.refused(2)?;
+    assert!(mistyped.contains("NAME=VALUE") && !mistyped.contains("telltale"), "{mistyped}");
     site.refuses("as ci compose env rm MISSING", "has no stored variable MISSING")?;
 
     // They outlive the project, because its backups need the same passwords.

@@ -101,8 +101,9 @@ fn assignments(host: &Host, args: &SetArgs) -> Result<Vec<pb::VariableAssignment
 
     let bare_names = args.assignments.iter().filter(|text| !text.contains('=')).count();
     let reads_input = args.from_file.as_deref() == Some(Path::new("-"));
-    if bare_names + usize::from(reads_input) > 1 && !io::stdin().is_terminal() {
-        let text = "standard input can give only one value; write the others as NAME=VALUE";
+    // In `env set NAME VALUE`, the value must not become a name, which viewers can read.
+    if bare_names + usize::from(reads_input) > 1 {
+        let text = "only one value can be entered; write the others as NAME=VALUE";
         return Err(CliError::Usage(text.to_owned()));
     }
 

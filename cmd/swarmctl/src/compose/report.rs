@@ -39,8 +39,13 @@ pub(crate) fn warnings(warnings: &[String]) {
     }
 }
 
-/// Warns about unset variables, and appends `remark` to the warning.
+/// Warns about unset variables, and appends `remark` to the warning. It also names those whose edit
+/// in an env file has no effect.
 pub(crate) fn unset(project: &Project, remark: &str) {
+    if !project.shadowed.is_empty() {
+        let names = project.shadowed.join(", ");
+        out::note(&format!("using the stored value instead of the env file's: {names}"));
+    }
     if !project.unset.is_empty() {
         let names = project.unset.join(", ");
         out::note(&format!("warning: not set, and taken as empty: {names}{remark}"));

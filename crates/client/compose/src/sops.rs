@@ -5,7 +5,7 @@
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Output, Stdio};
 
 use docker_cli::parse::text::decode;
 use serde_json::Value;
@@ -15,6 +15,8 @@ use crate::host::Variables;
 
 /// Where `sops` is looked for if there is no `PATH`.
 const DEFAULT_PATH: &str = "/usr/local/bin:/usr/bin:/bin";
+
+const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 // The exit codes of `sops` that have a cause of their own.
 const EXIT_VALUE_DAMAGED: i32 = 25;
@@ -48,18 +50,25 @@ impl Format {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Encrypted {
     pub format: Format,
-    text: String,
+    /// What `sops` may have written, the most likely first. An editor or Git may have added a byte
+    /// order mark and carriage returns since. But in an env file they can also be part of the names
+    /// and values, which are authenticated.
+    spellings: Vec<String>,
 }
 
 impl Encrypted {
     /// Returns the file if it has the metadata of SOPS.
     pub(crate) fn recognize(path: &Path, content: &[u8]) -> Option<Self> {
         let text = decode(content).ok().filter(|text| has_ciphertext(text))?;
-        // Git may have converted the line endings, which `sops` does not accept in an env file.
-        let text = text.replace("\r\n", "\n");
+        let clean = text.replace("\r\n", "\n");
+        let format = json_format(path, &clean).or_else(|| line_format(&clean))?;
 
-        let format = json_format(path, &text).or_else(|| line_format(&text))?;
-        Some(Self { format, text })
+        let mark = if content.starts_with(BYTE_ORDER_MARK.as_bytes()) { BYTE_ORDER_MARK } else { "" };
+        let with_mark = [&clean, &text].map(|text| format!("{mark}{text}"));
+        let mut spellings = vec![clean];
+        spellings.extend(with_mark);
+        spellings.dedup();
+        Some(Self { format, spellings })
     }
 
     /// Runs `sops` with these environment variables. An error never quotes the file.
@@ -71,6 +80,22 @@ impl Encrypted {
             ));
         };
 
+        let mut first_failure = None;
+        for text in &self.spellings {
+            let output = self.run(&program, environment, text)?;
+            if output.status.success() {
+                return Ok(output.stdout);
+            }
+
+            first_failure.get_or_insert(output.status);
+            if !matches!(output.status.code(), Some(EXIT_VALUE_DAMAGED | EXIT_MAC_MISMATCH)) {
+                break;
+            }
+        }
+        Err(failure(first_failure.unwrap_or_default()))
+    }
+
+    fn run(&self, program: &Path, environment: &Variables, text: &str) -> io::Result<Output> {
         let format = self.format.name();
         let mut command = Command::new(program);
         command.args(["--decrypt", "--input-type", format, "--output-type", format]);
@@ -83,11 +108,10 @@ impl Encrypted {
         let mut child = command.spawn().map_err(cannot_run)?;
         if let Some(mut input) = child.stdin.take() {
             // It reads everything before it writes. If it ends early, its exit code says why.
-            let _may_have_ended = input.write_all(self.text.as_bytes());
+            let _may_have_ended = input.write_all(text.as_bytes());
         }
 
-        let output = child.wait_with_output().map_err(cannot_run)?;
-        if output.status.success() { Ok(output.stdout) } else { Err(failure(output.status)) }
+        child.wait_with_output().map_err(cannot_run)
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Map, Value};
 
 use super::reader::Reader;
-use super::{Dialect, Project, dotenv};
+use super::{Dialect, Project, dotenv, restricted};
 use crate::error::{ComposeError, Result};
 use crate::field::Field;
 use crate::host::{Host, Variables, clean};
@@ -126,6 +126,12 @@ pub(super) fn resolve(reader: &Reader<'_>, project: &Project, name: &str) -> Res
         let items = Field::at(format!("services.{name}"), &service).items_of(files_key)?;
         let mut from_files = Variables::new();
         for file in EnvFile::list(reader.host, project, items)? {
+            if key == "labels" {
+                let text = file.text(reader.host)?;
+                let chosen = reader.interpolator.restricted.borrow();
+                restricted::check_label_file(&chosen, &text, &file.field.path)?;
+            }
+
             if file.is_raw || project.dialect == Dialect::Stack {
                 let lines = file.raw(reader.host, variables)?;
                 let pairs = lines.iter().filter_map(|line| line.split_once('='));

@@ -47,6 +47,8 @@ pub(super) struct Interpolator {
     unset: RefCell<BTreeSet<String>>,
     /// The variables whose values a deployer has chosen. See [`super::restricted`].
     pub restricted: RefCell<BTreeMap<String, Origin>>,
+    /// Whether `${NAME:?}` is taken as empty, because the stored variables are not known yet.
+    pub tolerates_missing: bool,
     /// The number of bytes that variables have inserted so far.
     inserted: Cell<usize>,
 }
@@ -58,6 +60,7 @@ impl Interpolator {
             gaps: RefCell::default(),
             unset: RefCell::default(),
             restricted: RefCell::default(),
+            tolerates_missing: false,
             inserted: Cell::new(0),
         }
     }
@@ -166,6 +169,7 @@ impl Interpolator {
             (Some('-' | '?'), Some(value)) => Ok(value),
             (Some('-'), None) | (Some('+'), Some(_)) => operand(),
             (Some('+'), None) => Ok(String::new()),
+            (Some('?'), None) if self.tolerates_missing => Ok(self.or_empty(name, lookup)),
             (Some('?'), None) => {
                 let given = operand()?;
                 let message = if given.is_empty() { "it is not set" } else { &given };

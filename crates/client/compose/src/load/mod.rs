@@ -77,6 +77,8 @@ pub struct Project {
     pub name: String,
     /// Variables that were taken as empty because they are not set.
     pub unset: Vec<String>,
+    /// The variables of the env files in whose place the cluster stores another value.
+    pub shadowed: Vec<String>,
     /// Warnings about likely mistakes in the files.
     pub warnings: Vec<String>,
     /// The hosts of its routes, if it is a preview.
@@ -134,6 +136,7 @@ impl Project {
         let mut project = Self {
             name,
             unset: Vec::new(),
+            shadowed: reader.shadowed.take().into_iter().collect(),
             warnings: Vec::new(),
             preview_hosts: BTreeSet::new(),
             dialect: options.dialect,
@@ -170,8 +173,14 @@ impl Project {
         if let Some(name) = &options.name {
             return Ok(name.clone());
         }
-        let reader = Reader::new(host, options.dialect);
-        discover::name(&reader, options, &discover::find(&reader, options)?)
+
+        // A line of `.env` may require a stored variable.
+        let mut reader = Reader::new(host, options.dialect);
+        reader.interpolator.tolerates_missing = true;
+        let found = discover::find(&reader, options)?;
+
+        reader.interpolator.tolerates_missing = false;
+        discover::name(&reader, options, &found)
     }
 
     fn finish(&mut self, reader: &mut Reader<'_>, options: &Options) -> Result<()> {

@@ -1,6 +1,7 @@
 //! Combines files into one model: interpolation, `include`, `extends` and merging, in this order.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -50,6 +51,8 @@ pub(super) struct Reader<'a> {
     pub interpolator: Interpolator,
     pub origins: Origins,
     pub warnings: Vec<String>,
+    /// See [`super::Project::shadowed`].
+    pub shadowed: RefCell<BTreeSet<String>>,
     pub included: IncludedVariables,
     files_read: usize,
     /// The number of values that `extends` has copied so far.
@@ -72,6 +75,7 @@ impl<'a> Reader<'a> {
             interpolator,
             origins: Origins::default(),
             warnings: Vec::new(),
+            shadowed: RefCell::default(),
             included: IncludedVariables::new(),
             files_read: 0,
             copied: 0,
@@ -255,7 +259,12 @@ impl<'a> Reader<'a> {
             let outer = |name: &str| set.get(name).cloned();
             dotenv::parse((&shown, &text), &self.interpolator, &outer, &mut read)?;
         }
+
         for (name, value) in read {
+            let differs = self.host.stored.get(&name).is_some_and(|stored| stored.value != value);
+            if differs && !self.host.variables.contains_key(&name) {
+                self.shadowed.borrow_mut().insert(name.clone());
+            }
             set.entry(name).or_insert(value);
         }
         Ok(())

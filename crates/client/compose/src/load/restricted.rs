@@ -80,6 +80,14 @@ fn check_entry(restricted: &Restricted, section: &str, path: &str, entry: &Value
         match (section, key.as_str()) {
             ("services", "environment") => check_environment(restricted, value, &path)?,
             ("services", key) if OPEN_KEYS.contains(&key) => {}
+            ("services", "build") => {
+                reject_uses(restricted, value, &path)?;
+                reject_bare_names(restricted, &value["args"], &join(&path, "args"))?;
+            }
+            ("services", "labels") => {
+                reject_uses(restricted, value, &path)?;
+                reject_bare_names(restricted, value, &path)?;
+            }
             ("configs", "content") => {}
             _ => reject_uses(restricted, value, &path)?,
         }
@@ -99,6 +107,22 @@ fn check_environment(restricted: &Restricted, environment: &Value, path: &str) -
     }
 }
 
+/// Checks the names without a value in a list or a mapping, which take that of the variable.
+fn reject_bare_names(restricted: &Restricted, pairs: &Value, path: &str) -> Result<()> {
+    let listed = pairs.as_array().into_iter().flatten().filter_map(Value::as_str);
+    let fields = pairs.as_object().into_iter().flatten();
+    let without_value = fields.filter(|(_, value)| value.is_null()).map(|(name, _)| name.as_str());
+
+    let mut names = listed.chain(without_value);
+    reject(names.find_map(|name| restricted.get(name)), path)
+}
+
+/// Checks the text of a `label_file`, because labels hold settings.
+pub(super) fn check_label_file(restricted: &Restricted, text: &str, path: &str) -> Result<()> {
+    reject_text(restricted, text, path)?;
+    reject(text.lines().find_map(|line| restricted.get(line.trim())), path)
+}
+
 fn reject_uses(restricted: &Restricted, value: &Value, path: &str) -> Result<()> {
     match value {
         Value::String(text) => reject_text(restricted, text, path),
@@ -113,7 +137,11 @@ fn reject_uses(restricted: &Restricted, value: &Value, path: &str) -> Result<()>
 }
 
 fn reject_text(restricted: &Restricted, text: &str, path: &str) -> Result<()> {
-    let Some(Origin { variable, deployer }) = first_use(restricted, text) else {
+    reject(first_use(restricted, text), path)
+}
+
+fn reject(used: Option<&Origin>, path: &str) -> Result<()> {
+    let Some(Origin { variable, deployer }) = used else {
         return Ok(());
     };
     let why = format!(

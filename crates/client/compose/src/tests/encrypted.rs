@@ -95,6 +95,21 @@ fn every_format_of_sops_is_decrypted_and_stored_as_a_secret() {
 }
 
 #[test]
+fn an_env_file_that_was_saved_on_windows_before_its_encryption_is_decrypted() {
+    let Some(key) = new_key() else { return };
+    let file = "services: {web: {image: app, env_file: app.env}}";
+    let plain = "\u{feff}A=1\r\nB_unencrypted=2\r\n";
+    let dir = Dir::with(&[("compose.yaml", file), ("app.env", plain)]);
+
+    let mut sops = Command::new("sops");
+    sops.args(["--encrypt", "--in-place", "--age", &key.recipient, "app.env"]);
+    assert!(sops.current_dir(dir.path()).status().unwrap().success());
+
+    let dir = dir.set("PATH", &std::env::var("PATH").unwrap()).set(AGE_KEY_VARIABLE, &key.identity);
+    assert_eq!(environment(&dir.stack(&Options::default()).unwrap()), ["A=1", "B_unencrypted=2"]);
+}
+
+#[test]
 fn a_wrong_key_or_a_damaged_file_is_an_error_that_names_the_file() {
     let (Some(key), Some(other)) = (new_key(), new_key()) else { return };
     let error = error_of(&encrypted_project(&key, &other));

@@ -41,6 +41,17 @@ fn the_shell_overrides_the_cluster_which_overrides_the_env_file() {
     let expected = ["A=shell", "B=pa$$ 'x' #y", "C=file", "URL=db://pa$$ 'x' #y"];
     assert_eq!(environment(&load(&host).unwrap().1), expected);
     assert_eq!(host.overridden(), ["A"]);
+    assert_eq!(load(&host).unwrap().0.shadowed, ["B"]);
+}
+
+#[test]
+fn a_line_of_the_env_file_can_require_a_stored_variable() {
+    let file = format!("name: shop\n{}", web("environment: [URL]"));
+    let dir = Dir::with(&[("compose.yaml", &file), (".env", "URL=db://${PW:?}\n")]);
+
+    assert_eq!(Project::name_of(&dir.host(), &Options::default()).unwrap(), "shop");
+    assert!(load(&dir.host()).is_err());
+    assert_eq!(environment(&load(&host(&dir, &[("PW", "a")], None)).unwrap().1), ["URL=db://a"]);
 }
 
 #[test]
@@ -76,6 +87,10 @@ fn a_deployers_value_reaches_only_the_inside_of_a_container_in_an_admins_deploy(
         "volumes: ['${UNSET:-$X}:/data']",
         "volumes: ['${INDIRECT}:/data']",
         "env_file: $X",
+        "build: {args: [X]}",
+        "build: {args: {X: null}}",
+        "labels: [X]",
+        "label_file: .env",
         "environment: ['${X}']",
     ] {
         let error = attempt(keys).unwrap_err().to_string();

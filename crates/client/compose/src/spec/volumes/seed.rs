@@ -268,7 +268,7 @@ impl Entry {
         if Encrypted::recognize(path, &content).is_some() {
             return Err(io::Error::other(
                 "it is encrypted with SOPS, and is not decrypted into a volume\nhint: move it out \
-                 of this directory, and mount it by itself with :ro",
+                 of this directory, or set SWARMCTL_RAW_FILES=1 to deploy all files as they are",
             ));
         }
         Ok(())
