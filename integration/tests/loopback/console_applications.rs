@@ -44,7 +44,8 @@ fn the_console_opens_on_the_applications_and_shows_local_times() -> Result<()> {
     browser.click("a.button", "Add a variable")?;
     browser.press("[name=variable]", "MODE")?;
     browser.screenshot("variable")?;
-    browser.press("[name=value]", "sale\n")?;
+    browser.press("[name=value]", "sale")?;
+    browser.click("button", "Save")?;
     browser.shows("after release 1")?;
     site.ok("root compose up -d; root service inspect shop_web | grep MODE=sale")?;
     browser.shows("Release 2")?;

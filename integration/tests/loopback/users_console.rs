@@ -262,10 +262,11 @@ fn a_deployer_changes_a_variable_whose_value_no_page_shows() -> Result<()> {
     console.log_in("ci")?;
     let save = |form: &str| console.post("ci", "/stack/variable", form);
 
-    assert_has(save("id=shop&variable=+PASSWORD+&value=tell%24tale")?, " 303");
+    assert_has(save("id=shop&variable=+PASSWORD+&value=tell%24tale%0D%0Atwo%0D%0A")?, " 303");
     assert_has(save("id=shop&variable=PASSWORD&value=")?, "nothing was changed");
     assert_has(save("id=blog&variable=PASSWORD&value=a")?, "not one of your stacks");
-    assert_has(site.ok("root compose -p shop env ls --values")?, "tell$tale");
+    let listed = site.ok("root compose -p shop env ls --values --format json")?;
+    assert_has(listed, r#""tell$tale\ntwo""#);
     for path in ["/stack?id=shop", "/stack/variable?id=shop&variable=PASSWORD"] {
         let page = console.get("ci", path)?;
         assert!(page.contains("PASSWORD") && !page.contains("tell$tale"), "{page}");

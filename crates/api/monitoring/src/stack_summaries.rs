@@ -13,7 +13,9 @@ pub(super) fn of(state: &State, services: &[pb::ServiceSummary]) -> Vec<pb::Stac
     let summary = |name: &str| {
         let kept = state.releases_of(name);
         let current = kept.iter().find(|release| release.state == ReleaseState::Deployed);
+        let preview = state.stack(name).and_then(|stack| stack.preview());
         Some(pb::StackSummary {
+            preview_of: preview.map(|preview| preview.parent.clone()).unwrap_or_default(),
             name: name.to_owned(),
             newest: Some(release_summary(kept.first()?)),
             current: current.map(|release| release_summary(release)),

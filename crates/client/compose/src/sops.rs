@@ -63,7 +63,8 @@ impl Encrypted {
         let clean = text.replace("\r\n", "\n");
         let format = json_format(path, &clean).or_else(|| line_format(&clean))?;
 
-        let mark = if content.starts_with(BYTE_ORDER_MARK.as_bytes()) { BYTE_ORDER_MARK } else { "" };
+        let mark =
+            if content.starts_with(BYTE_ORDER_MARK.as_bytes()) { BYTE_ORDER_MARK } else { "" };
         let with_mark = [&clean, &text].map(|text| format!("{mark}{text}"));
         let mut spellings = vec![clean];
         spellings.extend(with_mark);

@@ -344,6 +344,12 @@ pub(crate) enum Field {
         label: &'static str,
         is_required: bool,
     },
+    /// A text that may have several lines. A plain input would join them when they are pasted.
+    Lines {
+        name: &'static str,
+        label: &'static str,
+        is_required: bool,
+    },
     Check {
         name: &'static str,
         label: String,

@@ -36,7 +36,7 @@ pub(super) async fn form(client: &Client, query: &Fields) -> Result<Page> {
         form.command += "NAME";
         form.fields = vec![
             Field::Text { name: "variable", label: "Name", is_required: true },
-            Field::Text { name: "value", label: "Value", is_required: true },
+            Field::Lines { name: "value", label: "Value", is_required: true },
         ];
         format!("a variable of {stack}")
     } else {
@@ -44,7 +44,7 @@ pub(super) async fn form(client: &Client, query: &Fields) -> Result<Page> {
         form.command += name;
         form.hidden.push(("variable", name.to_owned()));
         form.fields = vec![
-            Field::Text { name: "value", label: "New value", is_required: false },
+            Field::Lines { name: "value", label: "New value", is_required: false },
             Field::Check { name: "remove", label: "Remove it instead".into(), is_required: false },
         ];
         format!("{name} of {stack}")
@@ -55,7 +55,8 @@ pub(super) async fn form(client: &Client, query: &Fields) -> Result<Page> {
 pub(super) async fn perform(client: &Client, form: &Fields) -> Result<String> {
     let stack = form.get("id");
     let name = form.get("variable").trim().to_owned();
-    let value = form.get("value").to_owned();
+    // Browsers send each line end as CRLF, and a pasted password often has one after it.
+    let value = form.get("value").replace("\r\n", "\n").trim_end_matches('\n').to_owned();
     let mut request = pb::ChangeVariablesRequest {
         project: stack.to_owned(),
         // The manager records this only for a local console that has no user of the cluster.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use types::copies::drill_stack;
 use wire::swarm::v1::volume_location::Status;
 use wire::swarm::v1::{self as pb, ReleaseState};
 
@@ -13,16 +14,23 @@ use crate::view::{Cell, Table, path, tone};
 /// The tones of a stack's parts, the worst first.
 const TONES: [&str; 6] = [tone::BAD, tone::WARN, tone::BUSY, tone::OLD, tone::GOOD, tone::IDLE];
 
-/// Lists the stacks that have services or a Git source, those that are down first.
+/// Lists the stacks that have services or a Git source, those that are down first, and previews
+/// last.
 pub(super) fn table(snapshot: &Snapshot, ingress: &Ingress, title: &'static str) -> Table {
     let of_services = snapshot.overview.services.iter().map(|service| service.stack.as_str());
     let of_sources = snapshot.git_sources.iter().map(|source| source.stack.as_str());
     let mut names: BTreeSet<&str> = of_services.chain(of_sources).collect();
     names.remove("");
+    // A drill shows in the row of its project.
+    for drill in &snapshot.overview.drills {
+        names.remove(drill_stack(&drill.project).as_str());
+    }
 
     let mut states: Vec<_> =
         names.into_iter().map(|name| (name, badge(snapshot, ingress, name))).collect();
-    states.sort_by_key(|(_, state)| !state.class.ends_with(tone::BAD));
+    states.sort_by_key(|(name, state)| {
+        (parent_of(snapshot, name).is_some(), !state.class.ends_with(tone::BAD))
+    });
 
     let row = |(name, state): (&str, Cell)| {
         let members: Vec<_> = snapshot.services_of(name).collect();
@@ -30,12 +38,17 @@ pub(super) fn table(snapshot: &Snapshot, ingress: &Ingress, title: &'static str)
         let running = long_running().map(|service| service.running).sum();
         let desired = long_running().map(|service| service.desired).sum();
         let site = ingress.of(&members).first().map(|route| ingress.link(route).note(""));
+        let link = Cell::link(name, "stack", name);
+        let (link, protection) = match parent_of(snapshot, name) {
+            Some(parent) => (link.note(format!("preview of {parent}")), Cell::text("")),
+            None => (link, with_drill(backup(snapshot, &members), snapshot, name)),
+        };
         vec![
-            Cell::link(name, "stack", name),
+            link,
             state,
             site.unwrap_or_else(|| Cell::text("")),
             release(snapshot, name),
-            with_drill(backup(snapshot, &members), snapshot, name),
+            protection,
             Cell::meter(format!("{running}/{desired}"), running, desired),
         ]
     };
@@ -43,6 +56,12 @@ pub(super) fn table(snapshot: &Snapshot, ingress: &Ingress, title: &'static str)
     let head = (title, "Stack,Status,URL,Release,Last backup,Tasks");
     let empty = "No stacks yet. Deploy a compose file to get one.";
     Table::new(head, states.into_iter().map(row), (empty, services::DEPLOY))
+}
+
+/// Returns the stack of which a stack is a preview.
+fn parent_of<'a>(snapshot: &'a Snapshot, stack: &str) -> Option<&'a str> {
+    let parent = snapshot.stack(stack)?.preview_of.as_str();
+    (!parent.is_empty()).then_some(parent)
 }
 
 /// The worst state among a stack's services, its routes and a release that is under way.

@@ -62,6 +62,7 @@ fn the_overview_shows_the_url_and_the_release_that_runs() {
         name: "shop".into(),
         current: Some(release(4, ReleaseState::Deployed)),
         newest: Some(release(5, ReleaseState::RolledBack)),
+        preview_of: String::new(),
     });
 
     assert_eq!(status(&snapshot), "badge good: healthy");
@@ -75,7 +76,11 @@ fn the_overview_shows_the_url_and_the_release_that_runs() {
 fn a_deploy_is_no_outage_until_a_task_fails_or_a_visitor_gets_an_error() {
     let mut snapshot = working();
     let newest = Some(release(1, ReleaseState::Deploying));
-    snapshot.overview.stacks.push(pb::StackSummary { name: "shop".into(), current: None, newest });
+    snapshot.overview.stacks.push(pb::StackSummary {
+        name: "shop".into(),
+        newest,
+        ..<_>::default()
+    });
     snapshot.overview.services[0].running = 0;
     snapshot.overview.services[0].expected_missing = 2;
     snapshot.ingress.routes[0].ready_tasks = 0;
@@ -136,6 +141,26 @@ fn the_last_backup_says_when_a_drill_has_passed_and_that_one_has_failed() {
 
     snapshot.overview.drills[0].failure = "the command has exited with code 1".into();
     assert_eq!(cell(&snapshot, "Last backup").text, "drill failed");
+}
+
+#[test]
+fn a_drill_is_no_application_and_a_preview_comes_last() {
+    let mut snapshot = working();
+    for stack in ["7-shop", "drill-shop"] {
+        let service = pb::ServiceSummary { stack: stack.into(), desired: 1, ..<_>::default() };
+        snapshot.overview.services.push(service);
+    }
+    snapshot.overview.drills.push(pb::DrillStatus { project: "shop".into(), ..<_>::default() });
+    snapshot.overview.stacks.push(pb::StackSummary {
+        name: "7-shop".into(),
+        preview_of: "shop".into(),
+        ..pb::StackSummary::default()
+    });
+
+    let page = stacks::list(&snapshot, &snapshot.ingress);
+    let Part::Table(table) = &page.parts[0] else { panic!("there is no table") };
+    let names: Vec<_> = table.rows.iter().map(|row| [&row[0].text, &row[0].note]).collect();
+    assert_eq!(names, [["shop", ""], ["7-shop", "preview of shop"]]);
 }
 
 #[test]
