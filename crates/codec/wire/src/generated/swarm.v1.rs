@@ -7122,6 +7122,9 @@ pub struct StackSummary {
     pub current: ::core::option::Option<ReleaseSummary>,
     #[prost(message, optional, tag = "3")]
     pub newest: ::core::option::Option<ReleaseSummary>,
+    /// The stack of which it is a preview; empty if it is none.
+    #[prost(string, tag = "4")]
+    pub preview_of: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReleaseSummary {
