@@ -107,7 +107,7 @@ fn a_sealed_server_on_its_host_name_answers_but_cannot_reach_its_node() -> Resul
     compose(&cluster, "copy", SEALED, UP)?.ok()?;
 
     let script = "ip route | grep -o '172[.0-9]*/20' | sed 's,0/20,1,' > /tmp/node; cat /tmp/node
-                  nc -z -w 2 $(cat /tmp/node) 2377 || echo closed";
+                  nc -w 2 $(cat /tmp/node) 2377 || echo closed";
     let seen = cluster.ctl_ok(0, &["exec", "copy_web", "sh", "-c", script])?;
     let (node, verdict) = seen.split_once('\n').unwrap_or_default();
     assert!(node.starts_with("172.31.") && verdict == "closed\n", "{seen}");

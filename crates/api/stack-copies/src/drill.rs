@@ -15,7 +15,7 @@ pub(crate) mod status;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cluster_state::{Draft, Key, Record, State};
+use cluster_state::{Draft, Record, State};
 use control_base::crud;
 use control_base::stacks::label_of;
 use types::access::{Owned, Stack};
@@ -405,7 +405,7 @@ fn await_schedule(
     removal::release_deleted_volumes(draft, stack)?;
     if services_of(&state, parent).next().is_none() {
         let is_clean = removal::holders(draft.state(), stack).is_empty();
-        return if is_clean { crud::remove(draft, Key::Stack(stack.id)) } else { Ok(()) };
+        return if is_clean { removal::forget(draft, stack) } else { Ok(()) };
     }
 
     let now = state.time();

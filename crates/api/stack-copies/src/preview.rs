@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use access::Principal;
-use cluster_state::{Draft, Key, Record, State};
+use cluster_state::{Draft, Record, State};
 use control_base::crud;
 use control_base::error::ControlError;
 use control_base::stacks::is_within;
@@ -334,7 +334,7 @@ pub(crate) fn advance(draft: &mut Draft, name: &str) -> Result<()> {
     if let Some(since) = preview.removing_since {
         if removal::step(draft, stack, since)? == Remains::Nothing {
             access::variables::remove_project(draft, name)?;
-            crud::remove(draft, Key::Stack(stack.id))?;
+            removal::forget(draft, stack)?;
         }
         return Ok(());
     }

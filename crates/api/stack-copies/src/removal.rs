@@ -19,6 +19,9 @@ use crate::Result;
 /// How long a node gets to report a volume that it has just created.
 const REPORT_TIME: Duration = Duration::from_secs(3);
 
+/// How long a claim counts as its volume, which nodes list only every few seconds.
+const NEW_CLAIM_TIME: Duration = Duration::from_secs(10);
+
 /// What is left of a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Remains {
@@ -110,11 +113,29 @@ pub(crate) fn release_deleted_volumes(draft: &mut Draft, stack: &Stack) -> Resul
     for claim in state.claims().iter().filter(|claim| is_discarded(&state, stack, &claim.volume)) {
         let is_reported = is_on_node(&state, claim.node, &claim.volume);
         let is_unknown = state.is_node_lost(claim.node) && state.nodes().contains(claim.node);
-        if !is_reported && !is_unknown {
+        let is_new = state.time().since(claim.meta.created_at) < NEW_CLAIM_TIME;
+        if !is_reported && !is_unknown && !is_new {
             crud::remove(draft, Key::Claim(claim.id))?;
         }
     }
     Ok(())
+}
+
+/// Removes the record of a copy that has nothing left, with the operations on its volumes. Those
+/// would keep their names taken, and a snapshot would keep production's data on a node.
+pub(crate) fn forget(draft: &mut Draft, stack: &Stack) -> Result<()> {
+    let state = draft.state().clone();
+    let is_own = |volume: &String| is_discarded(&state, stack, volume);
+    for operation in state.operations().iter().filter(|operation| !operation.is_active()) {
+        let is_about_copy = match operation.as_snapshot() {
+            Some(snapshot) => !snapshot.volumes.is_empty() && snapshot.volumes.keys().all(is_own),
+            None => is_own(&operation.volume),
+        };
+        if is_about_copy {
+            crud::remove(draft, Key::Operation(operation.id))?;
+        }
+    }
+    crud::remove(draft, Key::Stack(stack.id))
 }
 
 /// Returns the nodes that have, or may have, a volume that the copy has discarded.

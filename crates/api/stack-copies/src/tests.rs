@@ -56,6 +56,8 @@ struct World {
     disks: BTreeMap<NodeId, BTreeSet<String>>,
     /// What nodes answer to a restore, if they fail it.
     restore_error: Option<&'static str>,
+    /// Whether nodes leave their reports of volumes as they are.
+    are_reports_late: bool,
 }
 
 /// Returns a service of a stack, with a volume at `/data` unless its name is empty.
@@ -93,7 +95,8 @@ impl World {
         cluster.act(Action::Create(object.into())).unwrap();
         cluster.act(Action::Create(target().into())).unwrap();
 
-        let mut world = Self { cluster, disks: BTreeMap::new(), restore_error: None };
+        let mut world =
+            Self { cluster, disks: BTreeMap::new(), restore_error: None, are_reports_late: false };
         (1..=2).for_each(|number| world.join(number));
         world.run(1);
         world.create(spec("shop", "db", "shop_data"));
@@ -128,6 +131,20 @@ impl World {
 
     fn set_node_state(&mut self, id: NodeId, state: NodeState) {
         self.change_node(id, |node| node.status.state = state);
+    }
+
+    /// Replaces the leader by one that knows only the cluster state.
+    fn change_leader(&mut self) {
+        self.cluster.leader = Stages(stages::create(&self.cluster.state, self.cluster.now));
+    }
+
+    /// Takes from a node what releases after 0.5.0 have added.
+    fn downgrade(&mut self, id: NodeId) {
+        self.change_node(id, |node| {
+            let description = Arc::make_mut(node.description.as_mut().unwrap());
+            let plugins = [Capability::OverlayNetworks, Capability::Routes];
+            description.engine.plugins = plugins.into_iter().collect();
+        });
     }
 
     fn create(&mut self, spec: ServiceSpec) {
@@ -227,6 +244,9 @@ impl World {
             }
         }
 
+        if self.are_reports_late {
+            return;
+        }
         let local = disk.iter().cloned().collect();
         let report = pb::ReportVolumesRequest { local, ..Default::default() };
         self.cluster.write(|draft, _| control::volume::report(draft, node, report)).unwrap();

@@ -181,17 +181,11 @@ pub(crate) fn is_local_resolver(address: Ipv4Addr, port: u32) -> bool {
 /// Returns the address at which the host reaches a container, or `None` if the container has exited
 /// or has neither a default route nor a port on the [sealed bridge](crate::sealed).
 pub async fn address_of(pid: i32) -> Option<Ipv4Addr> {
-    match source_towards(pid, EXTERNAL_ADDRESS.to_owned()).await {
-        Some(address) => Some(address),
-        None => source_towards(pid, crate::sealed::node_address().await?.to_string()).await,
+    let ask = || Tool::Ip.run(&["-4", "route", "get", EXTERNAL_ADDRESS]);
+    match Namespace::of_process(pid).within(ask).await {
+        Ok(route) => word_after(&route, "src")?.parse().ok(),
+        Err(_) => crate::sealed::address_of(pid).await,
     }
-}
-
-/// Returns the address from which a container would send to a destination.
-async fn source_towards(pid: i32, destination: String) -> Option<Ipv4Addr> {
-    let ask = move || Tool::Ip.run(&["-4", "route", "get", &destination]);
-    let route = Namespace::of_process(pid).within(ask).await.ok()?;
-    word_after(&route, "src")?.parse().ok()
 }
 
 /// Sets a sysctl below `net` in the current namespace.

@@ -17,7 +17,7 @@
 //! | `dns` | the DNS server of each network |
 //! | `uplink`, `family` | external IPv6 connectivity |
 //! | `floating` | the floating addresses of the ingress |
-//! | `sealed` | the filter that isolates previews with data |
+//! | `sealed` | the link on which previews with data can only answer |
 //! | `wireguard` | traffic encryption |
 //! | `replication_link` | carries the replication of volumes through WireGuard |
 //! | `drain`, `conntrack` | connection draining, and removal of stale flows |

@@ -352,6 +352,7 @@ pub(crate) async fn remove_all() -> Result<(), CommandError> {
     replication_link::remove().await;
     wireguard::remove_all().await;
     uplink::remove().await;
+    crate::sealed::remove().await;
 
     mesh.and(ports)?;
     if is_clean {

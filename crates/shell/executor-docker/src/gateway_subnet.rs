@@ -22,6 +22,13 @@ const CANDIDATES: [&str; 6] = [
 /// Returns the addresses of a new bridge for the tasks of `network`. With `None`, the engine
 /// chooses, as it does if its administrator has configured the pools.
 pub(crate) async fn choose(engine: &Engine, network: &Network) -> Option<Ipam> {
+    let subnet = free(engine, network).await?;
+    let config = IpamConfig { subnet: Some(subnet.to_string()), ..IpamConfig::default() };
+    Some(Ipam { config: Some(vec![config]), ..Ipam::default() })
+}
+
+/// Returns a free candidate, unless the engine's administrator has configured other pools.
+pub(crate) async fn free(engine: &Engine, network: &Network) -> Option<Subnet> {
     let info = engine.docker().info().await.ok()?;
     if info.default_address_pools.is_some_and(|pools| !pools.is_empty()) {
         return None;
@@ -29,10 +36,7 @@ pub(crate) async fn choose(engine: &Engine, network: &Network) -> Option<Ipam> {
 
     let mut taken = dataplane::routes();
     taken.extend(network.subnet().and_then(|config| config.subnet.parse::<Subnet>().ok()));
-
-    let config =
-        IpamConfig { subnet: Some(first_free(&taken)?.to_string()), ..IpamConfig::default() };
-    Some(Ipam { config: Some(vec![config]), ..Ipam::default() })
+    first_free(&taken)
 }
 
 fn first_free(taken: &[Subnet]) -> Option<Subnet> {

@@ -130,7 +130,7 @@ pub struct DockerExecutor {
     networks: Arc<Networks>,
     disk: DiskMonitor,
     stalls: StallMonitor,
-    _tasks: [AbortOnDropHandle<()>; 5],
+    _tasks: [AbortOnDropHandle<()>; 4],
 }
 
 impl DockerExecutor {
@@ -163,7 +163,6 @@ impl DockerExecutor {
         let revived = tokio::spawn(lifecycle.clone().kill_revived());
         let remove_unused = tokio::spawn(networks::remove_unused(networks.clone(), engine.clone()));
         let attached = tokio::spawn(attach::reconcile::run(networks.clone(), engine.clone()));
-        let filter = tokio::spawn(sealed::keep_filter());
 
         Ok(Self {
             disk: DiskMonitor::watch(engine.clone(), lifecycle.clone(), pulled),
@@ -174,7 +173,7 @@ impl DockerExecutor {
             plugins: Plugins::default(),
             local_networks: local_networks::Prerequisites::default(),
             networks,
-            _tasks: [watch, remove_unused, revived, attached, filter].map(AbortOnDropHandle::new),
+            _tasks: [watch, remove_unused, revived, attached].map(AbortOnDropHandle::new),
         })
     }
 }

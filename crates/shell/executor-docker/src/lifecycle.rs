@@ -395,10 +395,11 @@ impl Lifecycle {
                         continue;
                     }
 
+                    let pid = started.container.pid;
                     self.record_process(&entry, &started.container);
-                    let process = (started.container.pid, ProcessStage::Listening);
-                    self.networks.set_process(run.id(), Some(process));
-                    Box::pin(self.networks.follow_listeners(run, started.container.pid)).await;
+                    Box::pin(self.networks.connect_sealed(&self.engine, run, pid)).await?;
+                    self.networks.set_process(run.id(), Some((pid, ProcessStage::Listening)));
+                    Box::pin(self.networks.follow_listeners(run, pid)).await;
                     self.networks.wait_until_routed(run.id()).await;
                     return Ok(started);
                 }

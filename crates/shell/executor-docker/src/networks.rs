@@ -32,7 +32,7 @@ const GATEWAY_BRIDGE: &str = "docker_gwbridge";
 
 /// The label that marks the gateway bridge as created by swarmd, not by the engine or an
 /// administrator.
-pub(crate) const LABEL_GATEWAY: &str = "swarmd.gateway";
+const LABEL_GATEWAY: &str = "swarmd.gateway";
 
 const UNABLE: &str = "cannot carry networks of the cluster";
 
@@ -152,7 +152,6 @@ impl Networks {
         // The engine calls the driver to remove networks, so the driver is stopped last.
         let is_clean = remove_labelled(engine, LABEL_NETWORK_ID, &HashSet::new()).await;
         let _others_use_it = remove_labelled(engine, LABEL_GATEWAY, &HashSet::new()).await;
-        dataplane::sealed::remove().await;
         plugin.take_down().await.map_err(not_removed)?;
         let kept = "the engine keeps some, see `docker network ls --filter driver=swarmd`";
         is_clean.then_some(()).ok_or_else(|| not_removed(kept))
@@ -167,10 +166,6 @@ impl Networks {
         let held = self.block_removal().await;
         for Endpoint { name, network, .. } in endpoints(run)? {
             self.ensure_network(engine, &name, &network).await?;
-        }
-        if let Some(network) = crate::sealed::network_of(run) {
-            let _one_at_a_time = self.creating.lock().await;
-            Box::pin(crate::sealed::prepare(engine, network)).await?;
         }
         Ok(held)
     }
@@ -217,10 +212,21 @@ impl Networks {
             connected
                 .map_err(|error| engine.operation_error("cannot attach the container", &error))?;
         }
-        if crate::sealed::network_of(run).is_some() {
-            Box::pin(crate::sealed::connect(engine, container)).await?;
-        }
         Ok(())
+    }
+
+    /// Lets the node reach a running task of a sealed preview. Idempotent.
+    pub(crate) async fn connect_sealed(
+        &self,
+        engine: &Engine,
+        run: &TaskRun,
+        pid: i32,
+    ) -> Result<(), ExecError> {
+        let Some(network) = crate::sealed::network_of(run) else {
+            return Ok(());
+        };
+        let _one_at_a_time = self.creating.lock().await;
+        crate::sealed::connect(engine, network, pid).await
     }
 
     /// Records the process of a task, or that it has none, for the routing mesh.

@@ -1,83 +1,49 @@
-//! Connects the tasks of sealed previews to the bridge on which they can only answer the node.
+//! The tasks of sealed previews, which can answer their node but open no connection to it.
 
-use std::collections::HashMap;
-use std::time::Duration;
-
-use bollard::models::{NetworkConnectRequest, NetworkCreateRequest};
-use bollard::query_parameters::InspectNetworkOptions;
-use dataplane::sealed::{self, BRIDGE};
+use bollard::models::HostConfig;
 use executor::{ExecError, TaskRun};
 use types::Network;
 
-use crate::engine::{Engine, is_not_found};
-use crate::networks::LABEL_GATEWAY;
+use crate::engine::Engine;
 
-/// The option that lets the containers on a bridge reach each other.
-const ICC_OPTION: &str = "com.docker.network.bridge.enable_icc";
+/// The capability with which a process sends whole frames, which no filter sees.
+const RAW_SOCKETS: &str = "NET_RAW";
 
-/// How often the filter is checked while the bridge exists.
-const CHECK_PERIOD: Duration = Duration::from_secs(5);
-
-/// Returns the network for which a task joins the bridge, if it does.
+/// Returns the network for which a task gets a link to its node, if it does.
 pub(crate) fn network_of(run: &TaskRun) -> Option<&Network> {
     let mut networks = run.task.networks.iter().map(|attached| &*attached.network);
     networks.find(|network| network.spec.is_sealed())
 }
 
-/// Installs the filter, and then creates the bridge. This precedes every start, because the engine
-/// keeps its networks across a reboot and the kernel does not keep the filter.
-pub(crate) async fn prepare(engine: &Engine, network: &Network) -> Result<(), ExecError> {
-    let installed = sealed::install().await;
-    installed.map_err(|why| ExecError::retry(format!("cannot isolate the preview: {why}")))?;
-
-    match engine.docker().inspect_network(BRIDGE, None::<InspectNetworkOptions>).await {
-        Ok(found) => {
-            let options = found.options.unwrap_or_default();
-            let isolates = found.internal == Some(true)
-                && options.get(ICC_OPTION).is_some_and(|value| value == "false")
-                && options.values().any(|value| value == BRIDGE);
-            isolates.then_some(()).ok_or_else(|| {
-                ExecError::rejected(format!(
-                    "the engine's network {BRIDGE} does not isolate its containers; remove it"
-                ))
-            })
-        }
-        Err(error) if is_not_found(&error) => create(engine, network).await,
-        Err(error) => Err(engine.operation_error("cannot look at the network", &error)),
+/// Takes raw sockets from a container that may come to have the link. One that joins the namespace
+/// of another service cannot tell, so it loses them in every copy.
+pub(crate) fn restrict(config: &mut HostConfig, run: &TaskRun) {
+    let spec = &run.task.service_spec;
+    let may_share = types::copies::is_copy(spec) && types::shared_network::joined(spec).is_some();
+    if network_of(run).is_none() && !may_share {
+        return;
     }
+
+    if let Some(added) = &mut config.cap_add {
+        added.retain(|name| !name.to_ascii_uppercase().ends_with(RAW_SOCKETS));
+    }
+    config.cap_drop.get_or_insert_default().push(format!("CAP_{RAW_SOCKETS}"));
 }
 
-async fn create(engine: &Engine, network: &Network) -> Result<(), ExecError> {
-    let options = [("com.docker.network.bridge.name", BRIDGE), (ICC_OPTION, "false")];
-    let options = options.map(|(key, value)| (key.to_owned(), value.to_owned()));
-    let request = NetworkCreateRequest {
-        name: BRIDGE.to_owned(),
-        driver: Some("bridge".to_owned()),
-        internal: Some(true),
-        enable_ipv6: Some(false),
-        ipam: Box::pin(crate::gateway_subnet::choose(engine, network)).await,
-        options: Some(HashMap::from(options)),
-        labels: Some([(LABEL_GATEWAY.to_owned(), String::new())].into()),
-        ..NetworkCreateRequest::default()
+/// Connects a running container to its node. Calls must not overlap.
+pub(crate) async fn connect(engine: &Engine, network: &Network, pid: i32) -> Result<(), ExecError> {
+    let free = if dataplane::sealed::exists() {
+        None
+    } else {
+        crate::gateway_subnet::free(engine, network).await
     };
 
-    let created = engine.docker().create_network(request).await;
-    created.map(drop).map_err(|error| engine.operation_error("cannot make the network", &error))
-}
-
-/// Connects a created container to the bridge.
-pub(crate) async fn connect(engine: &Engine, container: &str) -> Result<(), ExecError> {
-    let request = NetworkConnectRequest { container: container.to_owned(), endpoint_config: None };
-    let connected = engine.docker().connect_network(BRIDGE, request).await;
-    connected.map_err(|error| engine.operation_error("cannot attach the container", &error))
-}
-
-/// Restores the filter whenever a firewall has removed it, until it is dropped.
-pub(crate) async fn keep_filter() {
-    loop {
-        if let Err(error) = sealed::restore().await {
-            tracing::warn!(%error, "cannot restore the filter that isolates previews");
+    // The caller learns from the engine that a container has ended.
+    let is_running = || std::fs::read_link(format!("/proc/{pid}/ns/net")).is_ok();
+    match dataplane::sealed::connect(pid, free).await {
+        Err(why) if is_running() => {
+            Err(ExecError::retry(format!("cannot connect the preview to its node: {why}")))
         }
-        tokio::time::sleep(CHECK_PERIOD).await;
+        _ => Ok(()),
     }
 }

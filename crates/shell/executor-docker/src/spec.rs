@@ -119,6 +119,7 @@ fn host_config(run: &TaskRun, spec: &ContainerSpec) -> Result<HostConfig, ExecEr
     };
 
     host::add_resources(&mut config, run.task.spec())?;
+    crate::sealed::restrict(&mut config, run);
     Ok(config)
 }
 

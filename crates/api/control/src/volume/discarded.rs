@@ -1,20 +1,29 @@
 //! The volumes that previews and drills have finished with, and that their nodes must delete.
 
+use std::collections::BTreeSet;
+
 use cluster_state::State;
 use types::NodeId;
 use types::access::Stack;
 
-/// Returns the volumes that a node must delete.
+/// Returns the volumes that a node must delete. It may not have reported a claimed one yet.
 pub fn on_node(state: &State, node: NodeId) -> Vec<String> {
+    let copies: Vec<_> = state.stacks().iter().filter(|stack| stack.copy.is_some()).collect();
     let Some(inventory) = state.inventories().get(node) else {
         return Vec::new();
     };
+    if copies.is_empty() {
+        return Vec::new();
+    }
+
+    let claims = state.claims().iter().filter(|claim| claim.node == node);
+    let known: BTreeSet<_> = claims.map(|claim| &claim.volume).chain(&inventory.local).collect();
 
     // A volume with driver options is never a copy's own.
-    let plain = || inventory.local.difference(&inventory.shared);
-    let copies = state.stacks().iter().filter(|stack| stack.copy.is_some());
-    copies
-        .flat_map(|stack| plain().filter(move |volume| is_discarded(state, stack, volume)))
+    known
+        .into_iter()
+        .filter(|volume| !inventory.shared.contains(*volume))
+        .filter(|volume| copies.iter().any(|stack| is_discarded(state, stack, volume)))
         .cloned()
         .collect()
 }

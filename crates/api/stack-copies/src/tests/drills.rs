@@ -4,8 +4,8 @@ use access::Principal;
 use cluster_state::Action;
 use test_cluster::Behaviour;
 use types::container::Mount;
-use types::copies::{DRILL_COMMAND_LABEL, DRILL_LABEL, NO_DRILL_LABEL, NO_ROOM};
-use types::{Capability, NodeState, TaskState, backup, image_volume};
+use types::copies::{DRILL_COMMAND_LABEL, DRILL_LABEL, NO_DRILL_LABEL, NO_ROOM, is_copy};
+use types::{NodeState, TaskState, backup, image_volume};
 use wire::swarm::v1 as pb;
 
 use super::{World, spec};
@@ -196,14 +196,18 @@ fn a_drill_whose_node_dies_fails_and_is_not_in_the_way_of_the_next() {
 #[test]
 fn no_copy_goes_to_a_node_of_an_earlier_release() {
     let mut world = World::new();
-    let nodes: Vec<_> = world.disks.keys().copied().collect();
-    for node in nodes {
-        world.change_node(node, |node| {
-            let description = std::sync::Arc::make_mut(node.description.as_mut().unwrap());
-            description.engine.plugins = [Capability::OverlayNetworks].into_iter().collect();
-        });
-    }
+    world.create(spec("shop", "web", ""));
+    let old = world.home("shop_data");
+    world.downgrade(old);
 
+    world.start_drill().unwrap();
+    world.run_until_phase("checking");
+    assert!(!world.state().tasks().on_node(old).any(|task| is_copy(&task.service_spec)));
+    let other = world.home("drill-shop_1-data");
+    assert_ne!(other, old);
+    assert_eq!(world.run_until_phase("ended").verdict, "passed");
+
+    world.downgrade(other);
     let drill = world.whole_drill();
     assert_eq!(drill.verdict, "skipped");
     assert_eq!(world.volumes(), ["shop_data"]);
@@ -236,4 +240,33 @@ fn a_drill_does_not_pass_without_a_service_that_was_removed() {
     let id = world.cluster.service("drill-shop_1-db").unwrap().id;
     world.cluster.act(Action::Remove(cluster_state::Key::Service(id))).unwrap();
     assert_eq!(world.run_until_phase("ended").verdict, "skipped");
+}
+
+#[test]
+fn a_drill_passes_although_every_step_has_another_leader() {
+    let mut world = World::new();
+    world.start_drill().unwrap();
+    for _ in 0..60 {
+        world.change_leader();
+        world.run(1);
+    }
+
+    let drill = world.drill();
+    assert_eq!((drill.number, drill.phase.as_str()), (1, "ended"));
+    assert_eq!(drill.verdict, "passed");
+    assert_eq!((world.services(), world.volumes()), (vec!["shop_db"], vec!["shop_data"]));
+}
+
+#[test]
+fn a_project_that_was_removed_and_deployed_again_can_be_drilled() {
+    let mut world = World::new();
+    world.whole_drill();
+
+    let id = world.cluster.service("shop_db").unwrap().id;
+    world.cluster.act(Action::Remove(cluster_state::Key::Service(id))).unwrap();
+    world.run(5);
+    assert!(world.state().stack("drill-shop").is_none());
+
+    world.create(spec("shop", "db", "shop_data"));
+    assert_eq!(world.whole_drill().verdict, "passed");
 }

@@ -89,6 +89,14 @@ impl World {
         })
     }
 
+    fn remove(&mut self) {
+        let request = pb::RemovePreviewRequest { stack: "shop".into(), name: "7".into() };
+        let ci = deployer("shop");
+        assert!(
+            self.cluster.write(|draft, _| crate::remove_preview(draft, &request, &ci)).unwrap()
+        );
+    }
+
     fn has_preview(&self) -> bool {
         self.state().stack("7-shop").is_some()
     }
@@ -203,4 +211,49 @@ fn a_withdrawn_grant_removes_the_data_once_its_node_is_back() {
     world.run(5);
     assert!(!world.has_preview());
     assert_eq!(world.volumes(), ["shop_data"]);
+}
+
+#[test]
+fn changing_leaders_finish_a_removal_and_the_name_is_free_again() {
+    let mut world = World::with_previews(true);
+    world.open(&request("7", true)).unwrap();
+    world.run(6);
+
+    world.remove();
+    for _ in 0..20 {
+        world.change_leader();
+        world.run(1);
+    }
+    assert!(!world.has_preview());
+    assert_eq!((world.services(), world.volumes()), (vec!["shop_db"], vec!["shop_data"]));
+
+    world.open(&request("7", false)).unwrap();
+    world.deploy(copy("7-shop_data")).unwrap();
+}
+
+#[test]
+fn a_removal_deletes_a_volume_that_its_node_has_not_reported() {
+    let mut world = World::with_previews(true);
+    world.are_reports_late = true;
+    world.open(&request("7", true)).unwrap();
+    world.run(6);
+    assert_eq!(world.volumes(), ["7-shop_data", "shop_data"]);
+
+    world.remove();
+    world.run(20);
+    assert!(!world.has_preview());
+    assert_eq!(world.volumes(), ["shop_data"]);
+}
+
+#[test]
+fn a_removal_spares_a_volume_that_another_service_has_taken_over() {
+    let mut world = World::with_previews(true);
+    world.open(&request("7", true)).unwrap();
+    world.run(6);
+    world.create(spec("blog", "db", "7-shop_data"));
+
+    world.remove();
+    world.run(20);
+    assert!(!world.has_preview());
+    assert_eq!(world.volumes(), ["7-shop_data", "shop_data"]);
 }

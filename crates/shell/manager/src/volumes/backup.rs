@@ -61,6 +61,7 @@ async fn stream_orders(
         }
         // These decide which volumes of previews and drills the node deletes.
         Change::Stack(diff) => diff.latest().copy.is_some(),
+        Change::Service(diff) => diff.new.is_none() && types::copies::is_copy(&diff.latest().spec),
         Change::Inventory(diff) => diff.latest().id == node,
         _ => false,
     };
