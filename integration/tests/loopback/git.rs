@@ -3,6 +3,8 @@
 mod failures;
 mod guides;
 mod leaders;
+mod managers;
+mod queues;
 mod secrets;
 mod site;
 mod speed;
@@ -115,6 +117,8 @@ fn a_source_has_the_limits_of_a_deployer_unless_it_is_an_admin() -> Result<()> {
 
         site.ok("swarmctl git rm shop")?;
         site.add_source("shop", "--role admin")?;
+        let previews = site.sh("swarmctl git update shop --preview-branches '*'")?.refused(1)?;
+        assert_has(previews, "cannot have previews");
         site.ok("swarmctl git sync shop")?;
 
         site.ok("swarmctl user add ci --role deployer --stack shop")?;
@@ -138,6 +142,27 @@ fn a_read_only_path_elsewhere_in_the_repository_travels() -> Result<()> {
         assert_eq!(site.releases()?, 1);
         site.ok("echo two > shared/a.conf; push; swarmctl git sync shop")?;
         assert_eq!(site.releases()?, 2);
+        Ok(())
+    })
+}
+
+#[test]
+#[ignore = "soak: needs sshd"]
+fn gits_own_files_neither_travel_nor_come_from_a_commit() -> Result<()> {
+    on_site(1, |site| {
+        // With these files, Git would take the project for a repository, and obey its settings.
+        site.ok("cd shop; mkdir objects refs; touch objects/a refs/a
+                 echo 'ref: refs/heads/main' > HEAD; printf '[core]\\nbare = true\\n' > config")?;
+        site.push_project(SHOP)?;
+        site.deploy_shop("")?;
+        let revision = site.ok("swarmctl compose -p shop history --format '{{.Revision}}'")?;
+        assert_eq!(revision, site.ok("git rev-parse --short HEAD")?);
+
+        site.ok("sed 's|data:/data|&\", \".:/site:ro|' shop/compose.yaml > compose.yaml; push
+                 swarmctl git update shop --path .; swarmctl git sync shop")?;
+        let service = site.ok("swarmctl service inspect shop_web")?;
+        assert_has(&service, "/site/shop/HEAD");
+        assert!(!service.contains("/site/.git"), "{service}");
         Ok(())
     })
 }

@@ -12,6 +12,7 @@
 //! also links the attempt to it, only attempts without a release are repeated, and each attempt
 //! revokes the login of the one before it.
 
+mod activity;
 mod attempts;
 pub(super) mod gate;
 mod jobs;
@@ -27,8 +28,9 @@ use types::access::Role;
 use types::git::{Attempt, GitSource};
 use wire::swarm::v1 as pb;
 
+pub use self::activity::{ACTIVE_SOURCES, is_active, last_commit_of_branch};
 pub use self::attempts::{Report, Run, begin, finish, record_check, settle, store_keys};
-pub use self::jobs::{Heads, Job, Target, next_job};
+pub use self::jobs::{Heads, Job, Target, is_overtaken, next_job};
 pub use self::requests::{add, pause, remove, resume, sync, update};
 use super::Result;
 

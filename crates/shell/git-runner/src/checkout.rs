@@ -1,7 +1,7 @@
 //! The temporary directory of a job, and the fetch that fills it.
 
-use std::fs;
-use std::os::unix::fs::{MetadataExt, chown};
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -16,12 +16,14 @@ const BYTES_MAX: u64 = 500 << 20;
 
 /// A fetch ends long before the disk is too full for the raft log.
 const FREE_BYTES_MIN: u64 = 512 << 20;
-const MEASURE_PERIOD: Duration = Duration::from_millis(500);
+const MEASURE_PERIOD: Duration = Duration::from_millis(200);
 
 /// A directory that is deleted when this is dropped.
 pub(crate) struct Checkout {
-    /// It belongs to the jail's user.
+    /// The files of the commit. They belong to the jail's user.
     pub(crate) repository: PathBuf,
+    /// Git's own files, which must not travel with a directory that the project mounts.
+    pub(crate) git_dir: PathBuf,
     /// Where the job's socket is.
     pub(crate) sockets: PathBuf,
     dir: Option<TempDir>,
@@ -34,13 +36,18 @@ impl Checkout {
             fs::create_dir_all(parent)?;
             // The names are short, because the path of a socket is limited.
             let dir = tempfile::Builder::new().prefix("").tempdir_in(parent)?;
+            fs::set_permissions(dir.path(), Permissions::from_mode(0o700))?;
+
             let repository = dir.path().join("repository");
+            let git_dir = dir.path().join("git");
             let sockets = dir.path().join("s");
-            for path in [&repository, &sockets] {
+            for path in [&repository, &git_dir, &sockets] {
                 fs::create_dir(path)?;
+                // A deployed directory keeps its mode, which must not depend on the leader's umask.
+                fs::set_permissions(path, Permissions::from_mode(0o755))?;
                 chown(path, Some(USER_ID), Some(USER_ID))?;
             }
-            Ok(Self { repository, sockets, dir: Some(dir) })
+            Ok(Self { repository, git_dir, sockets, dir: Some(dir) })
         };
         create().map_err(|error| cannot_create(parent, &error))
     }
@@ -55,6 +62,7 @@ impl Checkout {
         self.check_space().await?;
         let mut jail = remote::git_jail(dir, source).map_err(Outcome::Waiting)?;
         jail.mount("rw", &self.repository, "/repository");
+        jail.mount("rw", &self.git_dir, "/git");
 
         let url = source.settings.url.as_str();
         let arguments = ["sh", "-c", include_str!("fetch.sh"), "fetch", url, commit];
@@ -81,10 +89,10 @@ impl Checkout {
     }
 
     async fn check_space(&self) -> Result<(), Outcome> {
-        let path = self.repository.clone();
+        let (files, git_dir) = (self.repository.clone(), self.git_dir.clone());
         let check = move || {
-            let free_bytes = disk_storage::available_bytes(&path).unwrap_or(0);
-            judge_space(used_bytes(&path), free_bytes)
+            let free_bytes = disk_storage::available_bytes(&files).unwrap_or(0);
+            judge_space(used_bytes(&files) + used_bytes(&git_dir), free_bytes)
         };
         let checked = tokio::task::spawn_blocking(check).await;
         checked.unwrap_or_else(|error| Err(Outcome::Waiting(error.to_string())))

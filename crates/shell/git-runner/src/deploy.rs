@@ -52,7 +52,10 @@ async fn try_run(runner: &Runner, run: &Run) -> Result<Report, Outcome> {
     let mut arguments = vec!["sh", "-c", START, "sh", path];
     arguments.extend(flags.iter().map(String::as_str));
     let ended = jail.run(&arguments, TIME_MAX).await.map_err(Outcome::Waiting)?;
-    Ok(output::report(&ended))
+
+    // The runtime's threads carry raft's messages, and the search for values can take seconds.
+    let report = tokio::task::spawn_blocking(move || output::report(&ended)).await;
+    report.map_err(|error| Outcome::Waiting(error.to_string()))
 }
 
 /// This jail has neither a network nor the credentials for the repository, and it cannot write a
@@ -62,6 +65,11 @@ fn prepare_jail(runner: &Runner, run: &Run, checkout: &Checkout) -> Result<Jail,
     let mut jail = Jail::new(&runner.dir, Network::None)?;
     jail.mount("ro", &checkout.repository, REPOSITORY);
     jail.env("SWARMCTL_REPOSITORY", REPOSITORY);
+    // Git must never search for its directory. A commit can have one that looks like it, whose
+    // settings name programs to run.
+    jail.mount("ro", &checkout.git_dir, "/git");
+    jail.env("GIT_DIR", "/git");
+    jail.env("GIT_WORK_TREE", REPOSITORY);
     jail.mount("ro", &checkout.sockets, "/manager");
     if !jail.add_program("swarmctl") {
         return Err(programs::not_installed("swarmctl"));

@@ -10,6 +10,11 @@ root=$1 user=$2
 shift 2
 umask 022
 
+# A repository decides how much memory its commit needs, and a core dump could have its secrets.
+echo 1000 >/proc/self/oom_score_adj
+# shellcheck disable=SC3045 # Dash, Bash and BusyBox have both options.
+ulimit -c 0 && { ulimit -d 2097152 2>/dev/null || true; }
+
 mount -t tmpfs -o size=600m,mode=755,nosuid jail "$root"
 cd "$root"
 mkdir -p dev etc keys proc programs tmp

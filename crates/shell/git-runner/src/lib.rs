@@ -10,6 +10,7 @@ mod keys;
 mod output;
 mod programs;
 mod remote;
+mod turns;
 mod worker;
 
 use std::collections::BTreeMap;

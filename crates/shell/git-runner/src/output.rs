@@ -17,14 +17,18 @@ const VALUE_BYTES_MIN: usize = 4;
 /// Only the end of the output is stored, so only about this much is searched.
 const SEARCHED_BYTES_MAX: usize = 32 << 10;
 
+/// The search for the values of more text than this would take too much time and memory.
+const DECRYPTED_BYTES_MAX: usize = 1 << 20;
+const ALL_HIDDEN: &str = "(hidden, because the encrypted files have more than 1 MiB)";
+
 /// Separates the report of a deploy from its output.
 pub(crate) fn report(ended: &Ended) -> Report {
-    let mut values = BTreeSet::new();
+    let mut decrypted = Vec::new();
     let mut outcome = None;
     let mut lines = Vec::new();
     for line in ended.stdout.lines() {
         match ReportLine::decode(line) {
-            Some(ReportLine::Decrypted(text)) => values.extend(values_of(&text)),
+            Some(ReportLine::Decrypted(text)) => decrypted.push(text),
             Some(ReportLine::End(last)) => outcome = Some(last),
             None => lines.push(line),
         }
@@ -35,7 +39,13 @@ pub(crate) fn report(ended: &Ended) -> Report {
         lines.retain(|line| line.starts_with("error: "));
     }
 
-    let hide = |text: &str| hide(text, &values);
+    let can_search = decrypted.iter().map(String::len).sum::<usize>() <= DECRYPTED_BYTES_MAX;
+    let values: Option<BTreeSet<_>> =
+        can_search.then(|| decrypted.iter().flat_map(|text| values_of(text)).collect());
+    let hide = |text: &str| match &values {
+        Some(values) => hide(text, values),
+        None => ALL_HIDDEN.to_owned(),
+    };
     let outcome = match outcome {
         Some(Outcome::Held(hold, why)) => Outcome::Held(hold, hide(&why)),
         Some(Outcome::Waiting(why)) => Outcome::Waiting(hide(&why)),
@@ -111,6 +121,20 @@ mod tests {
         let Report { outcome, output } = report(&printed(&lines));
         assert_eq!(output, "web.1 | (hidden), (hidden), (hidden), 1");
         assert_eq!(outcome, Outcome::Failed("invalid port \"(hidden)\"".to_owned()));
+    }
+
+    #[test]
+    fn everything_is_hidden_if_there_is_too_much_to_search_for() {
+        let file = format!("{}\nA=s3cret", "#".repeat(DECRYPTED_BYTES_MAX));
+        let lines = [
+            "s3cret".to_owned(),
+            ReportLine::Decrypted(file).encode(),
+            ReportLine::End(Outcome::Failed("s3cret".to_owned())).encode(),
+        ];
+
+        let Report { outcome, output } = report(&printed(&lines));
+        assert_eq!(output, ALL_HIDDEN);
+        assert_eq!(outcome, Outcome::Failed(ALL_HIDDEN.to_owned()));
     }
 
     #[test]

@@ -5,25 +5,24 @@ use std::time::Duration;
 
 use cluster_state::{Draft, State};
 use control_base::error::ControlError;
-use releases::sources::{self, Heads, Job, Target};
+use releases::sources::{self, Heads, Job, Report, Target};
 use replicated_store::entropy::SystemEntropy;
 use replicated_store::{WriteError, clock};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until};
-use types::git::{AttemptState, GitSource, Keys, Settings, server_of, short};
+use types::git::{AttemptState, GitSource, Keys, Outcome, Settings, server_of, short};
 use types::id::GitSourceId;
 
+use crate::turns::{DueCheck, Turns};
 use crate::{Runner, deploy, keys, remote};
 
-const JOBS_MAX: usize = 2;
+/// Jobs that have not started a release. They fetch, and use the processor.
+const PREPARATIONS_MAX: usize = 2;
+/// These include the jobs that only follow their release, which may be stuck.
+const JOBS_MAX: usize = 8;
 /// Previews leave room for a deploy of production.
 const PREVIEW_JOBS_MAX: usize = 1;
 const CHECKS_MAX: usize = 8;
-
-/// The time from a routine check to the next one of any source. It bounds what idle sources cost: a
-/// check takes about 40 ms of a core over SSH, and 100 ms over HTTPS.
-const SSH_CHECK_GAP: Duration = Duration::from_secs(3);
-const HTTPS_CHECK_GAP: Duration = Duration::from_secs(6);
 
 /// The pause after a write that has failed. The next try may contact the server again.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
@@ -35,30 +34,33 @@ type Written<T> = Result<T, WriteError<ControlError>>;
 /// What the workers of one leadership share.
 pub(crate) struct Shared {
     runner: Runner,
+    preparations: Semaphore,
     jobs: Semaphore,
     preview_jobs: Semaphore,
     checks: Semaphore,
-    next_free_turn: Mutex<Instant>,
+    turns: Mutex<Turns>,
 }
 
 impl Shared {
     pub(crate) fn new(runner: Runner) -> Self {
         Self {
             runner,
+            preparations: Semaphore::new(PREPARATIONS_MAX),
             jobs: Semaphore::new(JOBS_MAX),
             preview_jobs: Semaphore::new(PREVIEW_JOBS_MAX),
             checks: Semaphore::new(CHECKS_MAX),
-            next_free_turn: Mutex::new(Instant::now()),
+            turns: Mutex::default(),
         }
     }
 
     /// Reserves the time of a routine check.
-    fn take_turn(&self, settings: &Settings) -> Instant {
-        let is_ssh = server_of(&settings.url).is_ok_and(|server| server.is_ssh);
-        let mut next = self.next_free_turn.lock().unwrap_or_else(PoisonError::into_inner);
-        let turn = Instant::now().max(*next);
-        *next = turn + if is_ssh { SSH_CHECK_GAP } else { HTTPS_CHECK_GAP };
-        turn
+    fn take_turn(&self, id: GitSourceId, settings: &Settings, checked_at: Instant) -> Instant {
+        let check = DueCheck {
+            is_ssh: server_of(&settings.url).is_ok_and(|server| server.is_ssh),
+            is_active: sources::is_active(&self.runner.store.state(), id),
+            checked_at,
+        };
+        self.turns.lock().unwrap_or_else(PoisonError::into_inner).take(check, Instant::now())
     }
 }
 
@@ -69,6 +71,8 @@ struct Inputs {
     keys: Keys,
     variables: u64,
     request: u64,
+    /// The sources of one branch learn of a push from the first that notices it.
+    last_commit_of_branch: String,
     is_paused: bool,
     is_deploying: bool,
     is_checked: bool,
@@ -83,6 +87,7 @@ impl Inputs {
             keys: source.keys.clone(),
             variables: state.variables_version(&source.annotations.name),
             request: progress.newest_request(),
+            last_commit_of_branch: sources::last_commit_of_branch(state, source).to_owned(),
             is_paused: !progress.paused.is_empty(),
             is_deploying: attempt_state == Some(AttemptState::Deploying),
             is_checked: !progress.newest_commit.is_empty() || progress.outage.is_some(),
@@ -93,6 +98,7 @@ impl Inputs {
 /// A source after a check that has found nothing to do.
 struct Idle {
     inputs: Inputs,
+    checked_at: Instant,
     until: Instant,
     /// Whether `until` is a reserved turn, and no longer the end of the interval.
     has_turn: bool,
@@ -146,11 +152,12 @@ impl Worker {
             return store.write(|draft: &mut Draft| sources::settle(draft, id)).await;
         }
 
+        let checked_at = Instant::now();
         if let Some(idle) = self.idle.take().filter(|idle| idle.inputs == inputs) {
             self.idle = self.wait(idle).await;
         } else if !self.check(&source).await? {
-            let until = Instant::now() + source.settings.interval;
-            self.idle = Some(Idle { inputs, until, has_turn: false });
+            let until = checked_at + source.settings.interval;
+            self.idle = Some(Idle { inputs, checked_at, until, has_turn: false });
         }
         Ok(())
     }
@@ -167,7 +174,8 @@ impl Worker {
         if idle.has_turn {
             return None;
         }
-        Some(Idle { until: self.shared.take_turn(&idle.inputs.settings), has_turn: true, ..idle })
+        let until = self.shared.take_turn(self.id, &idle.inputs.settings, idle.checked_at);
+        Some(Idle { until, has_turn: true, ..idle })
     }
 
     /// Checks the repository, and runs one job. Returns whether there may be more to do.
@@ -193,22 +201,40 @@ impl Worker {
         let Some(job) = sources::next_job(&store.state(), &source, &heads, clock::now()) else {
             return Ok(false);
         };
-        self.run_job(&source, &job).await.map(|()| true)
+        Box::pin(self.run_job(&source, &job, heads)).await.map(|()| true)
     }
 
-    async fn run_job(&self, source: &GitSource, job: &Job) -> Written<()> {
-        let Shared { runner, jobs, preview_jobs, .. } = &*self.shared;
-        let _preview_permit = match job.target {
-            Target::Preview(_) | Target::Removal(_) => Some(preview_jobs.acquire().await),
-            Target::Stack | Target::DryRun => None,
+    async fn run_job(&self, source: &GitSource, job: &Job, heads: Heads) -> Written<()> {
+        let Shared { runner, preparations, jobs, preview_jobs, .. } = &*self.shared;
+        let mut overtaken = Box::pin(self.wait_until_overtaken(source, job, heads));
+        let acquire_permits = async {
+            let preview =
+                if job.target.is_preview() { Some(preview_jobs.acquire().await) } else { None };
+            (preview, jobs.acquire().await, preparations.acquire().await)
         };
-        let _permit = jobs.acquire().await;
+        let (_preview_permit, _job_permit, preparation_permit) = tokio::select! {
+            permits = acquire_permits => permits,
+            () = &mut overtaken => return Ok(()),
+        };
 
         let begin = |draft: &mut Draft| sources::begin(draft, source, job, &mut SystemEntropy);
         let run = runner.store.write(begin).await?;
         let stack = source.annotations.name.as_str();
         tracing::info!(stack, commit = short(&job.commit), job = ?job.target, "syncing from Git");
-        let report = Box::pin(deploy::run(runner, &run)).await;
+
+        let make_room = async {
+            self.wait_for(|_, source| job.target == Target::Stack && has_release(source)).await;
+            drop(preparation_permit);
+            std::future::pending().await
+        };
+        let report = tokio::select! {
+            report = Box::pin(deploy::run(runner, &run)) => report,
+            report = make_room => report,
+            () = overtaken => {
+                let outcome = Outcome::Waiting("the deploy was interrupted".to_owned());
+                Report { outcome, output: String::new() }
+            }
+        };
 
         // Without its result, the job would be taken for one of an earlier leader, and repeated.
         loop {
@@ -219,4 +245,44 @@ impl Worker {
             }
         }
     }
+
+    /// Returns when a job must end early. The repository is still checked while a preview is
+    /// deployed, so that a branch cannot delay production.
+    async fn wait_until_overtaken(&self, seen: &GitSource, job: &Job, mut heads: Heads) {
+        loop {
+            let checked_at = Instant::now();
+            let next_check = async {
+                sleep(seen.settings.interval).await;
+                sleep_until(self.shared.take_turn(self.id, &seen.settings, checked_at)).await;
+                Box::pin(remote::heads(&self.shared.runner.dir, seen)).await
+            };
+            let is_overtaken = |state: &State, source: &GitSource| {
+                sources::is_overtaken(state, source, job, &heads, clock::now())
+            };
+
+            let found = tokio::select! {
+                () = self.wait_for(is_overtaken) => return,
+                found = next_check, if job.target.is_preview() => found,
+            };
+            heads = found.unwrap_or(heads);
+        }
+    }
+
+    /// Returns when the source meets a condition, or is gone.
+    async fn wait_for(&self, is_met: impl Fn(&State, &GitSource) -> bool) {
+        let is_over = |state: &State| {
+            state.git_sources().get(self.id).is_none_or(|source| is_met(state, source))
+        };
+        let mut changes = self.changes.clone();
+        loop {
+            let may_return = is_over(&self.shared.runner.store.state());
+            if may_return || changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+fn has_release(source: &GitSource) -> bool {
+    source.progress.attempt.as_ref().is_some_and(|attempt| attempt.release != 0)
 }

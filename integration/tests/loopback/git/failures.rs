@@ -30,6 +30,8 @@ fn a_broken_commit_is_refused_by_name_and_changes_nothing() -> Result<()> {
             (edit("image: busybox", "build: ."), "managers build nothing"),
             (submodule, "submodule shop/theme"),
             (format!("printf '{LFS_POINTER}' > shop/a; {}", mount("./a:/a:ro")), "LFS"),
+            (mount("./html:/html:ro"), "./html: it does not exist"),
+            (": > shop/compose.yaml".to_owned(), "compose.yaml"),
             (mount("../uploads:/data"), "not mounted with :ro"),
             (mount("../../data:/data:ro"), "outside the repository"),
             (format!("ln -s {} shop/a.env; {}", outside.display(), env_file("a.env")), "a.env"),

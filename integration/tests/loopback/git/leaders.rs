@@ -1,8 +1,15 @@
 //! The leader loses power in each step of a sync, and the commit is deployed exactly once.
 
+use std::path::Path;
+use std::time::Duration;
+
 use anyhow::Result;
 
 use super::site::{SHOP, Site, on_site};
+
+/// A plan takes less time than the pause between two probes of a wait.
+const LOOK_PERIOD: Duration = Duration::from_millis(2);
+const LOOKS: u32 = 10_000;
 
 #[derive(Debug, Clone, Copy)]
 enum Step {
@@ -14,14 +21,22 @@ enum Step {
     Result,
 }
 
+/// The socket of a job exists from the end of its fetch.
+fn has_socket(checkouts: &Path) -> bool {
+    let mut dirs = std::fs::read_dir(checkouts).into_iter().flatten().flatten();
+    dirs.any(|dir| dir.path().join("s/s").exists())
+}
+
 /// Returns whether the sync of release `number` has reached a step.
 fn has_reached(site: &Site, leader: usize, step: Step, number: usize) -> Result<bool> {
     Ok(match step {
         Step::Check | Step::Fetch => site.cluster.dir().join("blocked").exists(),
         Step::Plan => {
-            // The socket exists from the end of the fetch to the end of the job.
-            let mut dirs = std::fs::read_dir(site.cluster.node(leader).state_dir.join("git"))?;
-            dirs.any(|dir| dir.is_ok_and(|dir| dir.path().join("s/s").exists()))
+            let dir = site.cluster.node(leader).state_dir.join("git");
+            (0..LOOKS).any(|_| {
+                std::thread::park_timeout(LOOK_PERIOD);
+                has_socket(&dir)
+            })
         }
         Step::Release => site.releases()? == number,
         Step::Result => {

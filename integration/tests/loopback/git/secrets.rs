@@ -58,6 +58,30 @@ fn a_decrypted_value_reaches_its_service_and_nothing_else() -> Result<()> {
 
 #[test]
 #[ignore = "soak: needs sshd"]
+fn no_file_of_a_deploy_that_is_under_way_has_a_decrypted_value() -> Result<()> {
+    on_site(1, |site| {
+        site.deploy_shop("--interval 5s")?;
+        encrypt(&site, &site.field("AgeRecipient")?)?;
+        site.push_project(&SHOP.replace("monitor: 1ms", "monitor: 1h"))?;
+        site.wait("the release", || Ok(site.variable("VERSION")? == PASSWORD))?;
+
+        // The jail is the daemon's child, and its program sees the files that are in memory.
+        let daemon = site.cluster.pid(0)?;
+        let root = site.ok(&format!(
+            "echo /proc/$(pgrep -P $(pgrep -P {daemon} -x unshare) -x swarmctl)/root"
+        ))?;
+        let dir = site.cluster.node(0).state_dir.join("git");
+        let places = format!("{root}/tmp {root}/keys {root}/swarmd-git {}", dir.display());
+        let files_with = |text: &str| site.sh(&format!("grep -rlF -D skip {text} {places}"));
+        assert_eq!(files_with("sops_mac")?.ok()?.lines().count(), 2);
+        assert_eq!(files_with(PASSWORD)?.out, "");
+        assert_eq!(files_with("AGE-SECRET-KEY")?.out, "");
+        assert_hidden(&site, "", PASSWORD)
+    })
+}
+
+#[test]
+#[ignore = "soak: needs sshd"]
 fn a_file_that_cannot_be_decrypted_is_named_and_never_deployed() -> Result<()> {
     on_site(1, |site| {
         site.deploy_shop("")?;

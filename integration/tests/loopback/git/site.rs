@@ -44,6 +44,19 @@ pub(super) struct Site {
 
 /// Runs a test on a site whose branch `main` has [`SHOP`] in the directory `shop`.
 pub(super) fn on_site(managers: usize, test: impl FnOnce(Site) -> Result<()> + Send) -> Result<()> {
+    run_in(CloneFlags::empty(), managers, test)
+}
+
+/// Like [`on_site`] with one manager, for a test whose mounts only the site may see.
+pub(super) fn with_own_mounts(test: impl FnOnce(Site) -> Result<()> + Send) -> Result<()> {
+    run_in(CloneFlags::CLONE_NEWNS, 1, test)
+}
+
+fn run_in(
+    namespaces: CloneFlags,
+    managers: usize,
+    test: impl FnOnce(Site) -> Result<()> + Send,
+) -> Result<()> {
     if !test_skip::require_root() {
         return Ok(());
     }
@@ -53,9 +66,12 @@ pub(super) fn on_site(managers: usize, test: impl FnOnce(Site) -> Result<()> + S
         }
     }
 
-    // The namespace belongs to one thread, and to the processes that it starts.
+    // The namespaces belong to one thread, and to the processes that it starts.
     let isolated = || {
-        unshare(CloneFlags::CLONE_NEWNET)?;
+        unshare(CloneFlags::CLONE_NEWNET | namespaces)?;
+        if namespaces.contains(CloneFlags::CLONE_NEWNS) {
+            ensure!(Command::new("mount").args(["--make-rslave", "/"]).status()?.success());
+        }
         ensure!(Command::new("ip").args(["link", "set", "lo", "up"]).status()?.success());
         test(Site::new(managers)?)
     };

@@ -12,6 +12,8 @@ const SYNC_OVERHEAD_MAX: Duration = Duration::from_secs(2);
 
 const SOURCES: usize = 50;
 const IDLE_PERCENT_MAX: f64 = 2.0;
+/// The default interval, and the time of a check.
+const NOTICE_TIME_MAX: Duration = Duration::from_secs(62);
 const IDLE_WINDOW: Duration = Duration::from_secs(150);
 
 /// Returns the median time of a command, each time after a push that changes the service.
@@ -43,6 +45,14 @@ fn idle_percent(site: &Site) -> Result<f64> {
     Ok(f64::from(hundredths()? - before) / began.elapsed().as_secs_f64())
 }
 
+/// Returns the longest time for which a push waits, which is from just after a check.
+fn notice_time(site: &Site) -> Result<Duration> {
+    let commit = site.ok("swarmctl git sync shop >/dev/null; push; git rev-parse HEAD")?;
+    let began = Instant::now();
+    site.wait("the next check", || Ok(site.field("Newest")? == commit))?;
+    Ok(began.elapsed())
+}
+
 #[test]
 #[ignore = "soak: measures ten deploys"]
 fn a_sync_takes_little_longer_than_compose_up() -> Result<()> {
@@ -62,22 +72,32 @@ fn a_sync_takes_little_longer_than_compose_up() -> Result<()> {
 }
 
 #[test]
-#[ignore = "soak: watches an idle cluster for five minutes"]
+#[ignore = "soak: watches an idle cluster for ten minutes"]
 fn fifty_idle_sources_cost_little() -> Result<()> {
     on_site(1, |site| {
-        for number in 0..SOURCES {
-            site.add_source(&format!("app{number}"), "")?;
+        site.ok("git push -q origin main:idle")?;
+        for number in 1..SOURCES {
+            site.add_source(&format!("app{number}"), "--branch idle")?;
             site.ok(&format!("swarmctl git sync app{number}"))?;
         }
+        site.deploy_shop("")?;
+
+        // The checks have spread after two intervals.
+        std::thread::park_timeout(IDLE_WINDOW);
         let with_sources = idle_percent(&site)?;
         let states = site.ok("swarmctl git ls --format '{{.Status}}'")?;
         assert_eq!(states.lines().collect::<Vec<_>>(), ["deployed"; SOURCES]);
 
+        let notice = notice_time(&site)?;
+
         site.ok("for stack in $(swarmctl git ls -q); do swarmctl git rm $stack; done")?;
         let percent = with_sources - idle_percent(&site)?;
-        let figures = format!("{SOURCES} idle Git sources use {percent:.2} % of a core");
+        let figures = format!(
+            "{SOURCES} idle Git sources use {percent:.2} % of a core ({with_sources:.2} % with the \
+             daemon), and a push to an active one is noticed after {notice:.0?}"
+        );
         eprintln!("{figures}");
-        if percent > IDLE_PERCENT_MAX {
+        if percent > IDLE_PERCENT_MAX || notice > NOTICE_TIME_MAX {
             report_missed_target(&figures);
         }
         Ok(())

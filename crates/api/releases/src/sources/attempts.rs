@@ -4,6 +4,7 @@ use access::source_users;
 use cluster_state::{Draft, Record, State};
 use control_base::error::ControlError;
 use types::access::Login;
+use types::copies::preview_stack;
 use types::git::{Attempt, AttemptState, GitSource, Keys, Outage, Outcome, Progress};
 use types::id::GitSourceId;
 use types::release::ReleaseState;
@@ -127,9 +128,18 @@ pub fn begin(
     store(draft, source.clone())?;
 
     let login = source_users::log_in(draft, seen.name(), entropy)?;
-    let with_data = matches!(job.target, Target::Preview(_))
-        && draft.state().stack(seen.name()).is_some_and(|stack| stack.previews.has_data);
+    let with_data = match &job.target {
+        Target::Preview(branch) => gets_data(draft.state(), seen.name(), branch),
+        _ => false,
+    };
     Ok(Run { source, job: job.clone(), login, applied, accepts_unset, with_data })
+}
+
+/// A preview that began before the grant stays without data, and must still follow its branch.
+fn gets_data(state: &State, stack: &str, branch: &str) -> bool {
+    let known = state.stack(&preview_stack(branch, stack)).and_then(|record| record.preview());
+    state.stack(stack).is_some_and(|parent| parent.previews.has_data)
+        && known.is_none_or(|known| known.has_data || known.removing_since.is_some())
 }
 
 fn new_attempt(state: &State, source: &GitSource, job: &Job) -> Attempt {

@@ -33,6 +33,13 @@ pub enum Target {
     Removal(String),
 }
 
+impl Target {
+    /// Returns whether the job deploys or removes a preview.
+    pub fn is_preview(&self) -> bool {
+        matches!(self, Self::Preview(_) | Self::Removal(_))
+    }
+}
+
 /// One run of the deploying program.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Job {
@@ -47,8 +54,41 @@ pub struct Job {
 pub fn next_job(state: &State, source: &GitSource, heads: &Heads, now: Timestamp) -> Option<Job> {
     // A repository without the branch may be the wrong one, so its other branches prove nothing.
     let commit = heads.get(&source.settings.branch)?;
+    let job = stack_job(state, source, commit, now);
+    if job.is_some() || !source.progress.paused.is_empty() {
+        return job;
+    }
+    preview_job(source, heads, now)
+}
+
+/// Returns whether a job must end early. A release that it has started continues.
+///
+/// A pause ends any deploy, so that one by hand need not wait for it. A preview also gives way to
+/// the stack, to new settings, and to a newer commit of its branch.
+pub fn is_overtaken(
+    state: &State,
+    source: &GitSource,
+    job: &Job,
+    heads: &Heads,
+    now: Timestamp,
+) -> bool {
+    let is_paused = !source.progress.paused.is_empty();
+    let has_moved = match &job.target {
+        Target::DryRun => return false,
+        Target::Stack => return is_paused,
+        Target::Preview(branch) => heads.get(branch) != Some(&job.commit),
+        Target::Removal(_) => false,
+    };
+
+    let commit = heads.get(&source.settings.branch);
+    let is_stack_due = commit.is_some_and(|commit| stack_job(state, source, commit, now).is_some());
+    let has_new_settings = source.progress.newest_commit.is_empty();
+    is_paused || has_moved || is_stack_due || has_new_settings
+}
+
+fn stack_job(state: &State, source: &GitSource, commit: &str, now: Timestamp) -> Option<Job> {
     let progress = &source.progress;
-    let job = |target| Some(Job { target, commit: commit.clone() });
+    let job = |target| Some(Job { target, commit: commit.to_owned() });
 
     let answered = progress.dry_run.as_ref().filter(|attempt| attempt.state.has_ended());
     if answered.map_or(0, |attempt| attempt.request) < progress.dry_run_request {
@@ -64,7 +104,7 @@ pub fn next_job(state: &State, source: &GitSource, heads: &Heads, now: Timestamp
             || attempt.variables != state.variables_version(source.name())
             || is_unfinished(attempt, commit, now)
     });
-    if is_due { job(Target::Stack) } else { preview_job(source, heads, now) }
+    if is_due { job(Target::Stack) } else { None }
 }
 
 /// Removals come first, because they make room.

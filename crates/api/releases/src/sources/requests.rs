@@ -52,6 +52,7 @@ pub fn add(
         progress: Progress::default(),
     };
     set_secrets(&mut source, request.token.as_ref(), request.registry_logins.as_ref())?;
+    check_previews(&source)?;
     gate::check_role(&state, &source)?;
     if services_of(&state, stack).next().is_some() {
         source.progress.lose_track("the stack existed before its source");
@@ -70,6 +71,7 @@ pub fn update(draft: &mut Draft, request: &pb::UpdateGitSourceRequest) -> Result
     let old = find(draft.state(), &request.stack)?.clone();
     let settings = settings::checked(request.settings.as_ref())?;
     let mut source = GitSource { settings, ..GitSource::clone(&old) };
+    check_previews(&source)?;
 
     let is_moved = server_of(&old.settings.url) != server_of(&source.settings.url);
     if is_moved {
@@ -92,6 +94,15 @@ pub fn update(draft: &mut Draft, request: &pb::UpdateGitSourceRequest) -> Result
     source.progress.newest_commit.clear();
     source.progress.outage = None;
     save(draft, source)
+}
+
+/// Whoever can push any branch would otherwise supply the files of a program that is an admin.
+fn check_previews(source: &GitSource) -> Result<()> {
+    if source.is_admin && !source.settings.preview_branches.is_empty() {
+        let text = "a source that deploys as an admin cannot have previews";
+        return Err(ControlError::Argument(text.to_owned()));
+    }
+    Ok(())
 }
 
 fn is_same_project(old: &Settings, new: &Settings) -> bool {

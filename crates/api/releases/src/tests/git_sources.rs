@@ -243,3 +243,40 @@ fn an_outage_becomes_a_problem_after_a_quarter_of_an_hour() {
         assert_eq!(problems.iter().any(|problem| problem.kind == "git-unreachable"), is_reported);
     }
 }
+
+#[test]
+fn a_preview_gives_way_to_the_stack_and_to_its_branch() {
+    let mut shop = Shop::with_source();
+    shop.deploy_commit('a', &[spec("web", "web:1")]);
+    let job = shop.begin_job(&heads(&[("main", 'a'), ("feature/x", 'b')])).job;
+    let is_overtaken = |shop: &Shop, branches: &[(&str, char)]| {
+        sources::is_overtaken(&shop.0.state, &shop.git_source(), &job, &heads(branches), shop.0.now)
+    };
+
+    assert!(!is_overtaken(&shop, &[("main", 'a'), ("feature/x", 'b'), ("feature/y", 'c')]));
+    assert!(is_overtaken(&shop, &[("main", 'c'), ("feature/x", 'b')]));
+    assert!(is_overtaken(&shop, &[("main", 'a'), ("feature/x", 'c')]));
+    assert!(is_overtaken(&shop, &[("main", 'a')]));
+
+    shop.request_sync(&deployer(), "").unwrap();
+    assert!(is_overtaken(&shop, &[("main", 'a'), ("feature/x", 'b')]));
+}
+
+#[test]
+fn only_a_few_sources_are_active_and_the_one_with_the_last_commit_is_among_them() {
+    let mut shop = Shop::with_source();
+    for number in 0..20 {
+        let request = pb::AddGitSourceRequest {
+            stack: format!("idle{number}"),
+            settings: Some((&shop.git_source().settings).into()),
+            ..<_>::default()
+        };
+        shop.edit(&ADMIN, |draft, entropy| sources::add(draft, &request, entropy)).unwrap();
+    }
+    shop.deploy_commit('a', &[spec("web", "web:1")]);
+
+    let state = &shop.0.state;
+    let active = state.git_sources().iter().filter(|source| sources::is_active(state, source.id));
+    assert_eq!(active.count(), sources::ACTIVE_SOURCES);
+    assert!(sources::is_active(state, shop.git_source().id));
+}

@@ -200,6 +200,11 @@ pub(in crate::spec) fn convert(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<b
         }
         (Ok(_), _) => copies::directory(b, bind)?,
         (Err(why), _) if why.kind() != io::ErrorKind::NotFound => unreadable(why)?,
+        // Nobody would read the warning, and the site would serve an empty directory.
+        (Err(_), _) if context.project.repository.is_some() => {
+            let why = format!("cannot mount {shown}: it does not exist");
+            context.refuse_because(&bind.field, why, GIT_HINT);
+        }
         (Err(_), _) => {
             context.warn_together(&shown, MISSING);
             copies::empty_directory(b, bind, &bind.target)?;
