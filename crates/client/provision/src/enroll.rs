@@ -238,7 +238,7 @@ async fn finish(client: &Client, machine: &Machine, id: &str, args: &Common) -> 
     Ok(node)
 }
 
-/// Engine labels are written only for a machine that joins, and a flag of its daemon overrides them.
+/// Engine labels are written only when a machine joins, and a flag of its daemon overrides them.
 fn warn_of_missing_engine_labels(machine: &Machine, node: &Node, wanted: &[String]) {
     let Some(engine) = node.description.as_ref().and_then(|facts| facts.engine.as_ref()) else {
         return;
