@@ -182,17 +182,24 @@ fn origin(programs: &Path, is_quick: bool, was_idle: bool) -> anyhow::Result<Str
     let model = info.lines().find(|line| line.starts_with("model name"));
     let model = model.and_then(|line| line.split_once(": "));
     let model = model.map_or(std::env::consts::ARCH, |(_, model)| model);
-    let cores = std::thread::available_parallelism()?;
+    let machine = format!("{} cores ({model})", std::thread::available_parallelism()?);
+    let place = other_machine(&fs::read_to_string(root().join(PAGES[0]))?, &machine);
     let caveat = if was_idle {
         ""
     } else {
         " The figures are preliminary, because the machine was not idle."
     };
     Ok(format!(
-        "Measured on {} with the `{profile}` build of {}, on {cores} cores ({model}).{caveat}",
+        "Measured on {} with the `{profile}` build of {}{place}.{caveat}",
         date.trim(),
         version.trim()
     ))
+}
+
+/// Names a machine for a caption, unless it is the one that the page names for all its figures.
+fn other_machine(page: &str, machine: &str) -> String {
+    let is_usual = page.contains(&format!("The machine has {machine}"));
+    if is_usual { String::new() } else { format!(", on {machine}") }
 }
 
 /// Runs a benchmark, and renders its reports.
@@ -327,6 +334,13 @@ mod tests {
         let (published, error) = run(&benchmarks[2..]);
         assert_eq!(published, "");
         assert!(error.ends_with("--only broken"), "{error}");
+    }
+
+    #[test]
+    fn a_caption_names_only_a_machine_that_the_page_does_not() {
+        let page = "The machine has 2 cores (Xeon). Measured on 4 cores (Epyc).";
+        assert_eq!(other_machine(page, "2 cores (Xeon)"), "");
+        assert_eq!(other_machine(page, "4 cores (Epyc)"), ", on 4 cores (Epyc)");
     }
 
     #[test]
