@@ -52,7 +52,7 @@ fn describe(cluster: &Cluster, node: usize, kit: &str) -> Result<String> {
 
 #[test]
 #[ignore = "soak: runs restic many times"]
-fn a_kit_and_two_commands_bring_back_the_latest_release_with_its_image() -> Result<()> {
+fn a_kit_and_two_commands_bring_back_the_latest_release_and_the_images() -> Result<()> {
     let Some((mut cluster, kit)) = with_kit()? else {
         return Ok(());
     };
@@ -63,8 +63,8 @@ fn a_kit_and_two_commands_bring_back_the_latest_release_with_its_image() -> Resu
     // Nothing but the release causes the next backup.
     cluster.ctl_ok(0, &["image", "push", "--file", &archive(&cluster, &[b"layer"])?])?;
     let compose = path(&cluster, "compose.yaml");
-    fs::write(&compose, "services: {web: {image: 'web:1'}}")?;
-    ctl(&cluster, &format!("stack deploy -c {compose} shop"))?.ok()?;
+    fs::write(&compose, "services: {web: {image: web}}")?;
+    ctl(&cluster, &format!("stack deploy --resolve-image=never -c {compose} shop"))?.ok()?;
     cluster.wait("a backup with the release", SLOW, |cluster| {
         Ok(describe(cluster, new, &kit)?.contains("1 services").then_some(()))
     })?;

@@ -290,7 +290,7 @@ fn protection_warning(
 ) -> String {
     let mut hint = format!("in a new project, mount the volume for this data at {path}");
     let consequence = if volumes.is_replicated(&details.outer_volume) {
-        "deploy with x-replicated: false, and then with a size that has room for these files too"
+        "deploy with x-replicated: false, and then with a size that includes these files"
             .clone_into(&mut hint);
         "it is not replicated, so the task cannot fail over"
     } else if details.has_backups {

@@ -184,7 +184,7 @@ fn explain_unreplicated(view: &State, volume: &str) -> Refusal {
     if let Some(ImageData { spec, path: Some(path), outer, .. }) = data {
         let service = &spec.annotations.name;
         let hint = if outer.is_some_and(types::container::Mount::is_replicated) {
-            "deploy with x-replicated: false, and then with a size that has room for these files too"
+            "deploy with x-replicated: false, and then with a size that includes these files"
                 .to_owned()
         } else {
             format!(
