@@ -62,7 +62,7 @@ fn the_guide_to_previews_follows_a_branch_until_it_is_deleted() -> Result<()> {
     on_site(1, |site| {
         site.deploy_shop("--interval 5s")?;
         let production = site.ok("swarmctl service ps -q shop_web; swarmctl volume ls -q")?;
-        let previews = || site.ok("swarmctl compose -p shop previews --format '{{.Stack}}'");
+        let previews = || site.ok("swarmctl compose -p shop previews --format '{{.Name}}'");
 
         // Simulated nodes have no backups. The tests on hosts cover previews with data.
         let guide = PREVIEWS.replace(" --preview-data\n", "\n").replace(" --with-data\n", "\n");
@@ -75,9 +75,10 @@ fn the_guide_to_previews_follows_a_branch_until_it_is_deleted() -> Result<()> {
         site.ok("git push -q origin main:other; git checkout -qb feature/Ü_1
                  sed -i 's/:-1/:-2/; s/image: busybox/&\\n    build: ./' shop/compose.yaml; push")?;
         site.wait("the preview", || {
-            Ok(site.variable_of(&format!("{}_web", previews()?), "VERSION")? == "2")
+            let service = site.ok("swarmctl service ls --format '{{.Name}}' | grep ^feature")?;
+            Ok(site.variable_of(&service, "VERSION")? == "2")
         })?;
-        assert_eq!(previews()?.lines().count(), 1);
+        assert_eq!(previews()?, "feature/Ü_1");
 
         site.ok("git push -q origin :feature/Ü_1")?;
         site.wait("the removal", || {

@@ -45,6 +45,10 @@ fn a_decrypted_value_reaches_its_service_and_nothing_else() -> Result<()> {
 
         // Both the error and the diff would quote the value.
         for (key, flags) in [("ports", ""), ("command", "--dry-run")] {
+            // Otherwise the leader might deploy the commit before its dry run.
+            if !flags.is_empty() {
+                site.ok("swarmctl git pause shop")?;
+            }
             site.push_project(
                 &SHOP.replace("busybox", &format!("busybox\n    {key}: [$VERSION]")),
             )?;

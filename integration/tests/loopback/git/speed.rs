@@ -47,8 +47,10 @@ fn idle_percent(site: &Site) -> Result<f64> {
 
 /// Returns the longest time for which a push waits, which is from just after a check.
 fn notice_time(site: &Site) -> Result<Duration> {
-    let commit = site.ok("swarmctl git sync shop >/dev/null; push; git rev-parse HEAD")?;
+    site.ok("swarmctl git sync shop")?;
     let began = Instant::now();
+    // Another check follows each deploy, and must not see the push.
+    let commit = site.ok("sleep 10; push; git rev-parse HEAD")?;
     site.wait("the next check", || Ok(site.field("Newest")? == commit))?;
     Ok(began.elapsed())
 }
