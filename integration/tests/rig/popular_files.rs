@@ -42,7 +42,10 @@ networks: {default: {internal: true, labels: {swarmctl.sealed: "true"}}}
 
 const WRITABLE: &str = "
 services:
-  app: {image: busybox, stop_signal: SIGKILL, command: sleep 9999, volumes: ['./dags:/dags']}
+  app:
+    {image: busybox, stop_signal: SIGKILL, command: sleep 9999, volumes: ['./dags:/dags'],
+     configs: [settings]}
+configs: {settings: {content: text}}
 ";
 
 fn compose(cluster: &Cluster, project: &str, text: &str, command: &str) -> Result<Output> {
@@ -107,10 +110,11 @@ fn a_sealed_server_on_its_host_name_answers_but_cannot_reach_its_node() -> Resul
     compose(&cluster, "copy", SEALED, UP)?.ok()?;
 
     let script = "ip route | grep -o '172[.0-9]*/20' | sed 's,0/20,1,' > /tmp/node; cat /tmp/node
-                  nc -w 2 $(cat /tmp/node) 2377 || echo closed";
+                  nc -w 2 $(cat /tmp/node) 2377 -e true 2>&1 || true";
     let seen = cluster.ctl_ok(0, &["exec", "copy_web", "sh", "-c", script])?;
     let (node, verdict) = seen.split_once('\n').unwrap_or_default();
-    assert!(node.starts_with("172.31.") && verdict == "closed\n", "{seen}");
+    // Without the filter, the node would accept or refuse the connection.
+    assert!(node.starts_with("172.31.") && verdict.contains("timed out"), "{seen}");
 
     let overlapping = SUBNET.replace("172.18.0.0/16", &node.replace(".1", ".0/24"));
     cluster.wait("the node to report the bridge", 2 * SOON, |cluster| {
@@ -160,5 +164,17 @@ fn edits_reach_a_writable_directory_and_spare_the_changes_of_the_application() -
     edit("db-wal", "local")?;
     assert!(sync("--overwrite ")?.err.contains("databases are not sent"));
     assert_eq!(inside("ls /dags")?, "a\nb\nc\nnew\nown\n");
+
+    // Without its config, the stopped container shows no files. They must not count as removed.
+    compose(&cluster, "flow", WRITABLE, "stop")?.ok()?;
+    edit("a", "3")?;
+    cluster.wait("the node to remove the config", SOON, |_| {
+        let refused = sync("--keep --dry-run ")?.err.contains("the stopped container of app");
+        Ok(refused.then_some(()))
+    })?;
+    compose(&cluster, "flow", WRITABLE, "run -d --no-deps --entrypoint sleep app 600")?.ok()?;
+    cluster.wait("the one-off command to run", SOON, |_| {
+        Ok((sync("")?.out == "updated ./dags/a\n").then_some(()))
+    })?;
     Ok(())
 }

@@ -28,6 +28,9 @@ use crate::out;
 /// The most files that are read from a node at a time.
 const READS_MAX: usize = 8;
 
+/// Each file takes a request, so more than these take a noticeable time.
+const QUIET_FILES_MAX: usize = 200;
+
 /// Flags of `compose sync`.
 #[derive(Debug, Args)]
 pub(super) struct SyncArgs {
@@ -177,7 +180,9 @@ impl Transfer<'_> {
         let Self { client, selection, .. } = self;
         let seed = selection.seed;
         let deployed = project.deployed(client, &[]).await?;
-        let copies = VolumeCopy::find_all(client, &deployed.services, &seed.volume).await?;
+        let mut services = Vec::from_iter(deployed.services);
+        services.extend(deploy::one_offs(client, self.stack).await?);
+        let copies = VolumeCopy::find_all(client, &services, &seed.volume).await?;
         if copies.is_empty() {
             return Err(CliError::Failed(format!(
                 "no container writes to {}\nhint: deploy the project, or start its service",
@@ -235,7 +240,14 @@ impl Transfer<'_> {
                 ));
             }
         }
-        stream::iter(reads).buffered(READS_MAX).try_collect().await
+        if reads.len() > QUIET_FILES_MAX {
+            out::note(&format!("comparing {} files; name a path to compare fewer", reads.len()));
+        }
+
+        let compared = stream::iter(reads).buffered(READS_MAX).try_collect().await?;
+        // The container may have stopped meanwhile, and so have made files look removed.
+        Box::pin(copy.require_visible()).await?;
+        Ok(compared)
     }
 
     /// Writes the files that need it. Comparing a large directory takes a while, so it first makes
@@ -313,8 +325,8 @@ impl Transfer<'_> {
         let removed = if is_whole { baseline.keep_only(files) } else { 0 };
         if removed > 0 {
             out::note_with_hints(&format!(
-                "warning: files that you have removed from {} stay in the volume ({removed})\n\
-                 hint: delete them with `compose exec`",
+                "warning: files that you have removed from {} are not deleted in the volume \
+                 ({removed})\nhint: if they are still there, delete them with `compose exec`",
                 seed.shown
             ));
         }

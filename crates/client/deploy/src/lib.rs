@@ -46,4 +46,4 @@ pub use remove::{remove, remove_in_order, services, stop_order};
 pub use report::{Report, Subject};
 pub use seeds::{Baseline, Fingerprint, has_edited_files};
 pub use take_over::TakeOver;
-pub use volumes::{feature_level, learn_volumes, nodes_with_current_data};
+pub use volumes::{feature_level, learn_volumes};

@@ -56,20 +56,6 @@ pub async fn learn_volumes(client: &Client, project: &mut compose::Project) -> R
     Ok(())
 }
 
-/// Returns the IDs of the nodes whose copy of a volume a new task could use.
-///
-/// # Errors
-/// If the request fails.
-pub async fn nodes_with_current_data(client: &Client, volume: &str) -> Result<Vec<String>> {
-    let volumes = Volumes::list(client).await?;
-    let mut copies = volumes.copies(volume);
-    copies.retain(|copy| ![Status::Superseded, Status::Standby].contains(&copy.status()));
-    if copies.iter().any(|copy| copy.status() != Status::Unclaimed) {
-        copies.retain(|copy| copy.status() != Status::Unclaimed);
-    }
-    Ok(copies.into_iter().map(|copy| copy.node_id.clone()).collect())
-}
-
 /// The feature level of the cluster.
 ///
 /// # Errors

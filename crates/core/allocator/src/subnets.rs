@@ -206,7 +206,7 @@ fn check_gateway_bridges(view: &State, subnet: Subnet) -> Result<Subnet, SubnetE
             {
                 let why = format!(
                     "node {} has {taken} on {}; choose another subnet, or drain the node and \
-                     remove that network from its engine",
+                     remove that bridge",
                     node.hostname(),
                     bridge.name
                 );

@@ -72,7 +72,9 @@ impl<'a> Container<'a> {
 
     /// Describes a path that must exist.
     pub(in crate::compose) async fn require(&self, path: &str) -> Result<Stat> {
-        self.stat(path).await?.ok_or_else(|| self.missing(path))
+        let attempt = self.attempt("read", path);
+        let missing = || CliError::Failed(format!("cannot {attempt}: no such file or directory"));
+        self.stat(path).await?.ok_or_else(missing)
     }
 
     /// Writes a tar archive of a path.
@@ -81,8 +83,10 @@ impl<'a> Container<'a> {
         path: &str,
         archive: impl AsyncWrite + Unpin,
     ) -> Result<()> {
-        let exists = self.get_if_exists(path, archive).await?;
-        if exists { Ok(()) } else { Err(self.missing(path)) }
+        match self.download(path, archive).await? {
+            EngineResponse { status: 200, .. } => Ok(()),
+            refused => Err(refusal(&self.attempt("read", path), refused.body)),
+        }
     }
 
     /// Like [`Self::get`], but returns `false` if the engine says that the path does not exist.
@@ -91,6 +95,19 @@ impl<'a> Container<'a> {
         path: &str,
         archive: impl AsyncWrite + Unpin,
     ) -> Result<bool> {
+        match self.download(path, archive).await? {
+            EngineResponse { status: 200, .. } => Ok(true),
+            EngineResponse { status: 404, .. } => Ok(false),
+            refused => Err(refusal(&self.attempt("read", path), refused.body)),
+        }
+    }
+
+    /// Writes the archive of a path, and returns the status, with the body of a refusal.
+    async fn download(
+        &self,
+        path: &str,
+        archive: impl AsyncWrite + Unpin,
+    ) -> Result<EngineResponse> {
         let attempt = self.attempt("read", path);
         let mut channel = self.open(&attempt, "GET", &[("path", path)]).await?;
         channel.send(Input::End(true)).await;
@@ -98,18 +115,13 @@ impl<'a> Container<'a> {
         // The request body has ended already, so `pump` gets an input that never yields or ends.
         let (no_input, _open) = tokio::io::duplex(1);
         let status = channel.answer().await?.status;
-        if status == 200 {
-            return channel.pump(no_input, archive).await.map(|_| true);
-        }
-
         let mut body = Vec::new();
-        channel.pump(no_input, &mut body).await?;
-        if status == 404 { Ok(false) } else { Err(refusal(&attempt, body)) }
-    }
-
-    fn missing(&self, path: &str) -> CliError {
-        let attempt = self.attempt("read", path);
-        CliError::Failed(format!("cannot {attempt}: no such file or directory"))
+        if status == 200 {
+            channel.pump(no_input, archive).await?;
+        } else {
+            channel.pump(no_input, &mut body).await?;
+        }
+        Ok(EngineResponse { status, body, headers: Vec::new() })
     }
 
     /// Extracts a tar archive in a directory. `chown` gives the files to the container's user.

@@ -1,6 +1,6 @@
 //! Reads and writes the files of a volume through a container that mounts it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read, Seek};
 use std::os::unix::fs::MetadataExt;
@@ -70,7 +70,7 @@ impl<'a> VolumeCopy<'a> {
     /// running one, but a service that fails because of its files must be reachable too.
     pub(super) async fn find_all(
         client: &'a Client,
-        services: &'a BTreeMap<String, Service>,
+        services: &'a [(String, Service)],
         volume: &str,
     ) -> Result<Vec<Self>> {
         let mut found = Vec::new();
@@ -101,9 +101,6 @@ impl<'a> VolumeCopy<'a> {
         // A task that has ended may be on a node that the volume has left since.
         if found.iter().any(|copy| replicas::runs(&copy.task)) {
             found.retain(|copy| replicas::runs(&copy.task));
-        } else {
-            let nodes = deploy::nodes_with_current_data(client, volume).await?;
-            found.retain(|copy| nodes.contains(&copy.task.node_id));
         }
 
         found.sort_by_key(|copy| (copy.task.node_id.clone(), copy.covered.len()));
@@ -125,6 +122,21 @@ impl<'a> VolumeCopy<'a> {
     pub(super) fn reaches(&self, relative: &Path) -> bool {
         let path = self.target.join(relative);
         !self.covered.iter().any(|covered| path.starts_with(covered))
+    }
+
+    /// Fails unless the container shows the volume. The engine reports every path as missing once a
+    /// container has been removed, or has lost its secrets and configs by stopping.
+    pub(super) async fn require_visible(&self) -> Result<()> {
+        if self.container().stat(&self.target.to_string_lossy()).await?.is_some() {
+            return Ok(());
+        }
+
+        let service = self.service;
+        Err(CliError::Failed(format!(
+            "cannot reach the volume through the stopped container of {service}\nhint: start the \
+             service, or keep a container running with `compose run -d --no-deps --entrypoint \
+             sleep {service} 600`"
+        )))
     }
 
     /// Reads a file or link, or returns `None` if the volume has nothing at its path.

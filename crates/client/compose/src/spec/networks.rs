@@ -252,10 +252,7 @@ fn network(context: &Context<'_>, name: String, field: &Field<'_>) -> Result<Net
                 flags.push(format!("--config-from={}", value.text()?));
                 spec.config_from = Some(ConfigFrom::Network(value.text()?));
             }
-            // A stack's existing networks have all their options, and must still match the file.
-            "driver_opts" if is_local || !context.is_compose() => {
-                driver.options = pairs("opt", &value, &mut flags)?;
-            }
+            "driver_opts" if is_local => driver.options = pairs("opt", &value, &mut flags)?,
             "driver_opts" => driver.options = overlay_options(context, &value, &mut flags)?,
             "labels" => annotations.labels = pairs("label", &value, &mut flags)?,
             "internal" | "attachable" | "enable_ipv6" if value.boolean()? => {
@@ -300,7 +297,7 @@ fn overlay_options(
     let options = labels(&kept).or_else(|why| field.fail(why))?;
     for (option, value) in field.named()? {
         let is_unknown = options.contains_key(&option) && !OPTIONS.contains(&option.as_str());
-        if is_unknown {
+        if context.is_compose() && is_unknown {
             context.refuse(&value, REMOVE_HINT);
         }
     }

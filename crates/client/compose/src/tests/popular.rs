@@ -1,7 +1,7 @@
 //! Tests of what popular products have in their files.
 
 use super::Dir;
-use crate::{ComposeError, Dialect, Options, Stack};
+use crate::{ComposeError, Options, Stack};
 
 fn convert(file: &str) -> Result<Stack, ComposeError> {
     Dir::with(&[("compose.yaml", file), ("a.conf", "a"), ("b.conf", "b")])
@@ -22,19 +22,6 @@ fn a_harmless_driver_option_is_left_out_with_a_warning() {
         assert_eq!(stack.warnings.len(), 1, "{option}");
         assert!(stack.warnings[0].contains("ignored"), "{:?}", stack.warnings);
     }
-}
-
-#[test]
-fn a_stack_keeps_the_driver_options_that_its_existing_networks_have() {
-    let file = "
-services: {a: {image: a}}
-networks: {default: {driver_opts: {com.docker.network.bridge.name: br-mail}}}";
-    let options =
-        Options { dialect: Dialect::Stack, name: Some("shop".to_owned()), ..Options::default() };
-
-    let stack = Dir::with(&[("compose.yaml", file)]).stack(&options).unwrap();
-
-    assert_eq!(stack.networks[0].spec.driver_config.as_ref().unwrap().options.len(), 1);
 }
 
 #[test]
