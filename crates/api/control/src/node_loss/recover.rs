@@ -48,11 +48,16 @@ pub fn plan(state: &State, request: &pb::RecoveryRequest) -> Result<pb::Recovery
     let groups = recovery.plan(state, lost_copies(state, recovery.node, request));
     let node = state.nodes().get(recovery.node);
     let targets = state.targets().iter().filter(|target| target.is_confirmed);
+
+    // A caller who recovers the whole cluster gives up every node that has not returned.
+    let is_given_up =
+        |id: NodeId| id == recovery.node || (request.includes_lost_pairs && is_silent(state, id));
+    let describe = |group| describe_group(state, &recovery, group, &is_given_up);
     Ok(pb::RecoveryPlan {
         hostname: state.node_name(recovery.node),
         is_awaited: !state.is_node_lost(recovery.node),
         predates_restore: predates_restore(state, recovery.node),
-        groups: groups.iter().map(|group| describe_group(state, &recovery, group)).collect(),
+        groups: groups.iter().map(describe).collect(),
         targets: targets.map(|target| target.name().to_owned()).collect(),
         next_step: node.map_or_else(String::new, |node| hint::remove_node(state, node.id)),
     })
@@ -279,7 +284,12 @@ fn is_replicated(state: &State, volume: &str) -> bool {
     member.is_some_and(|member| member.stage.is_replicated())
 }
 
-fn describe_group(state: &State, recovery: &Recovery, group: &RecoveryGroup) -> pb::RecoveryGroup {
+fn describe_group(
+    state: &State,
+    recovery: &Recovery,
+    group: &RecoveryGroup,
+    is_given_up: &dyn Fn(NodeId) -> bool,
+) -> pb::RecoveryGroup {
     let volume = |(copy, source): &(HeldCopy, Source)| pb::RecoveredVolume {
         volume: Some(held_volume(state, copy)),
         source: match source {
@@ -297,7 +307,7 @@ fn describe_group(state: &State, recovery: &Recovery, group: &RecoveryGroup) -> 
 
     let to = match &group.state {
         GroupState::Ready { to, warning } => {
-            let unconfirmed = || warn_of_newer_copy(state, recovery.node, group);
+            let unconfirmed = || warn_of_newer_copy(state, recovery.node, group, is_given_up);
             shown.warning = warning.clone().or_else(unconfirmed).unwrap_or_default();
             to
         }
@@ -317,12 +327,18 @@ fn describe_group(state: &State, recovery: &Recovery, group: &RecoveryGroup) -> 
 }
 
 /// Warns if another node may have newer data, of which a restored cluster state knows nothing.
-fn warn_of_newer_copy(state: &State, lost: NodeId, group: &RecoveryGroup) -> Option<String> {
+fn warn_of_newer_copy(
+    state: &State,
+    lost: NodeId,
+    group: &RecoveryGroup,
+    is_given_up: &dyn Fn(NodeId) -> bool,
+) -> Option<String> {
     let volumes = group.volumes.iter();
     let mut claims = volumes.flat_map(|(copy, _)| state.claims_of(&copy.volume));
     claims.find_map(|claim| {
         let found = volume_claims::obstacle(state, claim)?;
-        let is_other = found != volume_claims::Obstacle::Unconfirmed(lost);
+        let is_other =
+            !matches!(found, volume_claims::Obstacle::Unconfirmed(id) if is_given_up(id));
         (claim.node == lost && is_other).then(|| found.describe(state, claim))
     })
 }
