@@ -30,6 +30,10 @@ const FIRST_RETRY_PAUSE: Duration = Duration::from_secs(60);
 /// How long a task runs before its first dump. A new database accepts no connections at first.
 const FIRST_DUMP_DELAY: Duration = Duration::from_secs(30);
 
+/// How long after an undo its backup begins. The backup pauses the containers, and would refuse the
+/// command with which a user or a script checks the restored data.
+const UNDO_DELAY: Duration = Duration::from_secs(20);
+
 /// How long a snapshot waits for a busy volume that it should be captured with.
 const COMPANION_WAIT_MAX: Duration = Duration::from_secs(30 * 60);
 
@@ -235,7 +239,8 @@ fn next_run(
             earliest(regular, due_after_changes(view, history, success))
         }
         (Some(success), _) => {
-            let outdated = earliest(damage_found(latest), undone_since(view, success));
+            let after_undo = undone_since(view, success).map(|time| time.plus(UNDO_DELAY));
+            let outdated = earliest(damage_found(latest), after_undo);
             earliest(scheduled_after(success.meta.created_at), outdated)
         }
         (None, Some(_)) => Some(schedule.since),

@@ -68,7 +68,7 @@ fn only_a_restore_on_another_node_leaves_a_copy_that_may_have_newer_writes() {
 }
 
 #[test]
-fn an_undo_makes_one_backup_due_when_it_ends() {
+fn an_undo_makes_one_backup_due_soon_after_it_ends() {
     let mut world = World::new(&[("to", "offsite")], false);
     world.finish();
     world.wait(MINUTE);
@@ -109,6 +109,8 @@ fn an_undo_makes_one_backup_due_when_it_ends() {
     ended.state = ReleaseState::Deployed;
     ended.finished_at = world.now;
     world.write(vec![Action::Update(ended.into())]);
+    assert_eq!(world.active(), []);
+    world.wait(MINUTE / 2);
     assert_eq!(world.finish(), ["data"]);
 
     world.wait(HOUR);
