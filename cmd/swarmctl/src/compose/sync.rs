@@ -231,7 +231,7 @@ impl Transfer<'_> {
                     let in_volume = Box::pin(copy.read(&file.relative)).await?;
                     let fingerprint = in_volume.map(|existing| existing.fingerprint);
                     let step = Step::decide(in_project, sent, fingerprint, self.preference);
-                    Result::Ok(Comparison { file, in_project, in_volume, step })
+                    Ok::<_, CliError>(Comparison { file, in_project, in_volume, step })
                 });
             } else if sent != Some(in_project) {
                 let shown = self.selection.shown(&file.relative);
