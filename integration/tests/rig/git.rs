@@ -20,7 +20,7 @@ const SERVER: &str = "mkdir -p /run/sshd; ssh-keygen -q -t ed25519 -N '' -f host
 git init -q -b main ops; mkdir ops/shop ops/shared; mv compose.yaml ops/shop
 setsid timeout 600 $(command -v sshd) -D -f /dev/null -h $PWD/host-key -p 2222 -o PidFile=none \
   -o ListenAddress=127.0.0.1 -o AuthorizedKeysFile=$PWD/authorized -o StrictModes=no \
-  -o PasswordAuthentication=no </dev/null >/dev/null 2>&1 &";
+  -o PasswordAuthentication=no -o SetEnv=HOME=$PWD </dev/null >/dev/null 2>&1 &";
 
 const COMMIT: &str = "git -C ops add -A
 git -C ops -c user.name=ann -c user.email=ann@example.com commit -qm change";

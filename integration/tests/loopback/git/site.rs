@@ -102,11 +102,12 @@ impl Site {
             "mkdir -p /run/sshd; [ -e ../{key} ] || ssh-keygen -q -t ed25519 -N '' -f ../{key}"
         ))?;
 
+        // With root's home, each login would run the start files of root's shell.
         let dir = self.cluster.dir().display();
         self.sshd = Some(self.cluster.docker(0).spawn(&format!(
             "$(command -v sshd) -D -e -f /dev/null -h {dir}/{key} -o ListenAddress=127.0.0.1 \
              -o AuthorizedKeysFile={dir}/authorized -o StrictModes=no -o PidFile=none \
-             -o PasswordAuthentication=no -o 'ForceCommand=sh {dir}/serve'"
+             -o PasswordAuthentication=no -o SetEnv=HOME={dir} -o 'ForceCommand=sh {dir}/serve'"
         ))?);
         self.wait("sshd", || Ok(std::net::TcpStream::connect("127.0.0.1:22").is_ok()))
     }
