@@ -408,14 +408,27 @@ fn check_mount(state: &State, stack: &Stack, service: &str, mount: &Mount) -> Ve
     admin_only(bind.is_some(), "bind options")?;
 
     if let Some(TmpfsOptions { options, size_bytes: _, mode: _ }) = tmpfs {
-        for option in options.split(',').filter(|option| !option.is_empty()) {
-            let name = option.split('=').next().unwrap_or_default();
-            admin_only(!TMPFS_OPTIONS.contains(&name), &format!("the tmpfs option {option:?}"))?;
-        }
+        check_tmpfs_options(options)?;
     }
 
     volume.iter().try_for_each(|options| check_volume_options(stack, service, options))?;
     check_volume_name(state, stack, source)
+}
+
+/// A spec has the options as text, `size=1m,exec`, or as JSON, `[["size","1m"],["exec"]]`. Any
+/// other spelling of JSON keeps a quote or a backslash here, and could hide an option.
+fn check_tmpfs_options(options: &str) -> Verdict {
+    let listed = options.strip_prefix(r#"[[""#).and_then(|rest| rest.strip_suffix(r#""]]"#));
+    let text = listed.map_or_else(
+        || options.to_owned(),
+        |list| list.replace(r#""],[""#, ",").replace(r#"",""#, "="),
+    );
+
+    text.split(',').filter(|option| !option.is_empty()).try_for_each(|option| {
+        let name = option.split('=').next().unwrap_or_default();
+        let is_safe = TMPFS_OPTIONS.contains(&name) && !option.contains(['"', '\\']);
+        admin_only(!is_safe, &format!("the tmpfs option {option:?}"))
+    })
 }
 
 fn check_volume_name(state: &State, stack: &Stack, source: &str) -> Verdict {
@@ -451,4 +464,25 @@ fn check_volume_options(stack: &Stack, service: &str, options: &VolumeOptions) -
 
     let is_elsewhere = given.get(backup::SERVICE).is_some_and(|name| name != service);
     admin_only(is_elsewhere, "a backup command that runs in another service")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::check_tmpfs_options;
+
+    #[test]
+    fn tmpfs_options_mean_the_same_as_text_and_as_json() {
+        for options in ["", "size=1m,exec", r#"[["size","1m"],["exec"]]"#] {
+            assert_eq!(check_tmpfs_options(options), Ok(()), "{options}");
+        }
+        for options in [
+            "size=1m,dev",
+            r#"[["size","1m"],["dev"]]"#,
+            r#"[["size","1m,dev"]]"#,
+            r#"[["size","1m"] ,["dev"]]"#,
+            r#"[["size","1m\u002cdev"]]"#,
+        ] {
+            assert!(check_tmpfs_options(options).is_err(), "{options}");
+        }
+    }
 }
