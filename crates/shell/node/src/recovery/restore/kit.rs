@@ -86,10 +86,10 @@ pub(super) async fn fetch(options: &KitOptions, key: Option<&Key>) -> Result<Sta
         }
     }
 
-    let notes = search.notes(&options.kit, &chosen, &backup.state);
     if !options.credentials.is_empty() {
         backup.state = with_credentials(&backup.state, &chosen.target, &options.credentials)?;
     }
+    let notes = search.notes(&options.kit, &chosen, &backup.state);
     backup.source = Some(Source { found: chosen, skips_images: options.skips_images, notes });
     Ok(backup)
 }
