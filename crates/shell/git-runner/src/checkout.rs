@@ -129,8 +129,9 @@ fn used_bytes(root: &Path) -> u64 {
     while let Some(dir) = pending.pop().filter(|_| total <= BYTES_MAX) {
         for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
             let Ok(metadata) = entry.metadata() else { continue };
-            // Empty files use up inodes, which the raft log needs too.
-            total += (metadata.blocks() * BLOCK_BYTES).max(ENTRY_BYTES_MIN);
+            // Empty files use up inodes, which the raft log needs too. Git writes zeros as holes,
+            // which the deploy must still read.
+            total += (metadata.blocks() * BLOCK_BYTES).max(metadata.len()).max(ENTRY_BYTES_MIN);
             if metadata.is_dir() {
                 pending.push(entry.path());
             }
@@ -151,10 +152,13 @@ mod tests {
     }
 
     #[test]
-    fn links_are_not_followed_and_empty_files_count() {
+    fn links_are_not_followed_and_empty_files_and_holes_count() {
         let dir = tempfile::tempdir().unwrap();
         std::os::unix::fs::symlink("/usr", dir.path().join("link")).unwrap();
         fs::write(dir.path().join("empty"), "").unwrap();
         assert_eq!(used_bytes(dir.path()), 8 << 10);
+
+        fs::File::create(dir.path().join("holes")).unwrap().set_len(BYTES_MAX).unwrap();
+        assert!(used_bytes(dir.path()) > BYTES_MAX);
     }
 }

@@ -31,7 +31,7 @@ fn a_broken_commit_is_refused_by_name_and_changes_nothing() -> Result<()> {
             (submodule, "submodule shop/theme"),
             (format!("printf '{LFS_POINTER}' > shop/a; {}", mount("./a:/a:ro")), "LFS"),
             (mount("./html:/html:ro"), "./html: it does not exist"),
-            (": > shop/compose.yaml".to_owned(), "compose.yaml"),
+            (": > shop/compose.yaml".to_owned(), "no services"),
             (mount("../uploads:/data"), "not mounted with :ro"),
             (mount("../../data:/data:ro"), "outside the repository"),
             (format!("ln -s {} shop/a.env; {}", outside.display(), env_file("a.env")), "a.env"),
@@ -103,7 +103,7 @@ fn a_lost_server_branch_or_host_key_changes_nothing() -> Result<()> {
 }
 
 #[test]
-#[ignore = "soak: needs sshd, and writes 500 MiB"]
+#[ignore = "soak: needs sshd, and packs 500 MiB"]
 fn a_commit_that_is_too_large_is_not_kept() -> Result<()> {
     on_site(1, |site| {
         site.deploy_shop("")?;

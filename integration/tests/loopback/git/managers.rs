@@ -14,7 +14,7 @@ fn a_fetch_ends_on_a_short_disk_and_is_repeated_when_there_is_room() -> Result<(
         site.ok(&format!("mount -t tmpfs -o size=530m short {}", dir.display()))?;
 
         // The disk has enough room until this file is checked out.
-        site.ok("truncate -s 32M large; sed -i 's/:-1/:-2/' shop/compose.yaml; push")?;
+        site.ok("yes | head -c 32M > large; sed -i 's/:-1/:-2/' shop/compose.yaml; push")?;
         assert_has(site.sh("swarmctl git sync shop")?.refused(3)?, "less than 512 MiB free");
         assert_eq!(site.variable("VERSION")?, "1");
         site.wait("the checkout to be deleted", || Ok(std::fs::read_dir(&dir)?.count() == 1))?;
