@@ -191,7 +191,15 @@ pub(super) async fn run(
     args.check_supported()?;
     let report = Report::begin(args.quiet_pull || dry_run);
     let host = Box::pin(host_for(client.as_ref().ok(), project, dry_run)).await?;
-    let project = load(&host, project, args)?;
+    let project = load(&host, project, args);
+
+    // The missing variable may be a stored one, so its error alone would mislead.
+    let lacks_variable = project.as_ref().map_or(true, |project| !project.unset.is_empty());
+    if client.is_err() && lacks_variable {
+        out::note("no manager is reachable, so no stored variables were read");
+    }
+
+    let project = project?;
     let client = match client {
         Ok(client) if !dry_run => client,
         client => return Box::pin(preview(client, project, &host, args, dry_run)).await,
