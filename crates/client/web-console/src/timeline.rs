@@ -10,6 +10,9 @@ const SECOND: u64 = 1_000_000_000;
 /// How far apart the labels of releases must be, in percent of the width.
 const LABEL_DISTANCE: f64 = 6.0;
 
+/// The same for labels that also name the stack.
+const NAMED_LABEL_DISTANCE: f64 = 20.0;
+
 /// The width at which a short outage is still visible, in percent.
 const OUTAGE_WIDTH_MIN: f64 = 0.4;
 
@@ -181,13 +184,18 @@ fn short_number(value: f64) -> String {
 
 /// Marks each release, and labels the newest of those that are close together.
 fn release_marks(range: Range, releases: &[pb::PastRelease]) -> Vec<Shape> {
+    // A number alone does not say whose release it is.
+    let has_several_stacks = releases.iter().any(|release| release.stack != releases[0].stack);
+    let distance = if has_several_stacks { NAMED_LABEL_DISTANCE } else { LABEL_DISTANCE };
+
     let mut labelled_x = f64::MAX;
     let mark = |release: &pb::PastRelease| {
         let x = range.x(release.started_ns);
         let mut label = String::new();
-        if labelled_x - x >= LABEL_DISTANCE {
+        if labelled_x - x >= distance {
             labelled_x = x;
-            label = format!("#{}", release.number);
+            let stack = if has_several_stacks { release.stack.as_str() } else { "" };
+            label = format!("{stack:.10} #{}", release.number).trim_start().to_owned();
         }
         let title =
             format!("{}: release {} of {}", utc(release.started_ns), release.number, release.stack);

@@ -9,7 +9,7 @@ use wire::swarm::v1::{self as pb, ReleaseState};
 use super::routes::Ingress;
 use super::volumes::Storage;
 use super::{Snapshot, git, is_job, services};
-use crate::view::{Cell, Table, path, tone};
+use crate::view::{Cell, Part, Table, path, tone};
 
 /// The tones of a stack's parts, the worst first.
 const TONES: [&str; 6] = [tone::BAD, tone::WARN, tone::BUSY, tone::OLD, tone::GOOD, tone::IDLE];
@@ -41,7 +41,10 @@ pub(super) fn table(snapshot: &Snapshot, ingress: &Ingress, title: &'static str)
         let link = Cell::link(name, "stack", name);
         let (link, protection) = match parent_of(snapshot, name) {
             Some(parent) => (link.note(format!("preview of {parent}")), Cell::text("")),
-            None => (link, with_drill(backup(snapshot, &members), snapshot, name)),
+            None => (
+                link.note(snapshot.git_source(name).map(git::origin).unwrap_or_default()),
+                with_drill(backup(snapshot, &members), snapshot, name),
+            ),
         };
         vec![
             link,
@@ -147,7 +150,7 @@ fn backup(snapshot: &Snapshot, members: &[&pb::ServiceSummary]) -> Cell {
     let volumes: Vec<_> = mounted.filter(|volume| needs_backup(storage, volume)).collect();
 
     let times: Vec<_> = volumes.iter().map(|volume| last_backup_ns(storage, volume)).collect();
-    let Some(&oldest_ns) = times.iter().min() else { return Cell::styled("muted", "no data") };
+    let Some(&oldest_ns) = times.iter().min() else { return Cell::styled("muted", "nothing to back up") };
     let missing = times.iter().filter(|at_ns| **at_ns == 0).count();
     if missing == times.len() {
         return Cell::badge(tone::WARN, "none");
@@ -184,6 +187,26 @@ fn with_drill(cell: Cell, snapshot: &Snapshot, stack: &str) -> Cell {
     let cell =
         if drill.failure.is_empty() { cell } else { Cell::badge(tone::WARN, "drill failed") };
     cell.note(notes.join("\n"))
+}
+
+/// Describes the drills of a stack for its own page.
+pub(super) fn drill_facts(snapshot: &Snapshot, stack: &str) -> Option<Part> {
+    let drill = snapshot.overview.drills.iter().find(|drill| drill.project == stack)?;
+
+    let mut facts = if drill.last_pass_ns == 0 {
+        vec![("Last passed", Cell::styled("muted", "never"))]
+    } else {
+        vec![
+            ("Last passed", snapshot.moment(drill.last_pass_ns)),
+            ("With the backup of", snapshot.moment(drill.backup_time_ns)),
+            ("Restored in", Cell::text(format!("{} s", drill.restore_millis.div_ceil(1_000)))),
+        ]
+    };
+    facts.push(("Schedule", Cell::styled("mono", &drill.cron)));
+    if !drill.failure.is_empty() {
+        facts.push(("Failure", Cell::styled("value wide", &drill.failure)));
+    }
+    Some(Part::Facts("Restore drill", facts))
 }
 
 fn records_of<'a>(

@@ -46,7 +46,7 @@ fn worst_case_part(worst: WorstCase) -> Part {
     Part::List(List {
         title: format!("Worst case: if {} fails", worst.hostname),
         items: worst.effects,
-        advice: format!("What helps most: {}.", worst.remedy),
+        advice: format!("Remedy: {}.", worst.remedy),
     })
 }
 

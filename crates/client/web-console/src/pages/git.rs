@@ -19,6 +19,12 @@ fn tone_of(source: &pb::GitSource) -> &'static str {
     }
 }
 
+/// Names the branch that a stack follows.
+pub(super) fn origin(source: &pb::GitSource) -> String {
+    let branch = source.settings.as_ref().map_or("", |settings| settings.branch.as_str());
+    format!("from Git: {branch}")
+}
+
 /// Says in a few words that the stack does not follow its repository at present.
 pub(super) fn remark(source: &pb::GitSource) -> Option<String> {
     (tone_of(source) != tone::GOOD).then(|| format!("Git source: {}", source.status))

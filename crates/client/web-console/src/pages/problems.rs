@@ -98,6 +98,12 @@ fn to_view(snapshot: &Snapshot, problem: &pb::Problem) -> Problem {
         buttons.push(Cell::styled("button", "See why").to(page));
     }
 
+    // The stack's page has the cause, and the buttons that sync it and set a variable.
+    if kind == "stack" && problem.kind.starts_with("git-") {
+        hint.clear();
+        buttons.push(Cell::styled("button", "See why").to(&href));
+    }
+
     if let Some(suspect) =
         failing_service(snapshot, problem).and_then(|service| suspects::of(snapshot, service))
     {

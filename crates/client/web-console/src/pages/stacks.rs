@@ -28,13 +28,14 @@ pub(crate) fn one(
     parts.push(services::table(snapshot, "Services", members.iter().copied()));
     parts.extend(snapshot.git_source(name).map(git::facts));
     parts.extend(releases::table(snapshot, kept));
-    parts.extend(variables::table(snapshot, name, kept));
     if snapshot.account.owns_stack(name) && !members.is_empty() {
         // The browser opens the stream again when this changes, and then gets a new service's logs.
         let services: String = members.iter().map(|service| format!("{:.4}", service.id)).collect();
         parts.push(Part::Logs(format!("{}&of={services}", path("logs/stack", name))));
     }
     parts.extend(volumes::of_services(snapshot, storage, &members));
+    parts.extend(applications::drill_facts(snapshot, name));
+    parts.extend(variables::table(snapshot, name, kept));
     parts.extend([cluster::map(snapshot), snapshot.event_table("Events")]);
 
     let url = ingress.of(&members).into_iter().find_map(|route| ingress.url(route));

@@ -141,6 +141,7 @@ fn the_last_backup_says_when_a_drill_has_passed_and_that_one_has_failed() {
 
     snapshot.overview.drills[0].failure = "the command has exited with code 1".into();
     assert_eq!(cell(&snapshot, "Last backup").text, "drill failed");
+    assert!(stack_page(&snapshot).contains("the command has exited with code 1"));
 }
 
 #[test]
@@ -188,7 +189,7 @@ fn the_last_backup_is_that_of_the_worst_volume() {
     assert_eq!(shown(&[(Status::Pinned, 7), (Status::Preferred, 0)]), "3 hours ago");
     assert_eq!(shown(&[(Status::Pinned, 7), (Status::Pinned, 0)]), "incomplete");
     assert_eq!(shown(&[(Status::Pinned, 0)]), "none");
-    assert_eq!(shown(&[]), "no data");
+    assert_eq!(shown(&[]), "nothing to back up");
 }
 
 #[test]
