@@ -150,7 +150,9 @@ fn backup(snapshot: &Snapshot, members: &[&pb::ServiceSummary]) -> Cell {
     let volumes: Vec<_> = mounted.filter(|volume| needs_backup(storage, volume)).collect();
 
     let times: Vec<_> = volumes.iter().map(|volume| last_backup_ns(storage, volume)).collect();
-    let Some(&oldest_ns) = times.iter().min() else { return Cell::styled("muted", "nothing to back up") };
+    let Some(&oldest_ns) = times.iter().min() else {
+        return Cell::styled("muted", "nothing to back up");
+    };
     let missing = times.iter().filter(|at_ns| **at_ns == 0).count();
     if missing == times.len() {
         return Cell::badge(tone::WARN, "none");
