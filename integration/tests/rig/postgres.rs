@@ -308,5 +308,12 @@ fn postgresql_keeps_its_rows_through_a_drill_an_upgrade_an_undo_and_the_worst_da
         shop.has_rows(&cluster, "db", &shop.rows_of_17)?;
         shop.has_rows(&cluster, "db18", &shop.rows_of_18)?;
     }
+
+    // The failed attempt with 18 has left an empty volume, which the new node never gets.
+    shops[0].sh(&cluster, "swarmctl compose up -d --force-recreate db")?.ok()?;
+    shops[0].has_rows(&cluster, "db", &shops[0].rows_of_17)?;
+    let status = cluster.ctl_ok(1, &["backup", "status", "--format={{.Volume}}={{.Status}}"])?;
+    ensure!(!status.contains("=failed"), "{status}");
+
     shops[1].remove_the_old_server(&cluster)
 }

@@ -107,10 +107,20 @@ pub fn is_awaited(view: &State, claim: &Claim) -> bool {
         return true;
     }
 
-    let inventory = view.inventories().get(claim.node);
-    let is_empty = inventory.is_some_and(|inventory| inventory.empty.contains(&claim.volume));
     let is_protected = || ImageData::of(view, claim).is_some_and(|data| data.is_protected());
-    !is_empty && (is_protected() || peers::may_copy_from(view, &claim.volume))
+    !has_no_files(view, claim) && (is_protected() || peers::may_copy_from(view, &claim.volume))
+}
+
+/// Whether the node of a claim has reported its volumes, and this one is not among them.
+pub(crate) fn is_unreported(view: &State, claim: &Claim) -> bool {
+    view.inventories().get(claim.node).is_some_and(|inventory| !inventory.contains(&claim.volume))
+}
+
+/// Whether the node of a claim has reported that the volume is empty, or has never had it.
+pub(crate) fn has_no_files(view: &State, claim: &Claim) -> bool {
+    let inventory = view.inventories().get(claim.node);
+    inventory.is_some_and(|inventory| inventory.empty.contains(&claim.volume))
+        || (!claim.created && is_unreported(view, claim))
 }
 
 /// The claimed image volumes of a task.

@@ -11,7 +11,7 @@ use types::image_volume::{self, normalized};
 use types::{Claim, ServiceSpec, host_path};
 
 use crate::continuity::{Protection, written_mounts};
-use crate::image::is_mounted;
+use crate::image::{has_no_files, is_mounted};
 
 /// A claimed volume that only the image of a deployed service declares.
 #[derive(Debug, Clone)]
@@ -22,7 +22,7 @@ pub struct ImageData<'a> {
     pub path: Option<String>,
     /// The innermost writable mount of which the volume covers a part.
     pub outer: Option<&'a Mount>,
-    /// False only if the node has reported that the volume has no files.
+    /// False only if the node has reported that the volume has no files, or has never had it.
     pub holds_files: bool,
 }
 
@@ -41,9 +41,7 @@ impl<'a> ImageData<'a> {
                 .filter(|mount| host_path::contains(&normalized(&mount.target), path))
                 .max_by_key(|mount| normalized(&mount.target).len())
         });
-        let inventory = view.inventories().get(claim.node);
-        let is_empty = inventory.is_some_and(|inventory| inventory.empty.contains(&claim.volume));
-        Some(Self { spec, path, outer, holds_files: !is_empty })
+        Some(Self { spec, path, outer, holds_files: !has_no_files(view, claim) })
     }
 
     /// Whether the files are lasting data, which a task must not start without. That holds if they

@@ -213,9 +213,11 @@ fn reconcile_claim(
         return Some(release_step(claim));
     }
 
+    // The claim of an image volume follows a task whose image may no longer declare that volume.
+    let is_absent = used.is_image() && image::is_unreported(view, claim);
     let next = Claim {
         pinned: claim.pinned || (used.waits && is_in_use),
-        created: claim.created || had_container(task),
+        created: claim.created || (had_container(task) && !is_absent),
         ..Claim::clone(claim)
     };
     (next != **claim).then(|| Step::unguarded(Action::Update(next.into())))

@@ -169,3 +169,34 @@ fn a_node_must_not_create_a_protected_image_volume_again() {
     assert_eq!(required(INSIDE), [image_volume_at(INSIDE)]);
     assert!(required(OUTSIDE).is_empty());
 }
+
+impl World {
+    fn update_claims(&mut self) {
+        let mut keeper = volume_claims::ClaimKeeper::new(&self.state, self.now);
+        let plan = keeper.plan(&self.state, self.now, &mut self.entropy);
+        for step in plan.steps {
+            self.write(step.actions);
+        }
+    }
+}
+
+/// An upgrade that was rolled back leaves an empty volume, which the earlier image does not create
+/// on another node.
+#[test]
+fn a_claim_that_has_followed_its_task_counts_only_once_the_new_node_has_the_volume() {
+    let mut world = World::with_image_volume(&[], INSIDE);
+    let volume = image_volume_at(INSIDE);
+    let followed = Claim { created: false, ..Claim::clone(world.state.claim(&volume, 1).unwrap()) };
+    world.write(vec![Action::Update(followed.into())]);
+
+    world.update_claims();
+    assert!(volume_claims::required_image_volumes(&world.state, world.task()).is_empty());
+    assert!(!volume_claims::is_awaited(&world.state, world.state.claim(&volume, 1).unwrap()));
+
+    let mut inventory = Inventory::clone(world.state.inventories().get(node(2)).unwrap());
+    inventory.local.insert(volume.clone());
+    world.write(vec![Action::Update(inventory.into())]);
+    world.update_claims();
+    assert!(volume_claims::is_awaited(&world.state, world.state.claim(&volume, 1).unwrap()));
+    assert_eq!(volume_claims::required_image_volumes(&world.state, world.task()), [volume]);
+}
