@@ -1,14 +1,11 @@
 //! A volume that only the image declares, inside a replicated mount.
 
 use std::ops::Range;
-use std::sync::Arc;
 
-use cluster_state::Action;
 use drbd_model::Violation;
 use types::replication::{MemberStage, Replication, SIZE_MIN};
-use types::{Service, ServiceId, image_volume};
+use types::{TaskId, image_volume};
 
-use crate::operator::spec;
 use crate::world::{TICKS_PER_SEC, World};
 use crate::{seeds, variable};
 
@@ -22,14 +19,11 @@ fn inner() -> String {
 
 /// Creates a cluster whose service has not started yet. `wish` replaces those of its mounts.
 fn world(seed: u64, wish: Option<Replication>) -> World {
-    let mut world = World::new(seed, None, variable("DRBD_SHOW").is_some());
-    world.inner = Some(inner());
-
-    let mut wishes = world.wishes();
-    wishes.values_mut().for_each(|each| *each = wish.or(*each));
-    let old = world.state().services().get(ServiceId::MIN).expect("the service exists");
-    let service = Service { spec: Arc::new(spec(&wishes, true)), ..Service::clone(old) };
-    world.commit(Action::Update(service.into()));
+    let is_shown = variable("DRBD_SHOW").is_some();
+    let mut world = World::with_image_volume(seed, None, is_shown, Some(inner()));
+    if let Some(wish) = wish {
+        world.wish_all(wish);
+    }
     world
 }
 
@@ -109,9 +103,9 @@ fn one_that_misses_its_moment_prevents_the_failover_until_it_is_converted() {
         world.settle("it is paired", World::is_healthy)?;
         world.inner = Some(inner());
         let primary = world.primary();
-        assert!(world.fleet.start(world.hosts[primary].id, types::TaskId::MAX, &[inner()]));
+        assert!(world.fleet.start(world.hosts[primary].id, TaskId::MAX, &[inner()]));
         world.wait(10 * TICKS_PER_SEC, |_| false)?;
-        world.fleet.stop(world.hosts[primary].id, types::TaskId::MAX);
+        world.fleet.stop(world.hosts[primary].id, TaskId::MAX);
 
         world.cut_power(primary, u64::MAX);
         world.wait(2 * TICKS_PER_SEC, |_| false)?;

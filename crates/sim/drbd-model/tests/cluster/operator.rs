@@ -16,7 +16,7 @@ pub(crate) const VOLUMES: [&str; 2] = ["data", "wal"];
 /// What the mount of each volume says about replication.
 pub(crate) type Wishes = BTreeMap<String, Option<Replication>>;
 
-pub(crate) fn spec(wishes: &Wishes, keeps_image_volumes: bool) -> ServiceSpec {
+fn spec(wishes: &Wishes, keeps_image_volumes: bool) -> ServiceSpec {
     let mount = |(name, wish): (&String, &Option<Replication>)| {
         let mut mount = Mount {
             kind: MountKind::Volume,
@@ -45,7 +45,7 @@ impl World {
         let wish = (!self.dice.one_in(4)).then_some(Replication::Size(SIZE_MIN));
         let names = &VOLUMES[..if self.dice.one_in(3) { 2 } else { 1 }];
         let wishes = names.iter().map(|name| ((*name).to_owned(), wish));
-        let service = Service::new(ServiceId::MIN, spec(&wishes.collect(), false));
+        let service = Service::new(ServiceId::MIN, spec(&wishes.collect(), self.inner.is_some()));
         self.commit(Action::Create(service.into()));
     }
 

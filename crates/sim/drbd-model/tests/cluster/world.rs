@@ -81,6 +81,15 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(seed: u64, bug: Option<Bug>, is_shown: bool) -> Self {
+        Self::with_image_volume(seed, bug, is_shown, None)
+    }
+
+    pub(crate) fn with_image_volume(
+        seed: u64,
+        bug: Option<Bug>,
+        is_shown: bool,
+        inner: Option<String>,
+    ) -> Self {
         let mut dice = Dice::new(seed);
         let start = Timestamp::from_secs(1_767_225_600);
         let mut world = Self {
@@ -93,7 +102,7 @@ impl World {
             leaderless_until: 0,
             marks: Marks::new(),
             emptied: BTreeSet::new(),
-            inner: None,
+            inner,
             is_shown,
         };
         let cluster = Cluster {
