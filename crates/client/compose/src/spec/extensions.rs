@@ -201,7 +201,9 @@ mod tests {
 
     #[test]
     fn every_label_in_the_table_is_a_setting() {
-        for label in KEYS.iter().flat_map(|(.., labels)| *labels) {
+        // The settings of drills and previews are stored as ordinary labels.
+        let labels = KEYS.iter().flat_map(|(.., labels)| *labels);
+        for label in labels.filter(|label| !label.starts_with("swarmctl.")) {
             let is_known =
                 |key: &str| key == *label || label.ends_with('.') && key.starts_with(label);
             assert!(SETTINGS.iter().any(|setting| is_known(setting.key)), "{label}");

@@ -65,6 +65,7 @@ fn a_preview_shares_no_name_with_its_project() {
 #[test]
 fn every_route_gets_a_host_of_the_preview_and_its_login() {
     let traefik = "services:\n  web:\n    image: nginx\n    labels:\n      \
+        traefik.enable: 'true'\n      \
         traefik.http.routers.web.rule: Host(`shop.example.com`)\n      \
         traefik.http.services.web.loadbalancer.server.port: 80\n";
 
