@@ -257,11 +257,13 @@ fn outlives_release(view: &State, snapshot: &Snapshot<'_>) -> bool {
     snapshot.is_in(Phase::Done) && !is_displaced(view, snapshot)
 }
 
-/// Whether one of its volumes has as many newer snapshots as a stack keeps releases.
+/// Whether one of its volumes has as many newer snapshots as a stack keeps releases. Attempts
+/// that have failed displace only each other.
 fn is_displaced(view: &State, snapshot: &Snapshot<'_>) -> bool {
     snapshot.parts.iter().any(|Part { operation, .. }| {
         let newer = view.operations().iter().filter(|other| {
             other.as_snapshot().is_some()
+                && (other.phase != Phase::Failed || operation.phase == Phase::Failed)
                 && other.concerns(&operation.volume)
                 && other.meta.created_at > operation.meta.created_at
         });

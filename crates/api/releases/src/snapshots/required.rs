@@ -7,6 +7,7 @@ use cluster_state::State;
 use control::service::required_snapshot;
 use control_base::lookup::service_named;
 use types::ServiceSpec;
+use types::message::CHANGE_REJECTED;
 use types::operation::Phase;
 use types::release::{Member, MemberState, Origin, Release};
 use volume_claims::writers::required::{has_last_working_image, is_new_to_data};
@@ -36,8 +37,12 @@ pub(crate) fn fail_members(state: &State, release: &mut Release) -> bool {
         };
 
         let member = &mut release.members[index];
-        member.state = MemberState::Failed;
         member.error = format!("its required snapshot has failed: {why}");
+        if member.state == MemberState::Waiting {
+            // Clients then do not report the service as updated.
+            member.error = format!("{CHANGE_REJECTED}: {}", member.error);
+        }
+        member.state = MemberState::Failed;
 
         // The new image has not run, so there is no failure to examine, and the old task may have
         // stopped for the capture.

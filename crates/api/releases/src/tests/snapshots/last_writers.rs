@@ -162,6 +162,17 @@ fn a_one_off_migration_is_undone_without_a_deploy() {
 }
 
 #[test]
+fn snapshots_that_fail_do_not_displace_a_good_one() {
+    let mut shop = Shop::with_data(&[db(1)]);
+    for version in 2..15 {
+        shop.update_by_hand("db", db(version));
+        shop.finish_work(|_| version > 2);
+    }
+
+    assert!(shop.history()[0].snapshots[0].is_ready);
+}
+
+#[test]
 fn a_command_of_the_running_image_takes_no_snapshot() {
     let mut shop = Shop::with_data(&[db(1)]);
     shop.create_by_hand(command_of(db(1)));
