@@ -56,11 +56,7 @@ impl ReleaseKeeper {
             watches: active.map(|release| (release.id, Watch::default())).collect(),
             stacks_to_check: BTreeSet::new(),
             must_check_all_stacks: true,
-            changed_services: view
-                .services()
-                .iter()
-                .map(|service| (service.id, service.meta.updated_at))
-                .collect(),
+            changed_services: outside::unseen_changes(view),
         }
     }
 

@@ -5,13 +5,16 @@
 //! back until the capture, while the old one keeps running. The snapshot is listed with the
 //! stack's newest release, and a rollback with data to that release restores it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cluster_state::{Action, State, Step};
 use control_base::lookup::service_named;
 use types::one_off::OneOff;
 use types::release::{Member, MemberAction, MemberState, Release};
-use types::{Entropy, Service, ServiceMode, ServiceSpec, TaskState, Timestamp, UpdateOrigin};
+use types::{
+    Entropy, Service, ServiceId, ServiceMode, ServiceSpec, TaskState, Timestamp, UpdateOrigin,
+};
 use volume_claims::co_writers::newest_release;
 use volume_claims::writers;
 use volume_operations::snapshots::Snapshot;
@@ -19,6 +22,33 @@ use volume_operations::snapshots::Snapshot;
 use super::{choice, scope};
 use crate::stack::{current_members, new_member};
 use crate::{data, image_of};
+
+/// Returns the services that a new leader must look at, with the latest times at which their specs
+/// can have changed. It leaves out those that already have a snapshot of their data's last image,
+/// and a task that waits for it.
+pub(crate) fn unseen_changes(state: &State) -> BTreeMap<ServiceId, Timestamp> {
+    let mut snapshots = Snapshot::all(state);
+    snapshots.retain(Snapshot::is_outside_release);
+
+    let is_seen = |service: &Service| {
+        let spec = &*service.spec;
+        let is_of_data = |snapshot: &Snapshot<'_>| {
+            let image = snapshot.images.get(writers::service_name(spec));
+            snapshot.predates(spec)
+                && writers::last(state, spec).is_none_or(|writer| Some(&writer.image) == image)
+        };
+        let mut tasks = state.tasks().of_service(service.id);
+        snapshots.iter().any(is_of_data)
+            && tasks.any(|task| task.spec_version == Some(service.spec_version))
+    };
+
+    state
+        .services()
+        .iter()
+        .filter(|service| !is_seen(service))
+        .map(|service| (service.id, service.meta.updated_at))
+        .collect()
+}
 
 /// Returns the step that starts the snapshot for a service, if it needs one. Its spec was changed
 /// at `changed_at`.
