@@ -199,12 +199,16 @@ fn each_release_ends_whole_and_half_a_rollback_is_noticed() {
 #[test]
 fn snapshots_precede_the_new_image_and_return_only_to_stopped_services() {
     let text = scenario!(upgrades_are_undone_with_their_data);
-    let marks = run(text, text);
-    assert!(marks.contains_key("snapshot restored"), "{marks:?}");
+    assert!(text.contains("seed 38\n"));
+
+    // The faults of a single seed can defeat all four undos.
+    let variants = || (38..46).map(|seed| text.replace("seed 38\n", &format!("seed {seed}\n")));
+    assert!(variants().any(|text| run(&text, &text).contains_key("snapshot restored")));
 
     for (bug, rule) in [(Bug::StartBeforeSnapshot, "D5"), (Bug::RestoreWhileRunning, "D6")] {
         let options = Options { bug: Some(bug), ..Options::default() };
-        let failure = run_scenario(&text.parse().unwrap(), &options, None).err();
+        let failure =
+            variants().find_map(|text| run_scenario(&text.parse().unwrap(), &options, None).err());
         assert_eq!(failure.map(|f| f.rule().to_owned()).as_deref(), Some(rule));
     }
 }
