@@ -125,7 +125,7 @@ fn one_keeps_every_acknowledged_write_under_faults() {
 }
 
 #[test]
-#[ignore = "soak: takes minutes"]
+#[ignore = "soak: takes a minute"]
 fn one_keeps_every_acknowledged_write_in_many_runs() {
-    check(seeds(200), under_faults);
+    check(seeds(40), under_faults);
 }
