@@ -20,7 +20,7 @@ fn one_backup_of_the_state_follows_a_series_of_changes_to_backed_up_data() {
     world.wait(6 * SECOND);
     world.moves_claim_to(2);
     assert_eq!(world.active(), []);
-    world.wait(6 * SECOND);
+    world.wait(11 * SECOND);
     assert_eq!(world.finish(), [""]);
 
     world.wait(HOUR);
@@ -30,13 +30,16 @@ fn one_backup_of_the_state_follows_a_series_of_changes_to_backed_up_data() {
 #[test]
 fn a_change_during_a_backup_of_the_state_causes_another() {
     let mut world = World::new(&[("to", "offsite")], true);
-    world.wait(SECOND);
-    world.moves_claim_to(3);
-    world.moves_claim_to(2);
     world.finish();
+    world.wait(MINUTE);
+    world.moves_claim_to(3);
+    world.wait(11 * SECOND);
+    assert_eq!(world.active().len(), 1);
 
-    world.wait(MINUTE / 2);
-    assert!(world.finish().contains(&String::new()));
+    world.moves_claim_to(2);
+    assert_eq!(world.finish(), [""]);
+    world.wait(11 * SECOND);
+    assert_eq!(world.finish(), [""]);
 }
 
 #[test]
