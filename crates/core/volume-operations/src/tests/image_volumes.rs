@@ -175,7 +175,7 @@ impl World {
         let mut keeper = volume_claims::ClaimKeeper::new(&self.state, self.now);
         let plan = keeper.plan(&self.state, self.now, &mut self.entropy);
         for step in plan.steps {
-            self.write(step.actions);
+            self.write(step.actions.into_vec());
         }
     }
 }
