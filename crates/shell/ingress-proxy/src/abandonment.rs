@@ -3,6 +3,7 @@
 //! Only the counters of the route learn of it. Those of the task decide rollbacks and ejections,
 //! which a visitor must not be able to cause by leaving.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -34,16 +35,29 @@ impl Unserved {
 pub(crate) struct Upload {
     /// Since when it is the task's turn, or `None` while the client has more to send.
     task_turn_since: Mutex<Option<Instant>>,
+    /// Whether the client has left or stalled before the end of the body, or has sent too much.
+    is_broken: AtomicBool,
 }
 
 impl Upload {
     pub(crate) fn begin() -> Arc<Self> {
-        Arc::new(Self { task_turn_since: Mutex::new(Some(Instant::now())) })
+        Arc::new(Self {
+            task_turn_since: Mutex::new(Some(Instant::now())),
+            is_broken: AtomicBool::new(false),
+        })
     }
 
     /// Notes that the task has asked for more of the body, and whether the client had sent it.
     pub(crate) fn record_read(&self, has_arrived: bool) {
         *lock(&self.task_turn_since) = has_arrived.then(Instant::now);
+    }
+
+    pub(crate) fn record_error(&self) {
+        self.is_broken.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn is_broken(&self) -> bool {
+        self.is_broken.load(Ordering::Acquire)
     }
 }
 

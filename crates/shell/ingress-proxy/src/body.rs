@@ -168,6 +168,11 @@ impl Payload {
         }
     }
 
+    /// Returns whether the client has failed to send a streamed body.
+    pub(crate) fn is_broken(&self) -> bool {
+        matches!(self, Self::Stream { upload, .. } if upload.is_broken())
+    }
+
     /// Reads a small body, and streams any other. `None` if the client does not send it.
     pub(crate) async fn read(
         body: Incoming,
@@ -239,13 +244,16 @@ impl HttpBody for Streamed {
         let polled = poll_nonempty_frame(body, cx);
         this.upload.record_read(matches!(polled, Poll::Ready(None | Some(Ok(_)))));
 
-        match polled {
+        let checked: Poll<Option<io::Result<_>>> = match polled {
             Poll::Ready(frame) => {
                 this.stall = None;
-                if let (Some(Ok(frame)), Some(limit)) = (&frame, &this.limit) {
-                    limit.count(frame)?;
-                }
-                Poll::Ready(frame.map(|frame| frame.map_err(io::Error::other)))
+                Poll::Ready(frame.map(|frame| {
+                    let frame = frame.map_err(io::Error::other)?;
+                    if let Some(limit) = &this.limit {
+                        limit.count(&frame)?;
+                    }
+                    Ok(frame)
+                }))
             }
             Poll::Pending if this.may_pause => Poll::Pending,
             Poll::Pending => {
@@ -253,7 +261,12 @@ impl HttpBody for Streamed {
                 let stalled = stall.as_mut().poll(cx);
                 stalled.map(|()| Some(Err(io::ErrorKind::TimedOut.into())))
             }
+        };
+
+        if matches!(checked, Poll::Ready(Some(Err(_)))) {
+            this.upload.record_error();
         }
+        checked
     }
 
     fn size_hint(&self) -> SizeHint {

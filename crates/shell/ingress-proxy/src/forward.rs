@@ -275,6 +275,8 @@ async fn try_once(
             record.cause = None;
             return Some(response);
         }
+        // Over HTTP/2, a body that ends early looks like a lost connection.
+        Err(_) if exchange.payload.is_broken() => record.cause.insert(Cause::RequestBody).failure(),
         Err(cause) => record.cause.insert(cause).failure(),
     };
 

@@ -86,6 +86,15 @@ async fn a_visitor_who_leaves_at_once_is_no_failure() {
 }
 
 #[tokio::test]
+async fn a_cancelled_upload_is_no_failure_on_any_route() {
+    for site in
+        [Box::pin(SilentSite::with_task(false)).await, Box::pin(SilentSite::with_url()).await]
+    {
+        assert_eq!(Box::pin(site.abandon(Some(FIRST_CHUNK), Duration::ZERO)).await.errors(), 0);
+    }
+}
+
+#[tokio::test]
 #[ignore = "soak: waits until an abandoned request counts"]
 async fn an_abandoned_request_fails_its_route_but_not_its_task() {
     let site = Box::pin(SilentSite::with_task(false)).await;
