@@ -18,7 +18,7 @@ use crate::commands::assert_has;
 #[test]
 #[ignore = "soak: needs sshd, and waits for checks"]
 fn a_push_is_deployed_once_and_an_unrelated_commit_deploys_nothing() -> Result<()> {
-    on_site(1, |site| {
+    on_site(1, |mut site| {
         site.deploy_shop("--interval 5s")?;
 
         site.ok("sed -i 's/:-1/:-2/' shop/compose.yaml; push")?;
@@ -34,8 +34,12 @@ fn a_push_is_deployed_once_and_an_unrelated_commit_deploys_nothing() -> Result<(
         site.wait_until_deployed()?;
         assert_eq!(site.variable("VERSION")?, "1");
 
-        site.ok("swarmctl compose -p shop env set VERSION=7")?;
+        // The console's forms show these two commands.
+        let set = advice("swarmctl compose -p {} env set ").with(&["shop", "VERSION=7"]);
+        set.run(&mut site.cluster, 0)?;
         site.wait("the variable", || Ok(site.variable("VERSION")? == "7"))?;
+        let sync = advice("swarmctl git sync {}").with(&["shop"]);
+        assert_has(sync.run(&mut site.cluster, 0)?, "is deployed");
         assert_has(site.ok("swarmctl compose -p shop history")?, "git:shop");
         assert_has(site.cluster.node(0).logged(), "user:git:shop");
         Ok(())
