@@ -74,8 +74,7 @@ fn site(services: &str, volume_keys: &str) -> Result<Option<Cluster>> {
 }
 
 fn deploy(cluster: &Cluster, version: &str, expected_code: i32) -> Result<String> {
-    let (code, messages) =
-        compose(cluster, version, "up -d --build --pull never --wait-timeout 420")?;
+    let (code, messages) = compose(cluster, version, "up -d --build --pull never")?;
     ensure!(code == Some(expected_code), "{version}: {messages}");
     Ok(messages)
 }

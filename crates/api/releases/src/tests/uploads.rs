@@ -254,3 +254,21 @@ fn a_build_that_has_stayed_is_not_cleared_by_its_later_tasks() {
     let web = site.shop.service("web").unwrap();
     assert!(!can_return(&site.shop.0.state, &web, &site.old, &site.new));
 }
+
+#[test]
+fn the_limit_of_failing_checks_includes_the_timeout_of_the_command() {
+    let mut site = Site::new();
+    let without_volume = |image: &str| {
+        let mut spec = web(image);
+        spec.task.container_mut().unwrap().mounts.clear();
+        spec
+    };
+    site.shop.deploy(&[without_volume(&site.old)]);
+    site.shop.0.agents.set_behaviour(&site.new, Behaviour::Slow);
+
+    let mut request = site.shop.request(&[without_volume(&site.new)]);
+    request.policy.as_mut().unwrap().crash_loop_grace_secs = 421;
+    site.shop.send(&ADMIN, &request).unwrap();
+    site.fail_route_check();
+    assert_eq!(site.wait_limit(), "waiting up to 7 minutes for its checks");
+}

@@ -79,7 +79,9 @@ fn for_checks(state: &State, service: &Service, task: &Task) -> Option<String> {
     let member = release.member(&spec.annotations.name)?;
     let is_timed = (is_failing || failing_checks::has_command(spec))
         && failing_checks::end_release(release, member, spec);
-    is_timed.then(|| waiting(failing_checks::time_allowed(spec), "its checks"))
+    // Failing checks do not end a release before its command's `--wait-timeout`.
+    let limit = failing_checks::time_allowed(spec).max(release.policy.crash_loop_grace);
+    is_timed.then(|| waiting(limit, "its checks"))
 }
 
 /// Covers any other wait during a release or an update.
