@@ -21,6 +21,9 @@ const SSH: &str = "exec ssh -F /dev/null -i /keys/SSH -o IdentitiesOnly=yes -o B
 /// which transfers only the names of branches.
 const CHEAP_KEY_EXCHANGE: &str = "-o KexAlgorithms=^curve25519-sha256";
 
+/// The file in which Debian and its relatives have all CAs.
+const SYSTEM_CAS: &str = "/etc/ssl/certs/ca-certificates.crt";
+
 const PROXY_VARIABLES: [&str; 4] = ["HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy"];
 
 /// Returns a jail in which `git` can log in to the source's server, and to no other.
@@ -50,9 +53,13 @@ pub(crate) fn git_jail(dir: &Path, source: &GitSource) -> Result<Jail, String> {
             jail.env(name, value);
         }
     }
-    if !settings.ca_certificates.is_empty() {
+    let has_bundle = Path::new(SYSTEM_CAS).symlink_metadata().is_ok_and(|file| file.is_file());
+    let has_own_ca = !settings.ca_certificates.is_empty();
+    if has_own_ca || has_bundle {
         jail.env("KEY_CA", &settings.ca_certificates);
-        jail.env("GIT_SSL_CAINFO", "/keys/CA");
+        jail.env("GIT_SSL_CAINFO", if has_own_ca { "/keys/CA" } else { SYSTEM_CAS });
+        // Reading the system's CAs again, each from its own file, would double the cost of a check.
+        jail.env("GIT_SSL_CAPATH", "/tmp");
     }
     if !keys.token.is_empty() {
         // A redirect to another server does not get the token. A user in the URL takes precedence.
