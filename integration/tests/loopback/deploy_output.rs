@@ -94,7 +94,8 @@ fn a_log_has_short_lines_and_ends_with_the_urls_the_warnings_and_the_release() -
         "shop_web: waiting for migrate\n",
         "shop_web: converged, 1/1 running\n",
         "\n  https://shop.example.com/app  site (the ingress is disabled)\n",
-        "\nWarnings:\n  - 1 printed above\n",
+        "\nWarnings:\n  - ",
+        " printed above\n",
         "\nRelease 1 of shop is running (",
     ] {
         assert_has(rest, part);

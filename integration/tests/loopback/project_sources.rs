@@ -86,7 +86,7 @@ fn scaling_says_why_it_uses_one_node() -> Result<()> {
 
     let deployed = compose(&cluster, "up -d --pull never --scale web=2")?;
     assert_has(&deployed.err, "all 2 replicas of web run on one node; ");
-    assert_has(&deployed.err, "volume shop_files-");
+    assert_has(&deployed.err, "does not fit: volume \"shop_files-");
 
     let scaled = ctl(&cluster, "service scale shop_web=3")?;
     assert_has(&scaled.err, "all 3 replicas of shop_web run on one node; ");
