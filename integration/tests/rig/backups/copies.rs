@@ -140,7 +140,7 @@ fn a_drill_passes_on_the_backup_and_fails_on_one_without_the_data() -> Result<()
     ctl(&cluster, 0, "volume backup shop_www")?.ok()?;
     let refusal = ctl(&cluster, 0, "backup drill shop")?.refused(1)?;
     assert_has(refusal, "the command has exited with code 1");
-    assert_has(ctl(&cluster, 0, "cluster status")?.err, "the drill of project shop has failed");
+    wait_listed(&cluster, 0, "alert ls", "the drill of project shop has failed")?;
     assert_only_production_is_left(&cluster)
 }
 
@@ -301,8 +301,18 @@ fn a_worker_of_0_5_0_gets_nothing_of_a_copy() -> Result<()> {
     ctl(&cluster, 0, &up)?.ok()?;
     assert_served(&cluster)?;
 
-    // The scheduler would otherwise spread these tasks over both nodes.
-    ctl(&cluster, 0, "service scale 7-shop_db=4")?.ok()?;
+    // The preview's new tasks have no node. Unlike those of another service, they wake nobody.
+    for line in [
+        "node update --availability pause n1",
+        "service scale -d 7-shop_db=4",
+        &format!("service create -d --name homeless --constraint node.hostname==none {IMAGE}"),
+    ] {
+        ctl(&cluster, 0, line)?.ok()?;
+    }
+    wait_listed(&cluster, 0, "alert ls", "homeless")?;
+    assert_has(ctl(&cluster, 0, "service ls --filter name=7-shop_db")?.ok()?, "1/4");
+    ensure!(!ctl(&cluster, 0, "alert ls")?.ok()?.contains("7-shop"));
+
     let containers = cluster.rig()?.docker(WORKER, &["ps", "-a", "--format={{.Names}}"])?.ok()?;
     ensure!(containers.contains("shop_web") && !containers.contains("-shop_"), "{containers}");
     assert_only_production_is_left(&cluster)
