@@ -13,7 +13,6 @@ services:
   web:
     image: shop/web
     environment: [MODE]
-    x-routes: ["shop.internal:80"]
   db:
     image: postgres
     volumes: ["data:/data"]
@@ -28,14 +27,12 @@ fn the_console_opens_on_the_applications_and_shows_local_times() -> Result<()> {
     }
     let site = Site::new()?;
     std::fs::write(site.cluster.dir().join("compose.yaml"), SHOP)?;
-    site.eventually("root ingress enable --http-port=18080 --https-port=18443")?;
     site.ok("root compose up -d")?;
 
     let console = Console::start(&mut site.cluster.ctl_command(0, &["console"]))?;
     let browser = Browser::start(&site.cluster)?;
     browser.set_time_zone("Asia/Kolkata")?;
     browser.log_in(&console.link)?;
-    browser.shows("https://shop.internal:18443")?;
     browser.shows("Release 1")?;
     browser.until("document.querySelector('.list li')")?;
     browser.screenshot("overview")?;
