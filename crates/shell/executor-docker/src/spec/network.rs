@@ -19,7 +19,7 @@ use types::service::{PortConfig, Protocol, PublishMode};
 /// The ports of a container at which connections arrive from outside its networks.
 pub(crate) fn entry_ports(run: &TaskRun) -> BTreeSet<ContainerPort> {
     let spec = &run.task.service_spec;
-    let published = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports).filter_map(|port| {
+    let published = published_ports(run).filter_map(|port| {
         let number = u16::try_from(port.target_port).ok()?;
         Some(ContainerPort { protocol: port.protocol, number })
     });
@@ -33,11 +33,16 @@ pub(crate) fn entry_ports(run: &TaskRun) -> BTreeSet<ContainerPort> {
     published.chain(routed).filter(|port| port.protocol != Protocol::Sctp).collect()
 }
 
-/// The ports of a task that its node publishes.
-pub(crate) fn host_ports(run: &TaskRun) -> Result<Vec<PortConfig>, ExecError> {
+/// The published ports of a task. The spec that a node receives with a task lacks them.
+fn published_ports(run: &TaskRun) -> impl Iterator<Item = &PortConfig> {
     let allocated = run.task.endpoint.as_deref().map(|endpoint| &endpoint.ports);
     let declared = run.task.service_spec.endpoint.as_ref().map(|endpoint| &endpoint.ports);
-    let ports = allocated.or(declared).into_iter().flatten();
+    allocated.or(declared).into_iter().flatten()
+}
+
+/// The ports of a task that its node publishes.
+pub(crate) fn host_ports(run: &TaskRun) -> Result<Vec<PortConfig>, ExecError> {
+    let ports = published_ports(run);
     let host: Vec<_> = ports.filter(|p| p.publish_mode == PublishMode::Host).cloned().collect();
     match host.iter().find(|port| !is_port(port.target_port) || port.published_port > PORT_MAX) {
         Some(port) => Err(ExecError::rejected(format!(
