@@ -100,7 +100,10 @@ fn subnets(
     let requested_ipv6 = requested().find(|config| config.is_ipv6());
 
     let subnet = match requested_ipv4.and_then(|config| config.subnet.parse::<Subnet>().ok()) {
-        Some(subnet) if spec.is_local() || spec.ingress => check_free(view, subnet)?,
+        // A task that has only internal networks has no interface on a gateway bridge.
+        Some(subnet) if spec.is_local() || spec.ingress || spec.internal => {
+            check_free(view, subnet)?
+        }
         Some(subnet) => check_gateway_bridges(view, check_free(view, subnet)?)?,
         None => choose_ipv4(view)?,
     };

@@ -236,6 +236,8 @@ fn refuses_the_subnet_of_a_gateway_bridge_but_not_that_of_another_bridge() {
     assert!(refused.contains("has 172.31.224.0/20 on docker_sealed"), "{refused}");
 
     harness.network("a", "172.19.0.0/16").unwrap();
+    let internal = NetworkSpec { internal: true, ..wanted("b", "172.18.0.0/16") };
+    allocate_network(&harness.state, internal, &mut harness.entropy).unwrap();
 }
 
 #[test]
