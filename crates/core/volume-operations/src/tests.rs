@@ -76,6 +76,10 @@ struct World {
 
 impl World {
     fn new(labels: &[(&str, &str)], has_cluster_state: bool) -> Self {
+        Self::at_level(types::level::NEWEST, labels, has_cluster_state)
+    }
+
+    fn at_level(level: u32, labels: &[(&str, &str)], has_cluster_state: bool) -> Self {
         let (state, now) = (State::default(), Timestamp::from_secs(START));
         let mut world = Self {
             controller: BackupController::new(&state, now),
@@ -84,7 +88,7 @@ impl World {
             now,
         };
         let mut cluster = Cluster::new(ClusterId::MIN, <_>::default());
-        (cluster.feature_level, cluster.volume_policy) = (types::level::NEWEST, VolumePolicy::Pin);
+        (cluster.feature_level, cluster.volume_policy) = (level, VolumePolicy::Pin);
         let mut spec = ServiceSpec {
             annotations: Annotations::named("db"),
             mode: ServiceMode::Replicated { replicas: 1 },
