@@ -1069,7 +1069,7 @@ pub mod object_record {
         #[prost(message, tag = "300")]
         Release(super::ReleaseRecord),
         #[prost(message, tag = "1420")]
-        GitSource(super::GitSourceRecord),
+        GitSource(::prost::alloc::boxed::Box<super::GitSourceRecord>),
         #[prost(message, tag = "55")]
         Target(super::TargetRecord),
         #[prost(message, tag = "56")]
