@@ -39,7 +39,7 @@ pub(crate) fn object_with(object: &Object, known: impl Fn(&Task) -> bool) -> v1:
         Object::ProjectVariables(row) => Record::Variables(super::variables::write(row)),
         Object::Webhook(row) => Record::Webhook(access::webhook(row)),
         Object::Release(row) => Record::Release(super::release::release(row)),
-        Object::GitSource(row) => Record::GitSource(super::git::source(row)),
+        Object::GitSource(row) => Record::GitSource(super::git::source(row).into()),
         Object::ReplicationGroup(row) => {
             Record::Mirror(super::volumes::replication::replication_group(row))
         }
@@ -101,7 +101,7 @@ pub(crate) fn read_object(record: v1::ObjectRecord, shared: &mut dyn Shared) -> 
         Record::Variables(row) => super::variables::read(row)?.into(),
         Record::Webhook(row) => access::read_webhook(row)?.into(),
         Record::Release(row) => super::release::read_release(row)?.into(),
-        Record::GitSource(row) => super::git::read_source(row)?.into(),
+        Record::GitSource(row) => super::git::read_source(*row)?.into(),
         Record::Mirror(row) => super::volumes::replication::read_group(row)?.into(),
         Record::Claim(row) => claim::read_claim(row)?.into(),
         Record::Inventory(row) => claim::read_inventory(row)?.into(),
