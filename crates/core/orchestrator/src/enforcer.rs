@@ -22,7 +22,6 @@ use std::sync::Arc;
 use cluster_state::{Action, Change, Diff, Guard, Plan, State, Step};
 use members::Purpose;
 use spec_diff::Difference;
-use types::capacity::Capacity;
 use types::service::UpdateState;
 use types::task::{EVICTED, LEFT_IMPAIRED_NODE, TaskStatus};
 use types::{
@@ -244,15 +243,10 @@ fn find_evictions<'a>(
         .collect();
     tasks.sort_by_key(|task| age(task));
 
-    let mut available = node.description.as_ref().map(|description| {
-        // The tasks may have been placed before the ratio was lowered.
-        let capacity = Capacity::of(node, view.highest_overcommit());
-        Resources {
-            nano_cpus: capacity.nano_cpus,
-            memory_bytes: capacity.memory_bytes,
-            generic: description.resources.generic.clone(),
-        }
-    });
+    // The tasks may have been placed before the ratio was lowered.
+    let overcommit = view.highest_overcommit();
+    let mut available =
+        node.description.as_ref().map(|description| overcommit.reservable(&description.resources));
     let mut resource_holders = Vec::new();
     let mut evictions = Vec::new();
     for task in tasks {

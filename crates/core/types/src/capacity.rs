@@ -4,7 +4,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::{Labels, Node};
+use crate::{Labels, Node, Resources};
 
 /// The node label or engine label that limits the number of tasks on a node.
 pub const SLOTS_LABEL: &str = "containerslots";
@@ -34,8 +34,17 @@ impl Overcommit {
         labels.get(key).and_then(|text| text.parse().ok()).unwrap_or_default()
     }
 
+    /// Returns what may be reserved of a node's resources. Generic ones are never overcommitted.
+    pub fn reservable(self, resources: &Resources) -> Resources {
+        Resources {
+            nano_cpus: self.apply(resources.nano_cpus),
+            memory_bytes: self.apply(resources.memory_bytes),
+            generic: resources.generic.clone(),
+        }
+    }
+
     /// Returns how much of an amount may be reserved.
-    pub fn apply(self, amount: i64) -> i64 {
+    fn apply(self, amount: i64) -> i64 {
         let extra = i128::from(amount) * i128::from(self.thousandths) / 1_000;
         amount.saturating_add(i64::try_from(extra).unwrap_or(i64::MAX))
     }

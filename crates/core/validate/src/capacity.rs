@@ -221,15 +221,12 @@ fn capacity(
     if let Some(max) = placement.map(|rules| rules.max_replicas).filter(|max| *max > 0) {
         limits.push((max, format!("at most {max} tasks per node are allowed")));
     }
-    let room = Capacity::of(node, view.overcommit());
-    if let Some(slots) = room.slots {
+    let overcommit = view.overcommit();
+    if let Some(slots) = Capacity::of(node, overcommit).slots {
         limits.push((slots.into(), format!("a node has the label {SLOTS_LABEL}={slots}")));
     }
-    let available = node.description.as_ref().map(|description| Resources {
-        nano_cpus: room.nano_cpus,
-        memory_bytes: room.memory_bytes,
-        generic: description.resources.generic.clone(),
-    });
+    let available =
+        node.description.as_ref().map(|description| overcommit.reservable(&description.resources));
     if let (Some(available), Some(wanted)) = (available, spec.task.reservations()) {
         limits.extend(by_resources(&available, wanted));
     }
