@@ -192,6 +192,11 @@ impl AsyncWrite for MonitoredStream {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        // The kernel needs less time for a plain write than for a vectored one.
+        if let [only] = bufs {
+            return self.poll_write(cx, only);
+        }
+
         let result = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
         self.activity.wrote(result)
     }

@@ -84,6 +84,8 @@ pub(crate) fn poll_nonempty_frame(
 pub(crate) struct MonitoredBody {
     pub(crate) body: Body,
     pub(crate) busy: ActiveRequest,
+    /// Set on a connection between proxies, because the entry proxy monitors the client.
+    pub(crate) may_stall: bool,
 }
 
 impl HttpBody for MonitoredBody {
@@ -95,7 +97,9 @@ impl HttpBody for MonitoredBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let frame = Pin::new(&mut self.body).poll_frame(cx);
-        self.busy.set_offered(frame.is_ready());
+        if !self.may_stall {
+            self.busy.set_offered(frame.is_ready());
+        }
         frame
     }
 
@@ -201,6 +205,8 @@ impl Payload {
     /// The body for one attempt.
     pub(crate) fn body(&self) -> Body {
         match self {
+            // Most requests have no body, which needs no allocation.
+            Self::Whole(bytes) if bytes.is_empty() => Body::default(),
             Self::Whole(bytes) => whole(bytes.clone()),
             Self::Stream { unread, size, may_pause, limit, upload } => Body::new(Streamed {
                 unread: unread.clone(),

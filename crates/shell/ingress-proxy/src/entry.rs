@@ -8,7 +8,6 @@
 //!
 //! A route without middleware skips the third. See `design/ingress.md`.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use http::header::{CONTENT_TYPE, UPGRADE};
@@ -20,6 +19,7 @@ use ingress_routes::{Cause, Entry, Miss, Route, Target, path};
 
 use crate::body::{Body, BodyLimit, Payload, plain};
 use crate::forward::{Exchange, Visitor, forward, not_found, stripped_path};
+use crate::headers::PeerAddress;
 use crate::limits::HEADER_BYTES_MAX;
 use crate::load_balancer::ServiceRoute;
 use crate::middleware::{self, Passage};
@@ -28,9 +28,8 @@ use crate::state::{Proxy, View};
 use crate::{error_page, external, headers, redirect};
 
 /// The sender of a request.
-#[derive(Clone, Copy)]
 pub(crate) struct Client {
-    pub(crate) address: IpAddr,
+    pub(crate) peer: PeerAddress,
     pub(crate) has_tls: bool,
 }
 
@@ -38,7 +37,7 @@ pub(crate) struct Client {
 struct Arrival {
     visitor: Visitor,
     has_tls: bool,
-    head: Parts,
+    head: Box<Parts>,
     /// The path and query before any middleware, if the route has some.
     original_uri: Option<Box<Uri>>,
     body: Incoming,
@@ -47,7 +46,7 @@ struct Arrival {
 
 pub(crate) async fn serve(
     proxy: &Proxy,
-    client: Client,
+    client: &Client,
     request: Request<Incoming>,
 ) -> Response<Body> {
     let view = proxy.view();
@@ -60,7 +59,7 @@ pub(crate) async fn serve(
         return plain(StatusCode::OK, "ok\n");
     }
 
-    let mut record = RequestRecord::begin(proxy, entry, client.address, &request);
+    let mut record = RequestRecord::begin(proxy, entry, client.peer.ip, &request);
     let wants_page = error_page::is_wanted(request.headers());
     let mut response = match receive(entry, client, request) {
         Ok(arrival) => route_request(proxy, view, entry, arrival, &mut record).await,
@@ -77,12 +76,13 @@ pub(crate) async fn serve(
 /// Validates and normalizes a request, and adds the forwarding headers.
 fn receive(
     entry: &Entry,
-    client: Client,
+    client: &Client,
     mut request: Request<Incoming>,
 ) -> Result<Arrival, (StatusCode, &'static str)> {
     let has_upgrade = request.headers().contains_key(UPGRADE);
     let upgrade = has_upgrade.then(|| hyper::upgrade::on(&mut request));
-    let (mut head, body) = request.into_parts();
+    let (head, body) = request.into_parts();
+    let mut head = Box::new(head);
 
     // hyper limits only its buffer, which may be somewhat larger than configured.
     if headers::size(&head) > HEADER_BYTES_MAX as usize {
@@ -92,10 +92,10 @@ fn receive(
     let host = headers::normalize(&mut head).map_err(|why| (StatusCode::BAD_REQUEST, why))?;
 
     let trusts = |address| entry.trusts(address);
-    let claimed = head.headers.get(headers::FORWARDED_PROTO);
-    let is_secure =
-        client.has_tls || (trusts(client.address) && claimed.is_some_and(|p| p == "https"));
-    let address = headers::forward(&mut head.headers, client.address, is_secure, trusts);
+    let is_secure = client.has_tls
+        || (trusts(client.peer.ip)
+            && head.headers.get(headers::FORWARDED_PROTO).is_some_and(|proto| proto == "https"));
+    let address = headers::forward(&mut head.headers, &client.peer, is_secure, trusts);
 
     Ok(Arrival {
         visitor: Visitor { host, address, is_secure },

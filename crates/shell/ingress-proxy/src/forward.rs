@@ -45,7 +45,9 @@ pub(crate) struct Visitor {
 /// A request that is being forwarded to a task.
 pub(crate) struct Exchange {
     pub(crate) visitor: Visitor,
-    pub(crate) head: Parts,
+    /// Boxed, because each async function that takes a value reserves room for it twice, and the
+    /// futures of a request are copied.
+    pub(crate) head: Box<Parts>,
     /// The path and query that the client sent, if the request has passed middleware.
     pub(crate) original_uri: Option<Box<Uri>>,
     pub(crate) payload: Payload,
@@ -127,8 +129,8 @@ pub(crate) fn stripped_path(route: &Route, head: &Parts) -> Option<String> {
 }
 
 /// Returns the head of a request as the destination of its route gets it.
-pub(crate) fn head_for(route: &Route, original: &Parts) -> Parts {
-    let mut head = original.clone();
+pub(crate) fn head_for(route: &Route, original: &Parts) -> Box<Parts> {
+    let mut head = Box::new(original.clone());
     if let Some(uri) = stripped_path(route, &head).and_then(|target| target.parse().ok()) {
         head.uri = uri;
         headers::set(&mut head.headers, "x-forwarded-prefix", &route.path);
@@ -336,7 +338,7 @@ async fn attempt(
 pub(crate) async fn send(
     proxy: &Proxy,
     endpoint: &Endpoint,
-    head: Parts,
+    head: Box<Parts>,
     payload: &Payload,
 ) -> Result<(Response<Incoming>, Held), Cause> {
     if let Some(link) = &endpoint.link {

@@ -110,6 +110,12 @@ impl Connection {
     }
 }
 
+/// Takes a stream of the first open connection that has room.
+fn take_free_stream(connections: &mut Vec<Connection>) -> Option<(Sender, StreamSlot)> {
+    connections.retain(|connection| !connection.sender.is_closed());
+    connections.iter().find(|connection| connection.has_room()).map(Connection::take_stream)
+}
+
 impl H2Pool {
     /// Returns a connection with a free stream. `connect` is awaited only if there is none. The
     /// slot must be kept until the response has ended.
@@ -118,11 +124,18 @@ impl H2Pool {
         connect: impl Future<Output = Result<T, Cause>>,
         server: Server,
     ) -> Result<(Sender, StreamSlot), Cause> {
+        let pool = &self.0[WorkerId::current().index()];
+        if let Ok(mut connections) = pool.try_lock()
+            && let Some(stream) = take_free_stream(&mut connections)
+        {
+            return Ok(stream);
+        }
+
         let get = async {
-            let mut connections = self.0[WorkerId::current().index()].lock().await;
-            connections.retain(|connection| !connection.sender.is_closed());
-            if let Some(connection) = connections.iter().find(|c| c.has_room()) {
-                return Ok(connection.take_stream());
+            // Another request may be opening a connection.
+            let mut connections = pool.lock().await;
+            if let Some(stream) = take_free_stream(&mut connections) {
+                return Ok(stream);
             }
             if connections.len() >= CONNECTIONS_MAX {
                 return Err(Cause::NotAccepting);
@@ -132,7 +145,8 @@ impl H2Pool {
             connections.push(connection);
             Ok(stream)
         };
-        let done = timeout(CONNECT_TIMEOUT, get).await;
+        // Boxed, so that the future of every request has no room for this rare case.
+        let done = Box::pin(timeout(CONNECT_TIMEOUT, get)).await;
         done.unwrap_or(Err(server.unreachable()))
     }
 

@@ -55,9 +55,9 @@ fn remove_hop_by_hop(headers: &mut HeaderMap) {
         .filter(|token| !token.eq_ignore_ascii_case("keep-alive"))
         .map(str::to_ascii_lowercase)
         .collect();
+    headers.remove(CONNECTION);
     remove_where(headers, |name| match name {
-        "connection"
-        | "keep-alive"
+        "keep-alive"
         | "proxy-connection"
         | "proxy-authorization"
         | "te"
@@ -217,42 +217,59 @@ fn real_ip(headers: &HeaderMap, peer: IpAddr, trusts: impl Fn(IpAddr) -> bool) -
     client
 }
 
+/// The remote address of a connection, formatted once for all its requests.
+pub(crate) struct PeerAddress {
+    pub(crate) ip: IpAddr,
+    text: HeaderValue,
+}
+
+impl PeerAddress {
+    pub(crate) fn new(ip: IpAddr) -> Self {
+        // Every address is a valid header value.
+        let text = HeaderValue::try_from(ip.to_string()).unwrap_or(HeaderValue::from_static(""));
+        Self { ip, text }
+    }
+}
+
+/// Returns whether a task may take a header for a proxy's statement about the client.
+fn is_claim(name: &str) -> bool {
+    header_name::starts_with(name, "x-forwarded-") || header_name::is_same(name, "x-real-ip")
+}
+
 /// Adds the `X-Forwarded-*` and `X-Real-IP` headers. Keeps existing ones only from a trusted proxy.
 /// Returns the client's address.
 pub(crate) fn forward(
     headers: &mut HeaderMap,
-    peer: IpAddr,
+    peer: &PeerAddress,
     is_secure: bool,
     trusts: impl Fn(IpAddr) -> bool,
 ) -> IpAddr {
-    let is_trusted = trusts(peer);
-    remove_where(headers, |name| {
-        let is_claim = header_name::starts_with(name, "x-forwarded-")
-            || header_name::is_same(name, "x-real-ip");
-        if is_trusted {
-            // No proxy writes such a spelling, so it comes from the client.
-            is_claim && header_name::is_unusual(name)
-        } else {
-            is_claim || name == "forwarded"
-        }
-    });
-
-    headers.reserve(FORWARDING_HEADERS);
-    let client = add_addresses(headers, peer, trusts);
     let (scheme, port) = if is_secure { ("https", "443") } else { ("http", "80") };
     let scheme = HeaderValue::from_static(scheme);
-    headers.entry(FORWARDED_PROTO).or_insert(scheme);
+    let host = headers.get(HOST).cloned();
+    headers.reserve(FORWARDING_HEADERS);
 
-    let Some(host) = headers.get(HOST).cloned() else {
+    if trusts(peer.ip) {
+        // No proxy writes such a spelling, so it comes from the client.
+        remove_where(headers, |name| is_claim(name) && header_name::is_unusual(name));
+        let client = add_addresses(headers, peer, trusts);
+        headers.entry(FORWARDED_PROTO).or_insert(scheme);
+        // A port that the proxy has left out is unknown, so only the host is added.
+        if let Some(host) = host {
+            headers.entry(FORWARDED_HOST).or_insert(host);
+        }
         return client;
-    };
-    // A port that a trusted proxy has left out is unknown.
-    if !is_trusted {
-        let port = port_of(&host).unwrap_or(HeaderValue::from_static(port));
-        headers.insert(FORWARDED_PORT, port);
     }
-    headers.entry(FORWARDED_HOST).or_insert(host);
-    client
+
+    remove_where(headers, |name| is_claim(name) || name == "forwarded");
+    headers.insert(REAL_IP, peer.text.clone());
+    headers.insert(FORWARDED_FOR, peer.text.clone());
+    headers.insert(FORWARDED_PROTO, scheme);
+    if let Some(host) = host {
+        headers.insert(FORWARDED_PORT, port_of(&host).unwrap_or(HeaderValue::from_static(port)));
+        headers.insert(FORWARDED_HOST, host);
+    }
+    peer.ip.to_canonical()
 }
 
 /// Returns the port in a `Host` header.
@@ -263,21 +280,23 @@ fn port_of(host: &HeaderValue) -> Option<HeaderValue> {
 }
 
 /// Sets `X-Real-IP`, appends the peer to `X-Forwarded-For`, and returns the client's address.
-fn add_addresses(headers: &mut HeaderMap, peer: IpAddr, trusts: impl Fn(IpAddr) -> bool) -> IpAddr {
+fn add_addresses(
+    headers: &mut HeaderMap,
+    peer: &PeerAddress,
+    trusts: impl Fn(IpAddr) -> bool,
+) -> IpAddr {
     if headers.contains_key(FORWARDED_FOR) {
-        let client = real_ip(headers, peer, trusts);
+        let client = real_ip(headers, peer.ip, trusts);
         set(headers, REAL_IP, &client.to_string());
-        join(headers, FORWARDED_FOR, b", ", Some(&peer.to_string()));
+        join(headers, FORWARDED_FOR, b", ", peer.text.to_str().ok());
         return client;
     }
 
     // Some proxies name the client only in `X-Real-IP`.
     let named: Option<IpAddr> = headers.get(REAL_IP).and_then(|v| v.to_str().ok()?.parse().ok());
-    if let Ok(value) = HeaderValue::try_from(peer.to_string()) {
-        headers.entry(REAL_IP).or_insert_with(|| value.clone());
-        headers.insert(FORWARDED_FOR, value);
-    }
-    named.unwrap_or(peer).to_canonical()
+    headers.entry(REAL_IP).or_insert_with(|| peer.text.clone());
+    headers.insert(FORWARDED_FOR, peer.text.clone());
+    named.unwrap_or(peer.ip).to_canonical()
 }
 
 /// Converts a request from the proxy's form to that of HTTP/2.

@@ -185,7 +185,7 @@ impl HopClient {
     pub(crate) async fn send(
         &self,
         target: &HeaderValue,
-        mut head: Parts,
+        mut head: Box<Parts>,
         payload: &Payload,
     ) -> Result<(Response<Incoming>, Option<StreamSlot>), Cause> {
         head.headers.insert(TARGET, target.clone());
@@ -214,7 +214,7 @@ async fn reserve(sender: &mut Sender, target: &HeaderValue) -> Result<HeaderValu
         headers::set(&mut ask.headers, name, value);
     }
     ask.headers.insert(TARGET, target.clone());
-    match check_response(sender.send(ask, body::whole("")).await) {
+    match check_response(sender.send(Box::new(ask), body::whole("")).await) {
         Ok(mut answer) => answer.headers_mut().remove(TICKET).ok_or(Cause::NotAccepting),
         Err(cause) if cause.failure() == Failure::Unsent => Err(cause),
         Err(_) => Err(Cause::NodeUnreachable),

@@ -47,7 +47,8 @@ fn destination(headers: &HeaderMap) -> Option<(&str, Upstream)> {
 async fn deliver(proxy: &Proxy, mut request: Request<Incoming>) -> Result<Response<Body>, Cause> {
     let has_upgrade = request.headers().contains_key(UPGRADE);
     let upgrade = has_upgrade.then(|| hyper::upgrade::on(&mut request));
-    let (mut head, incoming) = request.into_parts();
+    let (head, incoming) = request.into_parts();
+    let mut head = Box::new(head);
 
     let admission = match proxy.reservations.redeem(&head.headers) {
         Some(admission) => admission,

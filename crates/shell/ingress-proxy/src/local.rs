@@ -1,6 +1,6 @@
 //! The tasks of this node: their connections, and the exact number of their open requests.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -34,12 +34,12 @@ pub(crate) type Reachable = BTreeMap<String, (IpAddr, BTreeSet<u16>)>;
 
 /// The tasks of this node.
 #[derive(Default)]
-pub(crate) struct LocalTasks(Mutex<HashMap<String, Task>>);
+pub(crate) struct LocalTasks(Mutex<BTreeMap<String, Task>>);
 
 #[derive(Default)]
 struct Task {
     /// Empty once the task takes no new requests.
-    ports: HashMap<u16, Arc<Port>>,
+    ports: BTreeMap<u16, Arc<Port>>,
     /// Counts the open requests through its reference count: each request holds a clone. Canceling
     /// it ends their idle streams.
     requests: Arc<CancellationToken>,
@@ -219,7 +219,7 @@ impl Admission {
     /// Sends the request. The lease must be kept until the response has ended.
     pub(crate) async fn send(
         mut self,
-        head: Parts,
+        head: Box<Parts>,
         body: Body,
     ) -> Result<(Response<Incoming>, Lease), Cause> {
         let has_body = !body.is_end_stream();

@@ -20,12 +20,14 @@ use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::activity::{Activity, MonitoredStream, TimeoutKind};
-use crate::body::{self, Body};
+use crate::body::{self, MonitoredBody};
 use crate::connection_groups::ConnectionGroup;
 use crate::control::Port;
 use crate::entry::{self, Client};
+use crate::headers::PeerAddress;
 use crate::limits::{
     CONNECTIONS_MAX, HEADER_BYTES_MAX, HEADER_TIMEOUT, KEEPALIVE_TIME, SHARED_STREAMS_MAX,
     SHARED_WINDOW, STREAM_WINDOW, STREAMS_MAX,
@@ -49,21 +51,23 @@ const UPLOAD_WINDOW: u32 = 1 << 20;
 const CLIENT_WINDOW: u32 = 2 * UPLOAD_WINDOW;
 
 /// The remote end of a connection.
-#[derive(Clone)]
 enum Caller {
     Client(Client),
     /// Another proxy, with its fingerprint.
-    Proxy(Arc<str>),
+    Proxy(String),
 }
 
-/// Answers the requests of one connection.
-#[derive(Clone)]
-struct Handler {
+/// What the requests of one connection have in common.
+struct Connection {
     proxy: Arc<Proxy>,
     caller: Caller,
     activity: Arc<Activity>,
     group: Arc<ConnectionGroup>,
 }
+
+/// Answers the requests of one connection. Each holds only this reference, whose counter no other
+/// thread touches.
+struct Handler(Arc<Connection>);
 
 /// Serves a port until the proxy retires. Pending connections then stay in the socket's backlog.
 pub(crate) async fn listen(
@@ -146,18 +150,18 @@ async fn serve_connection(
     SockRef::from(&io.stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_TIME))?;
 
     let has_tls = port != Port::Http;
-    let mut handler = Handler {
+    let mut connection = Connection {
         proxy,
-        caller: Caller::Client(Client { address, has_tls }),
+        caller: Caller::Client(Client { peer: PeerAddress::new(address), has_tls }),
         activity: io.activity.clone(),
         group,
     };
     if !has_tls {
-        Box::pin(serve_http1(io, handler)).await;
+        Box::pin(serve_http1(io, Arc::new(connection))).await;
         return Ok(());
     }
 
-    let secured = Box::pin(handshake(&handler.proxy, port, local, io));
+    let secured = Box::pin(handshake(&connection.proxy, port, local, io));
     let mut io = timeout(HEADER_TIMEOUT, secured).await??;
     let session = io.get_ref().1;
     let is_h2 = session.alpn_protocol() == Some(tls::H2);
@@ -166,16 +170,16 @@ async fn serve_connection(
             .peer_certificates()
             .and_then(<[_]>::first)
             .ok_or(io::ErrorKind::PermissionDenied)?;
-        handler.caller = Caller::Proxy(tls::fingerprint(certificate).into());
+        connection.caller = Caller::Proxy(tls::fingerprint(certificate));
         // Tells the other proxy that its certificate was accepted.
         io.write_all(&[1]).await?;
         io.flush().await?;
     }
 
     if is_h2 {
-        Box::pin(serve_http2(io, handler)).await
+        Box::pin(serve_http2(io, Arc::new(connection))).await
     } else {
-        Box::pin(serve_http1(io, handler)).await
+        Box::pin(serve_http1(io, Arc::new(connection))).await
     }
     Ok(())
 }
@@ -195,47 +199,77 @@ async fn handshake(
     stream.await.map(Box::new)
 }
 
-async fn serve_http1(io: impl Io, handler: Handler) {
-    let activity = handler.activity.clone();
-    let group = handler.group.clone();
+/// How a connection is ended from this side.
+#[derive(PartialEq, Eq)]
+enum Ending {
+    /// Open requests may finish.
+    Graceful,
+    Abrupt,
+}
 
+impl Connection {
+    /// Waits until an HTTP/1.1 connection must end.
+    async fn http1_ending(self: Arc<Self>) -> Ending {
+        let must_close = async {
+            self.group.closing.cancelled().await;
+            sleep(LAST_REQUEST_WAIT).await;
+        };
+        tokio::select! {
+            _ = self.activity.timed_out(false) => Ending::Abrupt,
+            () = must_close => Ending::Graceful,
+        }
+    }
+
+    /// Waits until an HTTP/2 connection must end.
+    async fn http2_ending(self: Arc<Self>) -> Ending {
+        tokio::select! {
+            timed_out = self.activity.timed_out(true) => match timed_out {
+                TimeoutKind::Slow => Ending::Abrupt,
+                TimeoutKind::Idle => Ending::Graceful,
+            },
+            () = self.proxy.retired.cancelled() => Ending::Graceful,
+            () = self.group.closing.cancelled() => Ending::Graceful,
+        }
+    }
+}
+
+/// Waits for the end of a connection in a separate task. The connection's own task wakes twice for
+/// each request, and would poll a timer and take locks that all threads share each time.
+fn watch(
+    ending: impl Future<Output = Ending> + Send + 'static,
+) -> impl Future<Output = Ending> + Send {
+    let task = AbortOnDropHandle::new(tokio::spawn(ending));
+    async move { task.await.unwrap_or(Ending::Abrupt) }
+}
+
+async fn serve_http1(io: impl Io, connection: Arc<Connection>) {
     let mut builder = http1::Builder::new();
     // `Activity` enforces the header timeout, because hyper's timeout would also close idle
     // connections.
     builder.header_read_timeout(None);
-    match handler.caller {
+    match connection.caller {
         Caller::Client(_) => builder.max_buf_size(HEADER_BYTES_MAX as usize),
         Caller::Proxy(_) => builder.max_headers(200),
     };
 
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(io), handler).with_upgrades());
-    // A token of its own spares each poll a lock that all threads share.
-    let closing = group.closing.child_token();
-    let must_close = async {
-        closing.cancelled().await;
-        sleep(LAST_REQUEST_WAIT).await;
-    };
+    let handler = Handler(connection.clone());
+    let mut serving = pin!(builder.serve_connection(TokioIo::new(io), handler).with_upgrades());
     tokio::select! {
-        _ = connection.as_mut() => return,
-        _ = activity.timed_out(false) => return,
-        () = must_close => {}
+        _ = serving.as_mut() => return,
+        ending = watch(connection.clone().http1_ending()) => if ending == Ending::Abrupt { return },
     }
 
-    connection.as_mut().graceful_shutdown();
+    serving.as_mut().graceful_shutdown();
     tokio::select! {
-        _ = connection => {}
-        _ = activity.timed_out(false) => {}
+        _ = serving => {}
+        _ = connection.activity.timed_out(false) => {}
     }
 }
 
-async fn serve_http2(io: impl Io, handler: Handler) {
-    let activity = handler.activity.clone();
-    let proxy = handler.proxy.clone();
-    let closing = handler.group.closing.child_token();
-
+async fn serve_http2(io: impl Io, connection: Arc<Connection>) {
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder.timer(TokioTimer::new());
-    match handler.caller {
+    match connection.caller {
         Caller::Client(_) => builder
             .max_concurrent_streams(STREAMS_MAX)
             .max_header_list_size(HEADER_BYTES_MAX)
@@ -252,47 +286,44 @@ async fn serve_http2(io: impl Io, handler: Handler) {
             .max_local_error_reset_streams(None),
     };
 
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(io), handler));
+    let handler = Handler(connection.clone());
+    let mut serving = pin!(builder.serve_connection(TokioIo::new(io), handler));
     tokio::select! {
-        _ = connection.as_mut() => return,
-        timed_out = activity.timed_out(true) => if timed_out == TimeoutKind::Slow { return },
-        () = proxy.retired.cancelled() => {}
-        () = closing.cancelled() => {}
+        _ = serving.as_mut() => return,
+        ending = watch(connection.clone().http2_ending()) => if ending == Ending::Abrupt { return },
     }
 
     // The connection is idle, or must close. Open streams may still finish.
-    connection.as_mut().graceful_shutdown();
+    serving.as_mut().graceful_shutdown();
     // The idle timeout may have expired already, so give the shutdown some time first.
     let given_up = async {
         sleep(HEADER_TIMEOUT).await;
-        activity.timed_out(true).await
+        connection.activity.timed_out(true).await
     };
     tokio::select! {
-        _ = connection => {}
+        _ = serving => {}
         _ = given_up => {}
     }
 }
 
 impl hyper::service::Service<Request<Incoming>> for Handler {
-    type Response = Response<Body>;
+    type Response = Response<MonitoredBody>;
     type Error = Infallible;
-    type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = Result<Response<MonitoredBody>, Infallible>> + Send>>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
-        let busy = self.activity.begin();
-        let proxy = self.proxy.clone();
-        let caller = self.caller.clone();
-        let group = self.group.clone();
+        let connection = self.0.clone();
+        let busy = connection.activity.begin();
 
         let is_http1 = request.version() < Version::HTTP_2;
         let is_head = request.method() == Method::HEAD;
         let has_body = !request.body().is_end_stream();
-        let is_shared = matches!(caller, Caller::Proxy(_));
 
         Box::pin(async move {
+            let Connection { proxy, caller, group, .. } = &*connection;
             let mut response = match caller {
-                Caller::Client(client) => entry::serve(&proxy, client, request).await,
-                Caller::Proxy(peer) => hop_server::serve(&proxy, &peer, request).await,
+                Caller::Client(client) => entry::serve(proxy, client, request).await,
+                Caller::Proxy(peer) => hop_server::serve(proxy, peer, request).await,
             };
             if is_head && !is_http1 {
                 body::omit_for_head(&mut response);
@@ -307,15 +338,8 @@ impl hyper::service::Service<Request<Incoming>> for Handler {
             }
 
             busy.set_uploading(is_http1 && has_body && !is_tunnel);
-            Ok(response.map(|body| {
-                if is_shared {
-                    // A connection between proxies is not monitored for stalled responses,
-                    // because the entry proxy monitors the client.
-                    body::with_guard(body, busy)
-                } else {
-                    Body::new(body::MonitoredBody { body, busy })
-                }
-            }))
+            let may_stall = matches!(caller, Caller::Proxy(_));
+            Ok(response.map(|body| MonitoredBody { body, busy, may_stall }))
         })
     }
 }

@@ -66,6 +66,11 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for TaskStream<T> {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        // The kernel needs less time for a plain write than for a vectored one.
+        if let [only] = bufs {
+            return self.poll_write(cx, only);
+        }
+
         let result = ready!(Pin::new(&mut self.inner).poll_write_vectored(cx, bufs));
         let length = |()| bufs.iter().map(|buf| buf.len()).sum();
         Poll::Ready(result.or_else(|error| self.defer_error(error).map(length)))

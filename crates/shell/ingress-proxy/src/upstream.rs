@@ -53,7 +53,7 @@ pub(crate) async fn http1(io: impl Io) -> Result<Sender, Cause> {
 impl Sender {
     pub(crate) async fn send(
         &mut self,
-        mut head: Parts,
+        mut head: Box<Parts>,
         body: Body,
     ) -> Result<Response<Incoming>, Cause> {
         let sent = match self {
@@ -63,11 +63,11 @@ impl Sender {
                     let chunked = HeaderValue::from_static("chunked");
                     head.headers.insert(TRANSFER_ENCODING, chunked);
                 }
-                sender.try_send_request(Request::from_parts(head, body)).await
+                sender.try_send_request(Request::from_parts(*head, body)).await
             }
             Self::Http2(sender) => {
                 headers::to_h2(&mut head);
-                sender.try_send_request(Request::from_parts(head, body)).await
+                sender.try_send_request(Request::from_parts(*head, body)).await
             }
         };
         sent.map_err(classify)

@@ -157,7 +157,7 @@ impl ForwardAuth {
 
             let endpoint = endpoint.with_upstream(upstream);
             let _counted = endpoint.load.count();
-            match send(proxy, &endpoint, question.clone(), &payload).await {
+            match send(proxy, &endpoint, Box::new(question.clone()), &payload).await {
                 Ok((response, _held)) => return read(response).await,
                 Err(_) => endpoint.load.fail(),
             }

@@ -32,7 +32,7 @@ async fn a_response_is_read_after_a_write_has_failed() {
     let request = Request::post("/").header("transfer-encoding", "chunked");
     let (head, ()) = request.body(()).unwrap().into_parts();
     let body = body::whole("form").with_trailers(respond).boxed_unsync();
-    let response = sender.send(head, body).await.unwrap();
+    let response = sender.send(Box::new(head), body).await.unwrap();
     assert_eq!(response.collect().await.unwrap().to_bytes(), "too big");
 }
 

@@ -50,7 +50,8 @@ proptest! {
     fn strips_forged_and_hop_by_hop_headers(
         (_, mut head) in accepted(),
     ) {
-        headers::forward(&mut head.headers, IpAddr::from(CLIENT), true, |_| false);
+        let peer = headers::PeerAddress::new(IpAddr::from(CLIENT));
+        headers::forward(&mut head.headers, &peer, true, |_| false);
         for (name, value) in &head.headers {
             let expected = match name.as_str() {
                 "host" | "x-forwarded-host" => "a.test",

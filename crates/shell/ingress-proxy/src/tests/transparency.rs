@@ -66,7 +66,8 @@ fn the_real_address_is_the_last_one_that_is_not_a_trusted_proxy() {
             sent.append(*name, value.parse().unwrap());
         }
         let trusts = |address: IpAddr| address.to_string().starts_with("10.");
-        headers::forward(&mut sent, [10, 0, 0, 1].into(), true, trusts);
+        let peer = headers::PeerAddress::new([10, 0, 0, 1].into());
+        headers::forward(&mut sent, &peer, true, trusts);
         sent["x-real-ip"].to_str().unwrap().to_owned()
     };
     let (chain, claim) = ("x-forwarded-for", ("x-real-ip", "198.18.0.66"));
@@ -76,6 +77,23 @@ fn the_real_address_is_the_last_one_that_is_not_a_trusted_proxy() {
     assert_eq!(real_ip(&[(chain, "198.18.0.66, unknown")]), "10.0.0.1");
     assert_eq!(real_ip(&[claim]), "198.18.0.66");
     assert_eq!(real_ip(&[]), "10.0.0.1");
+}
+
+#[test]
+fn the_claims_of_one_request_do_not_reach_the_next_on_its_connection() {
+    let peer = headers::PeerAddress::new("2001:db8::1".parse().unwrap());
+    let chain_after = |claim: Option<&str>, is_trusted: bool| {
+        let mut sent = HeaderMap::new();
+        if let Some(claim) = claim {
+            headers::set(&mut sent, "x-forwarded-for", claim);
+        }
+        headers::forward(&mut sent, &peer, true, |_| is_trusted);
+        sent["x-forwarded-for"].to_str().unwrap().to_owned()
+    };
+
+    assert_eq!(chain_after(Some("198.18.0.7"), true), "198.18.0.7, 2001:db8::1");
+    assert_eq!(chain_after(None, true), "2001:db8::1");
+    assert_eq!(chain_after(Some("198.18.0.7"), false), "2001:db8::1");
 }
 
 #[tokio::test]
