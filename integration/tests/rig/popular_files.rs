@@ -147,7 +147,7 @@ fn edits_reach_a_writable_directory_and_spare_the_changes_of_the_application() -
     edit("a", "2")?;
     edit("c", "2")?;
     edit("new/d", "2")?;
-    sync("")?.refused(1)?;
+    assert!(sync("")?.refused(1)?.contains("--overwrite also replaces other files"));
     assert_eq!(inside("cd /dags; cat a b c")?, "1appapp");
 
     let sent = sync("--keep ")?.ok()?;
@@ -164,6 +164,13 @@ fn edits_reach_a_writable_directory_and_spare_the_changes_of_the_application() -
     edit("db-wal", "local")?;
     assert!(sync("--overwrite ")?.err.contains("databases are not sent"));
     assert_eq!(inside("ls /dags")?, "a\nb\nc\nnew\nown\n");
+
+    // The project has only a placeholder for the application's database.
+    edit("site.db", "")?;
+    inside(r"printf 'SQLite format 3\0rows' > /dags/site.db")?;
+    assert_eq!(sync("--overwrite ")?.ok()?, "kept ./dags/site.db\n");
+    assert_eq!(inside("tail -c 4 /dags/site.db")?, "rows");
+    fs::remove_file(dags.join("site.db"))?;
 
     // Without its config, the stopped container shows no files. They must not count as removed.
     compose(&cluster, "flow", WRITABLE, "stop")?.ok()?;

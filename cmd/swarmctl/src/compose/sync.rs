@@ -1,7 +1,7 @@
 //! `compose sync`: sends edited files into the volume of a writable directory.
 //!
 //! Each file has three versions: the project's, the volume's, and the one that was last sent,
-//! which the [`Baseline`] records. [`Step::decide`] compares them. All files are compared before
+//! which the [`Baseline`] records. [`Step::of`] compares them. All files are compared before
 //! the first is written, and one conflict stops the command. Nothing is ever deleted.
 
 mod databases;
@@ -229,8 +229,7 @@ impl Transfer<'_> {
             if copy.reaches(&file.relative) {
                 reads.push(async move {
                     let in_volume = Box::pin(copy.read(&file.relative)).await?;
-                    let fingerprint = in_volume.map(|existing| existing.fingerprint);
-                    let step = Step::decide(in_project, sent, fingerprint, self.preference);
+                    let step = Step::of(in_project, sent, in_volume, self.preference);
                     Ok::<_, CliError>(Comparison { file, in_project, in_volume, step })
                 });
             } else if sent != Some(in_project) {
@@ -268,7 +267,9 @@ impl Transfer<'_> {
             let is_unchanged = found == comparison.in_volume.map(|existing| existing.fingerprint);
             // Nodes can share one volume, which then has the file already.
             let is_sent = found == Some(comparison.in_project);
-            if !is_unchanged && !is_sent && self.preference != Preference::Project {
+            let is_database = replaces.is_some_and(|existing| existing.is_database);
+            let may_overwrite = self.preference == Preference::Project && !is_database;
+            if !is_unchanged && !is_sent && !may_overwrite {
                 return Err(CliError::Failed(format!(
                     "the application has just changed {}\nhint: run the command again",
                     self.selection.shown(&comparison.file.relative)
@@ -286,11 +287,9 @@ impl Transfer<'_> {
         }
 
         self.print(compared, |step| if step == Step::Conflict { step.verb() } else { None })?;
-        Err(CliError::Failed(
-            "the application may have changed these files, so nothing was sent\nhint: fetch its \
-             versions with `compose cp`, and then add --overwrite or --keep"
-                .to_owned(),
-        ))
+        let kept = compared.iter().flatten().filter(|comparison| comparison.step == Step::Keep);
+        let kept: BTreeSet<_> = kept.map(|comparison| &comparison.file.relative).collect();
+        Err(CliError::Failed(describe_conflict(kept.len())))
     }
 
     /// Prints a line for each file whose step has a verb, once for all nodes.
@@ -334,5 +333,30 @@ impl Transfer<'_> {
         baseline.store(self.client, self.stack, &seed.volume).await.map_err(|error| {
             CliError::Failed(format!("the files were sent, but that was not recorded: {error}"))
         })
+    }
+}
+
+/// Returns the refusal of a transfer with conflicts. A user who fetches only those would lose the
+/// `kept` other files by following its hint.
+fn describe_conflict(kept: usize) -> String {
+    let refusal = "the application may have changed these files, so nothing was sent\nhint: fetch \
+                   its versions with `compose cp`, and then add --overwrite or --keep";
+    if kept == 0 {
+        return refusal.to_owned();
+    }
+    format!(
+        "{refusal}\nhint: --overwrite also replaces other files that the application has changed \
+         ({kept}); name a single file to limit it, or list them with --keep --dry-run"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_conflict_says_whether_overwriting_would_replace_further_files() {
+        assert!(!describe_conflict(0).contains("also replaces"));
+        assert!(describe_conflict(2).contains("the application has changed (2)"));
     }
 }

@@ -14,7 +14,7 @@ use compose::SeedFile;
 const MARKERS: [&str; 6] =
     ["PG_VERSION", "ibdata1", "aria_log_control", "WiredTiger", "data.mdb", "CURRENT"];
 
-const SQLITE_HEADER: &[u8] = b"SQLite format 3\0";
+pub(super) const SQLITE_HEADER: &[u8] = b"SQLite format 3\0";
 
 /// SQLite appends these to the name of a database for its other files.
 const SQLITE_SUFFIXES: [&str; 3] = ["-wal", "-shm", "-journal"];
@@ -46,9 +46,14 @@ impl Databases {
 }
 
 fn is_sqlite(path: &Path) -> io::Result<bool> {
+    Ok(read_header(File::open(path)?)? == SQLITE_HEADER)
+}
+
+/// Reads as much of a file as it takes to recognize SQLite.
+pub(super) fn read_header(content: impl Read) -> io::Result<Vec<u8>> {
     let mut header = Vec::new();
-    File::open(path)?.take(SQLITE_HEADER.len() as u64).read_to_end(&mut header)?;
-    Ok(header == SQLITE_HEADER)
+    content.take(SQLITE_HEADER.len() as u64).read_to_end(&mut header)?;
+    Ok(header)
 }
 
 #[cfg(test)]

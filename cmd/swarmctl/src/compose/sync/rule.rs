@@ -2,6 +2,8 @@
 
 use deploy::Fingerprint;
 
+use super::volume::Existing;
+
 /// What the user has chosen for the files that the application has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Preference {
@@ -20,14 +22,29 @@ pub(super) enum Step {
     Overwrite,
     /// Leaves the application's change, which may be the removal of the file.
     Keep,
+    /// Leaves a database, whatever the user has chosen.
+    KeepDatabase,
     /// Both sides have changed the file, or nothing records which one has.
     Conflict,
 }
 
 impl Step {
+    /// Returns the step for a file, given what the volume has at its path.
+    pub(super) fn of(
+        in_project: Fingerprint,
+        sent: Option<Fingerprint>,
+        in_volume: Option<Existing>,
+        preference: Preference,
+    ) -> Self {
+        if in_volume.is_some_and(|existing| existing.is_database) {
+            return Self::KeepDatabase;
+        }
+        Self::decide(in_project, sent, in_volume.map(|existing| existing.fingerprint), preference)
+    }
+
     /// Compares the project's version of a file with the one that was last sent, and with the one
     /// in the volume.
-    pub(super) fn decide(
+    fn decide(
         in_project: Fingerprint,
         sent: Option<Fingerprint>,
         in_volume: Option<Fingerprint>,
@@ -58,7 +75,7 @@ impl Step {
             Self::Add => Some("added"),
             Self::Update => Some("updated"),
             Self::Overwrite => Some("overwritten"),
-            Self::Keep => Some("kept"),
+            Self::Keep | Self::KeepDatabase => Some("kept"),
             Self::Conflict => Some("conflict"),
         }
     }

@@ -12,6 +12,7 @@ use tar::{EntryType, Header, HeaderMode};
 use wire::api::task_spec::Runtime;
 use wire::api::{Mount, Service, Task};
 
+use super::databases::{SQLITE_HEADER, read_header};
 use crate::client::Client;
 use crate::compose::cp::remote::Container;
 use crate::compose::replicas;
@@ -24,6 +25,8 @@ const EXECUTABLE: u32 = 0o100;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Existing {
     pub fingerprint: Fingerprint,
+    /// Whether it is a SQLite database. The project may have only an empty file of that name.
+    pub is_database: bool,
     uid: u64,
     gid: u64,
     /// The permissions, unless it is a link.
@@ -184,16 +187,20 @@ impl<'a> VolumeCopy<'a> {
 
 fn first_entry(archive: impl Read) -> io::Result<Existing> {
     let mut archive = tar::Archive::new(archive);
-    let entry = archive.entries()?.next().ok_or(io::ErrorKind::UnexpectedEof)??;
+    let mut entry = archive.entries()?.next().ok_or(io::ErrorKind::UnexpectedEof)??;
     let header = entry.header().clone();
+    let beginning = read_header(&mut entry)?;
 
     let fingerprint = match header.entry_type() {
-        EntryType::Regular => Fingerprint::of_content(entry, header.mode()?)?,
+        EntryType::Regular => {
+            Fingerprint::of_content(beginning.as_slice().chain(entry), header.mode()?)?
+        }
         EntryType::Symlink => Fingerprint::of_link(&entry.link_name()?.unwrap_or_default()),
         _ => return Err(io::Error::other("it is not a file in the volume")),
     };
     let mode = header.entry_type().is_file().then_some(header.mode()? & 0o777);
-    Ok(Existing { fingerprint, uid: header.uid()?, gid: header.gid()?, mode })
+    let is_database = beginning == SQLITE_HEADER;
+    Ok(Existing { fingerprint, is_database, uid: header.uid()?, gid: header.gid()?, mode })
 }
 
 /// Packs the whole archive before any of it is sent, so that an unreadable file changes nothing.
@@ -243,6 +250,37 @@ fn header_of(metadata: &Metadata) -> Header {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::compose::sync::rule::{Preference, Step};
+
+    fn in_volume(content: &str) -> Existing {
+        let mut header = Header::new_gnu();
+        header.set_size(content.len() as u64);
+        header.set_mode(0o644);
+        header.set_uid(0);
+        header.set_gid(0);
+
+        let mut archive = tar::Builder::new(Vec::new());
+        archive.append_data(&mut header, "app.db", content.as_bytes()).unwrap();
+        first_entry(archive.into_inner().unwrap().as_slice()).unwrap()
+    }
+
+    #[test]
+    fn a_database_in_the_volume_is_never_replaced_by_the_projects_empty_file() {
+        let empty = in_volume("").fingerprint;
+        let database = in_volume("SQLite format 3\0rows");
+        let whole = Fingerprint::of_content(&b"SQLite format 3\0rows"[..], 0o644).unwrap();
+        assert_eq!(database.fingerprint, whole);
+
+        // Even one that looks as it was sent may have newer rows in its log.
+        for sent in [Some(empty), None, Some(whole)] {
+            for preference in [Preference::Project, Preference::None] {
+                assert_eq!(Step::of(empty, sent, Some(database), preference), Step::KeepDatabase);
+            }
+        }
+
+        let text = in_volume("SQLite is only mentioned here");
+        assert_eq!(Step::of(empty, Some(empty), Some(text), Preference::Project), Step::Overwrite);
+    }
 
     #[test]
     fn a_sent_file_reads_back_as_itself_and_keeps_the_owner_that_it_had() {
@@ -255,7 +293,13 @@ mod tests {
             let metadata = path.symlink_metadata().unwrap();
             let file = SeedFile { relative: name.into(), path, metadata };
             let fingerprint = Fingerprint::of_file(&file).unwrap();
-            let replaces = Some(Existing { fingerprint, uid: 33, gid: 34, mode: Some(0o600) });
+            let replaces = Some(Existing {
+                fingerprint,
+                is_database: false,
+                uid: 33,
+                gid: 34,
+                mode: Some(0o600),
+            });
 
             let archive = pack(dir.path(), &[], &[Outgoing { file: &file, replaces }]).unwrap();
 
