@@ -136,6 +136,27 @@ fn a_damaged_kit_is_refused_and_an_outdated_one_finds_the_later_target() -> Resu
 
 #[test]
 #[ignore = "soak: runs restic many times"]
+fn a_kit_from_after_a_change_of_the_unlock_key_soon_opens_the_newest_backup() -> Result<()> {
+    let Some((mut cluster, kit)) = with_kit()? else {
+        return Ok(());
+    };
+    let new = cluster.add(&[]);
+    ctl(&cluster, "cluster update --autolock")?.ok()?;
+    ctl(&cluster, "cluster backup --target disk")?.ok()?;
+
+    // The schedule is yearly, so only the change can cause the next backup.
+    for change in ["cluster unlock-key --rotate", "cluster update --autolock=false"] {
+        ctl(&cluster, change)?.ok()?;
+        ctl(&cluster, &format!("backup kit {kit}"))?.ok()?;
+        cluster.wait(&format!("a backup after {change}"), SLOW, |cluster| {
+            Ok(describe(cluster, new, &kit).ok())
+        })?;
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: runs restic many times"]
 fn requested_backups_wait_for_each_other_and_take_a_snapshot_each() -> Result<()> {
     let Some((cluster, _)) = with_kit()? else {
         return Ok(());

@@ -64,7 +64,10 @@ pub fn update(
         overcommit::admit(draft.state(), &cluster.spec, &mut spec)?;
         cluster.spec = spec;
     }
+
+    let previous_key = seal::unlock_key(&cluster);
     lock::update_unlock_key(&mut cluster, rotation.manager_unlock_key, entropy)?;
+    let is_key_changed = seal::unlock_key(&cluster) != previous_key;
 
     let root = cluster.root_ca.ca_cert.clone();
     let tokens = &mut cluster.root_ca.join_tokens;
@@ -75,7 +78,11 @@ pub fn update(
         tokens.manager = fresh_token(&root, entropy);
     }
 
-    crud::update(draft, cluster, State::clusters)
+    let updated = crud::update(draft, cluster, State::clusters)?;
+    if is_key_changed {
+        lock::make_backups_due(draft)?;
+    }
+    Ok(updated)
 }
 
 /// Generates a join token for a root certificate.
