@@ -58,7 +58,7 @@ fn main() -> ExitCode {
                  | package [--programs DIR] [--profile dist|release] [--out DIR] \
                  [--format deb|rpm|tar] \
                  | soak [--list] [--check] [--emulated] [--changed] [--force] [--lanes N] \
-                 [--only AREA] [--filter TEXT] \
+                 [--minutes N] [--only AREA] [--filter TEXT] \
                  | torture [--minutes N] [--seed S] [--ground loopback|hosts] [--faults-secs N]"
             );
             ExitCode::from(2)

@@ -15,6 +15,7 @@ mod plan;
 mod record;
 mod suites;
 mod summary;
+mod supervisor;
 mod test_file;
 #[cfg(test)]
 mod tests;
@@ -66,7 +67,8 @@ fn soak(options: &Options, checkout: &impl Checkout) -> anyhow::Result<()> {
     let mut failures = Vec::new();
     if options.mode == Mode::Run && !due_areas.is_empty() {
         let queue = prepare(&due_areas, options, checkout, &sources, &mut record)?;
-        failures = run_queue(&queue, options.lanes, checkout, &mut record)?;
+        let is_over = || options.time_limit.is_some_and(|limit| began.elapsed() >= limit);
+        failures = run_queue(&queue, options.lanes, is_over, checkout, &mut record)?;
         println!("\nThis run took {}, with its builds.", record::format_time(began.elapsed()));
     }
 
@@ -123,7 +125,7 @@ fn prepare(
         let status = plan::job_status(job.area, &job.name, record, sources);
         job.name.contains(&options.filter) && options.is_due(job.area, status)
     });
-    plan::sort_longest_first(&mut jobs, record);
+    plan::sort_by_urgency(&mut jobs, record);
 
     let builds: BTreeSet<_> = jobs.iter().flat_map(|job| job.area.builds).collect();
     builds.into_iter().try_for_each(|line| checkout.build(line))?;
@@ -154,10 +156,11 @@ fn prepare(
 }
 
 /// Runs the jobs, and saves the record after each, so that an interruption loses only those that
-/// are running. Returns the failures.
+/// are running. No job starts once the time `is_over`. Returns the failures.
 fn run_queue(
     queue: &[Due],
     lanes: usize,
+    is_over: impl Fn() -> bool + Sync,
     checkout: &impl Checkout,
     record: &mut Record,
 ) -> anyhow::Result<Vec<String>> {
@@ -166,11 +169,17 @@ fn run_queue(
 
     let record = Mutex::new(record);
     let runs_alone = |due: &Due| due.job.area.runs_alone();
-    let failures = lanes::run(queue, lanes, runs_alone, |due, lane| {
-        run_job(due, lane, &logs, &stamp, &record).err()
+    let results = lanes::run(queue, lanes, runs_alone, |due, lane| {
+        (!is_over()).then(|| run_job(due, lane, &logs, &stamp, &record))
     });
 
-    Ok(failures.iter().flatten().map(|error| format!("  {error:#}")).collect())
+    let postponed = results.iter().filter(|result| result.is_none()).count();
+    if postponed > 0 {
+        println!("\nThe time is up, and {postponed} tests have not started.");
+    }
+
+    let failures = results.into_iter().flatten().filter_map(Result::err);
+    Ok(failures.map(|error| format!("  {error:#}")).collect())
 }
 
 fn run_job(

@@ -52,6 +52,16 @@ impl Area {
         Duration::from_secs(if self.schedule == Schedule::Long { 20 * 60 } else { 60 })
     }
 
+    /// The time after which a job is taken to hang.
+    pub(super) fn job_time_limit(&self) -> Duration {
+        let minutes = match self.schedule {
+            Schedule::Shared => 45,
+            Schedule::Long | Schedule::Alone => 2 * 60,
+            Schedule::Emulated => 6 * 60,
+        };
+        Duration::from_secs(minutes * 60)
+    }
+
     /// Whether its command runs the unit tests of the crates in [`Self::runs`].
     pub(super) fn runs_unit_tests(&self) -> bool {
         self.steps.contains(&PLANT_RULES)
@@ -140,10 +150,11 @@ const DOCKER_MODULES: [&str; 10] = [
 ];
 
 /// Modules of the rig's tests that are in `rig-compose`.
-const COMPOSE_MODULES: [&str; 13] = [
+const COMPOSE_MODULES: [&str; 14] = [
     "applications",
     "compose",
     "daily",
+    "git",
     "images",
     "one_machine",
     "popular_files",
@@ -157,8 +168,15 @@ const COMPOSE_MODULES: [&str; 13] = [
 ];
 
 /// Modules of the rig's tests that are in `rig-data`.
-const DATA_MODULES: [&str; 6] =
-    ["data_differential", "host_paths", "moves", "project_data", "single_copy", "volumes"];
+const DATA_MODULES: [&str; 7] = [
+    "data_differential",
+    "host_paths",
+    "moves",
+    "project_data",
+    "single_copy",
+    "volumes",
+    "writers",
+];
 
 /// Modules of the rig's tests that are in `rig-backups`.
 const BACKUP_MODULES: [&str; 4] = ["backups", "console", "generations", "node_loss"];
@@ -396,6 +414,16 @@ pub(super) const AREAS: &[Area] = &[
         schedule: Schedule::Emulated,
     },
     Area {
+        name: "cloud-image",
+        about: "two emulated machines from a cloud image, with the built-in driver for QEMU",
+        covers: "provision packaging integration/rig/cloud-image.sh integration/rig/machines.sh \
+                 integration/rig/sshd.sh",
+        runs: CLUSTERS,
+        builds: PROGRAMS,
+        steps: &[Step::Script("integration/rig/cloud-image.sh")],
+        schedule: Schedule::Emulated,
+    },
+    Area {
         name: "drbd",
         about: "what replicated volumes assume about DRBD, on emulated machines",
         covers: "integration/rig/drbd integration/rig/machines.sh integration/rig/small-init.sh",
@@ -516,7 +544,7 @@ pub(super) const AREAS: &[Area] = &[
         runs: "crates cmd integration shell-sim torture xtask",
         builds: &[],
         steps: &[Step::Cargo("doc --locked --workspace --no-default-features --no-deps --lib")],
-        schedule: Schedule::Long,
+        schedule: Schedule::Alone,
     },
 ];
 

@@ -20,11 +20,12 @@ const HARNESS: &str = "integration";
 const PROGRAMS: [&str; 2] = ["swarmd", "swarmctl"];
 
 /// The parts of `integration/` that are not the harness. They count only where they are named.
-const BESIDE_HARNESS: [&str; 15] = [
+const BESIDE_HARNESS: [&str; 16] = [
     "integration/README.md",
     "integration/bench",
     "integration/fixtures",
     "integration/planted_rules.py",
+    "integration/rig/cloud-image.sh",
     "integration/rig/cluster.sh",
     "integration/rig/drbd",
     "integration/rig/drill",

@@ -6,12 +6,13 @@
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use anyhow::{Context, ensure};
 
 use super::areas::{self, Area, Step};
 use super::suites::{Suite, Test};
+use super::supervisor;
 use crate::workspace::{cargo, root, target_dir};
 
 /// What a job prints before a target of speed or memory that it has missed.
@@ -108,8 +109,7 @@ impl Job {
         fs::create_dir_all(log_path.parent().context("find the directory of the log")?)?;
         let mut log = File::create(log_path)?;
         writeln!(log, "== {command:?}")?;
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        let status = command.status()?;
+        let status = supervisor::run(&command, self.area.job_time_limit(), log)?;
 
         let has_only_missed_targets = matches!(self.step, Step::Measure(_))
             && status.code() == Some(ONLY_TARGETS_MISSED.into());

@@ -1,12 +1,14 @@
 //! The command line of the soak, and what it selects.
 
+use std::time::Duration;
+
 use anyhow::{Context, bail, ensure};
 
 use super::areas::{self, AREAS, Area};
 use super::plan::{self, Status};
 
 const USAGE: &str = "usage: cargo xtask soak [--list | --check] [--emulated] [--changed] [--force] \
-                     [--lanes 1..9] [--only AREA]... [--filter TEXT]";
+                     [--lanes 1..9] [--minutes N] [--only AREA]... [--filter TEXT]";
 
 /// Tests of real clusters mostly wait, so there are more lanes than a small machine has cores.
 const LANES_DEFAULT: usize = 3;
@@ -23,6 +25,8 @@ pub(super) enum Mode {
 pub(super) struct Options {
     pub(super) mode: Mode,
     pub(super) lanes: usize,
+    /// The time, with the builds, after which no job starts.
+    pub(super) time_limit: Option<Duration>,
     pub(super) areas: Vec<&'static Area>,
     /// Only jobs whose names contain this text run.
     pub(super) filter: String,
@@ -39,6 +43,7 @@ impl Options {
         let mut options = Self {
             mode: Mode::Run,
             lanes: LANES_DEFAULT,
+            time_limit: None,
             areas: AREAS.iter().collect(),
             filter: String::new(),
             is_named: false,
@@ -57,6 +62,10 @@ impl Options {
                 "--changed" => options.due_from = Some(Status::Changed),
                 "--force" => options.due_from = Some(Status::Passed),
                 "--lanes" => options.lanes = value()?.parse().context(USAGE)?,
+                "--minutes" => {
+                    let minutes: u32 = value()?.parse().context(USAGE)?;
+                    options.time_limit = Some(Duration::from_secs(60) * minutes);
+                }
                 "--only" => named.push(areas::named(value()?)?.name),
                 "--filter" => options.filter = value()?.clone(),
                 _ => bail!("unknown option {arg}\n{USAGE}"),
@@ -120,6 +129,8 @@ pub(super) mod tests {
             "rig",
             "--lanes 0",
             "--lanes 10",
+            "--minutes -1",
+            "--minutes 1h",
             "--filter",
             "--emulated --only rig",
             "--check --only rig",

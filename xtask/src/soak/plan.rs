@@ -61,12 +61,17 @@ pub(super) fn area_status(area: &Area, record: &Record, sources: &Sources) -> St
     worst
 }
 
-/// Puts long jobs first, so that none keeps a single lane busy at the end.
-pub(super) fn sort_longest_first(jobs: &mut [Job], record: &Record) {
+/// Puts the jobs that have never run first, and then those that have failed, so that short runs
+/// make progress. Within each group, long jobs come first, so that none keeps a single lane busy at
+/// the end.
+pub(super) fn sort_by_urgency(jobs: &mut [Job], record: &Record) {
     jobs.sort_by_cached_key(|job| {
+        let last = record.result(job.area.name, &job.name);
+
         // A failure may have ended the job early.
-        let passed = record.result(job.area.name, &job.name).filter(|entry| entry.passed);
-        Reverse(passed.map_or(job.area.estimated_job_time(), |entry| entry.took))
+        let passed = last.filter(|entry| entry.passed);
+        let time = passed.map_or(job.area.estimated_job_time(), |entry| entry.took);
+        (last.is_some(), passed.is_some(), Reverse(time))
     });
 }
 

@@ -276,9 +276,38 @@ fn the_longest_test_of_any_area_starts_first() {
     let fake = Fake::passed();
     fake.set_time("moves::second", 600);
     fake.set_time("power::cut", 300);
-    fake.append(POWER, "#[test]\nfn untimed() {}\n");
-    let expected = ["moves::second", "power::cut", "power::untimed", "moves::first"];
+    assert_eq!(fake.run("--force"), ["moves::second", "power::cut", "moves::first"]);
+}
+
+#[test]
+fn tests_that_have_never_run_start_first_and_then_those_that_have_failed() {
+    let fake = Fake::passed();
+    fake.set_time("moves::second", 600);
+    fake.set_time("power::cut", 300);
+    fake.script("moves::first", "exit 1");
+    assert!(fake.try_run("--force --filter first").is_err());
+
+    fake.script("moves::first", "");
+    fake.append(MOVES, "#[test]\nfn untried() {}\n");
+    let expected = ["moves::untried", "moves::first", "moves::second", "power::cut"];
     assert_eq!(fake.run("--force"), expected);
+}
+
+#[test]
+fn no_test_starts_after_the_time_limit_and_the_next_run_continues() {
+    let fake = Fake::new();
+    assert_eq!(fake.run("--minutes 0"), NONE);
+    assert_eq!(fake.status("rig"), Status::Missing);
+
+    // The limit passes during the first test at the latest, which still gets its result.
+    fake.script("power::cut", "sleep 2");
+    let mut options = parse("--only rig --only rig-data --lanes 1").unwrap();
+    options.time_limit = Some(Duration::from_secs(2));
+    soak(&options, &fake).unwrap();
+    let started = fake.ran().len();
+    assert!(started <= 1);
+
+    assert_eq!(fake.run("--minutes 60"), ALL[started..]);
 }
 
 #[test]
