@@ -24,6 +24,7 @@ use std::sync::Arc;
 use cluster_state::{Action, Draft, Kind, Record, State};
 use control_base::crud;
 use control_base::error::ControlError;
+use control_base::release_record::active;
 use types::access::Role;
 use types::git::{Attempt, GitSource};
 use wire::swarm::v1 as pb;
@@ -33,9 +34,19 @@ pub use self::attempts::{Report, Run, begin, finish, record_check, settle, store
 pub use self::jobs::{Heads, Job, Target, is_overtaken, next_job};
 pub use self::requests::{add, pause, remove, resume, sync, update};
 use super::Result;
+use crate::stack::services_of;
 
 fn find<'a>(state: &'a State, stack: &str) -> Result<&'a Arc<GitSource>> {
     state.git_source(stack).ok_or_else(|| ControlError::not_found(Kind::GitSource, stack))
+}
+
+/// Returns whether what a source has deployed is gone, as after `compose down`. A release may also
+/// leave a stack without services for a moment, because its removals go first.
+fn is_stack_removed(state: &State, source: &GitSource) -> bool {
+    let stack = source.name();
+    !source.progress.deployed_commit.is_empty()
+        && services_of(state, stack).next().is_none()
+        && active(state, stack).is_none()
 }
 
 /// Stores a source if it has changed, so that an idle one writes nothing to the log.

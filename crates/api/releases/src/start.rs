@@ -82,7 +82,7 @@ pub fn start(
             (recorded.release, recorded.losses)
         }
     };
-    gate::admit_deploy(draft, request, caller, &mut started, &losses)?;
+    gate::admit_deploy(draft, &state, request, caller, &mut started, &losses)?;
     Ok(started)
 }
 

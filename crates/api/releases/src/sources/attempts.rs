@@ -11,9 +11,8 @@ use types::release::ReleaseState;
 use types::{Entropy, Timestamp};
 
 use super::jobs::{Heads, Job, Target};
-use super::store;
+use super::{is_stack_removed, store};
 use crate::Result;
-use crate::stack::services_of;
 
 const MESSAGE_BYTES_MAX: usize = 2 << 10;
 const OUTPUT_BYTES_MAX: usize = 16 << 10;
@@ -291,8 +290,8 @@ pub fn settle(draft: &mut Draft, id: GitSourceId) -> Result<()> {
         }
     }
 
-    if !progress.deployed_commit.is_empty() && services_of(state, stack).next().is_none() {
-        progress.lose_track("the stack was removed by hand");
+    if is_stack_removed(state, &source) {
+        source.progress.lose_track("the stack was removed by hand");
     }
     store(draft, source)
 }

@@ -6,7 +6,7 @@ use control_base::error::ControlError;
 use types::git::{AttemptState, GitSource, HELD_REFUSAL, Hold, PAUSED_NOTE, user_name};
 use wire::swarm::v1 as pb;
 
-use super::store;
+use super::{is_stack_removed, store};
 use crate::{Caller, Result};
 
 const DIGEST_BYTES_MAX: usize = 64;
@@ -27,11 +27,13 @@ pub(crate) fn losses(consequences: &[Consequence]) -> Vec<String> {
 }
 
 /// Links a deploy of the source to its attempt. A deploy by anybody else pauses the source.
+/// `before` is the state without the release.
 ///
 /// # Errors
 /// If the source may not start this release. The draft must then be dropped.
 pub(crate) fn admit_deploy(
     draft: &mut Draft,
+    before: &State,
     request: &pb::StartReleaseRequest,
     caller: &Caller,
     release: &mut pb::Release,
@@ -45,6 +47,12 @@ pub(crate) fn admit_deploy(
         return Ok(());
     }
     check_role(draft.state(), source)?;
+
+    // The job may have waited for `compose down`, and a source pauses itself only between jobs.
+    if is_stack_removed(before, source) {
+        let text = "the stack was removed by hand in the meantime";
+        return Err(ControlError::Precondition(text.to_owned()));
+    }
 
     let mut source = GitSource::clone(source);
     let progress = &mut source.progress;

@@ -7,6 +7,7 @@ use cluster_state::{Record, State};
 use types::Timestamp;
 use types::git::{Attempt, AttemptState, GitSource};
 
+use super::is_stack_removed;
 use super::settings::{is_branch, matches};
 
 /// The most branches whose previews a source keeps track of, including those that were refused.
@@ -63,8 +64,9 @@ pub fn next_job(state: &State, source: &GitSource, heads: &Heads, now: Timestamp
 
 /// Returns whether a job must end early. A release that it has started continues.
 ///
-/// A pause ends any deploy, so that one by hand need not wait for it. A preview also gives way to
-/// the stack, to new settings, and to a newer commit of its branch.
+/// A pause ends any deploy, so that one by hand need not wait for it. The removal of the stack ends
+/// its deploy, which would create networks and secrets again. A preview gives way to the stack, to
+/// new settings, and to a newer commit of its branch.
 pub fn is_overtaken(
     state: &State,
     source: &GitSource,
@@ -75,7 +77,7 @@ pub fn is_overtaken(
     let is_paused = !source.progress.paused.is_empty();
     let has_moved = match &job.target {
         Target::DryRun => return false,
-        Target::Stack => return is_paused,
+        Target::Stack => return is_paused || is_stack_removed(state, source),
         Target::Preview(branch) => heads.get(branch) != Some(&job.commit),
         Target::Removal(_) => false,
     };

@@ -86,6 +86,16 @@ impl Shop {
         self.end_job(&run, Outcome::Done("digest".to_owned()));
     }
 
+    fn remove_web_by_hand(&mut self) {
+        let id = self.service("web").unwrap().id.to_string();
+        self.edit(&ADMIN, |draft, _| service::remove(draft, &id)).unwrap();
+    }
+
+    fn must_end(&self, run: &Run) -> bool {
+        let source = self.git_source();
+        sources::is_overtaken(&self.0.state, &source, &run.job, &Heads::new(), self.0.now)
+    }
+
     fn request_sync(&mut self, who: &Principal, accept: &str) -> Result<pb::GitSource> {
         let request = pb::SyncGitSourceRequest {
             stack: "shop".to_owned(),
@@ -178,6 +188,41 @@ fn a_deploy_by_hand_stops_a_job_that_is_under_way() {
     assert!(shop.start_from_git(&run, &[spec("web", "web:1")]).is_err());
     assert_eq!(shop.check_repository(&main_at('b')), None);
     assert_eq!(shop.image("web"), "fix:1");
+}
+
+#[test]
+fn a_job_that_is_under_way_does_not_bring_back_a_stack_that_was_taken_down() {
+    // The history of a removed stack is deleted a little later.
+    for delay in [Duration::ZERO, MINUTE] {
+        let mut shop = Shop::with_source();
+        shop.deploy_commit('a', &[spec("web", "web:1")]);
+        let run = shop.begin_job(&main_at('b'));
+        shop.remove_web_by_hand();
+        if !delay.is_zero() {
+            shop.0.run(delay).unwrap();
+        }
+        assert!(shop.must_end(&run));
+
+        let refusal = shop.start_from_git(&run, &[spec("web", "web:2")]).unwrap_err().to_string();
+        assert!(refusal.contains("removed by hand"), "{refusal}");
+        shop.end_job(&run, Outcome::Failed(refusal));
+        assert_eq!(shop.git_source().progress.paused, "the stack was removed by hand");
+
+        shop.edit(&deployer(), |draft, _| sources::resume(draft, "shop", &deployer())).unwrap();
+        shop.deploy_commit('b', &[spec("web", "web:2")]);
+        assert_eq!(shop.image("web"), "web:2");
+    }
+}
+
+#[test]
+fn the_removal_of_one_service_of_two_stops_no_job() {
+    let mut shop = Shop::with_source();
+    shop.deploy_commit('a', &[spec("web", "web:1"), spec("worker", "web:1")]);
+    let run = shop.begin_job(&main_at('b'));
+    shop.remove_web_by_hand();
+
+    assert!(!shop.must_end(&run));
+    shop.start_from_git(&run, &[spec("web", "web:2")]).unwrap();
 }
 
 #[test]
