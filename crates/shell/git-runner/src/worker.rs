@@ -156,7 +156,7 @@ impl Worker {
         if let Some(idle) = self.idle.take().filter(|idle| idle.inputs == inputs) {
             self.idle = self.wait(idle).await;
         } else if !self.check(&source).await? {
-            let until = checked_at + source.settings.interval;
+            let until = checked_at + sources::check_interval(&source);
             self.idle = Some(Idle { inputs, checked_at, until, has_turn: false });
         }
         Ok(())

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster_state::{Record, State};
 use types::Timestamp;
-use types::git::{Attempt, AttemptState, GitSource};
+use types::git::{Attempt, AttemptState, GitSource, INTERVAL_DEFAULT};
 
 use super::is_stack_removed;
 use super::settings::{is_branch, matches};
@@ -60,6 +60,20 @@ pub fn next_job(state: &State, source: &GitSource, heads: &Heads, now: Timestamp
         return job;
     }
     preview_job(source, heads, now)
+}
+
+/// Returns the time until the next check of a source that has no job. Only a check can repeat an
+/// attempt that waits, so a long interval does not apply to it.
+pub fn check_interval(source: &GitSource) -> Duration {
+    let GitSource { settings, progress, .. } = source;
+    let mut attempts = progress.attempt.iter().chain(progress.previews.values());
+    let is_waiting = attempts.any(|attempt| attempt.state == AttemptState::Waiting);
+
+    if is_waiting && progress.paused.is_empty() {
+        settings.interval.min(INTERVAL_DEFAULT)
+    } else {
+        settings.interval
+    }
 }
 
 /// Returns whether a job must end early. A release that it has started continues.

@@ -237,6 +237,29 @@ fn a_commit_that_waits_is_repeated_after_a_pause() {
 }
 
 #[test]
+fn a_long_interval_does_not_delay_what_waits() {
+    let day = 24 * 60 * MINUTE;
+    let interval = |shop: &Shop| {
+        let mut source = shop.git_source();
+        source.settings.interval = day;
+        sources::check_interval(&source)
+    };
+
+    for branches in [main_at('b'), heads(&[("main", 'a'), ("feature/x", 'b')])] {
+        let mut shop = Shop::with_source();
+        shop.deploy_commit('a', &[spec("web", "web:1")]);
+        assert_eq!(interval(&shop), day);
+
+        let run = shop.begin_job(&branches);
+        shop.end_job(&run, Outcome::Waiting("no image".to_owned()));
+        assert_eq!(interval(&shop), MINUTE);
+
+        shop.edit(&ADMIN, |draft, _| sources::pause(draft, "shop", &ADMIN)).unwrap();
+        assert_eq!(interval(&shop), day);
+    }
+}
+
+#[test]
 fn a_preview_is_removed_with_its_branch_but_not_with_the_whole_repository() {
     let mut shop = Shop::with_source();
     shop.deploy_commit('a', &[spec("web", "web:1")]);
