@@ -240,15 +240,22 @@ fn restore_point(
 
 /// Returns whether a deploy asks for nothing but what the release under way is already doing.
 fn repeats(new: &Release, active: &Release) -> bool {
-    // Comparing logins would confirm a deployer's guess at a password.
+    // Comparing what a deployer may not read would confirm their guess at a password.
     let has_login = |spec: &Arc<ServiceSpec>| registry_login::of(spec).is_some();
+    let updates_foreign = |member: &Member| {
+        member.action == MemberAction::Update
+            && member.state == MemberState::Waiting
+            && !member.is_owned
+    };
+    let may_be_guess = new.specs().any(has_login) || new.members.iter().any(updates_foreign);
+
     let is_repeated = |member: &Member| {
         let known = active.member(&member.name);
         known.is_some_and(|known| known.spec == member.spec && known.state != MemberState::Failed)
     };
     active.state == ReleaseState::Deploying
         && active.policy.rolls_back == new.policy.rolls_back
-        && !(new.is_confined && new.specs().any(has_login))
+        && !(new.is_confined && may_be_guess)
         && new.members.iter().all(is_repeated)
 }
 

@@ -1,6 +1,7 @@
 //! A release gives a deployer nothing that they could not have without it.
 
 use access::{masked, users};
+use control::image::builds::{self, Source};
 use types::container::PullOptions;
 use types::ingress::IngressSettings;
 use types::service::{EndpointSpec, PortConfig};
@@ -127,6 +128,49 @@ fn specs_from_before_the_adoption_and_logins_stay_hidden() {
     assert!(!seen.contains("own") && !seen.contains("admins"), "{seen}");
     assert!(seen.contains("service shop_web: <hidden>"), "{seen}");
     assert!(!shop.readable(&ADMIN).contains("login-"), "the history keeps no login");
+}
+
+/// Starts a release as an admin, and returns what a deployer gets who sends it with this password.
+/// The deployer also accepts an image, because only the answer to a change is of the real state.
+fn guess_during_release(is_adopted: bool, password: &str) -> Result<u64> {
+    let web = |password: &str| {
+        let mut web = spec("web", "app:2");
+        web.task.container_mut().unwrap().env = vec![format!("PASSWORD={password}")];
+        [web]
+    };
+    let mut shop = Shop::new();
+    shop.deploy(&[spec("web", "app:1")]);
+    shop.add_deployer();
+    if is_adopted {
+        shop.grant(|request| request.adopt = true);
+    }
+
+    let manifest = Manifest {
+        name: "shop-tool:latest".to_owned(),
+        platform: types::node::Platform::default(),
+        config: Blob { digest: Sha256([1; 32]), size_bytes: 1 },
+        layers: Vec::new(),
+    };
+    let source = Source { project: "shop", revision: "" };
+    let image =
+        shop.edit(&deployer(), |draft, entropy| builds::stage(draft, manifest, source, entropy));
+    let images = Some(pb::ReleaseImages { staged: vec![image.unwrap()] });
+
+    shop.start(&web("right"));
+    let request = pb::StartReleaseRequest { images, ..shop.request(&web(password)) };
+    shop.send(&deployer(), &request).map(|release| release.number)
+}
+
+#[test]
+fn repeating_a_release_confirms_no_guess_at_a_service_that_the_stack_does_not_own() {
+    let refusal = |password| guess_during_release(false, password).unwrap_err().to_string();
+    assert_eq!(refusal("right"), refusal("wrong"));
+}
+
+#[test]
+fn a_deployer_still_joins_the_release_of_a_service_that_the_stack_owns() {
+    assert_eq!(guess_during_release(true, "right").unwrap(), 2);
+    assert_eq!(guess_during_release(true, "wrong").unwrap(), 3);
 }
 
 #[test]
