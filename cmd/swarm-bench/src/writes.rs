@@ -4,13 +4,16 @@
 //! a manager's certificate, and waits for each acknowledgement: the config is then durable on a
 //! majority of the managers. Names are random, contents too.
 
+mod baseline;
+
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use clap::ValueEnum;
-use integration::Cluster;
+use integration::{Binaries, Cluster};
 use rpc::api::control_client::ControlClient;
 use serde::Serialize;
 use tokio::task::JoinSet;
@@ -45,6 +48,13 @@ pub(crate) struct Args {
     /// Measure this beside it, in the same run on the same disk.
     #[arg(long, value_enum)]
     peer: Option<Peer>,
+    /// Directory with another build of swarmd and swarmctl, which takes turns with this one.
+    #[arg(long, value_name = "DIR", conflicts_with = "peer")]
+    baseline: Option<PathBuf>,
+    /// How often the two builds take turns.
+    #[arg(long, default_value_t = 11, requires = "baseline")]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=99))]
+    rounds: u8,
 }
 
 /// What is measured beside it.
@@ -93,7 +103,11 @@ struct Shared {
 /// # Errors
 /// If the cluster does not form or a client loses its connection.
 pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
-    let mut report = measure(args).await?;
+    if let Some(dir) = &args.baseline {
+        return baseline::run(args, dir, format).await;
+    }
+
+    let mut report = measure(args, Binaries::beside_this_program()?).await?;
     if args.peer == Some(Peer::Etcd) {
         let etcd = etcd::check_perf().await?;
         report.times_etcd = Some(report.writes_per_sec / etcd.writes_per_sec);
@@ -102,8 +116,8 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     stats::print(&report, format, print_table)
 }
 
-async fn measure(args: &Args) -> anyhow::Result<Report> {
-    let mut testbed = cluster::with_executor("sim")?;
+async fn measure(args: &Args, binaries: Binaries) -> anyhow::Result<Report> {
+    let mut testbed = Cluster::loopback_with(binaries, "sim")?;
     testbed.form_with(args.managers.into(), 0, &["--availability", "drain"])?;
     let leader = cluster::leader(&testbed, 0).await?;
     let connections = args.connections.unwrap_or(args.clients).clamp(1, args.clients);
