@@ -7,6 +7,7 @@ use std::sync::Arc;
 use git_runner::Runner;
 use manager::Manager;
 use tokio::net::UnixListener;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use transport::{Closer, Leader, LocalListener, PeerInfo};
 use types::access::Login;
@@ -60,7 +61,7 @@ fn serve(listener: UnixListener, channel: LocalChannel) -> AbortOnDropHandle<()>
     let connections = CloseOnDrop(incoming.closer());
 
     let server = transport::local_server_builder();
-    let served = server.serve_with_incoming_shutdown(channel, incoming, std::future::pending());
+    let served = transport::serve(server, incoming, channel, CancellationToken::new());
     AbortOnDropHandle::new(tokio::spawn(async move {
         let _connections = connections;
         if let Err(error) = served.await {

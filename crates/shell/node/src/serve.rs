@@ -20,7 +20,7 @@ use tonic::body::Body;
 use tonic::transport::Server;
 use tower::{Layer, Service, ServiceExt};
 use transport::{
-    AuthorizationLayer, Closer, Credentials, Incoming, Listener, LocalListener, Routes,
+    AuthorizationLayer, Closer, Credentials, Incoming, Listener, LocalListener, Routes, Services,
 };
 
 use crate::audit::AuditLayer;
@@ -42,20 +42,19 @@ pub(crate) struct ServerHandle {
 impl ServerHandle {
     fn start<L>(server: Server, incoming: Incoming, layer: L, routes: Routes) -> Self
     where
-        L: Layer<Routes> + Clone + Send + Sync + 'static,
+        L: Layer<Routes>,
         L::Service: Service<Request<Body>, Response = Response<Body>, Error = Infallible>
             + Clone
             + Send
             + Sync
             + 'static,
-        <L::Service as Service<Request<Body>>>::Future: Send,
+        <L::Service as Service<Request<Body>>>::Future: Send + 'static,
     {
         let stop = CancellationToken::new();
         let closer = incoming.closer();
-        let signal = stop.clone().cancelled_owned();
 
-        let server = server.layer(layer);
-        let served = server.serve_with_incoming_shutdown(routes, incoming, signal);
+        let services = Services::new(layer.layer(routes));
+        let served = transport::serve(server, incoming, services, stop.clone());
         let task = tokio::spawn(async move {
             if let Err(error) = served.await {
                 tracing::error!(%error, "a server ended");

@@ -45,7 +45,7 @@ pub use metadata::{KEYS as FORWARDING_METADATA, is_forwarded};
 pub use network::{IoFuture, Network, SimulatedListener, SimulatedStream};
 pub use policy::NodeMembership;
 pub use routes::Routes;
-pub use server::{local_server_builder, server_builder};
+pub use server::{Services, local_server_builder, serve, server_builder};
 
 /// The session metadata key for a fingerprint that distinguishes machines with the same
 /// certificate.
