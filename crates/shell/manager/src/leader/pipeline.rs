@@ -6,6 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use backoff::Backoff;
+use futures_util::FutureExt;
 use leadership::Pipeline;
 use leadership::stages::StageFactory;
 use replicated_store::clock::{MonotonicClock, sleep_until};
@@ -15,8 +17,8 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 /// The minimum delay after an idle pass. Many small writes then share one pass, and do not each
-/// wake this thread.
-const IDLE_PAUSE: Duration = Duration::from_millis(3);
+/// wake this thread. It grows while writes keep arriving that give no stage any work.
+const IDLE_PAUSE: Backoff = Backoff::new(Duration::from_millis(3), Duration::from_millis(24));
 
 /// Runs the stages until the leadership ends. A pass may take long, so use a dedicated thread.
 ///
@@ -33,9 +35,13 @@ pub async fn run(
     let pipeline = Pipeline::new(create_stages, state, clock.now());
     let mut driver = Driver { store, leadership, proposals, pipeline, clock };
 
+    let mut idle_pause = IDLE_PAUSE;
     while let Some(has_planned) = driver.pass().await {
         if !has_planned {
-            tokio::time::sleep(IDLE_PAUSE).await;
+            tokio::time::sleep(idle_pause.next_delay()).await;
+        }
+        if has_planned || !driver.has_head_advanced() {
+            idle_pause.reset();
         }
         driver.wait_for_work().await;
     }
@@ -50,6 +56,12 @@ struct Driver<'a> {
 }
 
 impl Driver<'_> {
+    /// Returns whether the head has changes that the stages have not observed.
+    fn has_head_advanced(&self) -> bool {
+        let seen = self.pipeline.head().version();
+        self.store.wait_for_head(self.leadership, seen).now_or_never().is_some()
+    }
+
     /// Waits until the head advances or the next pass is due.
     async fn wait_for_work(&mut self) {
         let due = self.pipeline.next_pass(self.clock.now()).map(|time| self.clock.instant(time));
@@ -107,6 +119,8 @@ mod tests {
     use bytes::Bytes;
     use cluster_state::{Change, Plan, State};
     use leadership::stages::{Stage, StageKind};
+    use tokio::task::JoinHandle;
+    use tokio::time::sleep;
     use types::{Annotations, Entropy, Extension, ExtensionId, Meta, Timestamp};
 
     use super::*;
@@ -141,6 +155,12 @@ mod tests {
         }
     }
 
+    struct Fixture {
+        store: Arc<ReplicatedStore>,
+        passes: Arc<AtomicUsize>,
+        running: JoinHandle<()>,
+    }
+
     fn extension() -> Extension {
         Extension {
             id: ExtensionId::random(&mut SystemEntropy),
@@ -150,8 +170,8 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn stages_run_only_after_a_change_or_their_wake_time() {
+    /// Runs a pipeline with one [`CountingStage`].
+    fn start() -> Fixture {
         let store = ReplicatedStore::new(State::default(), Box::new(PendingLog), |_| Bytes::new());
         store.become_leader(LEADERSHIP);
         let passes = Arc::new(AtomicUsize::new(0));
@@ -164,6 +184,47 @@ mod tests {
             };
             run(&of_run, LEADERSHIP, Arc::new(create_stages), &proposals).await;
         });
+        Fixture { store, passes, running }
+    }
+
+    fn write(store: &ReplicatedStore) {
+        let mut plan = Plan::default();
+        let create = cluster_state::Action::Create(extension().into());
+        plan.push(cluster_state::Step::unguarded(create));
+        assert!(store.propose_plan(LEADERSHIP, plan).is_some());
+    }
+
+    /// Writes at the given interval, and returns the number of passes meanwhile.
+    async fn passes_during(fixture: &Fixture, writes: usize, interval_ms: u64) -> usize {
+        let before = fixture.passes.load(Ordering::Relaxed);
+        for _ in 0..writes {
+            write(&fixture.store);
+            sleep(Duration::from_millis(interval_ms)).await;
+        }
+        fixture.passes.load(Ordering::Relaxed) - before
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_of_writes_without_work_shares_few_passes() {
+        for interval_ms in [1, 2] {
+            let writes = 480 / interval_ms as usize;
+            let passes = passes_during(&start(), writes, interval_ms).await;
+            assert!((20..=45).contains(&passes), "{passes} passes at {interval_ms} ms");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_write_gets_its_own_pass_again_once_a_stream_has_ended() {
+        let fixture = start();
+        passes_during(&fixture, 100, 1).await;
+        sleep(Duration::from_millis(100)).await;
+
+        assert_eq!(passes_during(&fixture, 20, 6).await, 20);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stages_run_only_after_a_change_or_their_wake_time() {
+        let Fixture { store, passes, running } = start();
         let after = async |span: Duration| {
             tokio::time::advance(span).await;
             tokio::task::yield_now().await;
@@ -173,13 +234,7 @@ mod tests {
         assert_eq!(after(LATER / 2).await, 1);
         assert_eq!(after(LATER).await, 2);
         assert_eq!(after(LATER * 60).await, 2);
-        let written = store.propose_plan(LEADERSHIP, {
-            let mut plan = Plan::default();
-            let create = cluster_state::Action::Create(extension().into());
-            plan.push(cluster_state::Step::unguarded(create));
-            plan
-        });
-        assert!(written.is_some());
+        write(&store);
         assert_eq!(after(Duration::ZERO).await, 3);
         store.step_down();
         running.await.unwrap();
