@@ -52,6 +52,43 @@ fn a_deploy_needs_no_env_file_and_viewers_see_no_value() -> Result<()> {
 }
 
 #[test]
+fn a_deployers_value_gets_no_privileges_by_being_removed_during_an_admins_deploy() -> Result<()> {
+    let site = site()?;
+    let privileged = format!("{SHOP}    env_file: gate.env\n    cap_add: [SYS_ADMIN]\n");
+    std::fs::write(site.cluster.dir().join("compose.yaml"), privileged)?;
+
+    for command in ["up -d", "run -d web"] {
+        // The command reads the variables, and then waits at the pipe until it is closed.
+        let script = format!(
+            "as ci compose -p shop env set PASSWORD=telltale
+            rm -f gate.env; mkfifo gate.env; touch empty.env
+            root compose -p shop {command} & deploy=$!
+            exec 3> gate.env; mv empty.env gate.env
+            as ci compose -p shop env rm PASSWORD
+            exec 3>&-; wait $deploy"
+        );
+        site.refuses(&script, "has read a variable that a deployer")?;
+        assert!(!site.ok("root service ls")?.contains("shop_web"));
+    }
+
+    site.ok("root compose env set PASSWORD=approved; root compose up -d").map(drop)
+}
+
+#[test]
+fn a_deployers_variable_alone_is_no_change_for_an_admins_deploy() -> Result<()> {
+    let site = site()?;
+    site.ok("as ci compose env set PASSWORD=a; as ci compose up -d")?;
+    assert!(site.ok("root compose up --dry-run")?.contains("shop_web (unchanged)"));
+
+    site.ok("as ci compose env set PASSWORD=b; root compose up -d")?;
+    assert!(site.ok("root compose up --dry-run")?.contains("shop_web (unchanged)"));
+    site.refuses(
+        "as ci compose env rm PASSWORD; root service update -d --cap-add SYS_ADMIN shop_web",
+        "has read a variable that a deployer",
+    )
+}
+
+#[test]
 fn a_deploy_names_the_running_value_that_it_empties() -> Result<()> {
     let site = site()?;
     site.ok("root compose env set PASSWORD=a DB_PASSWORD=telltale; root compose up -d

@@ -86,7 +86,7 @@ pub(super) fn disown(draft: &mut Draft, stack: &Stack) -> Result<Vec<String>> {
         opened.iter().map(|route| format!("{route} is now served")).collect();
     warnings.push(format!(
         "what deployers have stored in stack {name} now counts as an admin's; check its images, \
-         secrets and configs before you give them to a privileged service"
+         secrets, configs and variables before you give them to a privileged service"
     ));
     Ok(warnings)
 }

@@ -100,6 +100,11 @@ impl Host {
         self.stored = variables;
     }
 
+    /// Whether a deployer has set a stored variable, and the caller may do more than a deployer.
+    pub(crate) fn has_restricted(&self) -> bool {
+        self.stored.values().any(|variable| variable.restricted_by.is_some())
+    }
+
     /// The names of the stored variables to which the environment gives another value.
     pub fn overridden(&self) -> Vec<&str> {
         let differs = |(name, stored): &(&String, &StoredVariable)| {

@@ -1,5 +1,6 @@
 //! Derives the job of a one-off command from the plan for its service.
 
+use control_base::stacks::UNAPPROVED_LABEL;
 use docker_cli::spec::options;
 use manager_client::client::Client;
 use manager_client::error::{CliError, Result};
@@ -109,7 +110,7 @@ fn to_job(mut spec: ServiceSpec, options: &OneOffOptions) -> ServiceSpec {
     let origin = std::mem::replace(&mut spec.annotations.name, options.name.clone());
 
     // Labels make other tools, such as proxies, treat the job as the service.
-    spec.annotations.labels.retain(|key, _| key == STACK_LABEL);
+    spec.annotations.labels.retain(|key, _| key == STACK_LABEL || key == UNAPPROVED_LABEL);
     spec.annotations.labels.insert(ORIGIN_LABEL.to_owned(), origin);
 
     spec.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };

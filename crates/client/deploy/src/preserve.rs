@@ -5,6 +5,7 @@ use std::hash::Hash;
 
 use compose::{IMAGE_LABEL, PLATFORM_LABEL};
 use control_base::registry_login;
+use control_base::stacks::UNAPPROVED_LABEL;
 use docker_cli::spec::build::container_mut;
 use manager_client::error::Result;
 use types::route::{LABEL_PREFIX, Route};
@@ -102,6 +103,17 @@ fn keep_lists(old: &ContainerSpec, new: &mut ContainerSpec) {
     if names.len() == new.hosts.len() {
         keep_order(&old.hosts, &mut new.hosts, Clone::clone);
     }
+}
+
+/// Tells the leader that a spec may have a deployer's values. One that is deployed already brings
+/// no new value, and the label alone must not make it a change.
+pub(crate) fn mark_as_unapproved(deployed: Option<&ServiceSpec>, spec: &mut ServiceSpec) {
+    if deployed.and_then(normalized).is_some_and(|old| Some(old) == normalized(spec)) {
+        return;
+    }
+
+    let labels = &mut spec.annotations.get_or_insert_default().labels;
+    labels.insert(UNAPPROVED_LABEL.to_owned(), true.to_string());
 }
 
 /// Whether the files of two deploys name the same image for the same platform.

@@ -7,6 +7,10 @@ use types::access::{Owned, Stack};
 use types::naming::STACK_LABEL;
 use types::{Service, ServiceId, ServiceSpec};
 
+/// The service label with which an admin's deploy says that it has read a deployer's variable. The
+/// variable may be gone when the spec reaches the leader.
+pub const UNAPPROVED_LABEL: &str = "swarmctl.unapproved-variables";
+
 /// Returns the stack that owns a service. Without an ID, it is the one that a new service joins.
 pub fn owning_stack<'a>(
     state: &'a State,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use cluster_state::{Record, State, Table};
 use control_base::error::ControlError;
-use control_base::stacks::{is_within, service_owner, services_of};
+use control_base::stacks::{UNAPPROVED_LABEL, is_within, label_of, service_owner, services_of};
 use types::access::Stack;
 use types::image;
 use types::naming::STACK_LABEL;
@@ -152,6 +152,7 @@ pub fn check(state: &State, old: Option<&Service>, service: &Service) -> Result<
     }
 
     check_variables(state, old, service)?;
+    check_unapproved(state, old, service)?;
     old.map_or(Ok(()), |old| check_kept_image(state, old, new))
 }
 
@@ -175,6 +176,33 @@ fn check_variables(state: &State, old: Option<&Service>, new: &Service) -> Resul
         stack.name(),
         names.join(", "),
         new.name()
+    )))
+}
+
+/// Rejects privileges in a spec whose deploy has read a deployer's variable, whatever has become of
+/// that variable since.
+fn check_unapproved(state: &State, old: Option<&Service>, new: &Service) -> Result<()> {
+    if !new.spec.annotations.labels.contains_key(UNAPPROVED_LABEL) {
+        return Ok(());
+    }
+    let stack = service_owner(state, new.id).or_else(|| state.stack(label_of(new)?));
+    let Some(stack) = stack else { return Ok(()) };
+    let Some(why) = privilege(state, stack, &new.spec) else { return Ok(()) };
+
+    // Earlier privileges alone are no excuse, because another deploy may just have added them.
+    let adds_nothing = |old: &Service| {
+        old.spec.task == new.spec.task && privilege(state, stack, &old.spec).is_some()
+    };
+    if old.is_some_and(adds_nothing) {
+        return Ok(());
+    }
+
+    Err(ControlError::Precondition(format!(
+        "the deploy of service {:?} has read a variable that a deployer of stack {} had set, and \
+         the service would have settings that are for admins: {why}\nhint: approve or remove each \
+         such variable that is still stored, and deploy again",
+        new.name(),
+        stack.name()
     )))
 }
 

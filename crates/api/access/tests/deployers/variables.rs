@@ -1,6 +1,7 @@
 //! Who may read and change the stored variables of a project.
 
 use access::variables::{self, Author};
+use control_base::stacks::UNAPPROVED_LABEL;
 
 use super::*;
 
@@ -23,6 +24,23 @@ fn change(
 
 fn is_forbidden<T>(result: &Result<T>) -> bool {
     matches!(result, Err(ControlError::Forbidden(_)))
+}
+
+fn mount_socket(spec: &mut ServiceSpec) {
+    let socket = Mount { kind: MountKind::Bind, volume: None, ..volume("/run/docker.sock", &[]) };
+    container_mut(spec).mounts.push(socket);
+}
+
+/// Does what an admin's deploy does with a deployer's variable.
+fn use_unapproved_value(spec: &mut ServiceSpec) {
+    container_mut(spec).env.push("LD_PRELOAD=/data/a.so".to_owned());
+    spec.annotations.labels.insert(UNAPPROVED_LABEL.to_owned(), "true".to_owned());
+}
+
+#[track_caller]
+fn assert_unapproved(result: Result<Arc<Service>>) {
+    let error = result.unwrap_err().to_string();
+    assert!(error.contains("has read a variable that a deployer"), "{error}");
 }
 
 #[test]
@@ -89,8 +107,7 @@ fn a_deployers_variable_and_a_privileged_service_exclude_each_other() {
     let mut world = World::new();
     let request = setting("shop", "LD_PRELOAD", "/data/a.so");
     let mut privileged = in_shop("shop_agent", "busybox:latest");
-    let socket = Mount { kind: MountKind::Bind, volume: None, ..volume("/run/docker.sock", &[]) };
-    container_mut(&mut privileged).mounts.push(socket);
+    mount_socket(&mut privileged);
 
     change(&mut world, &deployer("shop"), &request).unwrap();
     world.create(&ADMIN, in_shop("shop_web", "busybox:latest")).unwrap();
@@ -100,6 +117,47 @@ fn a_deployers_variable_and_a_privileged_service_exclude_each_other() {
     change(&mut world, &ADMIN, &request).unwrap();
     world.create(&ADMIN, privileged).unwrap();
     assert!(is_forbidden(&change(&mut world, &deployer("shop"), &setting("shop", "A", "1"))));
+}
+
+#[test]
+fn a_value_that_was_read_stays_out_of_a_privileged_service_after_its_variable_is_gone() {
+    let set = setting("shop", "LD_PRELOAD", "/data/a.so");
+    let unset = pb::ChangeVariablesRequest { set: Vec::new(), ..set.clone() };
+    let remove = pb::ChangeVariablesRequest { remove: vec!["LD_PRELOAD".into()], ..unset.clone() };
+    let remove_all = pb::ChangeVariablesRequest { remove_all: true, ..unset };
+    let replace = setting("shop", "LD_PRELOAD", "");
+
+    for (who, request) in
+        [(deployer("shop"), remove), (deployer("shop"), remove_all), (ADMIN, replace)]
+    {
+        let mut world = World::new();
+        let mut spec = in_shop("shop_agent", "busybox:latest");
+        change(&mut world, &deployer("shop"), &set).unwrap();
+        use_unapproved_value(&mut spec);
+        change(&mut world, &who, &request).unwrap();
+
+        let mut privileged = spec.clone();
+        mount_socket(&mut privileged);
+        assert_unapproved(world.create(&ADMIN, privileged));
+
+        world.create(&ADMIN, spec).unwrap();
+        assert_unapproved(world.update(&ADMIN, "shop_agent", mount_socket));
+    }
+}
+
+#[test]
+fn a_value_that_was_read_stays_out_of_a_service_that_another_deploy_has_given_privileges() {
+    let mut world = World::new();
+    let mut privileged = in_shop("shop_agent", "busybox:latest");
+    mount_socket(&mut privileged);
+    world.create(&ADMIN, privileged).unwrap();
+
+    assert_unapproved(world.update(&ADMIN, "shop_agent", use_unapproved_value));
+
+    let relabel = |spec: &mut ServiceSpec| {
+        spec.annotations.labels.insert(UNAPPROVED_LABEL.to_owned(), "true".to_owned());
+    };
+    world.update(&ADMIN, "shop_agent", relabel).unwrap();
 }
 
 #[test]

@@ -57,6 +57,23 @@ impl Shop {
 }
 
 #[test]
+fn an_admins_release_that_has_read_a_deployers_variable_gets_no_privileges() {
+    let mut shop = Shop::new();
+    shop.add_deployer();
+    let mut web = spec("web", "app:1");
+    let label = control_base::stacks::UNAPPROVED_LABEL.to_owned();
+    web.annotations.labels.insert(label, "true".to_owned());
+    let mut privileged = web.clone();
+    privileged.task.container_mut().unwrap().capability_add = vec!["CAP_SYS_ADMIN".to_owned()];
+
+    let error = shop.send(&ADMIN, &shop.request(&[privileged])).unwrap_err().to_string();
+    assert!(error.contains("has read a variable that a deployer"), "{error}");
+    assert!(list(&shop.0.state, "shop").is_empty());
+
+    shop.send(&ADMIN, &shop.request(&[web])).unwrap();
+}
+
+#[test]
 fn a_deployer_releases_and_rolls_back_only_their_own_stack() {
     let mut shop = Shop::new();
     shop.add_deployer();

@@ -91,6 +91,8 @@ pub struct Stack {
     pub aliases: BTreeMap<String, BTreeSet<String>>,
     /// The `image` of those that have a `build` section, even if the dialect does not build.
     pub built_images: BTreeSet<String>,
+    /// Whether an admin has read the files with a stored variable that a deployer has set.
+    pub has_unapproved_variables: bool,
     /// The keys that the stack dialect leaves out.
     pub ignored: Vec<String>,
     /// Warnings about differences from running on a single machine.
@@ -227,6 +229,7 @@ impl Stack {
             declared,
             aliases: declared::aliases(&context)?,
             built_images: declared::built_images(&context)?,
+            has_unapproved_variables: host.has_restricted(),
             ignored: notes.ignored,
             warnings,
         };
