@@ -34,6 +34,12 @@ use crate::plan::Plan;
 /// that has stopped answering.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(8);
 
+/// Returns whether the output may quote what tasks, their checks and their engines have said. A Git
+/// source stores it, and such text can have a decrypted value in a form that no search finds.
+pub(crate) fn may_quote_tasks() -> bool {
+    compose::decrypted_in_checkout().is_empty()
+}
+
 /// The services that a report is about.
 pub struct Subject {
     stack: String,
@@ -103,6 +109,11 @@ impl Report {
         change: impl Future<Output = Result<Option<u64>>>,
     ) -> Result<()> {
         let screen = &*self.screen;
+        if !may_quote_tasks() {
+            screen.stop_holding();
+            return Box::pin(change).await.map(drop);
+        }
+
         let stack = subject.stack.clone();
         let mut observer = Box::pin(Observer::begin(client, subject)).await;
         let is_shown = !self.is_quiet && !wait.detach;

@@ -1,6 +1,7 @@
 //! Reads what a deploy has printed, and hides decrypted values in it.
 //!
-//! An error may quote any value of the files, and a failed task's log may have its password.
+//! An error or a dry run may quote any value of the files, or a part of one. The text of tasks could
+//! have them in any form, so a deploy that has decrypted a file prints none.
 
 use std::collections::BTreeSet;
 
@@ -13,6 +14,9 @@ const HIDDEN: &str = "(hidden)";
 
 /// Shorter values, such as `1` and `no`, are in most texts by chance.
 const VALUE_BYTES_MIN: usize = 4;
+
+/// What surrounds a password in a URL, a connection string, JSON or a command.
+const SEPARATORS: &str = ":/@?&=;,\"'{}[] \t";
 
 /// Only the end of the output is stored, so only about this much is searched.
 const SEARCHED_BYTES_MAX: usize = 32 << 10;
@@ -67,13 +71,17 @@ fn last_lines(lines: &[&str]) -> String {
     lines[first.map_or(0, |too_many| too_many + 1)..].join("\n")
 }
 
-/// Returns what may be a value in a file of any format: each line, and what follows its key.
+/// Returns what may be a value in a file of any format: each line, what follows its key, and the
+/// parts of that.
 fn values_of(text: &str) -> Vec<String> {
     let mut values = Vec::new();
     for line in text.lines().flat_map(|line| line.split("\\n")) {
         let after_key = line.split_once(['=', ':']).map_or("", |(_, value)| value);
         let before_comment = after_key.split(" #").next().unwrap_or_default();
-        for value in [line, after_key, before_comment] {
+        let whole = if after_key.is_empty() { line } else { before_comment };
+        let parts = whole.split(|c| SEPARATORS.contains(c));
+
+        for value in [line, after_key, before_comment].into_iter().chain(parts) {
             let value = value.trim().trim_start_matches("- ").trim_end_matches(',');
             let value = value.trim_matches(['"', '\'']);
             values.extend([value.to_owned(), value.escape_debug().to_string()]);
@@ -121,6 +129,26 @@ mod tests {
         let Report { outcome, output } = report(&printed(&lines));
         assert_eq!(output, "web.1 | (hidden), (hidden), (hidden), 1");
         assert_eq!(outcome, Outcome::Failed("invalid port \"(hidden)\"".to_owned()));
+    }
+
+    #[test]
+    fn the_parts_of_a_value_are_hidden() {
+        for (file, part) in [
+            ("DATABASE_URL=postgres://app:s3c%40ret@db/app", "s3c%40ret"),
+            ("DSN=Server=db;Password=s3cret;Port=1", "s3cret"),
+            (r#"{"a":"1","key":"s3cret","b":"2"}"#, "s3cret"),
+            ("requirepass s3cret", "s3cret"),
+        ] {
+            let lines = [
+                format!("~ command: <{part}>"),
+                ReportLine::Decrypted(file.to_owned()).encode(),
+                ReportLine::End(Outcome::Failed(format!("invalid mode <{part}>"))).encode(),
+            ];
+
+            let Report { outcome, output } = report(&printed(&lines));
+            assert_eq!(output, "~ command: <(hidden)>", "{file}");
+            assert_eq!(outcome, Outcome::Failed("invalid mode <(hidden)>".to_owned()));
+        }
     }
 
     #[test]

@@ -4,6 +4,7 @@ use anyhow::Result;
 use integration::program_or_skip;
 
 use super::site::{SHOP, Site, on_site};
+use crate::advice::advice;
 use crate::commands::assert_has;
 
 const GITEA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/rig/gitea.sh");
@@ -56,6 +57,28 @@ fn a_decrypted_value_reaches_its_service_and_nothing_else() -> Result<()> {
             assert_has(&printed, "(hidden)");
             assert_hidden(&site, &printed, PASSWORD)?;
         }
+        Ok(())
+    })
+}
+
+#[test]
+#[ignore = "soak: needs sshd"]
+fn a_sync_that_has_decrypted_a_file_quotes_no_task() -> Result<()> {
+    on_site(1, |mut site| {
+        site.deploy_shop("")?;
+        encrypt(&site, &site.field("AgeRecipient")?)?;
+
+        // No search for the value finds it in this form.
+        let encoded = "dGVsbHRhbGUtcGFzc3dvcmQ";
+        let failing = format!("busybox\n    labels: {{sim.fail-start: {encoded}}}");
+        site.push_project(&SHOP.replace("busybox", &failing).replace("1ms", "10s"))?;
+        let refused = site.sh("swarmctl git sync shop")?.refused(1)?;
+        assert_hidden(&site, &refused, encoded)?;
+
+        let status = site.ok("swarmctl git status shop")?;
+        assert_has(&status, "service shop_web has failed");
+        let read = advice("so read it with `swarmctl compose -p {stack} history {number}`");
+        assert_has(read.printed_in(&status)?.run(&mut site.cluster, 0)?, encoded);
         Ok(())
     })
 }

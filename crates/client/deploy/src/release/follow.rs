@@ -13,6 +13,7 @@ use wire::swarm::v1::{
 };
 
 use super::lines::{Line, is_pending, is_rejected, take_due};
+use crate::report::may_quote_tasks;
 
 /// The delay before reconnecting to the manager.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -54,6 +55,10 @@ pub async fn follow(
     let release = &follower.release;
     if wait.detach && is_sent(release) {
         return Ok(());
+    }
+
+    if release.state() != ReleaseState::Deployed && !may_quote_tasks() {
+        return Err(error_without_causes(release));
     }
 
     match release.state() {
@@ -144,7 +149,7 @@ impl Follower {
     /// Prints the lines of the services that the release has reached.
     fn print_due_lines(&mut self) -> Result<()> {
         for note in super::data_notes::of_release(&self.release, self.is_quiet) {
-            if self.printed_notes.insert(note.clone()) {
+            if self.printed_notes.insert(note.clone()) && may_quote_tasks() {
                 out::note(&note);
             }
         }
@@ -162,6 +167,20 @@ fn is_sent(release: &Release) -> bool {
 fn services_in_state(release: &Release, state: ReleaseServiceState) -> Vec<&str> {
     let services = release.services.iter().filter(|s| s.state() == state);
     services.map(|service| service.name.as_str()).collect()
+}
+
+/// Names the services that have failed, and the command that shows why.
+fn error_without_causes(release: &Release) -> CliError {
+    let Release { stack, number, .. } = release;
+    let mut text = format!("release {number} has not succeeded");
+    let failed = release.services.iter().filter(|service| !service.error.is_empty());
+    text.extend(failed.map(|service| format!("; service {} has failed", service.name)));
+
+    text += &format!(
+        "\nhint: the cause may quote decrypted values, so read it with `swarmctl compose -p \
+         {stack} history {number}`"
+    );
+    CliError::Failed(text)
 }
 
 /// Describes a release that continues after a timeout or an interruption.
