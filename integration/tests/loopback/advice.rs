@@ -103,9 +103,8 @@ impl Advice {
         self
     }
 
-    /// Runs the commands in order on a node, and returns the output of the last one. If a command
-    /// starts a daemon, waits until it is ready.
-    pub(crate) fn run(self, cluster: &mut Cluster, node: usize) -> Result<String> {
+    /// Returns the words of each command, for a test that has no cluster to run them on.
+    pub(crate) fn lines(self) -> Result<Vec<Vec<String>>> {
         let commands = commands_in(&self.text).into_iter();
         let mut lines: Vec<_> = commands.map(|at| words(&self.text[at])).collect();
         let mut own = self.own_words.into_iter();
@@ -113,8 +112,14 @@ impl Advice {
             *open = own.next().with_context(|| format!("a word for {open}"))?;
         }
         lines.last_mut().context("no command")?.extend(own);
+        Ok(lines)
+    }
+
+    /// Runs the commands in order on a node, and returns the output of the last one. If a command
+    /// starts a daemon, waits until it is ready.
+    pub(crate) fn run(self, cluster: &mut Cluster, node: usize) -> Result<String> {
         let mut printed = String::new();
-        for line in &lines {
+        for line in &self.lines()? {
             let line: Vec<_> = line.iter().map(String::as_str).collect();
             printed = run(cluster, node, &line).with_context(|| line.join(" "))?;
         }

@@ -45,6 +45,30 @@ fn with_kit() -> Result<Option<(Cluster, String)>> {
     Ok(Some((cluster, kit)))
 }
 
+#[test]
+#[ignore = "soak: runs restic"]
+fn a_kit_without_a_target_names_the_commands_that_give_it_one() -> Result<()> {
+    if program_or_skip("restic")?.is_none() {
+        return Ok(());
+    }
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 0)?;
+    let write = format!("backup kit {}", path(&cluster, "kit"));
+    let store = path(&cluster, "disk");
+    fs::create_dir(&store)?;
+
+    let error = ctl(&cluster, &write)?.refused(1)?;
+    let add = advice("add a target with `swarmctl backup target add NAME LOCATION`");
+    add.printed_in(&error)?.with(&["disk", &store]).run(&mut cluster, 0)?;
+    ctl(&cluster, &write)?.ok()?;
+
+    ctl(&cluster, "backup target update disk --cluster-state=false")?.ok()?;
+    let error = ctl(&cluster, &write)?.refused(1)?;
+    let update = advice("not read-only with `swarmctl backup target update NAME --cluster-state`");
+    update.printed_in(&error)?.with(&["disk"]).run(&mut cluster, 0)?;
+    ctl(&cluster, &write)?.ok().map(drop)
+}
+
 /// Returns what `swarmd restore --dry-run` says about the backup that a kit leads to.
 fn describe(cluster: &Cluster, node: usize, kit: &str) -> Result<String> {
     cluster.swarmd(node, &["restore", "--dry-run", kit])?.ok()

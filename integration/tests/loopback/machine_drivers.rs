@@ -12,6 +12,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use self::hetzner::Hetzner;
+use crate::advice::advice;
 use crate::support::SOON;
 
 const CREATE: &str = "create --name lab --from programs";
@@ -189,6 +190,12 @@ fn env_points_a_shell_at_a_machine_and_active_names_it() -> Result<()> {
     laptop.install_driver("true")?;
     laptop.expect(&format!("{CREATE} -d files w1"), 1, "ssh-keygen -R")?;
     laptop.expect("active", 1, "no machine is active")?;
+
+    let error = String::from_utf8(laptop.command("active")?.output()?.stderr)?;
+    let select = advice("a machine, evaluate the output of `swarmctl machine env MACHINE`");
+    let line = select.printed_in(&error)?.with(&["w1"]).lines()?.concat().join(" ");
+    laptop.expect(line.trim_start_matches("swarmctl machine "), 0, "DOCKER_MACHINE_NAME='w1'")?;
+
     laptop.expect("env --shell fish w1", 0, "set -gx DOCKER_HOST 'ssh://127.0.0.1';")?;
     laptop.expect("env w1';id;'", 2, "is not a host name")?;
 

@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 
+use crate::advice::advice;
 use crate::users::Site;
 
 const SHOP: &str = r#"
@@ -50,6 +51,25 @@ fn a_pipeline_deploys_and_removes_a_preview_without_touching_production() -> Res
     let left = site.ok("root service ls; root network ls; root compose previews")?;
     assert!(!left.contains("7-shop") && left.contains("8-shop"), "{left}");
     assert_eq!(site.ok("root service inspect shop_web")?, production);
+    Ok(())
+}
+
+#[test]
+fn a_refused_preview_names_the_grant_that_it_needs() -> Result<()> {
+    let mut site = site()?;
+    let error = site.run("as ci compose --preview 7 up -d")?.refused(1)?;
+    let grant = advice("allow them with `swarmctl stack grant {name} --preview-domain DOMAIN`");
+    grant.printed_in(&error)?.with(&["pr.example.com"]).run(&mut site.cluster, 1)?;
+    site.ok("as ci compose --preview 7 up -d")?;
+
+    let with_data = "as ci compose --preview 8 up -d --with-data";
+    let error = site.run(with_data)?.refused(1)?;
+    let grant = advice("allow that with `swarmctl stack grant {name} --preview-data`");
+    grant.printed_in(&error)?.run(&mut site.cluster, 1)?;
+
+    // The site has no backups, so the preview is now refused for another reason.
+    let error = site.run(with_data)?.refused(1)?;
+    assert!(!error.contains("may not have its data"), "{error}");
     Ok(())
 }
 

@@ -42,7 +42,10 @@ fn a_deploy_needs_no_env_file_and_viewers_see_no_value() -> Result<()> {
     site.refuses("as eye compose env rm PASSWORD", "a viewer may not")?;
     site.refuses("as ci compose -p blog env set A=1", "not one of your stacks")?;
     let mistyped = site.run("echo a | as ci compose env set PASSWORD telltale")?.refused(2)?;
-    assert!(mistyped.contains("NAME=VALUE") && !mistyped.contains("telltale"), "{mistyped}");
+    assert!(
+        mistyped.contains("its value with \"=\"") && !mistyped.contains("telltale"),
+        "{mistyped}"
+    );
     site.refuses("as ci compose env rm MISSING", "has no stored variable MISSING")?;
 
     // They outlive the project, because its backups need the same passwords.
@@ -86,6 +89,19 @@ fn a_deployers_variable_alone_is_no_change_for_an_admins_deploy() -> Result<()> 
         "as ci compose env rm PASSWORD; root service update -d --cap-add SYS_ADMIN shop_web",
         "has read a variable that a deployer",
     )
+}
+
+#[test]
+fn a_change_through_the_local_socket_has_the_same_author_as_a_release() -> Result<()> {
+    let site = site()?;
+    let listed = site.ok("unset SUDO_USER USER LOGNAME
+        root compose env set PASSWORD=a >&2; root compose up -d >&2
+        root compose env ls --format '{{.ChangedBy}}'; root compose history --format '{{.User}}'
+        echo uid:$(id -u)")?;
+
+    let authors: Vec<_> = listed.lines().collect();
+    assert_eq!(authors, [authors[2]; 3]);
+    Ok(())
 }
 
 #[test]

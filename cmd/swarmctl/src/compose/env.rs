@@ -103,7 +103,8 @@ fn assignments(host: &Host, args: &SetArgs) -> Result<Vec<pb::VariableAssignment
     let reads_input = args.from_file.as_deref() == Some(Path::new("-"));
     // In `env set NAME VALUE`, the value must not become a name, which viewers can read.
     if bare_names + usize::from(reads_input) > 1 {
-        let text = "only one value can be entered; write the others as NAME=VALUE";
+        let text = "more than one value is missing, and only one can be entered\nhint: join a name \
+                    and its value with \"=\", as in NAME=VALUE";
         return Err(CliError::Usage(text.to_owned()));
     }
 

@@ -116,8 +116,8 @@ fn granted_parent<'a>(state: &'a State, name: &str) -> Result<&'a Stack> {
     match state.stack(name).filter(|stack| !stack.previews.domain.is_empty()) {
         Some(parent) => Ok(parent),
         None => refuse(format!(
-            "stack {name} may have no previews\nhint: ask an admin for --preview-domain of the \
-             command stack grant"
+            "stack {name} may have no previews\nhint: an admin can allow them with `swarmctl stack \
+             grant {name} --preview-domain DOMAIN`"
         )),
     }
 }
@@ -168,8 +168,8 @@ fn new_preview(
 
     if request.with_data && !parent.previews.has_data {
         return refuse(format!(
-            "the previews of stack {name} may not have its data\nhint: ask an admin for \
-             --preview-data of the command stack grant"
+            "the previews of stack {name} may not have its data\nhint: an admin can allow that \
+             with `swarmctl stack grant {name} --preview-data`"
         ));
     }
     if request.with_data && !state.pins_volumes() {

@@ -49,7 +49,9 @@ pub async fn list(client: &Client, stack: &str) -> Result<Vec<Release>> {
 pub fn local_user() -> String {
     let names = ["SUDO_USER", "USER", "LOGNAME"].into_iter();
     let mut names = names.filter_map(|name| std::env::var(name).ok());
-    names.find(|name| !name.is_empty()).unwrap_or_default()
+
+    // Containers and services often set none of them. The audit log has the same form.
+    names.find(|name| !name.is_empty()).unwrap_or_else(|| format!("uid:{}", nix::unistd::getuid()))
 }
 
 /// What a deploy does with one of its services.

@@ -95,7 +95,7 @@ pub(crate) async fn env(selection: &Selection, args: &EnvArgs) -> Result<()> {
 
 /// Prints the machine that `machine env` has selected, if `DOCKER_HOST` still leads to it.
 pub(crate) async fn active(selection: &Selection) -> Result<()> {
-    let hint = "evaluate the output of the subcommand \"env\" to select a machine";
+    let hint = "to select a machine, evaluate the output of `swarmctl machine env MACHINE`";
     let (Ok(host), Ok(name)) = (std::env::var(HOST), std::env::var(MACHINE_NAME)) else {
         return Err(failed("no machine is active", hint));
     };

@@ -232,7 +232,8 @@ pub fn kit(state: &State) -> Result<pb::GetKitResponse> {
     if !state.targets().iter().any(|target| target.gets_cluster_state()) {
         return refuse(
             "no backup target gets the cluster state".to_owned(),
-            "add a target that is not read-only, or update one with --cluster-state",
+            "add a target with `swarmctl backup target add NAME LOCATION`, or change one that is \
+             not read-only with `swarmctl backup target update NAME --cluster-state`",
         );
     }
     Ok(pb::GetKitResponse { text: wire::kit::Kit::of(state).write() })
