@@ -1,7 +1,7 @@
 //! Reads what a deploy has printed, and hides decrypted values in it.
 //!
-//! An error or a dry run may quote any value of the files, or a part of one. The text of tasks could
-//! have them in any form, so a deploy that has decrypted a file prints none.
+//! An error or a dry run may quote any value of the files, or a part of one. A task could repeat
+//! them in any form, so a deploy that has decrypted a file prints none.
 
 use std::collections::BTreeSet;
 
