@@ -196,7 +196,8 @@ fn preempted(before: &State, after: &State, service: ServiceId) -> Vec<TaskId> {
         let eviction = after.tasks().get(*id).and_then(|task| after.eviction(task));
         matches!(eviction, Some(Eviction::PreemptedBy(_)))
     };
-    if !after.cluster().is_some_and(|cluster| cluster.spec.options.preemption) {
+    let has_copies = after.stacks().iter().any(|stack| stack.copy.is_some());
+    if !has_copies && !after.cluster().is_some_and(|cluster| cluster.spec.options.preemption) {
         return Vec::new();
     }
 

@@ -29,6 +29,7 @@ mod member_nodes;
 mod pinned_tasks;
 pub mod pinning;
 mod preempt;
+mod priority;
 mod queue;
 mod ranking;
 mod ranking_cache;

@@ -19,6 +19,7 @@ use types::{Node, NodeId, ServiceId, Task, TaskId, TaskState, TaskStatus, Timest
 use crate::failures::{Tally, penalty};
 use crate::filter;
 use crate::index::{NodeIndex, NodePos, occupied};
+use crate::priority::Priority;
 use crate::queue::GroupKey;
 use crate::requirements::{Load, Requirements, preemptible};
 use crate::resolved_affinities::ResolvedAffinities;
@@ -48,6 +49,8 @@ pub(crate) struct Nomination {
     pub(crate) victims: Vec<TaskId>,
     /// Victims of other preemptors in the same plan, whose capacity this task also needs.
     relied_on: Vec<TaskId>,
+    /// Whether it was made among copies only, and so holds while preemption is off.
+    pub(crate) is_among_copies: bool,
 }
 
 /// The search for victims on behalf of one task.
@@ -57,7 +60,10 @@ pub(crate) struct Preemption<'a> {
     /// The task's requirements.
     pub(crate) requirements: &'a Requirements,
     pub(crate) affinities: &'a ResolvedAffinities,
-    pub(crate) priority: u8,
+    /// The priority that victims must be below.
+    pub(crate) ceiling: Priority,
+    /// The nodes on which copies hold capacity.
+    pub(crate) nodes_with_copies: &'a BTreeSet<NodeId>,
     pub(crate) service: Option<ServiceId>,
     /// The task's group, or `None` if the task is preassigned.
     pub(crate) group: Option<GroupKey>,
@@ -71,7 +77,7 @@ pub(crate) struct Preemption<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Cost {
     victims: usize,
-    highest_priority: u8,
+    highest_priority: Option<Priority>,
     priority_sum: u32,
     /// When the oldest victim was created. Younger tasks are preferred as victims.
     oldest: Reverse<Timestamp>,
@@ -86,6 +92,17 @@ struct Choice {
 impl Preemption<'_> {
     /// Returns the cheapest nomination among nodes that pass the node filters.
     pub(crate) fn find_best(&self, positions: &[NodePos]) -> Option<Nomination> {
+        // Stopping any number of copies does less harm than stopping one other task.
+        if self.ceiling > Priority::DEFAULT && !self.nodes_with_copies.is_empty() {
+            let among_copies = Self { ceiling: Priority::DEFAULT, ..*self };
+            if let Some(nomination) = among_copies.search(positions) {
+                return Some(nomination);
+            }
+        }
+        self.search(positions)
+    }
+
+    fn search(&self, positions: &[NodePos]) -> Option<Nomination> {
         // Prefer any node that needs no new victims.
         let without_victims = positions
             .iter()
@@ -119,6 +136,10 @@ impl Preemption<'_> {
     fn evaluate(&self, pos: NodePos) -> Option<Choice> {
         let entry = self.index.entry(pos);
         let node = entry.node.as_ref()?;
+        let is_among_copies = self.ceiling == Priority::DEFAULT;
+        if is_among_copies && !self.nodes_with_copies.contains(&entry.id) {
+            return None;
+        }
         if !self.may_help(node, &entry.usage) || !self.is_eligible(pos, entry.id) {
             return None;
         }
@@ -147,7 +168,7 @@ impl Preemption<'_> {
             .sort_by_key(|task| (priority(task), Reverse(task.meta.created_at), Reverse(task.id)));
         let victims = self.select_victims(node, &mut usage, &candidates)?;
         debug_assert!(
-            victims.iter().all(|task| priority(task) < Some(self.priority)),
+            victims.iter().all(|task| priority(task) < Some(self.ceiling)),
             "only tasks of lower priority give way"
         );
 
@@ -158,13 +179,14 @@ impl Preemption<'_> {
             load: nominated_load(self.requirements, &usage, node),
             victims: victims.iter().map(|task| task.id).collect(),
             relied_on,
+            is_among_copies,
         };
         Some(Choice { cost: cost(self.view, &victims), nomination })
     }
 
     /// Whether preempting all eligible tasks would free enough CPU and memory.
     fn may_help(&self, node: &Node, usage: &NodeUsage) -> bool {
-        let reclaimable = usage.reclaimable_by(self.priority);
+        let reclaimable = usage.reclaimable_by(self.ceiling);
         reclaimable.tasks > 0 && self.suffices(node, usage, reclaimable)
     }
 
@@ -191,7 +213,7 @@ impl Preemption<'_> {
     }
 
     fn may_preempt(&self, task: &Task) -> bool {
-        priority(self.view, task).is_some_and(|priority| priority < self.priority)
+        priority(self.view, task).is_some_and(|priority| priority < self.ceiling)
             && !self.affinities.attracts(task)
     }
 
@@ -249,9 +271,9 @@ impl Preemption<'_> {
 
 /// Returns the priority of a preemptible task: its own or its service's current one, whichever is
 /// higher.
-fn priority(view: &State, task: &Task) -> Option<u8> {
+fn priority(view: &State, task: &Task) -> Option<Priority> {
     let service = task.service_id.and_then(|id| view.services().get(id));
-    let service_priority = service.map_or(0, |service| service.spec.options.priority);
+    let service_priority = service.map_or(Priority::OfCopy, |service| Priority::of(&service.spec));
     preemptible(task).map(|task_priority| task_priority.max(service_priority))
 }
 
@@ -260,8 +282,8 @@ fn cost(view: &State, victims: &[&Arc<Task>]) -> Cost {
     let oldest = victims.iter().map(|task| task.meta.created_at).min();
     Cost {
         victims: victims.len(),
-        highest_priority: priorities().max().unwrap_or(0),
-        priority_sum: priorities().map(u32::from).sum(),
+        highest_priority: priorities().max(),
+        priority_sum: priorities().map(|priority| u32::from(priority.number())).sum(),
         oldest: Reverse(oldest.unwrap_or_default()),
     }
 }
@@ -342,11 +364,9 @@ pub(crate) fn nominated_load(requirements: &Requirements, usage: &NodeUsage, nod
 /// Formats the status message of a victim.
 fn victim_message(view: &State, victim: &Task, preemptor: &Task) -> String {
     let spec = &preemptor.service_spec;
-    format!(
-        "{DISPLACED}task {} of service {} (priority {} over {})",
-        preemptor.id,
-        spec.annotations.name,
-        spec.options.priority,
-        priority(view, victim).unwrap_or_default()
-    )
+    let why = match priority(view, victim).unwrap_or(Priority::DEFAULT) {
+        Priority::OfCopy => "previews and drills give way".to_owned(),
+        Priority::Declared(lower) => format!("priority {} over {lower}", spec.options.priority),
+    };
+    format!("{DISPLACED}task {} of service {} ({why})", preemptor.id, spec.annotations.name)
 }

@@ -13,14 +13,15 @@ use types::{NodeId, ServiceId, Task, TaskId, TaskState};
 
 use crate::classes::{ClassId, Classes};
 use crate::failures::SpecKey;
+use crate::priority::Priority;
 
-/// The priority of a service; the highest comes first.
-pub(crate) type Priority = Reverse<u8>;
+/// A priority that sorts so that the highest comes first.
+pub(crate) type HighestFirst = Reverse<Priority>;
 
 /// Identifies tasks that are scheduled together: same service, spec version and requirements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GroupKey {
-    pub(crate) priority: Priority,
+    pub(crate) priority: HighestFirst,
     pub(crate) service: Option<ServiceId>,
     pub(crate) spec_version: Option<u64>,
     pub(crate) class: ClassId,
@@ -37,11 +38,11 @@ impl GroupKey {
         self.service == task.service_id && self.spec_version == task.spec_version
     }
 
-    fn first(priority: Priority) -> Self {
+    fn first(priority: HighestFirst) -> Self {
         Self { priority, service: None, spec_version: None, class: 0 }
     }
 
-    fn last(priority: Priority) -> Self {
+    fn last(priority: HighestFirst) -> Self {
         Self {
             priority,
             service: Some(ServiceId::MAX),
@@ -180,7 +181,7 @@ impl Queue {
     /// Returns the first ready group of a priority that follows `after`.
     pub(crate) fn next_ready(
         &self,
-        priority: Priority,
+        priority: HighestFirst,
         after: Option<GroupKey>,
     ) -> Option<GroupKey> {
         let from = after.map_or(Included(GroupKey::first(priority)), Excluded);
@@ -196,7 +197,7 @@ impl Queue {
     }
 
     /// Returns the highest priority below `after` that has a ready group.
-    pub(crate) fn next_priority(&self, after: Option<Priority>) -> Option<Priority> {
+    pub(crate) fn next_priority(&self, after: Option<HighestFirst>) -> Option<HighestFirst> {
         debug_assert!(self.ready.len() <= self.groups.len(), "only groups with tasks are tried");
         let first = match after {
             None => self.ready.first(),
@@ -371,7 +372,7 @@ impl Queue {
 
 fn key_of(task: &Task, class: ClassId) -> GroupKey {
     GroupKey {
-        priority: Reverse(task.service_spec.options.priority),
+        priority: Reverse(Priority::of(&task.service_spec)),
         service: task.service_id,
         spec_version: task.spec_version,
         class,

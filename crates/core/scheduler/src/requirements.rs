@@ -13,6 +13,7 @@ use types::service::{PortConfig, Protocol, PublishMode};
 use types::task::RestartCondition;
 use types::{GenericResource, Task, TaskState, image, seed, shared_network};
 
+use crate::priority::Priority;
 use crate::spread::spread_keys;
 
 /// A port of a node.
@@ -151,7 +152,7 @@ pub(crate) struct Load {
     /// Whether the load is only reserved by a nomination.
     pub(crate) nominated: bool,
     /// The priority that a preemptor must exceed, or `None` if the task is not preemptible.
-    pub(crate) preemptible: Option<u8>,
+    pub(crate) preemptible: Option<Priority>,
 }
 
 impl Load {
@@ -173,8 +174,8 @@ impl Load {
 /// Returns the priority of a task, if it can be preempted. Only tasks that would restart on another
 /// node can be. That excludes tasks without a service, global tasks, tasks with local data,
 /// a shared network namespace or the restart condition `none`, members of a set, and
-/// scheduled jobs that allow concurrent runs.
-pub(crate) fn preemptible(task: &Task) -> Option<u8> {
+/// scheduled jobs that allow concurrent runs. The task of a copy always can, because it may wait.
+pub(crate) fn preemptible(task: &Task) -> Option<Priority> {
     let spec = &task.service_spec;
     let policy = spec.task.restart.as_ref();
     let schedule = spec.options.schedule.as_ref();
@@ -184,9 +185,11 @@ pub(crate) fn preemptible(task: &Task) -> Option<u8> {
         && !volume_claims::follows_data(spec)
         && !types::members::is_member(spec)
         && shared_network::Role::of(spec).is_none()
-        && policy.is_none_or(|restart| restart.condition != RestartCondition::None)
-        && task.desired_state <= TaskState::Complete;
-    can_move.then_some(spec.options.priority)
+        && policy.is_none_or(|restart| restart.condition != RestartCondition::None);
+
+    let priority = Priority::of(spec);
+    let gives_way = can_move || priority == Priority::OfCopy;
+    (gives_way && task.desired_state <= TaskState::Complete).then_some(priority)
 }
 
 /// Ports the task publishes on its node under a fixed number.

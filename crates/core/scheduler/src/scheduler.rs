@@ -21,8 +21,8 @@ use types::ClusterOptions;
 use types::container::Mount;
 use types::task::message;
 use types::{
-    Annotations, Entropy, GenericResource, Node, Service, Task, TaskId, TaskState, TaskStatus,
-    Timestamp,
+    Annotations, Entropy, GenericResource, Node, NodeId, Service, Task, TaskId, TaskState,
+    TaskStatus, Timestamp,
 };
 
 use crate::avoided_nodes::AvoidedNodes;
@@ -32,7 +32,8 @@ use crate::failures::{Failures, SpecKey};
 use crate::index::{NodeIndex, NodePos, ServiceKey, occupied};
 use crate::pinned_tasks::PinnedTasks;
 use crate::preempt::{AWAITING_VICTIMS, Nomination, PREEMPTIONS_MAX, Preemption};
-use crate::queue::{GroupKey, Priority, Queue};
+use crate::priority::{PreemptionLimits, Priority};
+use crate::queue::{GroupKey, HighestFirst, Queue};
 use crate::ranking_cache::RankingCache;
 use crate::requirements::Load;
 
@@ -56,6 +57,8 @@ pub struct Scheduler {
     avoided: AvoidedNodes,
     /// Classes in which groups wait because nothing fits.
     waiting: BTreeSet<ClassId>,
+    /// The tasks of previews and drills that hold capacity, with their nodes.
+    copies: BTreeMap<TaskId, NodeId>,
     /// The nominations, by preemptor.
     nominations: BTreeMap<TaskId, Nomination>,
     /// Whether pending tasks have already tried to preempt: preemption was enabled during the last
@@ -93,6 +96,7 @@ struct Cycle<'a> {
     tried: BTreeSet<GroupKey>,
     /// The cluster's settings.
     options: ClusterOptions,
+    limits: PreemptionLimits,
     /// The tasks that this plan preempts.
     preempted: BTreeSet<TaskId>,
     /// The number of preemption searches so far.
@@ -116,6 +120,7 @@ impl Scheduler {
             failures: Failures::default(),
             avoided: AvoidedNodes::new(view),
             waiting: BTreeSet::new(),
+            copies: BTreeMap::new(),
             nominations: BTreeMap::new(),
             has_tried_preemption: false,
             penalized: BTreeMap::new(),
@@ -157,6 +162,7 @@ impl Scheduler {
         self.failures.expire(now);
         self.avoided.refresh(view);
         self.index.set_overcommit(view.overcommit());
+        let options = view.cluster().map(|cluster| cluster.spec.options).unwrap_or_default();
         let mut cycle = Cycle {
             view,
             now,
@@ -167,7 +173,11 @@ impl Scheduler {
             exhausted: BTreeMap::new(),
             serial: BTreeSet::new(),
             tried: BTreeSet::new(),
-            options: view.cluster().map(|cluster| cluster.spec.options).unwrap_or_default(),
+            options,
+            limits: PreemptionLimits {
+                is_enabled: options.preemption,
+                nodes_with_copies: self.copies.values().copied().collect(),
+            },
             preempted: BTreeSet::new(),
             preemptions: 0,
             claimed: BTreeSet::new(),
@@ -224,9 +234,15 @@ impl Scheduler {
         if !has_same_load(old, new) {
             if let Some(old) = old {
                 self.index.remove_task(old);
+                self.copies.remove(&old.id);
             }
             if let Some(new) = new {
                 self.index.add_task(new);
+                if let Some(node) = occupied(new)
+                    && Priority::of(&new.service_spec) == Priority::OfCopy
+                {
+                    self.copies.insert(new.id, node);
+                }
             }
         }
 
@@ -239,7 +255,7 @@ impl Scheduler {
         let old = diff.old.as_ref();
         let new = diff.new.as_ref();
 
-        let priority = |service: &Arc<Service>| service.spec.options.priority;
+        let priority = |service: &Arc<Service>| Priority::of(&service.spec);
         if new.map(priority) < old.map(priority) {
             self.has_tried_preemption = false;
         }
@@ -321,8 +337,10 @@ impl Scheduler {
 
         let limit = class.requirements.max_replicas;
         let may_preempt = |key: &GroupKey| {
-            let has_priority = cycle.options.preemption && key.priority.0 > 0;
-            has_priority && dirty.iter().any(|pos| class.fits(*pos))
+            // Once the last copy has ended, only its own nomination shows that a group has room.
+            let is_preemptor = cycle.limits.ceiling_for(key.priority.0).is_some()
+                || self.nominations.values().any(|nomination| nomination.group == Some(*key));
+            is_preemptor && dirty.iter().any(|pos| class.fits(*pos))
         };
 
         for key in &waiting.groups {
@@ -391,7 +409,7 @@ impl Scheduler {
 
     /// Places the groups of one priority, starting after the cursor. Returns whether all were
     /// tried.
-    fn place_priority(&mut self, priority: Priority, cycle: &mut Cycle) -> bool {
+    fn place_priority(&mut self, priority: HighestFirst, cycle: &mut Cycle) -> bool {
         let start = self.cursor.filter(|key| key.priority == priority);
         self.cursor = start;
         if !self.place_after_cursor(priority, None, cycle) {
@@ -410,7 +428,7 @@ impl Scheduler {
     /// whether all were tried.
     fn place_after_cursor(
         &mut self,
-        priority: Priority,
+        priority: HighestFirst,
         last: Option<GroupKey>,
         cycle: &mut Cycle,
     ) -> bool {
@@ -491,7 +509,8 @@ impl Scheduler {
             let entry = index.entry(nomination.pos);
             let node_exists = entry.id == nomination.node && entry.node.is_some();
             let is_pending = cycle.pending(*id).is_some_and(|task| nomination.is_for(task));
-            let is_valid = is_enabled && node_exists && is_pending;
+            let is_allowed = is_enabled || nomination.is_among_copies;
+            let is_valid = is_allowed && node_exists && is_pending;
             if node_exists && !is_valid {
                 index.reopen(nomination.pos);
             }
@@ -572,7 +591,7 @@ impl Scheduler {
 
     /// Tries to preempt for each of the unschedulable `tasks`. Returns `false` if the plan is full.
     fn try_preempt(&mut self, key: GroupKey, tasks: &[TaskId], cycle: &mut Cycle) -> bool {
-        if !cycle.options.preemption || key.priority.0 == 0 || key.service.is_none() {
+        if cycle.limits.ceiling_for(key.priority.0).is_none() || key.service.is_none() {
             return true;
         }
 
@@ -639,7 +658,8 @@ impl Scheduler {
             index: &self.index,
             requirements: &class.requirements,
             affinities: &class.affinities,
-            priority: key.priority.0,
+            ceiling: cycle.limits.ceiling_for(key.priority.0)?,
+            nodes_with_copies: &cycle.limits.nodes_with_copies,
             service: key.service,
             group: Some(key),
             failed: self.failures.of(key.spec()),

@@ -2,6 +2,7 @@
 
 mod affinities;
 mod capacity;
+mod copies;
 mod explaining;
 mod filters;
 pub(crate) mod fixtures;

@@ -6,6 +6,7 @@ use run_options::{GPU_KIND, Gpus};
 use types::capacity::Capacity;
 use types::{GenericResource, Node};
 
+use crate::priority::Priority;
 use crate::requirements::{HostPort, Load, Requirements};
 
 /// The capacity of one node, and the total reservations of its tasks.
@@ -47,7 +48,7 @@ pub(crate) struct Share {
 /// The reservations of the preemptible tasks of one priority.
 #[derive(Debug, Clone, PartialEq)]
 struct PriorityShare {
-    priority: u8,
+    priority: Priority,
     share: Share,
 }
 
@@ -155,7 +156,7 @@ impl NodeUsage {
     }
 
     /// Returns the reservations of tasks that are stopping or that `priority` can preempt.
-    pub(crate) fn reclaimable_by(&self, priority: u8) -> Share {
+    pub(crate) fn reclaimable_by(&self, priority: Priority) -> Share {
         debug_assert!(
             self.preemptible.is_sorted_by(|a, b| a.priority < b.priority),
             "one share for each priority, the lowest first"

@@ -26,6 +26,7 @@ use crate::failures::SpecKey;
 use crate::filter::{self, Constraints, Filter};
 use crate::index::NodePos;
 use crate::preempt::{AWAITING_VICTIMS, Nomination, PREEMPTIONS_MAX, Preemption};
+use crate::priority::Priority;
 use crate::requirements::{Load, Requirements, preemptible};
 use crate::resolved_affinities::ResolvedAffinities;
 use crate::usage::NodeUsage;
@@ -68,7 +69,7 @@ impl Scheduler {
 
             let mut tasks: Vec<_> =
                 self.queue.preassigned(node).filter_map(|id| cycle.pending(id)).collect();
-            tasks.sort_by_key(|task| Reverse(task.service_spec.options.priority));
+            tasks.sort_by_key(|task| Reverse(Priority::of(&task.service_spec)));
 
             let mut is_settled = true;
             for task in tasks {
@@ -249,8 +250,10 @@ impl Scheduler {
             self.index.reopen(pos);
         }
 
-        let priority = task.service_spec.options.priority;
-        if !cycle.options.preemption || priority == 0 || task.service_id.is_none() {
+        let Some(ceiling) = cycle.limits.ceiling_for(Priority::of(&task.service_spec)) else {
+            return PreemptionResult::Denied;
+        };
+        if task.service_id.is_none() {
             return PreemptionResult::Denied;
         }
         if cycle.preemptions == PREEMPTIONS_MAX || cycle.budget == 0 {
@@ -263,7 +266,8 @@ impl Scheduler {
             index: &self.index,
             requirements: &pending.requirements,
             affinities: &pending.affinities,
-            priority,
+            ceiling,
+            nodes_with_copies: &cycle.limits.nodes_with_copies,
             service: task.service_id,
             group: None,
             failed: self.failures.of(SpecKey::of(task)),

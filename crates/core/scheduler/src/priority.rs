@@ -1,0 +1,55 @@
+//! Orders tasks by priority, and decides which of them may look for victims.
+//!
+//! The tasks of previews and drills, the *copies*, are below all others. They give way whether or
+//! not the cluster has enabled preemption.
+
+use std::collections::BTreeSet;
+
+use types::{NodeId, ServiceSpec};
+
+/// The precedence of a task. The greater one is placed first, and may preempt the lesser.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Priority {
+    /// That of every task in a preview or a drill.
+    OfCopy,
+    /// The one in the options of the service.
+    Declared(u8),
+}
+
+impl Priority {
+    /// The priority of a service that sets none. Only copies are below it.
+    pub(crate) const DEFAULT: Self = Self::Declared(0);
+
+    pub(crate) fn of(spec: &ServiceSpec) -> Self {
+        if types::copies::is_copy(spec) {
+            return Self::OfCopy;
+        }
+        Self::Declared(spec.options.priority)
+    }
+
+    /// Returns the number that users see.
+    pub(crate) fn number(self) -> u8 {
+        match self {
+            Self::OfCopy => 0,
+            Self::Declared(number) => number,
+        }
+    }
+}
+
+/// What limits preemption during one plan.
+pub(crate) struct PreemptionLimits {
+    /// Whether the cluster lets tasks preempt more than copies.
+    pub(crate) is_enabled: bool,
+    /// The nodes on which copies hold capacity.
+    pub(crate) nodes_with_copies: BTreeSet<NodeId>,
+}
+
+impl PreemptionLimits {
+    /// Returns the priority that the victims of a task must be below, or `None` if no task is.
+    pub(crate) fn ceiling_for(&self, priority: Priority) -> Option<Priority> {
+        let ceiling = if self.is_enabled { priority } else { priority.min(Priority::DEFAULT) };
+        let lowest =
+            if self.nodes_with_copies.is_empty() { Priority::DEFAULT } else { Priority::OfCopy };
+        (ceiling > lowest).then_some(ceiling)
+    }
+}
