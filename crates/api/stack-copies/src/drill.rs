@@ -24,6 +24,7 @@ use types::copies::{DRILL_LABEL, Drill, DrillPhase, Drills, NO_ROOM, StackCopy, 
 use types::copies::{drill_stack, image_volumes_entry, is_copy};
 use types::level::STACK_COPIES;
 use types::operation::OperationKind;
+use types::task::Eviction;
 use types::{Entropy, NodeId, Operation, ServiceSpec, Timestamp};
 use volume_claims::{FIRST_COPY, named_volumes};
 use wire::swarm::v1 as pb;
@@ -260,8 +261,12 @@ fn interruption(state: &State, stack: &Stack, drills: &Drills) -> Option<(Verdic
             None => data::latest_restore(state, volume).map(|operation| operation.node),
         })
         .collect();
-    let tasks = stack.owned.services.iter().flat_map(|id| state.tasks().of_service(*id));
-    let busy = tasks.filter(|task| task.is_runnable()).filter_map(|task| task.node_id);
+    let tasks = || stack.owned.services.iter().flat_map(|id| state.tasks().of_service(*id));
+    if tasks().any(|task| matches!(state.eviction(task), Some(Eviction::PreemptedBy(_)))) {
+        return Some((Verdict::Skipped, "another service needed the room of the copy".to_owned()));
+    }
+
+    let busy = tasks().filter(|task| task.is_runnable()).filter_map(|task| task.node_id);
     let mut all = nodes.iter().copied().chain(busy);
 
     if let Some(node) = all.find(|node| reboots::is_rebooting(state, *node)) {
@@ -368,13 +373,18 @@ fn await_health(
     let seconds = setting(&state, parent, DRILL_LABEL, TIMEOUT).and_then(|text| text.parse().ok());
     let timeout = seconds.map_or(TIMEOUT_DEFAULT, |secs: u32| Duration::from_secs(secs.into()));
 
+    let is_overdue = state.time().since(drill.phase_since) > timeout;
+    let after_timeout = |why: String| format!("after {} s, {why}", timeout.as_secs());
+
     match health::of(&state, stack, drills) {
         Health::Failed(why) => conclude(draft, parent, Verdict::Failed, why),
-        Health::Waiting(why) if state.time().since(drill.phase_since) > timeout => {
-            let why = format!("after {} s, {why}", timeout.as_secs());
-            conclude(draft, parent, Verdict::Failed, why)
+        Health::Waiting(why) if is_overdue => {
+            conclude(draft, parent, Verdict::Failed, after_timeout(why))
         }
-        Health::Waiting(_) => Ok(()),
+        Health::Unplaced(why) if is_overdue => {
+            conclude(draft, parent, Verdict::Skipped, after_timeout(why))
+        }
+        Health::Waiting(_) | Health::Unplaced(_) => Ok(()),
         Health::Removed => {
             conclude(draft, parent, Verdict::Skipped, "a service of the copy was removed".into())
         }

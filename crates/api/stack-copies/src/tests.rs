@@ -18,13 +18,16 @@ use types::node::{NodeDescription, OWN_AGENT_LABEL};
 use types::operation::{OperationOutcome, Phase};
 use types::{
     Annotations, Capability, Cluster, ClusterId, ContainerSpec, Meta, Node, NodeId, NodeState,
-    OperationId, Runtime, SecretBytes, Service, ServiceSpec, Target, TargetId, Timestamp,
+    OperationId, Resources, Runtime, SecretBytes, Service, ServiceSpec, Target, TargetId,
+    TaskState, Timestamp,
 };
 use volume_operations::{OperationRequest, RequestKind};
 use wire::swarm::v1 as pb;
 
 /// A Friday, at 08:00 UTC.
 const NOW: Timestamp = Timestamp(1_800_000_000_000_000_000);
+
+const CPU: i64 = 1_000_000_000;
 
 struct Stages(Vec<Box<dyn Stage>>);
 
@@ -75,6 +78,13 @@ fn spec(stack: &str, name: &str, volume: &str) -> ServiceSpec {
 
     let mut spec = ServiceSpec { annotations: named(stack, name), ..ServiceSpec::default() };
     spec.task.runtime = Runtime::Container(Box::new(container));
+    spec
+}
+
+/// Lets a service reserve CPUs, which nodes have only after [`World::give_cpus`].
+fn reserving(cpus: i64, mut spec: ServiceSpec) -> ServiceSpec {
+    spec.task.resources.reservations =
+        Some(Resources { nano_cpus: cpus * CPU, ..Resources::default() });
     spec
 }
 
@@ -131,6 +141,18 @@ impl World {
 
     fn set_node_state(&mut self, id: NodeId, state: NodeState) {
         self.change_node(id, |node| node.status.state = state);
+    }
+
+    /// Gives CPUs to the node of `shop_data`, so that all tasks that reserve any compete for it.
+    fn give_cpus(&mut self, cpus: i64) {
+        self.change_node(self.home("shop_data"), |node| {
+            Arc::make_mut(node.description.as_mut().unwrap()).resources.nano_cpus = cpus * CPU;
+        });
+    }
+
+    fn is_running(&self, service: &str) -> bool {
+        let id = self.cluster.service(service).unwrap().id;
+        self.state().tasks().of_service(id).any(|task| task.status.state == TaskState::Running)
     }
 
     /// Replaces the leader by one that knows only the cluster state.

@@ -9,7 +9,7 @@ use types::copies::{Drills, drill_prefix};
 use types::task::RestartCondition;
 use types::{Service, Task, TaskState, Timestamp};
 
-use super::plan::command_name;
+use super::plan::{command_name, copy_name};
 
 /// How long every service must have run. One without a health check may exit at its first query.
 const SETTLE_TIME: Duration = Duration::from_secs(10);
@@ -25,6 +25,8 @@ pub(super) enum Health {
     /// It may still become good. The text says what is missing.
     Waiting(String),
     Failed(String),
+    /// No node has taken the tasks that are missing, so nothing is known about them.
+    Unplaced(String),
     /// Somebody has removed a service, so the rest proves nothing.
     Removed,
 }
@@ -48,7 +50,7 @@ pub(super) fn of(state: &State, stack: &Stack, drills: &Drills) -> Health {
     let mut is_settling = false;
     let mut down = Vec::new();
     for service in services {
-        match condition(state, service) {
+        match condition(state, drills, service) {
             Condition::RunningSince(time) => {
                 last_progress = last_progress.max(time);
                 is_settling |= now.since(time) < SETTLE_TIME;
@@ -61,10 +63,14 @@ pub(super) fn of(state: &State, stack: &Stack, drills: &Drills) -> Health {
     // An application often exits until its database has recovered, so it gets that time.
     let is_any_starting =
         down.iter().any(|(service, failures)| failures.is_empty() && has_node(state, service));
+    // A deploy runs the parent's migrations again, and so hides which services are meant to end.
+    let is_deploying = state.releases_of(&drills.parent).iter().any(|release| release.is_active());
     let has_failed = |(service, failures): &&(&Service, Vec<&Task>)| {
         let recent = failures.iter().filter(|task| task.status.applied_at > last_progress);
-        (!failures.is_empty() && restart_condition(service) == Some(RestartCondition::None))
-            || (!is_any_starting && recent.count() >= FAILURES_MAX)
+        let is_final = failures.first().is_some_and(|last| {
+            stays_down(service, last) && !(is_deploying && has_succeeded(last))
+        });
+        is_final || (!is_any_starting && recent.count() >= FAILURES_MAX)
     };
     if let Some((service, failures)) = down.iter().find(has_failed) {
         return Health::Failed(describe(state, drills, service, failures));
@@ -73,21 +79,55 @@ pub(super) fn of(state: &State, stack: &Stack, drills: &Drills) -> Health {
     // One that has failed or is starting explains more than one that waits for it.
     down.sort_by_key(|(service, failures)| (failures.is_empty(), !has_node(state, service)));
     match down.first() {
+        Some((service, failures)) if failures.is_empty() && !has_node(state, service) => {
+            Health::Unplaced(format!("no node has taken {}", subject(drills, service)))
+        }
         Some((service, failures)) => Health::Waiting(describe(state, drills, service, failures)),
         None if is_settling => Health::Waiting("a service has not stayed up".to_owned()),
         None => Health::Good,
     }
 }
 
-fn restart_condition(service: &Service) -> Option<RestartCondition> {
-    service.spec.task.restart.as_ref().map(|policy| policy.condition)
+fn has_succeeded(task: &Task) -> bool {
+    task.status.state == TaskState::Complete
+}
+
+/// Returns whether the restart policy of a service leaves this ended task without a replacement.
+fn stays_down(service: &Service, ended: &Task) -> bool {
+    match service.spec.task.restart.as_ref().map(|policy| policy.condition) {
+        Some(RestartCondition::None) => true,
+        Some(RestartCondition::OnFailure) => has_succeeded(ended),
+        Some(RestartCondition::Any) | None => false,
+    }
+}
+
+/// Returns whether the exit code 0 is a success for a service of the copy. Compose gives a server
+/// and a migration the same restart policy, so only their originals tell them apart.
+fn is_meant_to_end(state: &State, drills: &Drills, copy: &Service) -> bool {
+    if copy.spec.mode.is_job() {
+        return true;
+    }
+
+    let Drills { parent, latest, .. } = drills;
+    let original = crate::services_of(state, parent)
+        .find(|service| copy_name(parent, latest.number, service.name()) == copy.name());
+    original.is_some_and(|original| has_finished(state, original))
+}
+
+/// Returns whether nothing of a service runs or will run, and its last task has succeeded.
+fn has_finished(state: &State, service: &Service) -> bool {
+    let tasks = || state.tasks().of_service(service.id);
+    let last = tasks().max_by_key(|task| task.status.applied_at);
+
+    !tasks().any(|task| task.is_runnable())
+        && last.is_some_and(|last| has_succeeded(last) && stays_down(service, last))
 }
 
 fn has_node(state: &State, service: &Service) -> bool {
     state.tasks().of_service(service.id).any(|task| task.is_runnable() && task.node_id.is_some())
 }
 
-fn condition<'a>(state: &'a State, service: &Service) -> Condition<'a> {
+fn condition<'a>(state: &'a State, drills: &Drills, service: &Service) -> Condition<'a> {
     let tasks: Vec<&Task> = state.tasks().of_service(service.id).map(|task| &**task).collect();
     let is_job = service.spec.mode.is_job();
 
@@ -101,10 +141,9 @@ fn condition<'a>(state: &'a State, service: &Service) -> Condition<'a> {
         return Condition::RunningSince(task.status.applied_at);
     }
 
-    // A service that is not restarted after a success is meant to end, as a migration is.
-    let may_end = is_job || restart_condition(service).is_some_and(|c| c != RestartCondition::Any);
-    let completed = tasks.iter().find(|task| task.status.state == TaskState::Complete);
-    if may_end && let Some(task) = completed {
+    if let Some(task) = tasks.iter().find(|task| has_succeeded(task))
+        && is_meant_to_end(state, drills, service)
+    {
         return Condition::CompleteSince(task.status.applied_at);
     }
 
@@ -116,24 +155,43 @@ fn condition<'a>(state: &'a State, service: &Service) -> Condition<'a> {
 
 /// Says why a service is not healthy, without quoting its output.
 fn describe(state: &State, drills: &Drills, service: &Service, failures: &[&Task]) -> String {
-    let number = drills.latest.number;
+    let what = match failures.first() {
+        Some(last) => describe_end(last),
+        None => describe_wait(state, service),
+    };
     let name = service.name();
-    let subject = if name == command_name(&drills.parent, number) {
-        "the command".to_owned()
-    } else {
-        format!("service {}", name.trim_start_matches(&drill_prefix(&drills.parent, number)))
-    };
+    format!("{} {what}; the kept logs of {name} have its output", subject(drills, service))
+}
 
-    let waiting = state.tasks().of_service(service.id).find(|task| task.is_runnable());
-    let exit = failures.first().and_then(|task| task.status.container.as_ref());
-    let what = match (exit.map(|status| status.exit_code), failures.first(), waiting) {
-        (Some(code @ 1..), ..) => format!("has exited with code {code}"),
-        (_, Some(task), _) => format!("has ended{}", cause(task)),
-        (_, None, Some(task)) if task.status.state == TaskState::Running => "still runs".to_owned(),
-        (_, None, Some(task)) => format!("is not healthy{}", cause(task)),
-        (_, None, None) => "has no task".to_owned(),
+/// Returns what the user calls a service of the copy.
+fn subject(drills: &Drills, service: &Service) -> String {
+    let Drills { parent, latest, .. } = drills;
+    let name = service.name();
+    if name == command_name(parent, latest.number) {
+        return "the command".to_owned();
+    }
+    format!("service {}", name.trim_start_matches(&drill_prefix(parent, latest.number)))
+}
+
+fn describe_end(task: &Task) -> String {
+    if has_succeeded(task) {
+        return "has exited with code 0, but is meant to keep running".to_owned();
+    }
+    match task.status.container.as_ref().map(|container| container.exit_code) {
+        Some(code @ 1..) => format!("has exited with code {code}"),
+        _ => format!("has ended{}", cause(task)),
+    }
+}
+
+/// Describes a service of which no task has ended.
+fn describe_wait(state: &State, service: &Service) -> String {
+    let Some(task) = state.tasks().of_service(service.id).find(|task| task.is_runnable()) else {
+        return "has no task".to_owned();
     };
-    format!("{subject} {what}; the kept logs of {name} have its output")
+    if task.status.state == TaskState::Running {
+        return "still runs".to_owned();
+    }
+    format!("is not healthy{}", cause(task))
 }
 
 fn cause(task: &Task) -> String {

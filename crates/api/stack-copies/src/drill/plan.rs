@@ -55,7 +55,7 @@ struct Planner<'a> {
     state: &'a State,
     stack: &'a Stack,
     parent: &'a str,
-    prefix: String,
+    number: u64,
     backups: Backups<'a>,
     /// The services that the drill copies.
     originals: Vec<&'a Service>,
@@ -67,6 +67,17 @@ struct Planner<'a> {
 /// after the prefix.
 pub(super) fn command_name(parent: &str, number: u64) -> String {
     format!("{}x_command", drill_prefix(parent, number))
+}
+
+/// Returns a drill's name for a service, network or volume of the parent.
+pub(super) fn copy_name(parent: &str, number: u64, name: &str) -> String {
+    let short = name.strip_prefix(parent).and_then(|rest| rest.strip_prefix('_'));
+    // The mark makes a name from outside the project differ from the same one inside it.
+    let short = short.map_or_else(|| format!("/{name}"), str::to_owned);
+
+    let prefix = drill_prefix(parent, number);
+    let room = NAME_BYTES_MAX.saturating_sub(prefix.len());
+    format!("{prefix}{}", dns_label(&short, room))
 }
 
 pub(super) fn is_copied(spec: &ServiceSpec) -> bool {
@@ -88,7 +99,7 @@ impl Plan {
             state,
             stack,
             parent,
-            prefix: drill_prefix(parent, number),
+            number,
             backups: Backups::of(state, parent),
             originals: originals.clone(),
             sources: Sources::new(),
@@ -145,13 +156,8 @@ impl Plan {
 }
 
 impl Planner<'_> {
-    /// Returns the drill's name for a service, network or volume of the parent.
     fn rename(&self, name: &str) -> String {
-        let short = name.strip_prefix(self.parent).and_then(|rest| rest.strip_prefix('_'));
-        // The mark makes a name from outside the project differ from the same one inside it.
-        let short = short.map_or_else(|| format!("/{name}"), str::to_owned);
-        let room = NAME_BYTES_MAX.saturating_sub(self.prefix.len());
-        format!("{}{}", self.prefix, dns_label(&short, room))
+        copy_name(self.parent, self.number, name)
     }
 
     fn stack_labels(&self) -> Labels {

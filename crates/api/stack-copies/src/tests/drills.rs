@@ -5,12 +5,31 @@ use cluster_state::Action;
 use test_cluster::Behaviour;
 use types::container::Mount;
 use types::copies::{DRILL_COMMAND_LABEL, DRILL_LABEL, NO_DRILL_LABEL, NO_ROOM, is_copy};
-use types::{NodeState, TaskState, backup, image_volume};
+use types::task::{RestartCondition, RestartPolicy};
+use types::{NodeState, ServiceSpec, TaskState, backup, image_volume};
 use wire::swarm::v1 as pb;
 
-use super::{World, spec};
+use super::{World, reserving, spec};
+
+/// Returns a service of `shop` without a volume, with this restart condition.
+fn restarting(name: &str, condition: RestartCondition) -> ServiceSpec {
+    let mut spec = spec("shop", name, "");
+    spec.task.restart = Some(RestartPolicy { condition, ..RestartPolicy::default() });
+    spec
+}
 
 impl World {
+    /// Reports that the task of a service has exited with 0.
+    fn exit_with_success(&mut self, service: &str) {
+        assert!(self.is_running(service));
+        let id = self.cluster.service(service).unwrap().id;
+        let task = self.state().tasks().of_service(id).next().unwrap().clone();
+        let report =
+            test_cluster::status_report(&task, TaskState::Complete, None, self.cluster.now);
+        self.cluster.act(report).unwrap();
+        self.run(1);
+    }
+
     fn start_drill(&mut self) -> Result<pb::DrillStatus, String> {
         let admin = &Principal::Unrestricted;
         let started =
@@ -269,4 +288,57 @@ fn a_project_that_was_removed_and_deployed_again_can_be_drilled() {
 
     world.create(spec("shop", "db", "shop_data"));
     assert_eq!(world.whole_drill().verdict, "passed");
+}
+
+#[test]
+fn the_exit_code_0_passes_only_if_the_original_has_ended_too() {
+    for condition in [RestartCondition::OnFailure, RestartCondition::None] {
+        for (has_original_ended, verdict) in [(false, "failed"), (true, "passed")] {
+            let mut world = World::new();
+            world.create(restarting("app", condition));
+            if has_original_ended {
+                world.exit_with_success("shop_app");
+            }
+
+            world.start_drill().unwrap();
+            world.run_until_phase("starting");
+            world.run(2);
+            world.exit_with_success("drill-shop_1-app");
+
+            let drill = world.run_until_phase("ended");
+            assert_eq!(drill.verdict, verdict, "{drill:?}");
+            let is_blamed = drill.failure.starts_with("service app has exited with code 0");
+            assert_eq!(is_blamed, !has_original_ended, "{drill:?}");
+        }
+    }
+}
+
+#[test]
+fn a_drill_gives_its_room_to_production_and_is_skipped() {
+    let mut world = World::new();
+    world.give_cpus(7);
+    world.create(reserving(3, spec("shop", "web", "")));
+    world.start_drill().unwrap();
+    world.run_until_phase("starting");
+    world.run(2);
+    assert!(world.is_running("drill-shop_1-web"));
+
+    world.create(reserving(3, spec("blog", "web", "")));
+    let drill = world.run_until_phase("ended");
+    assert_eq!((drill.verdict.as_str(), drill.failure.as_str()), ("skipped", ""));
+    assert!(drill.message.contains("needed the room"), "{drill:?}");
+    assert!(world.is_running("shop_web") && world.is_running("blog_web"));
+}
+
+#[test]
+fn a_drill_that_finds_no_room_is_skipped() {
+    let mut world = World::new();
+    world.give_cpus(4);
+    world.create(reserving(3, spec("shop", "web", "")));
+    world.label(DRILL_LABEL, "timeout=20");
+
+    let drill = world.whole_drill();
+    assert_eq!((drill.verdict.as_str(), drill.failure.as_str()), ("skipped", ""));
+    assert_eq!(drill.message, "after 20 s, no node has taken service web");
+    assert!(world.is_running("shop_web"));
 }

@@ -9,7 +9,7 @@ use types::network::NetworkAttachmentConfig;
 use types::{NetworkSpec, NodeState, SecretBytes, SecretSpec, ServiceSpec};
 use wire::swarm::v1 as pb;
 
-use super::{World, named, spec};
+use super::{World, named, reserving, spec};
 
 fn deployer(stack: &str) -> Principal {
     Principal::Confined([stack.to_owned()].into())
@@ -256,4 +256,25 @@ fn a_removal_spares_a_volume_that_another_service_has_taken_over() {
     world.run(20);
     assert!(!world.has_preview());
     assert_eq!(world.volumes(), ["7-shop_data", "shop_data"]);
+}
+
+#[test]
+fn production_gets_the_room_of_a_preview_which_returns_with_its_volume() {
+    for volume in ["", "shop_uploads"] {
+        let mut world = World::with_previews(false);
+        world.give_cpus(4);
+        world.open(&request("7", false)).unwrap();
+        world.deploy(reserving(3, copy("7-shop_data"))).unwrap();
+        world.run(3);
+        assert!(world.is_running("7-shop_db"));
+
+        world.create(reserving(3, spec("shop", "web", volume)));
+        world.run(10);
+        assert!(world.is_running("shop_web") && !world.is_running("7-shop_db"));
+
+        world.give_cpus(8);
+        world.run(10);
+        assert!(world.is_running("shop_web") && world.is_running("7-shop_db"));
+        assert_eq!(world.home("7-shop_data"), world.home("shop_data"));
+    }
 }
