@@ -1,5 +1,7 @@
 //! Records what the leader has seen in a repository, and what it has done about it.
 
+use std::time::Duration;
+
 use access::source_users;
 use cluster_state::{Draft, Record, State};
 use control_base::error::ControlError;
@@ -17,6 +19,10 @@ use crate::Result;
 const MESSAGE_BYTES_MAX: usize = 2 << 10;
 const OUTPUT_BYTES_MAX: usize = 16 << 10;
 const PREVIEW_OUTPUT_BYTES_MAX: usize = 2 << 10;
+
+/// How long the deploy of a preview is repeated. Each attempt renews the preview, so one whose
+/// image never arrives would otherwise keep its place, and production's data, forever.
+const PREVIEW_WAIT_MAX: Duration = Duration::from_secs(24 * 3_600);
 
 /// A job that has begun.
 #[derive(Debug, Clone)]
@@ -200,6 +206,10 @@ pub fn finish(draft: &mut Draft, run: &Run, report: &Report) -> Result<()> {
                 // A preview of a deleted branch must not stay.
                 if attempt.commit.is_empty() {
                     attempt.state = AttemptState::Waiting;
+                } else if attempt.state == AttemptState::Waiting
+                    && now.since(attempt.since) > PREVIEW_WAIT_MAX
+                {
+                    attempt.state = AttemptState::Failed;
                 }
             }
         }

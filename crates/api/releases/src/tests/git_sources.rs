@@ -313,6 +313,27 @@ fn an_outage_becomes_a_problem_after_a_quarter_of_an_hour() {
 }
 
 #[test]
+fn a_preview_waits_a_day_for_its_image_but_the_stack_and_a_removal_keep_waiting() {
+    let previewed = heads(&[("main", 'a'), ("feature/x", 'b')]);
+    let waits_after_a_day = |shop: &mut Shop, heads: &Heads| {
+        for _ in 0..2 {
+            let run = shop.begin_job(heads);
+            shop.end_job(&run, Outcome::Waiting("no image".to_owned()));
+            shop.0.now = shop.0.now.plus(25 * 60 * MINUTE);
+        }
+        shop.check_repository(heads).is_some()
+    };
+
+    let mut shop = Shop::with_source();
+    assert!(waits_after_a_day(&mut shop, &main_at('a')));
+
+    shop.deploy_commit('a', &[spec("web", "web:1")]);
+    assert!(!waits_after_a_day(&mut shop, &previewed));
+    assert!(shop.check_repository(&heads(&[("main", 'a'), ("feature/x", 'c')])).is_some());
+    assert!(waits_after_a_day(&mut shop, &main_at('a')));
+}
+
+#[test]
 fn a_preview_gives_way_to_the_stack_and_to_its_branch() {
     let mut shop = Shop::with_source();
     shop.deploy_commit('a', &[spec("web", "web:1")]);
