@@ -3,6 +3,7 @@
 mod assurance;
 mod copies;
 mod earlier_releases;
+mod previews;
 
 use std::path::Path;
 use std::process::Command;

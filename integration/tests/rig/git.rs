@@ -1,7 +1,7 @@
 //! Deploys from Git on a real engine.
 
 use anyhow::Result;
-use integration::program_or_skip;
+use integration::{Cluster, program_or_skip};
 
 use crate::support::empty_cluster;
 
@@ -16,17 +16,29 @@ services:
     volumes: ['./data:/data', '../shared:/shared:ro']
 ";
 
-const SERVER: &str = "mkdir -p /run/sshd; ssh-keygen -q -t ed25519 -N '' -f host-key
+/// Serves the new repository `ops`, whose directory `shop` gets `compose.yaml`.
+pub(crate) const SERVER: &str = "mkdir -p /run/sshd; ssh-keygen -q -t ed25519 -N '' -f host-key
 git init -q -b main ops; mkdir ops/shop ops/shared; mv compose.yaml ops/shop
-setsid timeout 600 $(command -v sshd) -D -f /dev/null -h $PWD/host-key -p 2222 -o PidFile=none \
+setsid timeout 1800 $(command -v sshd) -D -f /dev/null -h $PWD/host-key -p 2222 -o PidFile=none \
   -o ListenAddress=127.0.0.1 -o AuthorizedKeysFile=$PWD/authorized -o StrictModes=no \
   -o PasswordAuthentication=no -o SetEnv=HOME=$PWD </dev/null >/dev/null 2>&1 &";
 
-const COMMIT: &str = "git -C ops add -A
+pub(crate) const COMMIT: &str = "git -C ops add -A
 git -C ops -c user.name=ann -c user.email=ann@example.com commit -qm change";
 
 const PIPELINE: &str = "image=127.0.0.1:5000/shop-web:$(git -C ops rev-parse HEAD)
 docker tag busybox $image; swarmctl image push $image";
+
+/// Runs a script on the first host, in the directory of the cluster.
+pub(crate) fn run_script(cluster: &Cluster, script: &str) -> Result<String> {
+    let script = format!(
+        "cd {}; export SWARM_SOCKET={}\nswarmctl() {{ {} \"$@\"; }}\n{script}",
+        cluster.dir().display(),
+        cluster.node(0).socket.display(),
+        cluster.ctl_command(0, &[]).get_program().display()
+    );
+    cluster.rig()?.on(1, &["sh", "-ec", &script])
+}
 
 #[test]
 #[ignore = "soak: runs containers on a host"]
@@ -36,16 +48,7 @@ fn a_commit_waits_for_its_image_and_keeps_the_data_of_the_last_one() -> Result<(
     };
     cluster.form(1, 0)?;
     std::fs::write(cluster.dir().join("compose.yaml"), PROJECT)?;
-    let (rig, program) = (cluster.rig()?, cluster.ctl_command(0, &[]));
-    let run = |script: &str| {
-        let script = format!(
-            "cd {}; export SWARM_SOCKET={}\nswarmctl() {{ {} \"$@\"; }}\n{script}",
-            cluster.dir().display(),
-            cluster.node(0).socket.display(),
-            program.get_program().display()
-        );
-        rig.on(1, &["sh", "-ec", &script])
-    };
+    let run = |script: &str| run_script(&cluster, script);
 
     run(SERVER)?;
     run(&format!("echo one > ops/shared/text; {COMMIT}"))?;

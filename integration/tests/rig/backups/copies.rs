@@ -49,7 +49,7 @@ volumes:
 "#;
 
 /// The user `ann`, whose password is `password`.
-const USERS: &str = "ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=\n";
+pub(super) const USERS: &str = "ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=\n";
 
 /// The host that runs the project.
 const WORKER: usize = 2;
