@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use cluster_state::State;
+use types::level::INNER_VOLUMES;
 use types::replication::{GroupPhase, MemberStage, ReplicationGroup};
 use types::{Availability, Node, NodeId};
 use volume_claims::{FIRST_COPY, Group, ImageData};
@@ -181,9 +182,12 @@ fn find_unreplicated_volume(
 /// replication, and the user may believe that the mount around it has its files.
 fn explain_unreplicated(view: &State, volume: &str) -> Refusal {
     let data = view.claim(volume, FIRST_COPY).and_then(|claim| ImageData::of(view, claim));
-    if let Some(ImageData { spec, path: Some(path), outer, .. }) = data {
+    if let Some(ImageData { spec, path: Some(path), outer, holds_files }) = data {
         let service = &spec.annotations.name;
-        let hint = if outer.is_some_and(types::container::Mount::is_replicated) {
+        let is_inside = outer.is_some_and(types::container::Mount::is_replicated);
+        let hint = if is_inside && !holds_files && view.feature_level() >= INNER_VOLUMES {
+            "restart the service, which replicates that volume while it is empty".to_owned()
+        } else if is_inside {
             "deploy with x-replicated: false, and then with a size that includes these files"
                 .to_owned()
         } else {

@@ -12,7 +12,7 @@ use types::{Availability, Claim, ClaimId, Entropy, NodeId, ServiceSpec, Task};
 
 use crate::binding::holders;
 use crate::copies::FIRST_COPY;
-use crate::image_data::ImageData;
+use crate::image_data::{ImageData, is_inside_replicated};
 use crate::keeper::had_container;
 use crate::mounts::{VolumeUse, has_claims};
 use crate::peers;
@@ -97,11 +97,13 @@ fn is_given_up(view: &State, node: NodeId) -> bool {
 
 /// Whether a task must not start without an image volume, because it is protected or because the
 /// task's peers would copy the empty one. A volume counts as holding files unless its node has
-/// reported that it has none. A replicated volume, or that of a set, is awaited even then.
+/// reported that it has none. That report may be older than the first file, so it does not count
+/// where no write may be lost: in a set, in a replication group, and inside a replicated mount.
 pub fn is_awaited(view: &State, claim: &Claim) -> bool {
     let service = image_volume::parse(&claim.volume)
         .and_then(|name| view.services().by_name(name.service).next());
     if service.is_some_and(|service| types::members::is_member(&service.spec))
+        || service.is_some_and(|service| is_inside_replicated(&service.spec, &claim.volume))
         || view.replication_group_of(&claim.volume).is_some()
     {
         return true;
@@ -109,6 +111,14 @@ pub fn is_awaited(view: &State, claim: &Claim) -> bool {
 
     let is_protected = || ImageData::of(view, claim).is_some_and(|data| data.is_protected());
     !has_no_files(view, claim) && (is_protected() || peers::may_copy_from(view, &claim.volume))
+}
+
+/// Whether a task must not start before its image volume has a claim. A failover waits only for
+/// claimed volumes, so it would leave the files of this one behind.
+pub fn needs_first_claim(view: &State, task: &Task, volume: &str) -> bool {
+    prefix_of(task).is_some_and(|prefix| volume.starts_with(&prefix))
+        && is_inside_replicated(&task.service_spec, volume)
+        && view.claims_of(volume).next().is_none()
 }
 
 /// Whether the node of a claim has reported its volumes, and this one is not among them.

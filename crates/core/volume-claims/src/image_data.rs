@@ -36,11 +36,7 @@ impl<'a> ImageData<'a> {
         }
 
         let path = name.target();
-        let outer = path.as_deref().and_then(|path| {
-            written_mounts(spec)
-                .filter(|mount| host_path::contains(&normalized(&mount.target), path))
-                .max_by_key(|mount| normalized(&mount.target).len())
-        });
+        let outer = path.as_deref().and_then(|path| mount_around(spec, path));
         Some(Self { spec, path, outer, holds_files: !has_no_files(view, claim) })
     }
 
@@ -84,6 +80,22 @@ impl<'a> ImageData<'a> {
             mount.source == outer.source && mount.volume_label(backup::TARGET).is_some()
         })
     }
+}
+
+/// The innermost writable mount that contains a path in the container.
+fn mount_around<'a>(spec: &'a ServiceSpec, path: &str) -> Option<&'a Mount> {
+    written_mounts(spec)
+        .filter(|mount| host_path::contains(&normalized(&mount.target), path))
+        .max_by_key(|mount| normalized(&mount.target).len())
+}
+
+/// Whether the tasks of a spec mount an image volume inside a replicated mount.
+pub(crate) fn is_inside_replicated(spec: &ServiceSpec, volume: &str) -> bool {
+    let path = image_volume::parse(volume).and_then(|name| name.target());
+    let outer = path.and_then(|path| mount_around(spec, &path));
+    image_volume::are_kept(spec)
+        && is_mounted(spec, volume)
+        && outer.is_some_and(Mount::is_replicated)
 }
 
 /// Returns a mount with the backup labels that a service has from its project. They never include a

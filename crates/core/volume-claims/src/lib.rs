@@ -55,7 +55,7 @@ pub use generations::{
     pinned_generation, record_updates, start_obstacle,
 };
 pub use groups::{Group, Groups, single_namespace};
-pub use image::{has_image_volumes, is_awaited, may_have_claims};
+pub use image::{has_image_volumes, is_awaited, may_have_claims, needs_first_claim};
 pub use image_data::{ImageData, project_backup};
 pub use keeper::ClaimKeeper;
 pub use mounts::{

@@ -32,15 +32,15 @@ pub(crate) async fn check(
         return Ok(());
     }
 
-    let LocalData { homes, may_exist } = find_local_data(volumes, run).await?;
+    let LocalData { homes, image_volumes, may_exist } = find_local_data(volumes, run).await?;
     // If the listing of image volumes has failed, the leader still has their reported records.
     if homes.is_empty() && !image_volume::are_kept(&run.task.service_spec) {
         return Ok(());
     }
 
     let copies = homes.read().await;
-    let task_id = run.id().to_string();
-    let answer = match Box::pin(ask_leader(session, CheckStartRequest { task_id, copies })).await {
+    let request = CheckStartRequest { task_id: run.id().to_string(), copies, image_volumes };
+    let answer = match Box::pin(ask_leader(session, request)).await {
         Ok(answer) => answer,
         Err(status) if compat::is_unknown_call(&status) || !may_exist => return Ok(()),
         Err(status) => {
@@ -65,6 +65,8 @@ pub(crate) async fn check(
 struct LocalData {
     /// The directories that hold their records.
     homes: Homes,
+    /// The names of those that only the image declares.
+    image_volumes: Vec<String>,
     /// Whether the task has such a volume, or the engine could not say.
     may_exist: bool,
 }
@@ -82,10 +84,12 @@ async fn find_local_data(volumes: &dyn Volumes, run: &TaskRun) -> Result<LocalDa
 
     let of_image = image_volumes(volumes, run).await;
     let is_incomplete = of_image.is_none();
-    found.extend(of_image.into_iter().flatten());
+    let of_image = of_image.unwrap_or_default();
+    let image_volumes = of_image.iter().map(|volume| volume.name.clone()).collect();
+    found.extend(of_image);
 
     let homes = Homes::of(&found);
-    Ok(LocalData { may_exist: is_incomplete || !homes.is_empty(), homes })
+    Ok(LocalData { may_exist: is_incomplete || !homes.is_empty(), homes, image_volumes })
 }
 
 /// The volumes that only the task's image declares, or `None` if the listing fails. Most tasks have

@@ -141,6 +141,11 @@ pub fn check_start(
         return Ok(wait(gate.map_or_else(|| WAITS_FOR_SNAPSHOT.to_owned(), |gate| gate.reason())));
     }
 
+    let is_unknown = |volume: &&String| volume_claims::needs_first_claim(state, task, volume);
+    if let Some(volume) = request.image_volumes.iter().find(is_unknown) {
+        return Ok(wait(format!("waiting for its node to report volume {volume:?}")));
+    }
+
     let stored = decode_records(state, request.copies);
     let uses = volume_claims::uses(state, task);
     let claims = uses

@@ -74,19 +74,73 @@ fn files_that_are_not_replicated_stay_so_until_the_user_converts_the_mount_aroun
     assert!(world.status("data").can_fail_over);
 }
 
-#[test]
-fn an_empty_image_volume_neither_stops_a_running_task_nor_prevents_its_failover() {
+/// A cluster in which `db` runs on a replicated volume. No node has reported an image volume.
+fn replicated() -> World {
     let mut world = World::new();
     world.deploy(keeping_image_volumes("data=1G")).unwrap();
     world.run();
+    world
+}
 
-    let (primary, standby) = world.pair("data");
-    let local = vec!["data".to_owned(), inner()];
-    let report = pb::ReportVolumesRequest { local, empty: vec![inner()], ..<_>::default() };
+fn report_as_empty(world: &mut World, name: &str) {
+    let (primary, _) = world.pair("data");
+    let local = vec!["data".to_owned(), name.to_owned()];
+    let empty = vec![name.to_owned()];
+    let report = pb::ReportVolumesRequest { local, empty, ..<_>::default() };
     world.edit(|draft, _| volume::report(draft, primary, report)).unwrap();
-    assert!(world.state.claim(&inner(), 1).is_some());
-    assert!(world.state.replication_group_of(&inner()).is_none());
+    assert!(world.state.claim(name, 1).is_some());
+}
 
-    lose(&mut world, primary);
-    assert_eq!(world.running("db"), [standby]);
+#[test]
+fn a_failover_waits_for_a_local_inner_volume_that_was_last_reported_as_empty() {
+    for path in ["/data/pg", "/data/17/docker"] {
+        let name = image_volume::name("db", 1, path);
+        let mut world = replicated();
+        let (primary, standby) = world.pair("data");
+
+        report_as_empty(&mut world, &name);
+        assert!(world.state.replication_group_of(&name).is_none(), "a running task was stopped");
+        assert!(world.status("data").hint.contains("restart the service"));
+
+        lose(&mut world, primary);
+        assert_eq!(world.pair("data").0, primary);
+        assert!(!world.running("db").contains(&standby));
+        assert_eq!(world.state.claim(&name, 1).unwrap().node, primary);
+    }
+}
+
+#[test]
+fn an_empty_image_volume_outside_the_mount_does_not_prevent_the_failover() {
+    for path in ["/cache", "/database"] {
+        let mut world = replicated();
+        let (primary, standby) = world.pair("data");
+        report_as_empty(&mut world, &image_volume::name("db", 1, path));
+
+        lose(&mut world, primary);
+        assert_eq!(world.running("db"), [standby], "{path}");
+    }
+}
+
+#[test]
+fn a_task_does_not_start_on_an_inner_volume_that_the_leader_does_not_know() {
+    let wait_reason = |world: &World, name: String| {
+        let task = world.state.tasks().iter().find(|task| task.is_runnable()).unwrap();
+        let request = pb::CheckStartRequest {
+            task_id: task.id.to_string(),
+            image_volumes: vec![name],
+            ..<_>::default()
+        };
+        let node = task.node_id.unwrap();
+        volume::generations::check_start(&world.state, node, request).unwrap().wait_reason
+    };
+    let waits = |world: &World, name| wait_reason(world, name).contains("to report volume");
+
+    let mut world = replicated();
+    assert!(waits(&world, inner()));
+    assert!(!waits(&world, image_volume::name("db", 1, "/cache")));
+    assert!(!waits(&world, image_volume::name("db", 2, "/data/pg")));
+    assert!(!waits(&world, image_volume::name("db", 1, "/data")), "the mount takes its place");
+
+    report_as_empty(&mut world, &inner());
+    assert!(!waits(&world, inner()));
 }
