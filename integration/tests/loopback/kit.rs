@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use integration::{Cluster, program_or_skip};
@@ -176,6 +176,29 @@ fn a_kit_from_after_a_change_of_the_unlock_key_soon_opens_the_newest_backup() ->
             Ok(describe(cluster, new, &kit).ok())
         })?;
     }
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: runs restic many times"]
+fn a_restore_writes_the_state_to_no_temporary_directory() -> Result<()> {
+    let Some((cluster, kit)) = with_kit()? else {
+        return Ok(());
+    };
+    ctl(&cluster, "cluster backup --target disk")?.ok()?;
+
+    // Creating or removing an entry changes this time, so even a file of one moment shows.
+    let temporary = path(&cluster, "temporary");
+    fs::create_dir(&temporary)?;
+    fs::File::open(&temporary)?.set_modified(UNIX_EPOCH)?;
+
+    let done = std::process::Command::new(SWARMD_PROGRAM)
+        .args(["restore", "--dry-run", "--state-dir", &path(&cluster, "restored"), &kit])
+        .env("TMPDIR", &temporary)
+        .output()?;
+
+    ensure!(done.status.success(), "{done:?}");
+    assert_eq!(fs::metadata(&temporary)?.modified()?, UNIX_EPOCH);
     Ok(())
 }
 

@@ -286,6 +286,14 @@ impl Restic<'_> {
         exit.into_output().map(drop).cannot("download")
     }
 
+    /// Returns the content of one file of the snapshot's data, without writing it to a disk.
+    pub(crate) async fn read_file(&self, snapshot: &str, name: &str) -> Result<Vec<u8>> {
+        let path = format!("/{DATA}/{name}");
+        let command = self.command(&["dump", "--no-lock", "--", snapshot, &path]);
+        let exit = self.run_with_limit(command, Patience::Unlimited, Vec::new(), u64::MAX).await?;
+        exit.into_output().cannot("download")
+    }
+
     fn origin(&self) -> String {
         format!("{TAG_ORIGIN}{}", self.order.origin)
     }
@@ -337,9 +345,19 @@ impl Restic<'_> {
 
     async fn run_with(
         &self,
+        command: Command,
+        patience: Patience,
+        writable: Vec<PathBuf>,
+    ) -> Result<Exit> {
+        self.run_with_limit(command, patience, writable, OUTPUT_BYTES_MAX).await
+    }
+
+    async fn run_with_limit(
+        &self,
         mut command: Command,
         patience: Patience,
         mut writable: Vec<PathBuf>,
+        output_bytes_max: u64,
     ) -> Result<Exit> {
         // restic builds its pack files in the temporary directory. Go treats an empty `TMPDIR` as
         // unset.
@@ -363,7 +381,7 @@ impl Restic<'_> {
         let mut output = Vec::new();
         let mut errors = Diagnostics::default();
         let gives_up = self.cancel.child_token();
-        let mut stdout = stdout.take(OUTPUT_BYTES_MAX);
+        let mut stdout = stdout.take(output_bytes_max);
         let is_limited = patience == Patience::Limited;
         let retries_max = if is_limited { PROBE_RETRIES_MAX } else { usize::MAX };
         let work = async {

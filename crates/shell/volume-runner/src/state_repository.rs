@@ -1,7 +1,7 @@
 //! Reads the backups of the cluster state on a machine that belongs to no cluster yet.
 
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
@@ -57,17 +57,14 @@ impl StateRepository {
         Box::pin(listing).await.map_err(|error| error.to_string())
     }
 
-    /// Downloads the cluster state of a snapshot to a file below `scratch`, and returns its path.
+    /// Downloads the cluster state of a snapshot. It holds secrets and keys, so it stays in memory,
+    /// where a process that is killed leaves nothing behind.
     ///
     /// # Errors
-    /// If the snapshot is damaged, or the disk is full.
-    pub async fn fetch_state(
-        &self,
-        snapshot: &Snapshot,
-        scratch: &Path,
-    ) -> std::result::Result<PathBuf, String> {
-        let fetched = Box::pin(self.fetch(snapshot, CLUSTER_FILE, &scratch.join(STAGING))).await;
-        fetched.map_err(|error| error.to_string())
+    /// If the snapshot is damaged.
+    pub async fn fetch_state(&self, snapshot: &Snapshot) -> std::result::Result<Vec<u8>, String> {
+        let download = async { self.restic()?.read_file(&snapshot.id, CLUSTER_FILE).await };
+        Box::pin(download).await.map_err(|error| error.to_string())
     }
 
     /// Downloads the stored images of a snapshot, if it has any, into an image store.
@@ -85,19 +82,15 @@ impl StateRepository {
             disk::create_private(store)?;
             disk::ensure_free_space(store, snapshot.bytes).cannot_at("fill", store)?;
 
-            let downloaded = self.fetch(snapshot, stored_images::DIRECTORY, &staging).await?;
-            stored_images::install(&downloaded, store).await
+            let entry = stored_images::DIRECTORY;
+            disk::create_private(&staging)?;
+            self.restic()?.restore_part(&snapshot.id, Some(entry), &staging).await?;
+            stored_images::install(&staging.join(DATA).join(entry), store).await
         };
 
         let installed = Box::pin(download).await;
         let removed = disk::remove(&staging).await;
         installed.and(removed).map_err(|error| error.to_string())
-    }
-
-    async fn fetch(&self, snapshot: &Snapshot, entry: &str, into: &Path) -> Result<PathBuf> {
-        disk::create_private(into)?;
-        self.restic()?.restore_part(&snapshot.id, Some(entry), into).await?;
-        Ok(into.join(DATA).join(entry))
     }
 
     fn restic(&self) -> Result<Restic<'_>> {

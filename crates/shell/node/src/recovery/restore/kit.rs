@@ -5,7 +5,6 @@
 //! targets. Errors are messages for the operator. See `design/backups.md`.
 
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::path::Path;
 
 use cluster_state::{Draft, State};
@@ -237,14 +236,10 @@ async fn download(search: &Search, found: &Found, key: Option<&Key>) -> Result<S
         format!("snapshot {}: {why}{}", found.describe(), search.hint_at_earlier(&found.snapshot))
     };
 
-    let scratch = tempfile::tempdir()
-        .map_err(|error| format!("cannot create a temporary directory: {error}"))?;
-    let repository = StateRepository::new(&found.target);
-    let fetched = repository.fetch_state(&found.snapshot, scratch.path()).await;
-    let path = fetched.map_err(|why| unusable(&why))?;
+    let fetched = StateRepository::new(&found.target).fetch_state(&found.snapshot).await;
+    let bytes = fetched.map_err(|why| unusable(&why))?;
 
-    let file = File::open(path).map_err(BackupError::from);
-    match file.and_then(|file| state_backup::read(file, key)) {
+    match state_backup::read(bytes.as_slice(), key) {
         Ok((header, state)) => Ok(StateBackup { header, state, source: None }),
         Err(BackupError::Sealed | BackupError::WrongKey) => Err(unusable(
             "it needs an unlock key that the kit does not have\nhint: use a newer kit, or give \
