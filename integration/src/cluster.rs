@@ -374,7 +374,8 @@ impl Cluster {
         })
     }
 
-    fn command(&self, node: usize, verb: &[&str]) -> Command {
+    /// Returns a command that runs `swarmd` with a node's flags.
+    pub fn command(&self, node: usize, verb: &[&str]) -> Command {
         let mut command = match &self.testbed {
             Testbed::Loopback(_) => match self.nodes[node].open_files {
                 Some((soft, hard)) => {

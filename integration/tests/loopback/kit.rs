@@ -182,9 +182,10 @@ fn a_kit_from_after_a_change_of_the_unlock_key_soon_opens_the_newest_backup() ->
 #[test]
 #[ignore = "soak: runs restic many times"]
 fn a_restore_writes_the_state_to_no_temporary_directory() -> Result<()> {
-    let Some((cluster, kit)) = with_kit()? else {
+    let Some((mut cluster, kit)) = with_kit()? else {
         return Ok(());
     };
+    let new = cluster.add(&[]);
     ctl(&cluster, "cluster backup --target disk")?.ok()?;
 
     // Creating or removing an entry changes this time, so even a file of one moment shows.
@@ -192,10 +193,8 @@ fn a_restore_writes_the_state_to_no_temporary_directory() -> Result<()> {
     fs::create_dir(&temporary)?;
     fs::File::open(&temporary)?.set_modified(UNIX_EPOCH)?;
 
-    let done = std::process::Command::new(SWARMD_PROGRAM)
-        .args(["restore", "--dry-run", "--state-dir", &path(&cluster, "restored"), &kit])
-        .env("TMPDIR", &temporary)
-        .output()?;
+    let mut restore = cluster.command(new, &["restore", "--dry-run", &kit]);
+    let done = restore.env("TMPDIR", &temporary).output()?;
 
     ensure!(done.status.success(), "{done:?}");
     assert_eq!(fs::metadata(&temporary)?.modified()?, UNIX_EPOCH);
