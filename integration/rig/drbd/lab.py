@@ -37,7 +37,7 @@ UNITS = list((HERE.parents[2] / "packaging").glob("swarmd*.s*"))
 COMPOSE = """
 services:
   db:
-    image: postgres:lab
+    image: {image}
     pull_policy: never
     command: [/start]
     stop_signal: SIGINT
@@ -187,12 +187,13 @@ class Lab:
         status = {row["Hostname"]: row["ManagerStatus"] for row in self.rows("node", "ls")}
         return next(manager for manager in self.managers if status[manager.name] == "Leader")
 
-    def deploy(self, **volumes: str) -> None:
+    def deploy(self, image: str = "postgres:lab", /, **volumes: str) -> None:
         """Each keyword is a volume, and its value is that of `x-replicated`, or empty for none."""
         mounts = [f"{name}:{'/data' if name == 'db' else f'/{name}'}" for name in volumes]
         keys = [f"{name}: {{{size and f'x-replicated: {size}'}}}" for name, size in volumes.items()]
         file = STATE / "compose.yaml"
-        file.write_text(COMPOSE.format(mounts=", ".join(mounts), volumes=f"{{{', '.join(keys)}}}"))
+        file.write_text(COMPOSE.format(image=image, mounts=", ".join(mounts),
+                                       volumes=f"{{{', '.join(keys)}}}"))
         up = ["compose", "-p", "shop", "-f", str(file), "up", "-d"]
         if not self.replication() and any(volumes.values()):
             # A worker is ready before it has reported that it can hold a copy.

@@ -2,7 +2,8 @@
 """Takes a volume with PostgreSQL through its life, from pinned to replicated and back.
 
 After each stage, the database must have every commit that it has acknowledged. Stages that are
-named run on the cluster that an earlier run left. It needs what cluster.py needs, curl and weed.
+named run on the cluster that an earlier run left, unless the first is pinned or image_volumes, which
+create one. It needs what cluster.py needs, curl and weed.
 """
 
 import argparse
@@ -19,6 +20,8 @@ from manager import STATE
 
 LARGER = f"{int(SIZE.removesuffix('M')) + 16}M"
 REPLACEMENT_SECONDS = 600
+# Longer than any wait of the leader before a failover.
+FAILOVER_SECONDS = 90
 
 
 def data(name: str) -> str:
@@ -144,6 +147,8 @@ def back_up_and_restore(lab: Lab, clients: Clients) -> None:
         clients.await_commits()
         later = {row for row, _ in clients.commits(ended)}
         lab.swarmctl("volume", "restore", VOLUME)
+        # Later releases would back up the cluster state to a bucket that is gone.
+        lab.try_swarmctl("backup", "target", "rm", "offsite")
     address = clients.await_commits()
     require(load.missing(address, later) == later, "the restore kept later commits")
     clients.forget(load.missing(address, clients.acknowledged()) - before)
@@ -194,9 +199,97 @@ def remove(lab: Lab, clients: Clients) -> None:
     wait("the volume to leave the list", lambda: VOLUME not in lab.swarmctl("volume", "ls", "-q").split(), 2)
 
 
+def declare_volume(lab: Lab, base: str, name: str) -> str:
+    """Returns a new image, which adds `VOLUME /data/NAME` to another."""
+    image = f"postgres:{name}"
+    for worker in lab.workers:
+        worker.sh(f"docker create --name template --network none {base} /start"
+                  f" && docker commit --change 'VOLUME /data/{name}' template {image}"
+                  " && docker rm --volumes template && sync")
+    return image
+
+
+def image_data(worker: Worker, name: str) -> str:
+    return worker.sh(f"ls -d {data(f'db.1.image.data.{name}-*')}")
+
+
+def write_note(worker: Worker, name: str) -> None:
+    directory = image_data(worker, name)
+    worker.sh(f"echo kept >{directory}/note && sync {directory}/note {directory}")
+
+
+def require_note(worker: Worker, name: str) -> None:
+    note = worker.sh(f"cat {image_data(worker, name)}/note")
+    require(note == "kept", f"{worker.name} lacks the file in /data/{name}")
+
+
+def fail_over_with_image_volume(lab: Lab, clients: Clients, name: str) -> None:
+    primary, standby = lab.await_pair()
+    clients.await_commits()
+    write_note(primary, name)
+    primary.cut_power()
+
+    require(clients.await_commits() == standby.address, "the standby does not serve")
+    require_note(standby, name)
+    primary.boot()
+    lab.await_pair()
+
+
+def wait_for_local_image_volume(lab: Lab, clients: Clients, image: str) -> None:
+    """A volume that is created while the standby is away stays local, and prevents the failover."""
+    def is_down(worker: Worker) -> bool:
+        return any((row["Hostname"], row["Status"]) == (worker.name, "Down")
+                   for row in lab.rows("node", "ls"))
+
+    def advises_restart() -> bool:
+        return "restart the service" in lab.try_swarmctl("volume", "replication", "ls")[2]
+
+    primary, standby = lab.await_pair()
+    standby.cut_power()
+    wait("the loss of the standby", lambda: is_down(standby), 2)
+    clients.await_commits()
+    lab.deploy(image, db=SIZE)
+    standby.boot()
+    wait("the status to name the empty volume", advises_restart, 2)
+
+    # The partition keeps the node from reporting the first file.
+    lab.partition(primary)
+    write_note(primary, "late")
+    primary.cut_power()
+    lab.heal()
+    wait("the loss of the primary", lambda: is_down(primary), 2)
+    lost = time.time_ns()
+    time.sleep(FAILOVER_SECONDS)
+    require(not clients.commits(lost), "the standby serves without the file")
+
+    primary.boot()
+    require(clients.await_commits() == primary.address, "the volume failed over")
+    require_note(primary, "late")
+
+    # The task that has just started may have taken the volume into the group.
+    primary.sh(f"rm {image_data(primary, 'late')}/note")
+    wait("the pair", lambda: advises_restart() or lab.replication().get("Failover") == "ready", 2)
+    lab.swarmctl("service", "update", "--force", "shop_db")
+
+
+def image_volumes(lab: Lab, clients: Clients) -> None:
+    """Begins with an empty database, whose images declare volumes inside the replicated one."""
+    clients.forget(clients.acknowledged())
+    first = declare_volume(lab, "postgres:lab", "early")
+    second = declare_volume(lab, first, "late")
+
+    lab.deploy(first, db=SIZE)
+    fail_over_with_image_volume(lab, clients, "early")
+    print("an image volume has failed over", flush=True)
+
+    wait_for_local_image_volume(lab, clients, second)
+    print("the failover has waited for a local image volume", flush=True)
+    fail_over_with_image_volume(lab, clients, "late")
+
+
 STAGES = [
     pinned, convert, move, drain, promote, replace_standby, restart, reboot, verify, grow,
-    second_volume, back_up_and_restore, upgrade_and_undo, convert_back, remove,
+    second_volume, back_up_and_restore, upgrade_and_undo, convert_back, remove, image_volumes,
 ]
 
 
@@ -213,7 +306,7 @@ def main() -> None:
         parser.error(f"there is no such stage on these machines: {', '.join(unknown)}")
     stages = [known[name] for name in options.stages or known]
 
-    resume = stages[0] is not pinned
+    resume = stages[0] not in (pinned, image_volumes)
     with running(options.programs, options.workers, resume) as lab, Clients(lab.workers) as clients:
         for stage in stages:
             began = time.time_ns()
