@@ -7575,7 +7575,7 @@ pub struct Release {
     /// All services of the stack, including those that the release did not change.
     #[prost(message, repeated, tag = "13")]
     pub services: ::prost::alloc::vec::Vec<ReleaseService>,
-    /// Whether this is the newest release that succeeded.
+    /// Whether this is the newest release that succeeded, and no later one has left a service changed.
     #[prost(bool, tag = "14")]
     pub is_current: bool,
     /// Why the stack cannot return to this release; empty if it can.
@@ -8565,6 +8565,9 @@ pub struct CheckStartRequest {
     /// What the node has stored for the volumes of the task.
     #[prost(message, repeated, tag = "2")]
     pub copies: ::prost::alloc::vec::Vec<CopyRecords>,
+    /// The names of the image volumes that the node has for the task's slot.
+    #[prost(string, repeated, tag = "1490")]
+    pub image_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CheckStartResponse {
