@@ -72,6 +72,21 @@ pub(super) fn network(stack: &Stack, spec: &NetworkSpec) -> Verdict {
     Ok(())
 }
 
+/// Refuses to give a service of a real stack the label that puts its tasks below all others.
+pub(super) fn check_new_label(
+    stack: &Stack,
+    old: Option<&ServiceSpec>,
+    new: &ServiceSpec,
+) -> Result<()> {
+    if stack.copy.is_none() && is_copy(new) && !old.is_some_and(is_copy) {
+        return forbid(format!(
+            "service {:?} cannot have the label {PARENT_LABEL}, which is for previews and drills",
+            new.annotations.name
+        ));
+    }
+    Ok(())
+}
+
 /// Refuses a service that a preview must not have.
 pub(super) fn service(state: &State, stack: &Stack, spec: &ServiceSpec) -> Verdict {
     let Some(preview) = stack.preview() else {

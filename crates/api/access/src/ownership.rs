@@ -270,6 +270,10 @@ impl<'a> Authorizer<'a> {
         }
 
         let old = diff.old.as_deref();
+        if let Some(stack) = stack.as_ref().and_then(|name| before.stack(name)) {
+            copies::check_new_label(stack, old.map(|old| &*old.spec), &new.spec)?;
+        }
+
         if self.principal.is_confined() {
             self.check_deployer_service(stack.clone(), diff)?;
         } else {

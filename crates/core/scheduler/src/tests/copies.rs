@@ -1,11 +1,16 @@
 //! The tasks of previews and drills are below all others.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use types::access::{Owned, Quota, Stack};
 use types::capabilities::Capability;
-use types::copies::PARENT_LABEL;
+use types::copies::{PARENT_LABEL, Preview, PreviewGrant, StackCopy};
+use types::id::StackId;
 use types::task::{RestartCondition, RestartPolicy};
-use types::{ClusterSpec, ContainerSpec, Runtime, ServiceSpec, TaskId, TaskState};
+use types::{
+    Annotations, Cluster, ClusterSpec, ContainerSpec, Meta, Runtime, ServiceSpec, TaskId, TaskState,
+};
 
 use crate::Scheduler;
 use crate::tests::fixtures::*;
@@ -23,15 +28,31 @@ fn world(is_preemption_on: bool) -> World {
 
     let mut settings = ClusterSpec::default();
     settings.options.preemption = is_preemption_on;
-    world.create(cluster(settings));
+    world.create(Cluster { feature_level: types::level::NEWEST, ..cluster(settings) });
 
     world.create(service(COPY, make_copy));
+    world.create(preview());
     world.create(service(PRODUCTION, |spec| reserve(spec, 2 * CPU, 0)));
     world.create(service(URGENT, |spec| {
         reserve(spec, 2 * CPU, 0);
         spec.options.priority = 50;
     }));
     world
+}
+
+fn preview() -> Stack {
+    Stack {
+        id: StackId::MIN,
+        meta: Meta::default(),
+        annotations: Annotations::named("7-shop"),
+        hosts: BTreeSet::new(),
+        ports: BTreeSet::new(),
+        logins: BTreeSet::new(),
+        quota: Quota::default(),
+        owned: Owned { services: [service_id(COPY)].into(), ..Owned::default() },
+        previews: PreviewGrant::default(),
+        copy: Some(StackCopy::Preview(Preview::default())),
+    }
 }
 
 /// Neither its declared priority nor its restart condition protects a copy.
@@ -114,4 +135,18 @@ fn a_copy_on_the_node_does_not_expose_other_tasks_while_preemption_is_off() {
     let urgent = settled(&mut world, URGENT, 1)[0];
     assert_eq!(world.node_of(urgent), None);
     assert!(displaced(&world).is_empty());
+}
+
+#[test]
+fn the_label_of_a_copy_exposes_no_task_that_a_copy_does_not_own() {
+    for (is_preemption_on, preemptor) in [(false, PRODUCTION), (false, URGENT), (true, URGENT)] {
+        let mut world = world(is_preemption_on);
+        world.create(service(4, make_copy));
+        let labeled = settled(&mut world, 4, 3);
+        settled(&mut world, COPY, 1);
+        assert_eq!(world.spread(&labeled), [(1, 3)].into());
+
+        settled(&mut world, preemptor, 1);
+        assert!(displaced(&world).is_empty());
+    }
 }
