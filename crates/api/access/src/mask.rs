@@ -25,6 +25,9 @@ use super::{Principal, errors};
 /// Stands for a value that the reader may not see.
 pub(super) const HIDDEN: &str = "<hidden>";
 
+/// Stands for an `htpasswd` file that the reader may use, but not see.
+const HIDDEN_USERS: &[u8] = b"hidden:{SHA}AAAAAAAAAAAAAAAAAAAAAAAAAAA=";
+
 /// The specs that have been masked. All tasks of one version share theirs.
 type Specs = BTreeMap<SpecKey, MaskedSpec>;
 
@@ -279,14 +282,17 @@ impl<'a> Mask<'a> {
     }
 
     fn secret(&self, row: &Arc<Secret>) -> Arc<Secret> {
+        if self.is_own_file(&**row) {
+            return row.clone();
+        }
+
         // A deployer's routes are checked on this state, and must use the login of their preview.
         let mut previews = self.own_stacks.iter().filter_map(|stack| stack.preview());
         let is_login = previews.any(|preview| preview.login == row.spec.annotations.name);
-        if is_login || self.is_own_file(&**row) {
-            return row.clone();
-        }
+
         let mut secret = Secret::clone(row);
-        secret.spec.data = SecretBytes::default();
+        secret.spec.data =
+            if is_login { SecretBytes::new(HIDDEN_USERS) } else { SecretBytes::default() };
         secret.spec.driver = None;
         Arc::new(secret)
     }

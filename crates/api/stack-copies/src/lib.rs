@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use cluster_state::{Draft, Record, State};
 use control_base::error::ControlError;
-use control_base::stacks::{is_within, label_of};
+use control_base::stacks::{is_in_copy, is_within, label_of};
 use types::access::Stack;
 use types::copies::{DrillPhase, StackCopy, setting_in};
 use types::level::STACK_COPIES;
@@ -91,8 +91,21 @@ pub fn is_busy(state: &State) -> bool {
 /// Returns whether the object of a problem, such as a service, a volume or a route, is a copy's.
 pub fn is_about_copy(state: &State, object: &str) -> bool {
     let host = object.trim_start_matches("http://").split(['/', ' ']).next().unwrap_or_default();
-    state.stacks().iter().filter(|stack| stack.copy.is_some()).any(|stack| {
+    let mut copies = state.stacks().iter().filter(|stack| stack.copy.is_some());
+    let has_name_of_copy = copies.any(|stack| {
         stack.name() == object || is_within(stack.name(), object) || stack.hosts.contains(host)
+    });
+    if !has_name_of_copy || state.git_source(object).is_some() {
+        return false;
+    }
+
+    // An admin can use such a name for something real, whose problems must not be hidden.
+    let mut real = state.services().iter().filter(|service| !is_in_copy(state, service.id));
+    !real.any(|service| {
+        service.name() == object
+            || label_of(&**service) == Some(object)
+            || volume_claims::named_volumes(&service.spec).any(|mount| mount.source == object)
+            || privileges::hosts::hosts(&service.spec).contains(host)
     })
 }
 

@@ -15,7 +15,7 @@ use access::Principal;
 use cluster_state::{Draft, Record, State};
 use control_base::crud;
 use control_base::error::ControlError;
-use control_base::stacks::is_within;
+use control_base::stacks::{is_in_copy, is_within, label_of, owner};
 use privileges::hosts::{has_host, hosts, is_member};
 use types::access::Stack;
 use types::claim::is_volume_name;
@@ -24,7 +24,9 @@ use types::copies::{PREVIEW_LABEL, PREVIEWS_MAX, Preview, StackCopy};
 use types::copies::{drill_stack, further_host, image_volumes_entry, preview_stack};
 use types::image_volume::normalized;
 use types::level::STACK_COPIES;
-use types::{Entropy, Timestamp};
+use types::route::Route;
+use types::route::middleware::{USERS_SECRET, value_of};
+use types::{Entropy, Secret, Timestamp};
 use wire::swarm::v1 as pb;
 
 use crate::data::{self, Backups, Progress, Sources};
@@ -208,7 +210,7 @@ fn lifetime(state: &State, parent: &str) -> Duration {
 }
 
 /// Returns the secret that the parent names for logins. Its deployers choose that name, so it must
-/// be one of the parent's.
+/// be one of the parent's, or nobody else's.
 fn login_of(state: &State, parent: &Stack) -> Result<String> {
     let stack = parent.name();
     let Some(given) = setting(state, stack, PREVIEW_LABEL, LOGIN) else {
@@ -217,16 +219,42 @@ fn login_of(state: &State, parent: &Stack) -> Result<String> {
 
     let prefixed = format!("{stack}_{given}");
     let mut secrets = state.secrets().by_name(&prefixed).chain(state.secrets().by_name(given));
-    let found = secrets.find(|secret| {
-        is_within(stack, secret.name()) || privileges::files::belongs_to(state, parent, &***secret)
-    });
-    match found {
-        Some(secret) => Ok(secret.name().to_owned()),
+    let is_own = |secret: &Secret| privileges::files::belongs_to(state, parent, secret);
+    match secrets.find(|secret| is_own(secret) || is_within(stack, secret.name())) {
+        Some(secret) if is_own(secret) || !serves_others(state, stack, secret) => {
+            Ok(secret.name().to_owned())
+        }
+        Some(secret) => refuse(format!(
+            "the login of previews, secret {:?}, belongs to another stack or service\nhint: give \
+             the previews a secret of their own",
+            secret.name()
+        )),
         None => refuse(format!(
             "the login of previews, secret {prefixed:?}, does not exist\nhint: create it from an \
              htpasswd file"
         )),
     }
+}
+
+/// Returns whether another stack has a secret, or a service outside the parent and its copies uses
+/// it.
+fn serves_others(state: &State, parent: &str, secret: &Secret) -> bool {
+    let recorded = owner(state, |owned| owned.secrets.contains(&secret.id));
+    let mut stacks = recorded.map(|stack| stack.name()).into_iter().chain(label_of(secret));
+    if stacks.any(|stack| stack != parent) {
+        return true;
+    }
+
+    let is_login = |route: &Route| {
+        value_of(&route.middlewares, USERS_SECRET)
+            .is_some_and(|name| name.eq_ignore_ascii_case(secret.name()))
+    };
+    let routed = state
+        .services()
+        .iter()
+        .filter(|service| service.spec.options.routes.values().any(is_login));
+    let mut users = routed.chain(state.services_using_secret(secret.id));
+    users.any(|service| label_of(&**service) != Some(parent) && !is_in_copy(state, service.id))
 }
 
 /// Returns the hosts of a request, if they are the preview's own and nobody else has them.

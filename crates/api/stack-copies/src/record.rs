@@ -51,6 +51,7 @@ fn user_of(state: &State, name: &str) -> Option<String> {
     if state.stack(name).is_some()
         || !state.releases_of(name).is_empty()
         || state.project_variables(name).is_some()
+        || state.git_source(name).is_some()
     {
         return Some("another stack".to_owned());
     }

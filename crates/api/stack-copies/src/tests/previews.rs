@@ -1,15 +1,19 @@
 //! Previews: what they may contain, and what their removal deletes.
 
-use access::Principal;
-use cluster_state::Draft;
+use access::{EditOutcome, Principal};
+use cluster_state::{Action, Draft};
 use control::ControlError;
 use types::copies::{PARENT_LABEL, PREVIEW_LABEL, SEALED_LABEL};
 use types::entropy::SeededEntropy;
+use types::git::{GitSource, Keys, Progress, Settings};
+use types::id::GitSourceId;
 use types::network::NetworkAttachmentConfig;
-use types::{NetworkSpec, NodeState, SecretBytes, SecretSpec, ServiceSpec};
+use types::{Annotations, Meta, NetworkSpec, NodeState, SecretBytes, SecretSpec, ServiceSpec};
 use wire::swarm::v1 as pb;
 
 use super::{World, named, reserving, spec};
+
+const PASSWORD: &str = "telltale";
 
 fn deployer(stack: &str) -> Principal {
     Principal::Confined([stack.to_owned()].into())
@@ -87,6 +91,43 @@ impl World {
         self.as_admin(|draft, entropy| {
             control::service::create(draft, spec, now, entropy).map(drop)
         })
+    }
+
+    /// Creates an admin's secret, and names it as the login of previews.
+    fn set_login(&mut self, annotations: Annotations) {
+        self.label(PREVIEW_LABEL, &format!("login={}", annotations.name));
+        let data = SecretBytes::new(PASSWORD.as_bytes());
+        let secret = SecretSpec { annotations, data, ..SecretSpec::default() };
+        self.as_admin(|draft, entropy| control::secret::create(draft, secret, entropy)).unwrap();
+    }
+
+    /// Returns what the deployer is told about an update that repeats a secret with this value.
+    fn guess(&self, name: &str, value: &str) -> String {
+        let secret = self.state().secrets().by_name(name).next().unwrap();
+        let spec = SecretSpec { data: SecretBytes::new(value.as_bytes()), ..secret.spec.clone() };
+        let update = |draft: &mut Draft| {
+            control::secret::update(draft, &secret.id.to_string(), secret.meta.version, spec)
+        };
+
+        let mut draft = Draft::new(self.state(), self.cluster.now);
+        let answer = match access::attempt(&mut draft, deployer("shop"), update) {
+            EditOutcome::Visible(answer) => answer,
+            EditOutcome::Withheld(replay) => replay.answer(),
+        };
+        answer.unwrap_err().to_string()
+    }
+
+    fn add_git_source(&mut self, stack: &str) {
+        let source = GitSource {
+            id: GitSourceId::random(&mut self.cluster.entropy),
+            meta: Meta::default(),
+            annotations: Annotations::named(stack),
+            settings: Settings::default(),
+            is_admin: true,
+            keys: Keys::default(),
+            progress: Progress::default(),
+        };
+        self.cluster.act(Action::Create(source.into())).unwrap();
     }
 
     fn remove(&mut self) {
@@ -276,5 +317,59 @@ fn production_gets_the_room_of_a_preview_which_returns_with_its_volume() {
         world.run(10);
         assert!(world.is_running("shop_web") && world.is_running("7-shop_db"));
         assert_eq!(world.home("7-shop_data"), world.home("shop_data"));
+    }
+}
+
+#[test]
+fn a_service_of_a_real_stack_cannot_pose_as_a_copy() {
+    let mut world = World::with_previews(false);
+    let mut posing = copy("");
+    posing.annotations = named("shop", "web");
+    assert!(world.deploy(posing).unwrap_err().contains("is for previews and drills"));
+}
+
+#[test]
+fn a_git_source_without_services_keeps_its_name() {
+    let mut world = World::with_previews(false);
+    world.add_git_source("my-shop");
+    assert!(world.open(&request("my", false)).unwrap_err().contains("taken by another stack"));
+    world.open(&request("7", false)).unwrap();
+}
+
+#[test]
+fn a_deployer_confirms_no_guess_at_a_secret_by_naming_it_as_the_login() {
+    let mut world = World::with_previews(false);
+    world.set_login(Annotations::named("shop_root"));
+    assert_eq!(world.open(&request("7", false)).unwrap().login, "shop_root");
+    assert_eq!(world.guess("shop_root", PASSWORD), world.guess("shop_root", "wrong"));
+}
+
+#[test]
+fn the_secret_of_another_stack_or_service_is_no_login() {
+    let mut world = World::with_previews(false);
+    world.set_login(Annotations { name: "shop_blog".into(), ..named("blog", "") });
+    assert!(world.open(&request("7", false)).unwrap_err().contains("belongs to another"));
+
+    world.set_login(Annotations::named("shop_staff"));
+    let mut wiki = spec("wiki", "web", "");
+    let route = "host=wiki.example.com,port=80,basic-auth.secret=shop_staff";
+    wiki.options.routes.insert("0".into(), route.parse().unwrap());
+    world.create(wiki);
+    assert!(world.open(&request("7", false)).unwrap_err().contains("belongs to another"));
+}
+
+#[test]
+fn only_the_problems_of_a_preview_are_hidden_and_not_those_of_a_namesake() {
+    let mut world = World::with_previews(false);
+    world.open(&request("7", false)).unwrap();
+    world.deploy(copy("7-shop_data")).unwrap();
+    world.create(spec("7-shop_x", "web", "7-shop_x_data"));
+    world.add_git_source("7-shop_y");
+
+    for object in ["7-shop", "7-shop_db", "7-shop_data", "7-shop.pr.example.com/api"] {
+        assert!(crate::is_about_copy(world.state(), object), "{object}");
+    }
+    for object in ["7-shop_x", "7-shop_x_web", "7-shop_x_data", "7-shop_y", "shop_db"] {
+        assert!(!crate::is_about_copy(world.state(), object), "{object}");
     }
 }
