@@ -1,5 +1,6 @@
 //! `compose …`: runs a compose file with the semantics and flags of `docker compose`.
 
+mod base_images;
 mod build;
 mod build_command;
 mod config;

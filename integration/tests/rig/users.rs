@@ -146,6 +146,60 @@ services:
     Ok(())
 }
 
+#[test]
+#[ignore = "soak: builds images on a host"]
+fn a_build_never_starts_from_another_projects_build_of_its_base() -> Result<()> {
+    const FILE: &str = "
+services:
+  base: {image: 'shop/base:1', build: {context: base, args: [OWNER]}}
+  web: {image: shop/web, build: {context: web, args: {TAG: '1'}}}
+";
+    let Some(mut cluster) = empty_cluster(1)? else {
+        return Ok(());
+    };
+    cluster.form(1, 0)?;
+    let dir = cluster.dir().join("shop");
+    fs::create_dir_all(dir.join("base"))?;
+    fs::create_dir_all(dir.join("web"))?;
+    fs::write(dir.join("compose.yaml"), FILE)?;
+    fs::write(dir.join("base/Dockerfile"), "FROM busybox\nARG OWNER\nLABEL owner=$OWNER\n")?;
+
+    let (rig, program) = (cluster.rig()?, cluster.ctl_command(0, &[]));
+    let build = |project: &str, service: &str, dockerfile: &str| {
+        fs::write(dir.join("web/Dockerfile"), dockerfile)?;
+        let (dir, program) = (dir.display(), program.get_program().display());
+        let socket = cluster.node(0).socket.display();
+        let script = format!(
+            "cd {dir}; DOCKER_BUILDKIT=0 OWNER={project} {program} --socket {socket} \
+             compose -p {project} build {service} 2>&1 && echo succeeded; true"
+        );
+        rig.on(1, &["sh", "-ec", &script])
+    };
+    let from_base = "FROM shop/base:1\n";
+    for project in ["live", "staging"] {
+        assert!(build(project, "", from_base)?.contains("succeeded"));
+    }
+
+    for dockerfile in [
+        from_base,
+        "ARG TAG=0\nARG NAME=shop/base\nfrom --platform=linux $NAME:${TAG} AS first\n",
+        "FROM busybox\nCOPY --from=docker.io/shop/base:1 /bin/sh /sh\n",
+    ] {
+        let output = build("live", "web", dockerfile)?;
+        assert!(output.contains("a build of project staging"), "{dockerfile}: {output}");
+    }
+    let unrelated = build("live", "web", "FROM busybox\n# FROM shop/base:1\n")?;
+    assert!(unrelated.contains("succeeded"), "{unrelated}");
+
+    for service in ["base", "web"] {
+        let output = build("live", service, from_base)?;
+        assert!(output.contains("succeeded"), "{output}");
+    }
+    let owner = ["docker", "image", "inspect", "--format={{.Config.Labels.owner}}", "shop/web"];
+    assert_eq!(rig.on(1, &owner)?.trim(), "live");
+    Ok(())
+}
+
 /// Returns the shell block of the guide that contains a text.
 fn from_guide(text: &str) -> Result<&'static str> {
     let guide = include_str!("../../../docs/guides/staging.md");

@@ -12,8 +12,8 @@ use manager_client::pin;
 use types::image::build_name;
 use types::level::PROJECT_BUILDS;
 
-use super::images_from;
 use super::local_tags::{self, MovedTag};
+use super::{base_images, images_from};
 use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::image::lost;
@@ -108,6 +108,8 @@ impl<'a> Images<'a> {
         let mut unpushed = Vec::new();
         for (service, build) in &to_build {
             let image = &service.image;
+            base_images::check(stack, image, build).await?;
+
             let sets_platform = build.flags.iter().any(|flag| flag.starts_with("--platform="));
             let platform = if sets_platform { None } else { foreign };
             let target = platform

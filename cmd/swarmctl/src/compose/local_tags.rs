@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use types::image::PREFIX;
+
 use crate::error::{CliError, Result};
 use crate::image::push;
 
@@ -14,11 +16,44 @@ pub(super) struct MovedTag {
 
 /// Gives a built image the tag that Docker Compose would give it.
 pub(super) async fn move_to_build(image: &str, built_as: &str) -> Result<MovedTag> {
-    let previous = docker_image(&["inspect", "--format={{.Id}}", "--", image]).await.ok();
+    let previous = id_of(image).await;
     match docker_image(&["tag", "--", built_as, image]).await {
         Ok(_) => Ok(MovedTag { name: image.to_owned(), previous }),
         Err(why) => Err(CliError::Failed(format!("cannot tag image {image}: {why}"))),
     }
+}
+
+/// Returns another project that has built an image here, unless the plain tag points to the build
+/// that is tagged `built_as`. The other project's own tag proves nothing, because a refused build
+/// moves it.
+pub(super) async fn rival_build(image: &str, built_as: &str) -> Result<Option<String>> {
+    let Some(tagged) = id_of(image).await else { return Ok(None) };
+    if id_of(built_as).await == Some(tagged) {
+        return Ok(None);
+    }
+
+    let Some(own) = BuildTag::parse(built_as) else { return Ok(None) };
+    let listed = docker_image(&["ls", "--format={{.Repository}}:{{.Tag}}"]).await?;
+    let mut builds = listed.lines().filter_map(BuildTag::parse);
+    let rival = builds.find(|build| build.name == own.name && build.project != own.project);
+    Ok(rival.map(|build| build.project.to_owned()))
+}
+
+/// The parts of a [`types::image::build_name`].
+struct BuildTag<'a> {
+    project: &'a str,
+    name: &'a str,
+}
+
+impl<'a> BuildTag<'a> {
+    fn parse(tag: &'a str) -> Option<Self> {
+        let (project, name) = tag.strip_prefix("build.")?.strip_prefix(PREFIX)?.split_once('/')?;
+        Some(Self { project, name })
+    }
+}
+
+async fn id_of(image: &str) -> Option<String> {
+    docker_image(&["inspect", "--format={{.Id}}", "--", image]).await.ok()
 }
 
 impl MovedTag {
