@@ -54,7 +54,8 @@ async fn try_run(runner: &Runner, run: &Run) -> Result<Report, Outcome> {
     let ended = jail.run(&arguments, TIME_MAX).await.map_err(Outcome::Waiting)?;
 
     // The runtime's threads carry raft's messages, and the search for values can take seconds.
-    let report = tokio::task::spawn_blocking(move || output::report(&ended)).await;
+    let stack = source.annotations.name.clone();
+    let report = tokio::task::spawn_blocking(move || output::report(&ended, &stack)).await;
     report.map_err(|error| Outcome::Waiting(error.to_string()))
 }
 

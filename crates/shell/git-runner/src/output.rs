@@ -26,7 +26,7 @@ const DECRYPTED_BYTES_MAX: usize = 1 << 20;
 const ALL_HIDDEN: &str = "(hidden, because the encrypted files have more than 1 MiB)";
 
 /// Separates the report of a deploy from its output.
-pub(crate) fn report(ended: &Ended) -> Report {
+pub(crate) fn report(ended: &Ended, stack: &str) -> Report {
     let mut decrypted = Vec::new();
     let mut outcome = None;
     let mut lines = Vec::new();
@@ -44,8 +44,9 @@ pub(crate) fn report(ended: &Ended) -> Report {
     }
 
     let can_search = decrypted.iter().map(String::len).sum::<usize>() <= DECRYPTED_BYTES_MAX;
-    let values: Option<BTreeSet<_>> =
-        can_search.then(|| decrypted.iter().flat_map(|text| values_of(text)).collect());
+    // The stack's name is no secret. It often names a database too, and hints need it.
+    let values = decrypted.iter().flat_map(|text| values_of(text)).filter(|value| value != stack);
+    let values: Option<BTreeSet<_>> = can_search.then(|| values.collect());
     let hide = |text: &str| match &values {
         Some(values) => hide(text, values),
         None => ALL_HIDDEN.to_owned(),
@@ -126,7 +127,7 @@ mod tests {
         lines.extend(files.map(|text| ReportLine::Decrypted(text.to_owned()).encode()));
         lines.push(ReportLine::End(Outcome::Failed("invalid port \"s3cret\"".to_owned())).encode());
 
-        let Report { outcome, output } = report(&printed(&lines));
+        let Report { outcome, output } = report(&printed(&lines), "shop");
         assert_eq!(output, "web.1 | (hidden), (hidden), (hidden), 1");
         assert_eq!(outcome, Outcome::Failed("invalid port \"(hidden)\"".to_owned()));
     }
@@ -145,10 +146,20 @@ mod tests {
                 ReportLine::End(Outcome::Failed(format!("invalid mode <{part}>"))).encode(),
             ];
 
-            let Report { outcome, output } = report(&printed(&lines));
+            let Report { outcome, output } = report(&printed(&lines), "shop");
             assert_eq!(output, "~ command: <(hidden)>", "{file}");
             assert_eq!(outcome, Outcome::Failed("invalid mode <(hidden)>".to_owned()));
         }
+    }
+
+    #[test]
+    fn the_name_of_the_stack_stays_in_a_hint() {
+        let lines = [
+            "shop_web, s3cret".to_owned(),
+            ReportLine::Decrypted("URL=postgres://shop:s3cret@db/shop".to_owned()).encode(),
+            ReportLine::End(Outcome::Repeated).encode(),
+        ];
+        assert_eq!(report(&printed(&lines), "shop").output, "shop_web, (hidden)");
     }
 
     #[test]
@@ -160,7 +171,7 @@ mod tests {
             ReportLine::End(Outcome::Failed("s3cret".to_owned())).encode(),
         ];
 
-        let Report { outcome, output } = report(&printed(&lines));
+        let Report { outcome, output } = report(&printed(&lines), "shop");
         assert_eq!(output, ALL_HIDDEN);
         assert_eq!(outcome, Outcome::Failed(ALL_HIDDEN.to_owned()));
     }
@@ -173,7 +184,7 @@ mod tests {
 
     #[test]
     fn a_program_that_was_killed_is_run_again_and_its_output_is_dropped() {
-        let Report { outcome, output } = report(&printed(&["web.1 | s3cret".to_owned()]));
+        let Report { outcome, output } = report(&printed(&["web.1 | s3cret".to_owned()]), "shop");
         assert!(matches!(outcome, Outcome::Waiting(_)));
         assert_eq!(output, "");
     }
