@@ -110,6 +110,34 @@ fn a_change_by_hand_pauses_the_source_until_it_is_resumed() -> Result<()> {
 
 #[test]
 #[ignore = "soak: needs sshd"]
+fn taking_a_stack_down_pauses_a_source_that_has_deployed_no_commit() -> Result<()> {
+    on_site(1, |site| {
+        let failing = SHOP.replace("busybox", "busybox\n    labels: {sim.fail-start: broken}");
+        site.push_project(&failing.replace("1ms", "10s"))?;
+        site.add_source("shop", "")?;
+        site.sh("swarmctl git sync shop")?.refused(1)?;
+        site.ok("swarmctl compose -p shop down")?;
+        site.push_project(SHOP)?;
+        assert_has(site.sh("swarmctl git sync shop")?.refused(1)?, "removed by hand");
+        assert_eq!(site.ok("swarmctl service ls -q")?, "");
+
+        // After a deploy by hand, the source is resumed, but its commit is held.
+        site.ok("cd shop; swarmctl compose up -d")?;
+        site.push_project(&SHOP.replace(":-1", ""))?;
+        site.ok("swarmctl git resume shop")?;
+        site.sh("swarmctl git sync shop")?.refused(1)?;
+        let label = "--label com.docker.stack.namespace=shop";
+        site.ok(&format!("swarmctl service create -d --name shop_tool {label} busybox"))?;
+        site.ok("swarmctl service rm shop_tool")?;
+        assert_eq!(site.field("Status")?, "held");
+        site.ok("swarmctl stack rm shop")?;
+        assert_eq!(site.field("Status")?, "paused");
+        Ok(())
+    })
+}
+
+#[test]
+#[ignore = "soak: needs sshd"]
 fn a_source_has_the_limits_of_a_deployer_unless_it_is_an_admin() -> Result<()> {
     on_site(1, |site| {
         site.push_project(&SHOP.replace("data:/data", "/etc/localtime:/etc/localtime:ro"))?;

@@ -31,6 +31,7 @@ use wire::swarm::v1 as pb;
 
 pub use self::activity::{ACTIVE_SOURCES, is_active, last_commit_of_branch};
 pub use self::attempts::{Report, Run, begin, finish, record_check, settle, store_keys};
+pub use self::gate::remove_service;
 pub use self::jobs::{Heads, Job, Target, check_interval, is_overtaken, next_job};
 pub use self::requests::{add, pause, remove, resume, sync, update};
 use super::Result;

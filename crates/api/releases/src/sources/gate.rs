@@ -1,12 +1,16 @@
-//! What a new release means for the source of its stack.
+//! What a new release or a removed service means for the source of its stack.
 
 use admission::{Consequence, Effect};
 use cluster_state::{Draft, Record, State};
+use control_base::crud;
 use control_base::error::ControlError;
+use control_base::stacks::label_of;
 use types::git::{AttemptState, GitSource, HELD_REFUSAL, Hold, PAUSED_NOTE, user_name};
+use types::one_off::OneOff;
 use wire::swarm::v1 as pb;
 
 use super::{is_stack_removed, store};
+use crate::stack::services_of;
 use crate::{Caller, Result};
 
 const DIGEST_BYTES_MAX: usize = 64;
@@ -71,6 +75,25 @@ pub(crate) fn admit_deploy(
     progress.rendered = request.rendered.chars().take(DIGEST_BYTES_MAX).collect();
     progress.rendered_release = release.number;
     store(draft, source)
+}
+
+/// Removes a service for a user. The last one of a stack pauses its source, which cannot tell later
+/// that a stack is gone if none of its commits is deployed.
+///
+/// # Errors
+/// If there is no such service.
+pub fn remove_service(draft: &mut Draft, id: &str) -> Result<()> {
+    let service = crud::find(draft.state().services(), id)?.clone();
+    control::service::remove(draft, id)?;
+
+    if let Some(stack) = label_of(&*service)
+        && draft.state().git_source(stack).is_some()
+        && OneOff::of(&service.spec).is_none()
+        && services_of(draft.state(), stack).next().is_none()
+    {
+        yield_to_person(draft, stack, "removed")?;
+    }
+    Ok(())
 }
 
 /// Pauses the source of a stack, so that it does not undo an emergency fix. Returns a warning,

@@ -225,7 +225,7 @@ impl Control for ControlApi {
     ) -> Reply<api::RemoveServiceResponse> {
         let request = request.into_inner();
         self.edit(|draft| {
-            service::remove(draft, &request.service_id)?;
+            releases::sources::remove_service(draft, &request.service_id)?;
             Ok(api::RemoveServiceResponse {})
         })
         .await
