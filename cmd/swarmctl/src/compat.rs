@@ -77,7 +77,8 @@ pub(crate) async fn grant_separately(
         if !is_owned && !deploy::services(client, Some(stack)).await?.is_empty() {
             grants.warnings.push(format!(
                 "stack {stack} does not own its services, and the leader is too old to hand them \
-                 over by itself\nhint: use --adopt and --host of the command stack grant"
+                 over by itself\nhint: run `swarmctl stack grant {stack} --adopt`, and add --host \
+                 for each host name of its routes"
             ));
         }
         granted.push(grants);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use integration::Cluster;
+use integration::{Binaries, Cluster, Release};
 
 use crate::advice::advice;
 use crate::advice::ingress::sh;
@@ -26,6 +26,41 @@ fn a_login_service_is_granted_and_the_stack_is_taken_back() -> Result<()> {
 
     site.refuses("root stack grant shop --disown", "still has the deployer ci")?;
     assert_has(site.ok("root user rm ci; root stack grant shop --disown 2>&1")?, "is now served");
+    Ok(())
+}
+
+#[test]
+fn a_new_deployer_of_a_running_stack_can_start_afresh() -> Result<()> {
+    let mut site = Site::new()?;
+    site.ok("root user token ci > ci.token; root stack grant shop --host a.internal")?;
+    site.eventually("as ci service create -d --no-resolve-image --name shop_web busybox")?;
+
+    let add = "root user add ann --role deployer --stack shop 2>&1";
+    let added = site.ok(&format!("root user rm ci; {add}; root user rm ann"))?;
+    assert_has(&added, "a.internal");
+    let disown = advice("remove the user, run `swarmctl stack grant {name} --disown`");
+    disown.printed_in(&added)?.run(&mut site.cluster, 1)?;
+
+    let added = site.ok(add)?;
+    assert!(!added.contains("also gets") && !added.contains("a.internal"), "{added}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: needs release 0.3.0"]
+fn a_leader_of_0_3_0_hands_a_stack_over_with_the_suggested_grant() -> Result<()> {
+    let (Some(old), new) = (Release::V0_3_0.programs()?, Binaries::built()?) else {
+        return Ok(());
+    };
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.install(&old);
+    cluster.form(1, 0)?;
+    cluster.install(&new);
+    compose(&cluster, "shop", "services: {web: {image: busybox}}", UP)?;
+
+    let added = ctl(&cluster, "user add ci --role deployer --stack shop")?.err;
+    let adopt = advice("hint: run `swarmctl stack grant {stack} --adopt`, and add --host");
+    assert_has(adopt.printed_in(&added)?.run(&mut cluster, 0)?, "shop_web");
     Ok(())
 }
 

@@ -26,8 +26,8 @@ pub(super) fn before_new_deployer(
     if !is_abandoned(&state, stack) {
         return Ok(Some(format!(
             "stack {name} still has services or volumes, so the new deployer also gets its logs, \
-             releases and grants\nhint: to start afresh, remove the user, and use --disown of the \
-             command stack grant"
+             releases and grants\nhint: to start afresh, remove the user, run `swarmctl stack \
+             grant {name} --disown`, and add the user again"
         )));
     }
 
