@@ -83,12 +83,36 @@ fn a_deployers_variable_alone_is_no_change_for_an_admins_deploy() -> Result<()> 
     site.ok("as ci compose env set PASSWORD=a; as ci compose up -d")?;
     assert!(site.ok("root compose up --dry-run")?.contains("shop_web (unchanged)"));
 
-    site.ok("as ci compose env set PASSWORD=b; root compose up -d")?;
-    assert!(site.ok("root compose up --dry-run")?.contains("shop_web (unchanged)"));
-    site.refuses(
-        "as ci compose env rm PASSWORD; root service update -d --cap-add SYS_ADMIN shop_web",
-        "has read a variable that a deployer",
-    )
+    let shown = site.ok("as ci compose env set PASSWORD=b; root compose up --dry-run")?;
+    assert!(shown.contains("PASSWORD") && !shown.contains("unapproved"), "{shown}");
+    site.ok("root compose up -d")?;
+    for script in ["root", "as ci", "root compose env set PASSWORD=b; root"] {
+        let shown = site.ok(&format!("{script} compose up --dry-run"))?;
+        assert!(shown.contains("shop_web (unchanged)"), "{script}: {shown}");
+    }
+    site.refuses("root service update -d --cap-add SYS_ADMIN shop_web", "has read a variable")
+}
+
+#[test]
+fn an_admin_who_has_approved_a_value_adds_privileges_and_rolls_back_and_forth() -> Result<()> {
+    let site = site()?;
+    let file = site.cluster.dir().join("compose.yaml");
+    let volume = "volumes: {data: {}}\n";
+    std::fs::write(&file, format!("{SHOP}    volumes: ['data:/data']\n{volume}"))?;
+    site.ok("as ci compose env set PASSWORD=a; root compose up -d")?;
+
+    let privileged = "    volumes: ['data:/data']\n    cap_add: [SYS_ADMIN]\n";
+    std::fs::write(&file, format!("{SHOP}{privileged}{volume}"))?;
+    site.refuses("root compose up -d", "approve")?;
+    site.ok("root compose env set PASSWORD=a; root compose up -d")?;
+
+    for (release, is_privileged) in [(1, false), (2, true)] {
+        site.ok(&format!("root compose rollback {release}"))?;
+        let spec = site.ok("root service inspect --format '{{json .Spec}}' shop_web")?;
+        assert_eq!(spec.contains("SYS_ADMIN"), is_privileged, "{spec}");
+        assert_eq!(spec.contains("unapproved"), !is_privileged, "{spec}");
+    }
+    Ok(())
 }
 
 #[test]

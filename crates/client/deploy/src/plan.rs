@@ -419,9 +419,7 @@ impl Plan {
         if self.options.dialect == Dialect::Compose {
             crate::rollout::set_defaults(&mut spec, service.has_update_policy, deployed);
         }
-        if self.stack.has_unapproved_variables {
-            crate::preserve::mark_as_unapproved(deployed, &mut spec);
-        }
+        crate::preserve::label_approval(before, &mut spec, !self.stack.has_unapproved_variables);
         Ok(spec)
     }
 

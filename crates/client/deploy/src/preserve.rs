@@ -105,15 +105,31 @@ fn keep_lists(old: &ContainerSpec, new: &mut ContainerSpec) {
     }
 }
 
-/// Tells the leader that a spec may have a deployer's values. One that is deployed already brings
-/// no new value, and the label alone must not make it a change.
-pub(crate) fn mark_as_unapproved(deployed: Option<&ServiceSpec>, spec: &mut ServiceSpec) {
-    if deployed.and_then(normalized).is_some_and(|old| Some(old) == normalized(spec)) {
+/// Tells the leader whether a spec may have a deployer's values. One that is deployed already has
+/// the values that it had, so the label alone is never a change, whoever deploys.
+pub(crate) fn label_approval(before: Option<&Service>, spec: &mut ServiceSpec, is_approved: bool) {
+    let deployed = before.and_then(|service| service.spec.as_ref());
+    let mut annotations = deployed.iter().flat_map(|old| &old.annotations);
+    let was_approved = !annotations.any(|old| old.labels.contains_key(UNAPPROVED_LABEL));
+    set_approval(spec, was_approved);
+    if was_approved == is_approved {
         return;
     }
 
+    let is_same = deployed.and_then(normalized).is_some_and(|old| Some(old) == normalized(spec))
+        || before.is_some_and(|service| refreshes_login(service, spec));
+    if !is_same {
+        set_approval(spec, is_approved);
+    }
+}
+
+fn set_approval(spec: &mut ServiceSpec, is_approved: bool) {
     let labels = &mut spec.annotations.get_or_insert_default().labels;
-    labels.insert(UNAPPROVED_LABEL.to_owned(), true.to_string());
+    if is_approved {
+        labels.remove(UNAPPROVED_LABEL);
+    } else {
+        labels.insert(UNAPPROVED_LABEL.to_owned(), true.to_string());
+    }
 }
 
 /// Whether the files of two deploys name the same image for the same platform.

@@ -200,7 +200,7 @@ fn check_unapproved(state: &State, old: Option<&Service>, new: &Service) -> Resu
     Err(ControlError::Precondition(format!(
         "the deploy of service {:?} has read a variable that a deployer of stack {} had set, and \
          the service would have settings that are for admins: {why}\nhint: approve or remove each \
-         such variable that is still stored, and deploy again",
+         such variable that is still stored, and deploy a compose file that has these settings",
         new.name(),
         stack.name()
     )))

@@ -65,8 +65,9 @@ const FIELDS: &[(&str, &str)] = &[
 const INTERNAL: [&str; 3] = ["Name", "TaskTemplate.ForceUpdate", "TaskTemplate.Runtime"];
 
 /// The labels that a deploy adds by itself, and only along with a change of the file.
-const BOOKKEEPING: [&str; 5] = [
+const BOOKKEEPING: [&str; 6] = [
     STACK_LABEL,
+    control_base::stacks::UNAPPROVED_LABEL,
     compose::SOURCES_LABEL,
     types::naming::RESOLVE_STARTING_LABEL,
     types::claim::FIRST_NODE_LABEL,
