@@ -180,6 +180,66 @@ fn a_kit_from_after_a_change_of_the_unlock_key_soon_opens_the_newest_backup() ->
 }
 
 #[test]
+#[ignore = "soak: runs restic"]
+fn a_kit_is_kept_if_its_successor_lacks_one_of_its_secrets() -> Result<()> {
+    let Some((cluster, kit)) = with_kit()? else {
+        return Ok(());
+    };
+    let rewrite = || ctl(&cluster, &format!("backup kit {kit}"))?.ok();
+
+    // Nothing is forgotten yet.
+    add_target(&cluster, "second")?;
+    ctl(&cluster, "cluster update --autolock")?.ok()?;
+    rewrite()?;
+    ensure!(!fs::exists(format!("{kit}.earlier-1"))?);
+
+    let changes = [
+        "cluster unlock-key --rotate",
+        "backup target rm second",
+        "cluster update --autolock=false",
+    ];
+    for (number, change) in (1..).zip(changes) {
+        let before = fs::read_to_string(&kit)?;
+        cluster.wait(change, SLOW, |cluster| Ok(ctl(cluster, change)?.ok().ok()))?;
+        rewrite()?;
+        rewrite()?;
+
+        let copy = format!("{kit}.earlier-{number}");
+        assert_eq!(fs::read_to_string(&copy)?, before, "{change}");
+        ensure!(fs::metadata(&copy)?.permissions().mode() & 0o777 == 0o600);
+        ctl(&cluster, &format!("backup kit --check {kit}"))?.ok()?;
+    }
+    ensure!(!fs::exists(format!("{kit}.earlier-4"))?);
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: runs restic"]
+fn a_deploy_says_when_it_cannot_search_for_the_backups_of_image_volumes() -> Result<()> {
+    const WARNING: &str = "cannot tell whether the images of the new services";
+    let Some((cluster, _)) = with_kit()? else {
+        return Ok(());
+    };
+    let compose = path(&cluster, "compose.yaml");
+    fs::write(&compose, "x-backup: disk\nservices: {web: {image: web}}")?;
+    let deploy = |stack: &str| {
+        let done =
+            ctl(&cluster, &format!("stack deploy --resolve-image=never -c {compose} {stack}"))?;
+        ensure!(done.code == 0, "{}", done.err);
+        Ok(done.err)
+    };
+    ensure!(!deploy("first")?.contains(WARNING));
+
+    fs::write(cluster.dir().join("disk/volumes"), "not a directory")?;
+    assert_has(deploy("second")?, WARNING);
+    ensure!(!deploy("second")?.contains(WARNING), "no service is new");
+
+    fs::rename(path(&cluster, "disk/cluster/keys"), path(&cluster, "keys"))?;
+    assert_has(deploy("third")?, WARNING);
+    Ok(())
+}
+
+#[test]
 #[ignore = "soak: runs restic many times"]
 fn a_restore_writes_the_state_to_no_temporary_directory() -> Result<()> {
     let Some((mut cluster, kit)) = with_kit()? else {

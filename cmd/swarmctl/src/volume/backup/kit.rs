@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use wire::kit::Kit;
+use wire::kit::{Kit, KitTarget};
 use wire::swarm::v1::GetKitRequest;
 
 use crate::client::{Client, call};
@@ -52,6 +52,7 @@ pub(super) async fn run(client: &Client, args: &KitArgs) -> Result<()> {
         if !args.force {
             check_replaceable(&args.file, &current)?;
         }
+        keep_earlier(&args.file, &current).map_err(failed)?;
         save(&args.file, text.as_bytes()).map_err(failed)?;
         out::print(&file.to_string())?;
     }
@@ -90,6 +91,54 @@ fn check_replaceable(path: &Path, current: &Kit) -> Result<()> {
         "{} exists, and is not a kit of this cluster\nhint: name another file, or add --force",
         path.display()
     )))
+}
+
+/// Copies the kit at `path` to a new file beside it, if it has a secret that the cluster has
+/// forgotten. Nothing else may open the backups from that time.
+fn keep_earlier(path: &Path, current: &Kit) -> io::Result<()> {
+    if !path.is_file() {
+        return Ok(());
+    }
+    let Some(earlier) = read(path).ok().filter(|kept| opens_more(kept, current)) else {
+        return Ok(());
+    };
+
+    let copy = unused_name(&path.canonicalize()?);
+    save(&copy, earlier.write().as_bytes())?;
+    out::note(&format!(
+        "The earlier kit is now {}. Keep it for the backups that need its unlock key or passwords.",
+        copy.display()
+    ));
+    Ok(())
+}
+
+/// Whether an earlier kit of the same cluster opens backups that the current one does not. Access
+/// keys do not count, because the provider can issue new ones.
+fn opens_more(earlier: &Kit, current: &Kit) -> bool {
+    let is_forgotten = |old: &KitTarget| {
+        !current
+            .targets
+            .iter()
+            .any(|new| new.location == old.location && new.password == old.password)
+    };
+    let has_other_key = earlier.unlock_key.is_some() && earlier.unlock_key != current.unlock_key;
+    earlier.cluster == current.cluster
+        && (has_other_key || earlier.targets.iter().any(is_forgotten))
+}
+
+/// Turns `shop.kit` into `shop.earlier-1.kit`, which an ignore rule for `*.kit` still matches.
+fn unused_name(path: &Path) -> PathBuf {
+    let extension = path.extension().map(|found| format!(".{}", found.display()));
+    let extension = extension.unwrap_or_default();
+
+    let mut number = 1;
+    loop {
+        let name = path.with_extension(format!("earlier-{number}{extension}"));
+        if name.symlink_metadata().is_err() {
+            return name;
+        }
+        number += 1;
+    }
 }
 
 fn describe_secrecy(kit: &Kit) {
