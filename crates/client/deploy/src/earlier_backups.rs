@@ -10,7 +10,8 @@ use futures_util::StreamExt;
 use manager_client::client::Client;
 use manager_client::error::CliError;
 use manager_client::operation::list_snapshots;
-use manager_client::{out, target_volumes};
+use manager_client::out;
+use manager_client::target_volumes::{self, Contents};
 use tokio::time::timeout;
 use types::backup::label::TARGET;
 use types::claim::is_volume_name;
@@ -44,8 +45,12 @@ impl Plan {
             return Vec::new();
         }
 
-        let Ok(existing) = Volumes::list(client).await else {
-            return Vec::new();
+        let existing = match Volumes::list(client).await {
+            Ok(existing) => existing,
+            Err(error) => {
+                warn_of_failed_search("new volumes", &error.to_string());
+                return Vec::new();
+            }
         };
         volumes.into_iter().filter(|volume| existing.copies(&volume.name).is_empty()).collect()
     }
@@ -78,10 +83,16 @@ impl Plan {
             return Vec::new();
         }
 
-        let Ok(Ok(contents)) = timeout(SEARCH_TIMEOUT, target_volumes::list(client, target)).await
-        else {
-            return Vec::new();
+        let listed = timeout(SEARCH_TIMEOUT, target_volumes::list(client, target)).await;
+        let contents = match listed.unwrap_or_else(|_| Err(no_answer(target))) {
+            Ok(contents) => contents,
+            Err(error) if error.is_forbidden() || error.is_not_found() => return Vec::new(),
+            Err(error) => Contents { gap: Some(error.to_string()), ..Contents::default() },
         };
+        if let Some(gap) = &contents.gap {
+            warn_of_failed_search("the images of the new services declare volumes that", gap);
+        }
+
         let is_of_new_service = |name: &String| {
             image_volume::parse(name).is_some_and(|name| new_services.contains(&name.service))
         };
@@ -91,14 +102,23 @@ impl Plan {
     }
 }
 
+fn no_answer(target: &str) -> CliError {
+    CliError::Failed(format!("target {target} does not answer"))
+}
+
+fn warn_of_failed_search(subject: &str, why: &str) {
+    out::note_with_hints(&format!(
+        "warning: cannot tell whether {subject} have earlier backups: {why}"
+    ));
+}
+
 /// Warns of each volume that has a backup with other data. Returns those that the user may not ask
 /// about: a deployer owns a volume only once it is deployed.
 pub(crate) async fn warn(client: &Client, volumes: Vec<NewVolume>) -> Vec<NewVolume> {
     let searches = volumes.into_iter().map(|volume| async move {
         let listing = Box::pin(list_snapshots(client, &volume.target, &volume.name));
         let listed = timeout(SEARCH_TIMEOUT, listing).await;
-        let late = |_| Err(CliError::Failed(format!("target {} does not answer", volume.target)));
-        let listed = listed.unwrap_or_else(late);
+        let listed = listed.unwrap_or_else(|_| Err(no_answer(&volume.target)));
         (volume, listed)
     });
     let results: Vec<_> =
