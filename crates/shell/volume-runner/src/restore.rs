@@ -24,6 +24,8 @@ use crate::snapshot_choice::choose;
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
 const RELEASE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
+const SYNC_RETRY_DELAY: Duration = Duration::from_secs(2);
+
 /// The directory of temporary files, beside a volume's directory.
 const STAGING: &str = "swarmd-restore";
 
@@ -142,12 +144,11 @@ async fn swap(job: &Job, journal: &mut Journal) -> Result<String> {
         Box::pin(swap_in_group(job, journal, &spare)).await?;
     } else if !journal.is_swapped() {
         exchange(job, journal, &spare).await?;
-    } else if let Some(destination) = &journal.record.destination
-        && let Err(error) = disk::sync(destination).await
-    {
+    } else if let Some(destination) = &journal.record.destination {
         // The earlier daemon may have ended between the exchange and its sync.
-        tracing::warn!(%error, volume = job.operation.volume, "cannot sync a restored volume");
+        job.unless_canceled(await_sync(destination)).await?;
     }
+
     // The data has been swapped in, so later errors must not fail the restore.
     let previous = job.node.volumes().directory(&spare).await;
     let is_none = previous.is_ok_and(|dir| dir.is_none_or(|dir| disk::is_empty(&dir)));
@@ -184,10 +185,19 @@ async fn exchange(job: &Job, journal: &mut Journal, spare: &str) -> Result<()> {
 
     journal.update(|record| record.destination = Some(destination.clone())).await?;
     disk::exchange_directories(&restored, &destination)?;
-    if let Err(error) = disk::sync_parents(restored, destination).await {
-        tracing::warn!(%error, volume, "cannot sync a restored volume");
+    if disk::sync_parents(restored, destination.clone()).await.is_err() {
+        job.unless_canceled(await_sync(&destination)).await?;
     }
     Ok(())
+}
+
+/// Waits until an exchange is durable. Any end of the restore, even a failure, would let tasks
+/// write to a directory that a power cut could take from the volume again.
+async fn await_sync(destination: &Path) {
+    while let Err(error) = disk::sync(destination).await {
+        tracing::warn!(?error, "cannot sync a restored volume; retrying");
+        sleep(SYNC_RETRY_DELAY).await;
+    }
 }
 
 /// Waits until no container uses the volume. A standalone container or a task of a global service
@@ -202,4 +212,22 @@ async fn await_release(job: &Job) -> Result<()> {
         job.unless_canceled(sleep(RELEASE_RETRY_DELAY)).await?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_failed_sync_is_repeated_until_it_succeeds() {
+        let root = tempfile::tempdir().unwrap();
+        let destination = root.path().join(DATA);
+        let mut synced = Box::pin(await_sync(&destination));
+        assert!(timeout(SYNC_RETRY_DELAY * 2, &mut synced).await.is_err());
+
+        std::fs::create_dir(&destination).unwrap();
+        timeout(Duration::from_secs(600), synced).await.unwrap();
+    }
 }
