@@ -8,6 +8,8 @@
 //! restart policy counts, the tasks that decide whether an update fails, and a job's completions. A
 //! scheduled job applies this to each run. It keeps the current run, runs that overlap it, and as
 //! many earlier ones as its history setting specifies.
+//!
+//! In either case, a slot keeps the evidence that a built image may have changed its data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,6 +19,7 @@ use cluster_state::{Action, Change, Diff, Guard, Key, Plan, State, Step};
 use types::{
     Cluster, NodeId, Service, ServiceId, ServiceMode, SlotKey, Task, TaskId, TaskState, Timestamp,
 };
+use volume_claims::applications::is_evidence_of_change;
 
 use crate::budget::{Budget, Guarded};
 use crate::job_deadline::Deadline;
@@ -259,7 +262,7 @@ fn deletable_records(view: &State, id: ServiceId, key: SlotKey, now: Timestamp) 
     let mut oldest_first = records(view, id, key);
     oldest_first.sort_by_key(|task| age(task));
     let (mut deletable, history): (Vec<_>, Vec<_>) =
-        oldest_first.into_iter().partition(|task| is_removable(view, task));
+        oldest_first.iter().copied().partition(|task| is_removable(view, task));
     let limit = retention(view).unwrap_or(usize::MAX);
     let service = view.services().get(id);
 
@@ -276,6 +279,9 @@ fn deletable_records(view: &State, id: ServiceId, key: SlotKey, now: Timestamp) 
     let Some((service, schedule)) = service.and_then(|service| Some((service, schedule(service)?)))
     else {
         deletable.extend(excess_records(service_view.as_ref(), history, limit));
+        if let Some(service) = service {
+            deletable.retain(|task| !is_evidence_of_change(view, service, task, &oldest_first));
+        }
         return deletable;
     };
 

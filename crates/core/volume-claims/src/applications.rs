@@ -6,6 +6,7 @@
 //! means that the site is down, and the start gets the ordinary deadline. See
 //! `design/decisions/0525-judge-a-built-image-by-the-files-that-it-changes.md`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::State;
@@ -95,6 +96,29 @@ pub fn has_kept_files(view: &State, service: &Service, image: &str) -> bool {
     started.peek().is_some()
         && started.all(|task| task.status.has_kept_files())
         && !was_left_in_place(view, &service.spec, image)
+}
+
+/// Returns whether [`has_kept_files`] could become true without the record of a task: it is the
+/// last of its image in its slot that has ended and may have changed a file. Its successors compare
+/// the files with those that it has left, and so may find no change. `slot` is oldest first.
+pub fn is_evidence_of_change(
+    view: &State,
+    service: &Service,
+    task: &Task,
+    slot: &[&Arc<Task>],
+) -> bool {
+    let image = image_of(&task.service_spec);
+    let has_image = |other: &Task| image_of(&other.service_spec) == image;
+    let may_have_changed =
+        |other: &Task| !other.is_active() && may_have_run(other) && !other.status.has_kept_files();
+    let last = || slot.iter().rfind(|other| has_image(other) && may_have_changed(other));
+    if !is_built(&task.service_spec) || last().is_none_or(|last| last.id != task.id) {
+        return false;
+    }
+
+    let mut tasks = view.tasks().of_service(service.id);
+    (image == image_of(&service.spec) && compares_files(view, service))
+        || tasks.any(|other| other.status.has_kept_files() && has_image(other))
 }
 
 /// Returns whether a rollback has left a service on an image. The record of the task that changed

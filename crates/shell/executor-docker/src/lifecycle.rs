@@ -473,8 +473,16 @@ impl Lifecycle {
         let _networks_held = self.networks.ensure_created(&self.engine, run).await?;
 
         let id = entry.container().ok_or(ExecError::NotFound(task))?;
+
+        // A volume that is not bound yet would be listed as empty, and so as never changed. The
+        // listing takes time, in which a volume may be unbound again.
+        let gate = || Box::pin(Gate::of_task(&self.engine, &run.task, &mounts));
+        if types::assignment::compares_files(&run.task) {
+            gate().await?.check()?;
+        }
         let baseline = Box::pin(self.take_baseline(run)).await;
-        Box::pin(Gate::of_task(&self.engine, &run.task, &mounts)).await?.check()?;
+        gate().await?.check()?;
+
         let docker = self.engine.docker();
         let start = docker.start_container(&id, None::<StartContainerOptions>);
         *entry.observed() = Observed { is_watched: true, baseline, ..Observed::default() };

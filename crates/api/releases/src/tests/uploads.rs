@@ -5,7 +5,7 @@ use types::claim::{COPIES_LABEL, MULTI_WRITER_LABEL};
 use types::ingress::IngressSettings;
 use types::message::{KEPT_FILES, OUT_OF_MEMORY};
 use types::{Task, TaskStatus};
-use volume_claims::applications::{can_return, compares_files, ordinary_deadline};
+use volume_claims::applications::{can_return, compares_files, has_kept_files, ordinary_deadline};
 use volume_claims::co_writers;
 use volume_claims::upgrades::is_first_start;
 
@@ -58,6 +58,36 @@ impl Site {
         self.report(|status| {
             (status.state, status.err) = (TaskState::Starting, ANSWERS_404.into())
         });
+    }
+
+    /// Returns a site on which the new build is starting, with no release that would undo that.
+    fn upgrading_by_hand() -> Self {
+        let mut site = Self::new();
+        site.shop.deploy(&[uploader("web", &site.old)]);
+        site.shop.0.agents.set_behaviour(&site.new, Behaviour::Slow);
+        site.update(uploader("web", &site.new));
+        site
+    }
+
+    fn update(&mut self, spec: ServiceSpec) {
+        let update = ServiceUpdate::to(&self.shop.service("web").unwrap(), spec);
+        let now = self.shop.0.now;
+        self.shop.0.write(|draft, _| service::update(draft, update, now)).unwrap();
+    }
+
+    fn has_kept_files(&self) -> bool {
+        has_kept_files(&self.shop.0.state, &self.shop.service("web").unwrap(), &self.new)
+    }
+
+    fn fail_current_task(&mut self, has_kept_files: bool) {
+        self.shop.0.run(90 * SECOND).unwrap();
+        let state = self.shop.0.state.clone();
+        let task = state.tasks().iter().find(|task| task.is_runnable()).unwrap();
+
+        let timestamp = self.shop.0.now;
+        let mut status = TaskStatus { timestamp, state: TaskState::Failed, ..task.status.clone() };
+        note_files(&mut status, has_kept_files);
+        self.shop.0.act(Action::Report { task: task.id, status: Box::new(status) }).unwrap();
     }
 
     fn deadline(&self) -> Option<Duration> {
@@ -176,6 +206,35 @@ fn a_working_build_returns_with_its_release_unless_it_has_changed_an_existing_fi
         site.shop.finish();
         let expected = if has_kept_files { &site.old } else { &site.new };
         assert_eq!(site.shop.image("web"), *expected);
+    }
+}
+
+#[test]
+fn a_change_of_the_files_counts_however_many_tasks_follow_without_one() {
+    for changing_task in [Some(0), Some(1), Some(3), None] {
+        let mut site = Site::upgrading_by_hand();
+        for number in 0..12 {
+            site.fail_current_task(changing_task != Some(number));
+        }
+
+        assert!(site.shop.0.state.tasks().iter().count() < 10, "the history is not limited");
+        assert_eq!(site.has_kept_files(), changing_task.is_none(), "{changing_task:?}");
+    }
+}
+
+#[test]
+fn a_change_of_the_files_counts_after_the_service_was_stopped() {
+    for has_kept_files in [true, false] {
+        let mut site = Site::upgrading_by_hand();
+        site.fail_current_task(has_kept_files);
+
+        for replicas in [0, 1] {
+            let mode = ServiceMode::Replicated { replicas };
+            site.update(ServiceSpec { mode, ..uploader("web", &site.new) });
+            site.shop.0.run(90 * SECOND).unwrap();
+        }
+        site.fail_current_task(true);
+        assert_eq!(site.has_kept_files(), has_kept_files);
     }
 }
 
