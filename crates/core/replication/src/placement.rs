@@ -185,7 +185,9 @@ fn explain_unreplicated(view: &State, volume: &str) -> Refusal {
     if let Some(ImageData { spec, path: Some(path), outer, holds_files }) = data {
         let service = &spec.annotations.name;
         let is_inside = outer.is_some_and(types::container::Mount::is_replicated);
-        let hint = if is_inside && !holds_files && view.feature_level() >= INNER_VOLUMES {
+        let hint = if is_inside && view.feature_level() < INNER_VOLUMES {
+            format!("finish the upgrade; replicating it needs feature level {INNER_VOLUMES}")
+        } else if is_inside && !holds_files {
             "restart the service, which replicates that volume while it is empty".to_owned()
         } else if is_inside {
             "deploy with x-replicated: false, and then with a size that includes these files"

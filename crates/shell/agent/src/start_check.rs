@@ -1,7 +1,7 @@
 //! Holds back a task until the leader has confirmed that the node's copies of its volumes are the
 //! current ones, and that no snapshot of them is due.
 
-use executor::{ExecError, Executor, TaskRun, Volume, Volumes};
+use executor::{ExecError, Executor, TaskRun, Volume, VolumeStorage, Volumes};
 use rpc::compat;
 use rpc::v1::volumes_client::VolumesClient;
 use tokio::time::timeout;
@@ -65,7 +65,7 @@ pub(crate) async fn check(
 struct LocalData {
     /// The directories that hold their records.
     homes: Homes,
-    /// The names of those that only the image declares.
+    /// The names of those that only the image declares, and that the leader can claim.
     image_volumes: Vec<String>,
     /// Whether the task has such a volume, or the engine could not say.
     may_exist: bool,
@@ -85,11 +85,17 @@ async fn find_local_data(volumes: &dyn Volumes, run: &TaskRun) -> Result<LocalDa
     let of_image = image_volumes(volumes, run).await;
     let is_incomplete = of_image.is_none();
     let of_image = of_image.unwrap_or_default();
-    let image_volumes = of_image.iter().map(|volume| volume.name.clone()).collect();
+    let image_volumes = claimable_names(&of_image);
     found.extend(of_image);
 
     let homes = Homes::of(&found);
     Ok(LocalData { may_exist: is_incomplete || !homes.is_empty(), homes, image_volumes })
+}
+
+/// A volume on network storage gets no claim, so its task would wait for one for ever.
+fn claimable_names(volumes: &[Volume]) -> Vec<String> {
+    let local = volumes.iter().filter(|volume| !matches!(volume.storage, VolumeStorage::External));
+    local.map(|volume| volume.name.clone()).collect()
 }
 
 /// The volumes that only the task's image declares, or `None` if the listing fails. Most tasks have
@@ -164,6 +170,15 @@ mod tests {
         let volume = image_volume::slot_prefix("db", task.slot) + "data";
         std::fs::create_dir_all(root.path().join(volume).join("_data")).unwrap();
         assert!(waits_without_a_leader(root.path(), task).await);
+    }
+
+    #[test]
+    fn the_leader_is_not_asked_to_claim_a_volume_on_network_storage() {
+        let volumes = [
+            Volume { name: "disk".into(), storage: VolumeStorage::Local("/disk".into()) },
+            Volume { name: "nfs".into(), storage: VolumeStorage::External },
+        ];
+        assert_eq!(claimable_names(&volumes), ["disk"]);
     }
 
     #[tokio::test]
