@@ -352,7 +352,7 @@ fn the_secret_of_another_stack_or_service_is_no_login() {
 
     world.set_login(Annotations::named("shop_staff"));
     let mut wiki = spec("wiki", "web", "");
-    let route = "host=wiki.example.com,port=80,basic-auth.secret=shop_staff";
+    let route = "host=wiki.example.com,port=80,basic-auth,basic-auth.secret=shop_staff";
     wiki.options.routes.insert("0".into(), route.parse().unwrap());
     world.create(wiki);
     assert!(world.open(&request("7", false)).unwrap_err().contains("belongs to another"));
