@@ -64,6 +64,12 @@ impl Site {
     fn upgrading_by_hand() -> Self {
         let mut site = Self::new();
         site.shop.deploy(&[uploader("web", &site.old)]);
+
+        // Otherwise the old task would keep running until a new one is prepared.
+        let mode = ServiceMode::Replicated { replicas: 0 };
+        site.update(ServiceSpec { mode, ..uploader("web", &site.old) });
+        site.shop.0.run(90 * SECOND).unwrap();
+
         site.shop.0.agents.set_behaviour(&site.new, Behaviour::Slow);
         site.update(uploader("web", &site.new));
         site
@@ -83,6 +89,7 @@ impl Site {
         self.shop.0.run(90 * SECOND).unwrap();
         let state = self.shop.0.state.clone();
         let task = state.tasks().iter().find(|task| task.is_runnable()).unwrap();
+        assert_eq!(image_of(&task.service_spec), self.new);
 
         let timestamp = self.shop.0.now;
         let mut status = TaskStatus { timestamp, state: TaskState::Failed, ..task.status.clone() };
