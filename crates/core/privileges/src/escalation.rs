@@ -189,7 +189,7 @@ fn check_unapproved(state: &State, old: Option<&Service>, new: &Service) -> Resu
     let Some(stack) = stack else { return Ok(()) };
     let Some(why) = privilege(state, stack, &new.spec) else { return Ok(()) };
 
-    // Earlier privileges alone are no excuse, because another deploy may just have added them.
+    // Earlier privileges alone do not suffice, because another deploy may just have added them.
     let adds_nothing = |old: &Service| {
         old.spec.task == new.spec.task && privilege(state, stack, &old.spec).is_some()
     };

@@ -44,7 +44,7 @@ pub(crate) fn report(ended: &Ended, stack: &str) -> Report {
     }
 
     let can_search = decrypted.iter().map(String::len).sum::<usize>() <= DECRYPTED_BYTES_MAX;
-    // The stack's name is no secret. It often names a database too, and hints need it.
+    // The stack's name is public. It often names a database too, and hints need it.
     let values = decrypted.iter().flat_map(|text| values_of(text)).filter(|value| value != stack);
     let values: Option<BTreeSet<_>> = can_search.then(|| values.collect());
     let hide = |text: &str| match &values {
