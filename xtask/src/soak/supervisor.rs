@@ -45,7 +45,6 @@ fn start(job: &Command, limit: Duration, log: File) -> anyhow::Result<Child> {
 mod tests {
     use std::fs;
     use std::path::Path;
-    use std::time::Instant;
 
     use super::*;
 
@@ -89,10 +88,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let job = shell(dir.path(), &format!("trap 'touch cleaned; exit' TERM; {DAEMON}; wait"));
         let mut supervisor = start(&job, 10 * MINUTE, tempfile::tempfile().unwrap()).unwrap();
-        let began = Instant::now();
-        while !dir.path().join("pid").exists() && began.elapsed() < MINUTE {
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let until_started = shell(dir.path(), "until [ -e pid ]; do sleep 0.02; done");
+        assert!(run(&until_started, MINUTE, tempfile::tempfile().unwrap()).unwrap().success());
 
         drop(supervisor.stdin.take());
         assert_eq!(supervisor.wait().unwrap().code(), Some(124));
