@@ -28,7 +28,7 @@ impl Databases {
         for file in files.iter().filter(|file| file.metadata.is_file()) {
             if MARKERS.iter().any(|marker| file.relative.ends_with(marker)) {
                 found.extend(file.relative.parent().map(Path::to_owned));
-            } else if is_sqlite(&file.path)? {
+            } else if is_sqlite(file)? {
                 found.insert(file.relative.clone());
             }
         }
@@ -45,8 +45,16 @@ impl Databases {
     }
 }
 
-fn is_sqlite(path: &Path) -> io::Result<bool> {
-    Ok(read_header(File::open(path)?)? == SQLITE_HEADER)
+fn is_sqlite(file: &SeedFile) -> io::Result<bool> {
+    let header = read_header(File::open(&file.path)?)?;
+
+    // A new database stays empty until SQLite has moved the first rows out of its log.
+    let has_log = |suffix: &&str| {
+        let mut name = file.path.clone().into_os_string();
+        name.push(suffix);
+        Path::new(&name).exists()
+    };
+    Ok(header == SQLITE_HEADER || (header.is_empty() && SQLITE_SUFFIXES.iter().any(has_log)))
 }
 
 /// Reads as much of a file as it takes to recognize SQLite.
@@ -71,13 +79,22 @@ mod tests {
             fs::write(&path, content).unwrap();
             SeedFile { relative: name.into(), metadata: path.metadata().unwrap(), path }
         };
-        let files = [("app", "SQLite format 3\0"), ("pg/PG_VERSION", "17"), ("a.db", "text")];
+        let files = [
+            ("app", "SQLite format 3\0"),
+            ("pg/PG_VERSION", "17"),
+            ("a.db", "text"),
+            ("new", ""),
+            ("new-wal", "rows"),
+            ("empty", ""),
+        ];
 
         let databases = Databases::among(&files.map(write)).unwrap();
 
         for (file, expected) in [
             ("app", Some("app")),
             ("app-wal", Some("app")),
+            ("new-wal", Some("new")),
+            ("empty", None),
             ("pg/base/1/1259", Some("pg")),
             ("pg.conf", None),
             ("a.db", None),
