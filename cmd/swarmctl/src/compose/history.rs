@@ -5,9 +5,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 use serde_json::json;
 use types::Timestamp;
-use wire::swarm::v1::{
-    CompareReleasesRequest, Release, ReleaseAction, ReleaseOrigin, ReleaseState,
-};
+use wire::swarm::v1::{CompareReleasesRequest, Release, ReleaseAction, ReleaseOrigin};
 
 use super::ProjectArgs;
 use crate::client::{Client, call};
@@ -69,17 +67,7 @@ pub(super) async fn run(client: &Client, project: &ProjectArgs, args: &HistoryAr
         no_trunc: true,
         ..<_>::default()
     };
-    out::list(&listing, &list)?;
-
-    let last_good = releases.iter().rfind(|release| release.state() == ReleaseState::Deployed);
-    if let Some(good) = last_good.filter(|good| !good.is_current && !args.quiet) {
-        let number = good.number;
-        out::note(&format!(
-            "warning: no release is current, because a later one has left services of release \
-             {number} changed"
-        ));
-    }
-    Ok(())
+    out::list(&listing, &list)
 }
 
 fn status(release: &Release) -> String {

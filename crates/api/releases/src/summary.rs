@@ -9,7 +9,7 @@ use types::release::{Member, MemberAction, MemberState, Origin, Release, Release
 use wire::swarm::v1 as pb;
 
 use super::snapshots::{restore, summary as data};
-use super::{Result, find, image_of, is_same, last_good, rollback};
+use super::{Result, find, image_of, last_good, rollback};
 
 /// Lists the releases of a stack, newest first.
 pub fn list(state: &State, stack: &str) -> Vec<pb::Release> {
@@ -30,39 +30,6 @@ fn awaited_writer(state: &State, release: &Release, member: &Member) -> Option<S
         return None;
     }
     super::handover::conflicts_of(state, release, member).pop().map(|conflict| conflict.writer)
-}
-
-/// Names the services that later releases have left changed, and that still differ from `good`.
-/// Jobs do not count, because a rollback never returns them.
-fn left_changed<'a>(state: &'a State, good: &Release) -> BTreeSet<&'a str> {
-    let was_left = |member: &&Member| {
-        let is_as_before = matches!(
-            member.state,
-            MemberState::Unchanged
-                | MemberState::Waiting
-                | MemberState::RolledBack
-                | MemberState::KeptJob
-        );
-        member.action != MemberAction::Keep && !is_as_before && !member.runs_once
-    };
-    let differs = |name: &&str| {
-        let expected = good.member(name).and_then(|member| member.spec.as_deref());
-        match (service_named(state, name), expected) {
-            (Some(service), Some(expected)) => !is_same(&service.spec, expected),
-            (None, None) => false,
-            _ => true,
-        }
-    };
-
-    state
-        .releases_of(good.stack())
-        .into_iter()
-        .filter(|later| later.number > good.number && !later.is_active())
-        .flat_map(|later| &later.members)
-        .filter(was_left)
-        .map(|member| member.name.as_str())
-        .filter(differs)
-        .collect()
 }
 
 pub(super) fn of(state: &State, release: &Release) -> pb::Release {
@@ -88,13 +55,6 @@ pub(super) fn of(state: &State, release: &Release) -> pb::Release {
         service_id: service_named(state, &member.name).map_or(String::new(), |s| s.id.to_string()),
     };
 
-    let is_last_good = last_good(state, release.stack()).is_some_and(|good| good.id == release.id);
-    let changed = if is_last_good { left_changed(state, release) } else { BTreeSet::new() };
-    let note_on_changed = (!changed.is_empty()).then(|| {
-        let names = Vec::from_iter(changed.iter().copied()).join(", ");
-        format!("left changed by a later release that did not succeed: {names}")
-    });
-
     pb::Release {
         stack: release.stack().to_owned(),
         number: release.number,
@@ -112,13 +72,12 @@ pub(super) fn of(state: &State, release: &Release) -> pb::Release {
         failure: failure(state, release),
         notes: [
             notes(state, release),
-            Vec::from_iter(note_on_changed),
             Vec::from_iter(data::advice(state, release)),
             release.consequences.clone(),
         ]
         .concat(),
         services: release.members.iter().map(summarize_member).collect(),
-        is_current: is_last_good && changed.is_empty(),
+        is_current: last_good(state, release.stack()).is_some_and(|good| good.id == release.id),
         obstacle: rollback::obstacle(state, release).unwrap_or_default(),
         secrets: secrets.into_iter().collect(),
         snapshots: data::snapshots(state, release),

@@ -44,31 +44,3 @@ fn a_password_that_returns_in_only_one_service_fails_the_release() {
 fn unrelated_changes_are_rolled_back() {
     assert_eq!(fail_with("MODE=a", "MODE=b").1.outcome, "rolled back");
 }
-
-fn current(shop: &Shop) -> Option<u64> {
-    shop.history().iter().find(|release| release.is_current).map(|release| release.number)
-}
-
-#[test]
-fn no_release_is_current_while_a_rollback_has_left_a_service_changed() {
-    for (old, new) in [("PW=old-word", "PW=new-word"), ("MODE=a", "MODE=b")] {
-        let (mut shop, _) = fail_with(old, new);
-        assert_eq!(current(&shop), None, "{new}");
-        assert!(shop.history()[1].notes.concat().contains("did not succeed: shop_db"));
-
-        // A release that is undone as a whole changes nothing about that.
-        shop.deploy(&[spec("web", "broken")]);
-        assert_eq!(current(&shop), None, "{new}");
-
-        let fixed = shop.deploy(&[spec("web", "web:2")]);
-        assert_eq!(current(&shop), Some(fixed.number));
-    }
-}
-
-#[test]
-fn the_earlier_release_is_current_after_a_whole_rollback() {
-    let mut shop = Shop::new();
-    shop.deploy(&[spec("web", "web:1")]);
-    shop.deploy(&[spec("web", "broken"), spec("new", "web:1")]);
-    assert_eq!(current(&shop), Some(1));
-}

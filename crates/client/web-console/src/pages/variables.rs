@@ -18,9 +18,9 @@ pub(super) fn table(snapshot: &Snapshot, stack: &str, kept: &[pb::Release]) -> O
     }
 
     let form = path("stack/variable", stack);
-    let last_good = kept.iter().find(|release| release.state() == pb::ReleaseState::Deployed);
+    let current = kept.iter().find(|release| release.is_current);
     let row = |variable: &pb::StoredVariable| {
-        let earlier = last_good.filter(|release| release.started_at_ns < variable.changed_at_ns);
+        let earlier = current.filter(|release| release.started_at_ns < variable.changed_at_ns);
         let note = earlier.map(|release| format!("after release {}", release.number));
 
         // A name has only letters, digits and underscores.

@@ -7575,7 +7575,7 @@ pub struct Release {
     /// All services of the stack, including those that the release did not change.
     #[prost(message, repeated, tag = "13")]
     pub services: ::prost::alloc::vec::Vec<ReleaseService>,
-    /// Whether this is the newest release that succeeded, and no later one has left a service changed.
+    /// Whether this is the newest release that succeeded.
     #[prost(bool, tag = "14")]
     pub is_current: bool,
     /// Why the stack cannot return to this release; empty if it can.
