@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use cluster_state::{Draft, Record, State};
 use control_base::error::ControlError;
-use control_base::stacks::{is_in_copy, is_within, label_of};
+use control_base::stacks::{is_within, label_of};
 use types::access::Stack;
 use types::copies::{DrillPhase, StackCopy, setting_in};
 use types::level::STACK_COPIES;
@@ -100,7 +100,7 @@ pub fn is_about_copy(state: &State, object: &str) -> bool {
     }
 
     // An admin can use such a name for something real, whose problems must not be hidden.
-    let mut real = state.services().iter().filter(|service| !is_in_copy(state, service.id));
+    let mut real = state.services().iter().filter(|service| !state.is_service_of_copy(service.id));
     !real.any(|service| {
         service.name() == object
             || label_of(&**service) == Some(object)

@@ -15,7 +15,7 @@ use access::Principal;
 use cluster_state::{Draft, Record, State};
 use control_base::crud;
 use control_base::error::ControlError;
-use control_base::stacks::{is_in_copy, is_within, label_of, owner};
+use control_base::stacks::{is_within, label_of, owner};
 use privileges::hosts::{has_host, hosts, is_member};
 use types::access::Stack;
 use types::claim::is_volume_name;
@@ -254,7 +254,9 @@ fn serves_others(state: &State, parent: &str, secret: &Secret) -> bool {
         .iter()
         .filter(|service| service.spec.options.routes.values().any(is_login));
     let mut users = routed.chain(state.services_using_secret(secret.id));
-    users.any(|service| label_of(&**service) != Some(parent) && !is_in_copy(state, service.id))
+    users.any(|service| {
+        label_of(&**service) != Some(parent) && !state.is_service_of_copy(service.id)
+    })
 }
 
 /// Returns the hosts of a request, if they are the preview's own and nobody else has them.

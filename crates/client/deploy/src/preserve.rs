@@ -108,19 +108,21 @@ fn keep_lists(old: &ContainerSpec, new: &mut ContainerSpec) {
 /// Tells the leader whether a spec may have a deployer's values. One that is deployed already has
 /// the values that it had, so the label alone is never a change, whoever deploys.
 pub(crate) fn label_approval(before: Option<&Service>, spec: &mut ServiceSpec, is_approved: bool) {
-    let deployed = before.and_then(|service| service.spec.as_ref());
-    let mut annotations = deployed.iter().flat_map(|old| &old.annotations);
-    let was_approved = !annotations.any(|old| old.labels.contains_key(UNAPPROVED_LABEL));
-    set_approval(spec, was_approved);
-    if was_approved == is_approved {
-        return;
-    }
+    let unchanged = before.filter(|service| is_unchanged_but_for_approval(service, spec));
+    set_approval(spec, unchanged.map_or(is_approved, has_approval));
+}
 
-    let is_same = deployed.and_then(normalized).is_some_and(|old| Some(old) == normalized(spec))
-        || before.is_some_and(|service| refreshes_login(service, spec));
-    if !is_same {
-        set_approval(spec, is_approved);
-    }
+fn is_unchanged_but_for_approval(service: &Service, spec: &ServiceSpec) -> bool {
+    let mut spec = spec.clone();
+    set_approval(&mut spec, has_approval(service));
+
+    let deployed = service.spec.as_ref().and_then(normalized);
+    deployed.is_some_and(|old| Some(old) == normalized(&spec)) || refreshes_login(service, &spec)
+}
+
+fn has_approval(service: &Service) -> bool {
+    let annotations = service.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
+    annotations.is_none_or(|annotations| !annotations.labels.contains_key(UNAPPROVED_LABEL))
 }
 
 fn set_approval(spec: &mut ServiceSpec, is_approved: bool) {

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use types::Timestamp;
 use types::access::{Login, Stack, User, UserAuthority};
 use types::variables::ProjectVariables;
 use types::webhook::Webhook;
+use types::{ServiceId, Timestamp};
 
 use crate::state::State;
 use crate::table::Table;
@@ -33,6 +33,11 @@ impl State {
     pub fn stack(&self, name: &str) -> Option<&Arc<Stack>> {
         let mut found = self.stacks.by_name(name);
         found.find(|stack| stack.annotations.name == name)
+    }
+
+    /// Returns whether a service belongs to a preview or a drill.
+    pub fn is_service_of_copy(&self, id: ServiceId) -> bool {
+        self.stacks.iter().any(|stack| stack.copy.is_some() && stack.owned.services.contains(&id))
     }
 
     /// Returns whether a volume belongs to a preview or a drill. Nothing waits for such data.

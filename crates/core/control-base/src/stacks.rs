@@ -46,11 +46,6 @@ pub fn service_owner(state: &State, id: ServiceId) -> Option<&Arc<Stack>> {
     owner(state, |owned| owned.services.contains(&id))
 }
 
-/// Returns whether a service belongs to a preview or a drill.
-pub fn is_in_copy(state: &State, id: ServiceId) -> bool {
-    service_owner(state, id).is_some_and(|stack| stack.copy.is_some())
-}
-
 /// Returns the services that a stack owns.
 pub fn services_of<'a>(
     state: &'a State,

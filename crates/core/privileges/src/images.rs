@@ -97,7 +97,7 @@ pub fn is_used_outside(state: &State, stack: &Stack, repository: &str) -> bool {
     services.any(|service| {
         !stack.owned.services.contains(&service.id)
             && refers_to(&service.spec, repository)
-            && !control_base::stacks::is_in_copy(state, service.id)
+            && !state.is_service_of_copy(service.id)
     })
 }
 

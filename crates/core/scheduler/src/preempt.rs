@@ -273,18 +273,14 @@ impl Preemption<'_> {
 /// higher.
 fn priority(view: &State, task: &Task) -> Option<Priority> {
     // The label alone, which an admin or an earlier release may have stored, stops no task.
-    if Priority::of(&task.service_spec) == Priority::OfCopy && !is_owned_by_copy(view, task) {
+    let is_of_copy = || task.service_id.is_some_and(|id| view.is_service_of_copy(id));
+    if Priority::of(&task.service_spec) == Priority::OfCopy && !is_of_copy() {
         return None;
     }
 
     let service = task.service_id.and_then(|id| view.services().get(id));
     let service_priority = service.map_or(Priority::OfCopy, |service| Priority::of(&service.spec));
     preemptible(task).map(|task_priority| task_priority.max(service_priority))
-}
-
-fn is_owned_by_copy(view: &State, task: &Task) -> bool {
-    let mut copies = view.stacks().iter().filter(|stack| stack.copy.is_some());
-    task.service_id.is_some_and(|id| copies.any(|stack| stack.owned.services.contains(&id)))
 }
 
 fn cost(view: &State, victims: &[&Arc<Task>]) -> Cost {

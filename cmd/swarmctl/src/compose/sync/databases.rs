@@ -14,7 +14,7 @@ use compose::SeedFile;
 const MARKERS: [&str; 6] =
     ["PG_VERSION", "ibdata1", "aria_log_control", "WiredTiger", "data.mdb", "CURRENT"];
 
-pub(super) const SQLITE_HEADER: &[u8] = b"SQLite format 3\0";
+const SQLITE_HEADER: &[u8] = b"SQLite format 3\0";
 
 /// SQLite appends these to the name of a database for its other files.
 const SQLITE_SUFFIXES: [&str; 3] = ["-wal", "-shm", "-journal"];
@@ -54,7 +54,12 @@ fn is_sqlite(file: &SeedFile) -> io::Result<bool> {
         name.push(suffix);
         Path::new(&name).exists()
     };
-    Ok(header == SQLITE_HEADER || (header.is_empty() && SQLITE_SUFFIXES.iter().any(has_log)))
+    Ok(is_sqlite_header(&header) || (header.is_empty() && SQLITE_SUFFIXES.iter().any(has_log)))
+}
+
+/// Whether the result of [`read_header`] is that of a SQLite database.
+pub(super) fn is_sqlite_header(header: &[u8]) -> bool {
+    header == SQLITE_HEADER
 }
 
 /// Reads as much of a file as it takes to recognize SQLite.

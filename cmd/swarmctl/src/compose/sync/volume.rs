@@ -12,7 +12,7 @@ use tar::{EntryType, Header, HeaderMode};
 use wire::api::task_spec::Runtime;
 use wire::api::{Mount, Service, Task};
 
-use super::databases::{SQLITE_HEADER, read_header};
+use super::databases::{is_sqlite_header, read_header};
 use crate::client::Client;
 use crate::compose::cp::remote::Container;
 use crate::compose::replicas;
@@ -199,7 +199,7 @@ fn first_entry(archive: impl Read) -> io::Result<Existing> {
         _ => return Err(io::Error::other("it is not a file in the volume")),
     };
     let mode = header.entry_type().is_file().then_some(header.mode()? & 0o777);
-    let is_database = beginning == SQLITE_HEADER;
+    let is_database = is_sqlite_header(&beginning);
     Ok(Existing { fingerprint, is_database, uid: header.uid()?, gid: header.gid()?, mode })
 }
 
