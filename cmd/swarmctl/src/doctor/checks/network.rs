@@ -1,5 +1,7 @@
 //! Checks a node's connectivity to other nodes, and its kernel's network settings.
 
+use std::net::IpAddr;
+
 use wire::swarm::v1::{Examination, KernelFacts, PeerProbe, SurveyedNode};
 
 use super::{listed, name_of};
@@ -50,6 +52,8 @@ pub(super) fn evaluate_cluster(evidence: &Evidence, report: &mut DoctorReport) {
         }
     }
 
+    report.notes.extend(cleartext_note(evidence));
+
     if survey.wireguard_port == 0 {
         return;
     }
@@ -90,6 +94,32 @@ pub(super) fn evaluate_cluster(evidence: &Evidence, report: &mut DoctorReport) {
         count("kernel"),
         count("userspace")
     ));
+}
+
+/// Names the nodes that accept unauthenticated VXLAN packets at a public address. It is only a
+/// note, because a firewall in front of them cannot be seen from inside the cluster.
+fn cleartext_note(evidence: &Evidence) -> Option<String> {
+    let survey = &evidence.survey;
+    let exposed = survey.nodes.iter().filter(|node| node.ip.parse().is_ok_and(is_public));
+    let names: Vec<_> = exposed.map(|node| name_of(evidence, &node.id)).collect();
+    if survey.encrypts_traffic || names.is_empty() {
+        return None;
+    }
+
+    Some(format!(
+        "Traffic between tasks uses the public address of {} without encryption, so whoever \
+         reaches {}/udp there can enter your networks; see \"Encrypt traffic between tasks\" in \
+         the manual.",
+        listed(&names),
+        survey.data_path_port
+    ))
+}
+
+fn is_public(address: IpAddr) -> bool {
+    match address.to_canonical() {
+        IpAddr::V4(v4) => !provision::is_private(v4),
+        IpAddr::V6(v6) => !(v6.is_unique_local() || v6.is_unicast_link_local() || v6.is_loopback()),
+    }
 }
 
 fn proxy_ports(evidence: &Evidence, name: &str, node: &Examination, report: &mut DoctorReport) {

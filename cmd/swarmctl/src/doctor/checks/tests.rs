@@ -167,6 +167,27 @@ fn a_closed_port_is_reported_with_the_command_of_the_firewall_that_closes_it() {
 }
 
 #[test]
+fn cleartext_between_public_addresses_is_named_but_fails_no_strict_run() {
+    for (ip, is_encrypted, is_named) in [
+        ("203.0.113.7", false, true),
+        ("2001:db8::7", false, true),
+        ("203.0.113.7", true, false),
+        ("10.0.1.7", false, false),
+        ("100.64.0.7", false, false),
+        ("fd00::7", false, false),
+    ] {
+        let mut evidence = healthy();
+        evidence.survey.nodes[1].ip = ip.into();
+        evidence.survey.encrypts_traffic = is_encrypted;
+
+        let report = evaluate(&evidence);
+        let text = text(&report);
+        assert_eq!(text.contains("public address of b without"), is_named, "{ip}: {text}");
+        assert!(report.passes(true), "{text}");
+    }
+}
+
+#[test]
 fn ignores_a_lost_untunneled_probe_if_the_peer_uses_the_port() {
     for (is_used, expected) in [(false, "warning: a: no answer from b"), (true, "")] {
         finds(expected, |e| {
