@@ -200,6 +200,9 @@ pub fn pin(
     } else if let Some(stored) = stored {
         claim.writers.clone_from(&stored.writers);
     }
+    if let Some(stored) = stored {
+        claim.abandoned = generations::abandoned_after_pin(&state, stored, node);
+    }
 
     let action =
         if stored.is_some() { Action::Update(claim.into()) } else { Action::Create(claim.into()) };

@@ -225,7 +225,7 @@ fn webhook_level(webhook: &types::webhook::Webhook) -> Option<u32> {
 
 fn has_writers(object: &Object) -> bool {
     match object {
-        Object::Claim(claim) => !claim.writers.is_empty() || claim.abandoned.is_some(),
+        Object::Claim(claim) => !claim.writers.is_empty() || !claim.abandoned.is_empty(),
         Object::Inventory(inventory) => !inventory.generations.last_writes.is_empty(),
         Object::Operation(operation) => {
             operation.outcome.snapshots.iter().any(|snapshot| !snapshot.images.is_empty())

@@ -90,7 +90,7 @@ fn after_assignment(
         pinned: used.waits,
         generation: next_generation(view, claim, Data::Other),
         writers: Vec::new(),
-        abandoned: None,
+        abandoned: Vec::new(),
         ..next
     }
 }

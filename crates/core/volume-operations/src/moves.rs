@@ -387,7 +387,7 @@ fn commit(view: &State, done: Operation, moved: &Move) -> Vec<Action> {
         next.created = true;
         next.generation = next_generation(view, known, Data::Same);
         next.left_on.retain(|node| *node != done.node);
-        next.abandoned = known.abandoned.filter(|copy| copy.node != done.node);
+        next.abandoned.retain(|copy| copy.node != done.node);
         Action::Update(next.into())
     });
 

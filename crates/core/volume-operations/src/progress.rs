@@ -71,7 +71,7 @@ fn claim_restored(view: &State, operation: &Operation, entropy: &mut dyn Entropy
                 left_on: Vec::new(),
                 generation: after_restore(view, known, &operation.outcome),
                 writers: restored_images::record(view, operation),
-                abandoned: abandoned_copy(view, known, operation),
+                abandoned: abandoned_copies(view, known, operation),
                 ..Claim::clone(known)
             };
             Action::Update(moved.into())
@@ -89,17 +89,20 @@ fn claim_restored(view: &State, operation: &Operation, entropy: &mut dyn Entropy
     }
 }
 
-/// Returns the copy on another node that may have newer writes than the restored backup.
-fn abandoned_copy(view: &State, claim: &Claim, restore: &Operation) -> Option<AbandonedCopy> {
-    if claim.node == restore.node {
-        return claim.abandoned;
-    }
-    if view.feature_level() < types::level::WRITERS {
-        return None;
-    }
+/// Returns the copies on other nodes that may have newer writes than the backups that replaced
+/// them, in this restore or in an earlier one.
+fn abandoned_copies(view: &State, claim: &Claim, restore: &Operation) -> Vec<AbandonedCopy> {
+    let mut copies = claim.abandoned.clone();
+    copies.retain(|copy| copy.node != restore.node && view.nodes().contains(copy.node));
 
-    let backup = restore.outcome.snapshots.first()?;
-    Some(AbandonedCopy { node: claim.node, backup_time: backup.time })
+    if claim.node != restore.node
+        && view.feature_level() >= types::level::WRITERS
+        && let Some(backup) = restore.outcome.snapshots.first()
+    {
+        copies.retain(|copy| copy.node != claim.node);
+        copies.push(AbandonedCopy { node: claim.node, backup_time: backup.time });
+    }
+    copies
 }
 
 /// The action that cancels an operation, or removes a finished local snapshot.

@@ -6,7 +6,7 @@
 //! data is. See `design/volumes.md`.
 
 use cluster_state::{Action, Draft, State};
-use types::claim::VOLUME_NAME_BYTES_MAX;
+use types::claim::{AbandonedCopy, VOLUME_NAME_BYTES_MAX};
 use types::generation::{COPY_RECORDS_MAX, CopyRecords, ReportedGenerations, is_origin};
 use types::level::COPY_GENERATIONS;
 use types::message::WAITS_FOR_SNAPSHOT;
@@ -231,30 +231,48 @@ pub(super) fn problem(state: &State, claim: &Claim) -> Option<pb::VolumeProblem>
     })
 }
 
-/// Reports a superseded copy that was written to after the backup that has replaced it.
+/// Reports the superseded copies that were written to after the backups that have replaced them.
 pub(super) fn newer_writes(state: &State, claim: &Claim) -> Option<pb::VolumeProblem> {
-    let copy = claim.abandoned.filter(|copy| copy.node != claim.node)?;
-    let inventory = state.inventories().get(copy.node)?;
-    let volume = &claim.volume;
-
-    let written_at = *inventory.generations.last_writes.get(volume)?;
-    if written_at <= copy.backup_time || !inventory.contains(volume) {
-        return None;
-    }
-
-    Some(pb::VolumeProblem {
-        kind: "newer-writes".to_owned(),
-        message: format!(
-            "the superseded copy of volume {volume:?} on node {} was written to until \
-             {written_at}, but the volume was restored from a backup of {}",
+    let describe = |copy: &AbandonedCopy| {
+        let written_at = newer_write(state, claim, copy)?;
+        Some(format!(
+            "the superseded copy of volume {:?} on node {} was written to until {written_at}, \
+             but the volume was restored from a backup of {}",
+            claim.volume,
             state.node_name(copy.node),
             copy.backup_time
-        ),
+        ))
+    };
+    let descriptions: Vec<_> = claim.abandoned.iter().filter_map(describe).collect();
+
+    (!descriptions.is_empty()).then(|| pb::VolumeProblem {
+        kind: "newer-writes".to_owned(),
+        message: descriptions.join("; "),
         hint: format!(
             "copy what you need from the volume on that node; to end this warning, run {}",
             pin(state, claim, claim.node)
         ),
     })
+}
+
+/// Returns the abandoned copies that a pin to `node` must keep. It ends only the warnings that the
+/// operator can have seen, and another node may still return with newer writes.
+pub(super) fn abandoned_after_pin(
+    state: &State,
+    claim: &Claim,
+    node: NodeId,
+) -> Vec<AbandonedCopy> {
+    let others = claim.abandoned.iter().filter(|copy| copy.node != node);
+    others.filter(|copy| newer_write(state, claim, copy).is_none()).copied().collect()
+}
+
+/// Returns the time of the last write to an abandoned copy, if its backup lacks that write.
+fn newer_write(state: &State, claim: &Claim, copy: &AbandonedCopy) -> Option<Timestamp> {
+    let inventory = state.inventories().get(copy.node)?;
+    let written_at = *inventory.generations.last_writes.get(&claim.volume)?;
+
+    let is_elsewhere = copy.node != claim.node && inventory.contains(&claim.volume);
+    (is_elsewhere && written_at > copy.backup_time).then_some(written_at)
 }
 
 /// Whether a node's copy is the claim's current one, if that is known. A copy without a generation

@@ -1257,8 +1257,8 @@ pub struct ClaimRecord {
     /// The images that have started on the data, oldest first.
     #[prost(message, repeated, tag = "1300")]
     pub writers: ::prost::alloc::vec::Vec<WriterRecord>,
-    #[prost(message, optional, tag = "1301")]
-    pub abandoned: ::core::option::Option<AbandonedCopyRecord>,
+    #[prost(message, repeated, tag = "1301")]
+    pub abandoned: ::prost::alloc::vec::Vec<AbandonedCopyRecord>,
 }
 /// How a service of a stack has used a volume.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

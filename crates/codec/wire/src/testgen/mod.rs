@@ -332,7 +332,7 @@ impl Gen {
                 task_created_at: g.timestamp(),
                 has_run: g.flip(),
             }),
-            abandoned: self.maybe(|g| types::claim::AbandonedCopy {
+            abandoned: self.list(|g| types::claim::AbandonedCopy {
                 node: NodeId::random(&mut g.0),
                 backup_time: g.timestamp(),
             }),

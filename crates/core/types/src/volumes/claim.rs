@@ -105,8 +105,8 @@ pub struct Claim {
     pub generation: Generation,
     /// The images that have started on this data, oldest first.
     pub writers: Vec<Writer>,
-    /// The copy that a restore has left on another node.
-    pub abandoned: Option<AbandonedCopy>,
+    /// The copies that restores have left on other nodes, at most one for each node.
+    pub abandoned: Vec<AbandonedCopy>,
 }
 
 /// A copy that a backup has replaced while its node was unreachable, and may have kept running.
@@ -194,7 +194,7 @@ impl Claim {
             former_writers: Vec::new(),
             generation: Generation::default(),
             writers: Vec::new(),
-            abandoned: None,
+            abandoned: Vec::new(),
         }
     }
 }

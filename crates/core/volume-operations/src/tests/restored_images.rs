@@ -57,13 +57,28 @@ fn a_restore_replaces_the_record_and_warns_of_another_image() {
 
 #[test]
 fn only_a_restore_on_another_node_leaves_a_copy_that_may_have_newer_writes() {
-    for (on, expected) in [(2, None), (3, Some((node(2), BACKUP_TIME)))] {
+    let left = AbandonedCopy { node: node(2), backup_time: BACKUP_TIME };
+    for (on, expected) in [(2, vec![]), (3, vec![left])] {
         let mut world = World::new(&[], false);
 
         restore_backup(&mut world, on, Vec::new());
 
-        let abandoned = world.state.claim("data", 1).unwrap().abandoned;
-        assert_eq!(abandoned.map(|copy| (copy.node, copy.backup_time)), expected);
+        assert_eq!(world.state.claim("data", 1).unwrap().abandoned, expected);
+    }
+}
+
+#[test]
+fn a_second_restore_remembers_the_copy_of_the_first_unless_it_replaces_that() {
+    let first = AbandonedCopy { node: node(1), backup_time: Timestamp(3) };
+    let second = AbandonedCopy { node: node(2), backup_time: BACKUP_TIME };
+    for (on, expected) in [(3, vec![first, second]), (2, vec![first]), (1, vec![second])] {
+        let mut world = World::new(&[], false);
+        let claim = Claim::clone(world.state.claim("data", 1).unwrap());
+        world.write(vec![Action::Update(Claim { abandoned: vec![first], ..claim }.into())]);
+
+        restore_backup(&mut world, on, Vec::new());
+
+        assert_eq!(world.state.claim("data", 1).unwrap().abandoned, expected);
     }
 }
 

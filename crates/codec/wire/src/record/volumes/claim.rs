@@ -26,10 +26,7 @@ pub(crate) fn claim(claim: &Claim) -> v1::ClaimRecord {
         origin: claim.generation.origin.clone(),
         epoch: claim.generation.epoch,
         writers: claim.writers.iter().cloned().map(Into::into).collect(),
-        abandoned: claim.abandoned.map(|copy| v1::AbandonedCopyRecord {
-            node_id: id_bytes(copy.node.to_bytes()),
-            backup_time_ns: copy.backup_time.0,
-        }),
+        abandoned: claim.abandoned.iter().map(write_abandoned).collect(),
     }
 }
 
@@ -51,8 +48,15 @@ pub(crate) fn read_claim(record: v1::ClaimRecord) -> Result<Claim> {
             epoch: record.epoch,
         },
         writers: record.writers.into_iter().map(Into::into).collect(),
-        abandoned: record.abandoned.as_ref().map(read_abandoned).transpose()?,
+        abandoned: record.abandoned.iter().map(read_abandoned).collect::<Result<_>>()?,
     })
+}
+
+fn write_abandoned(copy: &AbandonedCopy) -> v1::AbandonedCopyRecord {
+    v1::AbandonedCopyRecord {
+        node_id: id_bytes(copy.node.to_bytes()),
+        backup_time_ns: copy.backup_time.0,
+    }
 }
 
 fn read_abandoned(record: &v1::AbandonedCopyRecord) -> Result<AbandonedCopy> {
