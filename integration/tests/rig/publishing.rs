@@ -67,8 +67,9 @@ fn a_port_is_open_only_at_its_address_its_interface_or_its_nodes() -> Result<()>
     ] {
         assert_has(&done.err, warning);
     }
-    // Each warning is printed when it arises, and again in the summary.
-    assert_eq!(done.err.matches("is closed").count(), 2 * 3);
+    // Each warning is printed when it arises, and the summary only counts it.
+    assert_eq!(done.err.matches("is closed").count(), 3);
+    assert_has(&done.err, "3 printed above");
     done.ok()?;
     wait_open_at(&cluster, 8001, &[1])?;
     wait_open_at(&cluster, 8002, &[2])?;
