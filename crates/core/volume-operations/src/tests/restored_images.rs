@@ -1,6 +1,7 @@
 //! Restored data brings the record of its writers, and an undo makes the backups catch up.
 
 use types::backup::Snapshot;
+use types::claim::AbandonedCopy;
 use types::id::ReleaseId;
 use types::local_snapshot::SnapshotRestore;
 use types::release::{Origin, Policy, Release, ReleaseState};
