@@ -656,7 +656,7 @@ async fn rm_handles_many_tasks_without_quadratic_cost() {
         .unary(REMOVE, |_: RemoveServiceRequest| Ok(RemoveServiceResponse {}))
         .unary(NODES, |_: ListNodesRequest| Ok(ListNodesResponse::default()))
         .stream(TASKS, |_: StreamTasksRequest, call| {
-            let slots = (0..20_000).filter(|_| call < 2);
+            let slots = (0..40_000).filter(|_| call < 2);
             let tasks = slots.map(|slot| task(&slot.to_string(), slot)).collect();
             let page = StreamTasksResponse { tasks, ..<_>::default() };
             Box::pin(futures_util::stream::iter([Ok(page)]))
@@ -664,7 +664,7 @@ async fn rm_handles_many_tasks_without_quadratic_cost() {
     let outcome = run(script, &["service", "rm", "web"]).await;
     assert_eq!(
         (outcome.code, outcome.stderr.as_str()),
-        (0, "stopping: 20000 tasks still run\nstopping: all tasks have stopped\n")
+        (0, "stopping: 40000 tasks still run\nstopping: all tasks have stopped\n")
     );
 }
 

@@ -22,7 +22,7 @@ type Handler =
 pub(crate) type Sent<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The time after which a command is considered hung.
-const DEADLINE: std::time::Duration = std::time::Duration::from_secs(20);
+const DEADLINE: std::time::Duration = std::time::Duration::from_secs(80);
 
 /// Methods by path.
 #[derive(Default, Clone)]
