@@ -43,6 +43,7 @@ pub struct Checker {
     /// The start time and state version of each service's latest update.
     pub(crate) updates: BTreeMap<ServiceId, (Timestamp, u64)>,
     interference: releases::Interference,
+    lost_before_upgrade: stops::LostBeforeUpgrade,
     /// Creations in the last minute, by slot.
     creations: BTreeMap<(ServiceId, SlotKey), VecDeque<Creation>>,
 }
@@ -66,6 +67,7 @@ impl Checker {
     pub fn check(&mut self, around: (&State, &State), commit: &Commit, now: Timestamp) -> Verdict {
         let (before, after) = around;
         self.interference.check(around, commit)?;
+        self.lost_before_upgrade.observe(around);
         for change in &commit.changes {
             networks::check(after, change)?;
             match change {
@@ -78,7 +80,9 @@ impl Checker {
                 Change::Task(diff) => {
                     tasks::check(before, after, diff)?;
                     crate::members::check(before, after, diff)?;
-                    stops::check(around, diff)?;
+                    if !self.lost_before_upgrade.includes(diff) {
+                        stops::check(around, diff)?;
+                    }
                     volumes::check_task(around, diff)?;
                     self.record_stop(diff);
                     if let (None, Some(task)) = (&diff.old, &diff.new) {

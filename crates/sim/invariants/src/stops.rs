@@ -8,7 +8,7 @@ use cluster_state::{Diff, State};
 use types::level::ABSENT_TASKS;
 use types::node::Membership;
 use types::task::{Eviction, RestartCondition};
-use types::{Availability, Node, Service, ServiceMode, SlotKey, Task, TaskState};
+use types::{Availability, Node, Service, ServiceMode, SlotKey, Task, TaskId, TaskState};
 
 use crate::convergence::{constraints, reserved};
 use crate::slots::records;
@@ -16,6 +16,28 @@ use crate::{Verdict, must};
 
 /// How long a job's task outlives the absence of its node.
 const JOB_ABSENCE: Duration = Duration::from_secs(60);
+
+/// The tasks whose nodes were down when the cluster reached [`ABSENT_TASKS`]. The leader may have
+/// planned to stop them under the earlier level, and a new level does not invalidate a plan.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct LostBeforeUpgrade(BTreeSet<TaskId>);
+
+impl LostBeforeUpgrade {
+    /// Follows a transaction.
+    pub(crate) fn observe(&mut self, (before, after): (&State, &State)) {
+        if before.feature_level() >= ABSENT_TASKS {
+            self.0.retain(|&id| before.tasks().get(id).is_some_and(|t| before.is_stranded(t)));
+        } else if after.feature_level() >= ABSENT_TASKS {
+            let stranded = before.tasks().iter().filter(|task| before.is_stranded(task));
+            self.0 = stranded.map(|task| task.id).collect();
+        }
+    }
+
+    /// Whether a change concerns one of these tasks, and its node has been down ever since.
+    pub(crate) fn includes(&self, diff: &Diff<Task>) -> bool {
+        diff.old.as_ref().is_some_and(|task| self.0.contains(&task.id))
+    }
+}
 
 /// Checks that a reason exists when a running task is asked to stop. The reason may hold before or
 /// after the transaction, because a later step of the transaction may have removed it. A
@@ -289,14 +311,18 @@ mod tests {
         Action::Update(Object::from(node))
     }
 
-    /// Marks the node as down, at the level that keeps its tasks, and applies further actions.
-    fn lose_node(state: &mut State, further: &[Action]) {
+    fn cluster_that_keeps_tasks() -> Action {
         let cluster = types::Cluster {
             feature_level: ABSENT_TASKS,
             ..types::Cluster::new(types::ClusterId::MIN, types::ClusterSpec::default())
         };
+        Action::Create(cluster.into())
+    }
+
+    /// Marks the node as down, at the level that keeps its tasks, and applies further actions.
+    fn lose_node(state: &mut State, further: &[Action]) {
         let down = edit_node(state, |n| n.status.state = NodeState::Down);
-        let actions = [&[Action::Create(cluster.into()), down], further].concat();
+        let actions = [&[cluster_that_keeps_tasks(), down], further].concat();
         assert_eq!(apply(state, actions), Ok(()));
     }
 
@@ -337,6 +363,30 @@ mod tests {
             lose_node(&mut state, replacement);
             assert_eq!(apply(&mut state, vec![stop(1)]).map_err(|v| v.rule), verdict);
         }
+    }
+
+    /// Checks a history of transactions, and returns the first rule that it breaks.
+    fn broken_rule(history: &[&dyn Fn(&State) -> Action]) -> Option<&'static str> {
+        let (mut state, mut checker) = (two_that_run(), crate::Checker::new());
+        let now = Timestamp::from_secs(1);
+        history.iter().find_map(|action| {
+            let (commit, after) = applied(&state, now, vec![action(&state)]);
+            let before = std::mem::replace(&mut state, after);
+            checker.check((&before, &state), &commit, now).err().map(|violation| violation.rule)
+        })
+    }
+
+    #[test]
+    fn a_task_that_was_lost_before_the_upgrade_may_be_stopped_until_its_node_returns() {
+        let upgraded = |_: &State| cluster_that_keeps_tasks();
+        let down = |s: &State| edit_node(s, |n| n.status.state = NodeState::Down);
+        let ready = |s: &State| edit_node(s, |n| n.status.state = NodeState::Ready);
+        let stopped = |_: &State| stop(1);
+
+        assert_eq!(broken_rule(&[&down, &upgraded, &stopped]), None);
+        assert_eq!(broken_rule(&[&upgraded, &down, &stopped]), Some("O12"));
+        assert_eq!(broken_rule(&[&down, &upgraded, &ready, &stopped]), Some("O12"));
+        assert_eq!(broken_rule(&[&down, &upgraded, &ready, &down, &stopped]), Some("O12"));
     }
 
     #[test]
