@@ -162,6 +162,23 @@ fn a_one_off_migration_is_undone_without_a_deploy() {
 }
 
 #[test]
+fn an_undo_returns_the_record_with_the_data_before_any_task_starts_on_it() {
+    let mut shop = Shop::with_data(&[db(1)]);
+    shop.upgrade_to(&[db(2)]);
+    assert_eq!(shop.writers_of_data(), ["db:1", "db:2"]);
+
+    // A task that has started would record its image by itself.
+    shop.0.agents.set_behaviour("db:1", Behaviour::Slow);
+    shop.undo_as(&ADMIN, 0).unwrap();
+    for _ in 0..10 {
+        shop.work(&|_| false);
+    }
+
+    assert_eq!(shop.0.state.tasks().count(TaskState::Running), 0);
+    assert_eq!(shop.writers_of_data(), ["db:1"]);
+}
+
+#[test]
 fn snapshots_that_fail_do_not_displace_a_good_one() {
     let mut shop = Shop::with_data(&[db(1)]);
     for version in 2..15 {
