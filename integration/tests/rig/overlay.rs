@@ -59,8 +59,19 @@ fn service_discovery_works_on_every_host_through_failures() -> anyhow::Result<()
     let Some(mut cluster) = cluster(1, 2)? else {
         return Ok(());
     };
+
+    // Debian 12's Docker 20.10 forwards no DNS query of a container that has only internal
+    // networks, which the manual lists as a limit.
+    let mut create_back = vec!["network", "create", "back", "--internal"];
+    for host in 1..=3 {
+        let version = cluster.rig()?.docker(host, &["info", "-f", "{{.ServerVersion}}"])?.ok()?;
+        if version.starts_with("20.10.") {
+            create_back.retain(|&word| word != "--internal");
+        }
+    }
     cluster.ctl_ok(0, &["network", "create", "front"])?;
-    cluster.ctl_ok(0, &["network", "create", "back", "--internal"])?;
+    cluster.ctl_ok(0, &create_back)?;
+
     let both = ["--replicas=3", "--network=front", "--network=name=back,alias=www"];
     create(&cluster, "web", &both, SERVER)?;
     create(&cluster, "client", &["--mode=global", "--network=back"], "exec sleep 900")?;
