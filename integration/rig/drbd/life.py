@@ -210,7 +210,8 @@ def declare_volume(lab: Lab, base: str, name: str) -> str:
 
 
 def image_data(worker: Worker, name: str) -> str:
-    return worker.sh(f"ls -d {data(f'db.1.image.data.{name}-*')}")
+    """The name ends with a hash. A longer one is that of the data that a conversion sets aside."""
+    return worker.sh(f"ls -d {data(f'db.1.image.data.{name}-????????')}")
 
 
 def write_note(worker: Worker, name: str) -> None:
