@@ -2,11 +2,11 @@
 //!
 //! The host in a URL such as `http://auth:9091/` is resolved from the point of view of the
 //! *definer*: the service whose route or Traefik label contains the URL. A service that only uses
-//! the middleware cannot override the result; see [`Resolution::FromUser`] for when there is none.
+//! the middleware cannot override the result; see `Resolution::FromUser` for when there is none.
 //!
 //! The result becomes a *binding* of the definer, which [`bindings`] stores and [`former`] keeps
 //! after the definer is gone. From then on, the host means that service or none, and a route
-//! without its login service refuses all requests. [`meaning`] says which services a host may be
+//! without its login service refuses all requests. `meaning` says which services a host may be
 //! bound to. See `design/ingress.md`.
 
 pub mod bindings;
