@@ -181,6 +181,12 @@ fn row(group: &MirrorStatus, member: &MirrorMember, now: Timestamp) -> Value {
         None => "none".to_owned(),
     };
 
+    // The volume of an image has no size of its own.
+    let size = match member.size_bytes {
+        0 => "-".to_owned(),
+        bytes => Replication::Size(bytes).to_string(),
+    };
+
     let age = || human::ago(Timestamp(group.verified_at_ns), now);
     let verified = if group.verified_at_ns == 0 {
         "-".to_owned()
@@ -193,7 +199,7 @@ fn row(group: &MirrorStatus, member: &MirrorMember, now: Timestamp) -> Value {
     json!({
         "ID": member.volume,
         "Name": member.volume,
-        "Size": Replication::Size(member.size_bytes).to_string(),
+        "Size": size,
         "Primary": copy(&group.primary),
         "Standby": copy(&group.standby),
         "Status": state_of(group, &member.volume),
@@ -237,6 +243,17 @@ pub(super) fn value(group: &MirrorStatus, volume: &str) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_volume_without_a_size_shows_none() {
+        let size = |size_bytes| {
+            let member = MirrorMember { size_bytes, ..<_>::default() };
+            row(&MirrorStatus::default(), &member, Timestamp(0))["Size"].clone()
+        };
+
+        assert_eq!(size(0), "-");
+        assert_eq!(size(2 << 30), "2G");
+    }
 
     #[test]
     fn only_a_comparison_that_has_ended_has_a_result() {
