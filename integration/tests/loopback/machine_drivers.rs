@@ -232,6 +232,59 @@ fn a_label_that_would_fail_later_is_refused_before_a_machine_is_ordered() -> Res
     Ok(())
 }
 
+/// A mock of QEMU. It notes its first accelerator, and reports the file of that name as its status.
+const MOCK_QEMU: &str = r#"
+    echo "$2" >>accelerators
+    status=$(cat "$2")
+    cd .local/share/swarmctl/qemu/"$MACHINE_TAG" && rm -f pid
+    cp seed/network-config "$HOME/network-$MACHINE_NAME"
+    monitor='echo $$ >pid; while read -r _; do echo "VM status: $1"; done'
+    setsid -f sh -c "$monitor" "$MACHINE_TAG" "$status" <>monitor.in 1<>monitor.out
+    until [ -s pid ]; do sleep 0.1; done"#;
+
+/// Creates machines on the mock of QEMU, one after another, and then destroys them.
+fn create_with_mock_qemu(names: &[&str], kvm: bool, status_with_kvm: &str) -> Result<Laptop> {
+    let laptop = Laptop::new()?;
+    laptop.install("qemu-system-x86_64", MOCK_QEMU)?;
+    laptop.install("qemu-img", "true")?;
+    let dir = laptop.dir.path();
+    fs::write(dir.join("key.pub"), "ssh-ed25519 AAAA\n")?;
+    fs::write(dir.join("kvm"), status_with_kvm)?;
+    fs::write(dir.join("tcg"), "running")?;
+
+    let create = format!("{CREATE} -d qemu -o image=/bin/true -o ssh-key=key.pub -o kvm={kvm}");
+    let created = names
+        .iter()
+        .try_for_each(|name| laptop.expect(&format!("{create} {name}"), 1, "keygen -R"));
+    let destroyed = laptop.expect(&format!("rm --destroy -y {}", names.join(" ")), 0, "destroyed");
+    created.and(destroyed)?;
+    Ok(laptop)
+}
+
+#[test]
+fn qemu_emulates_the_processor_only_if_kvm_fails_or_is_declined() -> Result<()> {
+    let accelerators = |kvm, status| -> Result<String> {
+        Ok(create_with_mock_qemu(&["w1"], kvm, status)?.read("accelerators"))
+    };
+
+    assert_eq!(accelerators(true, "running")?, "kvm\n");
+    assert_eq!(accelerators(true, "paused (internal-error)")?, "kvm\ntcg\n");
+    assert_eq!(accelerators(false, "running")?, "tcg\n");
+    Ok(())
+}
+
+#[test]
+fn qemu_gives_each_machine_its_own_address_on_the_shared_network() -> Result<()> {
+    let laptop = create_with_mock_qemu(&["w1", "w2"], false, "running")?;
+
+    for (name, number) in [("w1", 2), ("w2", 3)] {
+        let network = laptop.read(&format!("network-{name}"));
+        assert!(network.contains(&format!("\"52:54:00:93:00:0{number}\"")), "{network}");
+        assert!(network.contains(&format!("[192.168.147.{number}/24]")), "{network}");
+    }
+    Ok(())
+}
+
 /// The disk is empty, so this covers the emulator's process and files, but not the system in it.
 #[test]
 #[ignore = "soak: needs QEMU, which the gate does not install"]
@@ -247,6 +300,7 @@ fn qemu_starts_kills_and_destroys_a_local_machine() -> Result<()> {
     fs::write(dir.join(".ssh/id_ed25519.pub"), "ssh-ed25519 AAAA \"me\": laptop\r\n")?;
     laptop.expect(&format!("{create} w1"), 1, "--opt image=FILE")?;
     laptop.expect(&format!("{create} -o forward=80 w1"), 1, "is not LOCAL_PORT:PORT")?;
+    laptop.expect(&format!("{create} -o kvm=no w1"), 1, "kvm is not true or false")?;
 
     fs::write(dir.join("empty,disk.raw"), vec![0; 1 << 20])?;
     let created = laptop.expect(&format!("{create} -o image=empty,disk.raw w1"), 1, "ssh-keygen");
