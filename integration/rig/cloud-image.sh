@@ -43,9 +43,10 @@ await_node() {
     done
 }
 
+# The processor is emulated, so that the result does not depend on the KVM of the test machine.
 create() {
     ctl machine create --driver qemu -o "image=$cache/base.raw" -o cpus=1 -o memory=1024 -o disk=4 \
-        --driver-timeout 20m --from "$programs" "$@"
+        -o kvm=false --driver-timeout 20m --from "$programs" "$@"
 }
 
 stage_image() { [[ -f $cache/base.raw ]] || MACHINES_KIND=cloud MACHINES_DIR=$cache "$here/machines.sh" image; }
