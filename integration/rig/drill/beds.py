@@ -1,5 +1,6 @@
 """The two kinds of machines that the drill runs on."""
 
+import os
 import shutil
 from abc import ABC, abstractmethod
 from pathlib import Path
@@ -102,8 +103,8 @@ class Machines(Bed):
     disks = Path("/var/tmp/swarmd-full-machines")
     directory = disks / "drill"
     replicates = True
-    # At full speed, the periodic work of three idle machines would take most of two cores.
-    pace = 0.5
+    # At full speed, the periodic work of three idle machines takes most of two slow cores.
+    pace = float(os.environ.get("MACHINES_PACE", "0.5"))
     s3_script = "s3-any-clock.sh"
 
     def script(self, *words: str) -> str:

@@ -6,7 +6,8 @@ that it has acknowledged; only `node recover` may lose those since the backup. A
 leaves its machines on, and --from continues it. The next run removes them.
 
 It needs root, curl, restic and docker-compose-5. On hosts, it also needs weed and what hosts.sh
-needs. With --replicated, it needs faketime, nginx, rclone and what machines.sh needs.
+needs. With --replicated, it needs faketime, nginx, rclone and what machines.sh needs. The
+clocks of those machines run at half speed, unless MACHINES_PACE=1 is set.
 """
 
 import argparse
