@@ -61,24 +61,41 @@ fn a_decrypted_value_reaches_its_service_and_nothing_else() -> Result<()> {
     })
 }
 
+/// Syncs a commit with an encrypted file and a task that fails, and checks that only the history
+/// has the task's error.
+fn assert_only_the_history_quotes_a_task(site: &mut Site) -> Result<()> {
+    encrypt(site, &site.field("AgeRecipient")?)?;
+
+    // No search for the value finds it in this form.
+    let encoded = "dGVsbHRhbGUtcGFzc3dvcmQ";
+    let failing = format!("busybox\n    labels: {{sim.fail-start: {encoded}}}");
+    site.push_project(&SHOP.replace("busybox", &failing).replace("1ms", "10s"))?;
+    let refused = site.sh("swarmctl git sync shop")?.refused(1)?;
+    assert_hidden(site, &refused, encoded)?;
+
+    let status = site.ok("swarmctl git status shop")?;
+    assert_has(&status, "service shop_web has failed");
+    let read = advice("so read it with `swarmctl compose -p {stack} history {number}`");
+    assert_has(read.printed_in(&status)?.run(&mut site.cluster, 0)?, encoded);
+    Ok(())
+}
+
 #[test]
 #[ignore = "soak: needs sshd"]
 fn a_sync_that_has_decrypted_a_file_quotes_no_task() -> Result<()> {
     on_site(1, |mut site| {
         site.deploy_shop("")?;
-        encrypt(&site, &site.field("AgeRecipient")?)?;
+        assert_only_the_history_quotes_a_task(&mut site)
+    })
+}
 
-        // No search for the value finds it in this form.
-        let encoded = "dGVsbHRhbGUtcGFzc3dvcmQ";
-        let failing = format!("busybox\n    labels: {{sim.fail-start: {encoded}}}");
-        site.push_project(&SHOP.replace("busybox", &failing).replace("1ms", "10s"))?;
-        let refused = site.sh("swarmctl git sync shop")?.refused(1)?;
-        assert_hidden(&site, &refused, encoded)?;
-
-        let status = site.ok("swarmctl git status shop")?;
-        assert_has(&status, "service shop_web has failed");
-        let read = advice("so read it with `swarmctl compose -p {stack} history {number}`");
-        assert_has(read.printed_in(&status)?.run(&mut site.cluster, 0)?, encoded);
+#[test]
+#[ignore = "soak: needs sshd"]
+fn the_history_shows_why_a_first_sync_with_a_decrypted_file_failed() -> Result<()> {
+    on_site(1, |mut site| {
+        site.add_source("shop", "")?;
+        assert_only_the_history_quotes_a_task(&mut site)?;
+        assert_eq!(site.releases()?, 1);
         Ok(())
     })
 }
