@@ -66,14 +66,18 @@ fn cell(value: &Value, decimals: usize) -> Option<String> {
     }
 }
 
-/// Formats a number with commas between thousands.
+/// Formats a number with commas between thousands. A number that rounds to zero has no sign.
 fn grouped(number: f64, decimals: usize) -> String {
-    let mut text = format!("{number:.decimals$}");
-    let first_digit = usize::from(text.starts_with('-'));
+    let mut text = format!("{:.decimals$}", number.abs());
     let mut at = text.find('.').unwrap_or(text.len());
-    while at > first_digit + 3 {
+    while at > 3 {
         at -= 3;
         text.insert(at, ',');
+    }
+
+    let is_zero = text.chars().all(|character| matches!(character, '0' | '.'));
+    if number < 0.0 && !is_zero {
+        text.insert(0, '-');
     }
     text
 }
@@ -97,6 +101,14 @@ mod tests {
             TABLE.render(&[report]).unwrap(),
             "| Size | Time (s) |\n|---|---|\n| 1,000,000 | 1,234.6 |\n| all | -100.0; 2.0 |\n"
         );
+    }
+
+    #[test]
+    fn a_number_that_rounds_to_zero_has_no_sign() {
+        assert_eq!(grouped(-0.004, 2), "0.00");
+        assert_eq!(grouped(-0.4, 0), "0");
+        assert_eq!(grouped(-0.006, 2), "-0.01");
+        assert_eq!(grouped(-1000.0, 0), "-1,000");
     }
 
     #[test]
