@@ -42,8 +42,11 @@ impl Release {
     /// The release that introduced feature level 5.
     pub const V0_5_0: Self = Self { version: "0.5.0", level: 5, commit: "de36341b" };
 
+    /// The release that introduced feature level 6.
+    pub const V0_6_0: Self = Self { version: "0.6.0", level: 6, commit: "c507ca2d" };
+
     /// The latest release whose version is lower than this build's.
-    pub const LAST: Self = Self::V0_5_0;
+    pub const LAST: Self = Self::V0_6_0;
 
     /// The directory with the state that it stored, which is part of the repository.
     pub fn fixture(self) -> PathBuf {

@@ -240,7 +240,7 @@ pub const REPOSITORY_LISTS: u32 = 6;
 pub const STACK_COPIES: u32 = 6;
 
 /// The newest level that this program knows. New clusters begin with it.
-pub const NEWEST: u32 = 6;
+pub const NEWEST: u32 = 7;
 
 /// The cluster label that holds the [`LevelPolicy`]. It is set while managers at level 1 still run,
 /// so it avoids the prefix `swarm.`, under which they reject unknown keys.

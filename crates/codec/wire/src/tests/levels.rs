@@ -13,6 +13,7 @@ const LEVELS: [&str; types::level::NEWEST as usize] = [
     include_str!("../../levels/4.txt"),
     include_str!("../../levels/5.txt"),
     include_str!("../../levels/6.txt"),
+    include_str!("../../levels/7.txt"),
 ];
 
 /// Adds the fields of a message and of its nested messages.
