@@ -216,7 +216,8 @@ const LOOPBACK_TESTS: &[Step] = &[Step::Tests("--test=loopback")];
 const PLANT_RULES: Step = Step::PlainScript("integration/planted_rules.py");
 
 const CLUSTERS: &str = "swarmd swarmctl integration packaging";
-const REPLICATION: &str = "replication replication-lifecycle replicated-volume drbd dataplane \
+const REPLICATION: &str = "volume-replication volume-replication-lifecycle volume-replica \
+                           volume-drbd dataplane \
                            volume-claims volume-operations volume-runner \
                            crates/api/control/src/volume crates/shell/manager/src/volumes \
                            crates/shell/node/src/volumes crates/shell/executor-docker/src/volumes \
@@ -247,7 +248,7 @@ pub(super) const AREAS: &[Area] = &[
     Area {
         name: "year",
         about: "a thousand deploys with failures: resources level off, and each is reported",
-        covers: "control releases monitoring manager replicated-store",
+        covers: "control releases monitoring manager raft-store",
         runs: CLUSTERS,
         builds: PROGRAMS,
         steps: LOOPBACK_TESTS,
@@ -285,7 +286,7 @@ pub(super) const AREAS: &[Area] = &[
         name: "rig-networks",
         about: "networks and the ingress, on hosts",
         covers: "dataplane overlay ingress-routes ingress-proxy ingress-acme executor-docker \
-                 traefik-labels ingress-rules",
+                 ingress-traefik ingress-rules",
         runs: CLUSTERS,
         builds: PROGRAMS,
         steps: RIG_TESTS,
@@ -323,7 +324,7 @@ pub(super) const AREAS: &[Area] = &[
         name: "rig-data",
         about: "volumes, host paths, project data and moves, on hosts",
         covers: "volume-claims volume-runner sandbox compose deploy crates/api/control/src/volume \
-                 admission replicated-volume crates/shell/executor-docker/src/volumes",
+                 admission volume-replica crates/shell/executor-docker/src/volumes",
         runs: CLUSTERS,
         builds: PROGRAMS,
         steps: RIG_TESTS,
@@ -369,7 +370,7 @@ pub(super) const AREAS: &[Area] = &[
     Area {
         name: "drill",
         about: "an application from Docker Compose to the loss of each machine, on hosts",
-        covers: "deploy releases provision ingress-entry volume-operations replication \
+        covers: "deploy releases provision ingress-entry volume-operations volume-replication \
                  crates/api/control/src/node_loss integration/apps integration/rig/drill \
                  integration/rig/drbd/bed.py integration/rig/drbd/bucket.py \
                  integration/tests/rig/postgres-image.sh integration/rig/sshd.sh \
@@ -453,12 +454,12 @@ pub(super) const AREAS: &[Area] = &[
     Area {
         name: "drill-replicated",
         about: "the drill with replicated volumes, on emulated machines with systemd",
-        covers: "deploy releases provision ingress-entry volume-operations replication \
+        covers: "deploy releases provision ingress-entry volume-operations volume-replication \
                  crates/api/control/src/node_loss integration/apps integration/rig/drill \
                  integration/rig/drbd/bed.py integration/rig/drbd/bucket.py \
                  integration/tests/rig/postgres-image.sh integration/rig/sshd.sh \
                  integration/rig/machines.sh integration/rig/s3-any-clock.sh \
-                 replication-lifecycle replicated-volume drbd",
+                 volume-replication-lifecycle volume-replica volume-drbd",
         runs: CLUSTERS,
         builds: PROGRAMS,
         steps: &[Step::Script("integration/rig/drill/drill.py --replicated")],
@@ -476,7 +477,7 @@ pub(super) const AREAS: &[Area] = &[
     Area {
         name: "shell-sim",
         about: "managers over a simulated network, with planted bugs",
-        covers: "shell-sim manager replicated-store transport agent",
+        covers: "shell-sim manager raft-store transport agent",
         runs: "shell-sim",
         builds: &[],
         steps: &[Step::Tests("--test=seeds")],
@@ -485,7 +486,7 @@ pub(super) const AREAS: &[Area] = &[
     Area {
         name: "torture",
         about: "random faults on real clusters",
-        covers: "torture raft-node disk-storage replicated-store manager",
+        covers: "torture raft-node disk-storage raft-store manager",
         runs: "torture swarmd swarmctl",
         builds: PROGRAMS,
         steps: &[Step::Tests("--test=smoke")],

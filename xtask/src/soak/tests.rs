@@ -21,7 +21,7 @@ const MOVES: &str = "integration/tests/rig/moves.rs";
 const POWER: &str = "integration/tests/rig/power.rs";
 const SANDBOX: &str = "crates/shell/sandbox/src/lib.rs";
 const SCHEDULER: &str = "crates/core/scheduler/src/lib.rs";
-const DRBD: &str = "crates/shell/drbd/src/lib.rs";
+const DRBD: &str = "crates/shell/volume-drbd/src/lib.rs";
 
 /// The tests in the order of their areas, `rig` and `rig-data`.
 const ALL: [&str; 3] = ["power::cut", "moves::first", "moves::second"];

@@ -81,6 +81,10 @@ mod tests {
             ("manager=info", [false, false, true]),
             ("manager_store=off,manager=info", [false, false, false]),
             ("raft_node=info", [false, true, false]),
+            ("replicated_store=info", [false, false, true]),
+            ("info,replicated_store::a=off", [true, true, false]),
+            ("manager_store::a=info", [false, false, true]),
+            ("raft_store=info", [false, false, true]),
         ] {
             let layer = EnvFilter::try_new(directives(filter)).unwrap();
             let _default =
@@ -88,7 +92,7 @@ mod tests {
             let selected = [
                 enabled!(target: "raft", Level::INFO),
                 enabled!(target: "raft_node::a", Level::INFO),
-                enabled!(target: "replicated_store::a", Level::INFO),
+                enabled!(target: "raft_store::a", Level::INFO),
             ];
             assert_eq!(selected, expected, "{filter}");
         }

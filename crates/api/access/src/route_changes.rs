@@ -38,7 +38,8 @@ fn working_routes(state: &State) -> Vec<WorkingRoute<'_>> {
     let mut working = Vec::new();
     for (service, route) in all_routes(state) {
         let scope = Scope::of(service);
-        if traefik_labels::refusal_of(route).is_none() && resolver.problem(scope, route).is_none() {
+        if ingress_traefik::refusal_of(route).is_none() && resolver.problem(scope, route).is_none()
+        {
             working.push(WorkingRoute { service, route, logins: resolver.logins(scope, route) });
         }
     }

@@ -23,7 +23,7 @@ pub fn figures(state: &State) -> Vec<Figures<'_>> {
     let mut figures = Vec::new();
     let groups = state.replication_groups().iter();
     for group in groups.filter(|group| group.spec.phase != GroupPhase::Deleting) {
-        let status = replication::status(state, group);
+        let status = volume_replication::status(state, group);
         let has_standby = group.spec.standby.is_some_and(|node| !state.is_node_lost(node));
         let current_copies = match status.state {
             ReplicationState::Replicated | ReplicationState::Switching => {

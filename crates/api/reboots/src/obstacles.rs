@@ -157,7 +157,8 @@ pub(super) fn is_resyncing(state: &State, node: &Node) -> bool {
 /// Returns what the node still has, although another node could take it.
 pub(super) fn to_hand_over(state: &State, node: &Node) -> Option<String> {
     let switching = groups_on(state, node.id).find(|group| {
-        group.spec.primary == node.id && replication::failover_obstacle(state, group).is_none()
+        group.spec.primary == node.id
+            && volume_replication::failover_obstacle(state, group).is_none()
     });
     if let Some(group) = switching {
         return Some(format!("volume {} has not switched to its standby", volume_names(group)));

@@ -269,14 +269,15 @@ fn effect_on_task(state: &State, predicted: &State, task: &Task) -> Effect {
     let survives = runs_elsewhere(predicted, task);
     if let Some(volume) = volume_claims::pinned_volume(state, task) {
         let group = state.replication_group_of(&volume);
-        let text =
-            if group.is_some_and(|group| replication::failover_obstacle(state, group).is_none()) {
-                format!("restarts on the standby of volume {volume}")
-            } else if survives {
-                format!("lacks a task until the node is back, because volume {volume} is there")
-            } else {
-                format!("is down until the node is back, because volume {volume} is there")
-            };
+        let text = if group
+            .is_some_and(|group| volume_replication::failover_obstacle(state, group).is_none())
+        {
+            format!("restarts on the standby of volume {volume}")
+        } else if survives {
+            format!("lacks a task until the node is back, because volume {volume} is there")
+        } else {
+            format!("is down until the node is back, because volume {volume} is there")
+        };
         return effect(Severity::Gap, &text);
     }
 

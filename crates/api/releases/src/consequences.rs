@@ -86,5 +86,5 @@ pub(super) fn admit_restored(state: &State, target: &Release, wanted: &ServiceSp
         .flatten()
         .collect();
 
-    admission::admit(state, current, wanted, Author::Rollback { returned: &returned })
+    admission::complete_spec(state, current, wanted, Author::Rollback { returned: &returned })
 }

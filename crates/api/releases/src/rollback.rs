@@ -88,7 +88,7 @@ pub fn roll_back(
     // Clients print both the warnings and the notes.
     let Recorded { release, consequences, .. } = start::record(draft, release, target, entropy)?;
     warnings.extend(consequences.into_iter().filter(|text| !release.notes.contains(text)));
-    let paused = crate::sources::gate::yield_to_person(draft, &request.stack, "rolled back")?;
+    let paused = crate::git::gate::yield_to_person(draft, &request.stack, "rolled back")?;
     warnings.extend(paused.filter(|_| !request.dry_run));
     Ok(pb::RollbackReleaseResponse { warnings, release: Some(release) })
 }

@@ -24,7 +24,7 @@ use wire::encoded_bytes;
 use wire::swarm::v1 as pb;
 
 use super::editor::Editor;
-use super::sources::gate;
+use super::git::gate;
 use super::stack::{current_members, is_owned, new_member, services_of};
 use super::{Result, consequences, data, forward, image_of, last_good, snapshots, summary};
 

@@ -1,10 +1,10 @@
 //! The check that every change of a service passes, whichever command or client it comes from.
 //!
 //! ```text
-//! wanted spec ──admit──> stored spec ──review──> consequences
+//! wanted spec ──complete_spec──> stored spec ──review──> consequences
 //! ```
 //!
-//! [`admit`] puts back the data and the protection that a spec lacks only because of its
+//! [`complete_spec`] puts back the data and the protection that a spec lacks only because of its
 //! [`Author`]. [`review`] compares the application before and after all changes, and returns each
 //! [`Consequence`] for its data and its logins. Both are pure. An entrance wraps its edits in a
 //! [`Review`], and shows the answer. See `design/admission.md`.
@@ -57,13 +57,13 @@ pub struct ServiceChange<'a> {
 }
 
 /// Returns the spec that a service gets if `author` asks to replace `current` with `wanted`.
-pub fn admit(
+pub fn complete_spec(
     state: &State,
     current: &ServiceSpec,
     mut wanted: ServiceSpec,
     author: Author<'_>,
 ) -> ServiceSpec {
-    let admitted = continuity::admit(state, current, wanted.clone(), author);
+    let admitted = continuity::keep_data(state, current, wanted.clone(), author);
     if admitted == wanted || !privileges::escalation::gains_privilege(state, current, &admitted) {
         return admitted;
     }
@@ -100,7 +100,7 @@ pub fn review(before: &State, after: &State, changes: &[ServiceChange<'_>]) -> V
 /// Returns the spec that a service gets if it is rolled back from `current` to `wanted`.
 pub fn restored(state: &State, current: &ServiceSpec, wanted: &ServiceSpec) -> ServiceSpec {
     let returned = crate::returned_data::returned_mounts(state, current);
-    admit(state, current, wanted.clone(), Author::Rollback { returned: &returned })
+    complete_spec(state, current, wanted.clone(), Author::Rollback { returned: &returned })
 }
 
 /// Adds the kept protection to the refusal of an amended spec. It may be the cause, and the user
@@ -158,7 +158,7 @@ impl Review {
                 let mut sent = new.clone();
                 sent.task.clone_from(&change.wanted.unwrap_or(new).task);
                 let author = Author::of_earlier_client(old, &sent);
-                admit(&self.before, old, sent, author)
+                complete_spec(&self.before, old, sent, author)
             });
             let update = ServiceChange { new: admitted.as_ref().or(change.new), ..change };
             if_updated.extend(review(&self.before, draft.state(), &[update]));

@@ -207,7 +207,7 @@ pub fn missing(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<
 
 /// Returns why a route refuses all requests, or may ask the wrong login service.
 pub fn problem(resolver: &Resolver<'_>, user: Scope<'_>, route: &Route) -> Option<String> {
-    traefik_labels::refusal_of(route)
+    ingress_traefik::refusal_of(route)
         .map(|refusal| refusal.to_string())
         .or_else(|| resolver.problem(user, route))
         .or_else(|| resolver.doubt(user, route))

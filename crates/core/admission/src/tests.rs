@@ -28,8 +28,8 @@ fn db(mount: Mount) -> ServiceSpec {
 
 fn admitted(current: &ServiceSpec, wanted: ServiceSpec, author: Author<'_>) -> ServiceSpec {
     let state = State::default();
-    let result = admit(&state, current, wanted, author);
-    assert_eq!(admit(&state, current, result.clone(), author), result);
+    let result = complete_spec(&state, current, wanted, author);
+    assert_eq!(complete_spec(&state, current, result.clone(), author), result);
     result
 }
 

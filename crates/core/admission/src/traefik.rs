@@ -10,7 +10,7 @@ use control_base::crud;
 use control_base::stacks::owning_stack;
 use ingress_rules::traefik_catalog::Catalog;
 use ingress_rules::traefik_specs::{describe, has_traefik_labels, labels_of};
-use traefik_labels::{Labels, PROXIES_LABEL, RefusedRouter, Translation};
+use ingress_traefik::{Labels, PROXIES_LABEL, RefusedRouter, Translation};
 use types::access::Stack;
 use types::id::StackId;
 use types::route::{Route, Scheme};
@@ -25,7 +25,7 @@ struct Deriver {
     /// A service of this transaction, which the record of its stack does not list yet.
     newcomer: Option<(StackId, ServiceId)>,
     /// A Traefik service that this transaction has removed.
-    removed_proxy: Option<traefik_labels::Service>,
+    removed_proxy: Option<ingress_traefik::Service>,
 }
 
 impl Deriver {
@@ -51,7 +51,7 @@ impl Deriver {
         }
 
         let mut result = self.catalog.with_context(id, stack.as_ref(), |context| {
-            traefik_labels::translate(&service, context)
+            ingress_traefik::translate(&service, context)
         });
         if spec.options.routes.values().any(|r| r.router.is_none()) {
             let has_routers = !result.routes.is_empty() || !result.refusals.is_empty();
@@ -91,7 +91,7 @@ impl Deriver {
         }
         let is_opened = |new: &Route| {
             let mut stored = spec.options.routes.values();
-            traefik_labels::refusal_of(new).is_none() && !stored.any(|old| covers(old, new))
+            ingress_traefik::refusal_of(new).is_none() && !stored.any(|old| covers(old, new))
         };
         if self.translate(state, id, spec).routes.iter().any(is_opened) {
             let names = own.labels.proxies_with([proxy.name.as_str()]);

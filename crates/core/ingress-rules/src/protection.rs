@@ -27,7 +27,7 @@ fn has_any(route: &Route, kinds: &[&str]) -> bool {
 
 /// Returns whether a route stands for a Traefik router that is not served.
 pub(super) fn is_refusal(route: &Route) -> bool {
-    traefik_labels::refusal_of(route).is_some()
+    ingress_traefik::refusal_of(route).is_some()
 }
 
 /// Returns whether `new` has every kind of protection that `old` has.

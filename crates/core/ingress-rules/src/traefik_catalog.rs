@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use cluster_state::State;
 use control_base::stacks::owning_stack;
-use traefik_labels::{Context, LoginSource, Service};
+use ingress_traefik::{Context, LoginSource, Service};
 use types::access::Stack;
 use types::{ServiceId, ServiceSpec};
 
@@ -80,7 +80,7 @@ impl Catalog {
         let stack = owning_stack(state, id, spec).map(|stack| &**stack);
         service.owner = stack.map(|stack| stack.id);
         self.with_context(id, stack, |context| {
-            traefik_labels::login_sources(&service, context, router)
+            ingress_traefik::login_sources(&service, context, router)
         })
     }
 }

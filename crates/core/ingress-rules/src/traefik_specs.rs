@@ -1,7 +1,7 @@
 //! Reads what the spec of a service says about Traefik.
 
 use cluster_state::State;
-use traefik_labels::{Labels, Published, Settings};
+use ingress_traefik::{Labels, Published, Settings};
 use types::container::ConfigTarget;
 use types::naming::STACK_LABEL;
 use types::{ContainerSpec, ServiceSpec};
@@ -15,7 +15,7 @@ pub fn has_traefik_labels(state: &State) -> bool {
 /// Reads the static configuration of a service that is Traefik.
 fn settings(spec: &ServiceSpec, container: &ContainerSpec, labels: &Labels) -> Option<Settings> {
     let arguments = [&container.command[..], &container.args[..]].concat();
-    if !traefik_labels::is_traefik(&container.image, &arguments) {
+    if !ingress_traefik::is_traefik(&container.image, &arguments) {
         return None;
     }
     let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
@@ -23,7 +23,7 @@ fn settings(spec: &ServiceSpec, container: &ContainerSpec, labels: &Labels) -> O
         target: one.target_port as u16,
         port: if one.is_scoped() || one.is_on_localhost() { 0 } else { one.published_port as u16 },
     });
-    let exposure = traefik_labels::Exposure {
+    let exposure = ingress_traefik::Exposure {
         ports: &ports.collect::<Vec<_>>(),
         uses_host_network: spec.attachments().iter().any(|network| network.target == "host"),
         is_idle: spec.mode == types::ServiceMode::Replicated { replicas: 0 },
@@ -37,9 +37,9 @@ fn settings(spec: &ServiceSpec, container: &ContainerSpec, labels: &Labels) -> O
         ConfigTarget::Runtime => None,
     });
     let mut targets = mounts.chain(configs.map(|file| file.name.as_str()));
-    let names = traefik_labels::static_file_names(&arguments);
+    let names = ingress_traefik::static_file_names(&arguments);
     let unread = targets.find(|target| {
-        let mut below = names.iter().filter_map(|n| traefik_labels::below_mount(target, n));
+        let mut below = names.iter().filter_map(|n| ingress_traefik::below_mount(target, n));
         below.any(|rest| rest.is_empty() || !settings.has_entry_points())
     });
     settings.unread_file = unread.map(str::to_owned);
@@ -60,7 +60,7 @@ pub(super) fn is_proxy(spec: &ServiceSpec) -> bool {
 }
 
 /// Returns `None` for a service that has nothing to do with Traefik.
-pub fn describe(spec: &ServiceSpec) -> Option<traefik_labels::Service> {
+pub fn describe(spec: &ServiceSpec) -> Option<ingress_traefik::Service> {
     // A one-off command has the labels of its service, but must not get its requests.
     if types::one_off::OneOff::of(spec).is_some() {
         return None;
@@ -70,7 +70,7 @@ pub fn describe(spec: &ServiceSpec) -> Option<traefik_labels::Service> {
     let settings = container.and_then(|container| settings(spec, container, &labels));
     let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     let ports = ports.filter(|port| port.protocol == types::service::Protocol::Tcp);
-    (!labels.is_empty() || settings.is_some()).then(|| traefik_labels::Service {
+    (!labels.is_empty() || settings.is_some()).then(|| ingress_traefik::Service {
         name: spec.annotations.name.clone(),
         stack: spec.annotations.labels.get(STACK_LABEL).cloned(),
         owner: None,

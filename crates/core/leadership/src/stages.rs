@@ -3,11 +3,11 @@
 use allocator::Allocator;
 use cluster_state::{Change, Plan, State};
 use orchestrator::{Enforcer, Orchestrator, Reaper, Rebalancer, RollBack};
-use replication::ReplicationKeeper;
 use scheduler::Scheduler;
 use types::{Entropy, Timestamp};
 use volume_claims::{ClaimKeeper, GenerationKeeper};
 use volume_operations::BackupController;
+use volume_replication::ReplicationKeeper;
 
 use crate::reserved_names::NameEscaper;
 

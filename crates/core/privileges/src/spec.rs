@@ -5,9 +5,9 @@
 
 use cluster_state::{State, Table};
 use ingress_rules::route_files;
+use ingress_traefik::PUBLIC_LABEL;
+use ingress_traefik::dynamic_files::ROUTES_LABEL;
 use run_options::RunOptions;
-use traefik_labels::PUBLIC_LABEL;
-use traefik_labels::dynamic_files::ROUTES_LABEL;
 use types::access::Stack;
 use types::backup::label as backup;
 use types::container::{

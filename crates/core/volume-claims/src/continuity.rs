@@ -1,7 +1,7 @@
 //! Carries the data of a service, and its protection, from one spec to the next.
 //!
 //! A new spec can lack something although nobody has asked for its removal: the spec is an old one
-//! that a rollback restores, or its client cannot express the setting. [`admit`] puts that back.
+//! that a rollback restores, or its client cannot express the setting. [`keep_data`] puts that back.
 //!
 //! This is the first step of the crate `admission`. See `design/admission.md`.
 
@@ -53,7 +53,7 @@ pub(crate) fn drops_image_label(current: &ServiceSpec, wanted: &ServiceSpec) -> 
 
 /// Returns the spec that a service gets if `author` asks to replace `current` with `wanted`.
 /// Admitting the result again does not change it.
-pub fn admit(
+pub fn keep_data(
     state: &State,
     current: &ServiceSpec,
     mut wanted: ServiceSpec,

@@ -9,8 +9,8 @@ use docker_api::route::Version;
 use docker_api::volumes::Deletion;
 use docker_api::{ApiError, Result};
 use http::{StatusCode, Uri};
-use replicated_volume::ReplicatedVolume;
 use serde_json::Value;
+use volume_replica::ReplicatedVolume;
 
 use crate::body::Request;
 use crate::context::Context;

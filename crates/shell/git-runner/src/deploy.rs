@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::chown;
 use std::time::Duration;
 
-use releases::sources::{Report, Run, Target};
+use releases::git::{Report, Run, Target};
 use tokio::net::UnixListener;
 use types::git::{GitSource, Outcome, user_name};
 

@@ -1,7 +1,7 @@
 //! Checks the repositories of Git sources, and deploys their commits. See `design/git.md`.
 //!
 //! [`Runner::lead`] runs for one leadership, with one worker for each source. The decisions are in
-//! [`releases::sources`]. The programs `git`, `ssh` and `swarmctl` do the work, each in a jail.
+//! [`releases::git`]. The programs `git`, `ssh` and `swarmctl` do the work, each in a jail.
 
 mod checkout;
 mod deploy;
@@ -18,7 +18,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use cluster_state::Change;
-use replicated_store::ReplicatedStore;
+use raft_store::ReplicatedStore;
 use tokio::net::UnixListener;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;

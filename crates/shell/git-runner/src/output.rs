@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use releases::sources::Report;
+use releases::git::Report;
 use types::git::{Outcome, ReportLine};
 
 use crate::jail::Ended;

@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::Duration;
 
-use releases::sources::Heads;
+use releases::git::Heads;
 use types::git::{GitSource, server_of};
 
 use crate::jail::{Ended, Jail, Network};

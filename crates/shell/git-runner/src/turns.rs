@@ -38,7 +38,7 @@ impl Turns {
 
 #[cfg(test)]
 mod tests {
-    use releases::sources::ACTIVE_SOURCES;
+    use releases::git::ACTIVE_SOURCES;
 
     use super::*;
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use cluster_state::{Draft, State};
 use control_base::error::ControlError;
-use releases::sources::{self, Heads, Job, Report, Target};
-use replicated_store::entropy::SystemEntropy;
-use replicated_store::{WriteError, clock};
+use raft_store::entropy::SystemEntropy;
+use raft_store::{WriteError, clock};
+use releases::git::{self, Heads, Job, Report, Target};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use types::git::{AttemptState, GitSource, Keys, Outcome, Settings, server_of, short};
@@ -57,7 +57,7 @@ impl Shared {
     fn take_turn(&self, id: GitSourceId, settings: &Settings, checked_at: Instant) -> Instant {
         let check = DueCheck {
             is_ssh: server_of(&settings.url).is_ok_and(|server| server.is_ssh),
-            is_active: sources::is_active(&self.runner.store.state(), id),
+            is_active: git::is_active(&self.runner.store.state(), id),
             checked_at,
         };
         self.turns.lock().unwrap_or_else(PoisonError::into_inner).take(check, Instant::now())
@@ -87,7 +87,7 @@ impl Inputs {
             keys: source.keys.clone(),
             variables: state.variables_version(&source.annotations.name),
             request: progress.newest_request(),
-            last_commit_of_branch: sources::last_commit_of_branch(state, source).to_owned(),
+            last_commit_of_branch: git::last_commit_of_branch(state, source).to_owned(),
             is_paused: !progress.paused.is_empty(),
             is_deploying: attempt_state == Some(AttemptState::Deploying),
             is_checked: !progress.newest_commit.is_empty() || progress.outage.is_some(),
@@ -145,18 +145,18 @@ impl Worker {
         // Most steps change nothing, and need not take the store's lock to find that out.
         let is_settled = {
             let mut trial = Draft::new(&state, clock::now());
-            sources::settle(&mut trial, id).is_ok() && trial.is_empty()
+            git::settle(&mut trial, id).is_ok() && trial.is_empty()
         };
         drop(state);
         if !is_settled {
-            return store.write(|draft: &mut Draft| sources::settle(draft, id)).await;
+            return store.write(|draft: &mut Draft| git::settle(draft, id)).await;
         }
 
         let checked_at = Instant::now();
         if let Some(idle) = self.idle.take().filter(|idle| idle.inputs == inputs) {
             self.idle = self.wait(idle).await;
         } else if !self.check(&source).await? {
-            let until = checked_at + sources::check_interval(&source);
+            let until = checked_at + git::check_interval(&source);
             self.idle = Some(Idle { inputs, checked_at, until, has_turn: false });
         }
         Ok(())
@@ -185,7 +185,7 @@ impl Worker {
         let mut keys = seen.keys.clone();
         let completed = Box::pin(keys::complete(dir, seen, &mut keys)).await;
         if keys != seen.keys {
-            store.write(|draft: &mut Draft| sources::store_keys(draft, seen, keys)).await?;
+            store.write(|draft: &mut Draft| git::store_keys(draft, seen, keys)).await?;
             return Ok(true);
         }
 
@@ -195,10 +195,10 @@ impl Worker {
         };
         drop(permit);
 
-        let record = |draft: &mut Draft| sources::record_check(draft, seen, &found);
+        let record = |draft: &mut Draft| git::record_check(draft, seen, &found);
         let source = store.write(record).await?;
         let heads = found.unwrap_or_default();
-        let Some(job) = sources::next_job(&store.state(), &source, &heads, clock::now()) else {
+        let Some(job) = git::next_job(&store.state(), &source, &heads, clock::now()) else {
             return Ok(false);
         };
         Box::pin(self.run_job(&source, &job, heads)).await.map(|()| true)
@@ -217,7 +217,7 @@ impl Worker {
             () = &mut overtaken => return Ok(()),
         };
 
-        let begin = |draft: &mut Draft| sources::begin(draft, source, job, &mut SystemEntropy);
+        let begin = |draft: &mut Draft| git::begin(draft, source, job, &mut SystemEntropy);
         let run = runner.store.write(begin).await?;
         let stack = source.annotations.name.as_str();
         tracing::info!(stack, commit = short(&job.commit), job = ?job.target, "syncing from Git");
@@ -238,7 +238,7 @@ impl Worker {
 
         // Without its result, the job would be taken for one of an earlier leader, and repeated.
         loop {
-            let finish = |draft: &mut Draft| sources::finish(draft, &run, &report);
+            let finish = |draft: &mut Draft| git::finish(draft, &run, &report);
             match runner.store.write(finish).await {
                 Err(WriteError::NotLeader | WriteError::Log(_)) => sleep(RETRY_PAUSE).await,
                 written => return written,
@@ -257,7 +257,7 @@ impl Worker {
                 Box::pin(remote::heads(&self.shared.runner.dir, seen)).await
             };
             let is_overtaken = |state: &State, source: &GitSource| {
-                sources::is_overtaken(state, source, job, &heads, clock::now())
+                git::is_overtaken(state, source, job, &heads, clock::now())
             };
 
             let found = tokio::select! {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use control::recovery::ClusterAlive;
 use raft_node::{SystemThreads, Threads};
-use replicated_store::clock::{self, WallClock};
+use raft_store::clock::{self, WallClock};
 use transport::Credentials;
 use types::{ClusterId, NodeId};
 

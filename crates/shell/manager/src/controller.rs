@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use backoff::Backoff;
 use cluster_state::{Change, State};
-use replicated_store::{Cursor, ReplicatedStore};
+use raft_store::{Cursor, ReplicatedStore};
 use tokio::time::sleep;
 
 /// The delay after a failed pass. It doubles with each consecutive failure.

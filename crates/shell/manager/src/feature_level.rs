@@ -2,8 +2,8 @@
 
 use cluster_state::State;
 use leadership::level::{GRACE, LevelStatus, MemberLevel, level_status};
-use replicated_store::peer_status;
-use replicated_store::quorum::Quorum;
+use raft_store::peer_status;
+use raft_store::quorum::Quorum;
 use types::level::{NEWEST, OLDEST};
 
 /// The metadata key of a join request for the newest level that the caller supports.

@@ -13,7 +13,7 @@ pub use control::recovery::ClusterAlive;
 use futures_util::future::join_all;
 use raft_node::Storage;
 use raft_node::net::Forks;
-use replicated_store::{former_managers, peer_status};
+use raft_store::{former_managers, peer_status};
 use tonic::Code;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use transport::{DialError, Dialer};

@@ -22,8 +22,8 @@ mod threads;
 use std::sync::Arc;
 
 use monitoring::history::settings;
-use replicated_store::ReplicatedStore;
-use replicated_store::quorum::Quorum;
+use raft_store::ReplicatedStore;
+use raft_store::quorum::Quorum;
 use tonic::{Response, Status};
 use transport::Dialer;
 use types::NodeId;

@@ -30,8 +30,8 @@ use leadership::stages::StageFactory;
 use leadership::{EndReason, LEADERSHIP_PAUSE, LeaderLifecycle, Leadership, LogStatus};
 use raft_node::net::Addresses;
 use raft_node::{Disk, Handle, ProposeError, Status, Threads};
-use replicated_store::quorum::Quorum;
-use replicated_store::{Proposal, ReplicatedStore};
+use raft_store::quorum::Quorum;
+use raft_store::{Proposal, ReplicatedStore};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -188,7 +188,7 @@ impl Leader {
     async fn record_forced_cluster(&self) -> Result<(), String> {
         if self.is_forced.load(Ordering::Relaxed) {
             let written = self.store.write(|draft: &mut cluster_state::Draft| {
-                control::ingress::dns::take_over(draft, replicated_store::clock::now())?;
+                control::ingress::dns::take_over(draft, raft_store::clock::now())?;
                 control::volume::generations::begin_epoch(draft)
             });
             written.await.map_err(|error| error.to_string())?;

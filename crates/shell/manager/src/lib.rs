@@ -1,6 +1,6 @@
 //! A manager: gRPC services and leader controllers over the replicated cluster state.
 //!
-//! A manager is a raft member with the cluster state in memory, which [`replicated_store`] holds.
+//! A manager is a raft member with the cluster state in memory, which [`raft_store`] holds.
 //! Every manager serves reads, and forwards leader-only calls. Services and controllers are in one
 //! crate because they share the log broker and the load statistics.
 //!
@@ -33,8 +33,8 @@ pub use history::storage::{history_dir, reseal_history};
 pub use leader::pipeline;
 pub use manager::{ExitReason, Manager};
 pub use raft_node::{Failure, Handle as RaftHandle, ThreadWork, Threads};
-pub use replicated_store::offload::blocking;
-pub use replicated_store::{
+pub use raft_store::offload::blocking;
+pub use raft_store::{
     Cursor, FeedItem, ReplicatedStore, clock, entropy, former_managers, health, peer_status,
     quorum, raft, report, state_machine,
 };

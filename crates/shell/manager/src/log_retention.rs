@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use cluster_state::{Change, State};
 use raft_node::{Handle, Retention};
-use replicated_store::ReplicatedStore;
+use raft_store::ReplicatedStore;
 use tokio_util::sync::CancellationToken;
 use types::cluster::RaftConfig;
 use types::defaults;

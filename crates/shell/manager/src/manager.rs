@@ -16,12 +16,12 @@ use consensus::{Member, Membership, RaftId, Removal};
 use overlay::Registry;
 use raft_node::net::{Addresses, Dial, DialError, GrpcPeers, Identity, RaftService};
 use raft_node::{Config, Failure, Handle, RaftNode, Status, Stopped, Storage};
-use replicated_store::ReplicatedStore;
-use replicated_store::entropy::SystemEntropy;
-use replicated_store::quorum::Quorum;
-use replicated_store::raft::Raft;
-use replicated_store::state_machine::StoreStateMachine;
-use replicated_store::{former_managers, health, peer_status, raft};
+use raft_store::ReplicatedStore;
+use raft_store::entropy::SystemEntropy;
+use raft_store::quorum::Quorum;
+use raft_store::raft::Raft;
+use raft_store::state_machine::StoreStateMachine;
+use raft_store::{former_managers, health, peer_status, raft};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -381,14 +381,11 @@ impl Manager {
     fn spawn_maintenance(&mut self) {
         let replica = self.handle.clone();
         let on_shrunk = move || replica.shrunk();
-        self.spawn(replicated_store::compaction::evict_old_deploys(
+        self.spawn(raft_store::compaction::evict_old_deploys(
             self.store.clone(),
             on_shrunk.clone(),
         ));
-        self.spawn(replicated_store::compaction::evict_mass_removals(
-            self.store.clone(),
-            on_shrunk,
-        ));
+        self.spawn(raft_store::compaction::evict_mass_removals(self.store.clone(), on_shrunk));
 
         self.spawn(self.services.events.clone().record());
         self.spawn(self.alerts().notify());

@@ -8,9 +8,9 @@ use cluster_state::State;
 use consensus::{Membership, RaftId};
 use disk_storage::{OpenLogError, StateDir};
 use raft_node::Storage;
-use replicated_store::ReplicatedStore;
-use replicated_store::raft::Raft;
-use replicated_store::state_machine::StoreStateMachine;
+use raft_store::ReplicatedStore;
+use raft_store::raft::Raft;
+use raft_store::state_machine::StoreStateMachine;
 use types::NodeId;
 
 use crate::config::StartError;

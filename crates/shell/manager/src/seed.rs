@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use cluster_state::{Action, Draft, State};
-use replicated_store::ReplicatedStore;
-use replicated_store::entropy::SystemEntropy;
+use raft_store::ReplicatedStore;
+use raft_store::entropy::SystemEntropy;
 use types::cluster::{CLUSTER_NAME, RootCa};
 use types::node::Availability;
 use types::{

@@ -23,8 +23,8 @@ impl VoterProgress {
     }
 
     /// Returns the manager's health problems.
-    pub fn problems(&self) -> Vec<replicated_store::health::Problem> {
-        replicated_store::health::problems(&self.status.borrow())
+    pub fn problems(&self) -> Vec<raft_store::health::Problem> {
+        raft_store::health::problems(&self.status.borrow())
     }
 
     /// Waits until the manager is a voter. Never returns if the manager stops first.

@@ -33,7 +33,7 @@ pub struct Left {
     /// Why other resources, such as networks, could not be removed.
     pub remains: Option<String>,
     /// The copies of replicated volumes, whose files are kept.
-    pub copies: Vec<drbd::StoredCopy>,
+    pub copies: Vec<volume_drbd::StoredCopy>,
 }
 
 /// Removes a stopped node from its cluster. A manager must be demoted first, unless `force` is set.
@@ -105,11 +105,11 @@ fn check_copies(
     dir: &StateDir,
     cluster: &str,
     force: bool,
-) -> Result<Vec<drbd::StoredCopy>, NodeError> {
+) -> Result<Vec<volume_drbd::StoredCopy>, NodeError> {
     let Ok(id) = cluster.parse() else {
         return Ok(Vec::new());
     };
-    let copies = drbd::stored_copies(dir.root(), id).map_err(|why| NodeError::File {
+    let copies = volume_drbd::stored_copies(dir.root(), id).map_err(|why| NodeError::File {
         file: dir.root().display().to_string(),
         source: std::io::Error::other(why),
     })?;
@@ -137,7 +137,7 @@ async fn tear_down(
     executor: Option<Arc<dyn Executor>>,
 ) -> Option<String> {
     let replication = match cluster.parse() {
-        Ok(id) => drbd::release_copies(state_dir, id, executor.clone()).await,
+        Ok(id) => volume_drbd::release_copies(state_dir, id, executor.clone()).await,
         Err(_) => Ok(()),
     };
     let rest = match executor {

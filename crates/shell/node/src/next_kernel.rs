@@ -31,7 +31,7 @@ impl NextKernel {
     /// Any kernel will do for a machine that has not loaded such a DRBD.
     pub(crate) async fn without_drbd(&mut self, root: &Path) -> Option<String> {
         let loaded = fs::read_to_string(root.join("proc/drbd")).ok()?;
-        if !drbd::is_supported_version(loaded.strip_prefix("version: ")?) {
+        if !volume_drbd::is_supported_version(loaded.strip_prefix("version: ")?) {
             return None;
         }
 
@@ -41,7 +41,7 @@ impl NextKernel {
         }
 
         let version = drbd_version(root, &newest.release).await;
-        if !version.is_some_and(|version| drbd::is_supported_version(&version)) {
+        if !version.is_some_and(|version| volume_drbd::is_supported_version(&version)) {
             return Some(newest.release);
         }
         self.usable = Some(newest);

@@ -177,7 +177,7 @@ impl Journal {
             disk::remove(staging).await?;
         }
         if let Some(staging) = &self.record.group_staging {
-            replicated_volume::Programs::default().remove(staging).await.map_err(Error::new)?;
+            volume_replica::Programs::default().remove(staging).await.map_err(Error::new)?;
         }
         for incoming in &self.record.incoming {
             incoming.clean_up(volumes).await?;

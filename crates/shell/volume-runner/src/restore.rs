@@ -9,10 +9,10 @@ mod replication;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use replicated_volume::Programs;
 use tokio::time::{Instant, sleep};
 use types::operation::{OperationOutcome, Phase, Restore};
 use types::{Operation, OperationId};
+use volume_replica::Programs;
 
 use crate::disk::{self, DATA};
 use crate::error::{Context, Error, Result};

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use executor::{ExecError, Executor, Volume, VolumeStorage, VolumeUser, Volumes};
-use replicated_volume::ReplicatedVolume;
 use types::Labels;
+use volume_replica::ReplicatedVolume;
 
 use crate::disk::DATA;
 use crate::error::{Context, Error, Result};

@@ -2,7 +2,7 @@
 //!
 //! A [`Fleet`] has the machines, the links between them, and a ledger of acknowledged writes. Its
 //! user delivers orders, collects reports, starts and stops tasks, injects faults, and calls
-//! [`Fleet::tick`]. Each machine runs the real `replication-lifecycle`.
+//! [`Fleet::tick`]. Each machine runs the real `volume-replication-lifecycle`.
 //!
 //! The `drbd` module models what the kernel does, whether or not that suits our protocol. Never
 //! change it to make a check pass. `design/reliability.md` lists what it leaves out.

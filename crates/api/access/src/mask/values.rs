@@ -21,7 +21,7 @@ pub(super) fn hide_options(options: &mut Labels) {
 fn hide_traefik_labels(labels: &mut Labels) {
     for (key, value) in labels {
         let key = key.trim().to_ascii_lowercase();
-        if traefik_labels::is_sensitive(&key) {
+        if ingress_traefik::is_sensitive(&key) {
             hide(value);
         } else if key.starts_with("traefik.http.") && key.ends_with(".rule") {
             *value = rule_keys::hide_in_label(value);
@@ -34,7 +34,7 @@ fn hide_traefik_labels(labels: &mut Labels) {
 /// Restores the URLs of the forward authentications that a service defines in its labels.
 pub(super) fn reveal_login_urls(masked: &mut ServiceSpec, original: &ServiceSpec) {
     let reveal = |masked: &mut Labels, original: &Labels| {
-        let urls = original.iter().filter(|(key, _)| traefik_labels::is_login_url(key));
+        let urls = original.iter().filter(|(key, _)| ingress_traefik::is_login_url(key));
         masked.extend(urls.map(|(key, url)| (key.clone(), url.clone())));
     };
 
@@ -92,7 +92,7 @@ fn hide_in_container(container: &mut ContainerSpec) {
 
     container.command.iter_mut().for_each(hide);
     // A deployer's routers are checked against the entry points in the masked state.
-    if !traefik_labels::is_summary(&container.args) {
+    if !ingress_traefik::is_summary(&container.args) {
         container.args.iter_mut().for_each(hide);
     }
     if let Some(check) = &mut container.healthcheck {

@@ -159,7 +159,7 @@ fn a_one_off_command_gets_no_route_from_the_labels_of_its_service() {
 
 fn in_stack(mut spec: ServiceSpec, proxies: Option<&str>) -> ServiceSpec {
     spec.annotations = labeled(&spec.annotations.name, "site");
-    let label = proxies.map(|names| (traefik_labels::PROXIES_LABEL.to_owned(), names.to_owned()));
+    let label = proxies.map(|names| (ingress_traefik::PROXIES_LABEL.to_owned(), names.to_owned()));
     spec.annotations.labels.extend(label);
     spec
 }
@@ -168,7 +168,7 @@ pub(super) fn traefik(name: &str, flag: &str) -> ServiceSpec {
     let mut spec = plain(name);
     let flags = ["--entrypoints.websecure.address=:443", flag];
     container_mut(&mut spec).args = flags.map(str::to_owned).into();
-    label(&mut spec, traefik_labels::PUBLIC_LABEL, "websecure");
+    label(&mut spec, ingress_traefik::PUBLIC_LABEL, "websecure");
     spec
 }
 
@@ -218,7 +218,7 @@ fn only_an_admins_declaration_opens_an_unpublished_entry_point_and_only_while_it
     let mut world = World::new();
     world.serve_labels();
     let of_deployer = world.create(&deployer("shop"), traefik("shop_proxy", "--ping"));
-    forbidden(of_deployer, traefik_labels::PUBLIC_LABEL);
+    forbidden(of_deployer, ingress_traefik::PUBLIC_LABEL);
 
     world.create(&ADMIN, traefik("proxy", "--ping")).unwrap();
     world.create(&ADMIN, with_labels("web", &[ROUTER])).unwrap();

@@ -24,7 +24,7 @@ fn member(name: &str, network: &str, labels: &[&str]) -> ServiceSpec {
     let (stack, alias) = name.split_once('_').unwrap();
     let mut spec = with_labels(name, labels);
     spec.annotations = labeled(name, stack);
-    spec.annotations.labels.insert(traefik_labels::PROXIES_LABEL.into(), "none".into());
+    spec.annotations.labels.insert(ingress_traefik::PROXIES_LABEL.into(), "none".into());
     if !network.is_empty() {
         spec.task.networks.push(NetworkAttachmentConfig {
             target: network.into(),

@@ -171,8 +171,10 @@ fn normalize(entrance: Entrance<'_>, spec: &mut ServiceSpec) {
 fn keep_data(state: &State, entrance: Entrance<'_>, mut spec: ServiceSpec) -> ServiceSpec {
     match entrance {
         Entrance::Create(_) | Entrance::Routes(_) => spec,
-        Entrance::Update(old, author) => admission::admit(state, &old.spec, spec, author),
-        Entrance::Rollback(old) => admission::admit(state, &old.spec, spec, Author::ROLLBACK),
+        Entrance::Update(old, author) => admission::complete_spec(state, &old.spec, spec, author),
+        Entrance::Rollback(old) => {
+            admission::complete_spec(state, &old.spec, spec, Author::ROLLBACK)
+        }
         Entrance::Restore(old, UpdateOrigin::Failure) => {
             admission::restored(state, &old.spec, &spec)
         }

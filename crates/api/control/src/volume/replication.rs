@@ -1,5 +1,5 @@
 //! Replicated volumes: the requests of operators, and the exchange with nodes. The rules are in the
-//! crate `replication`.
+//! crate `volume-replication`.
 
 mod check;
 #[cfg(test)]
@@ -8,13 +8,13 @@ mod tests;
 pub(crate) mod world;
 
 use cluster_state::{Draft, State, Step};
-use replication::Refusal;
 use types::claim::is_volume_name;
 use types::level::REPLICATED_VOLUMES;
 use types::replication::{
     DiskState, GROUPS_MAX, GroupPhase, NodeReport, ReplicationGroup, ReplicationState, VOLUMES_MAX,
 };
 use types::{Entropy, NodeId};
+use volume_replication::Refusal;
 use wire::swarm::v1 as pb;
 
 pub(crate) use self::check::check_size;
@@ -49,7 +49,7 @@ pub fn list(state: &State, request: &pb::ListMirrorsRequest) -> pb::ListMirrorsR
 /// Describes a group for clients.
 pub fn status(state: &State, group: &ReplicationGroup) -> pb::MirrorStatus {
     let spec = &group.spec;
-    let status = replication::status(state, group);
+    let status = volume_replication::status(state, group);
     let is_syncing = status.state == ReplicationState::Syncing;
     let (problem, hint) =
         status.problem.map(|problem| (problem.cause, problem.hint)).unwrap_or_default();
@@ -117,9 +117,14 @@ pub fn promote(
         Some(crud::find(state.nodes(), &request.node_id)?.id)
     };
 
-    let step =
-        replication::promote(state, &request.volume, (node, request.force), state.time(), entropy)
-            .map_err(refused)?;
+    let step = volume_replication::promote(
+        state,
+        &request.volume,
+        (node, request.force),
+        state.time(),
+        entropy,
+    )
+    .map_err(refused)?;
     apply(draft, &request.volume, step)
 }
 
@@ -130,15 +135,15 @@ pub fn verify(
     entropy: &mut dyn Entropy,
 ) -> Result<pb::MirrorStatus> {
     let state = draft.state();
-    let step =
-        replication::verify(state, &request.volume, state.time(), entropy).map_err(refused)?;
+    let step = volume_replication::verify(state, &request.volume, state.time(), entropy)
+        .map_err(refused)?;
     apply(draft, &request.volume, step)
 }
 
 /// Returns the orders for a node. Pass a committed state.
 pub fn orders(state: &State, node: NodeId) -> pb::MirrorOrders {
     let cluster = state.cluster().map(|cluster| cluster.id.to_string());
-    let orders = replication::orders(state, node);
+    let orders = volume_replication::orders(state, node);
     pb::MirrorOrders {
         cluster_id: cluster.unwrap_or_default(),
         orders: orders.iter().map(wire::replication::order).collect(),
@@ -159,7 +164,7 @@ pub fn report(draft: &mut Draft, node: NodeId, request: pb::ReportMirrorsRequest
         return refuse("the node has not reported its volumes yet", "try again");
     }
 
-    if let Some(action) = replication::report(state, node, report) {
+    if let Some(action) = volume_replication::report(state, node, report) {
         crud::run(draft, action)?;
     }
     Ok(())
@@ -192,7 +197,7 @@ fn sanitize_report(mut report: NodeReport) -> Result<NodeReport> {
 /// Makes both nodes delete a replicated volume. The caller releases its claim afterwards.
 pub(super) fn remove(draft: &mut Draft, volume: &str) -> Result<()> {
     let state = draft.state();
-    let step = replication::remove_volume(state, volume, state.time()).map_err(refused)?;
+    let step = volume_replication::remove_volume(state, volume, state.time()).map_err(refused)?;
     Ok(draft.add(step)?)
 }
 
@@ -210,7 +215,7 @@ pub(super) fn check_pin(state: &State, volume: &str) -> Result<()> {
 
 /// Reports what is wrong with the replication of a volume.
 pub(super) fn problem(state: &State, volume: &str) -> Option<pb::VolumeProblem> {
-    let problem = replication::status(state, state.replication_group_of(volume)?).problem?;
+    let problem = volume_replication::status(state, state.replication_group_of(volume)?).problem?;
     Some(pb::VolumeProblem {
         kind: "replication".to_owned(),
         message: format!("replicated volume {volume:?}: {}", problem.cause),
@@ -221,8 +226,8 @@ pub(super) fn problem(state: &State, volume: &str) -> Option<pb::VolumeProblem> 
 /// The remedy for a task that waits for a replicated volume.
 pub(super) fn remedy(state: &State, volume: &str) -> String {
     let problem = match state.replication_group_of(volume) {
-        Some(group) => replication::status(state, group).problem,
-        None => replication::creation_obstacle(state, volume),
+        Some(group) => volume_replication::status(state, group).problem,
+        None => volume_replication::creation_obstacle(state, volume),
     };
 
     match problem {

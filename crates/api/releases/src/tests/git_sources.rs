@@ -5,7 +5,7 @@ use types::SecretBytes;
 use types::git::{AttemptState, GitSource, HELD_REFUSAL, Hold, Outcome};
 
 use super::*;
-use crate::sources::{self, Heads, Job, Report, Run, Target};
+use crate::git::{self, Heads, Job, Report, Run, Target};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -38,7 +38,7 @@ impl Shop {
             ..<_>::default()
         };
         let mut shop = Self::new();
-        shop.edit(&ADMIN, |draft, entropy| sources::add(draft, &request, entropy)).unwrap();
+        shop.edit(&ADMIN, |draft, entropy| git::add(draft, &request, entropy)).unwrap();
         shop
     }
 
@@ -53,23 +53,23 @@ impl Shop {
     /// Does what a worker does before a job, also that of a new leader.
     fn check_repository(&mut self, heads: &Heads) -> Option<Job> {
         let id = self.git_source().id;
-        self.edit(&ADMIN, |draft, _| sources::settle(draft, id)).unwrap();
+        self.edit(&ADMIN, |draft, _| git::settle(draft, id)).unwrap();
 
         let seen = self.git_source();
         let found = Ok(heads.clone());
-        let source = self.edit(&ADMIN, |draft, _| sources::record_check(draft, &seen, &found));
-        sources::next_job(&self.0.state, &source.unwrap(), heads, self.0.now)
+        let source = self.edit(&ADMIN, |draft, _| git::record_check(draft, &seen, &found));
+        git::next_job(&self.0.state, &source.unwrap(), heads, self.0.now)
     }
 
     fn begin_job(&mut self, heads: &Heads) -> Run {
         let job = self.check_repository(heads).unwrap();
         let seen = self.git_source();
-        self.edit(&ADMIN, |draft, entropy| sources::begin(draft, &seen, &job, entropy)).unwrap()
+        self.edit(&ADMIN, |draft, entropy| git::begin(draft, &seen, &job, entropy)).unwrap()
     }
 
     fn end_job(&mut self, run: &Run, outcome: Outcome) {
         let report = Report { outcome, output: "output".to_owned() };
-        self.edit(&ADMIN, |draft, _| sources::finish(draft, run, &report)).unwrap();
+        self.edit(&ADMIN, |draft, _| git::finish(draft, run, &report)).unwrap();
     }
 
     fn start_from_git(&mut self, run: &Run, specs: &[ServiceSpec]) -> Result<pb::Release> {
@@ -93,7 +93,7 @@ impl Shop {
 
     fn must_end(&self, run: &Run) -> bool {
         let source = self.git_source();
-        sources::is_overtaken(&self.0.state, &source, &run.job, &Heads::new(), self.0.now)
+        git::is_overtaken(&self.0.state, &source, &run.job, &Heads::new(), self.0.now)
     }
 
     fn request_sync(&mut self, who: &Principal, accept: &str) -> Result<pb::GitSource> {
@@ -102,7 +102,7 @@ impl Shop {
             dry_run: false,
             accept: accept.to_owned(),
         };
-        self.edit(who, |draft, _| sources::sync(draft, &request, who))
+        self.edit(who, |draft, _| git::sync(draft, &request, who))
     }
 }
 
@@ -132,7 +132,7 @@ fn a_release_that_a_lost_leader_starts_late_keeps_the_next_job_from_beginning() 
     let seen = shop.git_source();
 
     shop.start_from_git(&lost, &[spec("web", "web:1")]).unwrap();
-    let begun = shop.edit(&ADMIN, |draft, entropy| sources::begin(draft, &seen, &job, entropy));
+    let begun = shop.edit(&ADMIN, |draft, entropy| git::begin(draft, &seen, &job, entropy));
     assert!(matches!(begun, Err(ControlError::Outdated(_))));
 }
 
@@ -208,7 +208,7 @@ fn a_job_that_is_under_way_does_not_bring_back_a_stack_that_was_taken_down() {
         shop.end_job(&run, Outcome::Failed(refusal));
         assert_eq!(shop.git_source().progress.paused, "the stack was removed by hand");
 
-        shop.edit(&deployer(), |draft, _| sources::resume(draft, "shop", &deployer())).unwrap();
+        shop.edit(&deployer(), |draft, _| git::resume(draft, "shop", &deployer())).unwrap();
         shop.deploy_commit('b', &[spec("web", "web:2")]);
         assert_eq!(shop.image("web"), "web:2");
     }
@@ -233,7 +233,7 @@ fn a_commit_that_waits_is_repeated_after_a_pause() {
     assert_eq!(shop.check_repository(&main_at('a')), None);
 
     let later = shop.0.now.plus(MINUTE);
-    assert!(sources::next_job(&shop.0.state, &shop.git_source(), &main_at('a'), later).is_some());
+    assert!(git::next_job(&shop.0.state, &shop.git_source(), &main_at('a'), later).is_some());
 }
 
 #[test]
@@ -242,7 +242,7 @@ fn a_long_interval_does_not_delay_what_waits() {
     let interval = |shop: &Shop| {
         let mut source = shop.git_source();
         source.settings.interval = day;
-        sources::check_interval(&source)
+        git::check_interval(&source)
     };
 
     for branches in [main_at('b'), heads(&[("main", 'a'), ("feature/x", 'b')])] {
@@ -254,7 +254,7 @@ fn a_long_interval_does_not_delay_what_waits() {
         shop.end_job(&run, Outcome::Waiting("no image".to_owned()));
         assert_eq!(interval(&shop), MINUTE);
 
-        shop.edit(&ADMIN, |draft, _| sources::pause(draft, "shop", &ADMIN)).unwrap();
+        shop.edit(&ADMIN, |draft, _| git::pause(draft, "shop", &ADMIN)).unwrap();
         assert_eq!(interval(&shop), day);
     }
 }
@@ -293,8 +293,8 @@ fn viewers_get_neither_keys_nor_output_and_a_token_stays_with_its_server() {
         settings: Some(pb::GitSettings { url: "https://example.org/ops".to_owned(), ..settings }),
         ..<_>::default()
     };
-    assert!(shop.edit(&deployer(), |draft, _| sources::update(draft, &request)).is_err());
-    shop.edit(&ADMIN, |draft, _| sources::update(draft, &request)).unwrap();
+    assert!(shop.edit(&deployer(), |draft, _| git::update(draft, &request)).is_err());
+    shop.edit(&ADMIN, |draft, _| git::update(draft, &request)).unwrap();
     assert_eq!(shop.git_source().keys.token, SecretBytes::default());
 }
 
@@ -303,7 +303,7 @@ fn an_outage_becomes_a_problem_after_a_quarter_of_an_hour() {
     let mut shop = Shop::with_source();
     let seen = shop.git_source();
     let found = Err("no route to host".to_owned());
-    shop.edit(&ADMIN, |draft, _| sources::record_check(draft, &seen, &found)).unwrap();
+    shop.edit(&ADMIN, |draft, _| git::record_check(draft, &seen, &found)).unwrap();
 
     for (minutes, is_reported) in [(14, false), (16, true)] {
         let now = shop.0.now.plus(minutes * MINUTE);
@@ -339,7 +339,7 @@ fn a_preview_gives_way_to_the_stack_and_to_its_branch() {
     shop.deploy_commit('a', &[spec("web", "web:1")]);
     let job = shop.begin_job(&heads(&[("main", 'a'), ("feature/x", 'b')])).job;
     let is_overtaken = |shop: &Shop, branches: &[(&str, char)]| {
-        sources::is_overtaken(&shop.0.state, &shop.git_source(), &job, &heads(branches), shop.0.now)
+        git::is_overtaken(&shop.0.state, &shop.git_source(), &job, &heads(branches), shop.0.now)
     };
 
     assert!(!is_overtaken(&shop, &[("main", 'a'), ("feature/x", 'b'), ("feature/y", 'c')]));
@@ -360,12 +360,12 @@ fn only_a_few_sources_are_active_and_the_one_with_the_last_commit_is_among_them(
             settings: Some((&shop.git_source().settings).into()),
             ..<_>::default()
         };
-        shop.edit(&ADMIN, |draft, entropy| sources::add(draft, &request, entropy)).unwrap();
+        shop.edit(&ADMIN, |draft, entropy| git::add(draft, &request, entropy)).unwrap();
     }
     shop.deploy_commit('a', &[spec("web", "web:1")]);
 
     let state = &shop.0.state;
-    let active = state.git_sources().iter().filter(|source| sources::is_active(state, source.id));
-    assert_eq!(active.count(), sources::ACTIVE_SOURCES);
-    assert!(sources::is_active(state, shop.git_source().id));
+    let active = state.git_sources().iter().filter(|source| git::is_active(state, source.id));
+    assert_eq!(active.count(), git::ACTIVE_SOURCES);
+    assert!(git::is_active(state, shop.git_source().id));
 }

@@ -1,6 +1,6 @@
 //! Deploys and all four kinds of rollback pass the admission check.
 
-use admission::{Author, admit};
+use admission::{Author, complete_spec};
 use test_state::mounts::{bind, from_compose, project_volume, volume};
 use types::claim::{COPIES_LABEL, EXCLUSIVE_LABEL};
 use types::service::{FailureAction, UpdateConfig, UpdateOrder};
@@ -279,7 +279,7 @@ fn a_privileged_spec_inherits_nothing_from_a_deployer() {
     let new_volume = Mount { target: "/new".to_owned(), ..volume("shop_new", &[]) };
     for (added, inherits) in [(socket.clone(), false), (new_volume, true)] {
         let wanted = web_with([volume("shop_data", &[]), added]);
-        let admitted = admit(&shop.0.state, &current, wanted, Author::LimitedClient);
+        let admitted = complete_spec(&shop.0.state, &current, wanted, Author::LimitedClient);
         assert_eq!(volume_claims::is_exclusive(&mounts_of(&admitted)[0]), inherits);
     }
 

@@ -7,8 +7,8 @@ mod settings;
 
 use std::collections::BTreeMap;
 
+use ingress_traefik::{Context, Labels, PORT_LABEL, PROXIES_LABEL, RefusedRouter, Translation};
 use serde_json::{Map, Value, json};
-use traefik_labels::{Context, Labels, PORT_LABEL, PROXIES_LABEL, RefusedRouter, Translation};
 use types::route::{ANY_HOST, Route};
 
 use self::dynamic::DynamicFiles;
@@ -25,7 +25,7 @@ struct Member {
     name: String,
     /// The service in canonical form.
     model: Value,
-    service: traefik_labels::Service,
+    service: ingress_traefik::Service,
     /// The dynamic files that could not be used, if it is Traefik.
     skipped_files: Vec<String>,
 }
@@ -91,7 +91,7 @@ impl Project {
             let model = document["services"][name].take();
             let tcp = items(&model, "ports").filter(|one| one["protocol"] == "tcp");
             let ports = tcp.filter_map(|one| port(&one["target"]));
-            let service = traefik_labels::Service {
+            let service = ingress_traefik::Service {
                 name: self.service_name(name),
                 stack: None,
                 owner: None,
@@ -140,7 +140,7 @@ impl Project {
             let others = members.iter().filter(|other| other.name != one.name);
             let others: Vec<_> = others.map(|other| &other.service).collect();
             let context = Context { neighbors: &others, proxies: &others };
-            (one, traefik_labels::translate(&one.service, context))
+            (one, ingress_traefik::translate(&one.service, context))
         };
         wanted.map(translate).collect()
     }

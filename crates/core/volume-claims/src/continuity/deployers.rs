@@ -1,6 +1,6 @@
 //! Keeps a rollback from giving an admin's mount to a program that a deployer has chosen.
 //!
-//! Nobody authorizes the failure action of a service, so the rule must be a part of `admit`.
+//! Nobody authorizes the failure action of a service, so the rule must be a part of `keep_data`.
 
 use cluster_state::State;
 use types::access::Owned;

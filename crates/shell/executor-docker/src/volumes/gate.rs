@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use bollard::models::Volume;
 use executor::ExecError;
-use replicated_volume::ReplicatedVolume;
 use tokio::time::{Instant, sleep};
 use types::Task;
 use types::assignment::required_image_volumes;
 use types::container::{Mount, MountKind};
+use volume_replica::ReplicatedVolume;
 
 use super::LOCAL_DRIVER;
 use crate::engine::{Engine, is_not_found};

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use executor::{ExecError, Executor, TaskRun};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use replicated_volume::{MARKER, ReplicatedVolume};
 use types::container::{Mount, MountKind, VolumeOptions};
 use types::image_volume;
 use types::replication::REPLICATED_LABEL;
 use types::seed::OWNER_LABEL;
+use volume_replica::{MARKER, ReplicatedVolume};
 
 use crate::support::{IMAGE, TestNode, TestVolume, docker, require_engine, shell};
 use crate::within;

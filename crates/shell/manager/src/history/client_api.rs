@@ -10,7 +10,7 @@ use log_store::{GapReason, Kind, Pattern, Query, Source};
 use monitoring::history::traffic::Sums;
 use monitoring::history::{episodes, set_retention, stack_of};
 use monitoring::{events, problems};
-use replicated_store::clock;
+use raft_store::clock;
 use rpc::api::logs_server::Logs;
 use rpc::v1::log_keeper_client::LogKeeperClient;
 use tokio::sync::mpsc;

@@ -2,7 +2,7 @@
 
 use log_store::{Batch, Cursor, Gap, GapReason, HOUR, Kind, Source, Store, Stored, chunk};
 use prost::Message;
-use replicated_store::clock;
+use raft_store::clock;
 use tonic::{Request, Response, Status};
 use transport::Caller;
 use types::{NodeId, Timestamp, kept_logs};

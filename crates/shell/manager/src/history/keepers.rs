@@ -6,8 +6,8 @@ use std::time::Duration;
 use cluster_state::{Change, Draft, State};
 use monitoring::history::keepers::{KeeperChoice, appoint};
 use monitoring::history::settings;
-use replicated_store::ReplicatedStore;
-use replicated_store::quorum::Quorum;
+use raft_store::ReplicatedStore;
+use raft_store::quorum::Quorum;
 use tokio::time::Instant;
 
 use crate::controller::{Controller, Next};

@@ -11,7 +11,7 @@ use monitoring::history::episodes::Tracker;
 use monitoring::history::service_of;
 use monitoring::problems;
 use prost::Message;
-use replicated_store::clock;
+use raft_store::clock;
 use tokio::time::{Instant, sleep};
 use types::Timestamp;
 use types::id::ReleaseId;

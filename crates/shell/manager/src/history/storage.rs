@@ -12,7 +12,7 @@ use cluster_state::State;
 use disk_storage::KeyStore;
 use log_store::{Error, Kind, Limits, Page, Query, Store};
 use monitoring::history::{damaged_problem, not_kept_problem};
-use replicated_store::offload::blocking;
+use raft_store::offload::blocking;
 use seal::Key;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;

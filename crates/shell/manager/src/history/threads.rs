@@ -6,8 +6,8 @@
 
 use std::sync::OnceLock;
 
+use raft_store::offload::blocking;
 use rayon_core::{ThreadPool, ThreadPoolBuilder};
-use replicated_store::offload::blocking;
 
 /// A fixed number of threads, which start on first use.
 pub(super) struct Threads {

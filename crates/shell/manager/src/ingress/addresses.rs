@@ -12,7 +12,7 @@ use std::time::Duration;
 use cluster_state::{Change, Draft, State};
 use control::ingress::address;
 use ingress_entry::floating;
-use replicated_store::{ReplicatedStore, clock};
+use raft_store::{ReplicatedStore, clock};
 
 use crate::controller::{Controller, Next};
 

@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use ingress_dns::{Client, Error, run_pass};
 use ingress_entry::records::{self, Goal, Keeper, Outcome, Pass, Report};
 use ingress_rules::credentials;
-use replicated_store::{ReplicatedStore, clock};
+use raft_store::{ReplicatedStore, clock};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;

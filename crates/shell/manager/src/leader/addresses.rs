@@ -11,7 +11,7 @@ use cluster_state::State;
 use consensus::{Member, RaftId};
 use raft_node::Handle;
 use raft_node::net::Addresses;
-use replicated_store::ReplicatedStore;
+use raft_store::ReplicatedStore;
 use tokio::sync::watch;
 
 use crate::controller::{Controller, Next};

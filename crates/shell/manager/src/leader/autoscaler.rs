@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use autoscale::{ChangeKind, PERIOD, ServiceChange, is_watched};
 use cluster_state::{Draft, State};
-use replicated_store::ReplicatedStore;
-use replicated_store::offload::blocking_if_large;
+use raft_store::ReplicatedStore;
+use raft_store::offload::blocking_if_large;
 use types::Task;
 
 use crate::controller::{Controller, Next};

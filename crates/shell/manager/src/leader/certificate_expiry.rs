@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster_state::{Change, Draft, State};
 use control::ca::certificate::{self, LifetimeSweep};
-use replicated_store::ReplicatedStore;
+use raft_store::ReplicatedStore;
 use types::NodeId;
 
 use crate::controller::{Controller, Next};

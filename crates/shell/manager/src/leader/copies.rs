@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{Change, Draft, State};
-use replicated_store::entropy::SystemEntropy;
-use replicated_store::{ReplicatedStore, clock};
+use raft_store::entropy::SystemEntropy;
+use raft_store::{ReplicatedStore, clock};
 use types::copies::DRILL_LABEL;
 
 use crate::controller::{Controller, Next};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use cluster_state::{Change, Draft, State};
 use control::node::down_nodes::{self, DownNodes};
-use replicated_store::ReplicatedStore;
-use replicated_store::quorum::Quorum;
+use raft_store::ReplicatedStore;
+use raft_store::quorum::Quorum;
 use tokio::time::Instant;
 
 use crate::controller::{Controller, Next};
@@ -34,7 +34,7 @@ impl Controller for DownNodeRemoval {
             return Next::IDLE.or_change(|change| matches!(change, Change::Cluster(_)));
         }
 
-        let now = replicated_store::clock::now();
+        let now = raft_store::clock::now();
         for id in self.nodes.due(&state, now, self.began.elapsed()) {
             let remove = |draft: &mut Draft| down_nodes::remove(draft, id, &self.quorum.members());
             // The next pass retries a failed write.

@@ -6,8 +6,8 @@ use std::time::Duration;
 use cluster_state::{Draft, State};
 use control::{ControlError, crud};
 use leadership::level::{GRACE, LevelRaiser};
-use replicated_store::ReplicatedStore;
-use replicated_store::quorum::Quorum;
+use raft_store::ReplicatedStore;
+use raft_store::quorum::Quorum;
 use types::level::NEWEST;
 
 use crate::controller::{Controller, Next};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster_state::State;
 use raft_node::{Handle, Status};
-use replicated_store::ReplicatedStore;
+use raft_store::ReplicatedStore;
 use tokio::sync::watch;
 
 use crate::controller::{Controller, Next};

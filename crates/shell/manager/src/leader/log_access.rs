@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cluster_state::{Change, State};
-use replicated_store::ReplicatedStore;
+use raft_store::ReplicatedStore;
 
 use crate::controller::{Controller, Next};
 use crate::services::logs::LogBroker;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cluster_state::{Change, Draft, State};
 use control::service::leases::Leases;
-use replicated_store::ReplicatedStore;
+use raft_store::ReplicatedStore;
 use tokio::time::Instant;
 use types::ServiceId;
 use types::one_off::OneOff;

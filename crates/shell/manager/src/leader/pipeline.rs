@@ -10,9 +10,9 @@ use backoff::Backoff;
 use futures_util::FutureExt;
 use leadership::Pipeline;
 use leadership::stages::StageFactory;
-use replicated_store::clock::{MonotonicClock, sleep_until};
-use replicated_store::entropy::SystemEntropy;
-use replicated_store::{Head, Leadership, Proposal, ReplicatedStore};
+use raft_store::clock::{MonotonicClock, sleep_until};
+use raft_store::entropy::SystemEntropy;
+use raft_store::{Head, Leadership, Proposal, ReplicatedStore};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -124,7 +124,7 @@ mod tests {
     use types::{Annotations, Entropy, Extension, ExtensionId, Meta, Timestamp};
 
     use super::*;
-    use replicated_store::Log;
+    use raft_store::Log;
 
     const LEADERSHIP: Leadership = Leadership { term: 1, epoch: 0 };
     /// The delay after which the test stage requests a second pass.

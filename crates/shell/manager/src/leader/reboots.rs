@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{Change, Draft, State};
-use replicated_store::quorum::Quorum;
-use replicated_store::{ReplicatedStore, clock};
+use raft_store::quorum::Quorum;
+use raft_store::{ReplicatedStore, clock};
 
 use crate::controller::{Controller, Next};
 

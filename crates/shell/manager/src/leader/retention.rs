@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{Change, State};
+use raft_store::ReplicatedStore;
 use releases::retention;
-use replicated_store::ReplicatedStore;
 
 use crate::controller::{Controller, Next};
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use cluster_state::{Draft, State};
 use leadership::member::Member;
 use leadership::roles::{RoleChange, pending_changes};
-use replicated_store::ReplicatedStore;
-use replicated_store::quorum::Quorum;
+use raft_store::ReplicatedStore;
+use raft_store::quorum::Quorum;
 use types::{NodeId, NodeRole};
 
 use crate::controller::{Controller, Next};
@@ -79,8 +79,8 @@ mod tests {
     use bytes::Bytes;
     use cluster_state::{Action, Transaction};
     use control::ca::certificate::new_node;
-    use replicated_store::quorum::{BoxFuture, RaftStatus};
-    use replicated_store::{Leadership, Log, Proposal};
+    use raft_store::quorum::{BoxFuture, RaftStatus};
+    use raft_store::{Leadership, Log, Proposal};
     use types::node::{Availability, Certificate, IssuanceState};
 
     fn id(n: u128) -> NodeId {
@@ -175,8 +175,8 @@ mod tests {
             Box::pin(async { Err("nobody takes it".into()) })
         }
 
-        fn reports(&self) -> replicated_store::report::ManagerReports {
-            replicated_store::report::ManagerReports::new()
+        fn reports(&self) -> raft_store::report::ManagerReports {
+            raft_store::report::ManagerReports::new()
         }
     }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use cluster_state::{Change, Draft, State};
 use control::ca::rotation::{advance, request_renewal};
 use pki::rotation::{Rotator, Step};
-use replicated_store::ReplicatedStore;
-use replicated_store::entropy::SystemEntropy;
+use raft_store::ReplicatedStore;
+use raft_store::entropy::SystemEntropy;
 use tokio::time::Instant;
 use types::Timestamp;
 

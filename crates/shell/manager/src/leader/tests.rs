@@ -14,10 +14,10 @@ use raft_node::{
     Applied, Config, PeerReports, Peers, RaftNode, RestoreError, SnapshotSource, StateMachine,
     Storage, SystemThreads, ThreadWork,
 };
-use replicated_store::clock::MonotonicClock;
-use replicated_store::entropy::SystemEntropy;
-use replicated_store::raft::{Raft, random_raft_id};
-use replicated_store::state_machine::StoreStateMachine;
+use raft_store::clock::MonotonicClock;
+use raft_store::entropy::SystemEntropy;
+use raft_store::raft::{Raft, random_raft_id};
+use raft_store::state_machine::StoreStateMachine;
 use types::node::{Availability, Certificate};
 use types::{Annotations, Entropy, Extension, ExtensionId, Meta, NodeRole, Timestamp};
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use cluster_state::State;
 use leadership::member::Member;
 use leadership::witness::{Offers, is_witness, successors};
-use replicated_store::ReplicatedStore;
-use replicated_store::quorum::Quorum;
+use raft_store::ReplicatedStore;
+use raft_store::quorum::Quorum;
 use tokio::time::Instant;
 use types::NodeId;
 

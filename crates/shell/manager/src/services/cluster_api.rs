@@ -12,12 +12,12 @@ use control::service::progress::Progress;
 use control::service::rebalance::{self, RebalanceOptions};
 use control::service::removal::Removal;
 use control::task::standalone;
-use replicated_store::entropy::SystemEntropy;
-use replicated_store::health::Problem;
-use replicated_store::offload::blocking_if_large;
-use replicated_store::quorum::Quorum;
-use replicated_store::report::ManagerReport;
-use replicated_store::{Cursor, FeedItem, ReplicatedStore};
+use raft_store::entropy::SystemEntropy;
+use raft_store::health::Problem;
+use raft_store::offload::blocking_if_large;
+use raft_store::quorum::Quorum;
+use raft_store::report::ManagerReport;
+use raft_store::{Cursor, FeedItem, ReplicatedStore};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 use tokio_stream::wrappers::ReceiverStream;
@@ -387,7 +387,7 @@ impl rpc::v1::cluster_server::Cluster for ClusterApi {
             &state,
             task,
             request.examples_max as usize,
-            replicated_store::clock::now(),
+            raft_store::clock::now(),
         )))
     }
 
@@ -428,7 +428,7 @@ impl rpc::v1::cluster_server::Cluster for ClusterApi {
         let principal = access::principal(&self.store.state())?;
 
         let reply = dry_runs::run(permit, move |is_canceled| {
-            let now = replicated_store::clock::now();
+            let now = raft_store::clock::now();
             control::service::plan::of(&state, (change, &principal), now, is_canceled)
         });
         Ok(Response::new(reply.await?.or_status()?))
@@ -480,7 +480,7 @@ impl rpc::v1::cluster_server::Cluster for ClusterApi {
         let request = request.into_inner();
         let state = self.control.read().await?;
         let options = RebalanceOptions::read(&state, &request).or_status()?;
-        let now = replicated_store::clock::now();
+        let now = raft_store::clock::now();
 
         if request.stop {
             self.control.edit(rebalance::stop).await?;

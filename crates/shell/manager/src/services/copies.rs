@@ -3,8 +3,8 @@
 use access::Principal;
 use cluster_state::Draft;
 use control::ControlError;
-use replicated_store::clock;
-use replicated_store::entropy::SystemEntropy;
+use raft_store::clock;
+use raft_store::entropy::SystemEntropy;
 use tonic::{Request, Response, Status};
 use wire::swarm::v1 as pb;
 

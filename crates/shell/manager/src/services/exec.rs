@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use cluster_state::State;
-use replicated_store::ReplicatedStore;
-use replicated_store::entropy::random_id;
+use raft_store::ReplicatedStore;
+use raft_store::entropy::random_id;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;

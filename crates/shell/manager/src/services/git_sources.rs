@@ -1,11 +1,11 @@
-//! Serves `swarm.v1.GitSources`. The rules are in `releases::sources`, and `git-runner` does the
+//! Serves `swarm.v1.GitSources`. The rules are in `releases::git`, and `git-runner` does the
 //! work.
 
 use std::sync::Arc;
 
-use releases::sources;
-use replicated_store::ReplicatedStore;
-use replicated_store::entropy::SystemEntropy;
+use raft_store::ReplicatedStore;
+use raft_store::entropy::SystemEntropy;
+use releases::git;
 use tonic::{Request, Response, Status};
 use wire::swarm::v1 as pb;
 
@@ -25,40 +25,40 @@ impl rpc::v1::git_sources_server::GitSources for GitSourcesApi {
         request: Request<pb::ListGitSourcesRequest>,
     ) -> Reply<pb::ListGitSourcesResponse> {
         let state = self.control.read().await?;
-        let sources = sources::list(&state, &request.get_ref().stack);
+        let sources = git::list(&state, &request.get_ref().stack);
         Ok(Response::new(pb::ListGitSourcesResponse { sources }))
     }
 
     async fn add(&self, request: Request<pb::AddGitSourceRequest>) -> Reply<pb::GitSource> {
-        let add = |draft: &mut _| sources::add(draft, request.get_ref(), &mut SystemEntropy);
+        let add = |draft: &mut _| git::add(draft, request.get_ref(), &mut SystemEntropy);
         self.control.edit(add).await
     }
 
     async fn update(&self, request: Request<pb::UpdateGitSourceRequest>) -> Reply<pb::GitSource> {
-        self.control.edit(|draft| sources::update(draft, request.get_ref())).await
+        self.control.edit(|draft| git::update(draft, request.get_ref())).await
     }
 
     async fn remove(
         &self,
         request: Request<pb::GitSourceRequest>,
     ) -> Reply<pb::RemoveGitSourceResponse> {
-        self.control.edit(|draft| sources::remove(draft, &request.get_ref().stack)).await?;
+        self.control.edit(|draft| git::remove(draft, &request.get_ref().stack)).await?;
         Ok(Response::new(pb::RemoveGitSourceResponse {}))
     }
 
     async fn pause(&self, request: Request<pb::GitSourceRequest>) -> Reply<pb::GitSource> {
         let principal = access::principal(&self.store.state())?;
-        self.control.edit(|draft| sources::pause(draft, &request.get_ref().stack, &principal)).await
+        self.control.edit(|draft| git::pause(draft, &request.get_ref().stack, &principal)).await
     }
 
     async fn resume(&self, request: Request<pb::GitSourceRequest>) -> Reply<pb::GitSource> {
         let principal = access::principal(&self.store.state())?;
         let stack = &request.get_ref().stack;
-        self.control.edit(|draft| sources::resume(draft, stack, &principal)).await
+        self.control.edit(|draft| git::resume(draft, stack, &principal)).await
     }
 
     async fn sync(&self, request: Request<pb::SyncGitSourceRequest>) -> Reply<pb::GitSource> {
         let principal = access::principal(&self.store.state())?;
-        self.control.edit(|draft| sources::sync(draft, request.get_ref(), &principal)).await
+        self.control.edit(|draft| git::sync(draft, request.get_ref(), &principal)).await
     }
 }

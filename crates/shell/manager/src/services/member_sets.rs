@@ -1,7 +1,7 @@
 //! Serves `swarm.v1.MemberSets`. The rules are in `control::member_sets`.
 
 use control::member_sets;
-use replicated_store::clock;
+use raft_store::clock;
 use tonic::{Request, Response, Status};
 use wire::swarm::v1 as pb;
 

@@ -17,9 +17,9 @@ use control::ControlError;
 use control::network::attachment;
 use control::network::data_path;
 use overlay::{Confirmations, NodeSubscription, Registry};
-use replicated_store::entropy::SystemEntropy;
-use replicated_store::offload::blocking_if_large;
-use replicated_store::{Cursor, FeedItem, ReplicatedStore};
+use raft_store::entropy::SystemEntropy;
+use raft_store::offload::blocking_if_large;
+use raft_store::{Cursor, FeedItem, ReplicatedStore};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -292,9 +292,8 @@ impl rpc::v1::networks_server::Networks for NetworksApi {
         let node = Caller::of(&request)?.node_id()?;
         let reported = types::data_path::DataPathReport::try_from(request.into_inner())
             .map_err(|error| error_status(error.into()))?;
-        let report = |draft: &mut _| {
-            data_path::report(draft, node, &reported, replicated_store::clock::now())
-        };
+        let report =
+            |draft: &mut _| data_path::report(draft, node, &reported, raft_store::clock::now());
         self.control.edit(report).await?;
         Ok(Response::new(pb::ReportDataPathResponse {}))
     }
@@ -330,7 +329,7 @@ mod tests {
     use cluster_state::State;
 
     use super::*;
-    use replicated_store::{Leadership, Log, Proposal};
+    use raft_store::{Leadership, Log, Proposal};
 
     struct Unused;
 

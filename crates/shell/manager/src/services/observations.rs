@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use monitoring::clock_jumps::ClockJumps;
 use monitoring::observed;
-use replicated_store::ReplicatedStore;
+use raft_store::ReplicatedStore;
 use types::NodeId;
 use wire::swarm::v1 as pb;
 
@@ -56,7 +56,7 @@ impl Observations {
     /// Returns the seconds by which the system time has recently jumped, if it has.
     pub(crate) fn check_clock(&self) -> Option<i64> {
         let mut jumps = self.clock_jumps.lock().unwrap_or_else(PoisonError::into_inner);
-        jumps.check(replicated_store::clock::now(), self.started.elapsed());
+        jumps.check(raft_store::clock::now(), self.started.elapsed());
         jumps.recent()
     }
 

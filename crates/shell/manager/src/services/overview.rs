@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use replicated_store::ReplicatedStore;
-use replicated_store::offload::blocking_if_large;
+use raft_store::ReplicatedStore;
+use raft_store::offload::blocking_if_large;
 use tonic::{Request, Response, Status};
 use wire::swarm::v1 as pb;
 

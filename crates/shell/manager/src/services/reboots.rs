@@ -2,8 +2,8 @@
 
 use cluster_state::Draft;
 use control::error::ControlError;
-use replicated_store::clock;
-use replicated_store::offload::blocking;
+use raft_store::clock;
+use raft_store::offload::blocking;
 use tonic::{Request, Response, Status};
 use transport::Caller;
 use types::reboot::Report;

@@ -3,10 +3,10 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use cluster_state::{Change, Draft, State};
+use raft_store::entropy::SystemEntropy;
+use raft_store::offload::blocking;
+use raft_store::{ReplicatedStore, clock};
 use releases::{Caller, Leases};
-use replicated_store::entropy::SystemEntropy;
-use replicated_store::offload::blocking;
-use replicated_store::{ReplicatedStore, clock};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};

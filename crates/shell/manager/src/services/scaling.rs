@@ -4,9 +4,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use autoscale::{Controller, FailingRoute, RouteResponses, ServiceChange};
 use cluster_state::State;
-use replicated_store::ReplicatedStore;
-use replicated_store::clock::{self, MonotonicClock};
-use replicated_store::offload::blocking_if_large;
+use raft_store::ReplicatedStore;
+use raft_store::clock::{self, MonotonicClock};
+use raft_store::offload::blocking_if_large;
 use tokio::sync::Notify;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status};

@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use monitoring::usage::{Reading, Usage};
-use replicated_store::ReplicatedStore;
-use replicated_store::offload::blocking_if_large;
+use raft_store::ReplicatedStore;
+use raft_store::offload::blocking_if_large;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 use transport::Caller;

@@ -1,8 +1,8 @@
 //! Serves `swarm.v1.Users`. The rules are in `access::users`.
 
 use access::{logins, users};
-use replicated_store::clock;
-use replicated_store::entropy::SystemEntropy;
+use raft_store::clock;
+use raft_store::entropy::SystemEntropy;
 use tonic::{Request, Response, Status};
 use wire::swarm::v1 as pb;
 

@@ -2,8 +2,8 @@
 
 use access::variables::{self, Author};
 use cluster_state::{Draft, State};
-use replicated_store::clock;
-use replicated_store::entropy::SystemEntropy;
+use raft_store::clock;
+use raft_store::entropy::SystemEntropy;
 use tonic::{Request, Response, Status};
 use wire::swarm::v1 as pb;
 

@@ -6,7 +6,7 @@ use authority::UnknownNodes;
 use cluster_state::Change;
 use consensus::Role;
 use raft_node::{Disk, Status};
-use replicated_store::ReplicatedStore;
+use raft_store::ReplicatedStore;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use transport::{ClusterView, Leader, LeaderAddress, NodeMembership};
@@ -51,7 +51,7 @@ impl ClusterView for View {
 
     fn role(&self, login: Login) -> Option<types::access::Role> {
         let state = self.store.state();
-        Some(state.user_of(login, replicated_store::clock::now())?.role)
+        Some(state.user_of(login, raft_store::clock::now())?.role)
     }
 
     fn access_changes(&self) -> watch::Receiver<u64> {

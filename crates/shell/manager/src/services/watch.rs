@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use cluster_state::{Commit, Resume};
 use control::watch::WatchFilter;
-use replicated_store::{Cursor, FeedItem, ReplicatedStore};
+use raft_store::{Cursor, FeedItem, ReplicatedStore};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use cluster_state::{Change, State};
 use control::volume::backup;
-use replicated_store::clock;
-use replicated_store::entropy::SystemEntropy;
-use replicated_store::offload::blocking_if_large;
-use replicated_store::{Cursor, ReplicatedStore};
+use raft_store::clock;
+use raft_store::entropy::SystemEntropy;
+use raft_store::offload::blocking_if_large;
+use raft_store::{Cursor, ReplicatedStore};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::codegen::BoxStream;

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use cluster_state::Change;
 use control::volume::{self, generations};
-use replicated_store::ReplicatedStore;
-use replicated_store::entropy::SystemEntropy;
-use replicated_store::offload::blocking_if_large;
+use raft_store::ReplicatedStore;
+use raft_store::entropy::SystemEntropy;
+use raft_store::offload::blocking_if_large;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status};
 use transport::Caller;

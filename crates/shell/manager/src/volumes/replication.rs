@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use cluster_state::{Change, State};
 use control::volume::replication;
-use replicated_store::entropy::SystemEntropy;
-use replicated_store::{Cursor, ReplicatedStore};
+use raft_store::entropy::SystemEntropy;
+use raft_store::{Cursor, ReplicatedStore};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};

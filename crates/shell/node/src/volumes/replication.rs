@@ -18,7 +18,7 @@ pub(crate) fn run(
     node: NodeId,
     agent: &Agent,
 ) -> impl Future<Output = Infallible> + Send + use<> {
-    Box::pin(drbd::run(drbd::Config {
+    Box::pin(volume_drbd::run(volume_drbd::Config {
         cluster,
         node,
         state_dir: config.state_dir.clone(),
@@ -30,8 +30,8 @@ pub(crate) fn run(
 
 /// Examines the node for `swarmctl doctor`.
 pub(crate) async fn facts(config: &NodeConfig, cluster: ClusterId) -> ReplicationFacts {
-    let obstacle = drbd::obstacle(&config.state_dir, &*config.executor, &config.plane).await;
-    let copies = drbd::stored_copies(&config.state_dir, cluster).unwrap_or_default();
+    let obstacle = volume_drbd::obstacle(&config.state_dir, &*config.executor, &config.plane).await;
+    let copies = volume_drbd::stored_copies(&config.state_dir, cluster).unwrap_or_default();
     ReplicationFacts {
         unsupported: obstacle.unwrap_or_default(),
         copies: copies.len().try_into().unwrap_or(u32::MAX),

@@ -7,8 +7,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use replicated_volume::{Programs, ReplicatedVolume};
 use tokio::time::sleep;
+use volume_replica::{Programs, ReplicatedVolume};
 
 use super::STAGING;
 use crate::disk::{self, DATA};

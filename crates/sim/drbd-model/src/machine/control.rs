@@ -1,6 +1,6 @@
 //! Runs the steps that change the state of DRBD.
 
-use replication_lifecycle::Control;
+use volume_replication_lifecycle::Control;
 
 use super::replica::RETRY_TICKS;
 use super::{Engine, Peer, Replica, Shared};

@@ -1,12 +1,12 @@
 //! One copy of a replication group on a machine, and the loop of the daemon that keeps the rules of
-//! `replication-lifecycle` for it.
+//! `volume-replication-lifecycle` for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use replication_lifecycle::{Admission, Control, Observed, Record, TermProgress};
 use types::id::ReplicationGroupId;
 use types::replication::{CopyReport, DiskState, GroupPhase, GroupSpec, LinkState, Order};
 use types::{Entropy, NodeId};
+use volume_replication_lifecycle::{Admission, Control, Observed, Record, TermProgress};
 
 use super::engine::{Target, WRITE_PERIOD};
 use super::work::Job;
@@ -187,7 +187,7 @@ impl Replica {
             device.disk = DiskState::UpToDate;
         }
         let error = self.daemon.error.clone();
-        Some(replication_lifecycle::report(spec, &seen, error))
+        Some(volume_replication_lifecycle::report(spec, &seen, error))
     }
 
     /// Runs the daemon for one tick. Returns whether its report may have changed.
@@ -228,7 +228,7 @@ impl Replica {
         let Some(order) = order else {
             return;
         };
-        match replication_lifecycle::admit(self.spec.as_ref(), order, self.node) {
+        match volume_replication_lifecycle::admit(self.spec.as_ref(), order, self.node) {
             Admission::Ignore => return,
             Admission::Known => {}
             Admission::Store { grants_resync } => {
@@ -259,12 +259,12 @@ impl Replica {
             return self.daemon.job.is_some();
         };
         let mut seen = self.observe(engine);
-        self.is_gone = replication_lifecycle::is_gone(order, &seen);
-        let work = replication_lifecycle::work(order, self.node, &seen);
+        self.is_gone = volume_replication_lifecycle::is_gone(order, &seen);
+        let work = volume_replication_lifecycle::work(order, self.node, &seen);
         let is_standby = order.spec.phase == GroupPhase::Paired && order.spec.primary != self.node;
         let is_stale = is_standby && seen.device.is_some_and(|d| d.disk == DiskState::Consistent);
         seen.has_resync_permit |= is_stale && shared.bug == Some(Bug::ConnectStale);
-        let mut control = replication_lifecycle::control(order, self.node, &seen);
+        let mut control = volume_replication_lifecycle::control(order, self.node, &seen);
         let has_link = seen.device.is_some_and(|d| d.link != LinkState::StandAlone);
         if has_link && self.drbd.peer() != order.spec.peer_of(self.node) {
             control = Some(Control::Disconnect);
@@ -293,8 +293,8 @@ impl Replica {
     }
 }
 
-fn work_ticks_max(work: &replication_lifecycle::Work) -> u64 {
-    use replication_lifecycle::Work::{Allocate, Export, Import};
+fn work_ticks_max(work: &volume_replication_lifecycle::Work) -> u64 {
+    use volume_replication_lifecycle::Work::{Allocate, Export, Import};
     match work {
         Import(_) | Export(_) => 40,
         Allocate => 8,

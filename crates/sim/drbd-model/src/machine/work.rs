@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use replication_lifecycle::{Record, Work};
+use volume_replication_lifecycle::{Record, Work};
 
 use super::engine::LocalVolume;
 use super::replica::RETRY_TICKS;

@@ -233,7 +233,8 @@ fn reports_one_copy_while_a_paused_standby_cannot_relieve_a_primary_without_a_di
     pair.world.fleet.detach(primary);
     pair.pass(10).unwrap();
     assert!(pair.world.is_serving(5).unwrap());
-    let status = replication::status(pair.world.state(), &pair.world.replication_group().unwrap());
+    let status =
+        volume_replication::status(pair.world.state(), &pair.world.replication_group().unwrap());
     assert_eq!((status.state.name(), status.can_fail_over), ("degraded", false));
     let cause = status.problem.unwrap().cause;
     assert!(cause.contains("has failed"), "{cause}");

@@ -144,7 +144,7 @@ impl World {
         }
         let states = std::iter::from_fn(|| session.states.pop_front_if(|next| next.0 <= tick));
         if let Some((_, seen)) = states.last() {
-            self.fleet.deliver(node, replication::orders(&seen, node));
+            self.fleet.deliver(node, volume_replication::orders(&seen, node));
             (host.assignments, host.has_work) = (Some(seen), true);
         }
         let reports = std::iter::from_fn(|| session.reports.pop_front_if(|next| next.0 <= tick));
@@ -152,7 +152,7 @@ impl World {
             return;
         };
         self.show(|| format!("n{at} reports {}", describe(&report)));
-        if let Some(action) = replication::report(self.state(), node, report) {
+        if let Some(action) = volume_replication::report(self.state(), node, report) {
             self.commit(action);
         }
     }

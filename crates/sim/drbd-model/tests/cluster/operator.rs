@@ -99,13 +99,13 @@ impl World {
     pub(crate) fn promote(&mut self, node: NodeId, is_forced: bool) -> bool {
         let (state, now, request) =
             (&self.cluster.state, self.cluster.now, (Some(node), is_forced));
-        let step = replication::promote(state, VOLUMES[0], request, now, &mut self.dice);
+        let step = volume_replication::promote(state, VOLUMES[0], request, now, &mut self.dice);
         step.is_ok_and(|step| self.cluster.apply(vec![step]) == 0)
     }
 
     pub(crate) fn verify(&mut self) {
         let (state, now) = (&self.cluster.state, self.cluster.now);
-        let step = replication::verify(state, VOLUMES[0], now, &mut self.dice);
+        let step = volume_replication::verify(state, VOLUMES[0], now, &mut self.dice);
         self.cluster.apply(step.into_iter().collect());
     }
 }

@@ -167,7 +167,7 @@ impl World {
         };
         if link.arrives <= self.now && daemon.version != process.state.version() {
             daemon.version = process.state.version();
-            let orders = ::replication::orders(&process.state, node);
+            let orders = volume_replication::orders(&process.state, node);
             self.replication.fleet.deliver(node, orders);
         }
         // The periodic report replaces one that was lost.
@@ -181,7 +181,7 @@ impl World {
         let is_news = self.leading(manager).is_some_and(|leading| {
             let head = leading.core.head();
             head.feature_level() >= types::level::REPLICATED_VOLUMES
-                && ::replication::report(head, node, report.clone()).is_some()
+                && volume_replication::report(head, node, report.clone()).is_some()
         });
         if is_news {
             let report = Some(wire::replication::report(&report));
@@ -315,6 +315,6 @@ fn serves_from_standby(state: &State, group: &ReplicationGroup) -> bool {
     };
     let primary = state.replicated_copy(group.id, group.spec.primary);
     primary.is_some_and(|copy| copy.spec == group.spec && copy.device.is_some_and(is_served))
-        && ::replication::failover_obstacle(state, group).is_some()
-        && ::replication::status(state, group).state == ReplicationState::Degraded
+        && volume_replication::failover_obstacle(state, group).is_some()
+        && volume_replication::status(state, group).state == ReplicationState::Degraded
 }

@@ -38,7 +38,7 @@ fn world_with(phase: GroupPhase, service: ServiceSpec) -> World {
             copies: [(ReplicationGroupId::MIN, copy(&spec, node == 1))].into(),
             ..<_>::default()
         };
-        world.run(::replication::report(&world.state, id(node), report).unwrap());
+        world.run(volume_replication::report(&world.state, id(node), report).unwrap());
     }
     world.create(ReplicationGroup {
         id: ReplicationGroupId::MIN,
@@ -118,7 +118,7 @@ fn a_volume_stays_with_the_files_of_an_image_volume_inside_it() {
     world.create(claim);
 
     let group = world.state.replication_group_of("data").unwrap().clone();
-    let status = ::replication::status(&world.state, &group);
+    let status = volume_replication::status(&world.state, &group);
     assert!(!status.can_fail_over);
     assert!(status.problem.unwrap().cause.contains("/data/pg of service db is not replicated"));
 
@@ -129,12 +129,13 @@ fn a_volume_stays_with_the_files_of_an_image_volume_inside_it() {
 
     let request = (Some(id(2)), false);
     assert!(
-        ::replication::promote(&world.state, "data", request, NOW, &mut world.entropy).is_err()
+        volume_replication::promote(&world.state, "data", request, NOW, &mut world.entropy)
+            .is_err()
     );
 
     // The loss of its node does not make the task give up the inner volume.
     world.set(1, NodeState::Down);
-    assert!(::replication::failover_obstacle(&world.state, &group).is_some());
+    assert!(volume_replication::failover_obstacle(&world.state, &group).is_some());
 }
 
 #[test]
@@ -145,7 +146,7 @@ fn a_primary_without_a_disk_does_not_outlast_its_standby() {
         let mut report = world.state.replication_report(id(1)).unwrap().clone();
         let copy = report.copies.get_mut(&ReplicationGroupId::MIN).unwrap();
         copy.device.as_mut().unwrap().disk = DiskState::Diskless;
-        world.run(::replication::report(&world.state, id(1), report).unwrap());
+        world.run(volume_replication::report(&world.state, id(1), report).unwrap());
         let loss = world.loss_of(2, &managers(&[true; 3]));
         let found = &loss.replicated_volumes[0];
         assert!(

@@ -39,14 +39,14 @@ fn find_successor(
     has_leader: bool,
 ) -> Result<NodeId, Refusal> {
     let spec = &group.spec;
-    let status = replication::status(state, group);
+    let status = volume_replication::status(state, group);
     let is_primary = spec.primary == lost;
 
     // If the standby is lost, a problem matters only if the volumes are already unavailable.
     let is_paired =
         matches!(status.state, ReplicationState::Replicated | ReplicationState::Switching);
     let problem = if is_primary && is_paired {
-        replication::failover_obstacle(state, group)
+        volume_replication::failover_obstacle(state, group)
     } else if is_primary || status.state == ReplicationState::Unavailable {
         status.problem
     } else {
@@ -91,7 +91,8 @@ pub(super) fn fail_over(mut state: State, effects: &[Effect<'_>], now: Timestamp
 
         let mut entropy = SeededEntropy::new(state.version());
         // Force the promotion, because no node confirms the steps of a failover in a dry run.
-        let step = replication::promote(&state, volume, (Some(*to), true), now, &mut entropy);
+        let step =
+            volume_replication::promote(&state, volume, (Some(*to), true), now, &mut entropy);
         let mut draft = Draft::new(&state, now);
         if !step.is_ok_and(|step| draft.add(step).is_ok()) {
             continue;
@@ -112,7 +113,7 @@ fn mount_report(state: &State, volume: &str) -> Option<Action> {
     let copy = report.copies.get_mut(&group.id)?;
     copy.spec = group.spec.clone();
     copy.finished = group.spec.volumes.keys().cloned().collect();
-    replication::report(state, group.spec.primary, report)
+    volume_replication::report(state, group.spec.primary, report)
 }
 
 impl Effect<'_> {

@@ -150,7 +150,7 @@ fn check_cluster(state: &State, task: &Task, volumes: &[VolumeUse<'_>]) -> Resul
 
     let nodes = group.spec.standby.into_iter().chain([group.spec.primary]);
     for node in nodes.filter(|node| !state.is_node_lost(*node)) {
-        if let Some(why) = replication::lacks_space(state, node, growth) {
+        if let Some(why) = volume_replication::lacks_space(state, node, growth) {
             let cause = format!("the copy on node {} cannot grow: {why}", state.node_name(node));
             return refuse(&cause, "free space on that node, or choose a smaller size");
         }
@@ -179,7 +179,7 @@ fn check_new_group(state: &State, task: &Task, size: u64) -> Result<()> {
     let service = task.service_id.unwrap_or(ServiceId::MAX);
     let mut groups = Groups::of(state);
     groups.put(state, service, &task.service_spec);
-    replication::choose_pair(state, &groups.of_service(service), size).map_err(refused)?;
+    volume_replication::choose_pair(state, &groups.of_service(service), size).map_err(refused)?;
     Ok(())
 }
 

@@ -107,7 +107,7 @@ impl World {
         loop {
             // A dry run leaves the groups alone.
             self.state = settle(draft.finish().2, self.now, &mut Budget(100_000)).unwrap();
-            let mut keeper = replication::ReplicationKeeper::new(&self.state, self.now);
+            let mut keeper = volume_replication::ReplicationKeeper::new(&self.state, self.now);
             let plan = keeper.plan(&self.state, self.now, &mut self.entropy);
             if plan.steps.is_empty() {
                 return Ok(result);
@@ -131,7 +131,7 @@ impl World {
         self.now = self.now.plus(Duration::from_secs(2));
         for node in (1..=3).map(id) {
             if !self.state.is_node_lost(node) {
-                let orders = replication::orders(&self.state, node).into_iter();
+                let orders = volume_replication::orders(&self.state, node).into_iter();
                 let kept = orders.filter(|order| !order.is_obsolete);
                 let copies = kept.map(|order| (order.id, self.follow(&order, node)));
                 let report = NodeReport {

@@ -1,12 +1,12 @@
 //! Turns the dynamic configuration files of a Traefik service into its labels. See
-//! [`traefik_labels::dynamic_files`].
+//! [`ingress_traefik::dynamic_files`].
 
 use std::collections::BTreeMap;
 
 use ingress_routes::middleware::read_users;
+use ingress_traefik::dynamic_files::{ROUTES_LABEL, SKIPPED_LABEL, client_auth_label, labels_for};
+use ingress_traefik::{Labels, Settings};
 use serde_json::Value;
-use traefik_labels::dynamic_files::{ROUTES_LABEL, SKIPPED_LABEL, client_auth_label, labels_for};
-use traefik_labels::{Labels, Settings};
 
 use super::files::{self, Container};
 use super::labels;

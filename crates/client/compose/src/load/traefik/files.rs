@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use ingress_traefik::below_mount;
 use serde_json::Value;
-use traefik_labels::below_mount;
 
 use super::items;
 use crate::field::{Field, join};

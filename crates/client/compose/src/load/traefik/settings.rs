@@ -1,7 +1,7 @@
 //! Reads the static configuration of a file's own Traefik service.
 
+use ingress_traefik::{Exposure, Labels, Published, Settings, is_traefik, static_file_names};
 use serde_json::Value;
-use traefik_labels::{Exposure, Labels, Published, Settings, is_traefik, static_file_names};
 
 use super::files::{self, Container, Found, Keys};
 use super::{items, labels, port};

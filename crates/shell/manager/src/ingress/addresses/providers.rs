@@ -18,7 +18,7 @@ use futures_util::stream::FuturesUnordered;
 use ingress_entry::eligibility::{is_connected, public_addresses};
 use ingress_entry::floating;
 use monitoring::webhook::DeliveryError;
-use replicated_store::ReplicatedStore;
+use raft_store::ReplicatedStore;
 use serde_json::json;
 use tokio::time::{Instant, timeout};
 use types::ingress::address::{

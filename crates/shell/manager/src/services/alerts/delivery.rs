@@ -13,7 +13,7 @@ use monitoring::filters;
 use monitoring::notifier::{Notifier, PROBLEMS_MAX, Report, Role};
 use monitoring::webhook;
 use monitoring::webhook::Failures;
-use replicated_store::clock::{self, MonotonicClock};
+use raft_store::clock::{self, MonotonicClock};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;

@@ -11,7 +11,7 @@ use lettre::transport::smtp::extension::ClientId;
 use lettre::transport::smtp::{self, AsyncSmtpTransportBuilder};
 use lettre::{AsyncSmtpTransport, AsyncTransport, Tokio1Executor};
 use monitoring::webhook::DeliveryError;
-use replicated_store::entropy::SystemEntropy;
+use raft_store::entropy::SystemEntropy;
 use types::Entropy;
 use types::webhook::Email;
 

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use access::{EditOutcome, Masked, Principal, Replay};
 use cluster_state::{Draft, State};
 use control::ControlError;
-use replicated_store::clock;
-use replicated_store::offload::blocking_if_large;
+use raft_store::clock;
+use raft_store::offload::blocking_if_large;
 use tonic::Status;
 use types::access::Login;
 

@@ -16,10 +16,10 @@ use std::time::Duration;
 use cluster_state::{Draft, State};
 use control::{ControlError, RESPONSE_BYTES_MAX};
 use prost::Message;
-use replicated_store::entropy::SystemEntropy;
-use replicated_store::offload::blocking_if_large;
-use replicated_store::quorum::Quorum;
-use replicated_store::{Leadership, ProposeFailure, ReplicatedStore, WriteError};
+use raft_store::entropy::SystemEntropy;
+use raft_store::offload::blocking_if_large;
+use raft_store::quorum::Quorum;
+use raft_store::{Leadership, ProposeFailure, ReplicatedStore, WriteError};
 use tonic::{Response, Status};
 use types::cluster::{ClusterSpec, RootCa};
 
@@ -160,7 +160,7 @@ impl ControlApi {
         spec: &mut ClusterSpec,
     ) -> Result<Option<RootCa>, Status> {
         let state = self.store.state();
-        let now = replicated_store::clock::now();
+        let now = raft_store::clock::now();
         let current = self.credentials.as_ref().map(|credentials| credentials.current());
         let client_credentials = current.as_ref().map(|current| current.node());
 
@@ -186,7 +186,7 @@ impl ControlApi {
         loop {
             tokio::time::sleep(STALL_TIMEOUT).await;
             if let Some(problems) =
-                replicated_store::peer_status::problems(&self.store.state(), &*self.quorum)
+                raft_store::peer_status::problems(&self.store.state(), &*self.quorum)
             {
                 return problems;
             }
@@ -210,7 +210,7 @@ impl ControlApi {
 
             if waited >= STALL_TIMEOUT
                 && let Some(problems) =
-                    replicated_store::peer_status::problems(&self.store.state(), &*self.quorum)
+                    raft_store::peer_status::problems(&self.store.state(), &*self.quorum)
             {
                 return problems;
             }

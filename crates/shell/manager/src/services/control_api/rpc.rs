@@ -10,7 +10,7 @@ use control::filter::CommonFilters;
 use control::{
     ControlError, cluster, config, crud, extension, network, node, secret, service, task,
 };
-use replicated_store::entropy::SystemEntropy;
+use raft_store::entropy::SystemEntropy;
 use rpc::api::control_server::Control;
 use tonic::{Request, Response, Status};
 use types::{Annotations, Secret};
@@ -204,7 +204,7 @@ impl Control for ControlApi {
 
             let review = update.begin_review(draft);
             let now = draft.state().time();
-            let principal = Principal::of(draft.state(), login, replicated_store::clock::now());
+            let principal = Principal::of(draft.state(), login, raft_store::clock::now());
             let updated = match principal {
                 Ok(Principal::Unrestricted) => service::update(draft, update, now)?,
                 // The masked state, on which a rejected edit is replayed, has no users.
@@ -225,7 +225,7 @@ impl Control for ControlApi {
     ) -> Reply<api::RemoveServiceResponse> {
         let request = request.into_inner();
         self.edit(|draft| {
-            releases::sources::remove_service(draft, &request.service_id)?;
+            releases::git::remove_service(draft, &request.service_id)?;
             Ok(api::RemoveServiceResponse {})
         })
         .await

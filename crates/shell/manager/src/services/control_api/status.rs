@@ -2,7 +2,7 @@
 
 use cluster_state::{ApplyError, StepError};
 use control::ControlError;
-use replicated_store::{ProposeFailure, WriteError};
+use raft_store::{ProposeFailure, WriteError};
 use rpc::Refusal;
 use tonic::{Code, Status};
 

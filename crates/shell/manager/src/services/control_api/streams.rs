@@ -28,7 +28,7 @@ impl ControlApi {
 
         let state = self.read().await?;
         let principal = super::access::principal(&self.store.state())?;
-        let mut checker = Checker::new(&state, replicated_store::clock::now())
+        let mut checker = Checker::new(&state, raft_store::clock::now())
             .on_behalf_of(principal)
             .with_disconnected_nodes(self.table_watchers.disconnected(&state))
             .with_full_client(is_full_client);

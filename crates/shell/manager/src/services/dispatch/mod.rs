@@ -30,10 +30,10 @@ use dispatcher::{
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use leadership::member::announced;
-use replicated_store::clock::{MonotonicClock, sleep_until};
-use replicated_store::entropy::SystemEntropy;
-use replicated_store::quorum::{BoxFuture, Quorum};
-use replicated_store::{Cursor, FeedItem, Leadership, Proposal, ReplicatedStore};
+use raft_store::clock::{MonotonicClock, sleep_until};
+use raft_store::entropy::SystemEntropy;
+use raft_store::quorum::{BoxFuture, Quorum};
+use raft_store::{Cursor, FeedItem, Leadership, Proposal, ReplicatedStore};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tonic::Status;

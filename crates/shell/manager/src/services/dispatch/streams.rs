@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use dispatcher::StreamId;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use replicated_store::quorum::BoxFuture;
+use raft_store::quorum::BoxFuture;
 use tokio::sync::mpsc::{OwnedPermit, Sender};
 use tonic::Status;
 use wire::api;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_state::{Change, State};
-use replicated_store::offload::blocking;
+use raft_store::offload::blocking;
 use tonic::Status;
 use types::image::Blob;
 

@@ -2,8 +2,8 @@
 
 use cluster_state::State;
 use control::image::{self, builds, meaning};
-use replicated_store::entropy::SystemEntropy;
-use replicated_store::offload::{blocking, blocking_if_large};
+use raft_store::entropy::SystemEntropy;
+use raft_store::offload::{blocking, blocking_if_large};
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
 use transport::Caller;

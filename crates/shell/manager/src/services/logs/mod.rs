@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use leadership::logs::{Selector, Source, StreamEnd};
-use replicated_store::ReplicatedStore;
-use replicated_store::entropy::random_id;
+use raft_store::ReplicatedStore;
+use raft_store::entropy::random_id;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -237,7 +237,7 @@ mod tests {
 
     use super::*;
     use control::ca::certificate::new_node;
-    use replicated_store::{Leadership, Log, Proposal, ProposeFailure};
+    use raft_store::{Leadership, Log, Proposal, ProposeFailure};
 
     struct NoLog;
 

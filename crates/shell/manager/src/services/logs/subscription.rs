@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cluster_state::State;
 use leadership::logs::Relay;
-use replicated_store::Cursor;
+use raft_store::Cursor;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::Status;
@@ -132,7 +132,7 @@ impl Forwarder {
     /// Sends lines to the reader, except the duplicates from a reconnected node.
     async fn forward(&mut self, node: NodeId, mut messages: Vec<pb::LogMessage>) -> bool {
         if self.follow {
-            let began = replicated_store::clock::now();
+            let began = raft_store::clock::now();
             let seen = self.seen.entry(node).or_insert(LogCursor::new(began, true));
             messages.retain(|message| seen.is_new(message));
         }

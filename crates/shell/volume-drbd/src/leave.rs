@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use executor::Executor;
-use replication_lifecycle::{Control, Work};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use types::id::ReplicationGroupId;
 use types::replication::{GroupSpec, LinkState, Order};
 use types::{ClusterId, NodeId, SecretBytes};
+use volume_replication_lifecycle::{Control, Work};
 
 use crate::backing::DATA_FILE;
 use crate::files::{self, Result};

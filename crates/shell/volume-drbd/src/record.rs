@@ -9,9 +9,9 @@ use std::io::Write;
 use std::path::Path;
 
 use prost::Message;
-use replication_lifecycle::Record;
 use types::ClusterId;
 use types::replication::GroupSpec;
+use volume_replication_lifecycle::Record;
 
 use crate::files::{self, Context, Result};
 

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::path::PathBuf;
 
-use replicated_volume::{DATA, MARKER, ReplicatedVolume};
+use volume_replica::{DATA, MARKER, ReplicatedVolume};
 
 use super::{GroupVolumes, find, home_of, link, marked, read_marker, remove_link, set_immutable};
 use crate::file_system;

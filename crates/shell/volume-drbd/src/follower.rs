@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use replication_lifecycle::{self as lifecycle, Admission, Control, Observed, TermProgress, Work};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -20,6 +19,9 @@ use tokio_util::task::AbortOnDropHandle;
 use types::NodeId;
 use types::id::ReplicationGroupId;
 use types::replication::{CopyReport, GroupPhase, GroupSpec, LinkState, MemberStage, Order};
+use volume_replication_lifecycle::{
+    self as lifecycle, Admission, Control, Observed, TermProgress, Work,
+};
 
 use self::lane::Lane;
 use crate::files::Result;

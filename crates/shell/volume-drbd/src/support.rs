@@ -4,7 +4,7 @@ use std::path::Path;
 
 use dataplane::LazyPlane;
 use executor::Executor;
-use replicated_volume::{Programs, find_program};
+use volume_replica::{Programs, find_program};
 
 use crate::files::{Context, Result};
 use crate::{device, layout};

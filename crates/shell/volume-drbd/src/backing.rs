@@ -4,9 +4,9 @@ use std::fs::{self, File};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use replicated_volume::Programs;
 use rustix::fs::{FallocateFlags, IFlags, ioctl_getflags, ioctl_setflags};
 use types::replication::SIZE_MAX;
+use volume_replica::Programs;
 
 use crate::device;
 use crate::files::{self, Context, Result, blocking};

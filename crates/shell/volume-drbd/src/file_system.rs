@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use nix::mount::{MntFlags, umount2};
-use replicated_volume::{Arg, Programs, is_mount_point};
+use volume_replica::{Arg, Programs, is_mount_point};
 
 use crate::files::{self, Context, Result};
 

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use dataplane::LazyPlane;
 use executor::{BoxFuture, Executor};
-use replicated_volume::Programs;
-use replication_lifecycle::{Control, Work};
 use tokio::time::timeout;
 use types::replication::{GroupSpec, Order};
 use types::{ClusterId, NodeId};
+use volume_replica::Programs;
+use volume_replication_lifecycle::{Control, Work};
 
 use crate::backing::Backing;
 use crate::device::{Drbd, Permit};
@@ -146,7 +146,7 @@ fn observe(dirs: &CopyDirs, index: u32) -> Result<Facts> {
         has_files: Backing::new(&dirs.storage).exists()?,
         has_write_permit: Permit::Write.exists(dirs)?,
         has_resync_permit,
-        is_mounted: is_any_covered || replicated_volume::is_mount_point(&dirs.mount_point()),
+        is_mounted: is_any_covered || volume_replica::is_mount_point(&dirs.mount_point()),
         volumes,
     })
 }

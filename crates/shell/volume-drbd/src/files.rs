@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-pub(crate) use replicated_volume::Result;
+pub(crate) use volume_replica::Result;
 
 /// Adds what was attempted to an error.
 pub(crate) trait Context<T> {

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use executor::BoxFuture;
-use replication_lifecycle::{Control, Work};
 use tokio_util::sync::CancellationToken;
 use types::NodeId;
 use types::replication::{GroupSpec, Order};
+use volume_replication_lifecycle::{Control, Work};
 
 use crate::device::Status;
 use crate::files::Result;

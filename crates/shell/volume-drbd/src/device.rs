@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use replicated_volume::{Arg, Programs};
 use tokio::time::{Instant, sleep};
 use types::replication::{DiskState, LinkState};
 use types::{NodeId, SecretBytes};
+use volume_replica::{Arg, Programs};
 
 pub(crate) use self::handlers::Permit;
 pub(crate) use self::status::Status;

@@ -18,9 +18,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use executor::{ExecError, Volume, VolumeStorage, Volumes};
-use replicated_volume::{DATA, MARKER, Programs, ReplicatedVolume};
 use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 use tokio::time::timeout;
+use volume_replica::{DATA, MARKER, Programs, ReplicatedVolume};
 
 use crate::containers;
 use crate::file_system::{self, FileSystem};
